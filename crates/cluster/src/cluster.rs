@@ -198,6 +198,11 @@ impl<W> Cluster<W> {
         self.node.status(now_ns, self.held.len())
     }
 
+    /// How many members there are, and how many of them this node reaches. Both count this node.
+    pub fn members_and_reached(&self) -> (usize, usize) {
+        (self.node.table.size(), self.node.table.reached())
+    }
+
     /// Whether the node may be asked.
     pub fn readiness(&self) -> Readiness {
         self.node.readiness()

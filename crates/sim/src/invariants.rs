@@ -275,7 +275,8 @@ impl World {
                 node.paused_until_ns <= self.now_ns
                     && process.is_some_and(|process| {
                         process.accepting
-                            && process.company() == (self.nodes.len(), self.nodes.len())
+                            && process.cluster.members_and_reached()
+                                == (self.nodes.len(), self.nodes.len())
                     })
             })
     }
@@ -285,7 +286,7 @@ impl World {
     fn is_overlapped(&self) -> bool {
         let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         let mut reaching = vec![0; self.nodes.len() + 1];
-        processes.for_each(|process| reaching[process.company().1] += 1);
+        processes.for_each(|process| reaching[process.cluster.members_and_reached().1] += 1);
         reaching.iter().enumerate().any(|(reached, nodes)| reached > 0 && nodes % reached != 0)
     }
 
@@ -436,7 +437,7 @@ impl World {
         let running = self.nodes.iter().filter(|node| node.process.is_some()).count();
         for (node, at) in self.nodes.iter().enumerate() {
             let Some(process) = at.process.as_ref() else { continue };
-            let (members, counted) = process.company();
+            let (members, counted) = process.cluster.members_and_reached();
             if !process.accepting {
                 stuck.push(format!("node {node} is not ready"));
             }

@@ -85,12 +85,6 @@ impl Process {
         })
     }
 
-    /// How many members there are as this node counts, and how many of them it counts on.
-    pub(crate) fn company(&self) -> (usize, usize) {
-        let status = self.cluster.status(0);
-        (status.members, status.reached)
-    }
-
     /// The open end that its cluster calls `link`.
     pub(crate) fn end(&self, link: LinkId) -> Option<End> {
         self.ends.get(&link.0).copied()
