@@ -214,8 +214,14 @@ impl Drop for Folder {
 
 /// A TCP port on loopback that nobody has now.
 pub(crate) fn free_tcp_port() -> Result<u16, Failure> {
-    let port = TcpListener::bind(("127.0.0.1", 0)).and_then(|socket| socket.local_addr());
-    port.map(|address| address.port()).map_err(|error| Failure::because("no free port", error))
+    let find = || {
+        let listener = TcpListener::bind(("127.0.0.1", 0))?;
+        let address = listener.local_addr()?;
+        // A connection in TIME_WAIT keeps the kernel from giving the port to another benchmark meanwhile.
+        let _client = std::net::TcpStream::connect(address)?;
+        listener.accept().map(|_| address.port())
+    };
+    find().map_err(|error| Failure::because("no free port", error))
 }
 
 /// A UDP port on loopback that nobody has now.
