@@ -179,9 +179,9 @@ fn why_tells_of_a_peer_that_stands_still() {
 /// A limit that is too small for its cluster is warned of in the same words everywhere.
 #[test]
 fn a_limit_out_of_range_is_warned_of_by_validate_explain_and_the_start() {
-    let limits = "[[limit]]\nname = \"per-key\"\nrate = \"2/h\"\n";
+    let limits = "[[limit]]\nname = \"per-key\"\nrate = \"2/h\"\naccuracy = \"fast\"\n";
     let fleet = Fleet::new(&["a", "b", "c"], limits);
-    let warning = "the limit `per-key` has a burst of 2, below the 3 members: ";
+    let warning = "the limit `per-key` has a burst of 2, below 6, twice the 3 members: ";
     let file = fleet.folder().join("cluster.toml").display().to_string();
     let valid = run(&["validate", &file, "--node", "a"]);
     assert_eq!(valid.code, Some(0), "{valid:?}");
