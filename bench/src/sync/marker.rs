@@ -1,6 +1,6 @@
 //! A marker: a spend on a key of its own, which peers are watched for.
 
-use limiter::{Limiter, Op, Reason, Request};
+use limiter::{Limiter, Request};
 use serde::{Deserialize, Serialize};
 
 use super::fleet::{EARLY_BURST, EARLY_ENDPOINT, LOAD_ENDPOINT};
@@ -64,14 +64,14 @@ impl Marker {
     /// Spends it at `now_ns` through `check`, which asks the limiter and sees to early flushes.
     ///
     /// # Errors
-    /// If it is denied, or the limiter does not tell of its next tick.
+    /// If it is denied.
     pub(super) fn spend(
         self,
         member: &member::Member,
         members: usize,
         now_ns: u64,
     ) -> Result<Spent, Failure> {
-        let tick_ns = next_tick_ns(member.limiter(), now_ns)?;
+        let tick_ns = member.limiter().exchange_ns().expect("a member exchanges");
         let key = self.key();
         let request = Request::check(self.endpoint(), &key).with_cost(self.cost(members));
         let answer = member.check(now_ns, &request, false);
@@ -90,19 +90,4 @@ impl Marker {
         let decision = limiter.decide(now_ns, &peek);
         decision.is_ok_and(|decision| decision.verdict.remaining < decision.verdict.limit)
     }
-}
-
-/// When the member whose `limiter` this is next exchanges everything: what it tells to a caller who
-/// wants more than its share.
-fn next_tick_ns(limiter: &Limiter, now_ns: u64) -> Result<u64, Failure> {
-    let key = Marker::new(Told::Early, 0).key();
-    let peek =
-        Request::check(EARLY_ENDPOINT.as_bytes(), &key).with_op(Op::Peek).with_cost(EARLY_BURST);
-    let decision =
-        limiter.decide(now_ns, &peek).map_err(|error| Failure::because("peek", error))?;
-    let verdict = decision.verdict;
-    if verdict.reason != Reason::Share {
-        return Err(Failure::new(format!("a whole bucket is this node's own: {verdict:?}")));
-    }
-    Ok(now_ns.saturating_add(verdict.retry_after.to_ns()))
 }

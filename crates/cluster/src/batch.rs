@@ -280,7 +280,7 @@ mod tests {
             spent,
             demand: 0,
             shift: 0,
-            reserved: false,
+            reserved: None,
             level: None,
             when: When::Untimed,
         }

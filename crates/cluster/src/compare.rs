@@ -9,10 +9,9 @@
 //! are tried again.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use limiter::{Bucket, Delta, StorePart};
-use wire::peer::BatchWriter;
+use wire::peer::BATCH_DELTAS_MAX;
 
 use crate::config::{MS, SECOND};
 use crate::flush::CALM_NS;
@@ -73,7 +72,7 @@ impl Comparison {
 /// Takes the levels that a peer tells to be compared out of the `deltas` of a batch: nothing was spent there.
 pub(crate) fn take_levels(deltas: &mut Vec<Delta>) -> Vec<Delta> {
     let is_level = |delta: &mut Delta| {
-        delta.spent == 0 && delta.demand == 0 && !delta.reserved && delta.level.is_some()
+        delta.spent == 0 && delta.demand == 0 && delta.reserved.is_none() && delta.level.is_some()
     };
     deltas.extract_if(.., is_level).collect()
 }
@@ -155,24 +154,16 @@ impl Node {
     /// Sends `levels` to every peer: a batch in which nothing is spent, and which closes nothing.
     fn tell_levels(&mut self, now_ns: u64, levels: &[Delta]) {
         let links: Vec<_> = self.table.links().map(|(_, link)| link.id).collect();
-        let mut rest = levels;
-        while !rest.is_empty() {
-            let mut bytes = Vec::new();
-            let mut writer = BatchWriter::new(&mut bytes, self.next_seq, now_ns);
-            let written = writer.spends(rest).max(1);
-            writer.finish();
-            let frame: Arc<[u8]> = bytes.into();
-            let (told, later) = rest.split_at(written.min(rest.len()));
+        for told in levels.chunks(BATCH_DELTAS_MAX) {
             let terms = self.terms_of(now_ns, told.iter().map(|level| level.bucket));
             for link in &links {
                 self.send_terms(*link, Channel::Ordered, &terms);
-                self.send(*link, Channel::Ordered, Arc::clone(&frame));
             }
+            self.send_batch(now_ns, told);
             self.log.push(self.next_seq, Vec::new(), now_ns, false);
             self.next_seq += 1;
             self.upto = self.next_seq;
             self.counts.batches_sent += 1;
-            rest = later;
         }
     }
 }
@@ -196,11 +187,11 @@ mod tests {
     fn only_a_delta_that_says_nothing_but_a_level_is_compared() {
         let bucket = Bucket { slot: 0, hash: 1 };
         let (level, when) = (Some(5), When::Untimed);
-        let told = Delta { bucket, spent: 0, demand: 0, shift: 0, reserved: false, level, when };
+        let told = Delta { bucket, spent: 0, demand: 0, shift: 0, reserved: None, level, when };
         let spends = [
             Delta { spent: 1, ..told },
             Delta { demand: 1, ..told },
-            Delta { reserved: true, ..told },
+            Delta { reserved: Some(0), ..told },
             Delta { level: None, ..told },
         ];
         let mut deltas = spends.to_vec();

@@ -87,7 +87,7 @@ mod tests {
             spent: 1,
             demand: 0,
             shift: 0,
-            reserved: false,
+            reserved: None,
             level: None,
             when: limiter::When::Untimed,
         }

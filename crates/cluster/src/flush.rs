@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use limiter::{Delta, Members, StorePart};
-use wire::peer::BatchWriter;
+use wire::peer::{BATCH_DELTAS_MAX, BatchWriter};
 
 use crate::Cause;
 use crate::config::{MS, SECOND};
@@ -21,6 +21,10 @@ const BURST: u64 = 4;
 /// all members send each other grows with their square.
 const GAP_NS: u64 = 10 * MS;
 const GAP_PER_MEMBER_NS: u64 = MS / 2;
+/// Held checks that have reserved may cause so many flushes beyond the budget: many keys may reach their last
+/// units at once. One of them comes back in so many gaps.
+const SPARE_BURST: u64 = 256;
+const SPARE_GAPS: u64 = 4;
 /// Deltas after which a part of a tick is sent: some tens of microseconds of collecting, and 25 kB.
 const TICK_DELTAS: usize = 1_024;
 /// The reachable set is calm when it has not changed for so long.
@@ -36,6 +40,8 @@ pub(crate) struct Pace {
     last_early_ns: Option<u64>,
     /// Time at which the budget is full again.
     budget_ns: u64,
+    /// Time at which all spare flushes are back.
+    spare_ns: u64,
 }
 
 impl Pace {
@@ -44,7 +50,14 @@ impl Pace {
     pub(crate) fn new(interval_ns: u64, seed: u64, now_ns: u64) -> Self {
         let interval_ns = interval_ns.max(1);
         let next_tick_ns = now_ns.saturating_add(scrambled(seed) % interval_ns);
-        Self { interval_ns, next_tick_ns, early_ns: None, last_early_ns: None, budget_ns: 0 }
+        Self {
+            interval_ns,
+            next_tick_ns,
+            early_ns: None,
+            last_early_ns: None,
+            budget_ns: 0,
+            spare_ns: 0,
+        }
     }
 
     pub(crate) fn next_tick_ns(&self) -> u64 {
@@ -60,19 +73,19 @@ impl Pace {
         true
     }
 
-    /// Plans an early flush, if none is planned.
-    fn want_early(&mut self, now_ns: u64, gap_ns: u64) {
-        let at_ns = (now_ns + COALESCE_NS).max(self.early_from_ns(gap_ns));
-        self.early_ns.get_or_insert(at_ns);
+    /// Plans an early flush, unless an earlier one is planned. One that a held check awaits may be a spare one.
+    fn want_early(&mut self, now_ns: u64, gap_ns: u64, is_awaited: bool) {
+        let at_ns = (now_ns + COALESCE_NS).max(self.early_from_ns(gap_ns, is_awaited));
+        self.early_ns = Some(self.early_ns.map_or(at_ns, |planned_ns| planned_ns.min(at_ns)));
     }
 
     /// Whether an early flush is due and within the budget.
-    fn take_early(&mut self, now_ns: u64, gap_ns: u64) -> bool {
+    fn take_early(&mut self, now_ns: u64, gap_ns: u64, is_awaited: bool) -> bool {
         if self.early_ns.is_none_or(|at_ns| now_ns < at_ns) {
             return false;
         }
-        let free_ns = self.free_ns(gap_ns);
-        self.early_ns = (free_ns > now_ns).then_some(free_ns);
+        let from_ns = self.early_from_ns(gap_ns, is_awaited);
+        self.early_ns = (from_ns > now_ns).then_some(from_ns);
         self.early_ns.is_none()
     }
 
@@ -82,8 +95,23 @@ impl Pace {
     }
 
     /// Time from which on an early flush may go.
-    fn early_from_ns(&self, gap_ns: u64) -> u64 {
-        self.last_early_ns.map_or(0, |last_ns| last_ns + APART_NS).max(self.free_ns(gap_ns))
+    fn early_from_ns(&self, gap_ns: u64, is_awaited: bool) -> u64 {
+        let mut free_ns = self.free_ns(gap_ns);
+        if is_awaited {
+            free_ns =
+                free_ns.min(self.spare_ns.saturating_sub((SPARE_BURST - 1) * SPARE_GAPS * gap_ns));
+        }
+        self.last_early_ns.map_or(0, |last_ns| last_ns + APART_NS).max(free_ns)
+    }
+
+    /// An early flush was sent: a spare one if the budget had none.
+    fn charge_early(&mut self, now_ns: u64, gap_ns: u64) {
+        self.last_early_ns = Some(now_ns);
+        if self.free_ns(gap_ns) <= now_ns {
+            self.charge(now_ns, gap_ns);
+        } else {
+            self.spare_ns = self.spare_ns.max(now_ns) + SPARE_GAPS * gap_ns;
+        }
     }
 
     /// A flush was sent.
@@ -116,22 +144,22 @@ impl Node {
         }
         if self.step_tick(now_ns) {
             self.pace.charge(now_ns, gap_ns);
-            self.limiter.set_early_from(self.pace.early_from_ns(gap_ns));
+            self.limiter.set_early_from(self.pace.early_from_ns(gap_ns, false));
         }
+        let is_awaited = self.limiter.is_early_awaited();
         if self.limiter.has_early() {
-            self.pace.want_early(now_ns, gap_ns);
+            self.pace.want_early(now_ns, gap_ns, is_awaited);
         }
-        if self.pace.take_early(now_ns, gap_ns) {
+        if self.pace.take_early(now_ns, gap_ns, is_awaited) {
             let mut deltas = Vec::new();
             self.limiter.collect_early(now_ns, self.unlinked(), &mut deltas);
             if self.publish(now_ns, deltas) {
-                self.pace.last_early_ns = Some(now_ns);
-                self.pace.charge(now_ns, gap_ns);
-                self.limiter.set_early_from(self.pace.early_from_ns(gap_ns));
+                self.pace.charge_early(now_ns, gap_ns);
+                self.limiter.set_early_from(self.pace.early_from_ns(gap_ns, false));
             }
             // What could not go now, or was asked for while this was sent.
             if self.limiter.has_early() {
-                self.pace.want_early(now_ns, gap_ns);
+                self.pace.want_early(now_ns, gap_ns, self.limiter.is_early_awaited());
             }
         }
     }
@@ -180,20 +208,13 @@ impl Node {
         let buckets: Vec<_> = deltas.iter().map(|delta| delta.bucket).collect();
         while !deltas.is_empty() {
             let seq = self.next_seq;
-            let mut bytes = Vec::new();
-            let mut writer = BatchWriter::new(&mut bytes, seq, now_ns);
-            let written = writer.spends(&deltas).max(1);
-            writer.finish();
-            let rest = deltas.split_off(written.min(deltas.len()));
-            let frame: Arc<[u8]> = bytes.into();
+            let rest = deltas.split_off(deltas.len().min(BATCH_DELTAS_MAX));
             let terms = self.terms_of(now_ns, deltas.iter().map(|delta| delta.bucket));
             for link in &links {
                 self.send_terms(*link, Channel::Ordered, &terms);
             }
             self.send_credits_of(seq, &deltas);
-            for link in &links {
-                self.send(*link, Channel::Ordered, Arc::clone(&frame));
-            }
+            self.send_batch(now_ns, &deltas);
             self.next_seq += 1;
             self.upto = self.next_seq;
             self.counts.batches_sent += 1;
@@ -205,6 +226,31 @@ impl Node {
         self.credits.told(buckets.into_iter());
         self.settle(now_ns);
         true
+    }
+
+    /// Sends `deltas`, [`BATCH_DELTAS_MAX`] at most, to every linked peer as the next batch.
+    pub(crate) fn send_batch(&mut self, now_ns: u64, deltas: &[Delta]) {
+        let seq = self.next_seq;
+        let write = |deltas: &[Delta]| -> Arc<[u8]> {
+            let mut bytes = Vec::new();
+            let mut writer = BatchWriter::new(&mut bytes, seq, now_ns);
+            assert_eq!(writer.spends(deltas), deltas.len(), "so many deltas fit into a batch");
+            writer.finish();
+            bytes.into()
+        };
+        let frame = write(deltas);
+        let has_reserved = deltas.iter().any(|delta| delta.reserved.is_some());
+        for index in self.table.linked().iter() {
+            let Some(link) = self.table.link_mut(index) else { continue };
+            let frame = match link.prepaid.as_mut().filter(|_| has_reserved) {
+                Some(prepaid) => {
+                    write(&deltas.iter().map(|it| prepaid.translate(*it)).collect::<Vec<_>>())
+                }
+                None => Arc::clone(&frame),
+            };
+            let id = link.id;
+            self.send(id, Channel::Ordered, frame);
+        }
     }
 
     /// Loses the slowest peer while the log of batches is above its bound. Comes before a flush: what
@@ -245,21 +291,32 @@ mod tests {
         assert_eq!(pace.next_tick_ns(), first_ns + 800 * MS);
     }
 
+    /// Times of the early flushes of two seconds in which one is always wanted, in tenths of a millisecond.
+    fn early_flushes(is_awaited: bool) -> Vec<u64> {
+        let (mut pace, gap_ns) = (Pace::new(SECOND, 1, 0), 10 * MS);
+        let is_sent = |step: &u64| {
+            let now_ns = SECOND + step * MS / 10;
+            pace.want_early(now_ns, gap_ns, is_awaited);
+            let is_due = pace.take_early(now_ns, gap_ns, is_awaited);
+            if is_due {
+                pace.charge_early(now_ns, gap_ns);
+            }
+            is_due
+        };
+        (0..20_000).filter(is_sent).collect()
+    }
+
     #[test]
     fn early_flushes_coalesce_and_keep_within_the_budget() {
-        let mut pace = Pace::new(SECOND, 1, 0);
-        let gap_ns = 10 * MS;
-        let mut sent = Vec::new();
-        for step in 0..1_000 {
-            let now_ns = SECOND + step * MS / 10;
-            pace.want_early(now_ns, gap_ns);
-            if pace.take_early(now_ns, gap_ns) {
-                pace.last_early_ns = Some(now_ns);
-                pace.charge(now_ns, gap_ns);
-                sent.push((now_ns - SECOND) / (MS / 10));
-            }
-        }
-        assert_eq!(sent[..5], [5, 15, 25, 35, 105], "tenths of a millisecond");
+        let sent = early_flushes(false);
+        assert_eq!(sent[..5], [5, 15, 25, 35, 105]);
         assert!(sent[5..].windows(2).all(|pair| pair[1] - pair[0] == 100));
+    }
+
+    #[test]
+    fn held_checks_have_spare_flushes_and_then_a_quarter_more_than_the_budget() {
+        let sent = early_flushes(true);
+        assert!(sent[..256].windows(2).all(|pair| pair[1] - pair[0] == 10));
+        assert_eq!(sent.iter().filter(|step| **step >= 10_000).count(), 125);
     }
 }

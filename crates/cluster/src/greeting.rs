@@ -14,6 +14,8 @@ const DIGEST_DOMAIN: &[u8] = b"rlnode peer 1";
 
 /// Bit of a hello's capabilities: see [`Greeting::began`].
 pub(crate) const BEGAN: u64 = 1;
+/// Bit of a hello's capabilities: see [`Greeting::reserves`].
+pub(crate) const RESERVES: u64 = 1 << 1;
 
 /// What a hello said, as far as it is still needed once the hello was judged.
 #[derive(Clone, Debug)]
@@ -24,6 +26,8 @@ pub(crate) struct Greeting {
     pub(crate) synced: bool,
     /// It began with nothing while members were missing, and has met nobody since who knows more.
     pub(crate) began: bool,
+    /// It reads the reserved units of a delta.
+    pub(crate) reserves: bool,
     /// Names of the members that it counts.
     pub(crate) members: Vec<String>,
     /// It expects members that it never met: whoever they are, it owes them what it spent.
@@ -42,9 +46,22 @@ impl Greeting {
         let known_ms = unix_ms.filter(|_| hello.unix_ms != 0);
         let skew_ms = known_ms.map(|unix_ms| skew_ms(hello.unix_ms, unix_ms));
         let began = hello.capabilities & BEGAN != 0;
+        let reserves = hello.capabilities & RESERVES != 0;
         let Hello { node, region, life, synced, members, size, limits, .. } = hello;
         let expects_more = size as usize > members.len();
-        Self { node, region, life, synced, began, members, expects_more, limits, slots, skew_ms }
+        Self {
+            node,
+            region,
+            life,
+            synced,
+            began,
+            reserves,
+            members,
+            expects_more,
+            limits,
+            slots,
+            skew_ms,
+        }
     }
 
     /// Finds anew which limits of the peer are which of `own`.

@@ -49,6 +49,7 @@ mod notes;
 mod operation;
 mod output;
 mod parts;
+mod prepaid;
 mod receive;
 mod renew;
 mod serve;

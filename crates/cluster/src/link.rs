@@ -13,12 +13,13 @@ use wire::peer::{
 use crate::clock::Skew;
 use crate::config::{DETECT_NS, MS, SECOND};
 use crate::detect;
-use crate::greeting::{BEGAN, Greeting, digest, judge};
+use crate::greeting::{BEGAN, Greeting, RESERVES, digest, judge};
 use crate::join::Join;
 use crate::member::Link;
 use crate::node::Node;
 use crate::output::{Channel, Effect};
 use crate::parts::Parts;
+use crate::prepaid::Prepaid;
 use crate::strangers::PATIENCE_NS;
 use crate::{Cause, Identity, LinkId, Mismatch, Note};
 
@@ -243,7 +244,7 @@ impl Node {
         Hello {
             protocol_min: PEER_VERSION_MIN,
             protocol_max: PEER_VERSION_MAX,
-            capabilities: if self.began_alone { BEGAN } else { 0 },
+            capabilities: RESERVES | if self.began_alone { BEGAN } else { 0 },
             cluster: self.config.cluster.clone(),
             region: self.config.region.clone(),
             node: self.config.node.clone(),
@@ -269,6 +270,8 @@ impl Node {
         let Some(peer) = self.table.peers.get_mut(&index) else { return };
         if peer.life != greeting.life {
             (peer.life, peer.next) = (greeting.life, 0);
+            // It will never say what it spent of these.
+            peer.presumed = Vec::new();
         }
         let ours = Cursor { life: peer.life, next: peer.next };
         if !greeting.synced && self.join.is_none() {
@@ -285,6 +288,7 @@ impl Node {
         let skew = Skew::new(greeting.skew_ms);
         peer.link = Some(Link {
             id,
+            prepaid: (!greeting.reserves).then(Prepaid::default),
             greeting,
             since_ns: now_ns,
             heard_ns: now_ns,
@@ -299,6 +303,7 @@ impl Node {
             quiet_until_ns,
             confirm_later: None,
             rtt_ns: None,
+            handshake_ns: now_ns.saturating_sub(attempt.since_ns),
             skew,
             parts: Parts::new(),
             acts_told: 0,

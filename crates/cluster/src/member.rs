@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use limiter::{MEMBERS_MAX, Members, View, ViewMember, member_id};
+use limiter::{MEMBERS_MAX, Members, Presumed, View, ViewMember, member_id};
 use wire::peer::{Cursor, LimitNumbers};
 
 use crate::LinkId;
 use crate::clock::Skew;
 use crate::greeting::Greeting;
 use crate::parts::Parts;
+use crate::prepaid::Prepaid;
 
 /// Index of this node in its own table.
 pub(crate) const ME: u8 = 0;
@@ -31,6 +32,8 @@ pub(crate) struct Peer {
     pub(crate) missing_since_ns: u64,
     /// Something may be owed to it that it has not confirmed.
     pub(crate) owed: bool,
+    /// What it had reserved when it was lost, and counts as spent until it is back.
+    pub(crate) presumed: Vec<Presumed>,
     /// Times at which it was lost soon after it was linked, the latest last.
     pub(crate) flaps_ns: Vec<u64>,
     pub(crate) link: Option<Link>,
@@ -68,6 +71,10 @@ pub(crate) struct Link {
     pub(crate) confirm_later: Option<u64>,
     /// Smoothed time from a batch to its acknowledgement.
     pub(crate) rtt_ns: Option<u64>,
+    /// Round trip of the handshake: it stands in for `rtt_ns` until the first batch is acknowledged.
+    pub(crate) handshake_ns: u64,
+    /// Only for a peer that cannot read reserved units.
+    pub(crate) prepaid: Option<Prepaid>,
     /// How far its wall clock is off.
     pub(crate) skew: Skew,
     /// Parts of a heal and of a chunk that have not come.
@@ -312,6 +319,7 @@ impl Peer {
             counted_life: 0,
             missing_since_ns: now_ns,
             owed: false,
+            presumed: Vec::new(),
             flaps_ns: Vec::new(),
             link: None,
         }

@@ -306,7 +306,7 @@ impl Node {
         let (mut silent_ns, mut round_trip_ns) = (0, 0);
         for (_, link) in counted {
             silent_ns = silent_ns.max(now_ns.saturating_sub(link.heard_ns));
-            round_trip_ns = round_trip_ns.max(link.rtt_ns.unwrap_or(0));
+            round_trip_ns = round_trip_ns.max(link.rtt_ns.unwrap_or(link.handshake_ns));
         }
         // More than usual: a client that waits as told should not come a moment too early.
         self.limiter.set_round_trip(round_trip_ns + round_trip_ns / 2 + PROMPT_NS);

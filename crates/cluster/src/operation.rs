@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use limiter::{Bucket, Delta, Operated, Operation, OperationError, Sum};
+use limiter::{Bucket, Delta, Operated, Operation, OperationError, Sender, Sum};
 use wire::peer::{CREDITS_MAX, CreditsFrame, CreditsOf, Position, write_credits};
 
 use crate::batch::unknown_units;
@@ -137,16 +137,16 @@ impl Node {
         deltas: &mut [Delta],
         publish: &mut Vec<Bucket>,
     ) {
-        let calm = self.is_calm(now_ns).then_some(batch.index);
+        let sender = Sender { index: batch.index, is_calm: self.is_calm(now_ns) };
         if batch.credited.is_empty() && self.credits.is_empty() {
-            return self.limiter.receive(now_ns, deltas, calm, publish);
+            return self.limiter.receive(now_ns, deltas, sender, publish);
         }
         for delta in deltas {
             let bucket = delta.bucket;
             let credited = batch.credited.iter().find(|credited| credited.has(bucket));
             if let Some(credited) = credited.filter(|_| delta.spent < 0) {
                 let (known, late, new) = self.known_of(bucket, credited);
-                let unfilled = self.limiter.receive_given(now_ns, delta, new, publish);
+                let unfilled = self.limiter.receive_given(now_ns, delta, sender, new, publish);
                 self.credits.add(now_ns, bucket, unfilled, &known, &late);
                 // Whoever is lost may know of it: it is nothing that is moved for them.
                 delta.spent = 0;
@@ -163,7 +163,7 @@ impl Node {
             if !self.credits.compares(now_ns, bucket) {
                 delta.level = None;
             }
-            self.limiter.receive(now_ns, std::slice::from_ref(delta), calm, publish);
+            self.limiter.receive(now_ns, std::slice::from_ref(delta), sender, publish);
         }
     }
 

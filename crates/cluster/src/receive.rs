@@ -73,6 +73,9 @@ impl Node {
     ) -> Vec<Bucket> {
         let mut publish = Vec::new();
         self.receive(now_ns, batch, &mut deltas, &mut publish);
+        // A held check may wait for the end of a peer's reservation.
+        let changed = deltas.iter().filter(|delta| delta.reserved.is_some());
+        self.effects.extend(changed.map(|delta| Effect::Woken(delta.bucket)));
         let Batch { index, life, seq, .. } = batch;
         let of = Source { index, life, seq };
         self.received.push(now_ns, of, &deltas, !self.table.is_whole());

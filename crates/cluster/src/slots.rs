@@ -216,7 +216,7 @@ mod tests {
             spent: 3,
             demand: 4,
             shift: 0,
-            reserved: false,
+            reserved: None,
             level,
             when: When::Untimed,
         };

@@ -94,7 +94,7 @@ impl Limiter {
         let rule = force.carried().filter(|_| terms.make_a_bucket()).ok_or(RequestError::Terms)?;
         let state = State::Carried { hash: self.carried_hash(rule, request) };
         let (slot, cost) = (rule.slot, request.cost_in(&rule.unit));
-        Ok(Hit { slot, rule, cost, terms: Some(terms), state, denial: None })
+        Ok(Hit { slot, rule, cost, terms: Some(terms), state, denial: None, is_reserved: false })
     }
 
     /// The numbers of those of `buckets` that are of the carried limit, each by its hash: what peers must know

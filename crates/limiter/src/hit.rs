@@ -4,7 +4,7 @@ use crate::algorithm::{Algorithm, Counter, Room};
 use crate::matching::Slot;
 use crate::names::Names;
 use crate::rule::Rule;
-use crate::share::{Judgement, KEPT_NS, SharedBucket, Stand, fits_after};
+use crate::share::{Judgement, SharedBucket, Stand, fits_after};
 use crate::store::{Held, Locked, Place};
 use crate::{Op, Reason, Spend, SpendKind, Terms, Verdict, Wait};
 
@@ -23,6 +23,8 @@ pub(crate) struct Hit<'p> {
     pub(crate) state: State<'p>,
     /// Why the request may not pass here, and for how long; found before anything is spent.
     pub(crate) denial: Option<(Reason, Wait)>,
+    /// The request has reserved its cost in the bucket.
+    pub(crate) is_reserved: bool,
 }
 
 /// Where a limit's answer comes from.
@@ -168,17 +170,12 @@ impl<'p> Hit<'p> {
 
     /// Whether units are left, but not this node's to spend yet.
     pub(crate) fn is_short(&self) -> bool {
-        let State::Bucket { shared, .. } = &self.state else { return false };
         matches!(self.denial, Some((Reason::Share, _)))
-            && self.stand().is_some_and(|stand| stand.will_cover(shared.ticks(self.cost)))
     }
 
-    /// Whether its cost may be kept for a client that is told to ask again. In a bucket that fills meanwhile the
-    /// client finds what it needs, unless there are fewer units than nodes.
-    pub(crate) fn is_worth_keeping(&self) -> bool {
-        let State::Bucket { shared, seat, .. } = &self.state else { return true };
-        let is_scarce = seat.stand.as_ref().is_some_and(|stand| stand.is_scarce(shared));
-        is_scarce || shared.is_slower_than(KEPT_NS)
+    /// Whether this limit keeps the request from passing.
+    pub(crate) fn refuses(&self) -> bool {
+        self.denial.is_some() && !self.rule.shadow
     }
 
     /// Finds whether the request may pass here; the next exchange with peers is `exchange` away. Only a
@@ -237,11 +234,9 @@ impl<'p> Hit<'p> {
         if self.cost > shared.capacity() {
             return Some((Reason::Limit, Wait::NEVER));
         }
-        let cost = shared.ticks(self.cost);
-        match stand.judge(cost) {
+        match stand.judge(shared, self.cost) {
             Judgement::Fits => None,
-            Judgement::Share => Some((Reason::Share, exchange)),
-            Judgement::Limit if stand.may_cover(cost) => Some((Reason::Share, exchange)),
+            Judgement::Share => Some((Reason::Share, exchange.max(stand.shared_after(shared)))),
             Judgement::Limit => {
                 // No wait helps where only the members that are missing could make room for it.
                 let wait = match shared.counter() {

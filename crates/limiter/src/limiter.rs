@@ -378,7 +378,7 @@ impl Limiter {
             }
         };
         let cost = request.cost_in(&rule.unit);
-        Some(Hit { slot, rule, cost, terms: None, state, denial: None })
+        Some(Hit { slot, rule, cost, terms: None, state, denial: None, is_reserved: false })
     }
 
     /// Tests all of `hits` and spends in all or none; [`Limiter::decision`] puts the answer together. If the
@@ -400,7 +400,7 @@ impl Limiter {
         for hit in hits.iter_mut() {
             self.seat(question, hit, &mut locked);
             self.test(question.op, hit, &locked);
-            refused |= hit.denial.is_some() && !hit.rule.shadow;
+            refused |= hit.refuses();
         }
         refused &= question.op == Op::Check;
         if self.fleet.is_some() && question.op == Op::Check {

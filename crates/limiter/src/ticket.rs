@@ -35,7 +35,7 @@ pub(crate) struct TicketHit {
     pub(crate) cost: u64,
     /// What the check carries, where that is the limit.
     pub(crate) terms: Option<Terms>,
-    /// The cost is charged already, and told to peers as reserved.
+    /// The check has reserved its cost in the bucket.
     pub(crate) is_reserved: bool,
 }
 
@@ -43,10 +43,5 @@ impl Ticket {
     /// The bucket whose acknowledgement may let it pass.
     pub fn bucket(&self) -> Bucket {
         self.waits_for
-    }
-
-    /// Whether its cost is charged already in some bucket, to be given back if others needed the units first.
-    pub fn has_reserved(&self) -> bool {
-        self.hits.iter().any(|hit| hit.is_reserved)
     }
 }

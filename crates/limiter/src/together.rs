@@ -102,11 +102,12 @@ impl Limiter {
         for hit in hits.iter_mut() {
             self.seat(&question, hit, &mut locked);
             self.test(question.op, hit, &locked);
-            refused |= hit.denial.is_some() && !hit.rule.shadow;
+            refused |= hit.refuses();
         }
         if self.fleet().is_some() {
             self.claim(&question, hits, &mut locked);
             if refused {
+                self.reserve(false, hits, &mut locked);
                 self.count_share_denied(hits);
             }
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::hit::{Hit, State};
 use crate::matching::{Consideration, Considered, RuleIndex};
 use crate::question::Question;
-use crate::rule::{Allowance, Rule};
+use crate::rule::Allowance;
 use crate::seat::{find_overflow, hold};
-use crate::share::{BucketState, SharedBucket, Stand, look};
+use crate::share::{BucketState, look, may_wait};
 use crate::store::{Locked, Place};
 use crate::template::MissingAttribute;
 use crate::{
@@ -72,9 +72,8 @@ pub enum Counted {
 }
 
 /// The rule that decides for a limit, and which of the hits is its own; none: it is skipped.
-struct Resolved<'p> {
+struct Resolved {
     index: RuleIndex,
-    rule: &'p Rule,
     cost: u64,
     counted: Counted,
     at: Option<usize>,
@@ -112,7 +111,7 @@ impl Limiter {
             }
         }
         drop(locked);
-        let may_wait = may_wait(&hits, applied.iter().flatten());
+        let may_wait = may_wait(&hits);
         let question = Question {
             op: Op::Peek,
             details: false,
@@ -120,7 +119,7 @@ impl Limiter {
             may_hold: false,
             is_again: false,
         };
-        let told = |resolved: Resolved<'_>| Applied {
+        let told = |resolved: Resolved| Applied {
             index: resolved.index,
             cost: resolved.cost,
             counted: resolved.counted,
@@ -148,7 +147,7 @@ impl Limiter {
         index: RuleIndex,
         request: &Request<'_>,
         hits: &mut Vec<Hit<'p>>,
-    ) -> Resolved<'p> {
+    ) -> Resolved {
         let rule = plan.rule_at(index);
         let slot = rule.slot;
         let (state, counted) = match &rule.allowance {
@@ -170,10 +169,10 @@ impl Limiter {
         let cost = request.cost_in(&rule.unit);
         let at = state.map(|state| {
             let terms = request.terms.filter(|_| rule.is_carried());
-            hits.push(Hit { slot, rule, cost, terms, state, denial: None });
+            hits.push(Hit { slot, rule, cost, terms, state, denial: None, is_reserved: false });
             hits.len() - 1
         });
-        Resolved { index, rule, cost, counted, at }
+        Resolved { index, cost, counted, at }
     }
 
     /// Finds how the bucket of `hit` stands, as a check would find it, and what the check would be
@@ -232,27 +231,4 @@ impl Limiter {
             (seat.weight, seat.stand) = (weight, stand);
         }
     }
-}
-
-/// Whether a check that `hits` refuse may pass when peers have heard of it: see [`Limiter::check`].
-fn may_wait<'r, 'p: 'r>(
-    hits: &[Hit<'p>],
-    mut applied: impl Iterator<Item = &'r Resolved<'p>>,
-) -> bool {
-    let refusals = || hits.iter().filter(|hit| hit.denial.is_some() && !hit.rule.shadow);
-    if refusals().next().is_none() || !refusals().all(Hit::is_short) {
-        return false;
-    }
-    if refusals().all(|hit| hit.stand().is_some_and(Stand::may_hold)) {
-        return true;
-    }
-    // What no share may ever cover is reserved, by one check at a time in a bucket.
-    let may_reserve = |resolved: &Resolved<'p>| {
-        let Some(hit) = resolved.at.and_then(|at| hits.get(at)) else { return true };
-        let is_free = matches!(resolved.counted, Counted::Bucket(_, state) if state.reserved == 0);
-        let may_wait = resolved.rule.shared().is_some_and(SharedBucket::may_wait);
-        let may_reserve = hit.stand().is_some_and(|stand| stand.may_reserve(resolved.cost));
-        hit.denial.is_none() || hit.rule.shadow || is_free && may_wait && may_reserve
-    };
-    applied.all(may_reserve)
 }

@@ -24,7 +24,7 @@ impl World {
     /// Asks `node` the request at `place`.
     pub(crate) fn ask(&mut self, node: usize, place: usize) {
         let arrival = self.scenario.arrivals[place];
-        self.inspector.asked(self.now_ns, arrival.key, arrival.cost);
+        self.inspector.asked(self.now_ns, arrival.key);
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_ref() else { return };
         let max_wait_ns = self.scenario.truth[self.scenario.keys[arrival.key]].max_wait_ns;
@@ -73,10 +73,10 @@ impl World {
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         // A waiter whose time is over is still in the cluster's list, and is woken for nothing.
         let Some(Held { arrival, ticket }) = process.held.remove(&waiter) else { return };
-        let (limiter, reserved) = (Arc::clone(&process.limiter), ticket.has_reserved());
+        let limiter = Arc::clone(&process.limiter);
         match limiter.retry(local_ns, ticket, last) {
             Answer::Decided(decision) => {
-                let outcome = Outcome { reserved, ..decided(&decision, self.now_ns, true) };
+                let outcome = decided(&decision, self.now_ns, true);
                 self.finish(node, arrival, outcome);
             }
             Answer::Held(ticket) => {
@@ -95,17 +95,12 @@ impl World {
         let allowed = u64::from(outcome.allowed);
         self.trace.note(&[5, self.now_ns, node as u64, place as u64, allowed]);
         self.record.decided(node, place, arrival.at_ns, outcome);
-        if outcome.reserved {
-            self.inspector.reserved(arrival.key);
-        }
         if outcome.allowed {
             let ahead_ns = self.scenario.walls[node].ahead_ns(self.now_ns);
             self.inspector.admitted((self.now_ns, ahead_ns), arrival.key, arrival.cost);
-            // What was reserved may exceed the allowance, and is in flight no longer when it passes.
-            if !outcome.reserved {
-                self.inspect_spend(node, arrival.key);
-            }
+            self.inspect_spend(node, arrival.key);
         }
+        self.answer(arrival, outcome);
     }
 
     /// Lets the cluster of `node` do what is due, and does what it says, until it has nothing more.
@@ -223,15 +218,6 @@ impl World {
         }
     }
 
-    /// The node at `node` is killed.
-    pub(crate) fn crash(&mut self, node: usize) {
-        let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        if let Some(process) = self.nodes[node].process.as_ref() {
-            self.inspector.lost(process, self.now_ns, local_ns);
-        }
-        self.stop(node, false);
-    }
-
     /// The node at `node` is told to stop.
     pub(crate) fn leave(&mut self, node: usize) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
@@ -273,8 +259,11 @@ impl World {
 
     /// The process of `node` ends. In order: its connections are finished and closed; else its peers
     /// learn nothing.
-    fn stop(&mut self, node: usize, in_order: bool) {
+    pub(crate) fn stop(&mut self, node: usize, in_order: bool) {
         let Some(process) = self.nodes[node].process.take() else { return };
+        // A node that is cut off cannot hand over, however it stops.
+        let local_ns = self.scenario.clocks[node].local(self.now_ns);
+        self.inspector.lost(&process, self.now_ns, local_ns);
         self.nodes[node].paused_until_ns = 0;
         if in_order {
             let ends: Vec<End> = process.ends.values().copied().collect();
@@ -309,7 +298,6 @@ fn decided(decision: &Decision<'_>, now_ns: u64, held: bool) -> Outcome {
         allowed: verdict.allowed,
         at_ns: now_ns,
         held,
-        reserved: false,
         share: verdict.reason == Reason::Share,
         retry_ns: verdict.retry_after.to_ns(),
         delay_ns: verdict.delay.to_ns(),

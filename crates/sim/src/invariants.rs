@@ -44,12 +44,12 @@ struct Key {
     lost: i128,
     /// When that was last added to.
     lost_ns: u64,
+    /// Ticks that nodes had reserved when they ended: their peers count them as spent.
+    presumed: i128,
     /// When something was last admitted.
     admitted_ns: u64,
     /// When something was last asked for.
     asked_ns: u64,
-    /// Costs may be reserved, and given back.
-    is_reserved: bool,
     /// Time of trouble in all when the truth and every level were last full, in ns.
     troubled_ns: u64,
     /// Time of overlapping groups in all then, in ns.
@@ -111,9 +111,9 @@ impl Inspector {
                 by_true,
                 lost: 0,
                 lost_ns: 0,
+                presumed: 0,
                 admitted_ns: 0,
                 asked_ns: 0,
-                is_reserved: false,
                 troubled_ns: 0,
                 overlapped_ns: 0,
             }
@@ -155,6 +155,16 @@ impl Inspector {
         self.keys[key].truth.level_at(now_ns)
     }
 
+    /// Whether `key` will have `cost` units at `at_ns` if nothing more is admitted.
+    pub(crate) fn covers(&self, key: usize, cost: u64, at_ns: u64) -> bool {
+        self.keys[key].truth.clone().try_spend(at_ns, cost)
+    }
+
+    /// Longest time for which a message is on its way, in ns.
+    pub(crate) fn way_ns(&self) -> u64 {
+        self.way_ns
+    }
+
     /// What `process` believes is left of `key`, in ticks.
     pub(crate) fn level(&self, process: &Process, key: usize, local_ns: u64) -> i128 {
         let Key { bucket, .. } = &self.keys[key];
@@ -168,15 +178,8 @@ impl Inspector {
     }
 
     /// Something is asked for somewhere, of which peers hear whether it passes or not.
-    pub(crate) fn asked(&mut self, now_ns: u64, key: usize, cost: u64) {
-        let key = &mut self.keys[key];
-        key.asked_ns = now_ns;
-        key.is_reserved |= cost > 1;
-    }
-
-    /// Something of `key` was reserved.
-    pub(crate) fn reserved(&mut self, key: usize) {
-        self.keys[key].is_reserved = true;
+    pub(crate) fn asked(&mut self, now_ns: u64, key: usize) {
+        self.keys[key].asked_ns = now_ns;
     }
 
     /// Something was admitted by a node whose wall clock is so far ahead.
@@ -204,12 +207,13 @@ impl Inspector {
     /// A node starts: it is trouble until it is counted.
     pub(crate) fn booted(&mut self, _node: usize) {}
 
-    /// `process` is killed: what it had not told may be forgotten.
+    /// `process` ends: what it had not told may be forgotten.
     pub(crate) fn lost(&mut self, process: &Process, now_ns: u64, local_ns: u64) {
         for key in &mut self.keys {
             let reading = Reading::of(process, key.bucket, local_ns);
             let in_flight = u64::try_from(reading.untold).unwrap_or(0);
             key.lose(now_ns, key.truth.ticks(in_flight) + reading.charge.max(0));
+            key.presumed += key.truth.ticks(reading.reserved.unsigned_abs());
         }
         self.trouble_ns = now_ns;
     }
@@ -241,8 +245,7 @@ impl World {
             let readings = self.readings(key);
             if readings.iter().any(|(_, reading)| reading.reserved > 0) {
                 // It is spent or given back later, and told then.
-                self.inspector.asked(now_ns, key, 1);
-                self.inspector.reserved(key);
+                self.inspector.asked(now_ns, key);
             }
             self.check_debts(key, &readings);
             if self.inspector.compares {
@@ -260,6 +263,11 @@ impl World {
             Some((node, Reading::of(process, *bucket, local_ns)))
         });
         running.collect()
+    }
+
+    /// Whether `node` has heard of everything that the others spent of `key`.
+    pub(crate) fn knows_every_spend(&self, node: usize, key: usize) -> bool {
+        self.readings(key).iter().all(|(other, reading)| *other == node || reading.untold == 0)
     }
 
     /// Whether all nodes run and count each other.
@@ -318,8 +326,6 @@ impl World {
         let (trouble_ns, all_troubled_ns) = (inspector.trouble_ns, inspector.troubled_ns);
         let all_overlapped_ns = inspector.overlapped_ns;
         let interval_ns = self.scenario.sync_interval_ns;
-        let held_ns =
-            self.scenario.truth.iter().map(|allowed| allowed.max_wait_ns).max().unwrap_or(0);
         let is_at_edge = |(node, _): &&(usize, Reading)| {
             let ahead_ns = self.scenario.walls[*node].ahead_ns(now_ns);
             inspector.keys[key].is_at_edge(now_ns, ahead_ns, inspector.slew_ppm)
@@ -329,9 +335,9 @@ impl World {
             truth,
             lost,
             lost_ns,
+            presumed,
             admitted_ns,
             asked_ns,
-            is_reserved,
             troubled_ns,
             overlapped_ns,
             ..
@@ -363,11 +369,9 @@ impl World {
         let band = truth.ticks(2 + truth.capacity() / 100);
         let echo = if is_crowd { 2 * band + truth.full() / 50 } else { 0 };
         let untold: i64 = readings.iter().map(|(_, reading)| reading.untold).sum();
-        // A reservation that is given back is not admitted, and told nevertheless.
-        let moved_ns = if *is_reserved { *asked_ns } else { *admitted_ns };
-        let quiet_ns = now_ns - trouble_ns.max(*admitted_ns).max(moved_ns);
+        let quiet_ns = now_ns - trouble_ns.max(*admitted_ns);
         let is_quiet = quiet_ns > QUIET_NS + way_ns;
-        let lost = *lost;
+        let (lost, presumed) = (*lost, *presumed);
         // Groups that overlap pay back more than the whole rate together: what a full level refills of a
         // charge meanwhile is not all theirs.
         let overlap = truth.on_average(all_overlapped_ns - *overlapped_ns);
@@ -381,7 +385,6 @@ impl World {
             None if troubled_ns > 0 => SECOND + troubled_ns,
             None => 2 * interval_ns,
         };
-        let reserved: i64 = readings.iter().map(|(_, reading)| reading.reserved).sum();
         let mut found = Vec::new();
         let mut deviations = Vec::new();
         let mut apart = 0;
@@ -390,13 +393,7 @@ impl World {
             let level = truth.level_seen(now_ns, ahead_ns);
             let slack = truth.ticks(1) + truth.coming(now_ns, ahead_ns, way_ns + apart_ns);
             let unknown = i128::from(untold - reading.untold) * truth.ticks(1);
-            // Units that were reserved and given back were out of a full bucket's way meanwhile: what
-            // the truth had no room for was not lost here.
-            // What is given back is told at the next tick at the latest, or when the batch before it is
-            // acknowledged.
-            let told_ns = held_ns + 2 * interval_ns + 3 * way_ns;
-            let held_ns = if *is_reserved { told_ns } else { 0 };
-            let most = level + unknown + lost + slack + overlap + truth.on_average(held_ns);
+            let most = level + unknown + lost + slack + overlap;
             if reading.level > most {
                 found.push(format!(
                     "node {node}: key {key} is at {} ticks, {level} are left and {} may be unknown: \
@@ -411,7 +408,7 @@ impl World {
             }
             deviations.push((*node, reading.level - level));
             let came = truth.came(now_ns, ahead_ns, late_ns + way_ns);
-            apart = apart.max(slack + came + lost + echo + truth.ticks(1) * i128::from(reserved));
+            apart = apart.max(slack + came + lost + presumed + echo);
         }
         if is_quiet && let Some(what) = unequal(&deviations, apart) {
             found.push(format!("key {key}: {what}: {readings:?}"));

@@ -19,6 +19,7 @@ pub mod workload;
 
 mod acknowledged;
 mod ceiling;
+mod client;
 mod drive;
 mod invariants;
 mod process;
@@ -28,6 +29,7 @@ mod record;
 mod trace;
 mod world;
 
+pub use client::Client;
 pub use record::{Excess, Outcome, Probe, Record};
 pub use report::{Report, simulate};
 pub use scenario::{Act, Algorithm, Allowed, Scenario};

@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use limiter::{Accuracy, BucketState};
 use sim::attack::finds::{Finds, SIZES};
 use sim::attack::{Attack, Effort, Family, Scale, Session, mode_of};
-use sim::clock::SECOND;
+use sim::clock::{MS, SECOND};
 use sim::search::{self, Class, Common};
+use sim::workload::Arrival;
 use sim::{Algorithm, Scenario, simulate, table};
 
 /// Time between two lines of levels in a replay, in ns.
@@ -35,7 +36,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
   rlnode-sim replay 'N=...' [--algorithm NAME]
                                               an attack, written out
 
-sizes of a search are 2, 3, 5, 7, 10 and 50; classes are fault-free, delays, large-costs and faults;
+sizes of a search are 2, 3, 5, 7, 10 and 50; classes are fault-free, delays, large-costs, faults and clients;
 classes of attacks are undisturbed and disturbed; algorithms are token-bucket, leaky-bucket, leaky-queue,
 fixed-window, sliding-window and sliding-log
 ";
@@ -204,6 +205,17 @@ fn replay(mut scenario: Scenario, say: &mut impl FnMut(&str)) -> Result<u64, Str
     for (at_ns, node, note) in &record.notes {
         let at_ms = record.scenario_ns(*at_ns) / (SECOND.cast_signed() / 1000);
         say(&format!("{at_ms} ms node {node}: {note}"));
+    }
+    for (request, outcome) in
+        record.requests.iter().zip(&record.outcomes[scenario.arrivals.len()..])
+    {
+        let Arrival { at_ns, node, key, cost } = request;
+        let answer = match (outcome.allowed, outcome.share) {
+            (true, _) => "passes".into(),
+            (false, true) => format!("share, wait {} ms", outcome.retry_ns / MS),
+            (false, false) => format!("limit, wait {} ms", outcome.retry_ns / MS),
+        };
+        say(&format!("{} ms node {node}: key {key}, cost {cost}: {answer}", at_ns / MS));
     }
     let per_unit = record.excess.first().map_or(1, |excess| i128::from(excess.per_unit.max(1)));
     for probe in &record.probes {

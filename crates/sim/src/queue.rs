@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use crate::network::Timed;
+use crate::workload::Arrival;
 
 /// Something that happens.
 #[derive(Clone, Debug)]
@@ -22,6 +23,8 @@ pub(crate) enum Event {
     Wall(Life),
     /// The time of a held check is over: its waiter.
     HoldEnds(Life, usize),
+    /// A client that waited asks.
+    Request(Arrival),
     /// The act at this place of the script.
     Act(usize),
     /// All levels of the first key are read.

@@ -17,14 +17,14 @@ pub(crate) struct Reading {
     pub(crate) untold: i64,
     /// Units that are in flight: what was given back is this node's own until it is in a batch.
     pub(crate) flying: i64,
-    /// The part of them that is only reserved.
+    /// Units that peers may know as reserved here, spent or not.
     pub(crate) reserved: i64,
     /// Batches that are not acknowledged by all.
     pub(crate) open_batches: u16,
     /// Units that may be in flight, reservations aside.
     pub(crate) allowance: i64,
-    /// A part of a unit is charged: the rest of that unit was paid by what had been given back.
-    has_split_unit: bool,
+    /// Reserved units were spent lately. Such a spend needs no allowance.
+    has_spent_reserved: bool,
 }
 
 impl Reading {
@@ -32,23 +32,24 @@ impl Reading {
     pub(crate) fn of(process: &Process, bucket: Bucket, local_ns: u64) -> Self {
         let state: BucketState = process.limiter.bucket_state(local_ns, bucket).unwrap_or_default();
         let in_flight = state.in_flight.saturating_add(state.returned);
+        let of_reservations = state.unpublished + in_flight - state.flying;
         Self {
             level: state.level,
             charge: i128::from(state.charge),
             unknown: state.unpublished.saturating_add(state.in_flight),
             untold: state.unpublished.max(0).saturating_add(in_flight),
-            flying: state.unpublished.saturating_add(in_flight),
-            reserved: i64::try_from(state.reserved).unwrap_or(i64::MAX),
+            flying: state.flying,
+            reserved: of_reservations.saturating_add_unsigned(state.reserved),
             open_batches: state.open_batches,
             allowance: state.allowance,
-            has_split_unit: (1..state.per_unit).contains(&u64::try_from(state.charge).unwrap_or(0)),
+            has_spent_reserved: of_reservations > 0,
         }
     }
 
     /// What is in flight above what may be.
     pub(crate) fn beyond_allowance(&self) -> Option<String> {
-        let flying = self.flying - self.reserved;
-        (flying > self.allowance + i64::from(self.has_split_unit))
+        let flying = self.flying;
+        (flying > self.allowance && !self.has_spent_reserved)
             .then(|| format!("has {flying} units in flight, {} may be", self.allowance))
     }
 }

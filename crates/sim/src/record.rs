@@ -9,6 +9,7 @@ use crate::clock::SECOND;
 use crate::invariants::Inspector;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
+use crate::workload::Arrival;
 
 /// What became of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,8 +20,6 @@ pub struct Outcome {
     pub at_ns: u64,
     /// It was held before.
     pub held: bool,
-    /// Its cost was reserved before.
-    pub reserved: bool,
     /// It was denied although units were left in the cluster.
     pub share: bool,
     /// How long the client was told to wait, in ns.
@@ -84,7 +83,9 @@ fn rounded_up(part: i128, of: i128) -> u64 {
 /// What a run leaves behind.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// What became of each request, in the order of the scenario's arrivals.
+    /// What clients asked, at times of the scenario.
+    pub requests: Vec<Arrival>,
+    /// What became of each of the scenario's arrivals, and then of each of those requests.
     pub outcomes: Vec<Outcome>,
     /// The node that decided it.
     pub deciders: Vec<usize>,
@@ -128,6 +129,7 @@ impl Record {
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let requests = scenario.arrivals.len();
         Self {
+            requests: Vec::new(),
             outcomes: vec![Outcome::default(); requests],
             deciders: vec![0; requests],
             waits_ns: Vec::new(),
@@ -152,6 +154,12 @@ impl Record {
     /// The time of the scenario at the true time `at_ns`; negative while the cluster forms.
     pub fn scenario_ns(&self, at_ns: u64) -> i64 {
         at_ns.cast_signed() - self.warm_up_ns.cast_signed()
+    }
+
+    pub(crate) fn requested(&mut self, request: Arrival) {
+        self.requests.push(Arrival { at_ns: request.at_ns - self.warm_up_ns, ..request });
+        self.outcomes.push(Outcome::default());
+        self.deciders.push(request.node);
     }
 
     pub(crate) fn decided(&mut self, node: usize, place: usize, asked_ns: u64, outcome: Outcome) {

@@ -61,7 +61,9 @@ pub struct Report {
 /// Numbers that the limiter refuses.
 pub fn simulate(scenario: &Scenario) -> Result<(Record, Report), String> {
     let record = World::run(scenario.clone())?;
-    let report = Report::of(scenario, &record);
+    let mut asked = scenario.clone();
+    asked.arrivals.extend(&record.requests);
+    let report = Report::of(&asked, &record);
     Ok((record, report))
 }
 

@@ -2,6 +2,7 @@
 
 use limiter::{Accuracy, Limit, Plan, PlanError, Quota, Rate, Selector, Unmatched, Window};
 
+use crate::client::Client;
 use crate::clock::{Clock, MS, SECOND, Wall};
 use crate::exact::Exact;
 use crate::network::Lines;
@@ -193,6 +194,8 @@ pub struct Scenario {
     pub script: Vec<(u64, Act)>,
     /// What is asked, in the order of time.
     pub arrivals: Vec<Arrival>,
+    /// Clients that ask until `end_ns`, each on a key of its own. Only for runs without faults.
+    pub clients: Vec<Client>,
     /// When all levels of the first key are read, in ns.
     pub probes: Vec<u64>,
     /// Millionths of dials that are made although there is a connection.
@@ -226,6 +229,7 @@ impl Scenario {
             unix_ns: MIDNIGHT_NS,
             script: Vec::new(),
             arrivals: Vec::new(),
+            clients: Vec::new(),
             probes: Vec::new(),
             extra_dials_ppm: 0,
             end_ns: 0,

@@ -2,12 +2,13 @@
 //! faults. Every run is named by the cluster's size, its class and its seed.
 #![expect(clippy::float_arithmetic, reason = "what a run is made of is drawn before it begins")]
 
+use crate::client::Client;
 use crate::clock::{MS, SECOND};
 use crate::dice::Dice;
-use crate::network::Cut;
+use crate::network::{Cut, Lines};
 use crate::report::{Report, simulate};
 use crate::scenario::{Act, Algorithm, Allowed, Scenario, everyone, halves};
-use crate::workload::{Load, Spread, Workload, seconds, to_u64};
+use crate::workload::{Arrival, Load, Spread, Workload, seconds, to_u64};
 
 /// An hour, in nanoseconds.
 const HOUR: u64 = 3_600 * SECOND;
@@ -23,11 +24,14 @@ pub enum Class {
     LargeCosts,
     /// Delays, and cuts, crashes, restarts, pauses, slow lines or full queues.
     Faults,
+    /// Nothing, but clients that want every unit and wait as they are told.
+    Clients,
 }
 
 impl Class {
     /// Every class.
-    pub const ALL: [Self; 4] = [Self::FaultFree, Self::Delays, Self::LargeCosts, Self::Faults];
+    pub const ALL: [Self; 5] =
+        [Self::FaultFree, Self::Delays, Self::LargeCosts, Self::Faults, Self::Clients];
 
     /// The word for it.
     pub fn as_str(self) -> &'static str {
@@ -36,6 +40,7 @@ impl Class {
             Self::Delays => "delays",
             Self::LargeCosts => "large-costs",
             Self::Faults => "faults",
+            Self::Clients => "clients",
         }
     }
 
@@ -123,6 +128,9 @@ fn finding(scenario: &Scenario) -> Result<Finding, String> {
 /// The scenario of a size, a class and a seed, of a token bucket.
 pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     let mut dice = Dice::new(seed).part(nodes as u64 * 16 + class as u64);
+    if class == Class::Clients {
+        return clients(nodes, &mut dice);
+    }
     let troubled = matches!(class, Class::Delays | Class::Faults);
     let (mut allowed, pace) = limit(&mut dice);
     let delay_max_us = if troubled { dice.one_of(&[1_000, 5_000, 20_000]) } else { 1_000 };
@@ -162,6 +170,24 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     // A link that flapped is not counted before it has lasted for ten seconds.
     let counted_ns = if class == Class::Faults { 14 * SECOND } else { 4 * SECOND };
     scenario.settle_ns = counted_ns + (2 * allowed.window_ns()).min(10 * SECOND);
+    scenario
+}
+
+/// One client or many, of small and large limits and costs, that may wait or not, with peers near or far.
+fn clients(nodes: usize, dice: &mut Dice) -> Scenario {
+    let burst = dice.one_of(&[1, 2, 5, 10, 20, 100, 1000]);
+    let period_ns = dice.one_of(&[SECOND, 5 * SECOND, 60 * SECOND, HOUR]);
+    let allowed = Allowed::balanced(burst, burst, period_ns).held(dice.one_of(&[0, 5, 5, 25]) * MS);
+    let mut scenario = Scenario::new(nodes, allowed, dice.word());
+    scenario.lines = Lines::even(nodes, dice.one_of(&[MS / 5, MS, MS, 15 * MS]));
+    scenario.keys = vec![0; dice.one_of(&[1, 1, 1, 4, 30])];
+    for key in 0..scenario.keys.len() {
+        let cost = if dice.below(3) == 0 { dice.between(1, burst) } else { burst.div_ceil(100) };
+        let first = Arrival { at_ns: dice.below(100 * MS), node: dice.place(nodes), key, cost };
+        scenario.clients.push(Client { first, pause_ns: dice.one_of(&[1, 10, 50]) * MS });
+    }
+    scenario.end_ns = 7 * SECOND;
+    scenario.inspect_every_ns = 100 * MS;
     scenario
 }
 

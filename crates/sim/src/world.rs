@@ -3,7 +3,10 @@
 //! Everything is single-threaded and drawn from the scenario's seed, so that a scenario replays to the
 //! same trace. What nodes do is in `drive.rs`.
 
+use std::ops::Range;
+
 use crate::ceiling;
+use crate::client::Told;
 use crate::clock::{MS, SECOND};
 use crate::dice::Dice;
 use crate::invariants::Inspector;
@@ -45,8 +48,10 @@ pub struct World {
     pub(crate) record: Record,
     pub(crate) inspector: Inspector,
     pub(crate) trace: Trace,
-    /// The next request of the workload.
-    asked: usize,
+    /// By key: what its client was told.
+    pub(crate) told: Vec<Told>,
+    /// The planned requests that are still to come, by their places. Those of clients follow them.
+    planned: Range<usize>,
 }
 
 impl World {
@@ -76,7 +81,8 @@ impl World {
             record: Record::new(&scenario),
             inspector: Inspector::new(&scenario, buckets),
             trace: Trace::default(),
-            asked: 0,
+            told: vec![Told::Nothing; scenario.keys.len()],
+            planned: 0..scenario.arrivals.len(),
             scenario,
         };
         for node in 0..world.scenario.nodes {
@@ -84,6 +90,9 @@ impl World {
         }
         for place in 0..world.scenario.script.len() {
             world.queue.push(world.scenario.script[place].0, Event::Act(place));
+        }
+        for client in &world.scenario.clients {
+            world.queue.push(client.first.at_ns, Event::Request(client.first));
         }
         for probe in world.scenario.probes.clone() {
             world.queue.push(probe, Event::Probe);
@@ -105,7 +114,7 @@ impl World {
     /// Lets everything happen up to `end_ns`.
     fn run_to(&mut self, end_ns: u64) {
         loop {
-            let asked = self.scenario.arrivals.get(self.asked).map(|arrival| arrival.at_ns);
+            let asked = self.scenario.arrivals[self.planned.clone()].first().map(|it| it.at_ns);
             let next = self.queue.next_ns();
             let at_ns = asked.into_iter().chain(next).min().unwrap_or(u64::MAX);
             if at_ns > end_ns {
@@ -114,8 +123,8 @@ impl World {
             }
             self.now_ns = at_ns;
             if asked.is_some_and(|asked| next.is_none_or(|next| asked < next)) {
-                let place = self.asked;
-                self.asked += 1;
+                let place = self.planned.start;
+                self.planned.start += 1;
                 self.arrive(place);
             } else if let Some((_, event)) = self.queue.pop() {
                 self.happen(event);
@@ -186,6 +195,7 @@ impl World {
                     self.settle(life.node);
                 }
             }
+            Event::Request(request) => self.request(request),
             Event::Act(place) => self.act(place),
             Event::Probe => self.probe(),
             Event::Inspect => {
@@ -201,7 +211,7 @@ impl World {
             Event::Delivery(timed) => self.network.node(timed.end),
             Event::Poll(life) | Event::Ping(life) | Event::Dial(life) => life.node,
             Event::Sweep(life) | Event::Wall(life) | Event::HoldEnds(life, _) => life.node,
-            Event::Act(_) | Event::Probe | Event::Inspect => return None,
+            Event::Request(_) | Event::Act(_) | Event::Probe | Event::Inspect => return None,
         };
         let until_ns = self.nodes[node].paused_until_ns;
         (until_ns > self.now_ns).then_some(until_ns)
@@ -331,7 +341,7 @@ impl World {
         let (_, act) = self.scenario.script[place];
         self.trace.note(&[3, self.now_ns, place as u64]);
         match act {
-            Act::Crash(node) => self.crash(node),
+            Act::Crash(node) => self.stop(node, false),
             Act::Pause(node, until_ns) => self.nodes[node].paused_until_ns = until_ns,
             Act::Leave(node) => self.leave(node),
             Act::Forget(node, gone) => self.forget(node, gone),
@@ -381,6 +391,7 @@ impl World {
 fn shift(scenario: &mut Scenario) {
     let by_ns = scenario.warm_up_ns;
     scenario.arrivals.iter_mut().for_each(|arrival| arrival.at_ns += by_ns);
+    scenario.clients.iter_mut().for_each(|client| client.first.at_ns += by_ns);
     scenario.probes.iter_mut().for_each(|probe| *probe += by_ns);
     for (at_ns, act) in &mut scenario.script {
         *at_ns += by_ns;

@@ -190,7 +190,7 @@ fn a_delta_that_nobody_can_have_spent_keeps_no_key_for_long() {
             spent,
             demand: 0,
             shift: 0,
-            reserved: false,
+            reserved: None,
             level: None,
             when: limiter::When::Untimed,
         };

@@ -5,9 +5,8 @@ use super::delta::{Bucket, When};
 use super::ledger::{Ledger, Row, drain};
 use super::members::Members;
 use super::motion::Motion;
-use super::reservation::{Reservation, Shadow};
+use super::reservation::Reservations;
 use super::stand::Stand;
-use crate::Wait;
 use crate::algorithm::{Count, Counter, Now};
 use crate::store::{Held, Shard, Space};
 
@@ -89,6 +88,14 @@ impl<'a> Account<'a> {
         self.ledger()?.motion_or_new(bucket, now_ns)
     }
 
+    /// Reads or changes the reservations, if the bucket has any.
+    pub(super) fn reservations<R>(
+        &mut self,
+        act: impl FnOnce(&mut Reservations) -> R,
+    ) -> Option<R> {
+        self.motion()?.reservations.as_deref_mut().map(act)
+    }
+
     /// Puts the bucket among those that the next tick carries.
     pub(crate) fn mark_dirty(&mut self) {
         let bucket = self.bucket;
@@ -100,10 +107,10 @@ impl<'a> Account<'a> {
     }
 
     /// Asks for an early flush; true if the bucket must be put among those that did. While a batch
-    /// that carries it is open, the wish waits for that batch.
+    /// that carries it is open, the wish waits for that batch, unless a reservation changed.
     pub(crate) fn ask_early(&mut self) -> bool {
         let Some(mut motion) = self.motion() else { return false };
-        if motion.opens > 0 && motion.given == 0 {
+        if motion.opens > 0 && !motion.has_news() {
             motion.is_again = true;
             return false;
         }
@@ -352,126 +359,12 @@ impl<'a> Account<'a> {
         if let Some(counter) = self.shared().counter() {
             return self.lower_count(counter, ticks, when, missing_max);
         }
-        self.follow(ticks);
         let wanted = i128::from(self.missing()) + ticks;
         let kept = wanted.clamp(0, i128::from(missing_max));
         if !self.write_missing(u64::try_from(kept).unwrap_or(u64::MAX >> 1)) {
             return Charged::Dropped;
         }
         if wanted > kept { Charged::Clipped } else { Charged::Whole }
-    }
-
-    /// Lets the reservation, if there is one, know that the common level is lowered by `ticks`.
-    fn follow(&mut self, ticks: i128) {
-        let (shared, now_ns) = (self.shared(), self.now_ns);
-        let Some(level) = shared.level() else { return };
-        if !self.shard.ledger().is_some_and(Ledger::has_shadows) {
-            return;
-        }
-        let Some(mut motion) = self.motion() else { return };
-        let (reservation, there) = motion.shadows();
-        if let Some(reservation) = reservation {
-            reservation.lowered(level, ticks, now_ns);
-        }
-        if let Some(there) = there {
-            there.lower(level, ticks, now_ns);
-        }
-    }
-
-    /// Charges `units` that this node reserves, and that are in no batch yet; false: it has reserved some
-    /// already, or there is no room.
-    pub(crate) fn reserve(&mut self, units: u64) -> bool {
-        let (shared, when, now_ns) = (self.shared(), self.when(), self.now_ns);
-        let Ok(spent) = i64::try_from(units) else { return false };
-        let Some(mut motion) = self.motion().filter(|it| it.reservation.is_none()) else {
-            return false;
-        };
-        motion.spend(shared.counter(), when, spent);
-        drop(motion);
-        let is_whole = self.shard.ledger().is_some_and(|ledger| ledger.view.is_whole());
-        let missing = (is_whole && shared.level().is_some()).then(|| self.missing());
-        self.charge(shared.ticks(units), when);
-        let bucket = self.bucket;
-        if let Some(ledger) = self.ledger() {
-            ledger.reserve(bucket, Reservation::new(units, when, missing, now_ns));
-        }
-        true
-    }
-
-    /// Whether more was spent of the group's part than there was, all that is reserved among it.
-    pub(crate) fn is_overdrawn(&self) -> bool {
-        let Some(ledger) = self.shard.ledger() else { return false };
-        let (hash, burden) = (self.bucket.hash, ledger.burden(self.bucket.hash));
-        self.shared.part(self.common_level(), &ledger.view, hash) < burden.ticks
-    }
-
-    /// What was reserved is kept for a client that is told at this moment to ask again after `wait`.
-    pub(crate) fn keep_for_client(&mut self, wait: Wait) {
-        let now_ns = self.now_ns;
-        if let Some(mut motion) = self.motion()
-            && let Some(reservation) = &mut motion.reservation
-        {
-            reservation.keep(now_ns, wait.to_ns());
-        }
-    }
-
-    /// A check waits for what was kept.
-    pub(crate) fn adopt_reserved(&mut self) {
-        if let Some(mut motion) = self.motion()
-            && let Some(reservation) = &mut motion.reservation
-        {
-            reservation.adopt();
-        }
-    }
-
-    /// What was reserved is spent.
-    pub(crate) fn keep_reserved(&mut self) {
-        let hash = self.bucket.hash;
-        self.ledger().and_then(|ledger| ledger.end_reservation(hash));
-    }
-
-    /// What was reserved is given back; gives the ticks of that.
-    pub(crate) fn release_reserved(&mut self) -> i128 {
-        let (hash, shared, now_ns) = (self.bucket.hash, self.shared(), self.now_ns);
-        let reservation = self.ledger().and_then(|ledger| ledger.end_reservation(hash));
-        let Some(reservation) = reservation else { return 0 };
-        let missing = self.missing();
-        let units = reservation.refund(shared.level(), missing, now_ns);
-        let (ticks, when) = (shared.ticks(units), reservation.when);
-        if !reservation.is_told() {
-            // Peers never hear of it.
-            if let Some(mut motion) = self.motion() {
-                motion.spend(shared.counter(), when, -reservation.units.cast_signed());
-            }
-            self.charge(-ticks, when);
-            return ticks;
-        }
-        let is_whole = self.shard.ledger().is_some_and(|ledger| ledger.view.is_whole());
-        if let Some(mut motion) = self.motion() {
-            motion.release(shared.counter(), when, units);
-        }
-        // Peers do not have this yet: what they have does not follow it.
-        let there = self.ledger().and_then(|ledger| ledger.set_there(hash, None));
-        self.charge(-ticks, when);
-        if is_whole && shared.level().is_some() {
-            let there = there.unwrap_or_else(|| Shadow::new(missing, now_ns));
-            self.ledger().and_then(|ledger| ledger.set_there(hash, Some(there)));
-        }
-        ticks
-    }
-
-    /// Peers are about to be told what was given back: see [`Motion::trim_given`].
-    pub(crate) fn trim_given(&mut self) {
-        if !self.shard.ledger().is_some_and(Ledger::has_shadows) {
-            return;
-        }
-        let (shared, missing, hash) = (self.shared(), self.missing(), self.bucket.hash);
-        if let Some(level) = shared.level()
-            && let Some(mut motion) = self.motion()
-        {
-            motion.trim_given(level, missing);
-        }
-        self.ledger().and_then(|ledger| ledger.set_there(hash, None));
     }
 
     fn lower_count(

@@ -5,7 +5,7 @@
 
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::motion::CLAIMS_PART;
-use super::stand::extra_units;
+use super::shared::extra_units;
 use crate::{Accuracy, Rate};
 
 /// What a ceiling takes for granted of a cluster and a limit.
@@ -38,9 +38,6 @@ const UNREMEMBERED: u128 = ONE * IDLE as u128 / 256 * 8 / 5 + ONE * 26 / 100;
 const FADING_NS: u128 = 1_000_000_000;
 /// Beyond so many times the fading nothing is left that could bound a share.
 const FADED: u128 = 20 * ONE;
-/// Of so many members, each may spend what is kept for a client an eighth of a unit too early: peers are
-/// told whole units, rounded.
-const MEMBERS_PER_UNIT: usize = 8;
 
 /// Units above `burst + rate * t` that the cluster lets through at most in any window of length t, as
 /// long as all its members reach each other and have room for every key, the limit is the same on
@@ -63,7 +60,7 @@ const MEMBERS_PER_UNIT: usize = 8;
 ///     held_ns: 5 * MS,
 /// };
 /// let ten = Circumstances { members: 10, ..three };
-/// assert_eq!((ceiling(&three), ceiling(&ten)), (176, 356));
+/// assert_eq!((ceiling(&three), ceiling(&ten)), (175, 354));
 /// assert_eq!(ceiling(&Circumstances { members: 1, ..three }), 0);
 /// ```
 pub fn ceiling(circumstances: &Circumstances) -> u64 {
@@ -78,20 +75,17 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
     let by_each = peers * largest_share(members, burst).max(extra);
     // What a peer spent last and this node does not know is at most so old.
     let unknown_ns = interval + 2 * acknowledged;
-    // A reservation counts where it is made, and passes or is given back up to so much later; one that was
-    // kept for a client counts anew when it is spent.
-    let (reserved_ns, kept) = match accuracy {
-        Accuracy::Balanced => {
-            (u128::from(circumstances.held_ns) + unknown_ns, members.div_ceil(MEMBERS_PER_UNIT))
-        }
-        Accuracy::Fast => (0, 0),
+    // A reservation counts where it is made, and passes or is given back up to so much later.
+    let reserved_ns = match accuracy {
+        Accuracy::Balanced => u128::from(circumstances.held_ns) + unknown_ns,
+        Accuracy::Fast => 0,
     };
     let by_shares = sum_of_shares(members, unknown_ns, acknowledged).map(|shares| {
         let level = refill(rate, 2 * unknown_ns + reserved_ns).saturating_add(burst.into());
         (level.saturating_mul(shares)).div_ceil(ONE) + peers * extra
     });
     let unknown = by_shares.map_or(by_each, |by_shares| by_shares.min(by_each));
-    let reserved = refill(rate, reserved_ns).saturating_add(kept as u128);
+    let reserved = refill(rate, reserved_ns);
     u64::try_from(unknown.saturating_add(reserved)).unwrap_or(u64::MAX)
 }
 
@@ -158,8 +152,8 @@ mod tests {
 
     #[test]
     fn two_nodes_may_have_one_share_too_many() {
-        // Nine tenths of the burst, for reservations a quarter of a second of refill, and one unit.
-        assert_eq!(ceiling(&whole(2, 1_000, 1_000)), 900 + 245 + 1);
+        // Nine tenths of the burst, and a quarter of a second of refill for reservations.
+        assert_eq!(ceiling(&whole(2, 1_000, 1_000)), 900 + 245);
         let fast = Circumstances { accuracy: Accuracy::Fast, ..whole(2, 1_000, 1_000) };
         assert_eq!(ceiling(&fast), 900);
     }
@@ -174,9 +168,9 @@ mod tests {
 
     #[test]
     fn small_buckets_are_bounded_by_what_each_may_have_in_flight() {
-        // Each of nine peers at most 41 of 50, a quarter of a second of refill, and two units.
-        assert_eq!(ceiling(&whole(10, 50, 1_000)), 9 * 41 + 245 + 2);
-        assert_eq!(ceiling(&whole(10, 1, 0)), 9 + 2);
+        // Each of nine peers at most 41 of 50, and a quarter of a second of refill.
+        assert_eq!(ceiling(&whole(10, 50, 1_000)), 9 * 41 + 245);
+        assert_eq!(ceiling(&whole(10, 1, 0)), 9);
     }
 
     #[test]
@@ -185,14 +179,14 @@ mod tests {
         // Of five at most two each, and 21 for their shares.
         assert_eq!(ceiling(&fast(5)), 9 * 2 + 21);
         let balanced = Circumstances { accuracy: Accuracy::Balanced, ..fast(10_000) };
-        let more = ceiling(&fast(10_000)) - (ceiling(&balanced) - 1 - 2);
+        let more = ceiling(&fast(10_000)) - (ceiling(&balanced) - 1);
         assert_eq!(more, 9 * 7);
     }
 
     #[test]
     fn a_slow_exchange_leaves_only_the_plain_ceiling() {
         let slow = Circumstances { sync_interval_ns: 10_000 * MS, ..whole(5, 1_000, 1) };
-        assert_eq!(ceiling(&slow), 4 * 840 + 11 + 1);
+        assert_eq!(ceiling(&slow), 4 * 840 + 11);
         let hour = Circumstances { acknowledged_within_ns: 3_600_000 * MS, ..whole(5, 1_000, 1) };
         assert!(ceiling(&hour) >= 4 * 840);
     }

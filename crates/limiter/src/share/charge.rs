@@ -5,7 +5,8 @@ use smallvec::SmallVec;
 
 use super::delta::{Bucket, When};
 use super::members::Members;
-use super::stand::{Burden, saturated};
+use super::shared::saturated;
+use super::stand::Burden;
 use crate::algorithm::{Count, Counter, Now, younger};
 
 /// Number of what is owed beside any batch: no peer has received it.
@@ -82,17 +83,23 @@ impl Charge {
     /// full. All that is owed shrinks in proportion.
     pub(crate) fn drain(&mut self, now_ns: u64, refill: u128, n: usize, size: usize) {
         self.drained_ns = self.drained_ns.max(now_ns);
-        if self.ticks <= 0 || refill == 0 {
+        let whole = i128::from(self.ticks.max(0)) + self.refunds();
+        if whole == 0 || refill == 0 {
             return;
         }
         let (n, size) = (n as u128, size as u128);
         let flow = refill.saturating_mul(n).saturating_add(u128::from(self.remainder));
         self.remainder = u64::try_from(flow % size).unwrap_or(0);
-        let before = self.ticks;
         let drained = i64::try_from(flow / size).unwrap_or(i64::MAX);
-        self.ticks = before.saturating_sub(drained).max(0);
-        self.relief = self.relief.min(self.ticks);
-        self.scale_owed(|_| true, i128::from(self.ticks), i128::from(before));
+        self.ticks -= drained.min(self.ticks.max(0));
+        self.relief = self.relief.min(self.ticks.max(0));
+        self.scale_owed(|_| true, (whole - i128::from(drained)).max(0), whole);
+    }
+
+    /// Ticks that were given back and that missing members may not know. They count in the whole by which
+    /// rows shrink: else the refill of a small charge would wipe out a large refund.
+    fn refunds(&self) -> i128 {
+        self.owed.iter().map(|owed| -i128::from(owed.ticks.min(0))).sum()
     }
 
     /// Bytes that it takes beside itself.
@@ -193,7 +200,12 @@ impl Charge {
     /// Shrinks what is owed to any of `peers` to `part`/`whole`, rounded away from zero: a peer may be
     /// told of a fraction of a tick too much, never of too little.
     pub(crate) fn shrink_owed_to(&mut self, peers: Members, part: i128, whole: i128) {
-        self.scale_owed(|owed| owed.peers.minus(peers) != owed.peers, part, whole);
+        let refunds = self.refunds();
+        self.scale_owed(
+            |owed| owed.peers.minus(peers) != owed.peers,
+            part + refunds,
+            whole + refunds,
+        );
     }
 
     /// Scales all ticks by `scale`. What was left over of the last drain, less than one, goes.
@@ -276,6 +288,17 @@ impl Charge {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_refill_of_a_small_charge_leaves_a_large_refund() {
+        let mut charge = Charge::new(Bucket { slot: 0, hash: 1 }, 0);
+        charge.add(4, 1_000);
+        charge.owe(None, (Members::only(1), 5), When::Untimed, 744);
+        charge.owe(None, (Members::only(1), 6), When::Untimed, -740);
+        charge.drain(1, 8, 1, 2);
+        charge.received(1, 6);
+        assert_eq!((charge.ticks, charge.owed_to(None, 1)[0].1), (0, -736));
+    }
 
     #[test]
     fn a_batch_is_owed_to_each_peer_once() {

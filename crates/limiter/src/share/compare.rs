@@ -1,16 +1,18 @@
 //! Levels of two nodes, compared while nothing is spent.
 
 use super::account::Account;
-use super::delta::{Bucket, Delta, StorePart};
+use super::delta::{Bucket, Delta, StorePart, When};
 use super::fleet::FleetEvent;
 use super::sync::{account, make_room};
 use crate::Limiter;
-use crate::algorithm::{Algorithm, Counter};
 
 /// A level that is full again so soon is not compared.
 const SOON_NS: u64 = 5_000_000_000;
 /// A level is read so much later than it was told, at most, as far as its refill counts.
 const LATE_NS: u64 = 100_000_000;
+/// A log tells no units that expire within this part of its period: after a heal, nodes differ about their
+/// age by up to a sixteenth.
+const EXPIRING_PART: u64 = 8;
 
 /// What may be told of a bucket.
 enum Told {
@@ -18,7 +20,7 @@ enum Told {
     Level(Delta),
     /// Not now: something is spent of it.
     Moving,
-    /// Nothing: it is full, or soon will be, or its spends have times that differ from node to node.
+    /// Nothing: it is full, or soon will be.
     Nothing,
 }
 
@@ -78,20 +80,23 @@ impl Limiter {
                 if is_moving(&mut account) {
                     return waiting.push(bucket);
                 }
-                if theirs.when != account.when() || !compares(&account.shared().algorithm) {
+                let (mine, when) = lasting_level(&mut account);
+                let is_log = matches!((when, theirs.when), (When::At { .. }, When::At { .. }));
+                if !is_log && when != theirs.when {
                     return;
                 }
                 let shared = account.shared();
                 // What was refilled here since the peer wrote, at most.
                 let late = shared.level().map_or(0, |it| it.elapsed(LATE_NS).cast_signed());
-                let above = account.level() - i128::from(level);
+                // A unit of a log that lasts there may be about to expire here.
+                let above = if is_log { account.level() } else { mine } - i128::from(level);
                 let apart = shared.ticks(1) / 2 + 2 * late;
                 if above > apart {
                     account.lower(above - late, theirs.when);
                     if let Some(fleet) = self.fleet() {
                         fleet.event(FleetEvent::Echo);
                     }
-                } else if above < -apart {
+                } else if mine - i128::from(level) < -apart {
                     waiting.push(bucket);
                 }
             });
@@ -112,14 +117,15 @@ impl Limiter {
 /// What may be told of the bucket now.
 fn told(account: &mut Account<'_>) -> Told {
     let shared = account.shared();
+    let is_short = shared.counter().is_some() && shared.refill_ns(shared.capacity()) <= SOON_NS;
     let soon = shared.level().map_or(0, |level| level.elapsed(SOON_NS));
-    if !compares(&shared.algorithm) || u128::from(account.missing()) <= soon {
+    if is_short || u128::from(account.missing()) <= soon {
         return Told::Nothing;
     }
     if is_moving(account) {
         return Told::Moving;
     }
-    let (bucket, when, level) = (account.bucket(), account.when(), account.level());
+    let (bucket, (level, when)) = (account.bucket(), lasting_level(account));
     let Ok(level) = i64::try_from(level) else { return Told::Nothing };
     let shift = shared.scale.shift;
     Told::Level(Delta {
@@ -127,20 +133,30 @@ fn told(account: &mut Account<'_>) -> Told {
         spent: 0,
         demand: 0,
         shift,
-        reserved: false,
+        reserved: None,
         level: Some(level),
         when,
     })
 }
 
-/// Whether two nodes should have the same level. Of a sliding window it depends on their wall clocks, and of a
-/// log on when they heard of a spend.
-fn compares(algorithm: &Algorithm) -> bool {
-    match algorithm {
-        Algorithm::Count(Counter::Log(_)) => false,
-        Algorithm::Count(Counter::Window(window)) => !window.is_sliding(),
-        _ => true,
-    }
+/// The level on which nodes agree whatever their clocks say, and the time at which a node counts what it lacks.
+/// Of windows only the current one counts. Of a log the units count that do not expire soon; the time is that of
+/// the oldest, so that no unit counts for longer than it should.
+fn lasting_level(account: &mut Account<'_>) -> (i128, When) {
+    let (shared, current, now) = (account.shared(), account.when(), account.now());
+    let (Some(counter), Some(count)) = (shared.counter(), account.count()) else {
+        return (account.level(), current);
+    };
+    let period_ns = shared.refill_ns(shared.capacity());
+    let mut parts = counter.parts(count, now);
+    parts.retain(|(when, _)| match *when {
+        // Older than this node's clock: nobody here knows when they expire.
+        When::At { ns: 0 } => false,
+        When::At { ns } => now.ns.saturating_sub(ns) < period_ns - period_ns / EXPIRING_PART,
+        When::Window { .. } | When::Untimed => *when == current,
+    });
+    let units = parts.iter().map(|(_, units)| units).sum();
+    (shared.full() - shared.ticks(units), parts.first().map_or(current, |(when, _)| *when))
 }
 
 /// Whether something is charged, or spent here and not known to all.

@@ -5,7 +5,7 @@
 
 use super::charge::Charge;
 use super::motion::Motion;
-use super::stand::{SharedBucket, saturated};
+use super::shared::{SharedBucket, saturated};
 use crate::algorithm::{Algorithm, Count, Now};
 
 /// `ticks` of a bucket of `from` as ticks of one of `to`, rounded up.
@@ -62,9 +62,5 @@ impl Motion {
         self.told = convert(self.told);
         self.own = convert(self.own);
         self.others = to.scale.convert(self.others, shift);
-        if let Some(reservation) = &mut self.reservation {
-            let scale = |ticks: u64| scaled(ticks.into(), from, to);
-            reservation.convert(|ticks| u64::try_from(scale(ticks)).unwrap_or(u64::MAX));
-        }
     }
 }

@@ -6,8 +6,8 @@
 //! How much that is, is said here; who keeps it for the late spends decides when they are all there.
 
 use super::account::Account;
-use super::delta::{Bucket, Delta, Sum, When};
-use super::stand::saturated;
+use super::delta::{Bucket, Delta, Sender, Sum, When};
+use super::shared::saturated;
 use super::sync::{account, make_room};
 use crate::Limiter;
 use crate::algorithm::{Counter, TokenBucket};
@@ -22,6 +22,7 @@ impl Limiter {
         &self,
         now_ns: u64,
         delta: &Delta,
+        sender: Sender,
         new: Option<i64>,
         publish: &mut Vec<Bucket>,
     ) -> u64 {
@@ -32,7 +33,7 @@ impl Limiter {
             let given = account.shared().ticks(delta.spent.min(0).unsigned_abs());
             let unfilled = self.fill(&mut account, given, delta.when, new);
             let rest = Delta { spent: delta.spent.max(0), level: None, ..*delta };
-            if self.receive_one(&mut account, &rest, None) {
+            if self.receive_one(&mut account, &rest, sender) {
                 publish.push(bucket);
             }
             unfilled

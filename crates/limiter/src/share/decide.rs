@@ -97,12 +97,8 @@ impl Limiter {
         let Some((mut account, stand)) = self.shared_at(hit, locked) else { return };
         let cost = i64::try_from(hit.cost).unwrap_or(i64::MAX);
         let shared = account.shared();
-        if op == Op::Check && stand.has_kept() {
-            // Given back and not told, the units are this node's: what is spent now are they.
-            account.release_reserved();
-            if account.motion().is_some_and(|motion| motion.has_broken_promise) {
-                self.ask_early(&mut account);
-            }
+        if op == Op::Check {
+            self.use_reservation(&mut account, stand, hit.cost);
         }
         if let Some(counter) = shared.counter()
             && matches!(op, Op::Refund | Op::Reset)

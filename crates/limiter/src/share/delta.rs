@@ -44,12 +44,21 @@ pub struct Delta {
     pub demand: u32,
     /// See `demand`.
     pub shift: u8,
-    /// A part of `spent` is only reserved: it may be given back.
-    pub reserved: bool,
+    /// Units that the sender has reserved from now on; none if that has not changed.
+    pub reserved: Option<u64>,
     /// The sender's level in ticks, where levels of two nodes compare.
     pub level: Option<i64>,
     /// Where in time `spent` belongs. What was spent in two windows is told in two deltas.
     pub when: When,
+}
+
+/// The peer that sent some deltas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    /// Its index among the members.
+    pub index: u8,
+    /// The reachable set did not change lately, so that its levels and those here compare.
+    pub is_calm: bool,
 }
 
 /// What one node owes another for one bucket: spends that the other has not heard of.
@@ -153,7 +162,7 @@ pub struct ShareCounts {
     pub share_denied: u64,
     /// Checks held for an acknowledgement.
     pub held: u64,
-    /// Reservations made, and those given back.
+    /// Reservations made, and those that ended unused before their time.
     pub reserved: u64,
     /// See `reserved`.
     pub released: u64,

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::delta::{Bucket, ShareCounts};
 use super::larger::LargerNumbers;
-use super::stand::SharedBucket;
+use super::shared::SharedBucket;
 use crate::matching::Slot;
 use crate::rule::Rule;
 use crate::{Freshness, Wait};
@@ -20,6 +20,8 @@ pub(crate) struct Fleet {
     /// Each bucket at most once, as its motion says.
     early: Mutex<Vec<Bucket>>,
     is_flush_wanted: AtomicBool,
+    /// A held check waits for the early flush that tells its reservation.
+    is_awaited: AtomicBool,
     /// Time of the next exchange.
     exchange_ns: AtomicU64,
     /// Time from which on an early flush may go.
@@ -58,6 +60,7 @@ impl Fleet {
             sync_interval_ns,
             early: Mutex::new(Vec::new()),
             is_flush_wanted: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
             exchange_ns: AtomicU64::new(0),
             early_from_ns: AtomicU64::new(0),
             round_trip_ns: AtomicU64::new(0),
@@ -78,7 +81,18 @@ impl Fleet {
 
     /// The buckets that asked for an early flush since the last call.
     pub(crate) fn take_early(&self) -> Vec<Bucket> {
+        self.is_awaited.store(false, Ordering::Relaxed);
         std::mem::take(&mut *self.early.lock())
+    }
+
+    /// A held check waits for the next early flush.
+    pub(crate) fn await_early(&self) {
+        self.is_awaited.store(true, Ordering::Relaxed);
+        self.is_flush_wanted.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_early(&self) -> bool {
@@ -104,7 +118,7 @@ impl Fleet {
     }
 
     fn until_exchange(&self, now_ns: u64) -> u64 {
-        let wait_ns = self.exchange_ns.load(Ordering::Relaxed).saturating_sub(now_ns);
+        let wait_ns = self.exchange_ns().saturating_sub(now_ns);
         if wait_ns == 0 { self.sync_interval_ns } else { wait_ns.min(self.sync_interval_ns) }
     }
 
@@ -114,6 +128,10 @@ impl Fleet {
 
     pub(crate) fn set_round_trip(&self, ns: u64) {
         self.round_trip_ns.store(ns, Ordering::Relaxed);
+    }
+
+    pub(crate) fn exchange_ns(&self) -> u64 {
+        self.exchange_ns.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_exchange(&self, at_ns: u64) {

@@ -11,7 +11,7 @@ use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 
 use super::account::Account;
-use super::stand::{SharedBucket, UNHEARD_NS};
+use super::shared::{SharedBucket, UNHEARD_NS};
 use crate::algorithm::Algorithm;
 use crate::matching::Slot;
 use crate::{Bucket, Limiter, Numbers, Plan};

@@ -9,8 +9,9 @@ use hashbrown::HashTable;
 use super::charge::Charge;
 use super::delta::Bucket;
 use super::motion::Motion;
-use super::reservation::{Reservation, Shadow};
-use super::stand::{Burden, SharedBucket};
+use super::reservation::Reservations;
+use super::shared::SharedBucket;
+use super::stand::Burden;
 use super::view::View;
 use crate::algorithm::Now;
 use crate::force::InForce;
@@ -46,10 +47,6 @@ pub(crate) struct Ledger {
     heap_bytes: usize,
     /// Time of the last look for motions at rest.
     retained_ns: u64,
-    /// Buckets of which this node has reserved something.
-    reservations: usize,
-    /// Buckets of which it gave something back, and has told nobody.
-    gifts: usize,
 }
 
 impl Ledger {
@@ -63,8 +60,6 @@ impl Ledger {
             rows_max,
             heap_bytes: 0,
             retained_ns: 0,
-            reservations: 0,
-            gifts: 0,
         }
     }
 
@@ -94,46 +89,16 @@ impl Ledger {
         self.motion(bucket.hash)
     }
 
-    /// Whether a level may follow that of some bucket.
-    pub(crate) fn has_shadows(&self) -> bool {
-        self.reservations > 0 || self.gifts > 0
+    /// The buckets of which a node may have reserved something.
+    pub(crate) fn reserved(&self) -> Vec<Bucket> {
+        let reserved = self.motions.iter().filter(|motion| motion.reservations.is_some());
+        reserved.map(|motion| motion.bucket).collect()
     }
 
-    /// The common levels change in a way that cannot be followed.
-    pub(crate) fn lose_shadows(&mut self) {
-        for motion in &mut self.motions {
-            motion.there = None;
-            if let Some(reservation) = &mut motion.reservation {
-                reservation.lose_track();
-            }
-        }
-        self.gifts = 0;
-    }
-
-    /// Peers have the level `there` of the bucket `hash` until they are told what was given back; none: they have what
-    /// this node has. Gives what was set before.
-    pub(crate) fn set_there(&mut self, hash: u64, there: Option<Shadow>) -> Option<Shadow> {
-        let before = std::mem::replace(&mut self.motion(hash)?.there, there);
-        self.gifts = self.gifts + usize::from(there.is_some()) - usize::from(before.is_some());
-        before
-    }
-
-    /// Notes what this node has reserved of `bucket`, which is in motion.
-    pub(crate) fn reserve(&mut self, bucket: Bucket, reservation: Reservation) {
-        let motion = self.motion(bucket.hash);
-        if motion.map(|mut motion| motion.reservation = Some(reservation)).is_some() {
-            self.reservations += 1;
-        }
-    }
-
-    /// Nothing is reserved of the bucket `hash` any more; gives what was.
-    pub(crate) fn end_reservation(&mut self, hash: u64) -> Option<Reservation> {
-        let mut motion = self.motion(hash)?;
-        let reservation = motion.reservation.take()?;
-        motion.has_broken_promise |= reservation.is_promised();
-        drop(motion);
-        self.reservations -= 1;
-        Some(reservation)
+    /// Ends this node's reservations. The next tick tells that: a bucket stays dirty while it has one.
+    pub(crate) fn end_reservations(&mut self) {
+        let all = self.motions.iter_mut().filter_map(|motion| motion.reservations.as_deref_mut());
+        all.for_each(Reservations::regroup);
     }
 
     /// Drops the motions with which nothing would be lost, unless it did so a moment ago.
@@ -176,8 +141,6 @@ impl Ledger {
             }
             !force.is_removed(motion.bucket.slot)
         });
-        self.reservations = self.motions.iter().filter(|it| it.reservation.is_some()).count();
-        self.gifts = self.motions.iter().filter(|it| it.there.is_some()).count();
         self.charges.retain(|charge| {
             if let Some((from, to)) = renumbered(charge.bucket) {
                 charge.convert(from, to, now);

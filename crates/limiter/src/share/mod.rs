@@ -20,7 +20,10 @@ mod larger;
 mod ledger;
 mod members;
 mod motion;
+mod presumed;
 mod reservation;
+mod reserve;
+mod shared;
 mod snapshot;
 mod split;
 mod stand;
@@ -31,13 +34,17 @@ mod wait;
 
 pub(crate) use charge::Charge;
 pub(crate) use fleet::{Fleet, FleetEvent};
+pub(crate) use hold::may_wait;
 pub(crate) use ledger::drain;
 pub(crate) use ledger::{Ledger, MEMBER_ROW_BYTES};
-pub(crate) use reservation::KEPT_NS;
-pub(crate) use stand::{Judgement, SharedBucket, Stand};
+pub(crate) use shared::SharedBucket;
+pub(crate) use stand::{Judgement, Stand};
 
-pub use delta::{Bucket, Delta, Loss, Numbers, ShareCounts, Standing, StorePart, Sum, Tail, When};
+pub use delta::{
+    Bucket, Delta, Loss, Numbers, Sender, ShareCounts, Standing, StorePart, Sum, Tail, When,
+};
 pub use members::{MEMBERS_MAX, Members, member_id, rendezvous};
+pub use presumed::Presumed;
 pub use state::BucketState;
 pub(crate) use state::{look, look_as};
 pub use view::{View, ViewMember};

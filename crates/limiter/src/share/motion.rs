@@ -3,17 +3,13 @@
 use super::delta::{Bucket, When};
 use super::demand::{Fading, IDLE, ONE, step_at};
 use super::echo::Lower;
-use super::reservation::{Reservation, Shadow, units_between};
-use super::stand::SharedBucket;
-use crate::algorithm::{Counter, TokenBucket, younger};
+use super::reservation::Reservations;
+use crate::algorithm::{Counter, younger};
 
 /// Own spends are published before a claim is acknowledged that is at least 3 in 100 of all demand.
 const CLAIM_PERCENT: u64 = 3;
 /// And before claims are that together are a sixteenth of it.
 pub(super) const CLAIMS_PART: u64 = 16;
-
-/// A peer that keeps units for a client says so once; it keeps them for about so long.
-const PROMISED_NS: u64 = 2_000_000_000;
 
 /// Most times at which one node spent of a bucket and told nobody: twice as many as can still count.
 const TIMES_MAX: usize = 2_048;
@@ -33,20 +29,8 @@ pub(crate) struct Motion {
     /// Units given back in such batches. Peers that have them may spend them already: they are not for
     /// this node to spend beside its share.
     pub(crate) returned: i64,
-    /// Units that were reserved and given back since the last batch, and since when: peers do not have them yet,
-    /// but for what they have refilled meanwhile.
-    pub(super) given: u64,
-    given_ns: u64,
-    /// The common level as peers have it until they are told of that; none where it is not known.
-    pub(super) there: Option<Shadow>,
-    /// The part of both that is only reserved.
-    pub(crate) reservation: Option<Reservation>,
-    /// Peers believe that units are kept here, and they are no longer.
-    pub(super) has_broken_promise: bool,
-    /// Units that a peer has reserved last, and the time until which it keeps them for a client that may ask it
-    /// again.
-    reserved_there: u64,
-    promised_until_ns: u64,
+    /// What nodes have reserved. Few buckets ever have any.
+    pub(super) reservations: Option<Box<Reservations>>,
     /// A peer whose level is lower.
     pub(super) lower: Option<Lower>,
     /// Units asked for, allowed or not, since the last flush.
@@ -59,8 +43,7 @@ pub(crate) struct Motion {
     pub(crate) others: u32,
     /// The part of it that was reported while own spends were in no batch.
     heard: u32,
-    /// Time of the last look, and step of the fading at it.
-    seen_ns: u64,
+    /// Step of the last fading.
     step: u32,
     /// Deltas of the bucket in batches that are not acknowledged by all.
     pub(crate) opens: u16,
@@ -80,20 +63,13 @@ impl Motion {
             times: Vec::new(),
             in_flight: 0,
             returned: 0,
-            given: 0,
-            given_ns: 0,
-            there: None,
-            reservation: None,
-            has_broken_promise: false,
-            reserved_there: 0,
-            promised_until_ns: 0,
+            reservations: None,
             lower: None,
             attempted: 0,
             told: 0,
             own: 0,
             others: 0,
             heard: 0,
-            seen_ns: now_ns,
             step: step_at(now_ns),
             opens: 0,
             is_dirty: false,
@@ -105,11 +81,14 @@ impl Motion {
     /// Bytes that it takes beside itself.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.times.capacity() * size_of::<(When, i64)>()
+            + self.reservations.as_deref().map_or(0, Reservations::bytes)
     }
 
-    /// Lets demand fade up to `now_ns`. Comes before everything that reads it.
+    /// Lets demand fade and reservations expire up to `now_ns`. Comes before everything that reads them.
     pub(crate) fn fade(&mut self, now_ns: u64) {
-        self.seen_ns = self.seen_ns.max(now_ns);
+        if let Some(reservations) = &mut self.reservations {
+            reservations.expire(now_ns);
+        }
         let step = step_at(now_ns);
         let passed = step.wrapping_sub(self.step);
         // A reading older than the last counts as no time passed.
@@ -164,38 +143,6 @@ impl Motion {
         }
     }
 
-    /// Ticks that are kept here for a client, of a bucket in which `missing` ticks are missing; and whether every
-    /// peer knows of them.
-    pub(super) fn kept(&self, shared: &SharedBucket, missing: i128) -> Option<(i128, bool)> {
-        let reservation = self.reservation.as_ref().filter(|it| it.is_kept())?;
-        let missing = u64::try_from(missing).unwrap_or(0);
-        let ticks = shared.ticks(reservation.refund(shared.level(), missing, self.seen_ns));
-        Some((ticks, reservation.is_settled()))
-    }
-
-    /// Notes that this node gave `units` back that it had reserved at `when`.
-    pub(super) fn release(&mut self, counter: Option<&Counter>, when: When, units: u64) {
-        self.spend(counter, when, -i64::try_from(units).unwrap_or(i64::MAX));
-        self.given_ns = if self.given == 0 { self.seen_ns } else { self.given_ns };
-        self.given = self.given.saturating_add(units);
-    }
-
-    /// The levels that follow the common one.
-    pub(super) fn shadows(&mut self) -> (Option<&mut Reservation>, Option<&mut Shadow>) {
-        (self.reservation.as_mut(), self.there.as_mut())
-    }
-
-    /// Peers are told of what was given back, where `missing` ticks are missing here: of that which they have refilled
-    /// meanwhile nothing is left to tell.
-    pub(super) fn trim_given(&mut self, level: &TokenBucket, missing: u64) {
-        let Some(there) = self.there else { return };
-        let left =
-            units_between(level, there.missing(level, self.seen_ns), missing).min(self.given);
-        let refilled = i64::try_from(self.given - left).unwrap_or(i64::MAX);
-        self.unpublished = self.unpublished.saturating_add(refilled);
-        self.given = left;
-    }
-
     /// What this node spent and has told nobody yet, by the times at which it was spent.
     pub(crate) fn unpublished_times(&self) -> &[(When, i64)] {
         &self.times
@@ -211,13 +158,6 @@ impl Motion {
         }
         older.drain(..dead.min(older.len()));
         older.retain(|(_, units)| *units != 0);
-        let given = i64::try_from(self.given).unwrap_or(i64::MAX);
-        if self.times.is_empty() && given > 0 && self.unpublished > -given {
-            // What was given back is told apart from what was spent since: peers may spend it, and this node no
-            // longer may beside its share.
-            self.unpublished = self.unpublished.saturating_add(given);
-            older.push((When::Untimed, -given));
-        }
         for (_, units) in &older {
             self.open(*units);
         }
@@ -238,8 +178,6 @@ impl Motion {
     /// Moves what was spent since the last batch into one, with a claim of `demand`; gives the units.
     pub(crate) fn publish(&mut self, demand: u32) -> i64 {
         let spent = std::mem::take(&mut self.unpublished);
-        self.given = 0;
-        self.has_broken_promise = false;
         self.times.clear();
         self.times.shrink_to(TIMES_KEPT);
         self.open(spent);
@@ -254,23 +192,16 @@ impl Motion {
         self.in_flight = self.in_flight.saturating_sub(spent);
         self.returned = self.returned.saturating_add(spent.min(0));
         self.opens = self.opens.saturating_sub(1);
+        if let Some(reservations) = &mut self.reservations {
+            reservations.acknowledged();
+        }
     }
 
-    /// Units spent here that peers may not know, and that are not only reserved. A reservation that
-    /// every peer has acknowledged is no longer among the units that they may not know.
+    /// Units spent here that peers may know neither as spent nor as reserved.
     pub(crate) fn flying(&self) -> i64 {
-        let unsettled = self.reservation.as_ref().filter(|it| !it.is_settled());
-        let reserved = unsettled.map_or(0, |it| i64::try_from(it.units).unwrap_or(i64::MAX));
+        let reserved = self.reservations.as_deref().map_or(0, Reservations::spent);
         let untold = self.unpublished.saturating_add(self.in_flight);
-        untold.saturating_add(self.returned).saturating_sub(reserved)
-    }
-
-    /// The same in ticks. What was given back and is not told is this node's own, but peers refill it
-    /// meanwhile.
-    pub(super) fn flying_ticks(&self, shared: &SharedBucket) -> i128 {
-        let refilled = shared.algorithm.flow(self.seen_ns.saturating_sub(self.given_ns));
-        let refilled = i128::try_from(refilled).unwrap_or(i128::MAX);
-        shared.signed_ticks(self.flying()) + refilled.min(shared.ticks(self.given))
+        untold.saturating_add(self.returned).saturating_sub_unsigned(reserved)
     }
 
     /// Units of the time `when` that were spent here and that peers may not know; none where those on
@@ -284,38 +215,21 @@ impl Motion {
         (self.opens == 0).then_some(unpublished)
     }
 
-    /// Units that a peer keeps for a client, so that they may come back.
-    pub(crate) fn promised(&self) -> u64 {
-        if self.promised_until_ns > self.seen_ns { self.reserved_there } else { 0 }
-    }
-
-    /// Takes over what a peer says of what it has reserved: at first how much it is, and again, with nothing more
-    /// spent, that it is kept for a client.
-    pub(crate) fn hear_reserved(&mut self, spent: i64, is_reserved: bool) {
-        match u64::try_from(spent) {
-            Ok(0) if is_reserved => self.promised_until_ns = self.seen_ns + PROMISED_NS,
-            Ok(units) if is_reserved => (self.reserved_there, self.promised_until_ns) = (units, 0),
-            _ => (self.reserved_there, self.promised_until_ns) = (0, 0),
-        }
-    }
-
-    /// Whether peers have to hear of what is reserved, or of that it no longer is.
-    pub(crate) fn has_news(&self) -> bool {
-        self.has_broken_promise || self.reservation.as_ref().is_some_and(Reservation::has_news)
-    }
-
-    /// Units that are only reserved.
+    /// Units that this node has reserved.
     pub(crate) fn reserved(&self) -> u64 {
-        self.reservation.as_ref().map_or(0, |it| it.units)
+        self.reservations.as_deref().and_then(Reservations::own).map_or(0, |own| own.units())
+    }
+
+    /// Whether that changed since the last batch.
+    pub(crate) fn has_news(&self) -> bool {
+        self.reservations.as_deref().is_some_and(Reservations::has_news)
     }
 
     /// Whether nothing would be lost with it.
     pub(crate) fn is_at_rest(&self) -> bool {
         self.unpublished == 0
             && self.in_flight == 0
-            && self.reservation.is_none()
-            && self.promised() == 0
-            && self.there.is_none()
+            && self.reservations.as_deref().is_none_or(Reservations::is_empty)
             && self.attempted == 0
             && self.told == 0
             && self.opens == 0

@@ -1,166 +1,219 @@
-//! A cost that is charged before it is certain that it may be spent.
+//! Units of one bucket that nodes have set aside for checks which their shares do not cover.
 //!
-//! A share says what a node may spend at once. What is above it, a large cost or one of the last units, is
-//! charged, told to every peer, and kept if the bucket still covers it when all of them have acknowledged it.
-//! Each peer tells its own spends before it acknowledges, so that two nodes never both keep the same units.
+//! A reservation changes no level. Every node that knows of it leaves its units alone, and each peer tells its
+//! own spends and reservations before it acknowledges it. So the units belong to one node once all peers have
+//! acknowledged. A node tells the spend and the end of the reservation in one delta.
 
-use super::delta::When;
-use crate::algorithm::TokenBucket;
+/// A node ends its reservation after so long: time for a client that rounds its wait up to a second.
+const LIFE_NS: u64 = 2_000_000_000;
+/// A node forgets a peer's reservation after so long. The peer has told what it spent by then, or is lost.
+const PEER_LIFE_NS: u64 = LIFE_NS + 1_000_000_000;
 
-/// Units that one check has reserved in one bucket.
-#[derive(Clone, Debug)]
-pub(crate) struct Reservation {
-    pub(crate) units: u64,
-    /// When they were reserved, where the algorithm counts.
-    pub(crate) when: When,
-    /// Acknowledgements of the bucket until every peer knows of them; none while no batch carries them.
-    settles_after: Option<u16>,
-    /// What would be missing in the common level without them; none where that is not known.
-    without: Option<Shadow>,
-    /// No check waits for them: they are kept until this time for the client that was told to ask again.
-    kept_until_ns: Option<u64>,
-    /// Peers know that they are kept.
-    is_promise_told: bool,
+/// What this node and its peers have reserved of one bucket.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reservations {
+    own: Option<Reservation>,
+    /// The own reservation changed since the last batch.
+    has_news: bool,
+    /// Units spent of own reservations. They are not in flight: a peer knows them as reserved until it knows
+    /// them as spent.
+    spent: Vec<(u64, Progress)>,
+    /// One for each peer at most.
+    of_peers: Vec<PeerReservation>,
 }
 
-/// Units are kept for so long after the time at which their client was told to ask again.
-pub(crate) const KEPT_NS: u64 = 1_500_000_000;
-
-/// The common level as it would be if something had been otherwise: without a reservation, or without what was given
-/// back. It follows everything else.
-///
-/// A full bucket takes no refill. One that is full but for a reservation does, and would hold too much when all of the
-/// reservation is given back.
+/// This node's reservation, for checks of one cost.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shadow {
-    /// Ticks missing.
-    missing: u64,
-    at_ns: u64,
+pub(super) struct Reservation {
+    pub(super) cost: u64,
+    /// One at least.
+    checks: u64,
+    progress: Progress,
+    until_ns: u64,
+    /// From this time on the demand of a peer ends it. None while a check waits for it.
+    yields_ns: Option<u64>,
 }
 
-impl Shadow {
-    pub(crate) fn new(missing: u64, now_ns: u64) -> Self {
-        Self { missing, at_ns: now_ns }
-    }
-
-    /// Ticks missing at `now_ns`.
-    pub(crate) fn missing(self, level: &TokenBucket, now_ns: u64) -> u64 {
-        let refilled = level.elapsed(now_ns.saturating_sub(self.at_ns));
-        self.missing.saturating_sub(u64::try_from(refilled).unwrap_or(u64::MAX))
-    }
-
-    /// The common level was lowered by `ticks`.
-    pub(crate) fn lower(&mut self, level: &TokenBucket, ticks: i128, now_ns: u64) {
-        let missing = (i128::from(self.missing(level, now_ns)) + ticks).max(0);
-        *self = Self::new(u64::try_from(missing).unwrap_or(u64::MAX), now_ns);
-    }
-
-    /// Makes the ticks others.
-    pub(crate) fn convert(&mut self, scale: impl Fn(u64) -> u64) {
-        self.missing = scale(self.missing);
-    }
+#[derive(Clone, Copy, Debug)]
+struct PeerReservation {
+    peer: u8,
+    units: u64,
+    until_ns: u64,
 }
 
-/// Whole units that lie between two levels. Peers are told whole units: one of which little is missing is whole, or each
-/// would cost one.
-pub(crate) fn units_between(level: &TokenBucket, missing: u64, less: u64) -> u64 {
-    let unit = level.per_unit();
-    missing.saturating_sub(less).saturating_add(unit / 8) / unit
+/// How far news has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    /// No batch carries it yet.
+    Untold,
+    /// Every peer knows it when so many more deltas of the bucket are acknowledged.
+    Told(u16),
+    /// Every peer knows it.
+    Known,
+}
+
+impl Progress {
+    fn acknowledged(&mut self) {
+        if let Self::Told(deltas) = *self {
+            *self = if deltas > 1 { Self::Told(deltas - 1) } else { Self::Known };
+        }
+    }
 }
 
 impl Reservation {
-    /// `units` of a bucket in which `missing` ticks were missing before; none: they are not to be followed.
-    pub(crate) fn new(units: u64, when: When, missing: Option<u64>, now_ns: u64) -> Self {
-        let without = missing.map(|missing| Shadow::new(missing, now_ns));
-        Self {
-            units,
-            when,
-            settles_after: None,
-            without,
-            kept_until_ns: None,
-            is_promise_told: false,
+    pub(super) fn units(&self) -> u64 {
+        self.cost * self.checks
+    }
+
+    /// Whether every peer has acknowledged it.
+    pub(super) fn is_granted(&self) -> bool {
+        self.progress == Progress::Known
+    }
+
+    /// Whether its check was denied, so that it is kept for a client that may ask again.
+    pub(super) fn is_kept(&self) -> bool {
+        self.yields_ns.is_some()
+    }
+}
+
+impl Reservations {
+    pub(super) fn own(&self) -> Option<Reservation> {
+        self.own
+    }
+
+    /// Units that all nodes have reserved.
+    pub(super) fn units(&self) -> u64 {
+        self.of_peers(|_| true).saturating_add(self.own.map_or(0, |own| own.units()))
+    }
+
+    /// Units that the peers have reserved for which `counts` holds.
+    pub(super) fn of_peers(&self, counts: impl Fn(u8) -> bool) -> u64 {
+        let counted = self.of_peers.iter().filter(|it| counts(it.peer));
+        counted.fold(0, |sum, it| sum.saturating_add(it.units))
+    }
+
+    /// Units spent here that some peer still knows as reserved.
+    pub(super) fn spent(&self) -> u64 {
+        self.spent.iter().map(|(units, _)| units).sum()
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        self.has_news
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.own.is_none() && !self.has_news && self.spent.is_empty() && self.of_peers.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.spent.capacity() * size_of::<(u64, Progress)>()
+            + self.of_peers.capacity() * size_of::<PeerReservation>()
+    }
+
+    /// Reserves `cost` for one check, in place of a reservation of another cost. False: a reservation of this
+    /// cost is told already, and cannot grow.
+    pub(super) fn reserve(&mut self, cost: u64, now_ns: u64) -> bool {
+        match self.own.as_mut().filter(|own| own.cost == cost) {
+            Some(own) if own.progress == Progress::Untold => own.checks += 1,
+            Some(_) => return false,
+            None => {
+                let (progress, until_ns) = (Progress::Untold, now_ns.saturating_add(LIFE_NS));
+                self.own =
+                    Some(Reservation { cost, checks: 1, progress, until_ns, yields_ns: None });
+            }
+        }
+        self.has_news = true;
+        true
+    }
+
+    /// Keeps the reservation for a client that was denied, against the demand of peers until `yields_ns`.
+    pub(super) fn keep(&mut self, yields_ns: u64) {
+        if let Some(own) = &mut self.own {
+            own.yields_ns = Some(yields_ns);
         }
     }
 
-    /// Whether peers have to hear of it: that it is there, and then that it is kept.
-    pub(crate) fn has_news(&self) -> bool {
-        self.settles_after.is_none() || self.is_kept() && !self.is_promise_told
+    /// A check spends `units` of what is reserved for one check.
+    pub(super) fn spend(&mut self, units: u64) {
+        match self.spent.last_mut() {
+            Some((spent, Progress::Untold)) => *spent += units,
+            _ => self.spent.push((units, Progress::Untold)),
+        }
+        self.shrink_to(self.own.map_or(0, |own| own.units() - own.cost));
     }
 
-    /// A batch carries it, the last of `opens` that are not acknowledged.
-    pub(crate) fn told(&mut self, opens: u16) {
-        self.is_promise_told = self.settles_after.is_some() && self.is_kept();
-        self.settles_after.get_or_insert(opens);
+    /// Ends the reservation of one check of `cost`; whether there was one.
+    pub(super) fn release(&mut self, cost: u64) -> bool {
+        self.own.is_some_and(|own| own.cost == cost && self.shrink_to(own.units() - cost))
     }
 
-    /// Every peer acknowledged a batch of the bucket; whether it was the one that carried this.
-    pub(crate) fn acknowledged(&mut self) -> bool {
-        let Some(left) = self.settles_after.as_mut().filter(|left| **left > 0) else {
-            return false;
-        };
-        *left -= 1;
-        *left == 0
+    /// Keeps the reservation for as many checks as `units` cover; whether that ends any.
+    pub(super) fn shrink_to(&mut self, units: u64) -> bool {
+        let Some(own) = self.own.filter(|own| own.units() > units) else { return false };
+        let checks = units / own.cost;
+        self.own = (checks > 0).then_some(Reservation { checks, ..own });
+        self.has_news = true;
+        true
     }
 
-    /// Whether a peer may know of it.
-    pub(crate) fn is_told(&self) -> bool {
-        self.settles_after.is_some()
+    /// A peer asks for the bucket: ends a reservation whose client has had its time. Whether it did.
+    pub(super) fn yield_to_peer(&mut self, now_ns: u64) -> bool {
+        let yields_ns = self.own.and_then(|own| own.yields_ns);
+        yields_ns.is_some_and(|yields_ns| now_ns >= yields_ns) && self.shrink_to(0)
     }
 
-    /// Whether every peer knows of it.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.settles_after == Some(0)
+    /// Ends the reservations whose time is over.
+    pub(super) fn expire(&mut self, now_ns: u64) {
+        if self.own.is_some_and(|own| now_ns >= own.until_ns) {
+            self.shrink_to(0);
+        }
+        self.of_peers.retain(|it| now_ns < it.until_ns);
     }
 
-    /// The check that waited is denied: what it reserved is kept for its client, who is told at `now_ns` to ask
-    /// again after `wait_ns`.
-    pub(crate) fn keep(&mut self, now_ns: u64, wait_ns: u64) {
-        self.kept_until_ns = Some(now_ns.saturating_add(wait_ns).saturating_add(KEPT_NS));
+    /// A batch tells that `spent` units were spent, and makes `opens` deltas of the bucket open. Gives the units
+    /// that are reserved, if that is news.
+    pub(super) fn publish(&mut self, spent: i64, opens: u16) -> Option<u64> {
+        if let Some((units, progress @ Progress::Untold)) = self.spent.last_mut() {
+            // A refund may have undone a part of it.
+            *units = spent.max(0).unsigned_abs().min(*units);
+            *progress = Progress::Told(opens);
+        }
+        if let Some(own) = self.own.as_mut().filter(|own| own.progress == Progress::Untold) {
+            own.progress = Progress::Told(opens);
+        }
+        std::mem::take(&mut self.has_news).then(|| self.own.map_or(0, |own| own.units()))
     }
 
-    /// A check waits for it again.
-    pub(crate) fn adopt(&mut self) {
-        self.kept_until_ns = None;
+    /// Every peer acknowledged the oldest open delta of the bucket.
+    pub(super) fn acknowledged(&mut self) {
+        if let Some(own) = &mut self.own {
+            own.progress.acknowledged();
+        }
+        self.spent.retain_mut(|(_, progress)| {
+            progress.acknowledged();
+            *progress != Progress::Known
+        });
     }
 
-    /// Whether it is kept for a client that may ask again.
-    pub(crate) fn is_kept(&self) -> bool {
-        self.kept_until_ns.is_some()
-    }
-
-    /// Whether peers believe that it is kept.
-    pub(crate) fn is_promised(&self) -> bool {
-        self.is_promise_told
-    }
-
-    /// Whether the client did not ask again in time.
-    pub(crate) fn is_over(&self, now_ns: u64) -> bool {
-        self.kept_until_ns.is_some_and(|until_ns| now_ns >= until_ns)
-    }
-
-    /// The common level was lowered by `ticks` by something else.
-    pub(crate) fn lowered(&mut self, level: &TokenBucket, ticks: i128, now_ns: u64) {
-        if let Some(without) = &mut self.without {
-            without.lower(level, ticks, now_ns);
+    /// `peer` has reserved `units` from now on.
+    pub(super) fn hear(&mut self, peer: u8, units: u64, now_ns: u64) {
+        self.take(peer);
+        if units > 0 {
+            let until_ns = now_ns.saturating_add(PEER_LIFE_NS);
+            self.of_peers.push(PeerReservation { peer, units, until_ns });
         }
     }
 
-    /// The common level became another in a way that cannot be followed.
-    pub(crate) fn lose_track(&mut self) {
-        self.without = None;
+    /// Forgets the reservation of `peer`, and gives its units.
+    pub(super) fn take(&mut self, peer: u8) -> Option<u64> {
+        let at = self.of_peers.iter().position(|it| it.peer == peer)?;
+        Some(self.of_peers.swap_remove(at).units)
     }
 
-    /// Makes the ticks of what it follows others.
-    pub(crate) fn convert(&mut self, scale: impl Fn(u64) -> u64) {
-        if let Some(without) = &mut self.without {
-            without.convert(scale);
-        }
-    }
-
-    /// Units that giving it back returns to a common level in which `missing` ticks are missing, of `per_unit`
-    /// ticks each: what it took, less what was refilled only because of it.
-    pub(crate) fn refund(&self, level: Option<&TokenBucket>, missing: u64, now_ns: u64) -> u64 {
-        let (Some(level), Some(without)) = (level, self.without) else { return self.units };
-        units_between(level, missing, without.missing(level, now_ns)).min(self.units)
+    /// The group changed: what the old one acknowledged binds nobody in the new one.
+    pub(super) fn regroup(&mut self) {
+        self.shrink_to(0);
+        self.spent.clear();
     }
 }

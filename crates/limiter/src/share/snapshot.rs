@@ -3,7 +3,7 @@
 use super::account::Account;
 use super::delta::{Bucket, Standing, StorePart, When};
 use super::ledger::Ledger;
-use super::stand::saturated;
+use super::shared::saturated;
 use super::sync::{account, make_room};
 use crate::Limiter;
 use crate::algorithm::Counter;

@@ -10,7 +10,7 @@ use super::delta::{Bucket, Loss, Sum, When};
 use super::fleet::FleetEvent;
 use super::ledger::Ledger;
 use super::members::Members;
-use super::stand::saturated;
+use super::shared::saturated;
 use super::sync::{account, make_room};
 use super::view::View;
 use crate::Limiter;
@@ -45,30 +45,28 @@ impl Limiter {
                 self.fleet().into_iter().for_each(|fleet| fleet.event(FleetEvent::RowsFull));
             }
         }
-        let mut folds = sums_of(loss.fold);
+        let mut certain = loss.fold.to_vec();
         if was_whole {
             for shard in all.shards() {
                 for motion in shard.ledger_mut().into_iter().flat_map(Ledger::motions_mut) {
                     let times = motion.unpublished_times();
-                    for (when, units) in times {
-                        add(&mut folds, (motion.bucket, *when), *units);
-                    }
+                    certain
+                        .extend(times.iter().map(|(when, units)| (motion.bucket, *when, *units)));
                     if times.is_empty() && motion.unpublished != 0 {
-                        add(&mut folds, (motion.bucket, When::Untimed), motion.unpublished);
+                        certain.push((motion.bucket, When::Untimed, motion.unpublished));
                     }
                 }
             }
         }
-        let doubtful = sums_of(loss.doubtful);
-        for place in doubtful.keys() {
-            folds.entry(*place).or_default();
-        }
-        for ((bucket, when), certain) in folds {
+        // What is doubtful came first: what was given back later may have been a part of it.
+        let folds = sums_of(loss.doubtful.iter().chain(&certain));
+        let certain = sums_of(&certain);
+        for ((bucket, when), units) in folds {
             let peers = lost.get(&bucket).copied().unwrap_or_default();
-            let units = certain + doubtful.get(&(bucket, when)).copied().unwrap_or(0);
+            let certain = certain.get(&(bucket, when)).copied().unwrap_or(0);
             self.with_account(&mut all, bucket, |account| match account.shared().counter() {
                 None => fold(account, (certain, units), n, size, peers),
-                Some(counter) => fold_count(account, counter, units.max(certain), when),
+                Some(counter) => fold_count(account, counter, units, when),
             });
         }
         set_view(&mut all, loss.view);
@@ -296,10 +294,7 @@ fn fold(
     size: i128,
     peers: Members,
 ) {
-    // Where more was given back than spent nothing is moved: the others may know of it too, and would
-    // have their part of it beside the whole of it here.
-    let units = units.max(certain);
-    if units <= 0 {
+    if units == 0 {
         return;
     }
     let shared = account.shared();
@@ -335,29 +330,23 @@ fn fold_count(account: &mut Account<'_>, counter: &Counter, units: i128, when: W
     }
 }
 
-/// Units that lost members may not know, by bucket and time.
-type Unknown = HashMap<(Bucket, When), i128>;
-
-fn sums_of(list: &[(Bucket, When, i64)]) -> Unknown {
+/// Adds up units that lost members may not know, by bucket and time, in the order of `list`. No sum falls below
+/// zero: a refund of spends that the lost know fills their part too, and makes up for no later spend.
+fn sums_of<'l>(
+    list: impl IntoIterator<Item = &'l (Bucket, When, i64)>,
+) -> HashMap<(Bucket, When), i128> {
     let mut sums = HashMap::new();
     for (bucket, when, units) in list {
-        add(&mut sums, (*bucket, *when), *units);
+        let sum = sums.entry((*bucket, *when)).or_default();
+        *sum = i128::max(*sum + i128::from(*units), 0);
     }
     sums
-}
-
-/// Adds `units`, which came after those before. What is given back of spends that the lost know is theirs to fill
-/// too, and makes up for nothing that they do not know.
-fn add(sums: &mut Unknown, place: (Bucket, When), units: i64) {
-    let sum = sums.entry(place).or_default();
-    *sum = (*sum + i128::from(units)).max(0);
 }
 
 fn set_view(all: &mut LockedAll<'_>, view: &View) {
     let view = Arc::new(view.clone());
     for ledger in all.shards().filter_map(Shard::ledger_mut) {
         ledger.view = Arc::clone(&view);
-        // What was charged moves between the common level and the charges: nothing follows that.
-        ledger.lose_shadows();
+        ledger.end_reservations();
     }
 }

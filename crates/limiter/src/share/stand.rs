@@ -1,187 +1,15 @@
 //! Where a bucket stands for this node: what its group may still spend, and how much of that this
 //! node may have in flight.
 
-use super::demand::{IDLE, Scale, Share};
-use super::larger::LargerUnits;
-use super::members::MEMBERS_MAX;
+use super::demand::{IDLE, Share};
 use super::motion::Motion;
+use super::reservation::{Reservation, Reservations};
+use super::shared::{SLACK, SharedBucket, TRUST, TRUST_FAST};
 use super::view::View;
-use crate::algorithm::{Algorithm, Counter, TokenBucket};
-use crate::{Accuracy, Rate, Wait};
+use crate::{Accuracy, Wait};
 
-/// Units that the first in the bucket's order may have in flight however small its share is.
-const SLACK: u64 = 1;
-/// Units that it may have in flight of a bucket that nobody else asks for.
-const TRUST: u64 = 1;
-/// The same on every node, for a limit whose accuracy is `fast`.
-const TRUST_FAST: u64 = 8;
-/// See [`SharedBucket::hidden_max`].
-const HIDDEN_PART: u64 = 8;
-const HIDDEN_NS: u64 = 20_000_000;
-/// See [`SharedBucket::brisk_intervals`].
-const BRISK_INTERVALS: i128 = 30;
 /// An early flush is asked for when a quarter of the allowance is not published.
 const FLUSH_PART: i128 = 4;
-
-/// A rule as far as shares are concerned.
-#[derive(Clone, Debug)]
-pub(crate) struct SharedBucket {
-    pub(crate) algorithm: Algorithm,
-    pub(crate) scale: Scale,
-    pub(crate) accuracy: Accuracy,
-    /// Capacity, in units.
-    capacity: u64,
-    /// Ticks in a unit.
-    per_unit: u64,
-    /// What a member can spend by larger numbers than these.
-    pub(crate) larger: LargerUnits,
-}
-
-impl SharedBucket {
-    pub(crate) fn new(algorithm: Algorithm, accuracy: Accuracy) -> Self {
-        let Rate { count, period_ns } = algorithm.rate();
-        let (capacity, per_unit) = (algorithm.capacity(), algorithm.per_unit());
-        let scale = Scale::new(count, period_ns.max(1));
-        let larger = LargerUnits::default();
-        Self { algorithm, scale, accuracy, capacity, per_unit, larger }
-    }
-
-    /// The bucket that it is, if its algorithm keeps a level.
-    pub(crate) fn level(&self) -> Option<&TokenBucket> {
-        match &self.algorithm {
-            Algorithm::Level(bucket) => Some(bucket),
-            Algorithm::Count(_) => None,
-        }
-    }
-
-    /// How it counts, if its algorithm does.
-    pub(crate) fn counter(&self) -> Option<&Counter> {
-        match &self.algorithm {
-            Algorithm::Level(_) => None,
-            Algorithm::Count(counter) => Some(counter),
-        }
-    }
-
-    /// Capacity, in units.
-    pub(crate) fn capacity(&self) -> u64 {
-        self.capacity
-    }
-
-    /// The most units that one debit can charge: to the deepest debt that debits may make.
-    pub(crate) fn debit_max(&self) -> u64 {
-        self.capacity.saturating_mul(2)
-    }
-
-    /// Ticks in a unit.
-    pub(crate) fn per_unit(&self) -> u64 {
-        self.per_unit
-    }
-
-    /// Whether an empty bucket takes longer than `ns` to fill.
-    pub(crate) fn is_slower_than(&self, ns: u64) -> bool {
-        u128::try_from(self.full()).is_ok_and(|full| self.algorithm.flow(ns) < full)
-    }
-
-    /// Whether nothing comes back before all does.
-    fn is_fixed(&self) -> bool {
-        matches!(&self.algorithm, Algorithm::Count(Counter::Window(window)) if !window.is_sliding())
-    }
-
-    /// A bucket whose units come back within so many intervals is worth its messages however low it is.
-    /// What a level keeps because it lies with a node that does not need it is there later; in a window or
-    /// a log it is lost when its time is over, so that more of them are.
-    fn brisk_intervals(&self) -> i128 {
-        match &self.algorithm {
-            Algorithm::Level(_) => 3,
-            Algorithm::Count(_) => BRISK_INTERVALS,
-        }
-    }
-
-    /// Ticks of all units.
-    pub(crate) fn full(&self) -> i128 {
-        self.ticks(self.capacity)
-    }
-
-    /// Ticks of `units`.
-    pub(crate) fn ticks(&self, units: u64) -> i128 {
-        i128::from(units) * i128::from(self.per_unit)
-    }
-
-    /// Ticks of `units`, which may be negative.
-    pub(crate) fn signed_ticks(&self, units: i64) -> i128 {
-        i128::from(units) * i128::from(self.per_unit)
-    }
-
-    /// Whether a check may wait for an acknowledgement.
-    pub(crate) fn may_wait(&self) -> bool {
-        self.accuracy == Accuracy::Balanced
-    }
-
-    /// The most that may be missing in one bucket on `size` members, in ticks: twice what all of them
-    /// can have in flight at once, and what they spend of the refill until they hear of each other, so
-    /// that nothing is cut that honest members spend, by the largest numbers that any of them has.
-    pub(crate) fn missing_max(&self, size: usize) -> u64 {
-        let each = self.capacity.max(extra_units(self.accuracy, self.capacity));
-        let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
-        let ticks = ticks_of(each).saturating_add(self.algorithm.flow(UNHEARD_NS));
-        let ticks = match self.larger.get() {
-            0 => ticks,
-            larger => ticks.max(ticks_of(larger)),
-        };
-        u64::try_from(ticks).map_or(MISSING_TICKS_MAX, |ticks| ticks.min(MISSING_TICKS_MAX))
-    }
-
-    /// The units of `ticks` that may be added where `missing` ticks are missing of at most `missing_max`.
-    pub(super) fn within(&self, ticks: i128, missing_max: u64, missing: i64) -> i64 {
-        let room = (i128::from(missing_max) - i128::from(missing)).max(0);
-        saturated(ticks.min(room) / i128::from(self.per_unit))
-    }
-
-    /// The most units of one bucket that a batch of an honest member names: twice what it can have in
-    /// flight, for debits and a reservation, by the largest numbers that any member has.
-    pub(crate) fn spent_max(&self) -> u64 {
-        let units = self.capacity.max(extra_units(self.accuracy, u64::MAX) * MEMBERS_MAX as u64);
-        let units = units.max(self.larger.get());
-        units.saturating_mul(2).min(MISSING_TICKS_MAX / self.per_unit)
-    }
-
-    /// Units that one of `n` nodes may spend and not tell while it acknowledges what others spend.
-    pub(super) fn hidden_max(&self, n: usize) -> i64 {
-        let refilled = self.algorithm.flow(HIDDEN_NS) / u128::from(self.per_unit.max(1));
-        let part = (self.capacity / HIDDEN_PART).max(u64::try_from(refilled).unwrap_or(u64::MAX));
-        i64::try_from(part / n as u64).unwrap_or(i64::MAX).max(1)
-    }
-
-    /// The ticks of `level` that belong to the group of `view`.
-    pub(crate) fn part(&self, level: i128, view: &View, hash: u64) -> i128 {
-        if view.is_whole() {
-            return level;
-        }
-        match u64::try_from(level / i128::from(self.per_unit)) {
-            Ok(units) if level > 0 => self.ticks(view.part(units, hash)),
-            _ => (level * view.reach() as i128).div_euclid(view.size() as i128),
-        }
-    }
-}
-
-/// Units of a bucket of `burst` that a node may have in flight however small its share is.
-pub(super) fn extra_units(accuracy: Accuracy, burst: u64) -> u64 {
-    let trust = match accuracy {
-        Accuracy::Balanced => TRUST,
-        Accuracy::Fast => TRUST_FAST,
-    };
-    SLACK.max(trust.min(burst / 2))
-}
-
-/// Longest time between two exchanges that a cluster may be set to, in nanoseconds.
-pub(super) const UNHEARD_NS: u64 = 10_000_000_000;
-/// So that a debt lies less than 2^63 ticks ahead, where wrapping differences are unambiguous.
-const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;
-
-/// `ticks`, or the nearest number of 64 bits.
-pub(crate) fn saturated(ticks: i128) -> i64 {
-    i64::try_from(ticks).unwrap_or(if ticks < 0 { i64::MIN } else { i64::MAX })
-}
 
 /// What is charged to a bucket and not in its common level.
 #[derive(Clone, Copy, Debug, Default)]
@@ -211,14 +39,12 @@ pub(crate) struct Stand {
     is_stocked: bool,
     /// Waiting for an acknowledgement may help.
     may_hold: bool,
-    /// A whole unit is left, and none is this node's to have in flight, nor will be soon.
-    may_claim: bool,
-    /// The part of `available` that is kept here for a client.
-    kept: i128,
-    /// What is kept here for a client, and not every peer knows yet.
-    pending: i128,
-    /// What a peer keeps for a client, and may give back.
-    promised: i128,
+    /// A single unit needs a reservation: an acknowledgement alone may not give it to this node.
+    is_scarce: bool,
+    /// The part of `available` that this node and its peers have reserved.
+    reserved: i128,
+    /// The reservation of this node.
+    reservation: Option<Reservation>,
     n: usize,
     size: usize,
 }
@@ -247,7 +73,7 @@ impl Stand {
         sync_interval_ns: u64,
     ) -> Self {
         let (n, size) = (view.reach(), view.size());
-        let unit = i128::from(shared.per_unit);
+        let unit = i128::from(shared.per_unit());
         let cap = shared.part(shared.full(), view, hash);
         // What was given back, and members that are missing do not know, is this group's in part.
         let (level, burden) = match burden.ticks < 0 {
@@ -255,59 +81,29 @@ impl Stand {
             false => (level, burden),
         };
         let available = shared.part(level, view, hash) - burden.ticks;
-        let flying = motion.map_or(0, |motion| motion.flying_ticks(shared));
+        let flying = motion.map_or(0, |motion| shared.signed_ticks(motion.flying()));
         let (own, others) = motion.map_or((0, 0), |motion| (motion.own, motion.others));
+        let reservations = motion.and_then(|motion| motion.reservations.as_deref());
+        let reserved =
+            reservations.map_or(0, |it| shared.ticks(it.units().min(shared.debit_max())));
         // The level as peers can know it.
         let seen = (available + flying).min(cap);
-        let (slack, trust) = match shared.accuracy {
-            Accuracy::Fast => (SLACK, TRUST_FAST),
-            Accuracy::Balanced => {
-                let is_plenty = seen >= n as i128 * unit;
-                let is_first = is_plenty || i128::from(view.rank(hash)) < seen.div_euclid(unit);
-                if is_first { (SLACK, TRUST) } else { (0, 0) }
-            }
-        };
-        let mut allowance = if n == 1 {
+        let allowance = match n {
             // Nobody else spends of this group's part.
-            available + flying
-        } else {
-            let share = if seen > 0 { Share::new(n, own, others).of(seen) } else { seen };
-            // With fewer than two units for each node, those that the first in the order may have are nearly all.
-            let is_few =
-                shared.accuracy == Accuracy::Balanced && shared.full() < 2 * n as i128 * unit;
-            let share = if is_few { share.min(0) } else { share };
-            share.max((i128::from(slack) * unit).min(seen))
+            1 => available + flying,
+            _ => allowance(shared, seen - reserved, (own, others), view, hash),
         };
-        if others < IDLE {
-            allowance = allowance.max((i128::from(trust) * unit).min(seen / 2));
-        }
-        // What is kept for a client is this node's alone once every peer knows of it.
-        let kept = motion.and_then(|motion| motion.kept(shared, shared.full() - level));
-        let (kept, pending) = match kept {
-            Some((ticks, true)) => (ticks, 0),
-            Some((ticks, false)) => (0, ticks),
-            None => (0, 0),
-        };
-        let available = (available + kept).min(cap);
-        allowance += kept;
-        let interval =
-            i128::try_from(shared.algorithm.flow(sync_interval_ns)).unwrap_or(i128::MAX >> 16);
-        // More than one and a half intervals of the group's refill.
-        let is_rich = 2 * size as i128 * seen > 3 * n as i128 * interval;
-        let is_small = shared.full() < shared.brisk_intervals() * interval;
+        let interval = shared.flow(sync_interval_ns);
+        // More than one and a half intervals of the group's refill. What a fixed window has left comes back
+        // in no other way than by being told.
+        let is_rich = 2 * size as i128 * seen > 3 * n as i128 * interval || shared.is_fixed();
+        let is_stocked = is_rich || shared.full() < shared.brisk_intervals() * interval;
         let is_modest = own < shared.scale.fair(n) / 2;
-        // What a fixed window has left comes back in no other way than by being told.
-        let is_stocked = is_small || is_rich || shared.is_fixed();
-        // Where units come back fast the next is here before an exchange is worth it, unless the whole bucket
-        // has fewer than there are nodes: then some of them would never have one.
-        let is_scarce = shared.full() < n as i128 * unit;
-        let is_worth_it = is_rich || shared.counter().is_some() || is_scarce;
-        let may_claim = allowance < unit && is_worth_it;
-        let is_rich = is_rich || shared.is_fixed();
-        let may_hold = n > 1
-            && is_stocked
-            && shared.accuracy == Accuracy::Balanced
-            && (is_modest || (flying > 0 && is_rich));
+        let is_shared = n > 1 && shared.may_wait();
+        let may_hold = is_shared && is_stocked && (is_modest || (flying > 0 && is_rich));
+        // A level that refills a unit for every node in one interval is worth no messages.
+        let is_slow = shared.level().is_none() || interval < size as i128 * unit;
+        let is_low = available - reserved < n as i128 * unit;
         Self {
             level,
             burden,
@@ -317,10 +113,9 @@ impl Stand {
             flying,
             is_stocked,
             may_hold,
-            may_claim,
-            kept,
-            pending,
-            promised: motion.map_or(0, |motion| shared.ticks(motion.promised())),
+            is_scarce: is_shared && (is_small(shared, n) || (is_low && is_slow)),
+            reserved,
+            reservation: reservations.and_then(Reservations::own),
             n,
             size,
         }
@@ -359,29 +154,46 @@ impl Stand {
             flying: 0,
             is_stocked: false,
             may_hold: false,
-            may_claim: false,
-            kept: 0,
-            pending: 0,
-            promised: 0,
+            is_scarce: false,
+            reserved: 0,
+            reservation: None,
             n: 1,
             size: 1,
         }
     }
 
-    /// Whether the whole bucket has fewer units than there are nodes.
-    pub(crate) fn is_scarce(&self, shared: &SharedBucket) -> bool {
-        shared.capacity < self.n as u64
-    }
-
-    /// Whether `cost` ticks may be spent.
-    pub(crate) fn judge(&self, cost: i128) -> Judgement {
+    /// Whether `units` may be spent.
+    pub(crate) fn judge(&self, shared: &SharedBucket, units: u64) -> Judgement {
+        let cost = shared.ticks(units);
         if !self.covers(cost) {
             Judgement::Limit
-        } else if self.flying + cost <= self.allowance {
+        } else if self.fits_share(cost) || self.fits_reservation(shared, units) {
             Judgement::Fits
         } else {
             Judgement::Share
         }
+    }
+
+    fn fits_share(&self, cost: i128) -> bool {
+        self.has_free(cost) && self.flying + cost <= self.allowance
+    }
+
+    /// Whether a check of `units` spends this node's reservation. A smaller check does so only if it has to, and
+    /// no check waits for the units.
+    pub(super) fn fits_reservation(&self, shared: &SharedBucket, units: u64) -> bool {
+        let Some(own) = self.reservation.filter(Reservation::is_granted) else { return false };
+        let cost = shared.ticks(units);
+        let is_spare = own.is_kept() && (1..own.cost).contains(&units) && !self.fits_share(cost);
+        (units == own.cost || is_spare) && self.has_free(cost - shared.ticks(own.units()))
+    }
+
+    pub(super) fn has_reservation(&self) -> bool {
+        self.reservation.is_some()
+    }
+
+    /// Whether the group has `cost` ticks that no node has reserved.
+    pub(super) fn has_free(&self, cost: i128) -> bool {
+        self.available - self.reserved >= cost
     }
 
     /// Whether the group has `cost` ticks, whoever of it may spend them.
@@ -394,10 +206,31 @@ impl Stand {
         self.may_hold
     }
 
-    /// Whether a cost of `units` may be reserved where the share is too small: one that may be above any
-    /// share, and one of the last units.
-    pub(crate) fn may_reserve(&self, units: u64) -> bool {
-        self.n > 1 && (units > 1 || self.may_claim)
+    /// Whether a check of `units` that its share refuses can have a reservation, or wait for the one that is
+    /// there. A larger cost takes the place of one that no check waits for.
+    pub(super) fn may_reserve(&self, shared: &SharedBucket, units: u64) -> bool {
+        let cost = shared.ticks(units);
+        let is_needed = self.n > 1 && (units > 1 || (units == 1 && self.is_scarce));
+        match self.reservation {
+            None => is_needed && self.has_free(cost),
+            Some(own) if own.cost == units => true,
+            Some(own) => {
+                own.is_kept() && own.cost < units && self.has_free(cost - shared.ticks(own.units()))
+            }
+        }
+    }
+
+    /// Time until every node may have a unit in flight, where the last units are not reserved.
+    pub(crate) fn shared_after(&self, shared: &SharedBucket) -> Wait {
+        if self.is_scarce || !shared.may_wait() {
+            return Wait::ZERO;
+        }
+        wait(shared, shared.ticks(self.n as u64) - self.available)
+    }
+
+    /// Whether an exchange before the next tick is worth its messages.
+    pub(super) fn is_stocked(&self) -> bool {
+        self.is_stocked
     }
 
     /// Whether an early flush is wanted when `unpublished` ticks are in no batch yet, or when a check
@@ -405,21 +238,6 @@ impl Stand {
     pub(crate) fn wants_flush(&self, unpublished: i128, is_short: bool) -> bool {
         self.is_stocked
             && (is_short || (unpublished > 0 && unpublished * FLUSH_PART >= self.allowance))
-    }
-
-    /// Whether units are among those that may be spent that this node kept for a client.
-    pub(crate) fn has_kept(&self) -> bool {
-        self.kept > 0
-    }
-
-    /// Whether the group has `cost` ticks, or will have them when peers know what this node keeps.
-    pub(crate) fn will_cover(&self, cost: i128) -> bool {
-        self.available + self.pending >= cost
-    }
-
-    /// Whether `cost` ticks would be there if what is kept here or on a peer were given back.
-    pub(crate) fn may_cover(&self, cost: i128) -> bool {
-        self.available + self.pending + self.promised >= cost
     }
 
     /// `ticks` were charged.
@@ -432,26 +250,21 @@ impl Stand {
         }
     }
 
-    /// Whether more was spent than there was.
-    pub(crate) fn is_overdrawn(&self) -> bool {
-        self.available < 0
-    }
-
     /// Whole units that this node may have in flight.
     pub(crate) fn allowance_units(&self, shared: &SharedBucket) -> i64 {
-        let units = self.allowance.div_euclid(i128::from(shared.per_unit));
+        let units = self.allowance.div_euclid(i128::from(shared.per_unit()));
         i64::try_from(units).unwrap_or(i64::MAX)
     }
 
     /// Whole units of the capacity that belong to the group.
     pub(crate) fn part_units(&self, shared: &SharedBucket) -> u64 {
-        u64::try_from(self.cap / i128::from(shared.per_unit)).unwrap_or(u64::MAX)
+        u64::try_from(self.cap / i128::from(shared.per_unit())).unwrap_or(u64::MAX)
     }
 
     /// Whole units that the group may still spend.
     pub(crate) fn remaining(&self, shared: &SharedBucket) -> u64 {
-        let units = self.available.max(0) / i128::from(shared.per_unit);
-        u64::try_from(units).map_or(shared.capacity, |units| units.min(shared.capacity))
+        let units = self.available.max(0) / i128::from(shared.per_unit());
+        u64::try_from(units).map_or(shared.capacity(), |units| units.min(shared.capacity()))
     }
 
     /// Time until the bucket is as if untouched.
@@ -488,7 +301,7 @@ impl Stand {
         let full = shared.full();
         // The part must cover the cost and what was charged.
         let covered = (wanted + self.burden.ticks).max(0);
-        let unit = i128::from(shared.per_unit);
+        let unit = i128::from(shared.per_unit());
         let units = u64::try_from((covered + unit - 1) / unit).unwrap_or(u64::MAX);
         let level = i128::try_from(view.whole_of(units, hash)).unwrap_or(i128::MAX);
         let ticks = match level.checked_mul(unit) {
@@ -505,6 +318,42 @@ impl Stand {
         let flow = charge.max(0) * size - i128::from(self.burden.remainder);
         (flow.max(0) + n - 1) / n
     }
+}
+
+/// Ticks that one of several nodes may have in flight of the `free` ticks that no node has reserved, by its own
+/// demand and that of the others.
+fn allowance(
+    shared: &SharedBucket,
+    free: i128,
+    (own, others): (u32, u32),
+    view: &View,
+    hash: u64,
+) -> i128 {
+    if free <= 0 {
+        return free;
+    }
+    let (n, unit) = (view.reach(), i128::from(shared.per_unit()));
+    let is_first = || free >= n as i128 * unit || i128::from(view.rank(hash)) < free / unit;
+    let (slack, trust) = match shared.accuracy {
+        Accuracy::Fast => (SLACK, TRUST_FAST),
+        Accuracy::Balanced if is_first() => (SLACK, TRUST),
+        Accuracy::Balanced => (0, 0),
+    };
+    let share = Share::new(n, own, others).of(free);
+    let share = match shared.accuracy {
+        Accuracy::Fast => share,
+        // Of a small limit, the units of the first nodes in the order are nearly all that there is.
+        Accuracy::Balanced if is_small(shared, n) => 0,
+        // A crash forgets what is in flight, and a cut hides it.
+        Accuracy::Balanced => share.min(shared.full() / 2),
+    };
+    let trusted = if others < IDLE { shared.ticks(trust).min(free / 2) } else { 0 };
+    share.max(shared.ticks(slack).min(free)).max(trusted)
+}
+
+/// Whether the limit has fewer than two units for each of `n` nodes.
+fn is_small(shared: &SharedBucket, n: usize) -> bool {
+    shared.capacity() < 2 * n as u64
 }
 
 fn wait(shared: &SharedBucket, ticks: i128) -> Wait {

@@ -6,7 +6,8 @@ use super::fleet::Fleet;
 use super::ledger::Ledger;
 use super::ledger::refill;
 use super::motion::Motion;
-use super::stand::{Burden, SharedBucket, Stand};
+use super::shared::SharedBucket;
+use super::stand::{Burden, Stand};
 use crate::Limiter;
 use crate::store::Shard;
 
@@ -25,9 +26,9 @@ pub struct BucketState {
     pub in_flight: i64,
     /// Units given back in such batches: part of `in_flight`, where they count below 0.
     pub returned: i64,
-    /// The part of both that is only reserved.
+    /// Units that this node has reserved. They are still in the level.
     pub reserved: u64,
-    /// Units spent here that peers may not know, and that are not only reserved: what `allowance` bounds.
+    /// Units spent here that peers may know neither as spent nor as reserved: what `allowance` bounds.
     pub flying: i64,
     /// Deltas of the bucket in batches that are not acknowledged by all.
     pub open_batches: u16,

@@ -2,11 +2,10 @@
 //! was acknowledged.
 
 use super::account::{Account, Charged};
-use super::delta::{Bucket, Delta, ShareCounts, StorePart, When};
+use super::delta::{Bucket, Delta, Sender, ShareCounts, StorePart, When};
 use super::fleet::FleetEvent;
 use super::members::Members;
-use super::reservation::Reservation;
-use super::stand::saturated;
+use super::shared::saturated;
 use crate::algorithm::{Algorithm, Counter};
 use crate::store::Shard;
 use crate::{Freshness, Limiter, Plan};
@@ -84,6 +83,11 @@ impl Limiter {
         self.fleet().is_some_and(super::Fleet::has_early)
     }
 
+    /// Whether a held check waits for that flush to tell its reservation.
+    pub fn is_early_awaited(&self) -> bool {
+        self.fleet().is_some_and(super::Fleet::is_awaited)
+    }
+
     /// Whether an early flush became wanted since the last call: whoever decides asks, and wakes the
     /// one who exchanges.
     pub fn flush_wanted(&self) -> bool {
@@ -109,13 +113,12 @@ impl Limiter {
     }
 
     /// Takes over what a peer has let through. Appends to `publish` the buckets whose own spends must
-    /// be in a batch before this one is acknowledged: else both nodes could use one share. `calm` is the
-    /// index of the peer while its levels and those here compare: the reachable set is calm.
+    /// be in a batch before this one is acknowledged: else both nodes could use one share.
     pub fn receive(
         &self,
         now_ns: u64,
         deltas: &[Delta],
-        calm: Option<u8>,
+        sender: Sender,
         publish: &mut Vec<Bucket>,
     ) {
         let force = self.steady();
@@ -123,7 +126,7 @@ impl Limiter {
             let is_urgent = self.store().with(delta.bucket.hash, now_ns, &force, |shard, now| {
                 make_room(&force, shard, delta.bucket, delta.spent, now);
                 account(&force, shard, delta.bucket, now)
-                    .is_some_and(|mut account| self.receive_one(&mut account, delta, calm))
+                    .is_some_and(|mut account| self.receive_one(&mut account, delta, sender))
             });
             if is_urgent {
                 publish.push(delta.bucket);
@@ -145,12 +148,8 @@ impl Limiter {
                     if motion.opens == 0 { motion.told } else { delta.demand.min(motion.told) };
                 motion.told -= known;
                 motion.own = motion.own.saturating_add(known);
-                let is_told = motion.reservation.as_mut().is_some_and(Reservation::acknowledged);
                 let asks = motion.opens == 0 && std::mem::take(&mut motion.is_again);
                 drop(motion);
-                if is_told {
-                    self.settle_kept(&mut account);
-                }
                 if asks {
                     self.ask_early(&mut account);
                 }
@@ -164,6 +163,11 @@ impl Limiter {
         if let Some(fleet) = self.fleet() {
             fleet.set_exchange(at_ns);
         }
+    }
+
+    /// What [`Limiter::set_exchange`] set last; none on a node alone.
+    pub fn exchange_ns(&self) -> Option<u64> {
+        self.fleet().map(super::Fleet::exchange_ns)
     }
 
     /// Time from which on an early flush may go: what a client is told to wait for whose units are kept.
@@ -252,7 +256,10 @@ impl Limiter {
         out: &mut Vec<Delta>,
     ) {
         let is_calm = flush == Flush::Tick { is_calm: true };
-        self.end_kept(account);
+        if account.motion().is_some_and(|motion| motion.reserved() > 0) {
+            // The next tick looks whether it has expired.
+            account.mark_dirty();
+        }
         let shared = account.shared();
         // Nodes hear of a log's spends a little later than they happened: their levels do not compare.
         let compares = is_calm && !matches!(&shared.algorithm, Algorithm::Count(Counter::Log(_)));
@@ -267,19 +274,16 @@ impl Limiter {
             // Another flush has carried it since it asked.
             return;
         }
-        let has_given = motion.given > 0;
-        if motion.opens >= OPENS_MAX || (motion.opens > 0 && !is_forced && !has_given) {
+        if motion.opens >= OPENS_MAX || (motion.opens > 0 && !is_forced && !motion.has_news()) {
             motion.is_again |= was_early;
             drop(motion);
             account.mark_dirty();
             return;
         }
-        drop(motion);
-        account.trim_given();
-        let Some(mut motion) = account.motion() else { return };
         let fair = shared.scale.fair(n);
         let claimed = motion.own.saturating_add(motion.told);
         let demand = shared.scale.demand(motion.attempted).min(fair.saturating_sub(claimed));
+        let unpublished = motion.unpublished;
         let older = motion.publish_older(dead);
         if motion.unpublished == 0 && demand == 0 && !motion.has_news() && older.is_empty() {
             motion.attempted = 0;
@@ -288,53 +292,18 @@ impl Limiter {
         let when = motion.last_time().unwrap_or(now_when);
         let spent = motion.publish(demand);
         motion.is_again &= !is_forced;
-        let (reserved, opens) = (motion.reservation.is_some(), motion.opens);
-        if let Some(reservation) = &mut motion.reservation {
-            reservation.told(opens);
-        }
+        let opens = motion.opens;
+        let reserved = motion.reservations.as_mut().and_then(|it| it.publish(unpublished, opens));
         drop(motion);
         let shift = shared.scale.shift;
         let level = level.filter(|_| when == now_when);
         let last = Delta { bucket, spent, demand, shift, reserved, level, when };
         for (when, spent) in older {
             self.owe_unlinked(account, unlinked, when, spent);
-            out.push(Delta { spent, demand: 0, reserved: false, level: None, when, ..last });
+            out.push(Delta { spent, demand: 0, reserved: None, level: None, when, ..last });
         }
         self.owe_unlinked(account, unlinked, when, spent);
         out.push(last);
-    }
-
-    /// Every peer knows what this node keeps for a client: it is given back if others needed the units first.
-    fn settle_kept(&self, account: &mut Account<'_>) {
-        let is_kept = account
-            .motion()
-            .is_some_and(|motion| motion.reservation.as_ref().is_some_and(|it| it.is_kept()));
-        if is_kept && account.is_overdrawn() {
-            self.release_kept(account);
-        }
-    }
-
-    fn release_kept(&self, account: &mut Account<'_>) {
-        account.release_reserved();
-        account.mark_dirty();
-        self.ask_early(account);
-        if let Some(fleet) = self.fleet() {
-            fleet.event(FleetEvent::Released);
-        }
-    }
-
-    /// Gives back what was kept for a client that did not ask again in time. Until then every tick looks.
-    fn end_kept(&self, account: &mut Account<'_>) {
-        let now_ns = account.now().ns;
-        let is_over = account.motion().and_then(|motion| {
-            let reservation = motion.reservation.as_ref()?;
-            reservation.is_kept().then(|| reservation.is_over(now_ns))
-        });
-        match is_over {
-            Some(true) => self.release_kept(account),
-            Some(false) => account.mark_dirty(),
-            None => {}
-        }
     }
 
     /// Notes that the members that no batch reaches do not know `units`.
@@ -353,24 +322,25 @@ impl Limiter {
         &self,
         account: &mut Account<'_>,
         delta: &Delta,
-        calm: Option<u8>,
+        sender: Sender,
     ) -> bool {
         let shared = account.shared();
         let Some(fleet) = self.fleet() else { return false };
         self.charge(account, shared.signed_ticks(delta.spent), delta.when);
         fleet.note_level(delta.bucket.slot, account.common_level(), &shared);
-        if let Some(peer) = calm
+        if sender.is_calm
             && let Some(level) = delta.level
             && (shared.counter().is_none() || delta.when == account.when())
         {
-            self.echo(account, peer, i128::from(level));
+            self.echo(account, sender.index, i128::from(level));
         }
         let Some(ledger) = account.ledger() else { return false };
         let n = ledger.view.reach();
         let claim = shared.scale.convert(delta.demand, delta.shift).min(shared.scale.fair(1));
-        let motion = if claim > 0 { account.motion_or_new() } else { account.motion() };
-        let Some(mut motion) = motion else {
-            if claim > 0 {
+        let needs_row = claim > 0 || delta.reserved.is_some_and(|units| units > 0);
+        let Some(mut motion) = (if needs_row { account.motion_or_new() } else { account.motion() })
+        else {
+            if needs_row {
                 fleet.event(FleetEvent::RowsFull);
             }
             return false;
@@ -380,8 +350,13 @@ impl Limiter {
         let most = u32::try_from(most).unwrap_or(u32::MAX);
         let is_claim = motion.hear(claim, most);
         let is_spent = delta.spent > 0 && motion.unpublished >= shared.hidden_max(n);
-        motion.hear_reserved(delta.spent, delta.reserved);
-        is_claim || is_spent || (delta.reserved && motion.unpublished > 0)
+        let is_asked = delta.reserved.is_some() && motion.unpublished > 0;
+        let has_reservations = delta.reserved.is_some() || motion.reservations.is_some();
+        drop(motion);
+        let has_news = has_reservations && self.reconcile(account, sender.index, delta);
+        // Under overload the level is low, and telling more often would drain what quiet nodes need of it.
+        let is_spent = is_spent && account.stand(true, fleet.sync_interval_ns).is_stocked();
+        is_claim || is_spent || is_asked || has_news
     }
 
     /// Counts what peers spent of a bucket, and what became of it.

@@ -76,12 +76,17 @@ impl View {
 
     /// How many of the reachable come before this node for the bucket `hash`.
     pub(crate) fn rank(&self, hash: u64) -> u64 {
+        self.before(hash).len() as u64
+    }
+
+    /// The reachable members that come before this node for the bucket `hash`.
+    pub(crate) fn before(&self, hash: u64) -> Members {
         let of = |member: &ViewMember| member.id.map(|id| (rendezvous(id, hash), id));
         let mine = self.members.iter().find(|member| member.index == self.me).and_then(of);
         let before = self.members.iter().filter(|member| {
             self.reachable.contains(member.index) && member.index != self.me && of(member) > mine
         });
-        before.count() as u64
+        before.map(|member| member.index).collect()
     }
 
     /// The places, among all members, of the reachable ones in the order for the bucket `hash`.

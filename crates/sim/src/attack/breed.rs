@@ -19,7 +19,8 @@ const DELAYS_US: [u64; 7] = [200, 1_000, 1_000, 1_000, 1_000, 5_000, 20_000];
 const SLOW_US: [u64; 4] = [3_000, 8_000, 20_000, 50_000];
 const BURSTS_LARGE: [u64; 6] = [100, 200, 300, 1000, 1000, 1000];
 const BURSTS_SMALL: [u64; 9] = [1, 2, 3, 5, 10, 20, 20, 50, 99];
-const WINDOWS_MS: [u64; 8] = [50, 100, 300, 1_000, 1_000, 10_000, 60_000, 3_600_000];
+const WINDOWS_MS: [u64; 9] = [50, 100, 300, 1_000, 1_000, 3_000, 10_000, 60_000, 3_600_000];
+const WAITS_MS: [u64; 5] = [0, 5, 5, 5, 20];
 
 /// An attack with `aim` drawn from `dice`.
 pub(super) fn draw(aim: &Aim, dice: &mut Dice) -> Attack {
@@ -30,7 +31,7 @@ pub(super) fn draw(aim: &Aim, dice: &mut Dice) -> Attack {
         accuracy: aim.accuracy,
         burst: a_burst(aim.scale, dice),
         window_ms: dice.one_of(&WINDOWS_MS),
-        wait_ms: if aim.accuracy == Accuracy::Fast { 0 } else { dice.one_of(&[5, 5, 5, 20]) },
+        wait_ms: if aim.accuracy == Accuracy::Fast { 0 } else { dice.one_of(&WAITS_MS) },
         delay_us: dice.one_of(&DELAYS_US),
         jitter_us: dice.one_of(&[0, 0, 0, 0, 500, 5_000]),
         loss_ppm: dice.one_of(&[0, 0, 0, 0, 0, 20_000]),
@@ -178,7 +179,7 @@ fn vary_numbers(attack: &mut Attack, aim: &Aim, dice: &mut Dice) {
         0 => attack.seed = dice.below(1 << 20),
         1 => attack.burst = a_burst(aim.scale, dice),
         2 => attack.window_ms = dice.one_of(&WINDOWS_MS),
-        3 if attack.wait_ms > 0 => attack.wait_ms = dice.one_of(&[5, 20]),
+        3 if aim.accuracy == Accuracy::Balanced => attack.wait_ms = dice.one_of(&WAITS_MS),
         4 => attack.delay_us = dice.one_of(&DELAYS_US),
         5 => attack.jitter_us = dice.one_of(&[0, 500, 5_000]),
         6 => attack.loss_ppm = dice.one_of(&[0, 20_000]),

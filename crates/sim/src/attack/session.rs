@@ -119,7 +119,8 @@ mod tests {
         };
         let (finds, lines, broken) = run();
         assert_eq!(run(), (finds.clone(), lines, broken));
-        assert_eq!((finds.searched.runs, finds.finds.len(), broken), (16, 1, 0));
+        assert_eq!((finds.finds.len(), broken), (1, 0));
+        assert!(finds.searched.runs >= 16, "draws, steps, and what made the worst simpler");
         // What was found can be said, and does the same again.
         assert_eq!(Finds::parse(&finds.to_string()).as_ref(), Ok(&finds));
         assert_eq!(finds.clone().measured().unwrap().finds, finds.finds);

@@ -3,7 +3,6 @@
 use super::Key;
 use crate::clock::{MS, SECOND};
 use crate::reading::Reading;
-use crate::scenario::Algorithm;
 use crate::world::World;
 
 /// Time after the last trouble and the last request in which nodes find that they differ, and agree: two
@@ -23,14 +22,8 @@ impl World {
             return Vec::new();
         }
         let keys = inspector.keys.iter().enumerate();
-        let limits = keys.map(|(place, key)| (place, key, self.scenario.keys[place]));
-        // What a sliding window or a log has left depends on wall clocks, or on when a node heard of a spend.
-        let compared = limits.filter(|(_, key, limit)| {
-            let algorithm = self.scenario.truth[*limit].algorithm;
-            let compares = algorithm.is_bucket() || algorithm == Algorithm::FixedWindow;
-            compares && is_over(key.asked_ns.max(key.admitted_ns))
-        });
-        compared.filter_map(|(place, key, _)| self.disagreement(place, key)).collect()
+        let resting = keys.filter(|(_, key)| is_over(key.asked_ns.max(key.admitted_ns)));
+        resting.filter_map(|(place, key)| self.disagreement(place, key)).collect()
     }
 
     fn disagreement(&self, place: usize, key: &Key) -> Option<String> {
@@ -53,7 +46,7 @@ impl World {
         let troubled_ns = inspector.troubled_ns - key.troubled_ns;
         let overlapped_ns = inspector.overlapped_ns - key.overlapped_ns;
         let above = apart + key.lost + key.truth.on_average(overlapped_ns);
-        let below = apart + key.truth.on_average(SECOND + troubled_ns);
+        let below = apart + key.presumed + key.truth.on_average(SECOND + troubled_ns);
         let what = if most - least > apart {
             "nodes disagree for good"
         } else if most > truth + above {

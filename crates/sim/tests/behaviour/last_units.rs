@@ -76,7 +76,7 @@ fn for_each_limit(max_wait_ns: u64, delay_ns: u64, then: Then, check: impl Fn(&s
 
 #[test]
 fn every_unit_can_be_had_at_once_from_any_node() {
-    for_each_limit(25 * MS, MS, Then::Same, |limit, allowed, had| {
+    for_each_limit(5 * MS, MS, Then::Same, |limit, allowed, had| {
         assert!(had.at_once >= allowed.burst, "{limit}: {} units at once", had.at_once);
         assert_eq!(had.denials, 1, "{limit}: a client waited as told, and was denied");
     });
@@ -84,7 +84,7 @@ fn every_unit_can_be_had_at_once_from_any_node() {
 
 #[test]
 fn a_client_that_asks_another_node_after_a_denial_is_denied_once_more_at_most() {
-    for_each_limit(25 * MS, MS, Then::Next, |limit, allowed, had| {
+    for_each_limit(5 * MS, MS, Then::Next, |limit, allowed, had| {
         assert!(had.at_once >= allowed.burst, "{limit}: {} units at once", had.at_once);
         assert!(had.denials <= 2, "{limit}: {} denials in a row", had.denials);
     });

@@ -3,7 +3,7 @@
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
 use sim::workload::{Load, Spread, Workload};
-use sim::{Act, Allowed, Record, Scenario};
+use sim::{Act, Algorithm, Allowed, Record, Scenario};
 
 use crate::hold;
 
@@ -68,14 +68,14 @@ fn what_a_snapshot_of_a_third_had_is_not_counted_twice() {
 #[test]
 fn what_a_crash_left_with_one_node_alone_is_known_to_all() {
     // The first node spends, and is gone before the third has heard of it.
-    let mut scenario = monthly(3, 1, 12);
-    scenario.lines.delay_ns[0][2] = 100 * MS;
-    let mut workload = Workload::new(1);
-    workload.burst(0, 0, 300, 2 * SECOND, MS);
-    scenario.arrivals = workload.done();
-    scenario.script = vec![(2 * SECOND + 60 * MS, Act::Crash(0)), (5 * SECOND, Act::Boot(0, 0))];
-    let (record, _) = hold(&scenario);
-    let (truth, levels) = left(&record);
-    assert!(truth < 1_000 && levels.iter().all(|level| *level == levels[0]), "{levels:?}");
-    assert!(levels[0] < 1_000, "one had heard of it: {levels:?}");
+    for algorithm in Algorithm::ALL {
+        let mut scenario = monthly(3, 1, 12).by(algorithm);
+        let (from_ns, to_ns) = (2 * SECOND, 3 * SECOND);
+        scenario.lines.cuts = vec![Cut { from_ns, to_ns, a: 0b001, b: 0b100, one_way: false }];
+        let mut workload = Workload::new(1);
+        workload.burst(0, 0, 300, from_ns, MS / 10);
+        scenario.arrivals = workload.done();
+        scenario.script = vec![(from_ns + 60 * MS, Act::Crash(0)), (5 * SECOND, Act::Boot(0, 0))];
+        assert_eq!(left(&hold(&scenario).0), (700, vec![700; 3]), "{algorithm:?}");
+    }
 }

@@ -13,6 +13,7 @@ mod loads;
 mod operations;
 mod parts;
 mod replay;
+mod reservations;
 mod restarts;
 mod seeds;
 

@@ -1,7 +1,7 @@
 //! A fixed set of seeds of mixed trouble. The search runs as many more as there is time for:
 //! `cargo run --release -p rlnode-sim -- search 1000`.
 
-use sim::search::{Class, run};
+use sim::search::{Class, Common, run};
 
 /// Runs `seeds` seeds of every class on `nodes` nodes: no invariant breaks, nothing is stuck, and the
 /// excess is within what the class may show.
@@ -23,7 +23,23 @@ fn excess_percent_max(class: Class) -> f64 {
     match class {
         Class::FaultFree => 10.0,
         Class::Delays | Class::LargeCosts => 15.0,
-        Class::Faults => 25.0,
+        Class::Faults | Class::Clients => 25.0,
+    }
+}
+
+#[test]
+fn clients_have_every_unit_and_true_waits_by_every_algorithm() {
+    for algorithm in sim::Algorithm::ALL {
+        for (nodes, seeds) in [(2, 30), (3, 20), (10, 5)] {
+            for seed in 0..seeds {
+                let faults = Common::of(algorithm).run(nodes, Class::Clients, seed).unwrap().faults;
+                let name = algorithm.as_str();
+                assert!(
+                    faults.is_empty(),
+                    "replay {nodes} clients {seed} --algorithm {name}: {faults:#?}"
+                );
+            }
+        }
     }
 }
 

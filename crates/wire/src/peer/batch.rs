@@ -16,12 +16,14 @@ const SECTION_HEADER_BYTES: usize = 5;
 /// Bytes of a delta at least: slot, hash, flags, and one for the units.
 const DELTA_BYTES_MIN: usize = 12;
 
-/// Bit of a delta's flags: a part of it is only reserved.
+/// Bit of a delta's flags: the sender's reservation changed.
 const RESERVED: u8 = 1 << 0;
 /// Bit of a delta's flags: a level follows.
 const HAS_LEVEL: u8 = 1 << 1;
 /// Bit of a delta's flags: a demand and its shift follow.
 const HAS_DEMAND: u8 = 1 << 2;
+/// Bit of a delta's flags, only beside [`RESERVED`]: the reserved units follow. Version 0.1.0 refuses it.
+const HAS_RESERVED_UNITS: u8 = 1 << 3;
 
 /// A section that carries deltas: which are in it, and what each says of its time behind the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,7 +169,7 @@ fn prove_spends(section: Section, mut body: Cursor<'_>) -> Result<usize, Fault> 
 fn read_delta(cursor: &mut Cursor<'_>, section: Section, now_ns: u64) -> Option<Delta> {
     let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
     let flags = cursor.u8()?;
-    if flags & !(RESERVED | HAS_LEVEL | HAS_DEMAND) != 0 {
+    if flags & !(RESERVED | HAS_LEVEL | HAS_DEMAND | HAS_RESERVED_UNITS) != 0 {
         return None;
     }
     let spent = varint::read_signed(cursor)?;
@@ -175,8 +177,14 @@ fn read_delta(cursor: &mut Cursor<'_>, section: Section, now_ns: u64) -> Option<
     // A writer leaves out a demand of 0, and its shift with it.
     let shift = if demand == 0 { 0 } else { shift };
     let level = if flags & HAS_LEVEL != 0 { Some(varint::read_signed(cursor)?) } else { None };
+    let reserved = match flags & (RESERVED | HAS_RESERVED_UNITS) {
+        0 => None,
+        RESERVED => Some(0),
+        HAS_RESERVED_UNITS => return None,
+        _ => Some(varint::read(cursor)?),
+    };
     let when = section.read_when(cursor, now_ns)?;
-    Some(Delta { bucket, spent, demand, shift, reserved: flags & RESERVED != 0, level, when })
+    Some(Delta { bucket, spent, demand, shift, reserved, level, when })
 }
 
 /// A demand and its shift, as deltas and standings end with.
@@ -261,8 +269,8 @@ struct Body {
 
 fn flags(delta: &Delta) -> u8 {
     let mut flags = 0;
-    if delta.reserved {
-        flags |= RESERVED;
+    if let Some(units) = delta.reserved {
+        flags |= if units > 0 { RESERVED | HAS_RESERVED_UNITS } else { RESERVED };
     }
     if delta.level.is_some() {
         flags |= HAS_LEVEL;
@@ -280,6 +288,7 @@ fn delta_bytes(delta: &Delta, now_ns: u64) -> usize {
         + varint::signed_len(delta.spent)
         + demand
         + delta.level.map_or(0, varint::signed_len)
+        + delta.reserved.filter(|units| *units > 0).map_or(0, varint::len)
         + when_bytes(delta.when, now_ns)
 }
 
@@ -294,6 +303,9 @@ fn append_delta(out: &mut Vec<u8>, delta: &Delta, now_ns: u64) {
     }
     if let Some(level) = delta.level {
         varint::append_signed(out, level);
+    }
+    if let Some(units @ 1..) = delta.reserved {
+        varint::append(out, units);
     }
     append_when(out, delta.when, now_ns);
 }

@@ -50,6 +50,8 @@ pub const PEER_FRAME_BYTES_MAX: usize = 4 << 20;
 /// Longest batch or heal with its header, and longest frame of an unknown type: short enough that
 /// an urgent batch behind it need not wait, on a link of 100 Mbit/s, for more than about 20 ms.
 pub const BATCH_BYTES_MAX: usize = 256 << 10;
+/// Deltas that fit into one batch whatever they say: the longest has 67 bytes.
+pub const BATCH_DELTAS_MAX: usize = 3_900;
 /// Longest snapshot request with its header.
 pub const SNAPSHOT_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Longest frame, with its header, of any other type.

@@ -2,7 +2,7 @@
 
 use limiter::{Delta, MEMBERS_MAX, Standing, Sum, When};
 use wire::peer::{
-    BATCH_BYTES_MAX, BatchWriter, HEAL_SUMS_MAX, Hello, LIMITS_MAX, LimitNumbers,
+    BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, HEAL_SUMS_MAX, Hello, LIMITS_MAX, LimitNumbers,
     PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError, Position,
     REFUSED_TEXT_BYTES_MAX, Refusal, SHIFT_MAX, SMALL_FRAME_BYTES_MAX, SNAPSHOT_REQUEST_BYTES_MAX,
     SNAPSHOT_STANDINGS_MAX, SnapshotHead, SnapshotRequest, decode_peer, peer_frame_length,
@@ -28,12 +28,12 @@ fn longest_positions(count: usize) -> Vec<Position> {
     (0..count).map(|index| position(&longest_name(index), u64::MAX, u64::MAX)).collect()
 }
 
-/// A delta of as many bytes as one can have.
+/// A delta of as many bytes as one without reserved units can have.
 fn longest_delta() -> Delta {
     Delta {
         demand: u32::MAX,
         shift: SHIFT_MAX,
-        reserved: true,
+        reserved: Some(0),
         level: Some(i64::MIN),
         ..delta(u16::MAX, u64::MAX, i64::MIN)
     }
@@ -259,6 +259,16 @@ fn a_batch_of_every_kind_takes_as_many_deltas_as_fit_and_no_delta_is_left_out() 
     // 57 bytes are the longest delta; three sections reserve 8 bytes each.
     assert!(full.iter().all(|bytes| (BATCH_BYTES_MAX - 57 - 6..=BATCH_BYTES_MAX).contains(bytes)));
     assert!(full.len() > 2 && *last <= BATCH_BYTES_MAX, "{frames:?}");
+}
+
+#[test]
+fn a_batch_has_room_for_its_most_deltas_whatever_they_say() {
+    let longest = Delta { reserved: Some(u64::MAX), when: LONGEST_WINDOW, ..longest_delta() };
+    let mut out = Vec::new();
+    let mut writer = BatchWriter::new(&mut out, 1, NOW_NS);
+    // One more, for the heads of two other sections.
+    assert!(writer.spends(&vec![longest; 2 * BATCH_DELTAS_MAX]) > BATCH_DELTAS_MAX);
+    writer.finish();
 }
 
 #[test]

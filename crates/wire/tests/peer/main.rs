@@ -145,7 +145,7 @@ fn bucket(slot: u16, hash: u64) -> Bucket {
 /// A delta without demand and level.
 fn delta(slot: u16, hash: u64, spent: i64) -> Delta {
     let bucket = bucket(slot, hash);
-    Delta { bucket, spent, demand: 0, shift: 0, reserved: false, level: None, when: When::Untimed }
+    Delta { bucket, spent, demand: 0, shift: 0, reserved: None, level: None, when: When::Untimed }
 }
 
 fn sum(slot: u16, hash: u64, ticks: i64) -> Sum {

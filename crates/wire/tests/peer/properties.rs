@@ -40,7 +40,8 @@ fn demand() -> impl Strategy<Value = (u32, u8)> {
 }
 
 fn delta() -> impl Strategy<Value = Delta> {
-    (bucket(), signed(), demand(), any::<bool>(), proptest::option::of(signed())).prop_map(
+    let reserved = proptest::option::of(prop_oneof![0..2_u64, any::<u64>()]);
+    (bucket(), signed(), demand(), reserved, proptest::option::of(signed())).prop_map(
         |(bucket, spent, (demand, shift), reserved, level)| {
             let shift = if demand == 0 { 0 } else { shift };
             Delta { bucket, spent, demand, shift, reserved, level, when: When::Untimed }

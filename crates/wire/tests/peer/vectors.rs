@@ -103,7 +103,7 @@ pub(crate) fn answer() -> Answer {
 fn deltas() -> [Delta; 3] {
     [
         Delta { demand: 512, ..delta(0, HASH, 3) },
-        Delta { reserved: true, level: Some(-70), ..delta(258, 1, -1) },
+        Delta { reserved: Some(0), level: Some(-70), ..delta(258, 1, -1) },
         Delta { demand: u32::MAX, shift: 40, level: Some(0), ..delta(65_534, u64::MAX, 1_000_000) },
     ]
 }
@@ -161,7 +161,7 @@ fn sections_of_a_later_version_are_skipped_and_counted() {
     let PeerFrame::Batch(read) = frame(&vector) else { panic!("no batch") };
     let BatchFrame { seq, skipped, .. } = read;
     assert_eq!((seq, skipped), (44, 2));
-    let expected = [delta(1, 2, 2), Delta { reserved: true, ..delta(3, 4, 5) }];
+    let expected = [delta(1, 2, 2), Delta { reserved: Some(0), ..delta(3, 4, 5) }];
     assert_eq!(read.deltas(NOW_NS).len(), 2);
     assert_eq!(read.deltas(NOW_NS).collect::<Vec<_>>(), expected);
 }

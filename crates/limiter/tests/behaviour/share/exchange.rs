@@ -1,6 +1,6 @@
 //! Nodes that reach each other: what one spends the others hear once, and a share at a time is spent.
 
-use limiter::{Accuracy, Limit, Members, Op, Quota, Reason, Request};
+use limiter::{Accuracy, Limit, Members, Op, Quota, Reason, Request, Sender};
 
 use super::Group;
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};
@@ -173,7 +173,12 @@ fn a_level_that_is_higher_for_long_is_lowered_a_little_and_none_is_raised() {
         group.nodes[0].collect_due(now_ns, Members::EMPTY, true, super::ALL, &mut deltas);
         let level = deltas[0].level.unwrap();
         deltas[0].level = Some(level + apart * 36 * i64::try_from(SECOND).unwrap());
-        group.nodes[1].receive(now_ns, &deltas, Some(0), &mut Vec::new());
+        group.nodes[1].receive(
+            now_ns,
+            &deltas,
+            Sender { index: 0, is_calm: true },
+            &mut Vec::new(),
+        );
         group.nodes[0].acknowledged(now_ns, &deltas, &mut Vec::new());
         check(&group.nodes[1], now_ns, "alice").retry_after.to_ns() - before
     };
@@ -198,14 +203,14 @@ fn no_window_is_lowered_for_what_was_spent_in_the_one_before() {
     assert_eq!(group.passes(0, late, "alice", 400), 400);
     // Told, and not acknowledged before the window ends.
     let on_its_way = group.due(0, late);
-    group.nodes[1].receive(late, &on_its_way, Some(0), &mut Vec::new());
+    group.nodes[1].receive(late, &on_its_way, Sender { index: 0, is_calm: true }, &mut Vec::new());
     let next = START + SECOND;
     assert_eq!(group.passes(1, next, "alice", 10), 10);
     assert_eq!(group.passes(0, next, "alice", 10), 10);
     let mut deltas = Vec::new();
     group.nodes[1].collect_due(next, Members::EMPTY, true, super::ALL, &mut deltas);
     assert!(deltas[0].level.is_some());
-    group.nodes[0].receive(next, &deltas, Some(0), &mut Vec::new());
+    group.nodes[0].receive(next, &deltas, Sender { index: 0, is_calm: true }, &mut Vec::new());
     assert_eq!(group.left(next, "alice")[0], 980);
     assert_eq!(group.nodes[0].share_counts().echoes, 0);
 }

@@ -6,8 +6,8 @@ mod split;
 mod waiting;
 
 use limiter::{
-    Answer, Bucket, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, ShareConfig,
-    StoreConfig, Unmatched, View, ViewMember, WhenFull, member_id,
+    Answer, Bucket, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, Sender,
+    ShareConfig, StoreConfig, Unmatched, View, ViewMember, WhenFull, member_id,
 };
 
 use crate::support::MS;
@@ -27,9 +27,14 @@ struct Group {
 impl Group {
     /// `n` nodes that hold `limit` together.
     fn of(n: u8, limit: &Limit) -> Self {
+        Self::of_all(n, std::slice::from_ref(limit))
+    }
+
+    /// The same with several limits.
+    fn of_all(n: u8, limits: &[Limit]) -> Self {
         let everyone: Members = (0..n).collect();
         let node = |me| {
-            let plan = Plan::compile(vec![limit.clone()], Unmatched::Allow).unwrap();
+            let plan = Plan::compile(limits.to_vec(), Unmatched::Allow).unwrap();
             let store = StoreConfig {
                 memory_bytes: 1 << 20,
                 entries_max: None,
@@ -59,7 +64,7 @@ impl Group {
     fn deliver(&self, from: usize, now_ns: u64, deltas: &[Delta]) -> Vec<Bucket> {
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             let mut publish = Vec::new();
-            self.nodes[to].receive(now_ns, deltas, None, &mut publish);
+            self.nodes[to].receive(now_ns, deltas, sender(from), &mut publish);
             let mut forced = Vec::new();
             self.nodes[to].collect_forced(now_ns, Members::EMPTY, &publish, &mut forced);
             if !forced.is_empty() {
@@ -102,6 +107,10 @@ impl Group {
             self.nodes[usize::from(me)].lose(now_ns, &loss);
         }
     }
+}
+
+fn sender(index: usize) -> Sender {
+    Sender { index: u8::try_from(index).unwrap(), is_calm: false }
 }
 
 fn view(n: u8, me: u8, reachable: Members) -> View {

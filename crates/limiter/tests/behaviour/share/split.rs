@@ -3,7 +3,7 @@
 use limiter::{Loss, Members, Op, Quota, Request, Sum, When};
 use proptest::prelude::*;
 
-use super::{Group, view};
+use super::{Group, sender, view};
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};
 
 /// Cuts the group into `first` and the rest, at `now_ns`.
@@ -23,7 +23,7 @@ fn exchange_within(group: &Group, now_ns: u64, groups: &[Members]) {
         let from = usize::from(from);
         group.nodes[from].collect_due(now_ns, everyone.minus(mine), false, super::ALL, &mut deltas);
         for to in mine.iter().map(usize::from).filter(|to| *to != from) {
-            group.nodes[to].receive(now_ns, &deltas, None, &mut Vec::new());
+            group.nodes[to].receive(now_ns, &deltas, sender(0), &mut Vec::new());
         }
         group.nodes[from].acknowledged(now_ns, &deltas, &mut Vec::new());
     }
@@ -178,7 +178,7 @@ fn what_every_member_had_in_flight_is_counted_to_the_unit() {
     let delta = group.due(0, START)[0];
     for _ in 0..4 {
         let all = limiter::Delta { spent: 100, ..delta };
-        group.nodes[4].receive(START, &[all], None, &mut Vec::new());
+        group.nodes[4].receive(START, &[all], sender(0), &mut Vec::new());
     }
     let state = group.nodes[4].bucket_state(START, delta.bucket).unwrap();
     assert_eq!(state.level, -300 * 36 * 1_000_000_000);

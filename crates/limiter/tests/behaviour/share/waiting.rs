@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use limiter::{Answer, Reason, Request, SpendKind, Witness};
+use limiter::{Answer, Limit, Reason, Request, SpendKind, Witness};
 
 use super::{Group, decided, held};
-use crate::support::{HOUR, SECOND, START, bucket};
+use crate::support::{HOUR, MS, SECOND, START, bucket};
 use crate::witness::Told;
 
 fn alice<'a>() -> Request<'a> {
@@ -64,10 +64,12 @@ fn a_cost_above_the_share_is_reserved_and_kept_when_every_peer_knows() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let ticket = held(group.nodes[0].check(START, &large, true).unwrap());
-    assert_eq!(group.left(START, "alice"), [20, 100, 100]);
+    assert_eq!(group.left(START, "alice"), [100, 100, 100]);
     let ticket = held(group.nodes[0].retry(START, ticket, false));
     group.exchange(START);
     assert!(decided(group.nodes[0].retry(START, ticket, false)).verdict.allowed);
+    assert!(!group.nodes[1].decide(START, &alice().with_cost(21)).unwrap().verdict.allowed);
+    group.exchange(START);
     assert_eq!(group.left(START, "alice"), [20, 20, 20]);
 }
 
@@ -128,13 +130,16 @@ fn what_is_reserved_at_the_deadline_is_kept_for_the_client_that_asks_again() {
             group.exchange(late);
             group.exchange(late);
             let left = if comes_back { 20 } else { 100 };
+            let ticket = held(group.nodes[2].check(late, &alice().with_cost(left), true).unwrap());
+            group.exchange(late);
             assert_eq!(group.left(late, "alice"), [left; 3]);
+            assert!(group.nodes[2].give_up(late, ticket).verdict.allowed, "nothing stays reserved");
         }
     }
 }
 
 #[test]
-fn two_reservations_of_more_than_there_is_do_not_both_pass() {
+fn of_two_reservations_of_more_than_there_is_one_passes() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let tickets: Vec<_> =
@@ -146,10 +151,10 @@ fn two_reservations_of_more_than_there_is_do_not_both_pass() {
         .map(|(at, ticket)| decided(group.nodes[at].retry(START, ticket, true)))
         .filter(|decision| decision.verdict.allowed)
         .count();
-    assert!(allowed <= 1);
+    assert_eq!(allowed, 1);
     group.exchange(START);
     group.exchange(START);
-    assert_eq!(group.left(START, "alice"), vec![100 - 80 * allowed as u64; 2]);
+    assert_eq!(group.left(START, "alice"), [20, 20]);
 }
 
 #[test]
@@ -183,12 +188,84 @@ fn a_check_that_waits_reserves_when_the_one_before_has_gone() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(40);
     let first = held(group.nodes[0].check(START, &large, true).unwrap());
-    // The second finds a reservation there already, and only waits.
-    let second = held(group.nodes[0].check(START, &large, true).unwrap());
+    // The second finds a reservation of another cost there, and only waits.
+    let second = held(group.nodes[0].check(START, &alice().with_cost(45), true).unwrap());
     group.nodes[0].abandon(START, first);
     let second = held(group.nodes[0].retry(START, second, false));
     assert_eq!(group.nodes[0].share_counts().reserved, 2);
     group.nodes[0].abandon(START, second);
     group.exchange(START);
     assert_eq!(group.left(START, "alice"), [100, 100, 100]);
+}
+
+#[test]
+fn checks_that_come_together_have_all_units_of_a_small_limit_after_one_exchange() {
+    for at in 0..5 {
+        let group = Group::sharing(5, bucket(4, 4, HOUR));
+        let node = &group.nodes[at];
+        let answers: Vec<_> = (0..6).map(|_| node.check(START, &alice(), true).unwrap()).collect();
+        group.exchange(START);
+        let decisions = answers.into_iter().map(|answer| match answer {
+            Answer::Decided(decision) => decision,
+            Answer::Held(ticket) => node.give_up(START, ticket),
+        });
+        assert_eq!(decisions.filter(|it| it.verdict.allowed).count(), 4, "node {at}");
+    }
+}
+
+#[test]
+fn a_large_cost_passes_under_two_limits() {
+    let limits =
+        [Limit::new("a", bucket(1000, 1000, HOUR)), Limit::new("b", bucket(1000, 500, HOUR))];
+    let group = Group::of_all(3, &limits);
+    let ticket = held(group.nodes[0].check(START, &alice().with_cost(990), true).unwrap());
+    group.exchange(START);
+    assert!(group.nodes[0].give_up(START, ticket).verdict.allowed);
+    group.exchange(START);
+    assert_eq!(group.left(START, "alice"), [10; 3]);
+}
+
+#[test]
+fn requests_that_are_decided_together_have_their_units_when_they_come_again() {
+    let group = Group::sharing(3, bucket(100, 100, HOUR));
+    let requests = [alice().with_cost(100), Request::check(b"", b"bob").with_cost(100)];
+    let reasons = || {
+        let decisions = group.nodes[0].decide_together(START, &requests).unwrap();
+        decisions.iter().map(|it| it.verdict.reason).collect::<Vec<_>>()
+    };
+    assert_eq!(reasons(), [Reason::Share; 2]);
+    group.exchange(START);
+    assert_eq!(reasons(), [Reason::Ok; 2]);
+}
+
+#[test]
+fn a_bucket_does_not_refill_beside_what_is_reserved() {
+    let group = Group::sharing(2, bucket(100, 100, SECOND));
+    let all = alice().with_cost(100);
+    assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
+    group.exchange(START);
+    assert_eq!(group.passes(1, START + SECOND, "alice", 10), 0);
+    assert!(group.nodes[0].decide(START + SECOND, &all).unwrap().verdict.allowed);
+}
+
+#[test]
+fn kept_units_go_to_a_peer_that_asks_once_they_would_have_refilled() {
+    let group = Group::sharing(2, bucket(100, 1000, SECOND));
+    assert!(!group.nodes[0].decide(START, &alice().with_cost(100)).unwrap().verdict.allowed);
+    group.exchange(START);
+    for (after_ms, passes) in [(99, 0), (100, 0), (101, 1)] {
+        assert_eq!(group.passes(1, START + after_ms * MS, "alice", 1), passes, "{after_ms} ms");
+        group.exchange(START + after_ms * MS);
+    }
+}
+
+#[test]
+fn a_reservation_whose_end_is_never_told_is_forgotten() {
+    let group = Group::sharing(2, bucket(100, 100, HOUR));
+    let all = alice().with_cost(100);
+    assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
+    group.exchange(START);
+    assert!(!group.nodes[0].decide(START + 2 * SECOND, &all).unwrap().verdict.allowed);
+    assert_eq!(group.passes(1, START + 3 * SECOND - 1, "alice", 1), 0);
+    assert_eq!(group.passes(1, START + 3 * SECOND, "alice", 1), 1);
 }

@@ -1,0 +1,85 @@
+//! Clients that wait as they are told, and what a healthy cluster promises them.
+//!
+//! Other requests of a run are planned before it begins. A client asks when it has its last answer. It is
+//! alone on its key, so nobody takes its units while it waits.
+
+use crate::clock::MS;
+use crate::queue::Event;
+use crate::record::Outcome;
+use crate::workload::Arrival;
+use crate::world::World;
+
+/// A client that asks the nodes in turn. After a denial it waits as told and asks the same node again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Client {
+    /// Its first request. The others have the same key and cost.
+    pub first: Arrival,
+    /// Time from an admission to its next request, in ns.
+    pub pause_ns: u64,
+}
+
+/// What a client was told since it last passed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Told {
+    /// Nothing that binds the node.
+    #[default]
+    Nothing,
+    /// When the limit has its units.
+    Limit,
+    /// When this node may give them out.
+    Share,
+}
+
+impl World {
+    /// A client sends `request`.
+    pub(crate) fn request(&mut self, request: Arrival) {
+        let place = self.scenario.arrivals.len();
+        self.scenario.arrivals.push(request);
+        self.record.requested(request);
+        self.ask(request.node, place);
+    }
+
+    /// Gives the `outcome` of `request` to the client of its key, if there is one.
+    pub(crate) fn answer(&mut self, request: Arrival, outcome: Outcome) {
+        let mut clients = self.scenario.clients.iter();
+        let Some(client) = clients.find(|client| client.first.key == request.key) else { return };
+        let (wait_ns, node) = if outcome.allowed {
+            self.told[request.key] = Told::Nothing;
+            (client.pause_ns, (request.node + 1) % self.scenario.nodes)
+        } else {
+            self.inspect_denial(request, outcome);
+            (outcome.retry_ns.max(1), request.node)
+        };
+        let at_ns = self.now_ns.saturating_add(wait_ns);
+        if at_ns < self.scenario.end_ns {
+            self.queue.push(at_ns, Event::Request(Arrival { at_ns, node, ..request }));
+        }
+    }
+
+    /// The wait before this denial was true, and the one that it tells leaves no quota unused.
+    fn inspect_denial(&mut self, request: Arrival, outcome: Outcome) {
+        let Arrival { node, key, cost, .. } = request;
+        let now_ns = self.now_ns;
+        let told = if outcome.share { Told::Share } else { Told::Limit };
+        // Units that have come back may still need an exchange for which the check cannot wait.
+        let before = self.told[key];
+        if !matches!((before, told), (Told::Nothing, _) | (Told::Limit, Told::Share)) {
+            let what = format!("untrue wait: node {node} denies key {key}: {before:?}, {told:?}");
+            self.inspector.broken(now_ns, what);
+        }
+        let early_ns = outcome.retry_ns.checked_sub(self.exchange_ns());
+        if early_ns.is_some_and(|ns| self.inspector.covers(key, cost, now_ns.saturating_add(ns))) {
+            let wait_ms = outcome.retry_ns / MS;
+            let what = format!("unused quota: node {node} lets key {key} wait for {wait_ms} ms");
+            self.inspector.broken(now_ns, what);
+        }
+        // A node cannot foresee the spends that are still on their way to it.
+        self.told[key] = if self.knows_every_spend(node, key) { told } else { Told::Nothing };
+    }
+
+    /// Longest time by which a wait may exceed that of one exact limiter: a node hears of a spend one
+    /// interval late at most, and tells a wait with some round trips to spare.
+    fn exchange_ns(&self) -> u64 {
+        self.scenario.sync_interval_ns + 8 * self.inspector.way_ns() + 10 * MS
+    }
+}

@@ -1,0 +1,53 @@
+//! A node is lost at any moment of a reservation: before peers know of it, before it is spent, before they know that.
+
+use sim::clock::{MS, SECOND};
+use sim::network::Cut;
+use sim::workload::Workload;
+use sim::{Act, Algorithm, Allowed, Scenario};
+
+use crate::hold;
+
+/// The first of three nodes is asked for 90 of 100 units, and gets into `trouble` at some moment soon after. The
+/// second is asked for 20 meanwhile, and for all that is left when the trouble is over. Gives the units that passed.
+fn passed(trouble: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
+    let mut passed = Vec::new();
+    for algorithm in Algorithm::ALL {
+        for step in 0..10 {
+            let allowed = Allowed::balanced(100, 100, 86_400 * SECOND).by(algorithm);
+            let mut scenario = Scenario::new(3, allowed, step);
+            let mut workload = Workload::new(step);
+            workload.one(0, 0, 0, 90);
+            workload.costly_burst((1, 0), (20, 1), SECOND, SECOND / 2);
+            workload.costly_burst((1, 0), (110, 1), 8 * SECOND, 4 * SECOND);
+            scenario.arrivals = workload.done();
+            trouble(&mut scenario, MS / 4 + step * MS / 2);
+            scenario.settle_ns = 8 * SECOND;
+            passed.push(hold(&scenario).1.admitted.iter().sum());
+        }
+    }
+    passed
+}
+
+#[test]
+fn a_cut_neither_loses_reserved_units_nor_gives_them_out_twice() {
+    let passed = passed(|scenario, from_ns| {
+        scenario.lines.cuts.push(Cut {
+            from_ns,
+            to_ns: 3 * SECOND,
+            a: 0b001,
+            b: 0b110,
+            one_way: false,
+        });
+    });
+    assert!(passed.iter().all(|units| *units == 100), "{passed:?}");
+}
+
+#[test]
+fn what_a_node_had_reserved_at_its_crash_counts_as_spent() {
+    let mut passed = passed(|scenario, at_ns| {
+        scenario.script = vec![(at_ns, Act::Crash(0)), (3 * SECOND, Act::Boot(0, 0))];
+    });
+    passed.sort_unstable();
+    passed.dedup();
+    assert_eq!(passed, [10, 100]);
+}
