@@ -41,6 +41,7 @@ mod paths;
 mod peers;
 mod protocol;
 mod queues;
+mod quota;
 mod redis;
 mod reload;
 mod reload_peers;

@@ -268,8 +268,7 @@ pub(crate) fn grab(node: &Node, key: &str, count: usize) -> usize {
     ask(&mut node.caller(Surface::Stream), key, count, Duration::ZERO)
 }
 
-/// Spends everything that is left of `per-key` to `key`, and gives how much that was. The last units
-/// of a bucket, fewer than there are members, pass only at the members whose turn it is.
+/// Spends everything that is left of `per-key` to `key`, and gives how much that was.
 #[track_caller]
 pub(crate) fn drain(nodes: &[&Node], key: &str) -> usize {
     let mut passed = 0;
