@@ -82,7 +82,7 @@ pub(super) fn mode_in_words(place: &Place<'_>, accuracy: Accuracy) -> &'static s
         (Place::Alone, Accuracy::Fast) => "fast, once in a cluster",
         (_, Accuracy::Balanced) => {
             "balanced: each member spends its share of what is left, and a check may wait some \
-             milliseconds for more"
+             milliseconds for more, or for the last units"
         }
         (_, Accuracy::Fast) => {
             "fast: as balanced without waiting, and some 8 units more on each member"

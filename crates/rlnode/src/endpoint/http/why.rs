@@ -131,7 +131,7 @@ pub struct BucketWhy {
     pub remaining: u64,
     /// What this node may have in flight.
     pub allowance: i64,
-    /// What it has in flight: of `unpublished` and `unacknowledged` what is not only reserved, without
+    /// What it has in flight: of `unpublished` and `unacknowledged` what peers do not know as reserved, without
     /// what batches give back.
     pub in_flight: i64,
     /// Spent here and in no batch yet; negative after a refund.
