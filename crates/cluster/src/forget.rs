@@ -139,6 +139,7 @@ impl Node {
             join.lost(now_ns, gone);
         }
         self.credits.forget(gone);
+        self.limiter.spend_stranded(now_ns, gone);
         self.limiter.forget(now_ns, &self.table.view(), gone);
         if self.table.is_whole() {
             settle_charges(&mut self.log, &mut self.received);

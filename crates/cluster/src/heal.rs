@@ -74,7 +74,6 @@ impl Node {
             return self.rejoin(now_ns, index);
         }
         peer.is_known_by_others = false;
-        let presumed = if heal.last { std::mem::take(&mut peer.presumed) } else { Vec::new() };
         if heal.seq >= peer.next {
             peer.next = heal.seq.saturating_add(1);
             // A joiner is owed nothing: its snapshot contains it.
@@ -90,9 +89,9 @@ impl Node {
                 self.charge_sums(now_ns, (index, life), &credited, &sums);
             }
         }
-        self.limiter.retract(now_ns, &presumed);
         let Some(link) = self.table.link_mut(index) else { return };
         if heal.last {
+            self.limiter.free_stranded(now_ns, index);
             link.upto = heal.upto;
             link.heal_in = true;
             link.synced_ns.get_or_insert(now_ns);

@@ -367,8 +367,6 @@ impl Node {
                 // The counts are those of the snapshot now: what it contains need not be told again.
                 (peer.life, peer.next) = (known.life, 0);
             }
-            // The snapshot has replaced the levels that counted these.
-            peer.presumed = Vec::new();
             peer.next = peer.next.max(coverage.bounds(*index, peer.life).0);
             let has_told = peer.link.as_ref().is_some_and(|link| link.heal_in);
             peer.is_known_by_others = !has_told && peer.next > 0;

@@ -270,8 +270,7 @@ impl Node {
         let Some(peer) = self.table.peers.get_mut(&index) else { return };
         if peer.life != greeting.life {
             (peer.life, peer.next) = (greeting.life, 0);
-            // It will never say what it spent of these.
-            peer.presumed = Vec::new();
+            self.limiter.spend_stranded(now_ns, Members::only(index));
         }
         let ours = Cursor { life: peer.life, next: peer.next };
         if !greeting.synced && self.join.is_none() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use limiter::{MEMBERS_MAX, Members, Presumed, View, ViewMember, member_id};
+use limiter::{MEMBERS_MAX, Members, View, ViewMember, member_id};
 use wire::peer::{Cursor, LimitNumbers};
 
 use crate::LinkId;
@@ -32,8 +32,6 @@ pub(crate) struct Peer {
     pub(crate) missing_since_ns: u64,
     /// Something may be owed to it that it has not confirmed.
     pub(crate) owed: bool,
-    /// What it had reserved when it was lost, and counts as spent until it is back.
-    pub(crate) presumed: Vec<Presumed>,
     /// Times at which it was lost soon after it was linked, the latest last.
     pub(crate) flaps_ns: Vec<u64>,
     pub(crate) link: Option<Link>,
@@ -319,7 +317,6 @@ impl Peer {
             counted_life: 0,
             missing_since_ns: now_ns,
             owed: false,
-            presumed: Vec::new(),
             flaps_ns: Vec::new(),
             link: None,
         }

@@ -303,11 +303,13 @@ impl Node {
     /// Tells the limiter how well this node knows the fleet's counts.
     fn update_freshness(&mut self, now_ns: u64) {
         let counted = self.table.links().filter(|(_, link)| link.counted);
-        let (mut silent_ns, mut round_trip_ns) = (0, 0);
+        let (mut silent_ns, mut round_trip_ns, mut has_prepaid) = (0, 0, false);
         for (_, link) in counted {
             silent_ns = silent_ns.max(now_ns.saturating_sub(link.heard_ns));
             round_trip_ns = round_trip_ns.max(link.rtt_ns.unwrap_or(link.handshake_ns));
+            has_prepaid |= link.prepaid.is_some();
         }
+        self.limiter.set_keeps_units(!has_prepaid);
         // More than usual: a client that waits as told should not come a moment too early.
         self.limiter.set_round_trip(round_trip_ns + round_trip_ns / 2 + PROMPT_NS);
         let stale_ns = self.config.sync_interval_ns.saturating_mul(2).max(STALE_NS);

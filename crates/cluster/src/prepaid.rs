@@ -1,5 +1,8 @@
 //! Reservations as a peer of version 0.1.0 understands them: spent when they are made, and given back when
 //! they end.
+//!
+//! Such a peer refills beside them, and does not get them back if its link is lost. So while one is reached,
+//! a reservation lasts only for as long as its check is held.
 
 use std::collections::HashMap;
 

@@ -42,7 +42,7 @@ impl Node {
         }
         let gone: Members = lost.iter().map(|(index, _)| *index).collect();
         self.serving.retain(|serving| !gone.contains(serving.index));
-        self.presume_spent(now_ns, gone);
+        self.limiter.strand_reservations(now_ns, gone);
         let view = self.table.view();
         let linked = self.table.links().filter(|(_, link)| link.heal_out);
         aware.extend(linked.map(|(index, link)| (index, link.acked)));
@@ -78,13 +78,6 @@ impl Node {
             join.lost(now_ns, gone);
         }
         self.settle(now_ns);
-    }
-
-    /// What the lost `peers` had reserved counts as spent until they are back.
-    fn presume_spent(&mut self, now_ns: u64, peers: Members) {
-        for (index, presumed) in self.limiter.presume_spent(now_ns, peers) {
-            self.table.peers.entry(index).and_modify(|peer| peer.presumed.push(presumed));
-        }
     }
 
     /// Something may be owed to `peers` from now on.

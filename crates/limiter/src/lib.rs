@@ -66,8 +66,8 @@ pub use request::{
 pub use rule::{Rule, RuleAt};
 pub use share::bound;
 pub use share::{
-    Bucket, BucketState, Delta, Loss, MEMBERS_MAX, Members, Numbers, Presumed, Sender, ShareCounts,
-    Standing, StorePart, Sum, Tail, View, ViewMember, When, member_id, rendezvous,
+    Bucket, BucketState, Delta, Loss, MEMBERS_MAX, Members, Numbers, Sender, ShareCounts, Standing,
+    StorePart, Sum, Tail, View, ViewMember, When, member_id, rendezvous,
 };
 pub use ticket::{Answer, Ticket};
 pub use why::{Applied, Counted, LimitWhy, Why};

@@ -105,7 +105,7 @@ impl Limiter {
                 (resolved.at.and_then(|at| hits.get_mut(at)), &mut locked)
             {
                 self.look_at(hit, &mut resolved.counted, locked);
-                self.test(Op::Peek, hit, locked);
+                self.test(Op::Check, hit, locked);
                 hit.note_queue(false);
                 hit.note_times(locked);
             }

@@ -77,9 +77,9 @@ impl World {
         self.told[key] = if self.knows_every_spend(node, key) { told } else { Told::Nothing };
     }
 
-    /// Longest time by which a wait may exceed that of one exact limiter: a node hears of a spend one
-    /// interval late at most, and tells a wait with some round trips to spare.
+    /// Longest time by which a wait may exceed that of one exact limiter: one interval until peers know of the
+    /// client, one until they have given up what they reserved, and some round trips to spare.
     fn exchange_ns(&self) -> u64 {
-        self.scenario.sync_interval_ns + 8 * self.inspector.way_ns() + 10 * MS
+        2 * self.scenario.sync_interval_ns + 4 * self.inspector.way_ns()
     }
 }

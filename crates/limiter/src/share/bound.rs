@@ -3,9 +3,9 @@
 //!
 //! Whole numbers throughout, each rounded so that the ceiling errs upwards.
 
+use super::bucket::extra_units;
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::motion::CLAIMS_PART;
-use super::shared::extra_units;
 use crate::{Accuracy, Rate};
 
 /// What a ceiling takes for granted of a cluster and a limit.

@@ -3,9 +3,9 @@
 
 use smallvec::SmallVec;
 
+use super::bucket::saturated;
 use super::delta::{Bucket, When};
 use super::members::Members;
-use super::shared::saturated;
 use super::stand::Burden;
 use crate::algorithm::{Count, Counter, Now, younger};
 

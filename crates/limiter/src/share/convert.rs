@@ -3,9 +3,9 @@
 //! Ticks of a unit differ from one rate to another, so they are scaled; what does not come out even is
 //! rounded so that nothing is handed out.
 
+use super::bucket::{SharedBucket, saturated};
 use super::charge::Charge;
 use super::motion::Motion;
-use super::shared::{SharedBucket, saturated};
 use crate::algorithm::{Algorithm, Count, Now};
 
 /// `ticks` of a bucket of `from` as ticks of one of `to`, rounded up.

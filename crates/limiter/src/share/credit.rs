@@ -6,8 +6,8 @@
 //! How much that is, is said here; who keeps it for the late spends decides when they are all there.
 
 use super::account::Account;
+use super::bucket::saturated;
 use super::delta::{Bucket, Delta, Sender, Sum, When};
-use super::shared::saturated;
 use super::sync::{account, make_room};
 use crate::Limiter;
 use crate::algorithm::{Counter, TokenBucket};

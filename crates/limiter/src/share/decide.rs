@@ -63,6 +63,15 @@ impl Limiter {
         let Some(fleet) = self.fleet() else { return hit.test(op, locked, Wait::ZERO) };
         let view = locked.view();
         hit.test(op, locked, fleet.until_told(locked.now_ns()));
+        // A peek and a shadow limit reserve nothing. They answer as a check that has waited for its reservation.
+        if (op == Op::Peek || hit.rule.shadow)
+            && let (State::Bucket { shared, .. }, Some(stand)) = (&hit.state, hit.stand())
+            && hit.is_short()
+            && shared.may_wait()
+            && stand.may_reserve(shared, hit.cost)
+        {
+            hit.denial = None;
+        }
         if hit.stand().is_some() && view.is_some_and(|view| view.isolated) {
             match hit.rule.when_isolated {
                 WhenIsolated::Split => {}

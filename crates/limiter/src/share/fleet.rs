@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
+use super::bucket::SharedBucket;
 use super::delta::{Bucket, ShareCounts};
 use super::larger::LargerNumbers;
-use super::shared::SharedBucket;
 use crate::matching::Slot;
 use crate::rule::Rule;
 use crate::{Freshness, Wait};
@@ -22,6 +22,8 @@ pub(crate) struct Fleet {
     is_flush_wanted: AtomicBool,
     /// A held check waits for the early flush that tells its reservation.
     is_awaited: AtomicBool,
+    /// A reservation may outlast its check.
+    keeps_units: AtomicBool,
     /// Time of the next exchange.
     exchange_ns: AtomicU64,
     /// Time from which on an early flush may go.
@@ -61,6 +63,7 @@ impl Fleet {
             early: Mutex::new(Vec::new()),
             is_flush_wanted: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
+            keeps_units: AtomicBool::new(true),
             exchange_ns: AtomicU64::new(0),
             early_from_ns: AtomicU64::new(0),
             round_trip_ns: AtomicU64::new(0),
@@ -93,6 +96,14 @@ impl Fleet {
 
     pub(crate) fn is_awaited(&self) -> bool {
         self.is_awaited.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn keeps_units(&self) -> bool {
+        self.keeps_units.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_keeps_units(&self, keeps: bool) {
+        self.keeps_units.store(keeps, Ordering::Relaxed);
     }
 
     pub(crate) fn has_early(&self) -> bool {

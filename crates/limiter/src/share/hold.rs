@@ -96,9 +96,11 @@ pub(crate) fn may_wait(hits: &[Hit<'_>]) -> bool {
         let (State::Bucket { shared, .. }, Some(stand)) = (&hit.state, hit.stand()) else {
             return false;
         };
+        // The reservation that blocks it may end.
+        let is_blocked = !stand.has_free(shared.ticks(hit.cost));
         hit.is_short()
             && shared.may_wait()
-            && (stand.may_hold() || stand.may_reserve(shared, hit.cost))
+            && (stand.may_hold() || is_blocked || stand.may_reserve(shared, hit.cost))
     };
     hits.iter().any(Hit::refuses) && hits.iter().filter(|hit| hit.refuses()).all(may_pass)
 }

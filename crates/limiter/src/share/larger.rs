@@ -11,7 +11,7 @@ use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 
 use super::account::Account;
-use super::shared::{SharedBucket, UNHEARD_NS};
+use super::bucket::{SharedBucket, UNHEARD_NS};
 use crate::algorithm::Algorithm;
 use crate::matching::Slot;
 use crate::{Bucket, Limiter, Numbers, Plan};
@@ -168,7 +168,7 @@ impl Limiter {
         let Some(fleet) = self.fleet() else { return };
         fleet.larger.change(|rows| {
             for row in rows.values_mut() {
-                row.ends_ns = Some(now_ns.saturating_add(row.extent.lasts_ns));
+                row.ends_ns.get_or_insert(now_ns.saturating_add(row.extent.lasts_ns));
             }
             for (slot, numbers) in others {
                 let Some(shared) = force.shared(*slot) else { continue };

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 
+use super::bucket::SharedBucket;
 use super::charge::Charge;
 use super::delta::Bucket;
 use super::motion::Motion;
 use super::reservation::Reservations;
-use super::shared::SharedBucket;
 use super::stand::Burden;
 use super::view::View;
 use crate::algorithm::Now;

@@ -6,6 +6,7 @@
 
 mod account;
 pub mod bound;
+mod bucket;
 mod charge;
 mod compare;
 mod convert;
@@ -20,31 +21,29 @@ mod larger;
 mod ledger;
 mod members;
 mod motion;
-mod presumed;
 mod reservation;
 mod reserve;
-mod shared;
 mod snapshot;
 mod split;
 mod stand;
 mod state;
+mod stranded;
 mod sync;
 mod view;
 mod wait;
 
+pub(crate) use bucket::SharedBucket;
 pub(crate) use charge::Charge;
 pub(crate) use fleet::{Fleet, FleetEvent};
 pub(crate) use hold::may_wait;
 pub(crate) use ledger::drain;
 pub(crate) use ledger::{Ledger, MEMBER_ROW_BYTES};
-pub(crate) use shared::SharedBucket;
 pub(crate) use stand::{Judgement, Stand};
 
 pub use delta::{
     Bucket, Delta, Loss, Numbers, Sender, ShareCounts, Standing, StorePart, Sum, Tail, When,
 };
 pub use members::{MEMBERS_MAX, Members, member_id, rendezvous};
-pub use presumed::Presumed;
 pub use state::BucketState;
 pub(crate) use state::{look, look_as};
 pub use view::{View, ViewMember};

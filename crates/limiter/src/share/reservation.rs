@@ -4,6 +4,9 @@
 //! own spends and reservations before it acknowledges it. So the units belong to one node once all peers have
 //! acknowledged. A node tells the spend and the end of the reservation in one delta.
 
+use super::delta::{Delta, When};
+use super::members::Members;
+
 /// A node ends its reservation after so long: time for a client that rounds its wait up to a second.
 const LIFE_NS: u64 = 2_000_000_000;
 /// A node forgets a peer's reservation after so long. The peer has told what it spent by then, or is lost.
@@ -13,13 +16,17 @@ const PEER_LIFE_NS: u64 = LIFE_NS + 1_000_000_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reservations {
     own: Option<Reservation>,
-    /// The own reservation changed since the last batch.
+    /// The next batch tells the own reservation: it changed, or this node objects to those of peers.
     has_news: bool,
     /// Units spent of own reservations. They are not in flight: a peer knows them as reserved until it knows
     /// them as spent.
     spent: Vec<(u64, Progress)>,
     /// One for each peer at most.
     of_peers: Vec<PeerReservation>,
+    /// A reservation ended unspent: its client may have gone on to another node.
+    has_seen_unspent: bool,
+    /// This node denied a check, and no peer was asked since.
+    has_denied_last: bool,
 }
 
 /// This node's reservation, for checks of one cost.
@@ -30,8 +37,10 @@ pub(super) struct Reservation {
     checks: u64,
     progress: Progress,
     until_ns: u64,
-    /// From this time on the demand of a peer ends it. None while a check waits for it.
+    /// It ends at this time if a peer objects. None while a check waits for it.
     yields_ns: Option<u64>,
+    /// A peer has objected.
+    is_contested: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,6 +48,10 @@ struct PeerReservation {
     peer: u8,
     units: u64,
     until_ns: u64,
+    /// This node has objected to it.
+    is_contested: bool,
+    /// The peer was lost then.
+    stranded: Option<When>,
 }
 
 /// How far news has come.
@@ -73,6 +86,11 @@ impl Reservation {
     /// Whether its check was denied, so that it is kept for a client that may ask again.
     pub(super) fn is_kept(&self) -> bool {
         self.yields_ns.is_some()
+    }
+
+    fn is_over(&self, now_ns: u64) -> bool {
+        let yields = self.is_contested && self.yields_ns.is_some_and(|ns| now_ns >= ns);
+        yields || now_ns >= self.until_ns
     }
 }
 
@@ -119,15 +137,21 @@ impl Reservations {
             Some(_) => return false,
             None => {
                 let (progress, until_ns) = (Progress::Untold, now_ns.saturating_add(LIFE_NS));
-                self.own =
-                    Some(Reservation { cost, checks: 1, progress, until_ns, yields_ns: None });
+                self.own = Some(Reservation {
+                    cost,
+                    checks: 1,
+                    progress,
+                    until_ns,
+                    yields_ns: None,
+                    is_contested: false,
+                });
             }
         }
         self.has_news = true;
         true
     }
 
-    /// Keeps the reservation for a client that was denied, against the demand of peers until `yields_ns`.
+    /// Keeps the reservation for a client that was denied, against the objections of peers until `yields_ns`.
     pub(super) fn keep(&mut self, yields_ns: u64) {
         if let Some(own) = &mut self.own {
             own.yields_ns = Some(yields_ns);
@@ -140,6 +164,7 @@ impl Reservations {
             Some((spent, Progress::Untold)) => *spent += units,
             _ => self.spent.push((units, Progress::Untold)),
         }
+        self.has_seen_unspent = false;
         self.shrink_to(self.own.map_or(0, |own| own.units() - own.cost));
     }
 
@@ -157,16 +182,25 @@ impl Reservations {
         true
     }
 
-    /// A peer asks for the bucket: ends a reservation whose client has had its time. Whether it did.
-    pub(super) fn yield_to_peer(&mut self, now_ns: u64) -> bool {
-        let yields_ns = self.own.and_then(|own| own.yields_ns);
-        yields_ns.is_some_and(|yields_ns| now_ns >= yields_ns) && self.shrink_to(0)
+    /// A check needs units that peers have reserved. The node objects once to each reservation, by telling that
+    /// it has none itself. Returns whether there is something to tell.
+    pub(super) fn object(&mut self) -> bool {
+        for reservation in self.of_peers.iter_mut().filter(|_| self.own.is_none()) {
+            self.has_news |= !std::mem::replace(&mut reservation.is_contested, true);
+        }
+        self.has_news
+    }
+
+    /// Notes a denial; whether its client is likely to ask this node again.
+    pub(super) fn expects_return(&mut self) -> bool {
+        std::mem::replace(&mut self.has_denied_last, true) || !self.has_seen_unspent
     }
 
     /// Ends the reservations whose time is over.
     pub(super) fn expire(&mut self, now_ns: u64) {
-        if self.own.is_some_and(|own| now_ns >= own.until_ns) {
+        if self.own.is_some_and(|own| own.is_over(now_ns)) {
             self.shrink_to(0);
+            self.has_seen_unspent = true;
         }
         self.of_peers.retain(|it| now_ns < it.until_ns);
     }
@@ -196,19 +230,42 @@ impl Reservations {
         });
     }
 
-    /// `peer` has reserved `units` from now on.
-    pub(super) fn hear(&mut self, peer: u8, units: u64, now_ns: u64) {
-        self.take(peer);
+    /// Takes over what a `delta` of `peer` says.
+    pub(super) fn hear(&mut self, peer: u8, delta: &Delta, now_ns: u64) {
+        self.has_denied_last &= delta.demand == 0;
+        let Some(units) = delta.reserved else { return };
+        let before = self.of_peers.extract_if(.., |it| it.peer == peer).next();
         if units > 0 {
             let until_ns = now_ns.saturating_add(PEER_LIFE_NS);
-            self.of_peers.push(PeerReservation { peer, units, until_ns });
+            self.of_peers.push(PeerReservation {
+                peer,
+                units,
+                until_ns,
+                is_contested: false,
+                stranded: None,
+            });
+        } else if before.is_some() {
+            self.has_seen_unspent = delta.spent <= 0;
+        } else if let Some(own) = &mut self.own {
+            own.is_contested = true;
+            self.expire(now_ns);
         }
     }
 
-    /// Forgets the reservation of `peer`, and gives its units.
-    pub(super) fn take(&mut self, peer: u8) -> Option<u64> {
-        let at = self.of_peers.iter().position(|it| it.peer == peer)?;
-        Some(self.of_peers.swap_remove(at).units)
+    /// `peers` were lost at `when`. A reservation of theirs lasts until the time that `until_ns` gives for its units.
+    pub(super) fn strand(&mut self, peers: Members, when: When, until_ns: impl Fn(u64) -> u64) {
+        for it in &mut self.of_peers {
+            if peers.contains(it.peer) && it.stranded.is_none() {
+                (it.stranded, it.until_ns) = (Some(when), until_ns(it.units));
+            }
+        }
+    }
+
+    /// Ends what `peer` had reserved when it was lost. Gives its units, when that was, and until when it would last.
+    pub(super) fn take_stranded(&mut self, peer: u8) -> Option<(u64, When, u64)> {
+        let it =
+            self.of_peers.extract_if(.., |it| it.peer == peer && it.stranded.is_some()).next()?;
+        Some((it.units, it.stranded?, it.until_ns))
     }
 
     /// The group changed: what the old one acknowledged binds nobody in the new one.

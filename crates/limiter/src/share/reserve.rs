@@ -2,14 +2,15 @@
 
 use super::account::Account;
 use super::delta::Delta;
-use super::fleet::FleetEvent;
+use super::fleet::{Fleet, FleetEvent};
 use super::ledger::Ledger;
+use super::reservation::Reservations;
 use super::stand::Stand;
 use crate::hit::Hit;
 use crate::store::Locked;
-use crate::{Limiter, Reason};
+use crate::{Limiter, Reason, Wait};
 
-/// A client may come so much later than it was told, and still find its units whatever peers ask for.
+/// A client may come so much later than it was told, and still find its units although peers need them.
 const LATE_NS: u64 = 50_000_000;
 
 impl Limiter {
@@ -20,38 +21,49 @@ impl Limiter {
         let may_pass = hits.iter().all(|hit| hit.is_short() || !hit.refuses());
         for hit in hits.iter_mut().filter(|hit| hit.is_reserved || (may_pass && hit.refuses())) {
             let Some((mut account, stand)) = self.shared_at(hit, locked) else { continue };
-            let shared = account.shared();
-            if !may_pass {
-                self.release(&mut account, hit.cost);
-                continue;
-            }
-            if !stand.may_reserve(&shared, hit.cost) {
-                hit.is_reserved = false;
-                continue;
-            }
-            let has_free = stand.has_free(shared.ticks(hit.cost));
-            let Some(mut motion) = account.motion() else { continue };
-            let reservations = motion.reservations.get_or_insert_default();
-            let is_first = reservations.own().is_none_or(|own| own.cost != hit.cost);
-            let is_new = (is_first || (has_free && !hit.is_reserved))
-                && reservations.reserve(hit.cost, now_ns);
-            if !is_held {
-                let wait = fleet.until_told_early(now_ns);
-                // A client that never comes back costs the others no more time than one that passed.
-                let late_ns = shared.refill_ns(hit.cost).max(LATE_NS);
-                reservations.keep(now_ns.saturating_add(wait.to_ns()).saturating_add(late_ns));
-                hit.denial = hit.denial.and(Some((Reason::Share, wait)));
-            }
-            drop(motion);
-            if is_new {
-                hit.is_reserved = true;
-                fleet.event(FleetEvent::Reserved);
-                self.ask_early(&mut account);
-                if is_held {
-                    fleet.await_early();
+            let (shared, cost) = (account.shared(), hit.cost);
+            let wait = if may_pass
+                && stand.may_reserve(&shared, cost)
+                && (is_held || keeps(fleet, &mut account, hit))
+            {
+                let may_join = !hit.is_reserved && stand.has_free(shared.ticks(cost));
+                hit.is_reserved |= self.reserve_one(&mut account, cost, may_join);
+                wait_for_grant(fleet, &mut account, is_held)
+            } else {
+                let is_blocked = may_pass && !stand.has_free(shared.ticks(cost));
+                if std::mem::take(&mut hit.is_reserved) {
+                    self.release(&mut account, cost);
+                    continue;
                 }
-            }
+                if !is_blocked {
+                    continue;
+                }
+                if account.reservations(Reservations::object) == Some(true) {
+                    self.ask_early(&mut account);
+                }
+                // A peer hears the objection, gives its client some time, and tells the end at its next tick.
+                Wait::from_ns(
+                    2 * fleet.until_told_early(now_ns).to_ns() + LATE_NS + fleet.sync_interval_ns,
+                )
+            };
+            hit.denial = hit.denial.and(Some((Reason::Share, wait)));
         }
+    }
+
+    /// Reserves `cost` for one check; whether it did. Where checks of that cost have a reservation, only one that
+    /// `may_join` adds to it.
+    fn reserve_one(&self, account: &mut Account<'_>, cost: u64, may_join: bool) -> bool {
+        let now_ns = account.now().ns;
+        let is_new = account.motion().is_some_and(|mut motion| {
+            let reservations = motion.reservations.get_or_insert_default();
+            let is_first = reservations.own().is_none_or(|own| own.cost != cost);
+            (is_first || may_join) && reservations.reserve(cost, now_ns)
+        });
+        if let Some(fleet) = self.fleet().filter(|_| is_new) {
+            fleet.event(FleetEvent::Reserved);
+            self.ask_early(account);
+        }
+        is_new
     }
 
     /// A check of `cost` passes where the bucket has that `stand`. It spends the reservation, or no longer needs it.
@@ -92,9 +104,8 @@ impl Limiter {
         let (shared, now_ns) = (account.shared(), account.now().ns);
         let Some(mut motion) = account.motion() else { return false };
         let reservations = motion.reservations.get_or_insert_default();
-        if let Some(units) = delta.reserved {
-            reservations.hear(peer, units.min(shared.spent_max()), now_ns);
-        }
+        let reserved = delta.reserved.map(|units| units.min(shared.spent_max()));
+        reservations.hear(peer, &Delta { reserved, ..*delta }, now_ns);
         if reservations.own().is_none() {
             return reservations.has_news();
         }
@@ -104,11 +115,30 @@ impl Limiter {
             account.ledger().map(|it| it.view.before(delta.bucket.hash)).unwrap_or_default();
         let has_news = account.reservations(|it| {
             let left = left.saturating_sub(it.of_peers(|peer| before.contains(peer)));
-            if (delta.demand > 0 && it.yield_to_peer(now_ns)) || it.shrink_to(left) {
+            if it.shrink_to(left) {
                 fleet.event(FleetEvent::Released);
             }
             it.has_news()
         });
         has_news == Some(true)
     }
+}
+
+/// Whether units are kept for the client of a denied check. A client that goes from node to node finds a single
+/// unit at the first node in the bucket's order, unless it has left a reservation behind.
+fn keeps(fleet: &Fleet, account: &mut Account<'_>, hit: &Hit<'_>) -> bool {
+    let is_expected = account.reservations(Reservations::expects_return).unwrap_or(true);
+    fleet.keeps_units() && (is_expected || hit.cost > 1 || hit.is_reserved)
+}
+
+/// Lets a held check, or the client of a denied one, wait until every peer knows the reservation. Gives that time.
+fn wait_for_grant(fleet: &Fleet, account: &mut Account<'_>, is_held: bool) -> Wait {
+    let now_ns = account.now().ns;
+    let wait = fleet.until_told_early(now_ns);
+    if !is_held {
+        account.reservations(|it| it.keep(now_ns.saturating_add(wait.to_ns() + LATE_NS)));
+    } else if account.motion().is_some_and(|motion| motion.has_news()) {
+        fleet.await_early();
+    }
+    wait
 }

@@ -1,9 +1,9 @@
 //! What a node that joins takes over from one that knows the counts.
 
 use super::account::Account;
+use super::bucket::saturated;
 use super::delta::{Bucket, Standing, StorePart, When};
 use super::ledger::Ledger;
-use super::shared::saturated;
 use super::sync::{account, make_room};
 use crate::Limiter;
 use crate::algorithm::Counter;

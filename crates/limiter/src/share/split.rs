@@ -6,11 +6,11 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::account::Account;
+use super::bucket::saturated;
 use super::delta::{Bucket, Loss, Sum, When};
 use super::fleet::FleetEvent;
 use super::ledger::Ledger;
 use super::members::Members;
-use super::shared::saturated;
 use super::sync::{account, make_room};
 use super::view::View;
 use crate::Limiter;

@@ -1,10 +1,10 @@
 //! Where a bucket stands for this node: what its group may still spend, and how much of that this
 //! node may have in flight.
 
+use super::bucket::{SLACK, SharedBucket, TRUST, TRUST_FAST};
 use super::demand::{IDLE, Share};
 use super::motion::Motion;
 use super::reservation::{Reservation, Reservations};
-use super::shared::{SLACK, SharedBucket, TRUST, TRUST_FAST};
 use super::view::View;
 use crate::{Accuracy, Wait};
 

@@ -1,12 +1,12 @@
 //! One bucket as this node knows it, for whoever shows it or checks the arithmetic.
 
+use super::bucket::SharedBucket;
 use super::charge::Charge;
 use super::delta::Bucket;
 use super::fleet::Fleet;
 use super::ledger::Ledger;
 use super::ledger::refill;
 use super::motion::Motion;
-use super::shared::SharedBucket;
 use super::stand::{Burden, Stand};
 use crate::Limiter;
 use crate::store::Shard;

@@ -2,10 +2,10 @@
 //! was acknowledged.
 
 use super::account::{Account, Charged};
+use super::bucket::saturated;
 use super::delta::{Bucket, Delta, Sender, ShareCounts, StorePart, When};
 use super::fleet::FleetEvent;
 use super::members::Members;
-use super::shared::saturated;
 use crate::algorithm::{Algorithm, Counter};
 use crate::store::Shard;
 use crate::{Freshness, Limiter, Plan};
@@ -182,6 +182,13 @@ impl Limiter {
     pub fn set_round_trip(&self, ns: u64) {
         if let Some(fleet) = self.fleet() {
             fleet.set_round_trip(ns);
+        }
+    }
+
+    /// Whether reserved units may be kept for a client whose check is denied. They may until this says otherwise.
+    pub fn set_keeps_units(&self, keeps: bool) {
+        if let Some(fleet) = self.fleet() {
+            fleet.set_keeps_units(keeps);
         }
     }
 

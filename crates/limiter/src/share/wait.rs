@@ -1,7 +1,7 @@
 //! When a cost fits into a bucket that counts, on a member of a cluster.
 
+use super::bucket::SharedBucket;
 use super::ledger::Ledger;
-use super::shared::SharedBucket;
 use crate::Wait;
 use crate::algorithm::{Count, Counter, Now};
 

@@ -119,7 +119,10 @@ impl Dialer {
     /// now on. `is_linked` says which nodes are linked, at whatever address.
     pub(super) fn due(&mut self, now_ns: u64, is_linked: impl Fn(&str) -> bool) -> Vec<SocketAddr> {
         let is_dialed = |target: &&Target| matches!(target.open, Some(Open::Dial(_)));
-        let under_way = self.targets.values().filter(is_dialed).count();
+        // Addresses at which no node is known have a queue of their own: dead ones must not delay a lost peer.
+        let queue = |target: &Target| usize::from(target.node.is_some());
+        let mut under_way = [0; 2];
+        self.targets.values().filter(is_dialed).for_each(|target| under_way[queue(target)] += 1);
         let is_due = |(_, target): &(&SocketAddr, &mut Target)| {
             let is_there = target.node.as_deref().is_some_and(&is_linked);
             let is_idle = target.open.is_none() && target.arrived.is_none();
@@ -127,7 +130,10 @@ impl Dialer {
         };
         let mut due: Vec<_> = self.targets.iter_mut().filter(is_due).collect();
         due.sort_unstable_by_key(|(_, target)| (target.from_ns, target.turn));
-        due.truncate(self.pace.at_once().saturating_sub(under_way));
+        due.retain(|(_, target)| {
+            under_way[queue(target)] += 1;
+            under_way[queue(target)] <= self.pace.at_once()
+        });
         let begin = |(address, target): (&SocketAddr, &mut Target)| {
             target.open = Some(Open::Dial(now_ns));
             *address
@@ -145,7 +151,7 @@ impl Dialer {
         let open = self.targets.get(&address).and_then(|target| target.open);
         match (open, why) {
             (Some(Open::Dial(since_ns)), Failure::Timeout) => {
-                self.pace.unanswered(since_ns, now_ns)
+                self.pace.unanswered(since_ns, now_ns);
             }
             // This node had no room: nobody was asked.
             (_, Failure::Full) => {}
@@ -352,6 +358,19 @@ mod tests {
         all.iter().for_each(|it| dialer.not_dialed(*it, 2 * S, &Failure::Timeout));
         assert_eq!(dialer.due(3 * S, nobody).len(), 16);
         assert_eq!(dialer.due(3 * S, nobody), [], "no further one while these are under way");
+    }
+
+    #[test]
+    fn silent_addresses_do_not_delay_a_peer_that_was_lost() {
+        let mut dialer = dialer(&(1..40).collect::<Vec<_>>());
+        dialer.met(address(1), "a");
+        let is_linked = |node: &str| node == "a";
+        dialer
+            .due(S, is_linked)
+            .iter()
+            .for_each(|it| dialer.not_dialed(*it, 2 * S, &Failure::Timeout));
+        assert_eq!(dialer.due(3 * S, is_linked).len(), 16);
+        assert_eq!(dialer.due(3 * S, nobody), [address(1)]);
     }
 
     #[test]

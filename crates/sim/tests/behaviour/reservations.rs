@@ -51,3 +51,18 @@ fn what_a_node_had_reserved_at_its_crash_counts_as_spent() {
     passed.dedup();
     assert_eq!(passed, [10, 100]);
 }
+
+#[test]
+fn units_that_a_paused_node_kept_are_not_lost_with_a_snapshot() {
+    let mut scenario = Scenario::new(3, Allowed::balanced(100, 100, 86_400 * SECOND).held(0), 1);
+    let mut workload = Workload::new(1);
+    workload.one(0, 0, 0, 90);
+    workload.costly_burst((2, 0), (90, 1), 12 * SECOND, 9 * SECOND);
+    scenario.arrivals = workload.done();
+    scenario.script = vec![
+        (100 * MS, Act::Pause(0, 5 * SECOND)),
+        (SECOND, Act::Leave(2)),
+        (2 * SECOND, Act::Boot(2, 0)),
+    ];
+    assert_eq!(hold(&scenario).1.admitted, [0, 0, 90]);
+}

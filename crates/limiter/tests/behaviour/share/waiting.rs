@@ -249,13 +249,57 @@ fn a_bucket_does_not_refill_beside_what_is_reserved() {
 }
 
 #[test]
-fn kept_units_go_to_a_peer_that_asks_once_they_would_have_refilled() {
-    let group = Group::sharing(2, bucket(100, 1000, SECOND));
+fn kept_units_go_to_a_peer_that_needs_them_by_the_time_that_it_tells() {
+    let group = Group::sharing(2, bucket(100, 100, HOUR));
     assert!(!group.nodes[0].decide(START, &alice().with_cost(100)).unwrap().verdict.allowed);
     group.exchange(START);
-    for (after_ms, passes) in [(99, 0), (100, 0), (101, 1)] {
-        assert_eq!(group.passes(1, START + after_ms * MS, "alice", 1), passes, "{after_ms} ms");
-        group.exchange(START + after_ms * MS);
+    let verdict = group.nodes[1].decide(START, &alice()).unwrap().verdict;
+    assert_eq!((verdict.reason, verdict.retry_after.to_ns()), (Reason::Share, 250 * MS));
+    group.exchange(START + 49 * MS);
+    assert_eq!(group.passes(1, START + 49 * MS, "alice", 1), 0, "the first client has its time");
+    group.exchange(START + 249 * MS);
+    assert_eq!(group.passes(1, START + 250 * MS, "alice", 1), 1);
+}
+
+#[test]
+fn a_client_that_cannot_wait_and_goes_from_node_to_node_has_the_last_unit_within_two_rounds() {
+    for (size, pause) in [(2, SECOND), (4, SECOND), (5, SECOND), (4, 300 * MS)] {
+        for first in 0..usize::from(size) {
+            let group = Group::sharing(size, bucket(1, 1, HOUR));
+            let turns = (0..group.nodes.len()).cycle().skip(first).zip(0..2 * u64::from(size));
+            let passed = turns.map(|(at, turn)| {
+                let now_ns = START + turn * pause;
+                let passed = group.passes(at, now_ns, "alice", 1);
+                group.exchange(now_ns);
+                group.exchange(now_ns + super::INTERVAL);
+                passed
+            });
+            assert_eq!(passed.sum::<usize>(), 1, "{size} nodes, from {first} on");
+        }
+    }
+}
+
+#[test]
+fn nothing_is_kept_beside_a_peer_that_counts_reservations_as_spent() {
+    let group = Group::sharing(2, bucket(100, 100, HOUR));
+    group.nodes[0].set_keeps_units(false);
+    let all = alice().with_cost(100);
+    let ticket = held(group.nodes[0].check(START, &all, true).unwrap());
+    assert!(!group.nodes[0].give_up(START, ticket).verdict.allowed);
+    assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
+    group.exchange(START);
+    assert_eq!(group.passes(1, START, "alice", 1), 1);
+}
+
+#[test]
+fn a_peek_and_a_shadow_limit_see_the_last_unit_on_every_node() {
+    for at in 0..5 {
+        let group = Group::sharing(5, bucket(1, 1, HOUR));
+        let peek = alice().with_op(limiter::Op::Peek);
+        assert!(group.nodes[at].decide(START, &peek).unwrap().verdict.allowed);
+        let group = Group::of(5, &Limit { shadow: true, ..Limit::new("l", bucket(5, 5, HOUR)) });
+        group.passes(at, START, "alice", 7);
+        assert_eq!(group.nodes[at].counts().rules[0].units, 5);
     }
 }
 

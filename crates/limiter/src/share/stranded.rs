@@ -1,0 +1,58 @@
+//! The reservations of peers that are lost. Such a peer may have spent the units and not told, so they stay
+//! reserved until it says what it spent. If it never can, they count as spent.
+
+use super::account::Account;
+use super::ledger::Ledger;
+use super::members::Members;
+use super::sync::account;
+use crate::Limiter;
+
+impl Limiter {
+    /// `peers` were lost: their reservations last for as long as a spend of this moment would count.
+    pub fn strand_reservations(&self, now_ns: u64, peers: Members) {
+        self.for_each_reserved(now_ns, |account| {
+            let (shared, when) = (account.shared(), account.when());
+            let counted = |units| if shared.level().is_some() { units } else { shared.capacity() };
+            let until_ns = |units| now_ns.saturating_add(shared.refill_ns(counted(units)));
+            account.reservations(|it| it.strand(peers, when, until_ns));
+        });
+    }
+
+    /// `peer` is back, and has told what it spent.
+    pub fn free_stranded(&self, now_ns: u64, peer: u8) {
+        self.for_each_reserved(now_ns, |account| {
+            account.reservations(|it| it.take_stranded(peer));
+        });
+    }
+
+    /// `peers` will never tell what they spent: they crashed, or are forgotten.
+    pub fn spend_stranded(&self, now_ns: u64, peers: Members) {
+        self.for_each_reserved(now_ns, |account| {
+            let shared = account.shared();
+            for peer in peers.iter() {
+                let stranded = account.reservations(|it| it.take_stranded(peer)).flatten();
+                let Some((units, when, until_ns)) = stranded else { continue };
+                let ticks = match shared.counter() {
+                    Some(counter) if !counter.counts(account.count(), when, account.now()) => {
+                        continue;
+                    }
+                    Some(_) => shared.ticks(units),
+                    // What has not refilled since the loss.
+                    None => shared.flow(until_ns.saturating_sub(now_ns)).min(shared.ticks(units)),
+                };
+                self.charge(account, ticks, when);
+            }
+        });
+    }
+
+    fn for_each_reserved(&self, now_ns: u64, act: impl Fn(&mut Account<'_>)) {
+        let force = self.steady();
+        self.store().for_each(now_ns, &force, |shard, now_ns| {
+            for bucket in shard.ledger().map_or_else(Vec::new, Ledger::reserved) {
+                if let Some(mut account) = account(&force, shard, bucket, now_ns) {
+                    act(&mut account);
+                }
+            }
+        });
+    }
+}
