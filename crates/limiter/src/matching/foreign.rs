@@ -140,7 +140,9 @@ fn from_regex(text: &str) -> String {
 /// All that begins as `path` does, up to its first `{name}`: a prefix has none.
 fn prefix(path: &str) -> String {
     let end = path.find(['{', '*']).unwrap_or(path.len());
-    format!("{}*", path.split_at(end).0)
+    let start = path.split_at(end).0;
+    // `/.*` would read as a regular expression.
+    start.strip_suffix("/.").map_or_else(|| format!("{start}*"), |folder| format!("{folder}/*"))
 }
 
 fn meaning(segment: &str, is_last: bool) -> Segment<'_> {
