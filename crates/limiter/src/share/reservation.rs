@@ -7,6 +7,8 @@
 use super::delta::{Delta, When};
 use super::members::Members;
 
+/// A client may come so much later than it was told, and still find its units although peers need them.
+pub(super) const LATE_NS: u64 = 50_000_000;
 /// A node ends its reservation after so long: time for a client that rounds its wait up to a second.
 const LIFE_NS: u64 = 2_000_000_000;
 /// A node forgets a peer's reservation after so long. The peer has told what it spent by then, or is lost.
@@ -244,8 +246,10 @@ impl Reservations {
                 is_contested: false,
                 stranded: None,
             });
-        } else if before.is_some() {
-            self.has_seen_unspent = delta.spent <= 0;
+        } else if let Some(before) = before {
+            // One that ended sooner lost its units to another node, and says nothing of its client.
+            let has_waited = before.until_ns.saturating_sub(now_ns) <= PEER_LIFE_NS - LATE_NS;
+            self.has_seen_unspent = delta.spent <= 0 && has_waited;
         } else if let Some(own) = &mut self.own {
             own.is_contested = true;
             self.expire(now_ns);

@@ -4,14 +4,11 @@ use super::account::Account;
 use super::delta::Delta;
 use super::fleet::{Fleet, FleetEvent};
 use super::ledger::Ledger;
-use super::reservation::Reservations;
+use super::reservation::{LATE_NS, Reservations};
 use super::stand::Stand;
 use crate::hit::Hit;
 use crate::store::Locked;
 use crate::{Limiter, Reason, Wait};
-
-/// A client may come so much later than it was told, and still find its units although peers need them.
-const LATE_NS: u64 = 50_000_000;
 
 impl Limiter {
     /// Reserves the cost of a refused check wherever its share may never cover it. If the check is denied rather
