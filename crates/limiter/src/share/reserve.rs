@@ -14,37 +14,34 @@ impl Limiter {
     /// Reserves the cost of a refused check wherever its share may never cover it. If the check is denied rather
     /// than held, the units are kept for its client, who is told when every peer will know of them.
     pub(crate) fn reserve(&self, is_held: bool, hits: &mut [Hit<'_>], locked: &mut Locked<'_>) {
-        let (Some(fleet), now_ns) = (self.fleet(), locked.now_ns()) else { return };
+        let Some(fleet) = self.fleet() else { return };
         let may_pass = hits.iter().all(|hit| hit.is_short() || !hit.refuses());
         for hit in hits.iter_mut().filter(|hit| hit.is_reserved || (may_pass && hit.refuses())) {
             let Some((mut account, stand)) = self.shared_at(hit, locked) else { continue };
             let (shared, cost) = (account.shared(), hit.cost);
-            let wait = if may_pass
-                && stand.may_reserve(&shared, cost)
-                && (is_held || keeps(fleet, &mut account, hit))
-            {
-                let may_join = !hit.is_reserved && stand.has_free(shared.ticks(cost));
+            let has_free = stand.has_free(shared.ticks(cost));
+            let may_reserve = may_pass && stand.may_reserve(&shared, cost);
+            if may_reserve && (is_held || keeps(fleet, &mut account, hit)) {
+                let may_join = has_free && !hit.is_reserved;
                 hit.is_reserved |= self.reserve_one(&mut account, cost, may_join);
-                wait_for_grant(fleet, &mut account, is_held)
-            } else {
-                let is_blocked = may_pass && !stand.has_free(shared.ticks(cost));
-                if std::mem::take(&mut hit.is_reserved) {
-                    self.release(&mut account, cost);
-                    continue;
-                }
-                if !is_blocked {
-                    continue;
-                }
-                if account.reservations(Reservations::object) == Some(true) {
-                    self.ask_early(&mut account);
-                }
-                // A peer hears the objection, gives its client some time, and tells the end at its next tick.
-                Wait::from_ns(
-                    2 * fleet.until_told_early(now_ns).to_ns() + LATE_NS + fleet.sync_interval_ns,
-                )
-            };
-            hit.denial = hit.denial.and(Some((Reason::Share, wait)));
+                let wait = wait_for_grant(fleet, &mut account, is_held);
+                hit.denial = hit.denial.and(Some((Reason::Share, wait)));
+            } else if std::mem::take(&mut hit.is_reserved) {
+                self.release(&mut account, cost);
+            } else if !has_free {
+                hit.denial = Some((Reason::Share, self.object(fleet, &mut account)));
+            }
         }
+    }
+
+    /// Asks peers for units that they have reserved. Gives the time until they are free: a peer hears the
+    /// objection, gives its client some time, and tells the end at its next tick.
+    fn object(&self, fleet: &Fleet, account: &mut Account<'_>) -> Wait {
+        if account.reservations(Reservations::object) == Some(true) {
+            self.ask_early(account);
+        }
+        let told_ns = fleet.until_told_early(account.now().ns).to_ns();
+        Wait::from_ns(2 * told_ns + LATE_NS + fleet.sync_interval_ns)
     }
 
     /// Reserves `cost` for one check; whether it did. Where checks of that cost have a reservation, only one that
