@@ -39,7 +39,7 @@ fn levels_agree_after_a_pause_a_crash_and_restarts() {
 }
 
 #[test]
-#[ignore = "a quarter of an hour: scripts/long quota"]
+#[ignore = "four minutes: scripts/long quota"]
 fn all_of_it_holds_ten_times_on_up_to_ten_nodes() {
     for size in [2, 3, 5, 10] {
         let mut denials = Vec::new();

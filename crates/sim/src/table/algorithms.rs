@@ -326,7 +326,9 @@ fn finds(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, Stri
             (aim.nodes, aim.family, aim.accuracy) == (nodes, family, Accuracy::Balanced)
         });
         for find in wanted {
-            let (record, _) = bench.record(&column.of(find.scenario()))?;
+            // An attack ends soon after its last move; here everything must come to rest.
+            let scenario = Scenario { settle_ns: 16 * SECOND, ..find.scenario() };
+            let (record, _) = bench.record(&column.of(scenario))?;
             let Some(excess) = record.excess.first() else { continue };
             match excess.burst {
                 100.. => worse(&mut large, excess.permille() as f64 / 10.0),
