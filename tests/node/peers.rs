@@ -160,7 +160,8 @@ impl Drop for EndsAtDrop<'_> {
 fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
     const KEYS: usize = 20_000;
     let names = ["s", "a", "b", "c", "d", "e", "f"];
-    let fleet = Fleet::new(&names, HUNDRED_PER_HOUR);
+    // No unit refills during the test, however slow the machine is.
+    let fleet = Fleet::new(&names, &HUNDRED_PER_HOUR.replace("100/h", "100/30d"));
     // It waits for the others for three seconds, and then begins with its part.
     let seed = fleet.spawn("s").await_ready();
     let keys: Vec<_> = (0..KEYS).map(|number| format!("key-{number}")).collect();
@@ -169,6 +170,13 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
         let checks: Vec<_> = keys.iter().map(|key| check("GET /", key)).collect();
         assert!(caller.ask_all(&checks).iter().all(|it| it.as_ref().is_ok_and(|it| it.allowed)));
     }
+    // A snapshot leaves out usage that the next sync round will carry.
+    wait_until("the seed has published its usage", PATIENCE, || {
+        keys.iter().step_by(KEYS / 20).all(|key| {
+            let why = seed.connection().get(&format!("/v1/why?endpoint=/&key={key}")).json();
+            why["limits"][0]["applied"]["bucket"]["in_flight"] == 0
+        })
+    });
     let (is_over, probed) = (AtomicBool::new(false), AtomicU64::new(0));
     let joined = std::thread::scope(|scope| {
         let _ends_the_probe = EndsAtDrop(&is_over);
