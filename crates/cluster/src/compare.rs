@@ -47,19 +47,26 @@ pub(crate) struct Comparison {
     waiting: BTreeMap<Bucket, u8>,
     step_ns: u64,
     again_ns: u64,
-    /// A peer told last at this time that an operator gave something back. Others may not have heard of it, and
-    /// their levels are lower for that: nothing compares until they have.
-    given_ns: Option<u64>,
+    /// When a peer last reported a reset or grant of a bucket. Other peers may not have heard of it, and their
+    /// levels are lower for that: the bucket does not compare until they have.
+    given_ns: BTreeMap<Bucket, u64>,
+    /// When `given_ns` last had no room. That holds back every bucket.
+    overflowed_ns: Option<u64>,
 }
 
 impl Comparison {
-    /// A peer told that an operator gave something back.
-    pub(crate) fn note_given(&mut self, now_ns: u64) {
-        self.given_ns = Some(now_ns);
+    /// A peer reported that an operator gave units of `bucket` back.
+    pub(crate) fn note_given(&mut self, now_ns: u64, bucket: Bucket) {
+        if self.given_ns.len() < WAITING_MAX {
+            self.given_ns.insert(bucket, now_ns);
+        } else {
+            self.overflowed_ns = Some(now_ns);
+        }
     }
 
-    fn is_given_lately(&self, now_ns: u64) -> bool {
-        self.given_ns.is_some_and(|at_ns| now_ns.saturating_sub(at_ns) < REST_NS)
+    fn is_given_lately(&self, now_ns: u64, bucket: Bucket) -> bool {
+        let given_ns = self.given_ns.get(&bucket).copied().max(self.overflowed_ns);
+        given_ns.is_some_and(|at_ns| now_ns.saturating_sub(at_ns) < REST_NS)
     }
 
     fn wait(&mut self, bucket: Bucket) {
@@ -84,6 +91,7 @@ impl Node {
             return;
         }
         self.comparison.step_ns = now_ns + STEP_NS;
+        self.comparison.given_ns.retain(|_, at_ns| now_ns.saturating_sub(*at_ns) < REST_NS);
         if !self.table.is_whole() || self.table.size() == 1 {
             return;
         }
@@ -95,7 +103,7 @@ impl Node {
             }
             return;
         }
-        if !self.is_calm(now_ns) || self.comparison.is_given_lately(now_ns) {
+        if !self.is_calm(now_ns) {
             return;
         }
         let comparison = &mut self.comparison;
@@ -124,28 +132,31 @@ impl Node {
         }
         let spent = self.received.spent_since(now_ns.saturating_sub(REST_NS));
         levels.retain(|level| {
-            let is_spent = spent.contains(&level.bucket);
-            if is_spent {
+            let is_moving =
+                spent.contains(&level.bucket) || comparison.is_given_lately(now_ns, level.bucket);
+            if is_moving {
                 comparison.wait(level.bucket);
             } else {
                 comparison.waiting.remove(&level.bucket);
             }
-            !is_spent
+            !is_moving
         });
         self.tell_levels(now_ns, &levels);
     }
 
     /// A peer told its `levels`.
     pub(crate) fn compare(&mut self, now_ns: u64, levels: &[Delta]) {
-        if levels.is_empty() || !self.table.is_whole() || !self.is_calm(now_ns) {
+        if levels.is_empty() {
             return;
         }
-        if self.comparison.is_given_lately(now_ns) {
+        if !self.table.is_whole() || !self.is_calm(now_ns) {
+            // The peer sends its levels once. It repeats a lower one when it sees this node's.
             return levels.iter().for_each(|level| self.comparison.wait(level.bucket));
         }
         let spent = self.received.spent_since(now_ns.saturating_sub(REST_NS));
-        let (moving, resting): (Vec<&Delta>, Vec<&Delta>) =
-            levels.iter().partition(|level| spent.contains(&level.bucket));
+        let (moving, resting): (Vec<&Delta>, Vec<&Delta>) = levels.iter().partition(|level| {
+            spent.contains(&level.bucket) || self.comparison.is_given_lately(now_ns, level.bucket)
+        });
         let mut waiting: Vec<_> = moving.iter().map(|level: &&Delta| level.bucket).collect();
         self.limiter.compare(now_ns, &resting, &mut waiting);
         waiting.into_iter().for_each(|bucket| self.comparison.wait(bucket));
@@ -181,6 +192,16 @@ mod tests {
             comparison.wait(Bucket { slot: 0, hash });
         }
         assert_eq!(comparison.waiting.len(), WAITING_MAX);
+    }
+
+    #[test]
+    fn a_reset_holds_back_its_own_bucket_and_too_many_hold_back_all() {
+        let mut comparison = Comparison::default();
+        let bucket = |hash| Bucket { slot: 0, hash };
+        (1..=WAITING_MAX as u64).for_each(|hash| comparison.note_given(0, bucket(hash)));
+        assert_eq!([0, 1].map(|hash| comparison.is_given_lately(0, bucket(hash))), [false, true]);
+        comparison.note_given(0, bucket(u64::MAX));
+        assert_eq!([0, REST_NS].map(|ns| comparison.is_given_lately(ns, bucket(0))), [true, false]);
     }
 
     #[test]

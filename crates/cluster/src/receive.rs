@@ -48,8 +48,8 @@ impl Node {
         }
         self.drop_covered(index, batch.seq, &mut deltas);
         let levels = take_levels(&mut deltas);
-        if !credited.is_empty() {
-            self.comparison.note_given(now_ns);
+        for (bucket, _) in credited.iter().flat_map(|credited| &credited.credits) {
+            self.comparison.note_given(now_ns, *bucket);
         }
         let batch = Batch { index, life, seq: batch.seq, credited: &credited };
         let publish = self.apply(now_ns, batch, deltas);

@@ -75,3 +75,14 @@ fn levels_that_agree_stay_while_they_are_spent_and_compared() {
     net.run(5 * SECOND);
     assert_eq!(levels(&net), [1_000 - spent as u64; 3]);
 }
+
+#[test]
+fn a_full_bucket_is_compared_although_its_node_was_not_calm_at_first() {
+    let mut net = formed();
+    charge(&mut net, "a", 300);
+    net.sever("a", "b");
+    net.run(1_500 * MS);
+    net.sever("b", "c");
+    net.run(8 * SECOND);
+    assert_eq!(levels(&net), [700; 3]);
+}

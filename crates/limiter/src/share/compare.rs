@@ -20,7 +20,7 @@ enum Told {
     Level(Delta),
     /// Not now: something is spent of it.
     Moving,
-    /// Nothing: it is full, or soon will be.
+    /// Nothing: any difference is gone soon.
     Nothing,
 }
 
@@ -42,7 +42,9 @@ impl Limiter {
             }
             self.store().with_shard(index, now_ns, &force, |shard, now_ns| {
                 for bucket in shard.buckets().collect::<Vec<_>>() {
-                    match account(&force, shard, bucket, now_ns).map(|mut it| told(&mut it)) {
+                    let used =
+                        account(&force, shard, bucket, now_ns).filter(|it| !is_full_soon(it));
+                    match used.map(|mut it| told(&mut it)) {
                         Some(Told::Level(delta)) => out.push(delta),
                         Some(Told::Moving) => moving.push(bucket),
                         Some(Told::Nothing) | None => {}
@@ -53,7 +55,7 @@ impl Limiter {
         None
     }
 
-    /// Appends the levels of those of `buckets` that are at rest.
+    /// Appends the levels of those of `buckets` that are at rest. A full one counts too: a peer may have it lower.
     pub fn levels_of(&self, now_ns: u64, buckets: &[Bucket], out: &mut Vec<Delta>) {
         let force = self.steady();
         for bucket in buckets {
@@ -114,12 +116,16 @@ impl Limiter {
     }
 }
 
+fn is_full_soon(account: &Account<'_>) -> bool {
+    let soon = account.shared().level().map_or(0, |level| level.elapsed(SOON_NS));
+    u128::from(account.missing()) <= soon
+}
+
 /// What may be told of the bucket now.
 fn told(account: &mut Account<'_>) -> Told {
     let shared = account.shared();
-    let is_short = shared.counter().is_some() && shared.refill_ns(shared.capacity()) <= SOON_NS;
-    let soon = shared.level().map_or(0, |level| level.elapsed(SOON_NS));
-    if is_short || u128::from(account.missing()) <= soon {
+    let is_short = shared.refill_ns(shared.capacity()) <= SOON_NS;
+    if is_short && (shared.counter().is_some() || is_full_soon(account)) {
         return Told::Nothing;
     }
     if is_moving(account) {

@@ -68,7 +68,7 @@ impl Limiter {
             && let (State::Bucket { shared, .. }, Some(stand)) = (&hit.state, hit.stand())
             && hit.is_short()
             && shared.may_wait()
-            && stand.may_reserve(shared, hit.cost)
+            && (stand.may_reserve(shared, hit.cost) || stand.may_object(shared, hit.cost))
         {
             hit.denial = None;
         }

@@ -220,6 +220,11 @@ impl Stand {
         }
     }
 
+    /// Whether reservations block a check of `units`, and an objection reaches every node that may have one.
+    pub(super) fn may_object(&self, shared: &SharedBucket, units: u64) -> bool {
+        self.n == self.size && !self.has_free(shared.ticks(units))
+    }
+
     /// Time until every node may have a unit in flight, where the last units are not reserved.
     pub(crate) fn shared_after(&self, shared: &SharedBucket) -> Wait {
         if self.is_scarce || !shared.may_wait() {

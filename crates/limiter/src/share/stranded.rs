@@ -11,9 +11,17 @@ impl Limiter {
     /// `peers` were lost: their reservations last for as long as a spend of this moment would count.
     pub fn strand_reservations(&self, now_ns: u64, peers: Members) {
         self.for_each_reserved(now_ns, |account| {
-            let (shared, when) = (account.shared(), account.when());
-            let counted = |units| if shared.level().is_some() { units } else { shared.capacity() };
-            let until_ns = |units| now_ns.saturating_add(shared.refill_ns(counted(units)));
+            let (shared, when, now) = (account.shared(), account.when(), account.now());
+            let counts_for_ns = |units| match shared.counter() {
+                None => shared.refill_ns(units),
+                Some(counter) if shared.is_fixed() => {
+                    let mut count = counter.fresh(now);
+                    counter.add(&mut count, when, 1, now);
+                    counter.until(Some(&count), now, 0).to_ns()
+                }
+                Some(_) => shared.refill_ns(shared.capacity()),
+            };
+            let until_ns = |units| now_ns.saturating_add(counts_for_ns(units));
             account.reservations(|it| it.strand(peers, when, until_ns));
         });
     }

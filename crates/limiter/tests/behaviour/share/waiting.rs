@@ -313,3 +313,25 @@ fn a_reservation_whose_end_is_never_told_is_forgotten() {
     assert_eq!(group.passes(1, START + 3 * SECOND - 1, "alice", 1), 0);
     assert_eq!(group.passes(1, START + 3 * SECOND, "alice", 1), 1);
 }
+
+#[test]
+fn a_peek_sees_units_that_a_peer_only_keeps() {
+    let group = Group::sharing(2, bucket(100, 100, HOUR));
+    assert!(!group.nodes[0].decide(START, &alice().with_cost(90)).unwrap().verdict.allowed);
+    group.exchange(START);
+    let peek = alice().with_cost(20).with_op(limiter::Op::Peek);
+    assert!(group.nodes[1].decide(START, &peek).unwrap().verdict.allowed);
+}
+
+#[test]
+fn the_reservation_of_a_lost_peer_ends_with_its_fixed_window() {
+    let window = limiter::Window::Period(HOUR);
+    let group = Group::sharing(2, limiter::Quota::FixedWindow { limit: 100, window });
+    let other = group.nodes[1].decide(START, &Request::check(b"", b"bob")).unwrap().verdict;
+    let edge_ns = START + other.reset_after.to_ns();
+    let lost_ns = edge_ns - 10 * SECOND;
+    assert!(!group.nodes[0].decide(lost_ns, &alice().with_cost(100)).unwrap().verdict.allowed);
+    group.exchange(lost_ns);
+    group.nodes[1].strand_reservations(lost_ns, limiter::Members::only(0));
+    assert_eq!([edge_ns - 1, edge_ns].map(|now_ns| group.passes(1, now_ns, "alice", 1)), [0, 1]);
+}
