@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use limiter::{Limiter, StoreConfig, WhenFull};
-use rlnode::config;
+use server::config;
 
 use recipe::{Recipe, Row, recipes};
 

@@ -6,46 +6,69 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// Every package of ours, and the packages of ours that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 12] = [
+const MAY_IMPORT: [(&str, &[&str]); 15] = [
     ("rlnode-allocator", &[]),
+    ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),
     ("rlnode-wire", &["rlnode-limiter"]),
-    ("rlnode-client", &["rlnode-limiter", "rlnode-wire"]),
+    ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-cluster", &["rlnode-limiter", "rlnode-wire"]),
     ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
-    ("rlnode-sim", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
-    ("rlnode-relay", &[]),
+    // The server never imports the simulator, the relay or the laboratory.
+    (
+        "rlnode-server",
+        &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-cluster", "rlnode-member"],
+    ),
+    ("rlnode-sim", &["rlnode-rng", "rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
+    ("rlnode-relay", &["rlnode-rng"]),
+    (
+        "rlnode-lab",
+        &[
+            "rlnode-rng",
+            "rlnode-limiter",
+            "rlnode-client",
+            "rlnode-cluster",
+            "rlnode-member",
+            "rlnode-server",
+            "rlnode-sim",
+            "rlnode-relay",
+        ],
+    ),
     (
         "rlnode",
         &[
             "rlnode-allocator",
+            "rlnode-rng",
             "rlnode-limiter",
             "rlnode-wire",
             "rlnode-client",
-            "rlnode-cluster",
             "rlnode-member",
-            "rlnode-relay",
-            // For `rlnode compare`; a node that serves has no part of it.
+            "rlnode-server",
             "rlnode-sim",
+            "rlnode-relay",
+            "rlnode-lab",
         ],
     ),
     (
         "rlbench",
         &[
             "rlnode-allocator",
+            "rlnode-rng",
             "rlnode-limiter",
             "rlnode-wire",
-            "rlnode-client",
-            "rlnode-cluster",
             "rlnode-member",
-            "rlnode-relay",
+            "rlnode-server",
             "rlnode-sim",
+            "rlnode-relay",
+            "rlnode-lab",
         ],
     ),
     // Another limiter behind our frame, and nothing of ours that decides.
     ("rlbench-rateguard", &["rlnode-limiter", "rlnode-wire"]),
-    // Like the other tests, the fuzz targets reach into the daemon.
-    ("rlnode-fuzz", &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode"]),
+    (
+        "rlnode-fuzz",
+        &["rlnode-limiter", "rlnode-wire", "rlnode-client", "rlnode-server", "rlnode-lab"],
+    ),
 ];
 
 /// Packages of others that only some of ours may import. A name stands for its family too:
@@ -54,15 +77,26 @@ const CONFINED: [(&str, &[&str]); 11] = [
     // Codecs of wire formats stay where bytes become types.
     ("bincode", &["rlnode-wire"]),
     ("wincode", &["rlnode-wire"]),
-    ("tokio", &["rlnode-client", "rlnode-member", "rlnode", "rlbench", "rlbench-rateguard"]),
-    ("axum", &["rlnode", "rlbench", "rlnode-fuzz"]),
-    ("tonic", &["rlnode", "rlbench"]),
-    ("clap", &["rlnode", "rlbench", "rlbench-rateguard"]),
-    ("ratatui", &["rlnode"]),
+    (
+        "tokio",
+        &[
+            "rlnode-client",
+            "rlnode-member",
+            "rlnode-server",
+            "rlnode-lab",
+            "rlnode",
+            "rlbench",
+            "rlbench-rateguard",
+        ],
+    ),
+    ("axum", &["rlnode-server", "rlnode", "rlnode-fuzz"]),
+    ("tonic", &["rlnode-server"]),
+    ("clap", &["rlnode-server", "rlnode", "rlbench", "rlbench-rateguard"]),
+    ("ratatui", &["rlnode-lab"]),
     ("foca", &["rlnode-member"]),
     ("quinn", &["rlnode-member"]),
     // For `rlnode import`; a node that serves reads no YAML.
-    ("saphyr", &["rlnode"]),
+    ("saphyr", &["rlnode-lab"]),
     ("rustls", &["rlnode-member"]),
 ];
 

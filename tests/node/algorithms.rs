@@ -9,7 +9,7 @@ use limiter::{
     DEFAULT_UNIT, Limit, Limiter, Op, Plan, Reason, Request, StoreConfig, Unmatched, Verdict, Wait,
     WhenFull,
 };
-use rlnode::clock::{boot_ns, unix_ns};
+use server::clock::{boot_ns, unix_ns};
 
 use crate::support::algorithm::Algorithm;
 use crate::support::http::percent_encoded;

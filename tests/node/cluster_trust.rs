@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 
-use rlnode::certificate::Authority;
+use server::certificate::Authority;
 
 use crate::support::fleet::{
     HUNDRED_PER_HOUR, await_left, await_reach, await_reached, drain, left, spend,

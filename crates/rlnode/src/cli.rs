@@ -32,7 +32,7 @@ use crate::exit::Exit;
     subcommand_negates_reqs = true,
     max_term_width = 100
 )]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
@@ -61,7 +61,7 @@ enum Command {
 
 impl Cli {
     /// Runs the command.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match (self.command, self.run) {
             (Some(Command::Check(check)), _) => check.run(output),
             (Some(Command::Status(status)), _) => status.run(output),
@@ -89,7 +89,7 @@ impl Cli {
 
 /// Runs what the process's command line says. A wrong one ends the process with
 /// [`Exit::Error`]'s code and says what is wrong.
-pub fn main() -> Exit {
+pub(crate) fn main() -> Exit {
     let cli = Cli::parse();
     cli.run(&mut Output { out: &mut stdout(), err: &mut stderr() })
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 /// How a command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub(crate) enum Exit {
     /// It did what was asked; a check was allowed; a file is valid; the daemon stopped when told.
     Success,
     /// A check was denied, a file is not valid, or the daemon could not start.
@@ -15,7 +15,7 @@ pub enum Exit {
 
 impl Exit {
     /// The number that a shell sees: 0, 1 or 2.
-    pub fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         match self {
             Self::Success => 0,
             Self::Refused => 1,

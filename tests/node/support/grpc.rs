@@ -8,7 +8,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request};
 use prost::Message;
-use rlnode::endpoint::envoy::messages::{
+use server::endpoint::envoy::messages::{
     Code, Descriptor as Wire, Entry, HealthCheckRequest, HealthCheckResponse, RateLimitRequest,
     RateLimitResponse, UInt64Value,
 };

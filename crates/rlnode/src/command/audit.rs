@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use lab::audit::examine::{Options, examine};
+use lab::audit::report::Report;
+use lab::audit::text::in_words;
+use server::audit::files::EXTENSION;
 
 use super::Output;
-use super::audit_report::Report;
-use super::audit_words::in_words;
-use crate::audit::examine::{Options, examine};
-use crate::audit::files::EXTENSION;
 use crate::exit::Exit;
 
 /// Most files that are read.
@@ -22,7 +22,7 @@ const KEYS_MAX: u64 = 1_000;
 /// Nodes record what they let through if their file has an `[audit]`. Bring the files of all nodes to one
 /// place. Exit 0: every limit is within its ceiling; 1: one is above it; 2: nothing can be read.
 #[derive(Debug, Args)]
-pub struct Audit {
+pub(crate) struct Audit {
     /// Files of nodes, and folders with such files
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -39,7 +39,7 @@ pub struct Audit {
 
 impl Audit {
     /// Reads, and prints what is found.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let report = match self.report() {
             Ok(report) => report,
             Err(error) => {

@@ -6,11 +6,11 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use server::certificate::{self, ANY_NODE, Authority, DEFAULT_NODE_DAYS, Files, SECRET_BYTES};
+use server::clock;
+use server::config::{NODE_NAME_BYTES_MAX, is_node_name};
 
 use super::Output;
-use crate::certificate::{self, ANY_NODE, Authority, DEFAULT_NODE_DAYS, Files, SECRET_BYTES};
-use crate::clock;
-use crate::config::{NODE_NAME_BYTES_MAX, is_node_name};
 use crate::exit::Exit;
 
 /// Files of the authority.
@@ -27,7 +27,7 @@ const FOLDER_MODE: u32 = 0o700;
 
 /// Make the certificates that the nodes of a cluster know each other by
 #[derive(Debug, Args)]
-pub struct Cert {
+pub(crate) struct Cert {
     #[command(subcommand)]
     command: CertCommand,
 }
@@ -72,7 +72,7 @@ struct Place {
 
 impl Cert {
     /// Makes the files, all of them or none that would replace another, and says which.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let made = match self.command {
             CertCommand::Init(init) => init.run(),
             CertCommand::Issue(issue) => issue.run(),

@@ -7,15 +7,16 @@ use clap::{Args, ValueEnum};
 use client::{Address, Answer, Detail, OnSilence, Options, Source, blocking};
 use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Op, Reason, Request, Wait};
 use serde::Serialize;
+use server::clock::Clock;
+use server::display;
+use server::environment;
 
-use super::{Output, words};
-use crate::clock::Clock;
-use crate::environment;
+use super::Output;
 use crate::exit::Exit;
 
 /// Ask the node once; exit 0 if allowed, 1 if denied, 2 if there is no answer
 #[derive(Debug, Args)]
-pub struct Check {
+pub(crate) struct Check {
     /// What is called, such as `POST /login`
     endpoint: String,
     /// Who calls
@@ -83,7 +84,7 @@ pub(super) fn parse_attribute(text: &str) -> Result<(String, String), String> {
 
 impl Check {
     /// Asks and prints the answer.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match self.ask() {
             Ok(answer) => {
                 if self.json {
@@ -259,7 +260,7 @@ fn in_words(answer: &Answer) -> String {
         answer.reset_after,
     );
     if answer.delay != Some(Duration::ZERO) {
-        let _ = write!(text, "; wait {} before acting", words::wait(answer.delay));
+        let _ = write!(text, "; wait {} before acting", display::wait(answer.delay));
     }
     for detail in &answer.details {
         let line = sentence(
@@ -272,7 +273,7 @@ fn in_words(answer: &Answer) -> String {
         );
         let _ = write!(text, "\n  {line}");
         if detail.delay != Some(Duration::ZERO) {
-            let _ = write!(text, "; wait {} before acting", words::wait(detail.delay));
+            let _ = write!(text, "; wait {} before acting", display::wait(detail.delay));
         }
         if detail.shadow {
             text.push_str(" (shadow: decides nothing)");
@@ -308,14 +309,14 @@ fn sentence(
         let _ = match retry_after {
             // When there is memory for the key again nobody knows.
             Some(_) if reason == Some(Reason::Full) => {
-                write!(text, " ({word}); try again in {}", words::wait(retry_after))
+                write!(text, " ({word}); try again in {}", display::wait(retry_after))
             }
-            Some(_) => write!(text, " ({word}); would pass in {}", words::wait(retry_after)),
+            Some(_) => write!(text, " ({word}); would pass in {}", display::wait(retry_after)),
             None => write!(text, " ({word}); no wait helps"),
         };
     }
     if limit.is_some() && reset_after.is_some_and(|wait| !wait.is_zero()) {
-        let _ = write!(text, "; full again in {}", words::wait(reset_after));
+        let _ = write!(text, "; full again in {}", display::wait(reset_after));
     }
     text
 }

@@ -3,9 +3,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
+use server::display;
+use server::endpoint::http::cluster_status::{ClusterStatus, PeerStatus};
+
 use super::explain::distance_in_words;
-use super::words;
-use crate::endpoint::http::cluster_status::{ClusterStatus, PeerStatus};
 
 /// A certificate that ends within this time is told, in seconds: a month is time to renew it.
 const WARN_BEFORE_S: i64 = 30 * 86_400;
@@ -70,7 +71,7 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
 
 /// `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
 pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
-    let ms = |ms| words::wait(Some(Duration::from_millis(ms)));
+    let ms = |ms| display::wait(Some(Duration::from_millis(ms)));
     let mut text = match &peer.name {
         Some(name) => format!("{name}: {}", peer.state),
         None => "never met: expected".to_owned(),
@@ -107,7 +108,7 @@ fn clock_in_words(peer: &PeerStatus) -> Option<String> {
         "the wall clock of `{}` is {} {} this node's: set both right, with NTP; until then windows \
          begin and end that far apart",
         peer.name.as_deref()?,
-        words::wait(Some(Duration::from_millis(skew_ms.unsigned_abs()))),
+        display::wait(Some(Duration::from_millis(skew_ms.unsigned_abs()))),
         if skew_ms < 0 { "behind" } else { "ahead of" }
     ))
 }
@@ -115,11 +116,11 @@ fn clock_in_words(peer: &PeerStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scripted::sample;
+    use crate::command::samples;
 
     #[test]
     fn a_cluster_is_told_with_what_to_do() {
-        let cluster = ClusterStatus::new(&sample());
+        let cluster = samples::cluster();
         let words = cluster_in_words(&cluster, 1_800_000_000 - 86_400);
         let want = "\
 cluster edge: reaches 2 of 3 members; 1 splits, 0 heals
@@ -135,20 +136,20 @@ refused: 3 for authority
 ";
         assert_eq!(words, want);
         let far = {
-            let mut sample = sample();
-            sample.cluster.peers[0].rtt_us = Some(8_000);
+            let mut sample = samples::cluster();
+            sample.peers[0].rtt_us = Some(8_000);
             sample
         };
-        let words = cluster_in_words(&ClusterStatus::new(&far), 1_700_000_000);
-        let warning = far.warning_of_distance().expect("it is far");
+        let words = cluster_in_words(&far, 1_700_000_000);
+        let warning = distance_in_words(&far).expect("it is far");
         assert!(warning.starts_with("the round trip to `a` takes 8 ms"), "{warning}");
         assert!(words.contains(&format!("\n** {warning}\n")), "{words}");
-        assert_eq!(sample().warning_of_distance(), None);
+        assert_eq!(distance_in_words(&samples::cluster()), None);
         let skewed = |skew_ms: i64, clock_off: bool| {
-            let mut sample = sample();
-            sample.cluster.peers[0].skew_ms = Some(skew_ms);
-            sample.cluster.peers[0].clock_off = clock_off;
-            cluster_in_words(&ClusterStatus::new(&sample), 1_700_000_000)
+            let mut sample = samples::cluster();
+            sample.peers[0].skew_ms = Some(skew_ms);
+            sample.peers[0].clock_off = clock_off;
+            cluster_in_words(&sample, 1_700_000_000)
         };
         let words = skewed(-5_000, true);
         let warning = "\n** the wall clock of `a` is 5 s behind this node's: set both right, with NTP; \

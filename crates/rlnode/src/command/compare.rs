@@ -6,17 +6,17 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use limiter::Rate;
-use serde::Serialize;
-use sim::compare::{Algorithm, NODES_MAX, Numbers, Setup, Traffic, compare, run_on_cluster};
-
-use super::{Output, load_config};
-use crate::compare::trace::Trace;
-use crate::compare::{
+use lab::compare::trace::Trace;
+use lab::compare::{
     GRID, ReplayReport, Report, TraceReport, in_words, page, picture, replay, replay_in_words,
     run_trace,
 };
-use crate::config;
+use limiter::Rate;
+use serde::Serialize;
+use server::config;
+use sim::compare::{Algorithm, NODES_MAX, Numbers, Setup, Traffic, compare, run_on_cluster};
+
+use super::{Output, load_config};
 use crate::exit::Exit;
 
 /// Most keys that are shown of a limit.
@@ -30,7 +30,7 @@ const NODE: &str = "compare";
 /// for one key. With --config it says who would have been denied if the calls of the trace had been made
 /// under that file.
 #[derive(Debug, Args)]
-pub struct Compare {
+pub(crate) struct Compare {
     /// What calls are made: `steady`, `burst`, `window-edge`, `page-load` or `poisson`
     #[arg(long, value_name = "NAME", value_parser = parse_traffic, conflicts_with = "trace")]
     traffic: Option<Traffic>,
@@ -117,7 +117,7 @@ fn parse_nodes(text: &str) -> Result<usize, String> {
 
 impl Compare {
     /// Compares and prints.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let told = match &self.config {
             Some(config) => self.replay(config),
             None => self.compare(),

@@ -9,14 +9,14 @@ use crate::exit::Exit;
 
 /// Print a completion script for a shell
 #[derive(Debug, Args)]
-pub struct Completions {
+pub(crate) struct Completions {
     /// The shell
     shell: Shell,
 }
 
 impl Completions {
     /// Prints the script.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         // Not straight to the output: the generator takes a reader that is gone for a fault.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "rlnode", &mut script);

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use lab::demo::{self, DemoError, FaceKind, Interrupt, MEMBERS_MAX, MEMBERS_MIN, Options};
+use server::environment;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::Output;
-use crate::demo::{self, DemoError, FaceKind, Interrupt, MEMBERS_MAX, MEMBERS_MIN, Options};
-use crate::environment;
 use crate::exit::Exit;
 
 /// Show nodes in this process that hold one limit while the network is cut and they crash
@@ -19,7 +19,7 @@ use crate::exit::Exit;
 /// the limit, and draws what they let through, with the limit as a line. It needs no file and leaves
 /// none. At a terminal keys make things happen; elsewhere it writes a line for each second and event.
 #[derive(Debug, Args)]
-pub struct Demo {
+pub(crate) struct Demo {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = parse_members)]
     members: usize,
@@ -48,7 +48,7 @@ fn parse_members(text: &str) -> Result<usize, String> {
 
 impl Demo {
     /// Shows the demo to its end.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let is_terminal = stdout().is_terminal() && stdin().is_terminal();
         let colours = environment::text(environment::NO_COLOR).is_none();
         let face =

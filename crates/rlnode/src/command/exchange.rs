@@ -10,11 +10,10 @@ use hyper::client::conn::http1::handshake;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use server::config::DEFAULT_HTTP;
+use server::environment;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
-
-use crate::config::DEFAULT_HTTP;
-use crate::environment;
 
 /// Time for the whole exchange.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,18 +4,19 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use server::config::{self, Config, Measured};
+use server::display;
+use server::endpoint::http::cluster_status::ClusterStatus;
+use server::endpoint::http::status::Status;
+use server::proof::{slowest, warning_of_distance};
 
 use super::status::{fetch, limit_in_words};
-use super::{Output, load_config, words};
-use crate::config::{self, Config, Measured};
-use crate::endpoint::http::cluster_status::ClusterStatus;
-use crate::endpoint::http::status::Status;
+use super::{Output, load_config};
 use crate::exit::Exit;
-use crate::proof::{slowest, warning_of_distance};
 
 /// Say in words what matches what, and how much it lets through
 #[derive(Debug, Args)]
-pub struct Explain {
+pub(crate) struct Explain {
     /// Name of one limit, or of an override as LIMIT/OVERRIDE
     limit: Option<String>,
     /// Configuration file
@@ -32,7 +33,7 @@ pub struct Explain {
 
 impl Explain {
     /// Prints the words, and the figures if there are any.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let config = match load_config(&self.config, self.node) {
             Ok(config) => config,
             Err(errors) => {
@@ -55,7 +56,7 @@ impl Explain {
                 output.say(&format_args!(
                     "\nnode {}, in {}:",
                     status.node,
-                    words::wait(Some(uptime))
+                    display::wait(Some(uptime))
                 ));
                 if let Some(warning) = status.cluster.as_ref().and_then(distance_in_words) {
                     output.say(&format_args!("  warning: {warning}"));
@@ -103,7 +104,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::scripted::Scripted;
+    use crate::command::samples;
 
     fn config(cluster: &str) -> Config {
         let node = config::Node { name: "a".into(), environment: client::Environment::default() };
@@ -118,16 +119,16 @@ mod tests {
         ))
     }
 
-    #[tokio::test]
-    async fn only_a_node_of_the_same_cluster_says_what_its_bounds_depend_on() {
-        let (node, _) = Scripted::node(10);
-        let status = Status::of(&node).await;
+    #[test]
+    fn only_a_node_of_the_same_cluster_says_what_its_bounds_depend_on() {
+        let status =
+            Status { node: "test".into(), cluster: Some(samples::cluster()), ..Status::default() };
         let measured = measured_by(&status, &member_of("edge")).expect("it is the same cluster");
         let want = Measured { node: "test".into(), members: 3, round_trip_us: Some(400) };
         assert_eq!(measured, want);
         assert_eq!(measured_by(&status, &member_of("other")), None);
         assert_eq!(measured_by(&status, &config("")), None);
-        let alone = Status::of(&crate::node::Node::with_burst(1)).await;
+        let alone = Status::default();
         assert_eq!(measured_by(&alone, &member_of("edge")), None);
     }
 }

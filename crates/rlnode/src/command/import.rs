@@ -5,18 +5,18 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use lab::import::{self, Imported, Source};
+use server::config;
 
 use super::Output;
-use crate::config;
 use crate::exit::Exit;
-use crate::import::{self, Imported, Source};
 
 /// Largest file that is read, in bytes: as large as ours may be.
 const FILE_BYTES_MAX: u64 = config::FILE_BYTES_MAX as u64;
 
 /// Turn the file of another limiter into one of this
 #[derive(Debug, Args)]
-pub struct Import {
+pub(crate) struct Import {
     #[command(subcommand)]
     format: Format,
 }
@@ -43,7 +43,7 @@ struct Envoy {
 
 impl Import {
     /// Writes our file, and says what of the other it does not hold.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let Format::Envoy(envoy) = self.format;
         match envoy.run(output) {
             Ok(exit) => exit,

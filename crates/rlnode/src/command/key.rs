@@ -6,18 +6,18 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use limiter::ATTRIBUTES_MAX;
 use serde_json::{Map, Value, json};
+use server::config::parse_time;
+use server::display;
+use server::environment;
 
 use super::Output;
 use super::check::{parse_attribute, parse_some_units, parse_units};
 use super::exchange::{Operator, Target, fetch_as, send_as};
-use super::words;
-use crate::config::parse_time;
-use crate::environment;
 use crate::exit::Exit;
 
 /// Act on keys: peek, reset, grant, refund, ban, override; on every node of the cluster
 #[derive(Debug, Args)]
-pub struct Key {
+pub(crate) struct Key {
     #[command(subcommand)]
     command: KeyCommand,
 }
@@ -184,7 +184,7 @@ struct EndOverride {
 
 impl Key {
     /// Tells the node and prints what it says.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let told = match self.command {
             KeyCommand::Peek(bucket) => bucket.ask("peek", Map::new()),
             KeyCommand::Refund(Refund { bucket, cost, unit }) => {
@@ -232,7 +232,7 @@ fn members<const N: usize>(members: [(&str, Value); N]) -> Body {
 }
 
 fn wait_words(ms: u64) -> String {
-    words::wait(Some(Duration::from_millis(ms)))
+    display::wait(Some(Duration::from_millis(ms)))
 }
 
 fn count(number: u64, thing: &str) -> String {

@@ -8,11 +8,11 @@ use crate::exit::Exit;
 
 /// Print the manual page in troff, as in `rlnode man | man -l -`
 #[derive(Debug, Args)]
-pub struct Man;
+pub(crate) struct Man;
 
 impl Man {
     /// Prints the page of the program, then those of its commands.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let mut program = Cli::command();
         // Gives every command its full name and the options that it inherits.
         program.build();

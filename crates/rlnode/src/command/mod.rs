@@ -2,39 +2,39 @@
 //!
 //! They alone write to standard output.
 
-pub mod audit;
-mod audit_report;
-mod audit_words;
-pub mod cert;
-pub mod check;
+pub(crate) mod audit;
+pub(crate) mod cert;
+pub(crate) mod check;
 mod cluster_words;
-pub mod compare;
-pub mod completions;
-pub mod demo;
+pub(crate) mod compare;
+pub(crate) mod completions;
+pub(crate) mod demo;
 mod exchange;
-pub mod explain;
-pub mod import;
-pub mod key;
-pub mod man;
-pub mod node;
-pub mod reload;
-pub mod run;
-pub mod status;
-pub mod validate;
-pub mod why;
+pub(crate) mod explain;
+pub(crate) mod import;
+pub(crate) mod key;
+pub(crate) mod man;
+pub(crate) mod node;
+pub(crate) mod reload;
+pub(crate) mod run;
+#[cfg(test)]
+mod samples;
+pub(crate) mod status;
+pub(crate) mod validate;
+pub(crate) mod why;
 mod why_words;
-pub(crate) mod words;
 
 use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
 
-use crate::config::{self, Config};
-use crate::environment;
+use server::config::{self, Config};
+use server::environment;
+
 use crate::exit::Exit;
 
 /// Where a command writes.
-pub struct Output<'w> {
+pub(crate) struct Output<'w> {
     /// What was asked for.
     pub out: &'w mut dyn Write,
     /// What went wrong.
@@ -43,12 +43,12 @@ pub struct Output<'w> {
 
 impl Output<'_> {
     /// Writes a line of what was asked for. A reader that is gone wants no more: that is no error.
-    pub fn say(&mut self, line: &dyn Display) {
+    pub(crate) fn say(&mut self, line: &dyn Display) {
         let _ = writeln!(self.out, "{line}");
     }
 
     /// Writes a document of what was asked for, as it is.
-    pub fn print(&mut self, document: &[u8]) {
+    pub(crate) fn print(&mut self, document: &[u8]) {
         let _ = self.out.write_all(document);
     }
 
@@ -67,7 +67,7 @@ impl Output<'_> {
     }
 
     /// Writes what went wrong, after the program's name.
-    pub fn complain(&mut self, error: &dyn Display) {
+    pub(crate) fn complain(&mut self, error: &dyn Display) {
         let _ = writeln!(self.err, "rlnode: {error}");
     }
 }

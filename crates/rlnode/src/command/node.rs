@@ -3,16 +3,16 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use server::config::is_node_name;
+use server::environment;
 
 use super::Output;
 use super::exchange::{Operator, Target, send_as};
-use crate::config::is_node_name;
-use crate::environment;
 use crate::exit::Exit;
 
 /// Tell a running node something about its cluster
 #[derive(Debug, Args)]
-pub struct Node {
+pub(crate) struct Node {
     #[command(subcommand)]
     command: NodeCommand,
 }
@@ -38,7 +38,7 @@ struct Forget {
 
 impl Node {
     /// Tells the node and prints what it says.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let NodeCommand::Forget(forget) = self.command;
         match forget.run() {
             Ok(line) => {

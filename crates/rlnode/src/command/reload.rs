@@ -4,15 +4,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::Value;
+use server::environment;
 
 use super::Output;
 use super::exchange::{Operator, Target, send_as};
-use crate::environment;
 use crate::exit::Exit;
 
 /// Tell a running node to read its file again and to put it in force; a file with a fault changes nothing
 #[derive(Debug, Args)]
-pub struct Reload {
+pub(crate) struct Reload {
     /// Node to tell: the path of its socket, or HOST:PORT of its HTTP [default: $RLNODE_ADDR, else the
     /// default sockets]
     #[arg(long, value_name = "ADDRESS")]
@@ -24,7 +24,7 @@ pub struct Reload {
 
 impl Reload {
     /// Tells the node and prints what it says.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match self.tell() {
             Ok(line) => {
                 output.say(&line);

@@ -3,18 +3,18 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use server::Source;
+use server::config;
+use server::environment;
+use server::log::{self, Log, LogFormat};
+use server::reload::watch::Watcher;
 
 use super::{Output, host};
-use crate::config;
-use crate::environment;
 use crate::exit::Exit;
-use crate::log::{self, Log, LogFormat};
-use crate::reload::watch::Watcher;
-use crate::server::{self, Source};
 
 /// Run the node.
 #[derive(Debug, Args)]
-pub struct Run {
+pub(crate) struct Run {
     /// Configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -31,7 +31,7 @@ pub struct Run {
 
 impl Run {
     /// Runs the node until it is told to stop.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let log = match Log::open(self.log_format) {
             Ok(log) => log,
             Err(error) => {

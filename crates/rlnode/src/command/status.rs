@@ -4,17 +4,18 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use clap::Args;
+use server::clock;
+use server::display;
+use server::endpoint::http::status::{DoorStatus, FileStatus, LimitStatus, Status as NodeStatus};
 
+use super::Output;
 use super::cluster_words::cluster_in_words;
 use super::exchange::fetch_json;
-use super::{Output, words};
-use crate::clock;
-use crate::endpoint::http::status::{DoorStatus, FileStatus, LimitStatus, Status as NodeStatus};
 use crate::exit::Exit;
 
 /// Show what the node is and what it has done; exit 2 if it does not answer
 #[derive(Debug, Args)]
-pub struct Status {
+pub(crate) struct Status {
     /// Node: HOST:PORT of its HTTP, or the path of its socket [default: $RLNODE_ADDR, else the
     /// default sockets]
     #[arg(long, value_name = "ADDRESS")]
@@ -26,7 +27,7 @@ pub struct Status {
 
 impl Status {
     /// Asks and prints the answer.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let shown = fetch(self.addr.as_deref()).and_then(|status| {
             if self.json {
                 serde_json::to_string_pretty(&status).map_err(|error| error.to_string())
@@ -54,7 +55,7 @@ fn in_words(status: &NodeStatus) -> String {
         status.version,
         status.readiness,
         status.freshness,
-        words::wait(Some(Duration::from_millis(status.uptime_ms)))
+        display::wait(Some(Duration::from_millis(status.uptime_ms)))
     );
     if let Some(cluster) = &status.cluster {
         text.push_str(&cluster_in_words(cluster, clock::unix_s()));
@@ -65,7 +66,7 @@ fn in_words(status: &NodeStatus) -> String {
         "entries {} of {}, tables {}; {} evicted, {} expired, {} from overflow",
         store.entries,
         store.entries_max,
-        words::bytes(store.table_bytes),
+        display::bytes(store.table_bytes),
         store.evicted,
         store.expired,
         store.full
@@ -82,7 +83,7 @@ fn in_words(status: &NodeStatus) -> String {
             "audit of 1 key in {}: {} spends recorded, {missing} missing, {}",
             audit.sample,
             audit.recorded,
-            words::bytes(audit.bytes)
+            display::bytes(audit.bytes)
         );
     }
     for limit in &status.limits {
@@ -100,7 +101,7 @@ fn file_in_words(file: &FileStatus) -> String {
     if let Some(error) = &file.error {
         let since_ms = file.failing_since_ms.unwrap_or(0);
         let age = Duration::from_millis(clock::unix_ms().saturating_sub(since_ms));
-        let age = words::wait(Some(age));
+        let age = display::wait(Some(age));
         let _ = writeln!(
             text,
             "** the file has not been in force for {age}, and the limits before still are: {error}"

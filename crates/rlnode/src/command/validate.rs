@@ -9,7 +9,7 @@ use crate::exit::Exit;
 
 /// Check a configuration file; exit 0 if the node would take it, else 1
 #[derive(Debug, Args)]
-pub struct Validate {
+pub(crate) struct Validate {
     /// Configuration file
     file: PathBuf,
     /// Name of the node that would read it [default: $RLNODE_NODE, else the host name]
@@ -19,7 +19,7 @@ pub struct Validate {
 
 impl Validate {
     /// Reads the file and says what is wrong, or that nothing is.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match load_config(&self.file, self.node) {
             Ok(config) => {
                 for warning in &config.warnings {

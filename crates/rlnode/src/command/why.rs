@@ -2,18 +2,18 @@
 
 use clap::Args;
 use limiter::ATTRIBUTES_MAX;
+use server::clock;
+use server::endpoint::http::why::Why as NodeWhy;
 
 use super::Output;
 use super::check::parse_attribute;
 use super::exchange::fetch_json;
 use super::why_words::in_words;
-use crate::clock;
-use crate::endpoint::http::why::Why as NodeWhy;
 use crate::exit::Exit;
 
 /// Ask the node why it would answer a request as it does; spends and changes nothing
 #[derive(Debug, Args)]
-pub struct Why {
+pub(crate) struct Why {
     /// What is called, such as `POST /login`
     endpoint: String,
     /// Who calls
@@ -32,7 +32,7 @@ pub struct Why {
 
 impl Why {
     /// Asks and prints the answer.
-    pub fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let told = self.ask().and_then(|why| {
             if self.json {
                 serde_json::to_string_pretty(&why).map_err(|error| error.to_string())

@@ -3,11 +3,12 @@
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-use super::cluster_words::peer_in_words;
-use super::words;
-use crate::endpoint::http::why::{
+use server::display;
+use server::endpoint::http::why::{
     AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, Why,
 };
+
+use super::cluster_words::peer_in_words;
 
 /// Lines on the next check, each limit with its bucket, the peers and the node. `unix_ms` is Unix time
 /// now, in milliseconds, by the clock of whoever reads it.
@@ -43,7 +44,7 @@ pub(super) fn in_words(why: &Why, unix_ms: u64) -> String {
 }
 
 fn wait(ms: u64) -> String {
-    words::wait(Some(Duration::from_millis(ms)))
+    display::wait(Some(Duration::from_millis(ms)))
 }
 
 fn next_in_words(next: &NextWhy, why: &Why) -> String {
@@ -215,11 +216,9 @@ fn clock_in_words(node_ms: u64, here_ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster::PeerState;
 
     use super::*;
-    use crate::endpoint::http::cluster_status::ClusterStatus;
-    use crate::scripted::{peer, sample};
+    use crate::command::samples;
 
     const NOW_MS: u64 = 1_796_065_386_953;
 
@@ -299,17 +298,7 @@ mod tests {
                 members: 3,
                 reached: 3,
                 isolated: false,
-                peers: {
-                    let mut status = sample();
-                    status.cluster.peers = vec![cluster::PeerStatus {
-                        region: String::new(),
-                        drift: Vec::new(),
-                        unknown_there: Vec::new(),
-                        unknown_here: 0,
-                        ..peer(Some("a"), PeerState::Counted)
-                    }];
-                    ClusterStatus::new(&status).peers
-                },
+                peers: vec![samples::peer()],
             }),
         }
     }

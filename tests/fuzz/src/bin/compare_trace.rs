@@ -3,7 +3,7 @@
 #![no_main]
 
 use limiter::{ENDPOINT_BYTES_MAX, KEY_BYTES_MAX};
-use rlnode::compare::trace::Trace;
+use lab::compare::trace::Trace;
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

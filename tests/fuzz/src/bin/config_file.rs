@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use limiter::{Limiter, Op, Request, StoreConfig};
-use rlnode::config::{self, Node};
+use server::config::{self, Node};
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -3,10 +3,10 @@
 
 use limiter::Request;
 use prost::Message;
-use rlnode::endpoint::envoy::mapping::{Mapping, Mappings, Template};
-use rlnode::endpoint::envoy::messages::RateLimitRequest;
-use rlnode::endpoint::envoy::values::Values;
-use rlnode::path::Paths;
+use server::endpoint::envoy::mapping::{Mapping, Mappings, Template};
+use server::endpoint::envoy::messages::RateLimitRequest;
+use server::endpoint::envoy::values::Values;
+use server::path::Paths;
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

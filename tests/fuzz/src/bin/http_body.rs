@@ -2,7 +2,7 @@
 #![no_main]
 
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX};
-use rlnode::endpoint::http::question::{Questions, parse_body};
+use server::endpoint::http::question::{Questions, parse_body};
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -2,7 +2,7 @@
 #![no_main]
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use rlnode::endpoint::http::parse_forwarded;
+use server::endpoint::http::parse_forwarded;
 use rlnode_fuzz::{Input, fuzz_target};
 
 const HEADERS: [&str; 7] = [

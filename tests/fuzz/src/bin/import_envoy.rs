@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use rlnode::config;
-use rlnode::import::{self, Source};
+use server::config;
+use lab::import::{self, Source};
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

@@ -1,0 +1,8 @@
+//! The laboratory: tools that study limits and serve no client.
+//!
+//! It builds on the server. The server never depends on it.
+
+pub mod audit;
+pub mod compare;
+pub mod demo;
+pub mod import;

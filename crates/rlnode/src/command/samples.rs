@@ -1,0 +1,49 @@
+//! Status documents for the tests of the commands.
+
+use server::endpoint::http::cluster_status::{ClusterCounts, ClusterStatus, PeerStatus};
+
+/// A reachable peer `a` that has the same limits.
+pub(super) fn peer() -> PeerStatus {
+    PeerStatus {
+        name: Some("a".into()),
+        state: "counted".into(),
+        heard_ms: Some(12),
+        unacknowledged: 1,
+        lag_ms: 3,
+        rtt_us: Some(400),
+        skew_ms: Some(-7),
+        ..PeerStatus::default()
+    }
+}
+
+/// A cluster of three, in which `a` is reachable and `c` is missing. Both have other limits.
+pub(super) fn cluster() -> ClusterStatus {
+    let a = PeerStatus {
+        region: "eu".into(),
+        drift: vec!["per-key".into()],
+        unknown_there: vec!["login".into()],
+        unknown_here: 1,
+        ..peer()
+    };
+    let c = PeerStatus {
+        name: Some("c".into()),
+        state: "missing".into(),
+        heard_ms: None,
+        missing_ms: Some(20_000),
+        ..a.clone()
+    };
+    let advice = "2/3 of every limit without `c`; forgotten by itself in 40 s, or now by \
+                  `rlnode node forget c`";
+    ClusterStatus {
+        name: "edge".into(),
+        members: 3,
+        reached: 2,
+        certificate_ends_s: 1_800_000_000,
+        unresolved: [("edge-9:7401".into(), "no such name".into())].into(),
+        advice: Some(advice.into()),
+        peers: vec![a, c],
+        counts: ClusterCounts { splits: 1, held: 2, ..ClusterCounts::default() },
+        refused: [("authority".into(), 3)].into(),
+        ..ClusterStatus::default()
+    }
+}
