@@ -50,13 +50,13 @@ pub fn blip(nodes: usize, gone: Gone, times: u64, allowed: Allowed, seed: u64) -
             }
         }
         for _ in 0..(20 / times).max(1) * hundredth {
-            let node = 1 + workload.dice().place(nodes - 1);
-            let spent_ns = at_ns + 800 * MS + workload.dice().below(SECOND);
+            let node = 1 + workload.rng().index(nodes - 1);
+            let spent_ns = at_ns + 800 * MS + workload.rng().below(SECOND);
             workload.one(spent_ns, node, 0, 1);
         }
         if gone == Gone::Cut && times == 1 {
             for _ in 0..2 * hundredth {
-                let spent_ns = at_ns + 800 * MS + workload.dice().below(SECOND);
+                let spent_ns = at_ns + 800 * MS + workload.rng().below(SECOND);
                 workload.one(spent_ns, 0, 0, 1);
             }
         }
@@ -66,7 +66,7 @@ pub fn blip(nodes: usize, gone: Gone, times: u64, allowed: Allowed, seed: u64) -
         at_ns += 5 * SECOND;
     }
     for place in 0..100 * hundredth {
-        let node = workload.dice().place(nodes);
+        let node = workload.rng().index(nodes);
         workload.one(at_ns + SECOND + place * 3 * SECOND / (100 * hundredth), node, 0, 1);
     }
     scenario.arrivals = workload.done();

@@ -164,7 +164,7 @@ impl World {
                 if let Some(end) = process.and_then(|process| process.end(link)) {
                     self.record.refusals += u64::from(refusal.is_some());
                     // A transport that closes in the middle of a cut gives up on what is unsent.
-                    let finish = refusal.is_some() || self.dice.chance(500_000);
+                    let finish = refusal.is_some() || self.rng.chance(500_000);
                     self.close_end(node, end, finish);
                 }
             }

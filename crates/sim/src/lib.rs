@@ -8,7 +8,6 @@ pub mod attack;
 pub mod blip;
 pub mod clock;
 pub mod compare;
-pub mod dice;
 pub mod exact;
 pub mod network;
 pub mod report;

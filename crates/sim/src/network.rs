@@ -12,7 +12,7 @@ use std::sync::Arc;
 use cluster::LinkId;
 
 use crate::clock::{MS, SECOND};
-use crate::dice::Dice;
+use rng::Rng;
 
 /// A stream of a connection, in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,15 +165,15 @@ pub struct Network {
     /// When the line from node to node has sent what it was given.
     sent_ns: Vec<Vec<u64>>,
     links: u64,
-    dice: Dice,
+    rng: Rng,
 }
 
 impl Network {
     /// A network of `lines` without connections.
-    pub fn new(lines: Lines, dice: Dice) -> Self {
+    pub fn new(lines: Lines, rng: Rng) -> Self {
         let nodes = lines.delay_ns.len();
         let sent_ns = vec![vec![0; nodes]; nodes];
-        Self { lines, connections: Vec::new(), sent_ns, links: 0, dice }
+        Self { lines, connections: Vec::new(), sent_ns, links: 0, rng }
     }
 
     /// The lines.
@@ -311,7 +311,7 @@ impl Network {
         let mut at_ns = self.lines.open_at(now_ns, from, to);
         if at_ns > now_ns {
             // After a cut the sender probes again within the interval of its pings.
-            at_ns += 20 * MS + self.dice.below(100 * MS);
+            at_ns += 20 * MS + self.rng.below(100 * MS);
         }
         let rates = [self.lines.bytes_per_s[from], self.lines.bytes_per_s[to]];
         if let Some(rate) = rates.into_iter().flatten().min() {
@@ -325,9 +325,9 @@ impl Network {
     /// How long a packet is under way, with what is lost sent again.
     fn travel_ns(&mut self, from: usize, to: usize) -> u64 {
         let delay_ns = self.lines.delay_ns[from][to];
-        let mut travel_ns = delay_ns + self.dice.below(self.lines.jitter_ns + 1);
+        let mut travel_ns = delay_ns + self.rng.below(self.lines.jitter_ns + 1);
         for _ in 0..SENDS_MAX {
-            if self.lines.loss_ppm == 0 || !self.dice.chance(self.lines.loss_ppm) {
+            if self.lines.loss_ppm == 0 || !self.rng.chance(self.lines.loss_ppm) {
                 break;
             }
             travel_ns += 2 * delay_ns + 25 * MS;
@@ -357,7 +357,7 @@ mod tests {
 
     /// A connection from node 0 to node 1, standing at both ends.
     fn connected(lines: Lines) -> (Network, End, End) {
-        let mut network = Network::new(lines, Dice::new(1));
+        let mut network = Network::new(lines, Rng::new(1));
         let mut out = Vec::new();
         assert!(network.dial(0, 0, 1, &mut out));
         let ends: Vec<End> = out.iter().map(|timed| timed.end).collect();
@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn a_dialled_connection_takes_a_round_trip_and_has_two_ends() {
-        let mut network = Network::new(Lines::even(2, MS), Dice::new(1));
+        let mut network = Network::new(Lines::even(2, MS), Rng::new(1));
         let mut out = Vec::new();
         assert!(network.dial(SECOND, 0, 1, &mut out));
         let times: Vec<u64> = out.iter().map(|timed| timed.at_ns - SECOND).collect();

@@ -4,11 +4,11 @@
 
 use crate::client::Client;
 use crate::clock::{MS, SECOND};
-use crate::dice::Dice;
 use crate::network::{Cut, Lines};
 use crate::report::{Report, simulate};
 use crate::scenario::{Act, Algorithm, Allowed, Scenario, everyone, halves};
 use crate::workload::{Arrival, Load, Spread, Workload, seconds, to_u64};
+use rng::Rng;
 
 /// An hour, in nanoseconds.
 const HOUR: u64 = 3_600 * SECOND;
@@ -84,12 +84,12 @@ impl Common {
     pub fn scenario(&self, nodes: usize, class: Class, seed: u64) -> Scenario {
         let mut scenario = scenario(nodes, class, seed).by(self.algorithm);
         if self.algorithm.has_windows() {
-            let mut dice = Dice::new(seed).part(0x5ee);
+            let mut rng = Rng::new(seed).fork(0x5ee);
             let window_ns = scenario.truth[0].window_ns();
-            scenario.unix_ns += dice.below(window_ns);
+            scenario.unix_ns += rng.below(window_ns);
             let skew_ms = self.skew_ms.min(window_ns / MS / 2);
             for node in 0..nodes {
-                scenario.skew(node, dice.below(skew_ms + 1).cast_signed());
+                scenario.skew(node, rng.below(skew_ms + 1).cast_signed());
             }
         }
         scenario
@@ -127,23 +127,23 @@ fn finding(scenario: &Scenario) -> Result<Finding, String> {
 
 /// The scenario of a size, a class and a seed, of a token bucket.
 pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
-    let mut dice = Dice::new(seed).part(nodes as u64 * 16 + class as u64);
+    let mut rng = Rng::new(seed).fork(nodes as u64 * 16 + class as u64);
     if class == Class::Clients {
-        return clients(nodes, &mut dice);
+        return clients(nodes, &mut rng);
     }
     let troubled = matches!(class, Class::Delays | Class::Faults);
-    let (mut allowed, pace) = limit(&mut dice);
-    let delay_max_us = if troubled { dice.one_of(&[1_000, 5_000, 20_000]) } else { 1_000 };
-    let is_slow = troubled && dice.below(3) == 0;
+    let (mut allowed, pace) = limit(&mut rng);
+    let delay_max_us = if troubled { rng.one_of(&[1_000, 5_000, 20_000]) } else { 1_000 };
+    let is_slow = troubled && rng.below(3) == 0;
     if delay_max_us > 1_000 || is_slow {
         allowed = allowed.held(20 * MS);
     }
-    let mut scenario = Scenario::new(nodes, allowed, dice.word());
-    scenario.keys = vec![0; dice.one_of(&[1, 1, 1, 6])];
-    let end_ns = load(&mut scenario, class, pace, &mut dice);
+    let mut scenario = Scenario::new(nodes, allowed, rng.next_u64());
+    scenario.keys = vec![0; rng.one_of(&[1, 1, 1, 6])];
+    let end_ns = load(&mut scenario, class, pace, &mut rng);
     if delay_max_us > 1_000 {
         for delay_ns in scenario.lines.delay_ns.iter_mut().flatten() {
-            *delay_ns = dice.between(200, delay_max_us) * 1_000;
+            *delay_ns = rng.between(200, delay_max_us) * 1_000;
         }
     }
     if is_slow {
@@ -153,17 +153,17 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
         }
     }
     if troubled {
-        scenario.lines.loss_ppm = dice.one_of(&[0, 0, 20_000, 100_000]);
-        scenario.lines.jitter_ns = dice.one_of(&[0, MS / 2, 5 * MS]);
+        scenario.lines.loss_ppm = rng.one_of(&[0, 0, 20_000, 100_000]);
+        scenario.lines.jitter_ns = rng.one_of(&[0, MS / 2, 5 * MS]);
     }
     if class == Class::Delays {
         for node in 0..nodes {
-            let rate_ppm = i32::try_from(dice.below(201)).unwrap_or(0) - 100;
+            let rate_ppm = i32::try_from(rng.below(201)).unwrap_or(0) - 100;
             scenario.drift(node, rate_ppm);
         }
     }
     if class == Class::Faults {
-        faults(&mut scenario, end_ns, &mut dice);
+        faults(&mut scenario, end_ns, &mut rng);
     }
     scenario.inspect_every_ns = 5 * MS;
     scenario.end_ns = end_ns.max(scenario.last_ns() + SECOND);
@@ -174,17 +174,17 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
 }
 
 /// One client or many, of small and large limits and costs, that may wait or not, with peers near or far.
-fn clients(nodes: usize, dice: &mut Dice) -> Scenario {
-    let burst = dice.one_of(&[1, 2, 5, 10, 20, 100, 1000]);
-    let period_ns = dice.one_of(&[SECOND, 5 * SECOND, 60 * SECOND, HOUR]);
-    let allowed = Allowed::balanced(burst, burst, period_ns).held(dice.one_of(&[0, 5, 5, 25]) * MS);
-    let mut scenario = Scenario::new(nodes, allowed, dice.word());
-    scenario.lines = Lines::even(nodes, dice.one_of(&[MS / 5, MS, MS, 15 * MS]));
-    scenario.keys = vec![0; dice.one_of(&[1, 1, 1, 4, 30])];
+fn clients(nodes: usize, rng: &mut Rng) -> Scenario {
+    let burst = rng.one_of(&[1, 2, 5, 10, 20, 100, 1000]);
+    let period_ns = rng.one_of(&[SECOND, 5 * SECOND, 60 * SECOND, HOUR]);
+    let allowed = Allowed::balanced(burst, burst, period_ns).held(rng.one_of(&[0, 5, 5, 25]) * MS);
+    let mut scenario = Scenario::new(nodes, allowed, rng.next_u64());
+    scenario.lines = Lines::even(nodes, rng.one_of(&[MS / 5, MS, MS, 15 * MS]));
+    scenario.keys = vec![0; rng.one_of(&[1, 1, 1, 4, 30])];
     for key in 0..scenario.keys.len() {
-        let cost = if dice.below(3) == 0 { dice.between(1, burst) } else { burst.div_ceil(100) };
-        let first = Arrival { at_ns: dice.below(100 * MS), node: dice.place(nodes), key, cost };
-        scenario.clients.push(Client { first, pause_ns: dice.one_of(&[1, 10, 50]) * MS });
+        let cost = if rng.below(3) == 0 { rng.between(1, burst) } else { burst.div_ceil(100) };
+        let first = Arrival { at_ns: rng.below(100 * MS), node: rng.index(nodes), key, cost };
+        scenario.clients.push(Client { first, pause_ns: rng.one_of(&[1, 10, 50]) * MS });
     }
     scenario.end_ns = 7 * SECOND;
     scenario.inspect_every_ns = 100 * MS;
@@ -193,36 +193,36 @@ fn clients(nodes: usize, dice: &mut Dice) -> Scenario {
 
 /// A limit, and how many units a second are a load of 1 for it: its rate; of a slow one, which a run is
 /// too short to see refilled, a part of its capacity.
-fn limit(dice: &mut Dice) -> (Allowed, f64) {
-    let burst = dice.one_of(&[50, 100, 300, 1000, 1000, 3000]);
-    if dice.below(5) == 0 {
+fn limit(rng: &mut Rng) -> (Allowed, f64) {
+    let burst = rng.one_of(&[50, 100, 300, 1000, 1000, 3000]);
+    if rng.below(5) == 0 {
         return (Allowed::balanced(burst, burst, HOUR), burst as f64 / 20.0);
     }
-    let count = dice.one_of(&[100, 1000, 1000]);
+    let count = rng.one_of(&[100, 1000, 1000]);
     let burst = burst / if count == 100 { 2 } else { 1 };
     (Allowed::balanced(burst, count, SECOND), count as f64)
 }
 
 /// Segments of load and bursts; returns when they are over.
-fn load(scenario: &mut Scenario, class: Class, pace: f64, dice: &mut Dice) -> u64 {
+fn load(scenario: &mut Scenario, class: Class, pace: f64, rng: &mut Rng) -> u64 {
     let allowed = scenario.truth[0];
-    let mut workload = Workload::new(dice.word());
+    let mut workload = Workload::new(rng.next_u64());
     let mut at_ns = SECOND / 2;
-    for _ in 0..dice.between(3, 12) {
-        let nodes = some_nodes(scenario.nodes, dice);
-        let key = dice.place(scenario.keys.len());
+    for _ in 0..rng.between(3, 12) {
+        let nodes = some_nodes(scenario.nodes, rng);
+        let key = rng.index(scenario.keys.len());
         let length_ns = MS
-            * match dice.below(4) {
-                0 => dice.between(10, 200),
-                1 => 200 * dice.between(1, 5),
-                2 => dice.between(300, 2_300),
-                _ => dice.between(1_000, 4_000),
+            * match rng.below(4) {
+                0 => rng.between(10, 200),
+                1 => 200 * rng.between(1, 5),
+                2 => rng.between(300, 2_300),
+                _ => rng.between(1_000, 4_000),
             };
-        let times = dice.one_of(&[0.0, 0.0, 0.5, 0.95, 1.5, 5.0, 20.0]);
-        let part = if dice.below(3) == 0 { dice.one_of(&[0.1, 0.24, 0.5, 1.0, 1.5]) } else { 0.0 };
-        let within_ns = dice.one_of(&[MS / 2, 3 * MS, 10 * MS, 100 * MS]);
-        let is_large = class == Class::LargeCosts && dice.below(3) == 0;
-        let cost = if is_large { dice.between(1, allowed.burst / 20 + 1) } else { 1 };
+        let times = rng.one_of(&[0.0, 0.0, 0.5, 0.95, 1.5, 5.0, 20.0]);
+        let part = if rng.below(3) == 0 { rng.one_of(&[0.1, 0.24, 0.5, 1.0, 1.5]) } else { 0.0 };
+        let within_ns = rng.one_of(&[MS / 2, 3 * MS, 10 * MS, 100 * MS]);
+        let is_large = class == Class::LargeCosts && rng.below(3) == 0;
+        let cost = if is_large { rng.between(1, allowed.burst / 20 + 1) } else { 1 };
         for node in &nodes {
             let count = to_u64(allowed.burst as f64 * part) / cost;
             workload.costly_burst((*node, key), (count, cost), at_ns, within_ns);
@@ -238,12 +238,12 @@ fn load(scenario: &mut Scenario, class: Class, pace: f64, dice: &mut Dice) -> u6
     at_ns.max(scenario.last_ns())
 }
 
-fn some_nodes(nodes: usize, dice: &mut Dice) -> Vec<usize> {
-    match dice.below(4) {
-        0 => vec![dice.place(nodes)],
-        1 => vec![dice.place(nodes), dice.place(nodes)],
+fn some_nodes(nodes: usize, rng: &mut Rng) -> Vec<usize> {
+    match rng.below(4) {
+        0 => vec![rng.index(nodes)],
+        1 => vec![rng.index(nodes), rng.index(nodes)],
         2 => {
-            let bits = dice.word();
+            let bits = rng.next_u64();
             let some: Vec<usize> = (0..nodes).filter(|node| bits >> node & 1 == 1).collect();
             if some.is_empty() { vec![0] } else { some }
         }
@@ -252,15 +252,15 @@ fn some_nodes(nodes: usize, dice: &mut Dice) -> Vec<usize> {
 }
 
 /// One kind of trouble, again and again until `end_ns`.
-fn faults(scenario: &mut Scenario, end_ns: u64, dice: &mut Dice) {
+fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
     let nodes = scenario.nodes;
-    let every_ns = seconds(1.0) + dice.below(2 * SECOND);
-    let down_ns = every_ns * dice.between(20, 80) / 100;
-    let (a, b) = if dice.below(2) == 0 { halves(nodes) } else { (1, everyone(nodes) & !1) };
-    let one_way = dice.below(3) == 0;
-    scenario.extra_dials_ppm = dice.one_of(&[0, 0, 50_000]);
+    let every_ns = seconds(1.0) + rng.below(2 * SECOND);
+    let down_ns = every_ns * rng.between(20, 80) / 100;
+    let (a, b) = if rng.below(2) == 0 { halves(nodes) } else { (1, everyone(nodes) & !1) };
+    let one_way = rng.below(3) == 0;
+    scenario.extra_dials_ppm = rng.one_of(&[0, 0, 50_000]);
     let times = || (1..).map(move |k| SECOND + (k - 1) * every_ns).take_while(|at| *at < end_ns);
-    match dice.below(7) {
+    match rng.below(7) {
         0 => scenario.lines.cuts.extend(times().map(|from_ns| Cut {
             from_ns,
             to_ns: from_ns + down_ns,
@@ -291,8 +291,8 @@ fn faults(scenario: &mut Scenario, end_ns: u64, dice: &mut Dice) {
         }
         5 => {
             // A slow peer, and so little room for what waits for it that connections are closed.
-            scenario.lines.bytes_per_s[nodes - 1] = Some(dice.one_of(&[2_000, 20_000]));
-            scenario.lines.queue_bytes_max = dice.one_of(&[4_000, 64_000]);
+            scenario.lines.bytes_per_s[nodes - 1] = Some(rng.one_of(&[2_000, 20_000]));
+            scenario.lines.queue_bytes_max = rng.one_of(&[4_000, 64_000]);
         }
         _ => {
             // Everything at once: a crash and a pause in the middle of flapping cuts.

@@ -1,6 +1,6 @@
 //! The fingerprint of a run: two runs with the same one did the same things in the same order.
 
-use crate::dice::mixed;
+use rng::mix;
 
 /// A fingerprint in the making.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,7 +14,7 @@ impl Trace {
     pub fn note(&mut self, words: &[u64]) {
         self.events += 1;
         for word in words {
-            self.hash = mixed(self.hash.wrapping_mul(0x100_0000_01b3) ^ word);
+            self.hash = mix(self.hash.wrapping_mul(0x100_0000_01b3) ^ word);
         }
     }
 

@@ -5,7 +5,7 @@
 )]
 
 use crate::clock::{MS, SECOND};
-use crate::dice::Dice;
+use rng::Rng;
 
 /// A request of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Arrival {
 /// A workload in the making.
 #[derive(Clone, Debug)]
 pub struct Workload {
-    dice: Dice,
+    rng: Rng,
     arrivals: Vec<Arrival>,
 }
 
@@ -49,16 +49,16 @@ impl Spread {
         Self::Even(vec![node])
     }
 
-    fn node(&self, at_ns: u64, dice: &mut Dice) -> usize {
+    fn node(&self, at_ns: u64, rng: &mut Rng) -> usize {
         match self {
-            Self::Even(nodes) => dice.one_of(nodes),
+            Self::Even(nodes) => rng.one_of(nodes),
             Self::Rotating(nodes) => {
                 let turn = usize::try_from(at_ns / (2 * SECOND)).unwrap_or(0);
                 turn % nodes
             }
             Self::Zipf(nodes) => {
                 let weight = |place: usize| 1.0 / (place + 1) as f64;
-                let mut left = unit(dice) * (0..*nodes).map(weight).sum::<f64>();
+                let mut left = unit(rng) * (0..*nodes).map(weight).sum::<f64>();
                 for place in 0..*nodes {
                     left -= weight(place);
                     if left <= 0.0 {
@@ -74,12 +74,12 @@ impl Spread {
 impl Workload {
     /// No requests; `seed` is for what is drawn.
     pub fn new(seed: u64) -> Self {
-        Self { dice: Dice::new(seed).part(0x10ad), arrivals: Vec::new() }
+        Self { rng: Rng::new(seed).fork(0x10ad), arrivals: Vec::new() }
     }
 
     /// The chance that the workload is drawn from.
-    pub fn dice(&mut self) -> &mut Dice {
-        &mut self.dice
+    pub fn rng(&mut self) -> &mut Rng {
+        &mut self.rng
     }
 
     /// Independent requests (Poisson) of `cost` units at `per_s` a second, from `from_ns` to `to_ns`.
@@ -87,12 +87,12 @@ impl Workload {
         let mean_ns = SECOND as f64 / load.per_s;
         let mut at = from_ns as f64;
         loop {
-            at += -(1.0 - unit(&mut self.dice)).ln() * mean_ns;
+            at += -(1.0 - unit(&mut self.rng)).ln() * mean_ns;
             let at_ns = to_u64(at);
             if at_ns >= to_ns {
                 return self;
             }
-            let node = spread.node(at_ns, &mut self.dice);
+            let node = spread.node(at_ns, &mut self.rng);
             self.arrivals.push(Arrival { at_ns, node, key: load.key, cost: load.cost });
         }
     }
@@ -111,7 +111,7 @@ impl Workload {
         within_ns: u64,
     ) {
         for _ in 0..count {
-            let at_ns = from_ns + self.dice.below(within_ns.max(1));
+            let at_ns = from_ns + self.rng.below(within_ns.max(1));
             self.arrivals.push(Arrival { at_ns, node, key, cost });
         }
     }
@@ -121,7 +121,7 @@ impl Workload {
     pub fn page_loads(&mut self, nodes: usize, size: u64, every_ns: u64, to_ns: u64) -> &mut Self {
         let mut at_ns = SECOND;
         while at_ns < to_ns {
-            let node = self.dice.place(nodes);
+            let node = self.rng.index(nodes);
             self.burst(node, 0, size, at_ns, MS);
             at_ns += every_ns;
         }
@@ -165,8 +165,8 @@ pub fn seconds(seconds: f64) -> u64 {
 }
 
 /// A number from 0 to below 1.
-fn unit(dice: &mut Dice) -> f64 {
-    (dice.word() >> 11) as f64 / (1_u64 << 53) as f64
+fn unit(rng: &mut Rng) -> f64 {
+    (rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 /// The whole part of a number that is not negative.

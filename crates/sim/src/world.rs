@@ -8,7 +8,6 @@ use std::ops::Range;
 use crate::ceiling;
 use crate::client::Told;
 use crate::clock::{MS, SECOND};
-use crate::dice::Dice;
 use crate::invariants::Inspector;
 use crate::network::{Delivery, Network, Timed};
 use crate::process::{Process, Question, name};
@@ -16,6 +15,7 @@ use crate::queue::{Event, Life, Queue};
 use crate::record::{Outcome, Probe, Record};
 use crate::scenario::{Act, Scenario};
 use crate::trace::{Trace, digest};
+use rng::Rng;
 
 /// Time between the dials of a node to a peer that it has no connection to.
 const DIAL_EVERY_NS: u64 = 200 * MS;
@@ -43,7 +43,7 @@ pub struct World {
     pub(crate) queue: Queue,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
-    pub(crate) dice: Dice,
+    pub(crate) rng: Rng,
     pub(crate) questions: Vec<Question>,
     pub(crate) record: Record,
     pub(crate) inspector: Inspector,
@@ -61,7 +61,7 @@ impl World {
     /// Numbers that the limiter refuses.
     pub fn new(mut scenario: Scenario) -> Result<Self, String> {
         shift(&mut scenario);
-        let dice = Dice::new(scenario.seed);
+        let rng = Rng::new(scenario.seed);
         let question = |(key, limit): (usize, &usize)| Question::new(*limit, key);
         let questions: Vec<_> = scenario.keys.iter().enumerate().map(question).collect();
         let mut buckets = Vec::new();
@@ -75,8 +75,8 @@ impl World {
             nodes: (0..scenario.nodes)
                 .map(|_| Node { process: None, paused_until_ns: 0 })
                 .collect(),
-            network: Network::new(scenario.lines.clone(), dice.part(1)),
-            dice: dice.part(2),
+            network: Network::new(scenario.lines.clone(), rng.fork(1)),
+            rng: rng.fork(2),
             questions,
             record: Record::new(&scenario),
             inspector: Inspector::new(&scenario, buckets),
@@ -164,7 +164,7 @@ impl World {
         if let Some(until_ns) = self.paused(&event) {
             // What waits for a stopped node meets it in the order in which it waited, but the node's
             // own timers may be late by a moment: other threads of it run first.
-            let late_ns = if matches!(event, Event::Poll(_)) { self.dice.below(MS) } else { 0 };
+            let late_ns = if matches!(event, Event::Poll(_)) { self.rng.below(MS) } else { 0 };
             if let Event::Poll(life) = event
                 && let Some(process) = self.process(life)
             {
@@ -289,8 +289,8 @@ impl World {
         }
         self.queue.push(self.now_ns + DIAL_EVERY_NS, Event::Dial(life));
         for peer in (0..self.scenario.nodes).filter(|peer| *peer != life.node) {
-            let extra = self.scenario.extra_dials_ppm > 0
-                && self.dice.chance(self.scenario.extra_dials_ppm);
+            let extra =
+                self.scenario.extra_dials_ppm > 0 && self.rng.chance(self.scenario.extra_dials_ppm);
             let Some(process) = self.nodes[life.node].process.as_ref() else { return };
             let is_connected = process.ends.values().any(|end| self.network.peer(*end) == peer);
             if extra || !(is_connected || process.dialing[peer].is_some()) {
@@ -360,14 +360,14 @@ impl World {
             return Ok(());
         }
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        let life = self.dice.word() | 1;
+        let life = self.rng.next_u64() | 1;
         let process = Process::start(&self.scenario, node, version, life, local_ns)?;
         self.nodes[node].process = Some(process);
         self.inspector.booted(node);
         let life = Life { node, life };
-        self.queue.push(self.now_ns + self.dice.below(PING_EVERY_NS), Event::Ping(life));
-        self.queue.push(self.now_ns + self.dice.below(20 * MS), Event::Dial(life));
-        self.queue.push(self.now_ns + self.dice.below(SWEEP_EVERY_NS), Event::Sweep(life));
+        self.queue.push(self.now_ns + self.rng.below(PING_EVERY_NS), Event::Ping(life));
+        self.queue.push(self.now_ns + self.rng.below(20 * MS), Event::Dial(life));
+        self.queue.push(self.now_ns + self.rng.below(SWEEP_EVERY_NS), Event::Sweep(life));
         self.read_wall(life);
         self.settle(node);
         Ok(())

@@ -6,8 +6,8 @@ use super::plan::{
     Attack, END_US_MAX, FAULTS_MAX, Fault, KEYS_MAX, LINES_MAX, Line, MOVES_MAX, Move,
 };
 use super::{Aim, Family, Scale};
-use crate::dice::Dice;
 use crate::scenario::everyone;
+use rng::Rng;
 
 /// A millisecond and a second, in µs.
 const MS: u64 = 1_000;
@@ -22,39 +22,39 @@ const BURSTS_SMALL: [u64; 9] = [1, 2, 3, 5, 10, 20, 20, 50, 99];
 const WINDOWS_MS: [u64; 9] = [50, 100, 300, 1_000, 1_000, 3_000, 10_000, 60_000, 3_600_000];
 const WAITS_MS: [u64; 5] = [0, 5, 5, 5, 20];
 
-/// An attack with `aim` drawn from `dice`.
-pub(super) fn draw(aim: &Aim, dice: &mut Dice) -> Attack {
-    let is_slow = dice.below(4) == 0;
+/// An attack with `aim` drawn from `rng`.
+pub(super) fn draw(aim: &Aim, rng: &mut Rng) -> Attack {
+    let is_slow = rng.below(4) == 0;
     let mut attack = Attack {
         nodes: aim.nodes,
-        seed: dice.below(1 << 20),
+        seed: rng.below(1 << 20),
         accuracy: aim.accuracy,
-        burst: a_burst(aim.scale, dice),
-        window_ms: dice.one_of(&WINDOWS_MS),
-        wait_ms: if aim.accuracy == Accuracy::Fast { 0 } else { dice.one_of(&WAITS_MS) },
-        delay_us: dice.one_of(&DELAYS_US),
-        jitter_us: dice.one_of(&[0, 0, 0, 0, 500, 5_000]),
-        loss_ppm: dice.one_of(&[0, 0, 0, 0, 0, 20_000]),
+        burst: a_burst(aim.scale, rng),
+        window_ms: rng.one_of(&WINDOWS_MS),
+        wait_ms: if aim.accuracy == Accuracy::Fast { 0 } else { rng.one_of(&WAITS_MS) },
+        delay_us: rng.one_of(&DELAYS_US),
+        jitter_us: rng.one_of(&[0, 0, 0, 0, 500, 5_000]),
+        loss_ppm: rng.one_of(&[0, 0, 0, 0, 0, 20_000]),
         lines: Vec::new(),
         moves: Vec::new(),
         faults: Vec::new(),
     };
     if is_slow {
-        let (node, delay_us) = (1 << dice.place(aim.nodes), dice.one_of(&SLOW_US));
+        let (node, delay_us) = (1 << rng.index(aim.nodes), rng.one_of(&SLOW_US));
         let all = everyone(aim.nodes);
         attack.lines.push(Line { from: node, to: all, delay_us });
         attack.lines.push(Line { from: all, to: node, delay_us });
     }
-    let mut at_us = dice.below(300 * MS);
-    for _ in 0..dice.between(2, 9) {
-        let step = a_move(&attack, at_us, dice);
+    let mut at_us = rng.below(300 * MS);
+    for _ in 0..rng.between(2, 9) {
+        let step = a_move(&attack, at_us, rng);
         // What takes long is accompanied, or waited for.
-        at_us += if dice.below(2) == 0 { step.within_us } else { 0 } + a_gap(&attack, dice);
+        at_us += if rng.below(2) == 0 { step.within_us } else { 0 } + a_gap(&attack, rng);
         attack.moves.push(step);
     }
     if aim.family == Family::Disturbed {
-        for _ in 0..dice.between(1, FAULTS_MAX as u64) {
-            let fault = a_fault(&attack, dice);
+        for _ in 0..rng.between(1, FAULTS_MAX as u64) {
+            let fault = a_fault(&attack, rng);
             attack.faults.push(fault);
         }
     }
@@ -62,93 +62,93 @@ pub(super) fn draw(aim: &Aim, dice: &mut Dice) -> Attack {
     attack
 }
 
-fn a_burst(scale: Scale, dice: &mut Dice) -> u64 {
+fn a_burst(scale: Scale, rng: &mut Rng) -> u64 {
     match scale {
-        Scale::Large => dice.one_of(&BURSTS_LARGE),
-        Scale::Small => dice.one_of(&BURSTS_SMALL),
+        Scale::Large => rng.one_of(&BURSTS_LARGE),
+        Scale::Small => rng.one_of(&BURSTS_SMALL),
     }
 }
 
 /// One of the things that attacks are made of.
-fn a_move(attack: &Attack, at_us: u64, dice: &mut Dice) -> Move {
-    let (nodes, burst) = (some_nodes(attack.nodes, dice), attack.burst);
+fn a_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
+    let (nodes, burst) = (some_nodes(attack.nodes, rng), attack.burst);
     let share = burst.div_ceil(attack.nodes as u64);
-    let within_us = dice.one_of(&[0, 0, 300, 2 * MS, 10 * MS, 100 * MS]);
-    let step_us = dice.one_of(&[0, 0, 0, 60, -60, 400, -400, 2_000, -2_000]);
+    let within_us = rng.one_of(&[0, 0, 300, 2 * MS, 10 * MS, 100 * MS]);
+    let step_us = rng.one_of(&[0, 0, 0, 60, -60, 400, -400, 2_000, -2_000]);
     let step = Move { at_us, nodes, key: 0, count: 1, cost: 1, within_us, step_us };
-    match dice.below(8) {
+    match rng.below(8) {
         // A whole allowance or more, at one instant.
-        0 | 1 => Move { count: dice.one_of(&[share, burst / 2, burst, burst + burst / 2]), ..step },
+        0 | 1 => Move { count: rng.one_of(&[share, burst / 2, burst, burst + burst / 2]), ..step },
         // Just under what asks for an early flush.
         2 => Move { count: share * 24 / 100, ..step },
         // A share is earned.
         3 => {
-            let within_us = dice.between(100, 2_000) * MS;
-            Move { count: burst * dice.between(1, 4) / 2, within_us, step_us: 0, ..step }
+            let within_us = rng.between(100, 2_000) * MS;
+            Move { count: burst * rng.between(1, 4) / 2, within_us, step_us: 0, ..step }
         }
         // Claims too small for a peer to publish for.
         4 => {
-            let (count, within_us) = (dice.between(1, 20), dice.between(10, 300) * MS);
+            let (count, within_us) = (rng.between(1, 20), rng.between(10, 300) * MS);
             Move { count, within_us, ..step }
         }
         // Hot keys eat the budget of early flushes.
         5 => {
-            let key = 1 + dice.place(KEYS_MAX - 1);
-            let length_ms = dice.between(20, 400);
+            let key = 1 + rng.index(KEYS_MAX - 1);
+            let length_ms = rng.between(20, 400);
             let within_us = length_ms * MS;
-            Move { key, count: length_ms * dice.between(1, 3), within_us, step_us: 0, ..step }
+            Move { key, count: length_ms * rng.between(1, 3), within_us, step_us: 0, ..step }
         }
         // Costs above any share are reserved.
         _ => {
-            let cost = (burst * dice.between(2, 100) / 100).max(1);
-            Move { cost, count: dice.between(1, 4), ..step }
+            let cost = (burst * rng.between(2, 100) / 100).max(1);
+            Move { cost, count: rng.between(1, 4), ..step }
         }
     }
 }
 
 /// Time to the next move, in µs.
-fn a_gap(attack: &Attack, dice: &mut Dice) -> u64 {
-    match dice.below(6) {
+fn a_gap(attack: &Attack, rng: &mut Rng) -> u64 {
+    match rng.below(6) {
         // Before anything of the move is told.
-        0 => dice.below(500),
+        0 => rng.below(500),
         // While it is told.
-        1 => 500 + dice.below(2 * attack.delay_us),
+        1 => 500 + rng.below(2 * attack.delay_us),
         // Around an acknowledgement.
-        2 => 2 * attack.delay_us + dice.below(2 * MS),
+        2 => 2 * attack.delay_us + rng.below(2 * MS),
         // Around the deadline of a hold.
-        3 => attack.wait_ms * MS + dice.below(2 * MS),
-        4 => wide(SECOND / 4, dice),
-        _ => wide(2 * SECOND, dice),
+        3 => attack.wait_ms * MS + rng.below(2 * MS),
+        4 => wide(SECOND / 4, rng),
+        _ => wide(2 * SECOND, rng),
     }
 }
 
 /// A number up to `most` of which every magnitude is as likely.
-fn wide(most: u64, dice: &mut Dice) -> u64 {
+fn wide(most: u64, rng: &mut Rng) -> u64 {
     let bits = u64::from(u64::BITS - most.leading_zeros());
-    (dice.word() >> (u64::BITS as u64 - 1 - dice.below(bits))).min(most)
+    (rng.next_u64() >> (u64::BITS as u64 - 1 - rng.below(bits))).min(most)
 }
 
-fn some_nodes(nodes: usize, dice: &mut Dice) -> u64 {
+fn some_nodes(nodes: usize, rng: &mut Rng) -> u64 {
     let all = everyone(nodes);
-    let one = 1 << dice.place(nodes);
-    match dice.below(5) {
+    let one = 1 << rng.index(nodes);
+    match rng.below(5) {
         0 | 1 => all,
         2 => one,
         3 => all & !one,
-        _ => (dice.word() & all) | one,
+        _ => (rng.next_u64() & all) | one,
     }
 }
 
 /// A fault around a move.
-fn a_fault(attack: &Attack, dice: &mut Dice) -> Fault {
-    let around_us = attack.moves[dice.place(attack.moves.len())].at_us;
-    let from_us = (around_us + wide(SECOND, dice)).saturating_sub(wide(SECOND, dice));
-    let to_us = from_us + 50 * MS + wide(4 * SECOND, dice);
-    let node = dice.place(attack.nodes);
-    match dice.below(7) {
+fn a_fault(attack: &Attack, rng: &mut Rng) -> Fault {
+    let around_us = attack.moves[rng.index(attack.moves.len())].at_us;
+    let from_us = (around_us + wide(SECOND, rng)).saturating_sub(wide(SECOND, rng));
+    let to_us = from_us + 50 * MS + wide(4 * SECOND, rng);
+    let node = rng.index(attack.nodes);
+    match rng.below(7) {
         0..=3 => {
-            let nodes = some_nodes(attack.nodes, dice);
-            Fault::Cut { from_us, to_us, nodes, one_way: dice.below(4) == 0 }
+            let nodes = some_nodes(attack.nodes, rng);
+            Fault::Cut { from_us, to_us, nodes, one_way: rng.below(4) == 0 }
         }
         4 => Fault::Crash { from_us, to_us, node },
         5 => Fault::Pause { from_us, to_us, node },
@@ -157,59 +157,59 @@ fn a_fault(attack: &Attack, dice: &mut Dice) -> Fault {
 }
 
 /// `attack` with one to three small changes.
-pub(super) fn vary(attack: &Attack, aim: &Aim, dice: &mut Dice) -> Attack {
+pub(super) fn vary(attack: &Attack, aim: &Aim, rng: &mut Rng) -> Attack {
     let mut attack = attack.clone();
-    for _ in 0..dice.between(1, 3) {
-        match dice.below(16) {
-            0 => vary_numbers(&mut attack, aim, dice),
-            1 => vary_lines(&mut attack, dice),
-            2 if aim.family == Family::Disturbed => vary_faults(&mut attack, dice),
-            3 if aim.family == Family::Disturbed => vary_faults(&mut attack, dice),
-            4 => shift_from(&mut attack, dice),
-            5 => vary_moves(&mut attack, dice),
-            _ => vary_move(&mut attack, dice),
+    for _ in 0..rng.between(1, 3) {
+        match rng.below(16) {
+            0 => vary_numbers(&mut attack, aim, rng),
+            1 => vary_lines(&mut attack, rng),
+            2 if aim.family == Family::Disturbed => vary_faults(&mut attack, rng),
+            3 if aim.family == Family::Disturbed => vary_faults(&mut attack, rng),
+            4 => shift_from(&mut attack, rng),
+            5 => vary_moves(&mut attack, rng),
+            _ => vary_move(&mut attack, rng),
         }
     }
     in_bounds(&mut attack);
     attack
 }
 
-fn vary_numbers(attack: &mut Attack, aim: &Aim, dice: &mut Dice) {
-    match dice.below(8) {
-        0 => attack.seed = dice.below(1 << 20),
-        1 => attack.burst = a_burst(aim.scale, dice),
-        2 => attack.window_ms = dice.one_of(&WINDOWS_MS),
-        3 if aim.accuracy == Accuracy::Balanced => attack.wait_ms = dice.one_of(&WAITS_MS),
-        4 => attack.delay_us = dice.one_of(&DELAYS_US),
-        5 => attack.jitter_us = dice.one_of(&[0, 500, 5_000]),
-        6 => attack.loss_ppm = dice.one_of(&[0, 20_000]),
-        _ => attack.burst = aim.scale.fit(scaled(attack.burst, dice)),
+fn vary_numbers(attack: &mut Attack, aim: &Aim, rng: &mut Rng) {
+    match rng.below(8) {
+        0 => attack.seed = rng.below(1 << 20),
+        1 => attack.burst = a_burst(aim.scale, rng),
+        2 => attack.window_ms = rng.one_of(&WINDOWS_MS),
+        3 if aim.accuracy == Accuracy::Balanced => attack.wait_ms = rng.one_of(&WAITS_MS),
+        4 => attack.delay_us = rng.one_of(&DELAYS_US),
+        5 => attack.jitter_us = rng.one_of(&[0, 500, 5_000]),
+        6 => attack.loss_ppm = rng.one_of(&[0, 20_000]),
+        _ => attack.burst = aim.scale.fit(scaled(attack.burst, rng)),
     }
 }
 
-fn vary_lines(attack: &mut Attack, dice: &mut Dice) {
-    if !attack.lines.is_empty() && dice.below(2) == 0 {
-        let place = dice.place(attack.lines.len());
-        if dice.below(3) == 0 {
+fn vary_lines(attack: &mut Attack, rng: &mut Rng) {
+    if !attack.lines.is_empty() && rng.below(2) == 0 {
+        let place = rng.index(attack.lines.len());
+        if rng.below(3) == 0 {
             attack.lines.remove(place);
         } else {
-            attack.lines[place].delay_us = scaled(attack.lines[place].delay_us, dice);
+            attack.lines[place].delay_us = scaled(attack.lines[place].delay_us, rng);
         }
     } else if attack.lines.len() < LINES_MAX {
-        let (from, to) = (some_nodes(attack.nodes, dice), some_nodes(attack.nodes, dice));
-        attack.lines.push(Line { from, to, delay_us: dice.one_of(&SLOW_US) });
+        let (from, to) = (some_nodes(attack.nodes, rng), some_nodes(attack.nodes, rng));
+        attack.lines.push(Line { from, to, delay_us: rng.one_of(&SLOW_US) });
     }
 }
 
-fn vary_faults(attack: &mut Attack, dice: &mut Dice) {
-    let place = dice.place(attack.faults.len());
-    match dice.below(4) {
+fn vary_faults(attack: &mut Attack, rng: &mut Rng) {
+    let place = rng.index(attack.faults.len());
+    match rng.below(4) {
         0 => {
-            let fault = a_fault(attack, dice);
+            let fault = a_fault(attack, rng);
             attack.faults[place] = fault;
         }
         1 if attack.faults.len() < FAULTS_MAX => {
-            let fault = a_fault(attack, dice);
+            let fault = a_fault(attack, rng);
             attack.faults.push(fault);
         }
         2 if attack.faults.len() > 1 => {
@@ -217,17 +217,17 @@ fn vary_faults(attack: &mut Attack, dice: &mut Dice) {
         }
         _ => {
             let (from_us, to_us) = attack.faults[place].times_mut();
-            let time_us = if dice.below(2) == 0 { from_us } else { to_us };
-            *time_us = moved(*time_us, SECOND, dice);
+            let time_us = if rng.below(2) == 0 { from_us } else { to_us };
+            *time_us = moved(*time_us, SECOND, rng);
         }
     }
 }
 
 /// Everything from a move on comes earlier or later.
-fn shift_from(attack: &mut Attack, dice: &mut Dice) {
-    let from_us = attack.moves[dice.place(attack.moves.len())].at_us;
-    let by_us = wide(SECOND / 4, dice);
-    let is_later = dice.below(2) == 0;
+fn shift_from(attack: &mut Attack, rng: &mut Rng) {
+    let from_us = attack.moves[rng.index(attack.moves.len())].at_us;
+    let by_us = wide(SECOND / 4, rng);
+    let is_later = rng.below(2) == 0;
     let shifted = |at_us: u64| {
         if at_us < from_us {
             at_us
@@ -247,58 +247,58 @@ fn shift_from(attack: &mut Attack, dice: &mut Dice) {
 }
 
 /// A move more or less.
-fn vary_moves(attack: &mut Attack, dice: &mut Dice) {
-    let place = dice.place(attack.moves.len());
+fn vary_moves(attack: &mut Attack, rng: &mut Rng) {
+    let place = rng.index(attack.moves.len());
     let is_room = attack.moves.len() < MOVES_MAX;
-    match dice.below(3) {
+    match rng.below(3) {
         0 if attack.moves.len() > 1 => {
             attack.moves.remove(place);
         }
         1 if is_room => {
-            let at_us = attack.moves[place].at_us + a_gap(attack, dice);
+            let at_us = attack.moves[place].at_us + a_gap(attack, rng);
             let again = Move { at_us, ..attack.moves[place] };
             attack.moves.push(again);
         }
         _ if is_room => {
-            let at_us = attack.moves[place].at_us + a_gap(attack, dice);
-            let step = a_move(attack, at_us, dice);
+            let at_us = attack.moves[place].at_us + a_gap(attack, rng);
+            let step = a_move(attack, at_us, rng);
             attack.moves.push(step);
         }
         _ => {}
     }
 }
 
-fn vary_move(attack: &mut Attack, dice: &mut Dice) {
-    let place = dice.place(attack.moves.len());
+fn vary_move(attack: &mut Attack, rng: &mut Rng) {
+    let place = rng.index(attack.moves.len());
     let (nodes, burst) = (attack.nodes, attack.burst);
     let step = &mut attack.moves[place];
-    match dice.below(9) {
-        0 | 1 => step.at_us = moved(step.at_us, SECOND / 4, dice),
-        2 => step.nodes = some_nodes(nodes, dice),
-        3 => step.nodes ^= 1 << dice.place(nodes),
-        4 => step.count = scaled(step.count, dice),
-        5 => step.cost = scaled(step.cost, dice),
-        6 => step.within_us = moved(step.within_us, SECOND / 4, dice),
-        7 => step.step_us = dice.one_of(&[0, 60, -60, 400, -400, 2_000, -2_000, 10_000]),
+    match rng.below(9) {
+        0 | 1 => step.at_us = moved(step.at_us, SECOND / 4, rng),
+        2 => step.nodes = some_nodes(nodes, rng),
+        3 => step.nodes ^= 1 << rng.index(nodes),
+        4 => step.count = scaled(step.count, rng),
+        5 => step.cost = scaled(step.cost, rng),
+        6 => step.within_us = moved(step.within_us, SECOND / 4, rng),
+        7 => step.step_us = rng.one_of(&[0, 60, -60, 400, -400, 2_000, -2_000, 10_000]),
         _ => {
             // The same units in other requests.
             let units = (step.count * step.cost).max(1);
-            step.cost = (burst * dice.between(0, 60) / 100).max(1);
+            step.cost = (burst * rng.between(0, 60) / 100).max(1);
             step.count = units.div_ceil(step.cost);
         }
     }
 }
 
 /// `number` made greater or smaller: by a little as often as by a half.
-fn scaled(number: u64, dice: &mut Dice) -> u64 {
-    let by = 1 + number * dice.one_of(&[0, 2, 10, 30, 50, 100]) / 100;
-    if dice.below(2) == 0 { number + by } else { number.saturating_sub(by).max(1) }
+fn scaled(number: u64, rng: &mut Rng) -> u64 {
+    let by = 1 + number * rng.one_of(&[0, 2, 10, 30, 50, 100]) / 100;
+    if rng.below(2) == 0 { number + by } else { number.saturating_sub(by).max(1) }
 }
 
 /// `time_us` moved by up to `most_us`.
-fn moved(time_us: u64, most_us: u64, dice: &mut Dice) -> u64 {
-    let by_us = wide(most_us, dice);
-    if dice.below(2) == 0 { time_us + by_us } else { time_us.saturating_sub(by_us) }
+fn moved(time_us: u64, most_us: u64, rng: &mut Rng) -> u64 {
+    let by_us = wide(most_us, rng);
+    if rng.below(2) == 0 { time_us + by_us } else { time_us.saturating_sub(by_us) }
 }
 
 /// Makes the burst that is attacked `most` at most, and what is asked of it fit.
@@ -365,29 +365,29 @@ mod tests {
     #[test]
     fn what_is_drawn_and_varied_can_be_said_in_text() {
         for seed in 0..300 {
-            let mut dice = Dice::new(seed);
-            let nodes = dice.one_of(&[2, 3, 5, 50]);
+            let mut rng = Rng::new(seed);
+            let nodes = rng.one_of(&[2, 3, 5, 50]);
             let aim = Aim {
                 nodes,
-                accuracy: dice.one_of(&[Accuracy::Balanced, Accuracy::Fast]),
-                family: dice.one_of(&Family::ALL),
-                scale: dice.one_of(&Scale::ALL),
+                accuracy: rng.one_of(&[Accuracy::Balanced, Accuracy::Fast]),
+                family: rng.one_of(&Family::ALL),
+                scale: rng.one_of(&Scale::ALL),
             };
-            let mut attack = draw(&aim, &mut dice);
+            let mut attack = draw(&aim, &mut rng);
             for _ in 0..50 {
                 let text = attack.to_string();
                 assert_eq!(Attack::parse(&text).as_ref(), Ok(&attack), "{text}");
                 assert_eq!(aim.family == Family::Disturbed, !attack.faults.is_empty(), "{text}");
                 assert_eq!(aim.scale, Scale::of(attack.burst), "{text}");
-                attack = vary(&attack, &aim, &mut dice);
+                attack = vary(&attack, &aim, &mut rng);
             }
         }
     }
 
     #[test]
     fn chance_is_wide_and_bounded() {
-        let mut dice = Dice::new(1);
-        let drawn: Vec<u64> = (0..1_000).map(|_| wide(1_000_000, &mut dice)).collect();
+        let mut rng = Rng::new(1);
+        let drawn: Vec<u64> = (0..1_000).map(|_| wide(1_000_000, &mut rng)).collect();
         assert!(drawn.iter().all(|n| *n <= 1_000_000));
         assert!(drawn.iter().filter(|n| **n < 1_000).count() > 200);
         assert!(drawn.iter().filter(|n| **n > 100_000).count() > 100);

@@ -3,7 +3,7 @@
 
 use super::breed::{bound_burst, draw, vary};
 use super::{Aim, Attack, Damage, Family};
-use crate::dice::Dice;
+use rng::Rng;
 
 /// Attacks that are kept of a climb.
 const KEPT: usize = 6;
@@ -37,22 +37,22 @@ pub struct Best {
 pub fn climb(aim: &Aim, seed: u64, effort: Effort, known: &[Attack]) -> Result<Best, String> {
     let cell = [aim.nodes as u64, aim.accuracy as u64, aim.family as u64, aim.scale as u64];
     let part = cell.into_iter().fold(0, |part, number| part * 64 + number);
-    let mut dice = Dice::new(seed).part(part);
+    let mut rng = Rng::new(seed).fork(part);
     let burst_max = effort.burst_max;
     let mut climb = Climb { aim: *aim, burst_max, kept: Vec::new(), runs: 0, broken: Vec::new() };
     for attack in known {
         climb.meet(attack.clone())?;
     }
     for _ in 0..effort.draws {
-        climb.meet(draw(aim, &mut dice))?;
+        climb.meet(draw(aim, &mut rng))?;
     }
     for _ in 0..effort.steps {
         if climb.kept.is_empty() {
             break;
         }
         // The worst is varied most.
-        let place = dice.place(climb.kept.len()).min(dice.place(climb.kept.len()));
-        climb.meet(vary(&climb.kept[place].0, aim, &mut dice))?;
+        let place = rng.index(climb.kept.len()).min(rng.index(climb.kept.len()));
+        climb.meet(vary(&climb.kept[place].0, aim, &mut rng))?;
     }
     climb.simplify()?;
     let attack = climb.kept.into_iter().next();

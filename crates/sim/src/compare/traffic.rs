@@ -3,8 +3,8 @@
 
 use super::numbers::Numbers;
 use crate::clock::{MS, SECOND};
-use crate::dice::Dice;
 use crate::workload::Arrival;
+use rng::Rng;
 
 /// Largest limit and burst for which traffic is made: it is made call by call.
 pub const LIMIT_MAX: u64 = 50_000;
@@ -85,17 +85,17 @@ impl Traffic {
         if !(MS..=u64::MAX / 16).contains(&period_ns) {
             return Err("traffic is made for periods of 1 ms to 36 years; write another".into());
         }
-        let mut dice = Dice::new(seed).part(0x7ea0);
+        let mut rng = Rng::new(seed).fork(0x7ea0);
         let mut times = match self {
             Self::Steady => even(0, 5 * period_ns, limit * 15 / 2),
-            Self::Burst => bursts(limit, period_ns, &mut dice),
+            Self::Burst => bursts(limit, period_ns, &mut rng),
             Self::WindowEdge => window_edge(limit, period_ns),
-            Self::PageLoad => page_loads(limit, period_ns, &mut dice),
-            Self::Poisson => poisson(limit, period_ns, &mut dice),
+            Self::PageLoad => page_loads(limit, period_ns, &mut rng),
+            Self::Poisson => poisson(limit, period_ns, &mut rng),
         };
         times.sort_unstable();
-        let mut dice = Dice::new(seed).part(NODES_PART);
-        let arrival = |at_ns| Arrival { at_ns, node: dice.place(nodes.max(1)), key: 0, cost: 1 };
+        let mut rng = Rng::new(seed).fork(NODES_PART);
+        let arrival = |at_ns| Arrival { at_ns, node: rng.index(nodes.max(1)), key: 0, cost: 1 };
         Ok(times.into_iter().map(arrival).collect())
     }
 }
@@ -120,34 +120,34 @@ fn window_edge(limit: u64, period_ns: u64) -> Vec<u64> {
 }
 
 /// Within a hundredth of the period, at most 100 ms.
-fn bursts(limit: u64, period_ns: u64, dice: &mut Dice) -> Vec<u64> {
+fn bursts(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     let within_ns = (period_ns / 100).clamp(1, 100 * MS);
     let mut times = Vec::new();
     for burst in 0..3 {
         let from_ns = period_ns / 2 + burst * (period_ns + period_ns / 2);
-        times.extend((0..2 * limit).map(|_| from_ns + dice.below(within_ns)));
+        times.extend((0..2 * limit).map(|_| from_ns + rng.below(within_ns)));
     }
     times
 }
 
 /// Each page begins at a random time of its turn, and makes its calls within 5 ms, or a thousandth of a
 /// short period.
-fn page_loads(limit: u64, period_ns: u64, dice: &mut Dice) -> Vec<u64> {
+fn page_loads(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     let size = limit.div_ceil(10);
     let pages = (limit * 6).div_ceil(size);
     let turn_ns = 5 * period_ns / pages.max(1);
     let within_ns = (period_ns / 1_000).clamp(1, 5 * MS);
     let mut times = Vec::new();
     for page in 0..pages {
-        let from_ns = page * turn_ns + dice.below(turn_ns.max(1));
-        times.extend((0..size).map(|_| from_ns + dice.below(within_ns)));
+        let from_ns = page * turn_ns + rng.below(turn_ns.max(1));
+        times.extend((0..size).map(|_| from_ns + rng.below(within_ns)));
     }
     times
 }
 
 /// Independent calls of which the number is given are evenly distributed over the time.
-fn poisson(limit: u64, period_ns: u64, dice: &mut Dice) -> Vec<u64> {
-    (0..limit * 6).map(|_| dice.below(5 * period_ns)).collect()
+fn poisson(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
+    (0..limit * 6).map(|_| rng.below(5 * period_ns)).collect()
 }
 
 #[cfg(test)]

@@ -200,7 +200,7 @@ fn under_theta(bench: &mut Bench, nodes: usize) -> Result<String, String> {
             let mut scenario = Scenario::new(nodes, usual(), seed);
             scenario.add_limit(Allowed::balanced(50, 1000, SECOND));
             let mut workload = Workload::new(130 + seed);
-            let late_ns = workload.dice().below(4 * MS);
+            let late_ns = workload.rng().below(4 * MS);
             let at_ns = 3 * SECOND;
             if place == 1 {
                 let hot = Load { key: 1, per_s: 3000.0, cost: 1 };
@@ -292,8 +292,8 @@ fn logins(bench: &mut Bench, nodes: usize) -> Result<String, String> {
         // One honest login after another: 185 s at least, 485 s on average.
         let mut at_ns = SECOND;
         while at_ns < 20_000 * SECOND {
-            at_ns += 185 * SECOND + workload.dice().below(600 * SECOND);
-            let node = workload.dice().place(nodes);
+            at_ns += 185 * SECOND + workload.rng().below(600 * SECOND);
+            let node = workload.rng().index(nodes);
             workload.one(at_ns, node, 0, 1);
         }
         scenario.arrivals = workload.done();
@@ -311,7 +311,7 @@ fn large_costs(bench: &mut Bench, nodes: usize) -> Result<String, String> {
         let mut workload = Workload::new(10);
         workload.poisson(&Spread::all(nodes), Load::of(1000.0 * times), 0, 60 * SECOND);
         for turn in 0..28 {
-            let node = workload.dice().place(nodes);
+            let node = workload.rng().index(nodes);
             workload.one((5 + 2 * turn) * SECOND, node, 0, cost);
         }
         scenario.arrivals = workload.done();

@@ -27,13 +27,13 @@ fn scenario(seed: u64) -> Scenario {
 }
 
 /// A number below `bound`, as the seed has it.
-fn dice(seed: u64, turn: u64, bound: u64) -> u64 {
+fn rng(seed: u64, turn: u64, bound: u64) -> u64 {
     let word = limiter::rendezvous(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15), turn);
     word % bound
 }
 
 fn node(seed: u64, turn: u64) -> usize {
-    usize::try_from(dice(seed, turn, NODES as u64)).unwrap()
+    usize::try_from(rng(seed, turn, NODES as u64)).unwrap()
 }
 
 /// Levels at the probes are the truth, to a unit.
@@ -64,7 +64,7 @@ fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
         let operator = node(seed, 0);
         for burst in 0..3 {
             for turn in 0..2 {
-                let at_ns = burst * 6 * SECOND + dice(seed, 1 + 2 * burst + turn, 2_000) * MS;
+                let at_ns = burst * 6 * SECOND + rng(seed, 1 + 2 * burst + turn, 2_000) * MS;
                 scenario.script.push((at_ns, Act::Reset(operator, 0)));
             }
         }
@@ -81,12 +81,12 @@ fn a_reset_in_a_cut_holds_everywhere_when_it_is_mended() {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         for turn in 0..3 {
-            let at_ns = 200 * MS + dice(seed, 10 + turn, 13_800) * MS;
+            let at_ns = 200 * MS + rng(seed, 10 + turn, 13_800) * MS;
             scenario.script.push((at_ns, Act::Reset(operator, 0)));
-            let from_ns = at_ns.saturating_sub(dice(seed, 20 + turn, 600) * MS);
-            let to_ns = at_ns + (50 + dice(seed, 30 + turn, 1_500)) * MS;
-            let a = 1 + dice(seed, 40 + turn, everyone(NODES) - 1);
-            let b = match dice(seed, 50 + turn, 2) {
+            let from_ns = at_ns.saturating_sub(rng(seed, 20 + turn, 600) * MS);
+            let to_ns = at_ns + (50 + rng(seed, 30 + turn, 1_500)) * MS;
+            let a = 1 + rng(seed, 40 + turn, everyone(NODES) - 1);
+            let b = match rng(seed, 50 + turn, 2) {
                 0 => everyone(NODES) & !a,
                 _ => 1 << node(seed, 60 + turn),
             };
@@ -110,7 +110,7 @@ fn a_reset_while_a_node_starts_is_in_what_it_takes() {
             let back_ns = (3 + 6 * turn) * SECOND;
             scenario.script.push((back_ns - SECOND, Act::Leave(joiner)));
             scenario.script.push((back_ns, Act::Boot(joiner, 0)));
-            let at_ns = back_ns + dice(seed, 10 + turn, 1_000) * MS;
+            let at_ns = back_ns + rng(seed, 10 + turn, 1_000) * MS;
             scenario.script.push((at_ns, Act::Reset(operator, 0)));
         }
         scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
