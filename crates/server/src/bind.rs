@@ -11,9 +11,9 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, UdpSocket, UnixListener};
 
 use crate::config::{Listen, UnixSocket};
-use crate::door::{Door, DoorAddress};
-use crate::endpoint::Endpoint;
 use crate::holder::{Transport, holder_of};
+use crate::labels::{ListenerAddress, ListenerKind};
+use crate::listener::Listener;
 use crate::socket_file::{Access, BACKLOG, PathLock, SocketFile, SocketFileError};
 
 /// Receive buffer asked of the system for each UDP socket: room for a burst of thousands of small
@@ -26,9 +26,9 @@ const GROUP_FILE: &str = "/etc/group";
 #[derive(Debug, Default)]
 pub struct Bound {
     /// The sockets; a UDP address has one for each worker.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<Listener>,
     /// Each address or path once.
-    pub addresses: Vec<DoorAddress>,
+    pub addresses: Vec<ListenerAddress>,
     /// The files of the unix sockets.
     pub socket_files: Vec<SocketFile>,
 }
@@ -45,9 +45,9 @@ impl Bound {
                 .bind_udp(*address, workers)
                 .map_err(|error| BindError::at_port(Transport::Udp, *address, error))?;
         }
-        bound.bind_tcp(&listen.http, Door::Http, Endpoint::Http)?;
-        bound.bind_tcp(&listen.redis.tcp, Door::Redis, Endpoint::Redis)?;
-        bound.bind_tcp(&listen.envoy.tcp, Door::Envoy, Endpoint::Envoy)?;
+        bound.bind_tcp(&listen.http, ListenerKind::Http, Listener::Http)?;
+        bound.bind_tcp(&listen.redis.tcp, ListenerKind::Redis, Listener::Redis)?;
+        bound.bind_tcp(&listen.envoy.tcp, ListenerKind::Envoy, Listener::Envoy)?;
         if let Some(unix) = &listen.unix {
             bound.bind_unix(unix, listen)?;
         }
@@ -71,23 +71,23 @@ impl Bound {
         let is_exposed = !bound_at.ip().to_canonical().is_loopback();
         for socket in sockets {
             let socket = UdpSocket::from_std(socket.into())?;
-            self.endpoints.push(Endpoint::Udp { socket, is_exposed });
+            self.endpoints.push(Listener::Udp { socket, is_exposed });
         }
-        self.note(Door::Udp, bound_at);
+        self.note(ListenerKind::Udp, bound_at);
         Ok(())
     }
 
     fn bind_tcp(
         &mut self,
         addresses: &[SocketAddr],
-        door: Door,
-        endpoint: fn(TcpListener) -> Endpoint,
+        listener: ListenerKind,
+        endpoint: fn(TcpListener) -> Listener,
     ) -> Result<(), BindError> {
         for address in addresses {
-            let (listener, bound_at) = tcp_listener(*address)
+            let (socket, bound_at) = tcp_listener(*address)
                 .map_err(|error| BindError::at_port(Transport::Tcp, *address, error))?;
-            self.endpoints.push(endpoint(listener));
-            self.note(door, bound_at);
+            self.endpoints.push(endpoint(socket));
+            self.note(listener, bound_at);
         }
         Ok(())
     }
@@ -100,28 +100,28 @@ impl Bound {
         let access = Access { mode: unix.mode, group_id };
         // One lock for all of them: of two processes that start at once, one gets all of them.
         let lock = PathLock::take(&unix.path)?;
-        let mut bind = |path: &Path, door, kind| {
+        let mut bind = |path: &Path, listener, kind| {
             let (socket, file) = SocketFile::bind(path, kind, access, &lock)?;
             self.socket_files.push(file);
-            self.addresses.push(DoorAddress { door, address: path.display().to_string() });
+            self.addresses.push(ListenerAddress { listener, address: path.display().to_string() });
             Ok::<_, BindError>(socket)
         };
-        let stream = bind(&unix.path, Door::Stream, Type::STREAM)?;
-        let seqpacket = bind(&unix.seqpacket_path(), Door::Seqpacket, Type::SEQPACKET)?;
-        let http = bind(&unix.http_path(), Door::Http, Type::STREAM)?;
-        let mut bind_opened = |is_open: bool, path: &Path, door| {
-            is_open.then(|| bind(path, door, Type::STREAM)).transpose()
+        let stream = bind(&unix.path, ListenerKind::Stream, Type::STREAM)?;
+        let seqpacket = bind(&unix.seqpacket_path(), ListenerKind::Seqpacket, Type::SEQPACKET)?;
+        let http = bind(&unix.http_path(), ListenerKind::Http, Type::STREAM)?;
+        let mut bind_opened = |is_open: bool, path: &Path, listener| {
+            is_open.then(|| bind(path, listener, Type::STREAM)).transpose()
         };
-        let redis = bind_opened(listen.redis.unix, &unix.redis_path(), Door::Redis)?;
-        let envoy = bind_opened(listen.envoy.unix, &unix.envoy_path(), Door::Envoy)?;
+        let redis = bind_opened(listen.redis.unix, &unix.redis_path(), ListenerKind::Redis)?;
+        let envoy = bind_opened(listen.envoy.unix, &unix.envoy_path(), ListenerKind::Envoy)?;
         let watch = |socket: Socket| UnixListener::from_std(socket.into());
         self.endpoints.extend([
-            Endpoint::Stream(watch(stream).map_err(BindError::Runtime)?),
-            Endpoint::Seqpacket(watch(seqpacket).map_err(BindError::Runtime)?),
-            Endpoint::HttpUnix(watch(http).map_err(BindError::Runtime)?),
+            Listener::Stream(watch(stream).map_err(BindError::Runtime)?),
+            Listener::Seqpacket(watch(seqpacket).map_err(BindError::Runtime)?),
+            Listener::HttpUnix(watch(http).map_err(BindError::Runtime)?),
         ]);
         for (socket, endpoint) in
-            [(redis, Endpoint::RedisUnix as fn(_) -> _), (envoy, Endpoint::EnvoyUnix)]
+            [(redis, Listener::RedisUnix as fn(_) -> _), (envoy, Listener::EnvoyUnix)]
         {
             if let Some(socket) = socket {
                 self.endpoints.push(endpoint(watch(socket).map_err(BindError::Runtime)?));
@@ -130,8 +130,8 @@ impl Bound {
         Ok(())
     }
 
-    fn note(&mut self, door: Door, address: SocketAddr) {
-        self.addresses.push(DoorAddress { door, address: address.to_string() });
+    fn note(&mut self, listener: ListenerKind, address: SocketAddr) {
+        self.addresses.push(ListenerAddress { listener, address: address.to_string() });
     }
 }
 
@@ -144,9 +144,9 @@ fn tcp_listener(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
-    let listener = TcpListener::from_std(socket.into())?;
-    let bound_at = listener.local_addr()?;
-    Ok((listener, bound_at))
+    let socket = TcpListener::from_std(socket.into())?;
+    let bound_at = socket.local_addr()?;
+    Ok((socket, bound_at))
 }
 
 fn udp_socket(address: SocketAddr) -> io::Result<Socket> {
@@ -310,7 +310,7 @@ mod tests {
             .endpoints
             .iter()
             .map(|endpoint| match endpoint {
-                Endpoint::Udp { socket, is_exposed: false } => {
+                Listener::Udp { socket, is_exposed: false } => {
                     socket.local_addr().expect("an address").port()
                 }
                 other => panic!("not a loopback UDP socket: {other:?}"),

@@ -8,8 +8,8 @@ use std::thread::available_parallelism;
 
 use crossbeam_utils::CachePadded;
 
-use crate::door::{Door, Fault, Outcome};
 use crate::histogram::Histogram;
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 
 /// One frame in this many has its duration measured, which costs a second clock read.
 pub const SAMPLE_EVERY: u64 = 16;
@@ -18,18 +18,18 @@ pub const SAMPLE_EVERY: u64 = 16;
 #[derive(Debug)]
 pub struct Counters {
     shards: Box<[CachePadded<Shard>]>,
-    doors: [DoorGauges; Door::ALL.len()],
+    listeners: [ListenerGauges; ListenerKind::ALL.len()],
 }
 
 #[derive(Debug, Default)]
 struct Shard {
-    frames: [AtomicU64; Door::ALL.len()],
-    checks: [[AtomicU64; Outcome::ALL.len()]; Door::ALL.len()],
-    faults: [[AtomicU64; Fault::ALL.len()]; Door::ALL.len()],
+    frames: [AtomicU64; ListenerKind::ALL.len()],
+    checks: [[AtomicU64; CheckOutcome::ALL.len()]; ListenerKind::ALL.len()],
+    faults: [[AtomicU64; ListenerFault::ALL.len()]; ListenerKind::ALL.len()],
 }
 
 #[derive(Debug, Default)]
-struct DoorGauges {
+struct ListenerGauges {
     connections_open: AtomicU64,
     connections_total: AtomicU64,
     durations: Histogram,
@@ -41,67 +41,67 @@ impl Counters {
         let shards = available_parallelism().map_or(1, NonZero::get);
         Self {
             shards: (0..shards).map(|_| CachePadded::default()).collect(),
-            doors: Default::default(),
+            listeners: Default::default(),
         }
     }
 
-    /// Counts one frame, or one HTTP question, at `door`. True if its duration is to be measured.
-    pub fn count_frame(&self, door: Door) -> bool {
-        let before = self.shard().frames[door as usize].fetch_add(1, Ordering::Relaxed);
+    /// Counts one frame, or one HTTP question, at `listener`. True if its duration is to be measured.
+    pub fn count_frame(&self, listener: ListenerKind) -> bool {
+        let before = self.shard().frames[listener as usize].fetch_add(1, Ordering::Relaxed);
         before.is_multiple_of(SAMPLE_EVERY)
     }
 
     /// Counts one check.
-    pub fn count_check(&self, door: Door, outcome: Outcome) {
-        self.shard().checks[door as usize][outcome as usize].fetch_add(1, Ordering::Relaxed);
+    pub fn count_check(&self, listener: ListenerKind, outcome: CheckOutcome) {
+        self.shard().checks[listener as usize][outcome as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts one fault.
-    pub fn count_fault(&self, door: Door, fault: Fault) {
-        self.shard().faults[door as usize][fault as usize].fetch_add(1, Ordering::Relaxed);
+    pub fn count_fault(&self, listener: ListenerKind, fault: ListenerFault) {
+        self.shard().faults[listener as usize][fault as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Adds the duration of a sampled frame.
-    pub fn record_duration(&self, door: Door, ns: u64) {
-        self.doors[door as usize].durations.record(ns);
+    pub fn record_duration(&self, listener: ListenerKind, ns: u64) {
+        self.listeners[listener as usize].durations.record(ns);
     }
 
     /// Counts a connection for as long as the guard lives.
-    pub fn open_connection(&self, door: Door) -> ConnectionGuard<'_> {
-        let gauges = &self.doors[door as usize];
+    pub fn open_connection(&self, listener: ListenerKind) -> ConnectionGuard<'_> {
+        let gauges = &self.listeners[listener as usize];
         gauges.connections_open.fetch_add(1, Ordering::Relaxed);
         gauges.connections_total.fetch_add(1, Ordering::Relaxed);
         ConnectionGuard(gauges)
     }
 
-    /// Frames, or HTTP questions, at `door` since the start.
-    pub fn frames(&self, door: Door) -> u64 {
-        self.sum(|shard| &shard.frames[door as usize])
+    /// Frames, or HTTP questions, at `listener` since the start.
+    pub fn frames(&self, listener: ListenerKind) -> u64 {
+        self.sum(|shard| &shard.frames[listener as usize])
     }
 
-    /// Checks at `door` that ended as `outcome` since the start.
-    pub fn checks(&self, door: Door, outcome: Outcome) -> u64 {
-        self.sum(|shard| &shard.checks[door as usize][outcome as usize])
+    /// Checks at `listener` that ended as `outcome` since the start.
+    pub fn checks(&self, listener: ListenerKind, outcome: CheckOutcome) -> u64 {
+        self.sum(|shard| &shard.checks[listener as usize][outcome as usize])
     }
 
-    /// Faults of one kind at `door` since the start.
-    pub fn faults(&self, door: Door, fault: Fault) -> u64 {
-        self.sum(|shard| &shard.faults[door as usize][fault as usize])
+    /// Faults of one kind at `listener` since the start.
+    pub fn faults(&self, listener: ListenerKind, fault: ListenerFault) -> u64 {
+        self.sum(|shard| &shard.faults[listener as usize][fault as usize])
     }
 
-    /// Connections that are open at `door`.
-    pub fn connections_open(&self, door: Door) -> u64 {
-        self.doors[door as usize].connections_open.load(Ordering::Relaxed)
+    /// Connections that are open at `listener`.
+    pub fn connections_open(&self, listener: ListenerKind) -> u64 {
+        self.listeners[listener as usize].connections_open.load(Ordering::Relaxed)
     }
 
-    /// Connections that `door` has served or is serving.
-    pub fn connections_total(&self, door: Door) -> u64 {
-        self.doors[door as usize].connections_total.load(Ordering::Relaxed)
+    /// Connections that `listener` has served or is serving.
+    pub fn connections_total(&self, listener: ListenerKind) -> u64 {
+        self.listeners[listener as usize].connections_total.load(Ordering::Relaxed)
     }
 
-    /// Durations of the sampled frames at `door`.
-    pub fn durations(&self, door: Door) -> &Histogram {
-        &self.doors[door as usize].durations
+    /// Durations of the sampled frames at `listener`.
+    pub fn durations(&self, listener: ListenerKind) -> &Histogram {
+        &self.listeners[listener as usize].durations
     }
 
     fn sum(&self, counter: impl Fn(&Shard) -> &AtomicU64) -> u64 {
@@ -125,7 +125,7 @@ impl Default for Counters {
 
 /// An open connection, counted until it is dropped.
 #[derive(Debug)]
-pub struct ConnectionGuard<'c>(&'c DoorGauges);
+pub struct ConnectionGuard<'c>(&'c ListenerGauges);
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
@@ -142,29 +142,29 @@ mod tests {
         let counters = Counters::new();
         std::thread::scope(|scope| {
             for _ in 0..8 {
-                scope.spawn(|| counters.count_check(Door::Udp, Outcome::Denied));
+                scope.spawn(|| counters.count_check(ListenerKind::Udp, CheckOutcome::Denied));
             }
         });
-        assert_eq!(counters.checks(Door::Udp, Outcome::Denied), 8);
-        assert_eq!(counters.checks(Door::Udp, Outcome::Allowed), 0);
-        assert_eq!(counters.checks(Door::Stream, Outcome::Denied), 0);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 8);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Allowed), 0);
+        assert_eq!(counters.checks(ListenerKind::Stream, CheckOutcome::Denied), 0);
     }
 
     #[test]
     fn one_frame_in_sixteen_is_sampled() {
         let counters = Counters::new();
-        let sampled = (0..64).filter(|_| counters.count_frame(Door::Stream)).count();
+        let sampled = (0..64).filter(|_| counters.count_frame(ListenerKind::Stream)).count();
         assert_eq!(sampled, 4);
-        assert_eq!(counters.frames(Door::Stream), 64);
+        assert_eq!(counters.frames(ListenerKind::Stream), 64);
     }
 
     #[test]
     fn a_connection_is_open_while_its_guard_lives() {
         let counters = Counters::new();
-        let guard = counters.open_connection(Door::Http);
-        assert_eq!(counters.connections_open(Door::Http), 1);
+        let guard = counters.open_connection(ListenerKind::Http);
+        assert_eq!(counters.connections_open(ListenerKind::Http), 1);
         drop(guard);
-        assert_eq!(counters.connections_open(Door::Http), 0);
-        assert_eq!(counters.connections_total(Door::Http), 1);
+        assert_eq!(counters.connections_open(ListenerKind::Http), 0);
+        assert_eq!(counters.connections_total(ListenerKind::Http), 1);
     }
 }

@@ -10,7 +10,7 @@ use wire::{
     RequestFrame, Status,
 };
 
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Asked, Caller, Held, Node};
 
 /// Most frames of one connection that wait for an answer; it is not read meanwhile. Their replies are
@@ -35,11 +35,17 @@ impl Node {
         out: &mut Vec<u8>,
         caller: Caller,
     ) -> Result<Option<LateReply<'_>>, FrameError> {
-        let is_sampled = self.counters().count_frame(caller.door);
+        let is_sampled = self.counters().count_frame(caller.listener);
         let request = RequestFrame::decode(frame)
             .inspect_err(|error| self.refuse_frame(*error, frame, out, caller))?;
         if caller.is_forgeable && !request.covers_reply() {
-            self.refuse(ErrorCode::ReplyTooLong, Fault::TooShortForReply, frame, out, caller);
+            self.refuse(
+                ErrorCode::ReplyTooLong,
+                ListenerFault::TooShortForReply,
+                frame,
+                out,
+                caller,
+            );
             return Ok(None);
         }
         let bytes_max = if caller.is_forgeable { request.bytes_len() } else { FRAME_BYTES_MAX };
@@ -56,14 +62,14 @@ impl Node {
                     rest.push(Answer::Held(held));
                     rest.extend(checks.map(|check| self.ask_check(now_ns, check, caller).into()));
                     let started_ns = is_sampled.then_some(now_ns);
-                    let late = self.answer_late(reply.pause(), rest, started_ns, caller.door);
+                    let late = self.answer_late(reply.pause(), rest, started_ns, caller.listener);
                     return Ok(Some(Box::pin(late)));
                 }
             }
         }
         reply.finish();
         if is_sampled {
-            self.record_duration(caller.door, now_ns);
+            self.record_duration(caller.listener, now_ns);
         }
         Ok(None)
     }
@@ -74,7 +80,7 @@ impl Node {
         reply: PausedReply,
         rest: Vec<Answer<'n>>,
         started_ns: Option<u64>,
-        door: Door,
+        listener: ListenerKind,
     ) -> Vec<u8> {
         let rest = join_all(rest.into_iter().map(Answer::decided)).await;
         let mut out = Vec::new();
@@ -88,7 +94,7 @@ impl Node {
         }
         reply.finish();
         if let Some(started_ns) = started_ns {
-            self.record_duration(door, started_ns);
+            self.record_duration(listener, started_ns);
         }
         out
     }
@@ -97,30 +103,32 @@ impl Node {
         reply.decision(decision, self.clock().unix_ms(now_ns, decision.verdict.reset_after));
     }
 
-    fn record_duration(&self, door: Door, started_ns: u64) {
+    fn record_duration(&self, listener: ListenerKind, started_ns: u64) {
         let took_ns = self.clock().now_ns().saturating_sub(started_ns);
-        self.counters().record_duration(door, took_ns);
+        self.counters().record_duration(listener, took_ns);
     }
 
     /// Counts a frame that cannot be read and appends the error frame that its sender gets, if any.
     pub fn refuse_frame(&self, error: FrameError, bytes: &[u8], out: &mut Vec<u8>, caller: Caller) {
         let fault = match error {
-            FrameError::Version(_) => Fault::Version,
-            FrameError::Flags(_) => Fault::UnknownFlags,
-            FrameError::TooLarge(_) => Fault::TooLarge,
-            FrameError::Count(1..) => Fault::TooManyChecks,
+            FrameError::Version(_) => ListenerFault::Version,
+            FrameError::Flags(_) => ListenerFault::UnknownFlags,
+            FrameError::TooLarge(_) => ListenerFault::TooLarge,
+            FrameError::Count(1..) => ListenerFault::TooManyChecks,
             FrameError::Short
             | FrameError::Magic
             | FrameError::Kind(_)
             | FrameError::Length(_)
             | FrameError::Count(0)
-            | FrameError::Record(_) => Fault::Malformed,
+            | FrameError::Record(_) => ListenerFault::Malformed,
         };
-        match (error.code(), caller.door) {
+        match (error.code(), caller.listener) {
             (Some(code), _) => self.refuse(code, fault, bytes, out, caller),
             // A stream is about to be closed: its client is told why.
-            (None, Door::Stream) => self.refuse(ErrorCode::Malformed, fault, bytes, out, caller),
-            (None, _) => self.counters().count_fault(caller.door, fault),
+            (None, ListenerKind::Stream) => {
+                self.refuse(ErrorCode::Malformed, fault, bytes, out, caller);
+            }
+            (None, _) => self.counters().count_fault(caller.listener, fault),
         }
     }
 
@@ -130,23 +138,24 @@ impl Node {
         check: Result<Check<'_>, Status>,
         caller: Caller,
     ) -> Result<Asked<'_>, Status> {
-        let check = check.inspect_err(|_| self.count_undecided(caller.door, Fault::BadCheck))?;
+        let check = check
+            .inspect_err(|_| self.count_undecided(caller.listener, ListenerFault::BadCheck))?;
         let request = check.request;
         if caller.is_forgeable && request.op == Op::Refund {
-            self.count_undecided(caller.door, Fault::Forbidden);
+            self.count_undecided(caller.listener, ListenerFault::Forbidden);
             return Err(Status::Forbidden);
         }
         let max_wait = check.max_wait_us.map(|us| Duration::from_micros(us.into()));
         if caller.may_hold || max_wait == Some(Duration::ZERO) {
-            return self.ask(now_ns, &request, caller.door, max_wait).map_err(Status::from);
+            return self.ask(now_ns, &request, caller.listener, max_wait).map_err(Status::from);
         }
-        let asked = self.ask(now_ns, &request, caller.door, Some(Duration::ZERO))?;
+        let asked = self.ask(now_ns, &request, caller.listener, Some(Duration::ZERO))?;
         let is_check = request.op == Op::Check && !request.is_peek();
         if let Asked::Decided(decision) = &asked
             && is_check
             && decision.verdict.reason == Reason::Share
         {
-            self.counters().count_fault(caller.door, Fault::HoldLimit);
+            self.counters().count_fault(caller.listener, ListenerFault::HoldLimit);
         }
         Ok(asked)
     }
@@ -155,13 +164,13 @@ impl Node {
     fn refuse(
         &self,
         code: ErrorCode,
-        fault: Fault,
+        fault: ListenerFault,
         bytes: &[u8],
         out: &mut Vec<u8>,
         caller: Caller,
     ) {
-        self.counters().count_fault(caller.door, fault);
-        if caller.door != Door::Udp || bytes.len() >= ERROR_BYTES {
+        self.counters().count_fault(caller.listener, fault);
+        if caller.listener != ListenerKind::Udp || bytes.len() >= ERROR_BYTES {
             wire::write_error(out, wire::frame_id(bytes), code);
         }
     }
@@ -198,10 +207,10 @@ mod tests {
     use wire::{HEADER_BYTES, RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
-    use crate::door::Outcome;
+    use crate::labels::CheckOutcome;
     use crate::scripted::{NOW_NS, Scripted};
 
-    const LOCAL: Caller = Caller::known(Door::Udp);
+    const LOCAL: Caller = Caller::known(ListenerKind::Udp);
     const EXPOSED: Caller = Caller { is_forgeable: true, ..LOCAL };
     const CROWDED: Caller = Caller { may_hold: false, ..LOCAL };
 
@@ -259,10 +268,10 @@ mod tests {
             [Ok((true, Some(1))), Ok((true, Some(1))), Ok((true, Some(0))), Ok((false, Some(0)))]
         );
         let counters = node.counters();
-        assert_eq!(counters.frames(Door::Udp), 1);
-        assert_eq!(counters.checks(Door::Udp, Outcome::Allowed), 2);
-        assert_eq!(counters.checks(Door::Udp, Outcome::Peek), 1);
-        assert_eq!(counters.checks(Door::Udp, Outcome::Denied), 1);
+        assert_eq!(counters.frames(ListenerKind::Udp), 1);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Allowed), 2);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Peek), 1);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 1);
     }
 
     #[test]
@@ -273,8 +282,8 @@ mod tests {
             outcomes(&answer(&node, &frame, LOCAL)),
             [Err(Status::KeyEmpty), Ok((true, Some(1)))]
         );
-        assert_eq!(node.counters().checks(Door::Udp, Outcome::Error), 1);
-        assert_eq!(node.counters().faults(Door::Udp, Fault::BadCheck), 1);
+        assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Error), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::BadCheck), 1);
     }
 
     #[test]
@@ -284,7 +293,7 @@ mod tests {
         let refused = answer(&node, &short, EXPOSED);
         assert_eq!(error_code(&refused), ErrorCode::ReplyTooLong);
         assert!(refused.len() <= short.len());
-        assert_eq!(node.counters().faults(Door::Udp, Fault::TooShortForReply), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::TooShortForReply), 1);
 
         let padded = frame_of(&[check()], true);
         let answered = answer(&node, &padded, EXPOSED);
@@ -310,7 +319,7 @@ mod tests {
             outcomes(&answer(&node, &frame, EXPOSED)),
             [Ok((true, Some(1))), Err(Status::Forbidden), Ok((true, Some(0)))]
         );
-        assert_eq!(node.counters().faults(Door::Udp, Fault::Forbidden), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Forbidden), 1);
         let local = answer(&node, &frame_of(&[refund], false), LOCAL);
         assert_eq!(outcomes(&local), [Ok((true, Some(1)))]);
     }
@@ -348,10 +357,10 @@ mod tests {
         assert!(answer(&node, &broken(0, 0), LOCAL).is_empty());
         assert!(answer(&node, &broken(3, 2), LOCAL).is_empty());
         let counters = node.counters();
-        assert_eq!(counters.faults(Door::Udp, Fault::Version), 1);
-        assert_eq!(counters.faults(Door::Udp, Fault::UnknownFlags), 1);
-        assert_eq!(counters.faults(Door::Udp, Fault::TooManyChecks), 1);
-        assert_eq!(counters.faults(Door::Udp, Fault::Malformed), 3);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::Version), 1);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::UnknownFlags), 1);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::TooManyChecks), 1);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::Malformed), 3);
         assert_eq!(outcomes(&answer(&node, &frame, LOCAL)), [Ok((true, Some(0)))]);
     }
 
@@ -360,7 +369,7 @@ mod tests {
         let node = Node::with_burst(1);
         let mut out = Vec::new();
         let error = wire::frame_length(b"GET / HTTP/1.1\r\n\r\n..").expect_err("not a frame");
-        node.refuse_frame(error, b"GET", &mut out, Caller::known(Door::Stream));
+        node.refuse_frame(error, b"GET", &mut out, Caller::known(ListenerKind::Stream));
         assert!(matches!(
             decode_reply(&out),
             Ok(ServerFrame::Error { id: 0, code: ErrorCode::Malformed, .. })
@@ -424,15 +433,15 @@ mod tests {
         assert!(late.expect("a sound frame").is_none());
         let denied = outcomes(&out).iter().filter(|it| matches!(it, Ok((false, _)))).count();
         assert_eq!(denied, 3, "two checks, and the peek");
-        assert_eq!(node.counters().checks(Door::Udp, Outcome::Denied), 2);
-        assert_eq!(node.counters().faults(Door::Udp, Fault::HoldLimit), 2);
+        assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 2);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
         // One that would not wait anyway has lost nothing.
         let mut hasty = Vec::new();
         let mut writer = RequestWriter::new(&mut hasty, 42);
         writer.check(&check(), Some(0)).expect("room");
         writer.finish();
         assert!(matches!(outcomes(&answer(&node, &hasty, CROWDED))[..], [Ok((false, _))]));
-        assert_eq!(node.counters().faults(Door::Udp, Fault::HoldLimit), 2);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
     }
 
     #[test]

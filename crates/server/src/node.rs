@@ -17,10 +17,10 @@ use crate::admin::Admin;
 use crate::audit::Audit;
 use crate::clock::{self, Clock};
 use crate::counters::Counters;
-use crate::door::{Door, DoorAddress, Fault, Outcome};
-use crate::endpoint::envoy::mapping::Mappings;
-use crate::endpoint::http::Spoken;
 use crate::engine::Engine;
+use crate::labels::{CheckOutcome, ListenerAddress, ListenerFault, ListenerKind};
+use crate::listener::envoy::mapping::Mappings;
+use crate::listener::http::Spoken;
 use crate::log::{ShownKey, Throttle};
 use crate::operation::Operations;
 use crate::path::Paths;
@@ -61,7 +61,7 @@ impl Readiness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The door.
-    pub door: Door,
+    pub listener: ListenerKind,
     /// Anybody on a network could have sent it under anybody's address, so that an answer must not
     /// be longer than its question, and nothing may be given back.
     pub is_forgeable: bool,
@@ -72,8 +72,8 @@ pub struct Caller {
 
 impl Caller {
     /// A caller on this host, or one that a connection has proved to be where it says.
-    pub const fn known(door: Door) -> Self {
-        Self { door, is_forgeable: false, may_hold: true }
+    pub const fn known(listener: ListenerKind) -> Self {
+        Self { listener, is_forgeable: false, may_hold: true }
     }
 }
 
@@ -81,7 +81,7 @@ impl Caller {
 #[derive(Debug)]
 pub struct Node {
     name: String,
-    addresses: Vec<DoorAddress>,
+    addresses: Vec<ListenerAddress>,
     engine: Engine,
     clock: Clock,
     counters: Counters,
@@ -111,7 +111,12 @@ pub struct Node {
 impl Node {
     /// A node of this name that is starting and will listen at `addresses`. `show_keys` lets logs
     /// show keys instead of hashes.
-    pub fn new(name: String, addresses: Vec<DoorAddress>, engine: Engine, show_keys: bool) -> Self {
+    pub fn new(
+        name: String,
+        addresses: Vec<ListenerAddress>,
+        engine: Engine,
+        show_keys: bool,
+    ) -> Self {
         let clock = Clock::new();
         let node = Self {
             name,
@@ -233,7 +238,7 @@ impl Node {
     }
 
     /// Where it listens.
-    pub fn addresses(&self) -> &[DoorAddress] {
+    pub fn addresses(&self) -> &[ListenerAddress] {
         &self.addresses
     }
 
@@ -315,18 +320,18 @@ impl Node {
         &self,
         now_ns: u64,
         request: &Request<'_>,
-        door: Door,
+        listener: ListenerKind,
         max_wait: Option<Duration>,
     ) -> Result<Asked<'_>, Undecided> {
         if !self.engine.is_ready() {
-            self.count_undecided(door, Fault::Starting);
+            self.count_undecided(listener, ListenerFault::Starting);
             return Err(Undecided::Starting);
         }
         let max_wait = max_wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
         let answer = self.engine.check(now_ns, request, !max_wait.is_zero());
-        match answer.inspect_err(|_| self.count_undecided(door, Fault::BadCheck))? {
+        match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
             Answer::Decided(decision) => {
-                self.count(door, request.op, request.is_peek(), &decision, request.key);
+                self.count(listener, request.op, request.is_peek(), &decision, request.key);
                 Ok(Asked::Decided(decision))
             }
             Answer::Held(ticket) => {
@@ -334,14 +339,14 @@ impl Node {
                 let settling = self.engine.settle(now_ns, ticket, max_wait);
                 // Made here and not in the future, which may be dropped before it ever runs.
                 let mut unsettled =
-                    Unsettled { node: self, door, is_settled: false, _waits: waits };
+                    Unsettled { node: self, listener, is_settled: false, _waits: waits };
                 // The key is only of use to a log.
                 let is_logged = tracing::enabled!(tracing::Level::DEBUG);
                 let key = if is_logged { request.key.to_vec() } else { Vec::new() };
                 Ok(Asked::Held(Box::pin(async move {
                     let decision = settling.await;
                     unsettled.settle();
-                    self.count(door, Op::Check, false, &decision, &key);
+                    self.count(listener, Op::Check, false, &decision, &key);
                     decision
                 })))
             }
@@ -357,17 +362,17 @@ impl Node {
         &self,
         now_ns: u64,
         requests: &[Request<'_>],
-        door: Door,
+        listener: ListenerKind,
     ) -> Result<Vec<Decision<'_>>, Undecided> {
-        let refuse = |fault| requests.iter().for_each(|_| self.count_undecided(door, fault));
+        let refuse = |fault| requests.iter().for_each(|_| self.count_undecided(listener, fault));
         if !self.engine.is_ready() {
-            refuse(Fault::Starting);
+            refuse(ListenerFault::Starting);
             return Err(Undecided::Starting);
         }
         let decisions = self.engine.check_together(now_ns, requests);
-        let decisions = decisions.inspect_err(|_| refuse(Fault::BadCheck))?;
+        let decisions = decisions.inspect_err(|_| refuse(ListenerFault::BadCheck))?;
         for (request, decision) in requests.iter().zip(&decisions) {
-            self.count(door, Op::Check, request.is_peek(), decision, request.key);
+            self.count(listener, Op::Check, request.is_peek(), decision, request.key);
         }
         Ok(decisions)
     }
@@ -381,27 +386,34 @@ impl Node {
         &self,
         now_ns: u64,
         request: &Request<'_>,
-        door: Door,
+        listener: ListenerKind,
     ) -> Result<Decision<'_>, Undecided> {
-        match self.ask(now_ns, request, door, Some(Duration::ZERO))? {
+        match self.ask(now_ns, request, listener, Some(Duration::ZERO))? {
             Asked::Decided(decision) => Ok(decision),
             Asked::Held(_) => panic!("a check was held that may not be"),
         }
     }
 
-    fn count(&self, door: Door, op: Op, is_peek: bool, decision: &Decision<'_>, key: &[u8]) {
+    fn count(
+        &self,
+        listener: ListenerKind,
+        op: Op,
+        is_peek: bool,
+        decision: &Decision<'_>,
+        key: &[u8],
+    ) {
         let outcome = match op {
-            _ if is_peek => Outcome::Peek,
-            Op::Check if decision.verdict.allowed => Outcome::Allowed,
-            Op::Check | Op::Peek => Outcome::Denied,
-            Op::Debit => Outcome::Debit,
+            _ if is_peek => CheckOutcome::Peek,
+            Op::Check if decision.verdict.allowed => CheckOutcome::Allowed,
+            Op::Check | Op::Peek => CheckOutcome::Denied,
+            Op::Debit => CheckOutcome::Debit,
             // No door carries a reset; like a refund, it gives units back.
-            Op::Refund | Op::Reset => Outcome::Refund,
+            Op::Refund | Op::Reset => CheckOutcome::Refund,
         };
-        self.counters.count_check(door, outcome);
-        if outcome == Outcome::Denied {
+        self.counters.count_check(listener, outcome);
+        if outcome == CheckOutcome::Denied {
             tracing::debug!(
-                door = door.as_str(),
+                door = listener.as_str(),
                 limit = decision.verdict.limit_name,
                 reason = decision.verdict.reason.as_str(),
                 key = %self.shown_key(key),
@@ -411,9 +423,9 @@ impl Node {
     }
 
     /// Counts a check that was not decided.
-    pub(crate) fn count_undecided(&self, door: Door, fault: Fault) {
-        self.counters.count_check(door, Outcome::Error);
-        self.counters.count_fault(door, fault);
+    pub(crate) fn count_undecided(&self, listener: ListenerKind, fault: ListenerFault) {
+        self.counters.count_check(listener, CheckOutcome::Error);
+        self.counters.count_fault(listener, fault);
     }
 
     /// `key` as logs may show it.
@@ -478,7 +490,7 @@ impl From<Undecided> for Status {
 /// decided.
 struct Unsettled<'n> {
     node: &'n Node,
-    door: Door,
+    listener: ListenerKind,
     is_settled: bool,
     _waits: Waits<'n>,
 }
@@ -492,7 +504,7 @@ impl Unsettled<'_> {
 impl Drop for Unsettled<'_> {
     fn drop(&mut self) {
         if !self.is_settled {
-            self.node.count_undecided(self.door, Fault::Gone);
+            self.node.count_undecided(self.listener, ListenerFault::Gone);
         }
     }
 }
@@ -535,8 +547,8 @@ mod tests {
     #[test]
     fn a_denial_says_why_and_when() {
         let node = Node::with_burst(1);
-        node.decide(NOW_NS, &check(), Door::Http).expect("a sound request");
-        let denied = node.decide(NOW_NS, &check(), Door::Http).expect("a sound request");
+        node.decide(NOW_NS, &check(), ListenerKind::Http).expect("a sound request");
+        let denied = node.decide(NOW_NS, &check(), ListenerKind::Http).expect("a sound request");
         assert_eq!(denied.verdict.reason, Reason::Limit);
         assert_eq!(denied.verdict.retry_after.to_secs(), Some(3_600));
     }
@@ -547,8 +559,9 @@ mod tests {
         let window = limiter::Window::Period(DAY_MS * 1_000_000);
         let node = Node::with_quota(limiter::Quota::FixedWindow { limit: 1, window });
         let now_ns = node.clock().now_ns();
-        node.decide(now_ns, &check(), Door::Http).expect("a sound request");
-        let denied = node.decide(now_ns, &check(), Door::Http).expect("a sound request").verdict;
+        node.decide(now_ns, &check(), ListenerKind::Http).expect("a sound request");
+        let denied =
+            node.decide(now_ns, &check(), ListenerKind::Http).expect("a sound request").verdict;
         assert_eq!(denied.reason, Reason::Limit);
         // Midnight UTC, to the millisecond that times are rounded up to.
         let at_ms = node.clock().unix_ms(now_ns, denied.retry_after).expect("a wait");
@@ -568,12 +581,13 @@ mod tests {
     #[tokio::test]
     async fn a_held_check_is_counted_when_it_is_decided_and_only_then() {
         let (node, peer) = Scripted::node(10);
-        let ask = |wait| node.ask(NOW_NS, &check(), Door::Udp, wait).expect("a sound request");
+        let ask =
+            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a sound request");
         for _ in 0..5 {
             assert!(matches!(ask(None), Asked::Decided(it) if it.verdict.allowed));
         }
         let Asked::Held(held) = ask(None) else { panic!("more than its share") };
-        let allowed = || node.counters().checks(Door::Udp, Outcome::Allowed);
+        let allowed = || node.counters().checks(ListenerKind::Udp, CheckOutcome::Allowed);
         assert_eq!(allowed(), 5);
         peer.acknowledge();
         let (decision, ()) = tokio::join!(held, async {
@@ -587,7 +601,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_held_check_is_denied_when_its_wait_is_over_and_a_wait_of_0_holds_nothing() {
         let (node, _peer) = Scripted::node(10);
-        let ask = |wait| node.ask(NOW_NS, &check(), Door::Udp, wait).expect("a sound request");
+        let ask =
+            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a sound request");
         for _ in 0..5 {
             ask(None);
         }
@@ -599,21 +614,21 @@ mod tests {
             let decision = tokio::time::timeout(bound, held).await.expect("within its wait");
             assert_eq!(decision.verdict.reason, Reason::Share);
         }
-        assert_eq!(node.counters().checks(Door::Udp, Outcome::Denied), 4);
+        assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 4);
     }
 
     #[tokio::test]
     async fn a_caller_that_goes_away_is_counted_and_nothing_is_spent_for_it() {
         let (node, peer) = Scripted::node(10);
-        let ask = || node.ask(NOW_NS, &check(), Door::Udp, None).expect("a sound request");
+        let ask = || node.ask(NOW_NS, &check(), ListenerKind::Udp, None).expect("a sound request");
         for _ in 0..5 {
             ask();
         }
         let Asked::Held(held) = ask() else { panic!("more than its share") };
         drop(held);
         peer.acknowledge();
-        assert_eq!(node.counters().faults(Door::Udp, Fault::Gone), 1);
-        assert_eq!(node.counters().checks(Door::Udp, Outcome::Error), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Gone), 1);
+        assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Error), 1);
         assert_eq!(node.limiter().counts().rules[0].units, 5);
     }
 
@@ -623,9 +638,9 @@ mod tests {
         assert_eq!(node.readiness(), Readiness::Ready);
         peer.set_ready(false);
         assert_eq!(node.readiness(), Readiness::Starting);
-        let asked = node.ask(NOW_NS, &check(), Door::Udp, None);
+        let asked = node.ask(NOW_NS, &check(), ListenerKind::Udp, None);
         assert_eq!(asked.err(), Some(Undecided::Starting));
-        assert_eq!(node.counters().faults(Door::Udp, Fault::Starting), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Starting), 1);
         assert_eq!(node.limiter().counts().rules[0].units, 0);
     }
 }

@@ -20,9 +20,9 @@ use crate::audit::{Audit, AuditError, session};
 use crate::bind::{BindError, Bound};
 use crate::clock;
 use crate::config::{self, Cluster, Config, Tls};
-use crate::door::DoorAddress;
-use crate::endpoint::{CONNECTIONS_MAX, Endpoint};
 use crate::engine::Engine;
+use crate::labels::ListenerAddress;
+use crate::listener::{CONNECTIONS_MAX, Listener};
 use crate::log::Throttle;
 use crate::node::{Node, Readiness};
 use crate::reload::Reloader;
@@ -104,7 +104,7 @@ pub enum ServerError {
     /// The system refuses something that every process needs.
     System(io::Error),
     /// A door failed; the node stopped.
-    Door,
+    ListenerKind,
     /// What speaks with the peers failed; the node stopped, rather than go on as if it were alone.
     Peers,
 }
@@ -117,7 +117,7 @@ impl fmt::Display for ServerError {
             Self::Audit(error) => error.fmt(f),
             Self::Admin(error) => error.fmt(f),
             Self::System(error) => write!(f, "the system refused to start the node: {error}"),
-            Self::Door => write!(f, "a door failed; the log says why"),
+            Self::ListenerKind => write!(f, "a door failed; the log says why"),
             Self::Peers => write!(f, "what speaks with the peers failed; the log says why"),
         }
     }
@@ -126,7 +126,7 @@ impl fmt::Display for ServerError {
 impl std::error::Error for ServerError {}
 
 /// The node of `config`. A member looks its peers up first, which takes some seconds at most.
-fn node_of(config: Config, addresses: Vec<DoorAddress>) -> Result<Node, ServerError> {
+fn node_of(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, ServerError> {
     let Config {
         node,
         cluster,
@@ -215,12 +215,12 @@ async fn serve(
     if node.audit().is_some() {
         keepers.spawn(session::watch(Arc::clone(&node), shutdown.clone()));
     }
-    let mut doors = JoinSet::new();
+    let mut listeners = JoinSet::new();
     for endpoint in endpoints {
-        doors.spawn(endpoint.serve(Arc::clone(&node), shutdown.clone()));
+        listeners.spawn(endpoint.serve(Arc::clone(&node), shutdown.clone()));
     }
     for at in node.addresses() {
-        tracing::info!(door = at.door.as_str(), address = at.address, "listening");
+        tracing::info!(door = at.listener.as_str(), address = at.address, "listening");
     }
     if let Some(address) = node.engine().peer_address() {
         tracing::info!(%address, "listening for peers");
@@ -231,9 +231,9 @@ async fn serve(
     let mut result = Ok(());
     tokio::select! {
         name = signals.next() => tracing::info!(signal = name, "stopping"),
-        Some(ended) = doors.join_next() => {
+        Some(ended) = listeners.join_next() => {
             log_failure(ended);
-            result = Err(ServerError::Door);
+            result = Err(ServerError::ListenerKind);
         }
         () = node.engine().failed() => {
             tracing::error!("the thread that speaks with the peers ended by itself");
@@ -242,23 +242,28 @@ async fn serve(
     }
     node.set_readiness(Readiness::Stopping);
     tokio::select! {
-        () = wind_down(&stop, &node, &mut doors, &mut keepers) => tracing::info!("stopped"),
+        () = wind_down(&stop, &node, &mut listeners, &mut keepers) => tracing::info!("stopped"),
         name = signals.next() => tracing::warn!(signal = name, "stopped at once"),
     }
     drop(socket_files);
-    doors.shutdown().await;
+    listeners.shutdown().await;
     keepers.shutdown().await;
     result
 }
 
 /// Drains, closes, and waits for every task, each for a bounded time. The cluster is left when nobody
 /// asks any more, so that what was let through last is told too.
-async fn wind_down(stop: &Stop, node: &Node, doors: &mut JoinSet<()>, keepers: &mut JoinSet<()>) {
+async fn wind_down(
+    stop: &Stop,
+    node: &Node,
+    listeners: &mut JoinSet<()>,
+    keepers: &mut JoinSet<()>,
+) {
     stop.advance(Phase::Draining);
     tokio::time::sleep(DRAIN).await;
     stop.advance(Phase::Closing);
     let finish = async {
-        while let Some(ended) = doors.join_next().await {
+        while let Some(ended) = listeners.join_next().await {
             if ended.is_err() {
                 log_failure(ended);
             }
@@ -416,7 +421,7 @@ async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
 
 /// Raises the soft limit of open files to the hard one, and says where that is too few for all connections
 /// that the doors take: the node serves those that it has files for, and the others wait.
-fn raise_open_files(endpoints: &[Endpoint]) {
+fn raise_open_files(endpoints: &[Listener]) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -440,8 +445,8 @@ fn raise_open_files(endpoints: &[Endpoint]) {
 }
 
 /// Open files of a node all of whose listening sockets have as many connections as they take.
-fn open_files_needed(endpoints: &[Endpoint]) -> u64 {
-    let listeners = endpoints.iter().filter(|it| !matches!(it, Endpoint::Udp { .. })).count();
+fn open_files_needed(endpoints: &[Listener]) -> u64 {
+    let listeners = endpoints.iter().filter(|it| !matches!(it, Listener::Udp { .. })).count();
     let connections = listeners.saturating_mul(CONNECTIONS_MAX);
     u64::try_from(connections).unwrap_or(u64::MAX).saturating_add(OPEN_FILES_BESIDE)
 }

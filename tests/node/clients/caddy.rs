@@ -33,7 +33,7 @@ fn caddy(program: &Path, port: u16, conf: &str) -> Front {
 
 /// A node that is stopped, or gone, lets requests pass.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn caddy_limits_and_lets_pass_when_the_node_is_silent() {
     let Some(program) = installed("caddy") else { return };
     let ((place, address), application) = (place(&config()), Application::start());
@@ -46,7 +46,7 @@ fn caddy_limits_and_lets_pass_when_the_node_is_silent() {
 
 /// An application that is gone is not the node's silence: nobody is asked twice.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn caddy_tells_the_applications_failure_from_the_nodes() {
     let Some(program) = installed("caddy") else { return };
     let ((place, address), application) = (place(&config()), Application::start());
@@ -60,7 +60,7 @@ fn caddy_tells_the_applications_failure_from_the_nodes() {
 
 /// The same, but they get 503, by the unix socket.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn caddy_limits_and_says_503_when_the_node_is_silent() {
     let Some(program) = installed("caddy") else { return };
     let ((place, _), application) = (place(&config()), Application::start());
@@ -80,7 +80,7 @@ fn caddy_limits_and_says_503_when_the_node_is_silent() {
 
 /// The page's other node answers while the first does not, and holds its own count of the same limit.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn caddy_asks_another_node_when_the_first_is_silent() {
     let Some(program) = installed("caddy") else { return };
     let other = Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"7/h\"\n"));

@@ -25,7 +25,7 @@ fn tester(program: &Path, url: &str, folder: &Path) -> Command {
 /// Two thousand requests and more, each way: of ASCII alone, where a bound in characters is one in bytes, so that
 /// what is refused must be outside the file; and of any text.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn every_answer_is_as_the_file_says() {
     let Some(program) = brought("venv/bin/schemathesis", "schemathesis") else { return };
     let node = node_with_token();

@@ -109,7 +109,7 @@ fn program() -> Option<std::path::PathBuf> {
 /// Five pass and the rest get 429, with the headers of the page and none of them twice; nothing reaches the
 /// application that was denied.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn envoy_counts_and_denies() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
@@ -141,7 +141,7 @@ fn envoy_counts_and_denies() {
 /// A route with two rate limits sends two descriptors: one that is over its limit denies the request, and then
 /// none is spent.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn descriptors_of_one_request_are_spent_together() {
     const USER: &str = "[[limit]]\nname = \"per-user\"\nendpoint = \"user\"\nrate = \"3/h\"\n\
                         [[envoy]]\ndescriptor = [\"user\"]\nkey = \"{user}\"\nendpoint = \"user\"\n";
@@ -175,7 +175,7 @@ fn descriptors_of_one_request_are_spent_together() {
 
 /// Bytes are charged when a stream has ended, into debt, and the next request is denied until they are paid.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn bytes_are_charged_at_the_end_of_a_stream() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
@@ -198,7 +198,7 @@ fn bytes_are_charged_at_the_end_of_a_stream() {
 /// A node that is gone, or silent, lets requests pass or denies them as the filter says, and is asked again when
 /// it is back.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn a_silent_node_fails_open_or_closed() {
     let Some(program) = program() else { return };
     for denies in [false, true] {
@@ -229,7 +229,7 @@ fn a_silent_node_fails_open_or_closed() {
 
 /// The same by the unix socket.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn envoy_asks_by_the_unix_socket() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("true")), Application::start());
@@ -241,7 +241,7 @@ fn envoy_asks_by_the_unix_socket() {
 
 /// Envoy sends the name of its cluster as `:authority`; these are names as Istio and Contour generate them.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn a_limit_holds_whatever_the_cluster_is_called() {
     let Some(program) = program() else { return };
     for name in [
@@ -263,7 +263,7 @@ fn a_limit_holds_whatever_the_cluster_is_called() {
 
 /// Bytes that are no text, and a token as long as Envoy takes it on a route with several rate limits.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn no_header_of_a_client_lifts_a_limit() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
@@ -285,7 +285,7 @@ fn no_header_of_a_client_lifts_a_limit() {
 
 /// Envoy has not read the node's settings yet when the first requests come.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn a_burst_on_a_fresh_connection_is_limited() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
@@ -309,7 +309,7 @@ fn three_an_hour(endpoint: &str) -> Node {
 
 /// A request without the header that a rate limit names is not limited by it, unless Envoy is told to.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn requests_without_a_header_are_limited_as_the_page_says() {
     const DENIED: [u16; 5] = [200, 200, 200, 429, 429];
     let Some(program) = program() else { return };
@@ -343,7 +343,7 @@ fn requests_without_a_header_are_limited_as_the_page_says() {
 
 /// Envoy sends no descriptor whose cost is above a thousand million, or is no number: the request passes.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn a_cost_that_envoy_does_not_send_limits_nothing() {
     const BYTES: &str = "hits_addend: { format: \"%BYTES_SENT%\" }\n";
     const AFTERWARDS: &str = "                      apply_on_stream_done: true\n";

@@ -48,7 +48,7 @@ fn haproxy(program: &Path, port: u16, conf: &str) -> Front {
 
 /// A node that is stopped, or gone, lets requests pass.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn haproxy_limits_and_lets_pass_when_the_node_is_silent() {
     let Some(program) = installed("haproxy") else { return };
     let ((place, _), application) = (place(&config()), Application::start());
@@ -60,7 +60,7 @@ fn haproxy_limits_and_lets_pass_when_the_node_is_silent() {
 
 /// The same, but they get 503.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn haproxy_limits_and_says_503_when_the_node_is_silent() {
     let Some(program) = installed("haproxy") else { return };
     let ((place, _), application) = (place(&config()), Application::start());
@@ -73,7 +73,7 @@ fn haproxy_limits_and_says_503_when_the_node_is_silent() {
 
 /// The same, but HAProxy's own table lets five through.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn haproxy_counts_by_itself_when_the_node_is_silent() {
     let Some(program) = installed("haproxy") else { return };
     let ((place, _), application) = (place(&config()), Application::start());
@@ -85,7 +85,7 @@ fn haproxy_counts_by_itself_when_the_node_is_silent() {
 
 /// A denial that no wait ends has no `Retry-After`, and no header is empty.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn haproxy_says_nothing_that_the_node_does_not() {
     let Some(program) = installed("haproxy") else { return };
     let limits = "[[limit]]\nname = \"no\"\nendpoint = \"GET /no\"\ndeny = true\n";

@@ -1,6 +1,6 @@
 //! Real programs in front of a node, and real clients of it: none of them is ours.
 //!
-//! `scripts/doors` brings what they need and runs them. A test whose program is missing says so and is left
+//! `scripts/clients` brings what they need and runs them. A test whose program is missing says so and is left
 //! out; in CI it fails.
 
 mod caddy;
@@ -31,7 +31,7 @@ fn folder() -> PathBuf {
 fn brought(pattern: &str, what: &str) -> Option<PathBuf> {
     let found = find(&folder(), &pattern.split('/').collect::<Vec<_>>());
     if found.is_none() {
-        process::leave_out(&format!("{what} is not here; run scripts/doors"));
+        process::leave_out(&format!("{what} is not here; run scripts/clients"));
     }
     found
 }

@@ -90,28 +90,28 @@ fn recipe_holds(silent: &str, counts: [[usize; 3]; 2]) {
 
 /// A node that is stopped, or gone, lets requests pass.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn nginx_with_lua_limits_and_lets_pass_when_the_node_is_silent() {
     recipe_holds(OPEN, [[10, 0, 0]; 2]);
 }
 
 /// The same, but they get 503.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn nginx_with_lua_limits_and_says_503_when_the_node_is_silent() {
     recipe_holds(&OPEN.replace("open", "closed"), [[0, 0, 10]; 2]);
 }
 
 /// The same, but nginx counts by itself and lets five through, of all its workers.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn nginx_with_lua_counts_by_itself_when_the_node_is_silent() {
     recipe_holds(block(PAGE, "nginx", "local"), [[5, 5, 0], [0, 10, 0]]);
 }
 
 /// Whatever a client sends as its key, or that it sends none, it has a limit: a refusal would let it pass.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn no_key_leads_past_the_limit() {
     let Some(program) = program() else { return };
     let ((place, address), application) = (place(&config()), Application::start());
@@ -134,7 +134,7 @@ fn no_key_leads_past_the_limit() {
 
 /// A client's spellings of one path are one request, and so a bucket.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn one_path_has_one_limit_however_it_is_spelled() {
     let Some(program) = program() else { return };
     let limit = "[[limit]]\nname = \"login\"\nendpoint = \"GET /login\"\nrate = \"10/h\"\n";
@@ -165,7 +165,7 @@ fn one_path_has_one_limit_however_it_is_spelled() {
 
 /// Options that cannot be meant are refused when nginx starts.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn options_that_cannot_be_meant_are_refused_at_the_start() {
     let Some(program) = program() else { return };
     let application = Application::start();
@@ -201,7 +201,7 @@ fn said_by_lua(program: &Path, code: &str) -> String {
 
 /// The frames of questions are those of the manual and of this house, byte for byte.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn lua_asks_in_the_same_bytes() {
     let Some(program) = program() else { return };
     let said = said_by_lua(
@@ -259,7 +259,7 @@ fn frame_of(id: u64, request: &Request<'_>) -> String {
 
 /// Paths have the normal form that they have at the node.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn lua_spells_paths_as_the_node_does() {
     let Some(program) = program() else { return };
     let list = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/paths.tsv");
@@ -276,7 +276,7 @@ fn lua_spells_paths_as_the_node_does() {
 
 /// Answers are read as they are meant, and what is cut short, longer, or none at all is not read as one.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn lua_reads_answers_and_nothing_else() {
     let Some(program) = program() else { return };
     let golden = include_str!("../../../crates/wire/tests/frame/vectors/reply_allowed.hex");

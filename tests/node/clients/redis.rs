@@ -58,7 +58,7 @@ fn floods(program: &Path, before: &[&str], after: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn redis_py() {
     let Some(python) = brought("venv/bin/python", "redis-py") else { return };
     for version in ["2", "3"] {
@@ -67,7 +67,7 @@ fn redis_py() {
 }
 
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn node_redis() {
     if brought("node_modules/redis", "node-redis").is_none() {
         return;
@@ -80,7 +80,7 @@ fn node_redis() {
 }
 
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn ioredis() {
     if brought("node_modules/ioredis", "ioredis").is_none() {
         return;
@@ -92,10 +92,10 @@ fn ioredis() {
 
 /// A call by a command's arguments, a transaction, and twenty calls through its pipe.
 #[test]
-#[ignore = "needs real clients: scripts/doors"]
+#[ignore = "needs real clients: scripts/clients"]
 fn redis_cli() {
     if Command::new("redis-cli").arg("--version").output().is_err() {
-        return process::leave_out("redis-cli is not here; run scripts/doors");
+        return process::leave_out("redis-cli is not here; run scripts/clients");
     }
     let node = node();
     let port = redis_address(&node).port().to_string();

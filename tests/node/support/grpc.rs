@@ -8,7 +8,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use http::{HeaderMap, Request};
 use prost::Message;
-use server::endpoint::envoy::messages::{
+use server::listener::envoy::messages::{
     Code, Descriptor as Wire, Entry, HealthCheckRequest, HealthCheckResponse, RateLimitRequest,
     RateLimitResponse, UInt64Value,
 };

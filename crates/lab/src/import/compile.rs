@@ -8,8 +8,8 @@
 use std::collections::{HashMap, HashSet};
 
 use limiter::NAME_BYTES_MAX;
-use server::endpoint::envoy::mapping::MAPPINGS_MAX;
-use server::endpoint::envoy::values::{VALUES_BYTES_MAX, Values};
+use server::listener::envoy::mapping::MAPPINGS_MAX;
+use server::listener::envoy::values::{VALUES_BYTES_MAX, Values};
 
 use super::finding::{Findings, Place};
 use super::reference::{Amount, Descriptor, Domain, Limit};

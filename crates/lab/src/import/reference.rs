@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 
-use server::endpoint::envoy::values::Values;
+use server::listener::envoy::values::Values;
 
 use super::Source;
 use super::finding::{Findings, Place};

@@ -5,8 +5,8 @@ use std::path::Path;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use server::config::{self, Config};
-use server::endpoint::envoy::messages::Entry;
-use server::endpoint::envoy::values::Values;
+use server::listener::envoy::messages::Entry;
+use server::listener::envoy::values::Values;
 
 use super::finding::Findings;
 use super::reference::{self, Descriptor, Domain};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use server::endpoint::envoy::values::Values;
+use server::listener::envoy::values::Values;
 
 use super::compile::{Compiled, Mapping, NamedLimit};
 use super::finding::Finding;

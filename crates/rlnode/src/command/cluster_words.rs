@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use server::display;
-use server::endpoint::http::cluster_status::{ClusterStatus, PeerStatus};
+use server::listener::http::cluster_status::{ClusterStatus, PeerStatus};
 
 use super::explain::distance_in_words;
 

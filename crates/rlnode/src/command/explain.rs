@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use server::config::{self, Config, Measured};
 use server::display;
-use server::endpoint::http::cluster_status::ClusterStatus;
-use server::endpoint::http::status::Status;
+use server::listener::http::cluster_status::ClusterStatus;
+use server::listener::http::status::Status;
 use server::proof::{slowest, warning_of_distance};
 
 use super::status::{fetch, limit_in_words};

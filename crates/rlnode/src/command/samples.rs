@@ -1,6 +1,6 @@
 //! Status documents for the tests of the commands.
 
-use server::endpoint::http::cluster_status::{ClusterCounts, ClusterStatus, PeerStatus};
+use server::listener::http::cluster_status::{ClusterCounts, ClusterStatus, PeerStatus};
 
 /// A reachable peer `a` that has the same limits.
 pub(super) fn peer() -> PeerStatus {

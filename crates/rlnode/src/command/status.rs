@@ -6,7 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use server::clock;
 use server::display;
-use server::endpoint::http::status::{DoorStatus, FileStatus, LimitStatus, Status as NodeStatus};
+use server::listener::http::status::{
+    FileStatus, LimitStatus, ListenerStatus, Status as NodeStatus,
+};
 
 use super::Output;
 use super::cluster_words::cluster_in_words;
@@ -89,8 +91,8 @@ fn in_words(status: &NodeStatus) -> String {
     for limit in &status.limits {
         let _ = writeln!(text, "limit {}", limit_in_words(limit));
     }
-    for door in status.doors.iter().filter(|door| !door.addresses.is_empty()) {
-        let _ = writeln!(text, "door {}", door_in_words(door));
+    for listener in status.listeners.iter().filter(|listener| !listener.addresses.is_empty()) {
+        let _ = writeln!(text, "door {}", listener_in_words(listener));
     }
     text
 }
@@ -131,16 +133,16 @@ pub(super) fn limit_in_words(limit: &LimitStatus) -> String {
     text
 }
 
-fn door_in_words(door: &DoorStatus) -> String {
-    let checks: u64 = door.checks.values().sum();
+fn listener_in_words(listener: &ListenerStatus) -> String {
+    let checks: u64 = listener.checks.values().sum();
     let mut text = format!(
         "{} at {}: {} frames, {checks} checks, {} connections",
-        door.door,
-        door.addresses.join(", "),
-        door.frames,
-        door.connections
+        listener.listener,
+        listener.addresses.join(", "),
+        listener.frames,
+        listener.connections
     );
-    for (kind, count) in &door.errors {
+    for (kind, count) in &listener.errors {
         let _ = write!(text, ", {count} {kind}");
     }
     text

@@ -3,7 +3,7 @@
 use clap::Args;
 use limiter::ATTRIBUTES_MAX;
 use server::clock;
-use server::endpoint::http::why::Why as NodeWhy;
+use server::listener::http::why::Why as NodeWhy;
 
 use super::Output;
 use super::check::parse_attribute;

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 use std::time::Duration;
 
 use server::display;
-use server::endpoint::http::why::{
+use server::listener::http::why::{
     AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, Why,
 };
 

@@ -27,8 +27,8 @@ use super::value::{check_name, parse_size};
 use super::warnings;
 use super::written::Section;
 use crate::audit::AuditSettings;
-use crate::endpoint::envoy::mapping::Mappings;
-use crate::endpoint::http::Dialects;
+use crate::listener::envoy::mapping::Mappings;
+use crate::listener::http::Dialects;
 use crate::path::Paths;
 
 /// Memory for the tables unless the file says otherwise, in bytes.

@@ -5,8 +5,8 @@ use toml::Spanned;
 
 use super::error::{Problems, Span, quoted};
 use super::written::Section;
-use crate::endpoint::envoy::mapping::{MAPPINGS_MAX, Mapping, Mappings, Template};
-use crate::endpoint::envoy::values::{VALUES_BYTES_MAX, Values};
+use crate::listener::envoy::mapping::{MAPPINGS_MAX, Mapping, Mappings, Template};
+use crate::listener::envoy::values::{VALUES_BYTES_MAX, Values};
 
 /// Reads every `[[envoy]]`.
 pub(super) fn read_mappings(sections: Vec<Section<'_, '_>>, problems: &mut Problems) -> Mappings {

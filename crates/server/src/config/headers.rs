@@ -2,7 +2,7 @@
 
 use super::error::{Problems, quoted};
 use super::written::Section;
-use crate::endpoint::http::{Dialect, Dialects};
+use crate::listener::http::{Dialect, Dialects};
 
 /// What says that there are none but `Retry-After`.
 const NONE: &str = "none";

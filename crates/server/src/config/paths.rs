@@ -4,7 +4,7 @@ use limiter::{Plan, Selector};
 
 use super::error::{Problems, quoted};
 use super::written::Section;
-use crate::endpoint::envoy::mapping::Mappings;
+use crate::listener::envoy::mapping::Mappings;
 use crate::path::{Paths, normal_pattern};
 
 /// Reads the setting of the file whose top is `top`. `None` means that it is missing.

@@ -9,7 +9,7 @@ use limiter::{Accuracy, Plan, Quota, Selector, Window, endpoint_elsewhere};
 use super::cluster::Cluster;
 use super::error::quoted;
 use super::value::{show_rate, show_time};
-use crate::endpoint::envoy::mapping::Mappings;
+use crate::listener::envoy::mapping::Mappings;
 use crate::path::{Paths, normal_pattern};
 use crate::proof::Surroundings;
 

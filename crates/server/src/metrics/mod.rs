@@ -1,6 +1,6 @@
 //! The node's counts as Prometheus reads them.
 //!
-//! Labels are bounded: limits of the file, members of the cluster, doors and the words of `door`;
+//! Labels are bounded: limits of the file, members of the cluster, doors and the words of `listener`;
 //! never a key or an endpoint. Everything is there at 0 from the start, so that a rate never begins
 //! with a gap.
 
@@ -18,9 +18,9 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use crate::door::{Door, Fault, Outcome};
 use crate::engine::MemberStatus;
 use crate::histogram::Histogram;
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::log::{self, Dropped};
 use crate::node::Node;
 
@@ -80,7 +80,7 @@ impl Collector for NodeCollector {
         let counts = node.limiter().counts_of(&plan);
         encode_limits(&mut encoder, &plan, &counts)?;
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
-        encode_doors(&mut encoder, node)?;
+        encode_listeners(&mut encoder, node)?;
         encode_operations(&mut encoder, node)?;
         encode_reloads(&mut encoder, node)?;
         encode_log(&mut encoder)?;
@@ -217,43 +217,46 @@ fn encode_store(encoder: &mut DescriptorEncoder<'_>, usage: &Usage, counts: &Cou
     gauge(encoder, "rlnode_table_bytes", "Bytes of the tables", usage.table_bytes)
 }
 
-fn encode_doors(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
+fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
     let counters = node.counters();
     counter_family(
         encoder,
         "rlnode_frames",
         "Frames, or HTTP questions, by door",
-        Door::ALL.map(|door| ([("door", door.as_str())], counters.frames(door))),
+        ListenerKind::ALL
+            .map(|listener| ([("door", listener.as_str())], counters.frames(listener))),
     )?;
     counter_family(
         encoder,
         "rlnode_checks",
         "Checks by door and outcome; each has exactly one",
-        pairs(Door::ALL, Outcome::ALL).map(|(door, outcome)| {
-            let labels = [("door", door.as_str()), ("outcome", outcome.as_str())];
-            (labels, counters.checks(door, outcome))
+        pairs(ListenerKind::ALL, CheckOutcome::ALL).map(|(listener, outcome)| {
+            let labels = [("door", listener.as_str()), ("outcome", outcome.as_str())];
+            (labels, counters.checks(listener, outcome))
         }),
     )?;
     counter_family(
         encoder,
         "rlnode_errors",
         "Errors by door and kind",
-        pairs(Door::ALL, Fault::ALL).map(|(door, fault)| {
-            let labels = [("door", door.as_str()), ("kind", fault.as_str())];
-            (labels, counters.faults(door, fault))
+        pairs(ListenerKind::ALL, ListenerFault::ALL).map(|(listener, fault)| {
+            let labels = [("door", listener.as_str()), ("kind", fault.as_str())];
+            (labels, counters.faults(listener, fault))
         }),
     )?;
     gauge_family(
         encoder,
         "rlnode_connections",
         "Open connections by door",
-        Door::ALL.map(|door| ([("door", door.as_str())], counters.connections_open(door))),
+        ListenerKind::ALL
+            .map(|listener| ([("door", listener.as_str())], counters.connections_open(listener))),
     )?;
     counter_family(
         encoder,
         "rlnode_connections_accepted",
         "Connections accepted by door",
-        Door::ALL.map(|door| ([("door", door.as_str())], counters.connections_total(door))),
+        ListenerKind::ALL
+            .map(|listener| ([("door", listener.as_str())], counters.connections_total(listener))),
     )?;
     let mut family = encoder.encode_descriptor(
         "rlnode_frame_duration_seconds",
@@ -261,9 +264,9 @@ fn encode_doors(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
         None,
         MetricType::Histogram,
     )?;
-    for door in Door::ALL {
-        let labels = [("door", door.as_str())];
-        encode_histogram(family.encode_family(&labels)?, counters.durations(door))?;
+    for listener in ListenerKind::ALL {
+        let labels = [("door", listener.as_str())];
+        encode_histogram(family.encode_family(&labels)?, counters.durations(listener))?;
     }
     Ok(())
 }
@@ -392,14 +395,14 @@ mod tests {
             assert!(lines.iter().any(|line| line == expected), "{expected}");
         }
         let series = lines.iter().filter(|line| line.starts_with("rlnode_checks_total")).count();
-        assert_eq!(series, Door::ALL.len() * Outcome::ALL.len());
+        assert_eq!(series, ListenerKind::ALL.len() * CheckOutcome::ALL.len());
     }
 
     #[test]
     fn the_outcomes_of_a_door_add_up_to_its_checks_and_no_key_is_a_label() {
         let node = Node::with_burst(2);
         for key in [&b"secret-key"[..], b"secret-key", b"secret-key", b""] {
-            let _ = node.decide(1, &Request::check(b"secret-endpoint", key), Door::Http);
+            let _ = node.decide(1, &Request::check(b"secret-endpoint", key), ListenerKind::Http);
         }
         let lines = lines(&node);
         assert_eq!(sum_of(&lines, "rlnode_checks_total{door=\"http\""), 4);
@@ -412,7 +415,7 @@ mod tests {
     fn buckets_of_durations_are_cumulative_and_end_with_the_count() {
         let node = Node::with_burst(1);
         for ns in [1, 1_025, u64::from(u32::MAX)] {
-            node.counters().record_duration(Door::Udp, ns);
+            node.counters().record_duration(ListenerKind::Udp, ns);
         }
         let lines = lines(&node);
         let prefix = "rlnode_frame_duration_seconds_bucket{door=\"udp\",le=";
@@ -502,7 +505,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_label_and_its_values() {
-        let faults: BTreeSet<&str> = Fault::ALL.map(Fault::as_str).into();
+        let faults: BTreeSet<&str> = ListenerFault::ALL.map(ListenerFault::as_str).into();
         assert_eq!(documented("### Errors"), faults);
         let lines = lines_of_member();
         for line in lines.iter().filter(|line| !line.starts_with('#')) {

@@ -54,7 +54,7 @@ fn large_costs_pass_beside_small_ones() {
     let mut workload = Workload::new(10);
     workload.poisson(&Spread::all(3), Load::of(500.0), 0, 16 * SECOND);
     for turn in 0..7 {
-        let node = workload.rng().place(3);
+        let node = workload.rng().index(3);
         workload.one((2 + 2 * turn) * SECOND, node, 0, 200);
     }
     scenario.arrivals = workload.done();

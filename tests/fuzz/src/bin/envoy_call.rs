@@ -3,9 +3,9 @@
 
 use limiter::Request;
 use prost::Message;
-use server::endpoint::envoy::mapping::{Mapping, Mappings, Template};
-use server::endpoint::envoy::messages::RateLimitRequest;
-use server::endpoint::envoy::values::Values;
+use server::listener::envoy::mapping::{Mapping, Mappings, Template};
+use server::listener::envoy::messages::RateLimitRequest;
+use server::listener::envoy::values::Values;
 use server::path::Paths;
 use rlnode_fuzz::fuzz_target;
 

@@ -2,7 +2,7 @@
 #![no_main]
 
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX};
-use server::endpoint::http::question::{Questions, parse_body};
+use server::listener::http::check::{Questions, parse_body};
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {

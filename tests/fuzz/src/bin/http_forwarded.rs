@@ -2,7 +2,7 @@
 #![no_main]
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use server::endpoint::http::parse_forwarded;
+use server::listener::http::parse_forwarded;
 use rlnode_fuzz::{Input, fuzz_target};
 
 const HEADERS: [&str; 7] = [

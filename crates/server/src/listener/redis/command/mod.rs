@@ -14,7 +14,7 @@ use limiter::{Decision, Request};
 use wire::resp::{Arguments, RespVersion, RespWriter};
 
 use super::session::Session;
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Asked, Node, Undecided};
 use table::{Command, Kind};
 
@@ -67,7 +67,7 @@ impl<'n> Call<'_, 'n> {
 
     /// Refuses it, as a question that cannot be meant.
     fn refuse(&mut self, text: &str) -> Reply<'n> {
-        refuse(self.node, self.session, self.out, Fault::Malformed, text)
+        refuse(self.node, self.session, self.out, ListenerFault::Malformed, text)
     }
 
     /// Refuses it for the number of its arguments.
@@ -85,7 +85,7 @@ impl<'n> Call<'_, 'n> {
         if !may_act {
             const TEXT: &str = "NOPERM operations are for the user of the node and root, at its unix \
                                 socket, and after AUTH with the token of [admin]";
-            refuse(self.node, self.session, self.out, Fault::Forbidden, TEXT);
+            refuse(self.node, self.session, self.out, ListenerFault::Forbidden, TEXT);
         }
         may_act
     }
@@ -103,7 +103,7 @@ impl<'n> Call<'_, 'n> {
             }
             Err(error) => {
                 let text = format!("ERR {error}");
-                refuse(self.node, self.session, self.out, Fault::TooLarge, &text)
+                refuse(self.node, self.session, self.out, ListenerFault::TooLarge, &text)
             }
         }
     }
@@ -116,14 +116,14 @@ impl<'n> Call<'_, 'n> {
         write: impl FnOnce(&mut RespWriter<'_>, &Node, u64, &Decision<'_>) + Send + 'n,
     ) -> Reply<'n> {
         let (node, version) = (self.node, self.session.version);
-        let is_sampled = node.counters().count_frame(Door::Redis);
+        let is_sampled = node.counters().count_frame(ListenerKind::Redis);
         let now_ns = node.clock().now_ns();
-        match node.ask(now_ns, request, Door::Redis, max_wait) {
+        match node.ask(now_ns, request, ListenerKind::Redis, max_wait) {
             Ok(Asked::Decided(decision)) => {
                 write(&mut self.reply(), node, now_ns, &decision);
                 if is_sampled {
                     let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-                    node.counters().record_duration(Door::Redis, took_ns);
+                    node.counters().record_duration(ListenerKind::Redis, took_ns);
                 }
                 Reply::Done(After::Go)
             }
@@ -155,10 +155,10 @@ fn refuse<'n>(
     node: &Node,
     session: &Session,
     out: &mut Vec<u8>,
-    fault: Fault,
+    fault: ListenerFault,
     text: &str,
 ) -> Reply<'n> {
-    node.counters().count_fault(Door::Redis, fault);
+    node.counters().count_fault(ListenerKind::Redis, fault);
     RespWriter::new(out, session.version).error(text);
     Reply::Done(After::Go)
 }
@@ -177,7 +177,7 @@ pub(super) fn carry_out<'n>(
         session.transaction.spoil();
         let shown: String = name.escape_ascii().to_string().chars().take(64).collect();
         let text = format!("ERR unknown command '{shown}'");
-        return refuse(node, session, out, Fault::Malformed, &text);
+        return refuse(node, session, out, ListenerFault::Malformed, &text);
     };
     let mut call = Call { node, session, command, arguments, out };
     if !command.takes(arguments.len()) {

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::refusals::Refusals;
-use crate::door::Fault;
+use crate::labels::ListenerFault;
 use received::Received;
 use sent::{Refused, Sent};
 
@@ -75,7 +75,7 @@ impl<S> Frames<S> {
         let frames = self.received.frames();
         self.passed.reserve(bytes.len());
         if self.received.follow(bytes, &mut self.passed).is_err() {
-            self.refusals.note(Fault::Malformed, "the client does not speak HTTP/2");
+            self.refusals.note(ListenerFault::Malformed, "the client does not speak HTTP/2");
             return Err(io::ErrorKind::InvalidData.into());
         }
         if self.received.frames() > frames {
@@ -98,13 +98,14 @@ impl<S> Frames<S> {
     fn look(&mut self, bytes: &[u8]) {
         self.sent.follow(bytes, |refused| match refused {
             Refused::Call(Reason::REFUSED_STREAM) => {
-                self.refusals.note(Fault::TooManyChecks, "too many calls at a time");
+                self.refusals.note(ListenerFault::TooManyChecks, "too many calls at a time");
             }
             Refused::Call(reason) => {
-                self.refusals.note(Fault::Malformed, &format!("call refused: {reason:?}"));
+                self.refusals.note(ListenerFault::Malformed, &format!("call refused: {reason:?}"));
             }
             Refused::Connection(reason) => {
-                self.refusals.note(Fault::Malformed, &format!("connection ended: {reason:?}"));
+                self.refusals
+                    .note(ListenerFault::Malformed, &format!("connection ended: {reason:?}"));
             }
         });
     }

@@ -146,7 +146,7 @@ pub(super) mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::endpoint::envoy::frames::huffman::tests::encode;
+    use crate::listener::envoy::frames::huffman::tests::encode;
 
     /// How a field is written.
     #[derive(Clone, Copy, Debug)]

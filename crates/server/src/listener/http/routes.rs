@@ -18,18 +18,21 @@ use member::ForgetFailure;
 use serde::Serialize;
 
 use super::answer::DecisionJson;
+use super::check::{CHECKS_MAX, Question, QuestionError, Questions, parse_body};
 use super::forwarded::{Forwarded, parse_forwarded, parse_why};
 use super::headers::rate_limit_headers;
 use super::operations;
 use super::problem::Problem;
-use super::question::{CHECKS_MAX, Question, QuestionError, Questions, parse_body};
 use super::status::Status;
 use super::why::Why;
-use crate::door::{Door, Fault};
 use crate::engine::ForgetError;
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::metrics;
 use crate::node::{Asked, Node, Readiness, Undecided};
 use crate::reload::{ReloadError, Reloaded};
+
+/// Operators filter the log by this name, so it does not follow the module path.
+const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 
 /// Longest body, in bytes, like the longest frame rounded up.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -90,7 +93,7 @@ pub(super) async fn require_host(
     if hosts == 1 || (hosts == 0 && request.version() < Version::HTTP_11) {
         return next.run(request).await;
     }
-    node.counters().count_fault(Door::Http, Fault::Malformed);
+    node.counters().count_fault(ListenerKind::Http, ListenerFault::Malformed);
     let problem =
         Problem::new(StatusCode::BAD_REQUEST, "a request of HTTP/1.1 has the header `Host` once");
     ([(header::CONNECTION, "close")], problem).into_response()
@@ -195,7 +198,7 @@ pub(super) type AskedAt<'n> = (u64, Result<Asked<'n>, Undecided>);
 
 pub(super) fn ask<'n>(node: &'n Node, now_ns: u64, question: &Question) -> AskedAt<'n> {
     let max_wait = question.max_wait_ms.map(Duration::from_millis);
-    (now_ns, node.ask(now_ns, &question.to_request(), Door::Http, max_wait))
+    (now_ns, node.ask(now_ns, &question.to_request(), ListenerKind::Http, max_wait))
 }
 
 /// The decision, and the time at which it was made.
@@ -232,7 +235,7 @@ async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Respon
     match Why::of(&node, &question.to_request()).await {
         Ok(why) => Json(why).into_response(),
         Err(error) => {
-            node.counters().count_fault(Door::Http, Fault::BadCheck);
+            node.counters().count_fault(ListenerKind::Http, ListenerFault::BadCheck);
             refuse_undecided(error.into())
         }
     }
@@ -248,7 +251,7 @@ async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Resp
 
     match node.engine().forget(&name).await {
         Ok(members) => {
-            tracing::warn!(name, members, "a member was forgotten because somebody said so");
+            tracing::warn!(target: LOG_TARGET, name, members, "a member was forgotten because somebody said so");
             Json(Forgotten { forgotten: name, members }).into_response()
         }
         Err(error) => {
@@ -333,21 +336,21 @@ pub(super) async fn read_body(
     request: Request,
 ) -> Result<Bytes, Box<Problem<'static>>> {
     let fail = |fault, status, detail: &str| {
-        node.counters().count_fault(Door::Http, fault);
+        node.counters().count_fault(ListenerKind::Http, fault);
         Err(Box::new(Problem::new(status, detail)))
     };
     match tokio::time::timeout(BODY_TIME, Bytes::from_request(request, &())).await {
         Ok(Ok(body)) => Ok(body),
         Ok(Err(BytesRejection::FailedToBufferBody(FailedToBufferBody::LengthLimitError(_)))) => {
             fail(
-                Fault::TooLarge,
+                ListenerFault::TooLarge,
                 StatusCode::PAYLOAD_TOO_LARGE,
                 "the body is longer than 65536 bytes; send fewer checks at once",
             )
         }
-        Ok(Err(_)) => fail(Fault::Malformed, StatusCode::BAD_REQUEST, "the body broke off"),
+        Ok(Err(_)) => fail(ListenerFault::Malformed, StatusCode::BAD_REQUEST, "the body broke off"),
         Err(_) => fail(
-            Fault::Timeout,
+            ListenerFault::Timeout,
             StatusCode::REQUEST_TIMEOUT,
             "the body was not complete in 30 seconds",
         ),
@@ -358,6 +361,7 @@ pub(super) async fn read_body(
 pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
     if let Some(held_back) = node.refused().pass(node.clock().now_ns()) {
         tracing::warn!(
+            target: LOG_TARGET,
             held_back,
             "a question over HTTP was refused; a gateway that lets failures pass did not limit that request: \
              {why}"
@@ -366,8 +370,9 @@ pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
 }
 
 pub(super) fn refuse_question(node: &Node, error: QuestionError) -> Response {
-    let fault = if error.is_too_many { Fault::TooManyChecks } else { Fault::Malformed };
-    node.counters().count_fault(Door::Http, fault);
+    let fault =
+        if error.is_too_many { ListenerFault::TooManyChecks } else { ListenerFault::Malformed };
+    node.counters().count_fault(ListenerKind::Http, fault);
     Problem::new(StatusCode::BAD_REQUEST, error.message).into_response()
 }
 
@@ -382,12 +387,12 @@ pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
 
 /// Counts one question, and of one in a few the time that `answer` takes from the time it is given.
 async fn measured(node: &Node, answer: impl AsyncFnOnce(u64) -> Response) -> Response {
-    let is_sampled = node.counters().count_frame(Door::Http);
+    let is_sampled = node.counters().count_frame(ListenerKind::Http);
     let now_ns = node.clock().now_ns();
     let response = answer(now_ns).await;
     if is_sampled {
         let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-        node.counters().record_duration(Door::Http, took_ns);
+        node.counters().record_duration(ListenerKind::Http, took_ns);
     }
     response
 }
@@ -465,7 +470,7 @@ mod tests {
         assert!(decisions[1]["error"].as_str().is_some_and(|error| error.contains("empty")));
         assert_eq!(decisions[2]["allowed"], false);
         assert_eq!(decisions[2]["details"][0]["limit_name"], "per-key");
-        assert_eq!(node.counters().frames(Door::Http), 1);
+        assert_eq!(node.counters().frames(ListenerKind::Http), 1);
     }
 
     #[tokio::test]
@@ -525,9 +530,9 @@ mod tests {
         let request = limiter::Request::check(b"GET /", b"alice");
         let now_ns = node.clock().now_ns();
         for _ in 0..5 {
-            let _ = node.decide(now_ns, &request, Door::Udp);
+            let _ = node.decide(now_ns, &request, ListenerKind::Udp);
         }
-        let held = node.ask(now_ns, &request, Door::Udp, None);
+        let held = node.ask(now_ns, &request, ListenerKind::Udp, None);
         let Ok(Asked::Held(held)) = held else { panic!("it is held") };
         let told = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
         let bucket = &told["limits"][0]["applied"]["bucket"];
@@ -555,7 +560,7 @@ mod tests {
             assert_eq!(answer.header("content-type"), Some("application/problem+json"));
             assert_eq!(answer.json()["status"], 400);
         }
-        assert_eq!(node.counters().faults(Door::Http, Fault::Malformed), 3);
+        assert_eq!(node.counters().faults(ListenerKind::Http, ListenerFault::Malformed), 3);
         assert_eq!(node.limiter().counts().rules[0].units, 0);
     }
 
@@ -565,7 +570,7 @@ mod tests {
         let body = format!(r#"{{"key":"a"{}}}"#, " ".repeat(BODY_BYTES_MAX));
         let answer = ask(&node, Method::POST, "/v1/check", body).await;
         assert_eq!(answer.status, StatusCode::PAYLOAD_TOO_LARGE);
-        assert_eq!(node.counters().faults(Door::Http, Fault::TooLarge), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Http, ListenerFault::TooLarge), 1);
     }
 
     #[tokio::test]
@@ -640,7 +645,8 @@ mod tests {
         assert_eq!(status.limits[0].name, "per-key");
         assert_eq!((status.limits[0].allowed, status.limits[0].denied), (1, 1));
         assert_eq!(status.store.entries, 1);
-        let http = status.doors.iter().find(|door| door.door == "http").expect("the door");
+        let http =
+            status.listeners.iter().find(|listener| listener.listener == "http").expect("the door");
         assert_eq!((http.frames, http.checks["allowed"], http.checks["denied"]), (2, 1, 1));
     }
 
@@ -698,7 +704,7 @@ mod tests {
         }
         assert!(answers[0].body.contains("does not know the counts"), "{}", answers[0].body);
         assert_eq!(answers[3].body, "starting\n");
-        assert_eq!(node.counters().faults(Door::Http, Fault::Starting), 4);
+        assert_eq!(node.counters().faults(ListenerKind::Http, ListenerFault::Starting), 4);
         assert_eq!(node.limiter().counts().rules[0].units, 0);
     }
 

@@ -10,17 +10,20 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::CONNECTIONS_MAX;
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
 use crate::shutdown::{FINISH, Phase, Shutdown};
+
+/// Operators filter the log by this name, so it does not follow the module path.
+const LOG_TARGET: &str = "rlnode::endpoint::accept";
 
 /// Pause after a failed accept. Without it a process that is out of file descriptors would spin,
 /// since the connection stays in the queue; with it, it recovers this soon after one is free.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// A listening socket.
-pub(super) trait Listener: Send + Sync + 'static {
+pub(super) trait Accept: Send + Sync + 'static {
     /// What it accepts.
     type Connection: Send + 'static;
 
@@ -31,7 +34,7 @@ pub(super) trait Listener: Send + Sync + 'static {
     fn user_of(connection: &Self::Connection) -> Option<u32>;
 }
 
-impl Listener for UnixListener {
+impl Accept for UnixListener {
     type Connection = UnixStream;
 
     async fn accept(&self) -> io::Result<UnixStream> {
@@ -43,7 +46,7 @@ impl Listener for UnixListener {
     }
 }
 
-impl Listener for TcpListener {
+impl Accept for TcpListener {
     type Connection = TcpStream;
 
     async fn accept(&self) -> io::Result<TcpStream> {
@@ -61,13 +64,13 @@ impl Listener for TcpListener {
 /// Accepts connections and runs `serve` for each until the shutdown closes, then waits for them to
 /// finish, for [`FINISH`] at most.
 pub(super) async fn serve_connections<L, F>(
-    listener: L,
-    door: Door,
+    socket: L,
+    listener: ListenerKind,
     node: Arc<Node>,
     mut shutdown: Shutdown,
     serve: impl Fn(L::Connection, Arc<Node>, Shutdown) -> F,
 ) where
-    L: Listener,
+    L: Accept,
     F: Future<Output = ()> + Send + 'static,
 {
     let mut connections = JoinSet::new();
@@ -75,60 +78,61 @@ pub(super) async fn serve_connections<L, F>(
     let own_shutdown = shutdown.clone();
     let open = |connections: &mut JoinSet<()>, connection| {
         if connections.len() >= CONNECTIONS_MAX {
-            node.counters().count_fault(door, Fault::ConnectionLimit);
-            warn_of_limit(door, &node, &throttle);
+            node.counters().count_fault(listener, ListenerFault::ConnectionLimit);
+            warn_of_limit(listener, &node, &throttle);
             return;
         }
         let served = serve(connection, Arc::clone(&node), own_shutdown.clone());
         let node = Arc::clone(&node);
         connections.spawn(async move {
-            let _open = node.counters().open_connection(door);
+            let _open = node.counters().open_connection(listener);
             served.await;
         });
     };
     loop {
         tokio::select! {
             () = shutdown.reached(Phase::Closing) => break,
-            accepted = listener.accept() => match accepted {
+            accepted = socket.accept() => match accepted {
                 Ok(connection) => open(&mut connections, connection),
-                Err(error) => recover(error, door, &node, &throttle).await,
+                Err(error) => recover(error, listener, &node, &throttle).await,
             },
-            Some(ended) = connections.join_next() => log_panic(door, ended),
+            Some(ended) = connections.join_next() => log_panic(listener, ended),
         }
     }
     // Who is in the queue has connected already, and would see a reset.
     for _ in 0..CONNECTIONS_MAX {
-        match timeout(Duration::ZERO, listener.accept()).await {
+        match timeout(Duration::ZERO, socket.accept()).await {
             Ok(Ok(connection)) => open(&mut connections, connection),
             _ => break,
         }
     }
-    drop(listener);
-    finish(connections, door).await;
+    drop(socket);
+    finish(connections, listener).await;
 }
 
 /// Waits for connections to end, and cuts those that do not in time.
-async fn finish(mut connections: JoinSet<()>, door: Door) {
+async fn finish(mut connections: JoinSet<()>, listener: ListenerKind) {
     let ended = async {
         while let Some(ended) = connections.join_next().await {
-            log_panic(door, ended);
+            log_panic(listener, ended);
         }
     };
     if timeout(FINISH, ended).await.is_err() {
-        tracing::warn!(door = door.as_str(), open = connections.len(), "connections cut at stop");
+        tracing::warn!(target: LOG_TARGET, door = listener.as_str(), open = connections.len(), "connections cut at stop");
         connections.shutdown().await;
     }
 }
 
 /// Counts a failed accept and, unless the failure was the peer's, pauses.
-async fn recover(error: io::Error, door: Door, node: &Node, throttle: &Throttle) {
-    node.counters().count_fault(door, Fault::Accept);
+async fn recover(error: io::Error, listener: ListenerKind, node: &Node, throttle: &Throttle) {
+    node.counters().count_fault(listener, ListenerFault::Accept);
     if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::Interrupted) {
         return;
     }
     if let Some(held_back) = throttle.pass(node.clock().now_ns()) {
         tracing::warn!(
-            door = door.as_str(),
+            target: LOG_TARGET,
+            door = listener.as_str(),
             %error,
             held_back,
             "connections cannot be accepted; raise the limit of open files"
@@ -137,10 +141,11 @@ async fn recover(error: io::Error, door: Door, node: &Node, throttle: &Throttle)
     tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
 }
 
-fn warn_of_limit(door: Door, node: &Node, throttle: &Throttle) {
+fn warn_of_limit(listener: ListenerKind, node: &Node, throttle: &Throttle) {
     if let Some(held_back) = throttle.pass(node.clock().now_ns()) {
         tracing::warn!(
-            door = door.as_str(),
+            target: LOG_TARGET,
+            door = listener.as_str(),
             connections_max = CONNECTIONS_MAX,
             held_back,
             "connection closed: the door has as many as it takes"
@@ -148,11 +153,11 @@ fn warn_of_limit(door: Door, node: &Node, throttle: &Throttle) {
     }
 }
 
-fn log_panic(door: Door, ended: Result<(), tokio::task::JoinError>) {
+fn log_panic(listener: ListenerKind, ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(door = door.as_str(), %error, "a connection's task failed");
+        tracing::error!(target: LOG_TARGET, door = listener.as_str(), %error, "a connection's task failed");
     }
 }
 
@@ -169,7 +174,7 @@ mod tests {
         result: F,
     }
 
-    impl<F> Listener for Scripted<F>
+    impl<F> Accept for Scripted<F>
     where
         F: Fn(usize) -> Option<io::Result<()>> + Send + Sync + 'static,
     {
@@ -195,14 +200,15 @@ mod tests {
         let node = Node::with_burst(1);
         let (stop, shutdown) = Stop::new();
         let accepted = Arc::new(AtomicUsize::new(0));
-        let listener = Scripted {
+        let socket = Scripted {
             accepted: Arc::clone(&accepted),
             result: |i| (i < CONNECTIONS_MAX + 3).then_some(Ok(())),
         };
         let serve = |(), _node, mut shutdown: Shutdown| async move {
             shutdown.reached(Phase::Closing).await;
         };
-        let served = serve_connections(listener, Door::Stream, Arc::clone(&node), shutdown, serve);
+        let served =
+            serve_connections(socket, ListenerKind::Stream, Arc::clone(&node), shutdown, serve);
         let stopped = async {
             while accepted.load(Ordering::Relaxed) < CONNECTIONS_MAX + 3 {
                 tokio::task::yield_now().await;
@@ -211,9 +217,9 @@ mod tests {
         };
         tokio::join!(served, stopped);
         let counters = node.counters();
-        assert_eq!(counters.faults(Door::Stream, Fault::ConnectionLimit), 3);
-        assert_eq!(counters.connections_total(Door::Stream), CONNECTIONS_MAX as u64);
-        assert_eq!(counters.connections_open(Door::Stream), 0);
+        assert_eq!(counters.faults(ListenerKind::Stream, ListenerFault::ConnectionLimit), 3);
+        assert_eq!(counters.connections_total(ListenerKind::Stream), CONNECTIONS_MAX as u64);
+        assert_eq!(counters.connections_open(ListenerKind::Stream), 0);
     }
 
     #[tokio::test(start_paused = true)]
@@ -223,7 +229,7 @@ mod tests {
         let node = Node::with_burst(1);
         let (stop, shutdown) = Stop::new();
         let accepted = Arc::new(AtomicUsize::new(0));
-        let listener = Scripted {
+        let socket = Scripted {
             accepted: Arc::clone(&accepted),
             result: move |i| match i {
                 0..FAILURES => Some(Err(emfile())),
@@ -233,12 +239,12 @@ mod tests {
         };
         let mut own_shutdown = shutdown.clone();
         let served = serve_connections(
-            listener,
-            Door::Stream,
+            socket,
+            ListenerKind::Stream,
             Arc::clone(&node),
             shutdown,
             |(), node: Arc<Node>, _| async move {
-                assert_eq!(node.counters().connections_open(Door::Stream), 1);
+                assert_eq!(node.counters().connections_open(ListenerKind::Stream), 1);
             },
         );
         let task = tokio::spawn(async move {
@@ -255,27 +261,29 @@ mod tests {
         served.await;
         task.await.expect("no panic");
         let counters = node.counters();
-        assert_eq!(counters.faults(Door::Stream, Fault::Accept), FAILURES as u64);
-        assert_eq!(counters.connections_total(Door::Stream), 1);
+        assert_eq!(counters.faults(ListenerKind::Stream, ListenerFault::Accept), FAILURES as u64);
+        assert_eq!(counters.connections_total(ListenerKind::Stream), 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_that_does_not_finish_is_cut() {
         let node = Node::with_burst(1);
         let (stop, shutdown) = Stop::new();
-        let listener =
-            Scripted { accepted: Arc::default(), result: |i| (i == 0).then_some(Ok(())) };
-        let served =
-            serve_connections(listener, Door::Http, Arc::clone(&node), shutdown, |(), _, _| {
-                std::future::pending()
-            });
+        let socket = Scripted { accepted: Arc::default(), result: |i| (i == 0).then_some(Ok(())) };
+        let served = serve_connections(
+            socket,
+            ListenerKind::Http,
+            Arc::clone(&node),
+            shutdown,
+            |(), _, _| std::future::pending(),
+        );
         let stopped = async {
-            while node.counters().connections_open(Door::Http) == 0 {
+            while node.counters().connections_open(ListenerKind::Http) == 0 {
                 tokio::task::yield_now().await;
             }
             stop.advance(Phase::Closing);
         };
         tokio::join!(served, stopped);
-        assert_eq!(node.counters().connections_open(Door::Http), 0);
+        assert_eq!(node.counters().connections_open(ListenerKind::Http), 0);
     }
 }

@@ -116,7 +116,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::endpoint::envoy::messages::{Descriptor, Entry, RateLimitRequest, UInt64Value};
+    use crate::listener::envoy::messages::{Descriptor, Entry, RateLimitRequest, UInt64Value};
 
     #[test]
     fn fields_are_counted_as_they_are_decoded() {

@@ -16,15 +16,18 @@ use futures_util::stream::FuturesOrdered;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use wire::resp::{Parsed, RespError, RespWriter, parse};
 
-use super::accept::{Listener, serve_connections};
+use super::accept::{Accept, serve_connections};
 use super::patience::Patience;
 use super::write_limit::WriteLimit;
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 use command::{After, Reply};
 use session::Session;
+
+/// Operators filter the log by this name, so it does not follow the module path.
+const LOG_TARGET: &str = "rlnode::endpoint::redis";
 
 /// Room made for each read.
 const READ_BYTES: usize = 16 * 1024;
@@ -34,13 +37,13 @@ const WRITE_BYTES: usize = 64 * 1024;
 const LATER_MAX: usize = 64;
 
 /// Serves every connection until the shutdown closes and what was received is answered.
-pub(super) async fn serve<L>(listener: L, node: Arc<Node>, shutdown: Shutdown)
+pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
 where
-    L: Listener,
+    L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     let warnings = Arc::new(Throttle::default());
-    serve_connections(listener, Door::Redis, node, shutdown, |io, node, shutdown| {
+    serve_connections(socket, ListenerKind::Redis, node, shutdown, |io, node, shutdown| {
         let user = L::user_of(&io);
         let own = rustix::process::geteuid().as_raw();
         let is_operator = user.is_some_and(|user| user == 0 || user == own);
@@ -111,7 +114,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
             () = shutdown.reached(Phase::Closing) => self.finish().await,
         };
         if matches!(ended, End::Timeout) {
-            self.node.counters().count_fault(Door::Redis, Fault::Timeout);
+            self.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Timeout);
         }
         self.finish_transaction().await;
     }
@@ -248,8 +251,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     /// Tells a client whose next command cannot be found why the connection ends.
     fn refuse(&mut self, error: RespError) {
         let fault = match error {
-            RespError::TooLong => Fault::TooLarge,
-            _ => Fault::Malformed,
+            RespError::TooLong => ListenerFault::TooLarge,
+            _ => ListenerFault::Malformed,
         };
         if let RespError::Control(_) = error {
             self.warn("binary");
@@ -261,14 +264,14 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     fn refuse_protocol(&mut self, protocol: &str) {
         self.warn(protocol);
         self.close(
-            Fault::Malformed,
+            ListenerFault::Malformed,
             &format!("this is {protocol}, and the port is for Redis clients"),
         );
     }
 
     /// Writes why the connection ends behind the replies that are due.
-    fn close(&mut self, fault: Fault, why: &str) {
-        self.node.counters().count_fault(Door::Redis, fault);
+    fn close(&mut self, fault: ListenerFault, why: &str) {
+        self.node.counters().count_fault(ListenerKind::Redis, fault);
         let out = self.behind.back_mut().unwrap_or(&mut self.output);
         RespWriter::new(out, self.session.version).error(&format!("ERR Protocol error: {why}"));
         self.is_closing = true;
@@ -277,7 +280,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     fn warn(&self, protocol: &str) {
         if let Some(held_back) = self.warnings.pass(self.node.clock().now_ns()) {
             tracing::warn!(
-                door = Door::Redis.as_str(),
+                target: LOG_TARGET,
+                door = ListenerKind::Redis.as_str(),
                 protocol,
                 held_back,
                 "connection closed: its client speaks another protocol; see who sends to this port"

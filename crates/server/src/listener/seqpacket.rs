@@ -16,8 +16,8 @@ use tokio::net::{UnixListener, UnixStream};
 use super::accept::serve_connections;
 use super::has_gone;
 use super::patience::Patience;
-use crate::door::{Door, Fault};
 use crate::frame::{HELD_FRAMES_MAX, LateReply};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 
@@ -26,12 +26,12 @@ const BURST: usize = 64;
 /// One byte more than the longest frame, so that a longer message shows.
 const MESSAGE_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
 
-const CALLER: Caller = Caller::known(Door::Seqpacket);
+const CALLER: Caller = Caller::known(ListenerKind::Seqpacket);
 
 /// Answers the messages of every connection until the shutdown closes and what was received is
 /// answered. The listener's socket is of the type seqpacket.
-pub async fn serve(listener: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
-    serve_connections(listener, Door::Seqpacket, node, shutdown, serve_connection).await;
+pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
+    serve_connections(socket, ListenerKind::Seqpacket, node, shutdown, serve_connection).await;
 }
 
 async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shutdown) {
@@ -52,7 +52,7 @@ async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shu
             }
             () = patience.patrol() => {
                 if patience.is_over(node.clock().now_ns()) {
-                    node.counters().count_fault(Door::Seqpacket, Fault::Timeout);
+                    node.counters().count_fault(ListenerKind::Seqpacket, ListenerFault::Timeout);
                     return;
                 }
             }
@@ -255,7 +255,7 @@ mod tests {
         send(&client, b"GET / HTTP/1.1").await;
         send(&client, &frame(9)).await;
         assert_eq!(id_of(receive(&client).await), 9);
-        assert_eq!(node.counters().faults(Door::Seqpacket, Fault::Malformed), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Seqpacket, ListenerFault::Malformed), 1);
     }
 
     #[tokio::test]
@@ -292,7 +292,7 @@ mod tests {
         for id in 0..sent {
             assert_eq!(id_of(receive(&client).await), id);
         }
-        assert_eq!(node.counters().frames(Door::Seqpacket), sent);
+        assert_eq!(node.counters().frames(ListenerKind::Seqpacket), sent);
     }
 
     /// Six checks of one key: five are the node's share, the sixth is held.
@@ -334,7 +334,7 @@ mod tests {
         assert_eq!(id_of(receive(&client).await), 2);
         drop(client);
         task.await.expect("no panic");
-        assert_eq!(node.counters().faults(Door::Seqpacket, Fault::Gone), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Seqpacket, ListenerFault::Gone), 1);
         assert_eq!(node.limiter().counts().rules[0].units, 6);
     }
 }

@@ -13,14 +13,14 @@ use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridd
 use serde::Serialize;
 
 use super::answer::DecisionJson;
-use super::problem::Problem;
-use super::question::{
+use super::check::{
     Object, Pairs, Question, QuestionError, Questions, Whole, key_of, parse_body, parse_json,
     to_base64,
 };
+use super::problem::Problem;
 use super::routes::{self, Caller};
 use crate::config::{Exception, exception_in_words};
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 
 /// What a token is shown as.
@@ -58,7 +58,7 @@ pub(super) async fn admit(
     if token.is_some_and(|token| node.is_admin_token(token)) {
         return next.run(request).await;
     }
-    node.counters().count_fault(Door::Http, Fault::Forbidden);
+    node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
     if !node.has_admin_token() {
         return Problem::new(
             StatusCode::FORBIDDEN,

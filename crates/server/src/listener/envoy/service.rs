@@ -9,7 +9,7 @@ use tonic::Status;
 use super::answer::{Told, response};
 use super::mapping::Meant;
 use super::messages::{Descriptor, RateLimitRequest, RateLimitResponse};
-use crate::door::Door;
+use crate::labels::ListenerKind;
 use crate::node::{Asked, DEFAULT_MAX_WAIT, Node, Undecided};
 
 /// Most descriptors of one call. Envoy sends one for each of the actions of a route.
@@ -57,7 +57,7 @@ pub(super) async fn should_rate_limit(
     call: RateLimitRequest,
     patience: Option<Duration>,
 ) -> Result<RateLimitResponse, Status> {
-    let is_sampled = node.counters().count_frame(Door::Envoy);
+    let is_sampled = node.counters().count_frame(ListenerKind::Envoy);
     let started_ns = node.clock().now_ns();
     let questions = questions(&node, &call)?;
     let max_wait = patience.map_or(DEFAULT_MAX_WAIT, |patience| DEFAULT_MAX_WAIT.min(patience / 2));
@@ -65,7 +65,7 @@ pub(super) async fn should_rate_limit(
     let response = response(&told);
     if is_sampled {
         let took_ns = node.clock().now_ns().saturating_sub(started_ns);
-        node.counters().record_duration(Door::Envoy, took_ns);
+        node.counters().record_duration(ListenerKind::Envoy, took_ns);
     }
     Ok(response)
 }
@@ -102,18 +102,18 @@ async fn told<'n>(
     let now_ns = node.clock().now_ns();
     let mut decided = match checks.as_slice() {
         // One alone may wait until peers know of it.
-        [check] => match node.ask(now_ns, check, Door::Envoy, Some(max_wait))? {
+        [check] => match node.ask(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
             Asked::Decided(decision) => vec![decision],
             Asked::Held(held) => vec![held.await],
         },
-        checks => node.ask_together(now_ns, checks, Door::Envoy)?,
+        checks => node.ask_together(now_ns, checks, ListenerKind::Envoy)?,
     }
     .into_iter();
     let mut told = Vec::with_capacity(requests.len());
     for request in &requests {
         let decision = match request.op {
             Op::Check => decided.next(),
-            _ => match node.ask(now_ns, request, Door::Envoy, Some(Duration::ZERO))? {
+            _ => match node.ask(now_ns, request, ListenerKind::Envoy, Some(Duration::ZERO))? {
                 Asked::Decided(decision) => Some(decision),
                 Asked::Held(held) => Some(held.await),
             },

@@ -3,13 +3,13 @@
 //! It bounds what a connection may cost: time for a header and a body, bytes of both.
 
 mod answer;
+pub mod check;
 pub mod cluster_status;
 mod dialect;
 mod forwarded;
 mod headers;
 mod operations;
 mod problem;
-pub mod question;
 mod routes;
 pub mod status;
 pub mod why;
@@ -26,9 +26,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use dialect::{Dialect, Dialects, Spoken};
 pub use forwarded::{Forwarded, parse_forwarded};
 
-use super::accept::{Listener, serve_connections};
+use super::accept::{Accept, serve_connections};
 use super::write_limit::{WriteLimit, is_stalled};
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 use routes::Caller;
@@ -42,9 +42,9 @@ const HEADER_TIME: Duration = Duration::from_secs(30);
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
 /// Serves every connection until the shutdown closes and what was received is answered.
-pub(super) async fn serve<L>(listener: L, node: Arc<Node>, shutdown: Shutdown)
+pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
 where
-    L: Listener,
+    L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     // Two, made once: what a caller may do is known when it connects, and costs no request anything.
@@ -52,7 +52,7 @@ where
         let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
         routes::router(Arc::clone(&node), caller).layer(require_host)
     });
-    serve_connections(listener, Door::Http, node, shutdown, |io, node, shutdown| {
+    serve_connections(socket, ListenerKind::Http, node, shutdown, |io, node, shutdown| {
         let router = match caller_of::<L>(&io) {
             Caller::Operator => &for_operators,
             Caller::Anybody => &for_anybody,
@@ -62,7 +62,7 @@ where
     .await;
 }
 
-fn caller_of<L: Listener>(connection: &L::Connection) -> Caller {
+fn caller_of<L: Accept>(connection: &L::Connection) -> Caller {
     match L::user_of(connection) {
         Some(user) if user == 0 || user == rustix::process::geteuid().as_raw() => Caller::Operator,
         _ => Caller::Anybody,
@@ -96,17 +96,17 @@ async fn serve_connection(
     };
     if let Err(error) = ended {
         let fault = if error.is_timeout() || is_stalled(&error) {
-            Fault::Timeout
+            ListenerFault::Timeout
         } else if error.is_parse_too_large() {
-            Fault::TooLarge
+            ListenerFault::TooLarge
         } else if error.is_parse() {
-            Fault::Malformed
+            ListenerFault::Malformed
         } else {
             // The client went away in the middle, which is its right.
             return;
         };
-        node.counters().count_fault(Door::Http, fault);
-        if fault != Fault::Timeout {
+        node.counters().count_fault(ListenerKind::Http, fault);
+        if fault != ListenerFault::Timeout {
             routes::warn_of_refusal(&node, &error);
         }
     }

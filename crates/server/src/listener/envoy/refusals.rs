@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
+
+/// Operators filter the log by this name, so it does not follow the module path.
+const LOG_TARGET: &str = "rlnode::endpoint::envoy::refusals";
 
 /// Where the connections of one socket report refusals.
 #[derive(Clone)]
@@ -19,11 +22,12 @@ impl Refusals {
     }
 
     /// Counts a refusal, and logs one a minute at most.
-    pub(super) fn note(&self, fault: Fault, reason: &str) {
-        self.node.counters().count_fault(Door::Envoy, fault);
+    pub(super) fn note(&self, fault: ListenerFault, reason: &str) {
+        self.node.counters().count_fault(ListenerKind::Envoy, fault);
         if let Some(held_back) = self.throttle.pass(self.node.clock().now_ns()) {
             tracing::warn!(
-                door = Door::Envoy.as_str(),
+                target: LOG_TARGET,
+                door = ListenerKind::Envoy.as_str(),
                 kind = fault.as_str(),
                 reason,
                 held_back,

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, UdpSocket, UnixListener, UnixStream};
 
-use crate::door::Door;
+use crate::labels::ListenerKind;
 use crate::node::Node;
 use crate::shutdown::Shutdown;
 
@@ -28,7 +28,7 @@ pub const CONNECTIONS_MAX: usize = 16_384;
 
 /// A bound socket and the door that it is for.
 #[derive(Debug)]
-pub enum Endpoint {
+pub enum Listener {
     /// Frames over UDP.
     Udp {
         /// The socket.
@@ -54,16 +54,16 @@ pub enum Endpoint {
     EnvoyUnix(UnixListener),
 }
 
-impl Endpoint {
+impl Listener {
     /// The door that its questions are counted at.
-    pub fn door(&self) -> Door {
+    pub fn listener(&self) -> ListenerKind {
         match self {
-            Self::Udp { .. } => Door::Udp,
-            Self::Stream(_) => Door::Stream,
-            Self::Seqpacket(_) => Door::Seqpacket,
-            Self::Http(_) | Self::HttpUnix(_) => Door::Http,
-            Self::Redis(_) | Self::RedisUnix(_) => Door::Redis,
-            Self::Envoy(_) | Self::EnvoyUnix(_) => Door::Envoy,
+            Self::Udp { .. } => ListenerKind::Udp,
+            Self::Stream(_) => ListenerKind::Stream,
+            Self::Seqpacket(_) => ListenerKind::Seqpacket,
+            Self::Http(_) | Self::HttpUnix(_) => ListenerKind::Http,
+            Self::Redis(_) | Self::RedisUnix(_) => ListenerKind::Redis,
+            Self::Envoy(_) | Self::EnvoyUnix(_) => ListenerKind::Envoy,
         }
     }
 
@@ -73,14 +73,14 @@ impl Endpoint {
             Self::Udp { socket, is_exposed } => {
                 udp::serve(socket, is_exposed, node, shutdown).await;
             }
-            Self::Stream(listener) => stream::serve(listener, node, shutdown).await,
-            Self::Seqpacket(listener) => seqpacket::serve(listener, node, shutdown).await,
-            Self::Http(listener) => http::serve(listener, node, shutdown).await,
-            Self::HttpUnix(listener) => http::serve(listener, node, shutdown).await,
-            Self::Redis(listener) => redis::serve(listener, node, shutdown).await,
-            Self::RedisUnix(listener) => redis::serve(listener, node, shutdown).await,
-            Self::Envoy(listener) => envoy::serve(listener, node, shutdown).await,
-            Self::EnvoyUnix(listener) => envoy::serve(listener, node, shutdown).await,
+            Self::Stream(socket) => stream::serve(socket, node, shutdown).await,
+            Self::Seqpacket(socket) => seqpacket::serve(socket, node, shutdown).await,
+            Self::Http(socket) => http::serve(socket, node, shutdown).await,
+            Self::HttpUnix(socket) => http::serve(socket, node, shutdown).await,
+            Self::Redis(socket) => redis::serve(socket, node, shutdown).await,
+            Self::RedisUnix(socket) => redis::serve(socket, node, shutdown).await,
+            Self::Envoy(socket) => envoy::serve(socket, node, shutdown).await,
+            Self::EnvoyUnix(socket) => envoy::serve(socket, node, shutdown).await,
         }
     }
 }

@@ -5,7 +5,7 @@ use wire::resp::{RespVersion, RespWriter};
 
 use super::{Call, Refusal, Reply, is_word, unsigned};
 use crate::config::{Exception, parse_time};
-use crate::endpoint::http::question::Question;
+use crate::listener::http::check::Question;
 
 /// The arguments of `RL.RESET`.
 pub(super) const RESET_USAGE: &str = "<key> <endpoint> [ATTR <name> <value>]... [LIMIT <name>]";

@@ -2,7 +2,7 @@
 
 use super::super::session::NAME_BYTES_MAX;
 use super::{After, Call, Reply, is_v3, is_word};
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use wire::resp::RespVersion;
 
 /// What the node says that it is: clients choose what they send by the number.
@@ -74,7 +74,7 @@ fn authenticate(call: &mut Call<'_, '_>, token: &[u8]) -> Result<(), &'static st
         );
     }
     if !call.node.is_admin_token(token) {
-        call.node.counters().count_fault(Door::Redis, Fault::Forbidden);
+        call.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Forbidden);
         return Err("WRONGPASS invalid username-password pair: it is not the token of [admin]");
     }
     call.session.is_operator = true;

@@ -32,9 +32,9 @@ use tonic::server::{Grpc, ServerStreamingService, UnaryService};
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
-use super::accept::{Listener, serve_connections};
+use super::accept::{Accept, serve_connections};
 use super::write_limit::{WriteLimit, is_stalled};
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongCalls};
@@ -60,13 +60,13 @@ const SILENCE_TIME: Duration = Duration::from_secs(60);
 const ALIVE_TIME: Duration = Duration::from_secs(20);
 
 /// Serves every connection until the shutdown closes and what was received is answered.
-pub(super) async fn serve<L>(listener: L, node: Arc<Node>, shutdown: Shutdown)
+pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
 where
-    L: Listener,
+    L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     let refusals = Refusals::new(Arc::clone(&node));
-    serve_connections(listener, Door::Envoy, node, shutdown, |io, node, shutdown| {
+    serve_connections(socket, ListenerKind::Envoy, node, shutdown, |io, node, shutdown| {
         serve_connection(io, node, refusals.clone(), shutdown)
     })
     .await;
@@ -105,7 +105,7 @@ async fn serve_connection(
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = calls.idle() => {
-            node.counters().count_fault(Door::Envoy, Fault::Timeout);
+            node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
             connection.as_mut().graceful_shutdown();
             // Only an answer to the farewell is awaited now: it does not matter how that ends.
             let _ = connection.await;
@@ -124,7 +124,7 @@ async fn serve_connection(
     };
     // What the library refuses is counted where it says so; else the client went away, which is its right.
     if ended.is_err_and(|error| error.is_timeout() || is_stalled(&error)) {
-        node.counters().count_fault(Door::Envoy, Fault::Timeout);
+        node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
     }
 }
 
@@ -141,7 +141,10 @@ async fn answer(
         "/grpc.health.v1.Health/Check" => Method::Check,
         "/grpc.health.v1.Health/Watch" => Method::Watch,
         _ => {
-            refusals.note(Fault::Malformed, "there is no such method; only version 3 is served");
+            refusals.note(
+                ListenerFault::Malformed,
+                "there is no such method; only version 3 is served",
+            );
             return Status::new(Code::Unimplemented, "there is no such method").into_http();
         }
     };
@@ -160,11 +163,11 @@ async fn answer(
         }
     };
     let Ok(response) = tokio::time::timeout(MESSAGE_TIME, answered).await else {
-        refusals.note(Fault::Timeout, "the message was not complete in time");
+        refusals.note(ListenerFault::Timeout, "the message was not complete in time");
         return Status::deadline_exceeded("the message was not complete in time").into_http();
     };
     if let Some(status) = Status::from_header_map(response.headers()).filter(is_refusal) {
-        refusals.note(Fault::Malformed, status.message());
+        refusals.note(ListenerFault::Malformed, status.message());
     }
     response
 }

@@ -11,8 +11,8 @@ use tokio::net::{UnixListener, UnixStream};
 use super::accept::serve_connections;
 use super::has_gone;
 use super::patience::Patience;
-use crate::door::{Door, Fault};
 use crate::frame::{HELD_FRAMES_MAX, LateReply};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 
@@ -22,12 +22,12 @@ const READ_BYTES: usize = 16 * 1024;
 /// With one more answer on top this bounds what a client that does not read can make the node hold.
 const WRITE_BYTES: usize = 64 * 1024;
 
-const CALLER: Caller = Caller::known(Door::Stream);
+const CALLER: Caller = Caller::known(ListenerKind::Stream);
 
 /// Answers the frames of every connection until the shutdown closes and what was received is
 /// answered.
-pub async fn serve(listener: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
-    serve_connections(listener, Door::Stream, node, shutdown, serve_connection).await;
+pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
+    serve_connections(socket, ListenerKind::Stream, node, shutdown, serve_connection).await;
 }
 
 async fn serve_connection(stream: UnixStream, node: Arc<Node>, shutdown: Shutdown) {
@@ -83,7 +83,7 @@ impl<'n> Connection<'n> {
             () = shutdown.reached(Phase::Closing) => self.finish().await,
         };
         if matches!(ended, End::Timeout) {
-            self.node.counters().count_fault(Door::Stream, Fault::Timeout);
+            self.node.counters().count_fault(ListenerKind::Stream, ListenerFault::Timeout);
         }
     }
 
@@ -344,7 +344,7 @@ mod tests {
             }
             assert_eq!(told(&read_frame(&mut served.client).await).0, id);
         }
-        assert_eq!(served.node.counters().frames(Door::Stream), 2);
+        assert_eq!(served.node.counters().frames(ListenerKind::Stream), 2);
     }
 
     #[tokio::test]
@@ -377,7 +377,10 @@ mod tests {
         ));
         assert_eq!(served.client.read(&mut [0]).await.ok(), Some(0));
         served.task.await.expect("no panic");
-        assert_eq!(served.node.counters().faults(Door::Stream, Fault::Malformed), 1);
+        assert_eq!(
+            served.node.counters().faults(ListenerKind::Stream, ListenerFault::Malformed),
+            1
+        );
     }
 
     #[tokio::test]
@@ -429,7 +432,7 @@ mod tests {
         for _ in 0..whole {
             told(&read_frame(&mut served.client).await);
         }
-        assert_eq!(served.node.counters().frames(Door::Stream), whole);
+        assert_eq!(served.node.counters().frames(ListenerKind::Stream), whole);
     }
 
     /// Six checks of one key: five are the node's share, the sixth is held.
@@ -474,7 +477,7 @@ mod tests {
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
         drop(served.client);
         served.task.await.expect("no panic");
-        assert_eq!(node.counters().faults(Door::Stream, Fault::Gone), 1);
+        assert_eq!(node.counters().faults(ListenerKind::Stream, ListenerFault::Gone), 1);
         assert_eq!(node.limiter().counts().rules[0].units, 6);
     }
 
@@ -491,7 +494,7 @@ mod tests {
         for _ in 0..1_000 {
             tokio::task::yield_now().await;
         }
-        let taken = usize::try_from(node.counters().frames(Door::Stream)).expect("few");
+        let taken = usize::try_from(node.counters().frames(ListenerKind::Stream)).expect("few");
         assert_eq!(taken, HELD_FRAMES_MAX);
         peer.acknowledge();
         let mut ids = Vec::new();

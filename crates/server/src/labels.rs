@@ -4,7 +4,7 @@
 
 /// A way to ask the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum ListenerKind {
     /// One frame per datagram.
     Udp,
     /// Frames one after the other on a unix stream socket.
@@ -19,7 +19,7 @@ pub enum Door {
     Envoy,
 }
 
-impl Door {
+impl ListenerKind {
     /// Every door; the index of a door is its number.
     pub const ALL: [Self; 6] =
         [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy];
@@ -39,16 +39,16 @@ impl Door {
 
 /// Where a door is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DoorAddress {
+pub struct ListenerAddress {
     /// The door.
-    pub door: Door,
+    pub listener: ListenerKind,
     /// Address or path.
     pub address: String,
 }
 
 /// How one check ended. Every check that a door hands on has exactly one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CheckOutcome {
     /// A check that may go on.
     Allowed,
     /// A check that may not.
@@ -63,7 +63,7 @@ pub enum Outcome {
     Error,
 }
 
-impl Outcome {
+impl CheckOutcome {
     /// Every outcome; the index of an outcome is its number.
     pub const ALL: [Self; 6] =
         [Self::Allowed, Self::Denied, Self::Peek, Self::Debit, Self::Refund, Self::Error];
@@ -83,7 +83,7 @@ impl Outcome {
 
 /// What went wrong at a door. None of these charges anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum ListenerFault {
     /// Bytes that are not a frame or not a question.
     Malformed,
     /// A frame of another version.
@@ -119,7 +119,7 @@ pub enum Fault {
     Timeout,
 }
 
-impl Fault {
+impl ListenerFault {
     /// Every fault; the index of a fault is its number.
     pub const ALL: [Self; 16] = [
         Self::Malformed,
@@ -169,8 +169,8 @@ mod tests {
 
     #[test]
     fn the_index_of_each_word_is_its_number() {
-        assert!(Door::ALL.iter().enumerate().all(|(i, door)| *door as usize == i));
-        assert!(Outcome::ALL.iter().enumerate().all(|(i, outcome)| *outcome as usize == i));
-        assert!(Fault::ALL.iter().enumerate().all(|(i, fault)| *fault as usize == i));
+        assert!(ListenerKind::ALL.iter().enumerate().all(|(i, listener)| *listener as usize == i));
+        assert!(CheckOutcome::ALL.iter().enumerate().all(|(i, outcome)| *outcome as usize == i));
+        assert!(ListenerFault::ALL.iter().enumerate().all(|(i, fault)| *fault as usize == i));
     }
 }

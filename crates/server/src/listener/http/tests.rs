@@ -8,8 +8,8 @@ use axum::http::{HeaderMap, HeaderName, Request, header};
 use serde_json::Value;
 use tower::ServiceExt;
 
-use super::{parse_forwarded, question, routes};
-use crate::door::{Door, Fault, Outcome};
+use super::{check, parse_forwarded, routes};
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::scripted::Scripted;
 
@@ -95,7 +95,7 @@ async fn get(node: &Arc<Node>, path: &str) -> (HeaderMap, Value) {
 
 #[test]
 fn every_field_of_a_question_is_documented_and_no_other() {
-    let error = question::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
+    let error = check::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
     let (_, taken) = error.split_once("expected one of ").expect("the fields that there are");
     assert_eq!(documented("### The question"), quoted(taken));
 }
@@ -186,7 +186,9 @@ async fn every_field_of_why_is_documented_and_no_other() {
 fn every_word_of_an_answer_is_documented() {
     let words = limiter::Reason::ALL.map(limiter::Reason::as_str).into_iter();
     let words = words.chain(limiter::Freshness::ALL.map(limiter::Freshness::as_str));
-    let words = words.chain(Door::ALL.map(Door::as_str)).chain(Outcome::ALL.map(Outcome::as_str));
+    let words = words
+        .chain(ListenerKind::ALL.map(ListenerKind::as_str))
+        .chain(CheckOutcome::ALL.map(CheckOutcome::as_str));
     for word in words {
         assert!(MANUAL.contains(&format!("`{word}`")), "{word}");
     }
@@ -202,6 +204,6 @@ fn every_kind_that_an_answer_is_counted_under_exists() {
         .flat_map(quoted)
         .collect();
     assert!(kinds.contains("malformed"), "{kinds:?}");
-    let known: BTreeSet<String> = Fault::ALL.map(|fault| fault.as_str().to_owned()).into();
+    let known: BTreeSet<String> = ListenerFault::ALL.map(|fault| fault.as_str().to_owned()).into();
     assert!(kinds.is_subset(&known), "{kinds:?}");
 }

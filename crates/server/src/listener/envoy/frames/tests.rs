@@ -13,9 +13,9 @@ use super::fields::tests::{Form, authority};
 use super::head::{self, Head};
 use super::received::{NoPreface, PREFACE, Received};
 use super::*;
-use crate::door::Door;
-use crate::endpoint::envoy::messages::{Descriptor, Entry, HealthCheckRequest, RateLimitRequest};
-use crate::endpoint::envoy::serve_connection;
+use crate::labels::ListenerKind;
+use crate::listener::envoy::messages::{Descriptor, Entry, HealthCheckRequest, RateLimitRequest};
+use crate::listener::envoy::serve_connection;
 use crate::node::Node;
 use crate::shutdown::Stop;
 
@@ -143,8 +143,8 @@ impl Client {
         }
     }
 
-    fn faults(&self, fault: Fault) -> u64 {
-        self.node.counters().faults(Door::Envoy, fault)
+    fn faults(&self, fault: ListenerFault) -> u64 {
+        self.node.counters().faults(ListenerKind::Envoy, fault)
     }
 
     /// Waits until the listener closes the connection, and how long that took.
@@ -174,7 +174,7 @@ async fn calls_with_any_name_of_a_cluster_are_answered() {
             assert!(client.ask(3, b"\xbe").await);
             assert!(client.ask(5, &authority(name, Form::Secret, is_huffman)).await);
             assert!(client.ask(7, &authority(name, Form::Spelled, is_huffman)).await);
-            assert_eq!(client.faults(Fault::Malformed), 0);
+            assert_eq!(client.faults(ListenerFault::Malformed), 0);
         }
     }
 }
@@ -201,16 +201,16 @@ async fn a_call_that_the_library_refuses_is_counted() {
     // An empty name, then a header that HTTP/2 forbids, then headers that are too long.
     assert!(!client.ask(1, b"\x01\x00").await);
     assert!(!client.ask(3, b"\x00\x0aconnection\x01x").await);
-    assert_eq!(client.faults(Fault::Malformed), 2);
+    assert_eq!(client.faults(ListenerFault::Malformed), 2);
     let long = fields(ASK, &authority(&vec![b'a'; 80 * 1024], Form::Forgotten, true));
     client.send(&list(5, &long)).await;
     let (head, _) = client.next(head::RST_STREAM).await.expect("the call is refused");
-    assert_eq!((head.stream[3], client.faults(Fault::Malformed)), (5, 3));
+    assert_eq!((head.stream[3], client.faults(ListenerFault::Malformed)), (5, 3));
     assert!(client.ask(7, &authority(b"a|b", Form::Remembered, true)).await, "it goes on");
     // Fields that cannot be read end the connection.
     client.send(&frame(head::HEADERS, head::END_HEADERS, 9, b"\x80")).await;
     client.closed().await;
-    assert_eq!(client.faults(Fault::Malformed), 4);
+    assert_eq!(client.faults(ListenerFault::Malformed), 4);
 }
 
 /// With tracing Envoy sends the header `tracestate` of its client, which may be as long as all that Envoy takes.
@@ -222,7 +222,7 @@ async fn a_call_with_a_long_header_is_answered() {
         let header = [&fields(ASK, b"")[..], b"\x00\x0atracestate", value].concat();
         assert!(client.ask_with(stream, &header).await, "Huffman: {is_huffman}");
     }
-    assert_eq!(client.faults(Fault::Malformed), 0);
+    assert_eq!(client.faults(ListenerFault::Malformed), 0);
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn a_list_of_fields_that_does_not_end_ends_the_connection() {
     client.send(&frames[..frames.len() - 1]).await;
     client.next(head::GOAWAY).await.expect("a farewell");
     client.closed().await;
-    assert_eq!(client.faults(Fault::Malformed), 1);
+    assert_eq!(client.faults(ListenerFault::Malformed), 1);
 }
 
 #[tokio::test]
@@ -246,7 +246,7 @@ async fn more_calls_at_a_time_than_allowed_are_counted() {
         client.send(&call).await;
     }
     client.next(head::RST_STREAM).await.expect("the last is refused");
-    assert_eq!(client.faults(Fault::TooManyChecks), 1);
+    assert_eq!(client.faults(ListenerFault::TooManyChecks), 1);
 }
 
 #[tokio::test]
@@ -259,7 +259,7 @@ async fn other_protocols_are_counted_once() {
         client.io.shutdown().await.expect("open");
         client.closed().await;
         let is_beginning = PREFACE.starts_with(bytes);
-        assert_eq!(client.faults(Fault::Malformed), u64::from(!is_beginning), "{bytes:?}");
+        assert_eq!(client.faults(ListenerFault::Malformed), u64::from(!is_beginning), "{bytes:?}");
     }
 }
 
@@ -283,7 +283,7 @@ async fn a_client_that_does_not_finish_is_given_up() {
         client.send(sent).await;
         assert_eq!(client.closed().await.as_secs(), FRAME_TIME.as_secs(), "{sent:02x?}");
         // The message of a call has the same time.
-        assert!((1..=2).contains(&client.faults(Fault::Timeout)), "{sent:02x?}");
+        assert!((1..=2).contains(&client.faults(ListenerFault::Timeout)), "{sent:02x?}");
     }
 }
 
@@ -297,7 +297,7 @@ async fn single_bytes_do_not_prolong_a_frame() {
         sleep(Duration::from_secs(1)).await;
     }
     assert!(now() - start <= FRAME_TIME + Duration::from_secs(1));
-    assert_eq!(client.faults(Fault::Timeout), 1);
+    assert_eq!(client.faults(ListenerFault::Timeout), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -308,7 +308,7 @@ async fn a_message_that_does_not_end_is_given_up() {
     let start = now();
     client.next(head::HEADERS).await.expect("a refusal");
     assert_eq!((now() - start).as_secs(), 30);
-    assert_eq!(client.faults(Fault::Timeout), 1);
+    assert_eq!(client.faults(ListenerFault::Timeout), 1);
     assert!(client.ask(3, b"").await, "the connection goes on");
 }
 
@@ -324,7 +324,10 @@ async fn an_idle_connection_is_closed_in_order() {
     // A call that was sent before the client knew has its answer.
     assert!(client.ask(3, b"").await);
     client.closed().await;
-    assert_eq!((client.faults(Fault::Timeout), client.faults(Fault::Malformed)), (1, 0));
+    assert_eq!(
+        (client.faults(ListenerFault::Timeout), client.faults(ListenerFault::Malformed)),
+        (1, 0)
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use axum::http::{HeaderMap, StatusCode};
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op};
 
-use super::question::{MAX_WAIT_MS_MAX, Question, QuestionError, key_of, too_many};
-use crate::endpoint::envoy::mapping::EMPTY_KEY;
+use super::check::{MAX_WAIT_MS_MAX, Question, QuestionError, key_of, too_many};
+use crate::listener::envoy::mapping::EMPTY_KEY;
 
 const METHOD: &str = "x-forwarded-method";
 const URI: &str = "x-forwarded-uri";

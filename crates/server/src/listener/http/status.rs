@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster_status::ClusterStatus;
 use crate::audit::Audit;
-use crate::door::{Door, Fault, Outcome};
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::Node;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -42,7 +42,8 @@ pub struct Status {
     /// Each limit and override, in the order of the file.
     pub limits: Vec<LimitStatus>,
     /// Each door.
-    pub doors: Vec<DoorStatus>,
+    #[serde(rename = "doors")]
+    pub listeners: Vec<ListenerStatus>,
 }
 
 /// The tables.
@@ -181,9 +182,10 @@ impl LimitStatus {
 
 /// What one door did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DoorStatus {
+pub struct ListenerStatus {
     /// The word for the door.
-    pub door: String,
+    #[serde(rename = "door")]
+    pub listener: String,
     /// Its addresses and paths; none if it is closed.
     pub addresses: Vec<String>,
     /// Frames, or HTTP questions.
@@ -225,26 +227,26 @@ impl Status {
             cluster: member.as_ref().map(ClusterStatus::new),
             audit: node.audit().map(AuditStatus::new),
             limits: rules.map(|(rule, counts)| LimitStatus::new(rule.name(), counts)).collect(),
-            doors: Door::ALL.map(|door| door_status(node, door)).into(),
+            listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }
     }
 }
 
-fn door_status(node: &Node, door: Door) -> DoorStatus {
+fn listener_status(node: &Node, listener: ListenerKind) -> ListenerStatus {
     let counters = node.counters();
-    let addresses = node.addresses().iter().filter(|at| at.door == door);
-    let checks = Outcome::ALL
-        .map(|outcome| (Cow::Borrowed(outcome.as_str()), counters.checks(door, outcome)));
-    let errors = Fault::ALL
-        .map(|fault| (Cow::Borrowed(fault.as_str()), counters.faults(door, fault)))
+    let addresses = node.addresses().iter().filter(|at| at.listener == listener);
+    let checks = CheckOutcome::ALL
+        .map(|outcome| (Cow::Borrowed(outcome.as_str()), counters.checks(listener, outcome)));
+    let errors = ListenerFault::ALL
+        .map(|fault| (Cow::Borrowed(fault.as_str()), counters.faults(listener, fault)))
         .into_iter()
         .filter(|(_, count)| *count > 0);
-    DoorStatus {
-        door: door.as_str().to_owned(),
+    ListenerStatus {
+        listener: listener.as_str().to_owned(),
         addresses: addresses.map(|at| at.address.clone()).collect(),
-        frames: counters.frames(door),
+        frames: counters.frames(listener),
         checks: checks.into(),
         errors: errors.collect(),
-        connections: counters.connections_open(door),
+        connections: counters.connections_open(listener),
     }
 }

@@ -32,7 +32,7 @@ impl Served {
 
     /// Waits until the node has been asked `checks` times.
     async fn asked(&self, checks: u64) {
-        while self.node.counters().frames(Door::Redis) < checks {
+        while self.node.counters().frames(ListenerKind::Redis) < checks {
             tokio::task::yield_now().await;
         }
     }
@@ -95,7 +95,7 @@ async fn a_transaction_that_has_begun_is_done_whole_without_its_client() {
     served.send(&format!("MULTI\r\n{}", "RL.CHECK alice /\r\n".repeat(CHECKS))).await;
     let mut queued = vec![0; "+OK\r\n".len() + CHECKS * "+QUEUED\r\n".len()];
     served.client.read_exact(&mut queued).await.expect("replies");
-    assert_eq!(node.counters().frames(Door::Redis), 0);
+    assert_eq!(node.counters().frames(ListenerKind::Redis), 0);
     served.send("EXEC\r\nRL.CHECK alice /\r\n").await;
     drop(served.client);
     served.task.await.expect("no panic");

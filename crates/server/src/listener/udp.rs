@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::net::UdpSocket;
 
-use crate::door::{Door, Fault};
+use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 
@@ -33,7 +33,7 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 /// `is_exposed` says that the socket can be reached from beyond this host: senders can be forged,
 /// so no answer is longer than its question.
 pub async fn serve(socket: UdpSocket, is_exposed: bool, node: Arc<Node>, mut shutdown: Shutdown) {
-    let caller = Caller { is_forgeable: is_exposed, ..Caller::known(Door::Udp) };
+    let caller = Caller { is_forgeable: is_exposed, ..Caller::known(ListenerKind::Udp) };
     let late = FuturesUnordered::new();
     let mut service = Service { socket: &socket, node: &node, caller, late };
     tokio::select! {
@@ -79,7 +79,7 @@ impl Service<'_> {
                 Ok(Left::Nothing) => {}
                 Ok(Left::Maybe) => tokio::task::yield_now().await,
                 Err(_) => {
-                    self.node.counters().count_fault(Door::Udp, Fault::Receive);
+                    self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Receive);
                     tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
                 }
             }
@@ -121,7 +121,7 @@ impl Service<'_> {
     /// Sends, or drops and counts: a sender that cannot be reached must not hold up the others.
     fn send(&self, answer: &[u8], to: SocketAddr) {
         if self.socket.try_send_to(answer, to).is_err() {
-            self.node.counters().count_fault(Door::Udp, Fault::Send);
+            self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Send);
         }
     }
 }
@@ -139,7 +139,7 @@ mod tests {
     use wire::{RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
-    use crate::door::Outcome;
+    use crate::labels::CheckOutcome;
     use crate::scripted::{Scripted, patient_frame};
     use crate::shutdown::Stop;
 
@@ -181,7 +181,7 @@ mod tests {
         }
         client.send(&frame(3)).await.expect("room");
         assert_eq!(id_of_next(&client).await, 3);
-        assert_eq!(node.counters().faults(Door::Udp, Fault::Malformed), 5);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Malformed), 5);
     }
 
     #[tokio::test]
@@ -243,27 +243,27 @@ mod tests {
             assert_eq!(id_of_next(&client).await, id);
         }
         let counters = node.counters();
-        assert_eq!(counters.faults(Door::Udp, Fault::HoldLimit), 10);
-        assert_eq!(counters.checks(Door::Udp, Outcome::Denied), 10);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
+        assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 10);
         let all = 6 + LATE_FRAMES_MAX as u64 - 1 + 10;
         let decided = || {
-            let [allowed, denied] =
-                [Outcome::Allowed, Outcome::Denied].map(|it| counters.checks(Door::Udp, it));
+            let [allowed, denied] = [CheckOutcome::Allowed, CheckOutcome::Denied]
+                .map(|it| counters.checks(ListenerKind::Udp, it));
             allowed + denied
         };
         while decided() < all {
             peer.acknowledge();
             tokio::task::yield_now().await;
         }
-        assert_eq!(counters.faults(Door::Udp, Fault::HoldLimit), 10);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
         assert_eq!(node.limiter().counts().rules[0].units, 10);
         // There is room again: what would be denied at once waits, and passes.
         client.send(&patient_frame(7, "carol", 6)).await.expect("room");
-        while counters.checks(Door::Udp, Outcome::Allowed) < 16 {
+        while counters.checks(ListenerKind::Udp, CheckOutcome::Allowed) < 16 {
             peer.acknowledge();
             tokio::task::yield_now().await;
         }
-        assert_eq!(counters.faults(Door::Udp, Fault::HoldLimit), 10);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
     }
 
     #[tokio::test]
@@ -277,7 +277,7 @@ mod tests {
             late.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to) }));
         }
         late.push(Box::pin(std::future::pending()));
-        let caller = Caller::known(Door::Udp);
+        let caller = Caller::known(ListenerKind::Udp);
         let mut service = Service { socket: &socket, node: &node, caller, late };
         socket.writable().await.expect("a socket");
         service.send_ready();
@@ -286,7 +286,7 @@ mod tests {
         for _ in 0..BURST {
             client.recv(&mut datagram).await.expect("a reply");
         }
-        assert_eq!(node.counters().faults(Door::Udp, Fault::Send), 0);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Send), 0);
     }
 
     #[tokio::test]
