@@ -1,26 +1,26 @@
-//! The memory allocator of the daemon and of the benchmarks, with its settings.
+//! The memory allocator of the daemon and the benchmarks, with its settings.
 //!
-//! The limiter's tables grow by doubling and shrink when keys become idle. The system's allocator keeps
-//! the freed memory: after a flood had taken a node to 286 MiB, it still held 242 MiB when all keys were
-//! gone (`rlbench flood`). jemalloc gives the memory back, from a thread of its own, so no check pays for it.
+//! The limiter's tables grow by doubling and shrink when keys become idle. The system allocator
+//! keeps the freed memory: it retains 242 MiB of a 286 MiB peak after all keys are gone (`rlbench
+//! flood`). jemalloc releases it from a background thread, so no check pays for that.
 //!
-//! The settings are made here, at run time. Settings of the build would be missing in a program that is
-//! built from another folder, as `cargo install` does, and such a node exceeds its memory cap.
+//! This crate applies the settings at run time. A build from another folder, as with `cargo
+//! install`, would miss build-time settings, and that node would exceed its memory cap.
 
 use tikv_jemalloc_ctl::{Access, AsName, Result};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Milliseconds after which freed memory goes back to the system. A table that is outgrown is about as
-/// large as the one that replaces it: both count against the node's cap until this time is over.
+/// Milliseconds until freed memory returns to the system. An outgrown table is about as large as
+/// its replacement, and both count against the node's cap until then.
 const DECAY_MS: isize = 100;
 
-/// Applies the settings. Call it first in `main`, before other threads exist: the main thread has the one
-/// arena that exists by then, and later arenas take the defaults.
+/// Applies the settings. Call it first in `main`, before other threads start: only the main
+/// thread's arena exists then, and later arenas inherit the defaults.
 ///
 /// # Errors
-/// If the allocator refuses a setting. It works all the same, but holds freed memory for longer.
+/// The allocator rejects a setting. It still works, but keeps freed memory for longer.
 pub fn configure() -> Result<()> {
     for name in ["arenas.dirty_decay_ms\0", "arena.0.dirty_decay_ms\0"] {
         name.name().write(DECAY_MS)?;

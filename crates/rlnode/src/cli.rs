@@ -1,4 +1,4 @@
-//! The command line: one definition that gives parsing, help, completions and the man page.
+//! The command line. Parsing, help, completions and the man page derive from this definition.
 
 use std::io::{stderr, stdout};
 
@@ -23,7 +23,7 @@ use crate::command::validate::Validate;
 use crate::command::why::Why;
 use crate::exit::Exit;
 
-/// A rate limiter that every host runs. Without a command it runs the node.
+/// A clustered rate limiter that runs on every host. Without a command, it starts the node.
 #[derive(Debug, Parser)]
 #[command(
     name = "rlnode",
@@ -39,7 +39,7 @@ pub(crate) struct Cli {
     run: Option<Run>,
 }
 
-/// Every command; each is a file of `command`.
+/// The subcommands. Each has its own file in `command`.
 #[derive(Debug, Subcommand)]
 enum Command {
     Check(Check),
@@ -87,8 +87,8 @@ impl Cli {
     }
 }
 
-/// Runs what the process's command line says. A wrong one ends the process with
-/// [`Exit::Error`]'s code and says what is wrong.
+/// Parses and runs the command line. On a usage error, clap prints a message and exits with the
+/// code of [`Exit::Error`].
 pub(crate) fn main() -> Exit {
     let cli = Cli::parse();
     cli.run(&mut Output { out: &mut stdout(), err: &mut stderr() })

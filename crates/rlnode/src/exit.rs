@@ -5,11 +5,11 @@ use std::process::ExitCode;
 /// How a command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// It did what was asked; a check was allowed; a file is valid; the daemon stopped when told.
+    /// The command succeeded: a check was allowed, a file is valid, or the daemon stopped cleanly.
     Success,
     /// A check was denied, a file is not valid, or the daemon could not start.
     Refused,
-    /// The question could not be put or was not answered. Also what a wrong command line gives.
+    /// The request could not be sent or got no response, or the command line is invalid.
     Error,
 }
 

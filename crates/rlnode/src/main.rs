@@ -7,7 +7,7 @@ mod exit;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    // A refused setting only costs memory, and no log exists yet that could say so.
+    // A rejected setting only costs memory, and there is no log yet to report it to.
     let _ = allocator::configure();
     cli::main().into()
 }

@@ -1,4 +1,4 @@
-//! Who may operate the node from elsewhere: whoever has the token of the file's `[admin]`.
+//! The `[admin]` token, which authenticates remote operators.
 
 use std::fmt;
 use std::fs::File;
@@ -7,18 +7,18 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Shortest token, in bytes: 16 random letters are more than anybody can try.
+/// Minimum token length in bytes. 16 random letters are too many to guess.
 pub const TOKEN_BYTES_MIN: usize = 16;
-/// Longest token, in bytes.
+/// Maximum token length in bytes.
 pub const TOKEN_BYTES_MAX: usize = 256;
 
-/// Permissions that let others than the owner read.
+/// The read permission bits for group and others.
 const READ_BY_OTHERS: u32 = 0o044;
 
-/// The token that operators show.
+/// The token that operators must present.
 pub struct Admin {
     token: Vec<u8>,
-    /// Hashes what is compared, with secrets that never leave.
+    /// Randomly keyed hashers for the comparison. Their keys never leave the process.
     hashers: [RandomState; 2],
 }
 
@@ -29,11 +29,10 @@ impl fmt::Debug for Admin {
 }
 
 impl Admin {
-    /// Reads the token from `file`, which nobody but its owner and root may read. White space around it does
-    /// not count.
+    /// Reads the token from `file`, ignoring surrounding white space.
     ///
     /// # Errors
-    /// What is wrong with the file, and what to do.
+    /// The file cannot be read, users other than its owner may read it, or the token is invalid.
     pub fn load(file: &Path) -> Result<Self, AdminError> {
         let fail = |message: String| AdminError { file: file.to_owned(), message };
         let unreadable = |error: io::Error| fail(format!("cannot be read: {error}"));
@@ -44,6 +43,7 @@ impl Admin {
                 "may be read by others (mode 0o{mode:03o}); run `chmod 600` on it"
             )));
         }
+        // Two extra bytes fit a line ending, and reveal a token that is too long.
         let bound = u64::try_from(TOKEN_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(2);
         let mut bytes = Vec::new();
         opened.take(bound).read_to_end(&mut bytes).map_err(unreadable)?;
@@ -64,15 +64,15 @@ impl Admin {
         Self { token: token.to_vec(), hashers: [RandomState::new(), RandomState::new()] }
     }
 
-    /// Whether `token` is the one. How long it takes tells nothing of how much of it is right: what is
-    /// compared are keyed hashes.
+    /// Returns whether `token` matches. It compares keyed hashes, so the timing does not reveal how
+    /// much of the token is right.
     pub fn allows(&self, token: &[u8]) -> bool {
         let differs = |hasher: &RandomState| hasher.hash_one(token) ^ hasher.hash_one(&*self.token);
         self.hashers.iter().fold(0, |all, hasher| all | differs(hasher)) == 0
     }
 }
 
-/// Why there is no token.
+/// The token file could not be loaded.
 #[derive(Debug)]
 pub struct AdminError {
     file: PathBuf,

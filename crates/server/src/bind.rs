@@ -1,4 +1,4 @@
-//! Binding every socket that the file names: all of them, or none.
+//! Binds every configured socket, or none if one fails.
 
 use std::fmt;
 use std::fs::{self, DirBuilder};
@@ -16,13 +16,12 @@ use crate::labels::{ListenerAddress, ListenerKind};
 use crate::listener::Listener;
 use crate::socket_file::{Access, BACKLOG, PathLock, SocketFile, SocketFileError};
 
-/// Receive buffer asked of the system for each UDP socket: room for a burst of thousands of small
-/// frames while every thread is busy. The system may grant less (`net.core.rmem_max`).
+/// The receive buffer requested for each UDP socket. It absorbs a burst of thousands of small
+/// frames while every thread is busy. The kernel may grant less (`net.core.rmem_max`).
 const UDP_RECEIVE_BYTES: usize = 4 << 20;
-/// Where group names are looked up.
 const GROUP_FILE: &str = "/etc/group";
 
-/// Everything bound, not yet served. Dropping it closes the sockets and removes their files.
+/// The bound sockets, not yet served. Dropping this closes them and removes their files.
 #[derive(Debug, Default)]
 pub struct Bound {
     /// The sockets; a UDP address has one for each worker.
@@ -34,10 +33,10 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Binds what `listen` says, with `workers` sockets for each UDP address.
+    /// Binds the addresses in `listen`, with `workers` sockets for each UDP address.
     ///
     /// # Errors
-    /// The first address that cannot be bound; what was bound before is closed and removed again.
+    /// An address cannot be bound. The sockets bound before it are closed and their files removed.
     pub fn bind(listen: &Listen, workers: usize) -> Result<Self, BindError> {
         let mut bound = Self::default();
         for address in &listen.udp {
@@ -56,8 +55,8 @@ impl Bound {
 
     fn bind_udp(&mut self, address: SocketAddr, workers: usize) -> io::Result<()> {
         let first = udp_socket(address)?;
-        // Bound without it, so that the port of another process is not shared by mistake; set
-        // afterwards, so that the sockets of the other workers may join.
+        // Bind without `SO_REUSEPORT`, so that the node cannot share another process's port by
+        // mistake. Set it afterwards, so that the sockets of the other workers can join.
         first.bind(&address.into())?;
         first.set_reuse_port(true)?;
         let bound_at = first.local_addr()?.as_socket().unwrap_or(address);
@@ -98,7 +97,7 @@ impl Bound {
         }
         let group_id = unix.group.as_deref().map(group_id).transpose()?;
         let access = Access { mode: unix.mode, group_id };
-        // One lock for all of them: of two processes that start at once, one gets all of them.
+        // One lock covers all unix sockets, so two starting processes cannot each get some.
         let lock = PathLock::take(&unix.path)?;
         let mut bind = |path: &Path, listener, kind| {
             let (socket, file) = SocketFile::bind(path, kind, access, &lock)?;
@@ -135,12 +134,12 @@ impl Bound {
     }
 }
 
-/// A listening socket, and the address that it got.
+/// Returns a listening socket and its actual address.
 fn tcp_listener(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
-    // Only lets a restart bind while connections of the last run linger; two that listen still
-    // collide.
+    // `SO_REUSEADDR` lets a restarted node bind while old connections linger. Two live listeners
+    // still conflict.
     socket.set_reuse_address(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
@@ -156,7 +155,7 @@ fn udp_socket(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Makes `folder` with permissions 0700 if it is not there, and refuses one that others can enter.
+/// Creates `folder` with mode 0700 if it is missing. Fails if other users can enter it.
 fn make_private(folder: &Path) -> Result<(), BindError> {
     let fail = |error| BindError::Folder { folder: folder.to_owned(), error };
     match DirBuilder::new().mode(0o700).create(folder) {
@@ -171,7 +170,7 @@ fn make_private(folder: &Path) -> Result<(), BindError> {
     }
 }
 
-/// Number of the group `name`: itself if it is one, else what [`GROUP_FILE`] says.
+/// Parses `name` as a group id, or else looks it up in [`GROUP_FILE`].
 fn group_id(name: &str) -> Result<u32, BindError> {
     let fail = || BindError::Group(name.to_owned());
     if let Ok(id) = name.parse() {
@@ -188,27 +187,27 @@ fn group_id_in(groups: &str, name: &str) -> Option<u32> {
     })
 }
 
-/// Why the node does not listen. Nothing is bound.
+/// The node cannot listen. No socket stays bound.
 #[derive(Debug)]
 pub enum BindError {
     /// A port cannot be bound.
     Port {
         /// UDP or TCP.
         transport: Transport,
-        /// The address as the file gives it.
+        /// The configured address.
         address: SocketAddr,
-        /// The process that has it, where that can be told.
+        /// The process that uses the port, if known.
         holder: Option<String>,
-        /// What the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// A unix socket cannot be made.
+    /// A unix socket cannot be created.
     SocketFile(SocketFileError),
-    /// The private folder of the unix sockets cannot be made.
+    /// The private folder of the unix sockets cannot be created.
     Folder {
         /// The folder.
         folder: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         error: io::Error,
     },
     /// The private folder of the unix sockets is not private.
@@ -220,7 +219,7 @@ pub enum BindError {
     },
     /// There is no such group.
     Group(String),
-    /// The runtime cannot watch a socket.
+    /// The runtime cannot register a socket.
     Runtime(io::Error),
 }
 

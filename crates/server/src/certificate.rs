@@ -1,7 +1,7 @@
-//! Certificates: an authority, and what it signs for the nodes of its cluster.
+//! Creates a certificate authority and the certificates that it signs for nodes.
 //!
-//! It makes and reads the text of the files and touches no file itself. The time and the secret are
-//! handed in; private keys are random by their nature.
+//! This module works on PEM text and does no file I/O. The caller supplies the time and the
+//! cluster's secret. Private keys are generated randomly.
 
 use std::fmt;
 use std::ops::Range;
@@ -14,57 +14,57 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
-/// Days for which an authority is valid: longer than anybody wants to change it on every host.
+/// Validity of an authority in days. It is long because a renewal touches every host.
 pub const AUTHORITY_DAYS: u32 = 3_650;
-/// Days for which a node's certificate is valid unless somebody says otherwise.
+/// Default validity of a node's certificate in days.
 pub const DEFAULT_NODE_DAYS: u32 = 365;
 /// Bytes of a cluster's secret.
 pub const SECRET_BYTES: usize = 16;
-/// The name that stands for any node: who has such a certificate names itself.
+/// The wildcard name. A node with such a certificate chooses its own name.
 pub const ANY_NODE: &str = "*";
 
 const CERTIFICATE_TAG: &str = "CERTIFICATE";
 const PRIVATE_KEY_TAG: &str = "PRIVATE KEY";
-/// The block of PEM that carries the secret, beside a private key.
+/// Tag of the PEM block that carries the cluster's secret in a key file.
 const SECRET_TAG: &str = "RLNODE SECRET";
-/// Subject of every authority, which is the issuer in what it signs.
+/// The subject of every authority, and thus the issuer of every node certificate.
 const AUTHORITY_NAME: &str = "rlnode authority";
-/// How a certificate says that it is an authority's, for nodes and not for further authorities: the
-/// extension "basic constraints" in DER. A node's certificate says otherwise.
+/// The DER of the basic constraints extension with `CA:TRUE, pathlen:0`. It marks an authority that
+/// may sign for nodes but not for other authorities. Node certificates do not contain it.
 const IS_AUTHORITY: [u8; 18] = [
     0x06, 0x03, 0x55, 0x1d, 0x13, 0x01, 0x01, 0xff, 0x04, 0x08, 0x30, 0x06, 0x01, 0x01, 0xff, 0x02,
     0x01, 0x00,
 ];
-/// How a node's name stands in its certificate, as a URI.
+/// Prefix of the URI that carries a node's name in its certificate.
 const NAME_URI_PREFIX: &str = "rlnode:node:";
-/// Certificates begin to be valid this much before they are made, for hosts whose clocks are late.
+/// Certificates are backdated by this much, for hosts whose clocks are behind.
 const EARLIER: Duration = Duration::hours(1);
-/// Longest label of a name in the domain name system, in bytes.
+/// Maximum length of a DNS label in bytes.
 const DNS_LABEL_BYTES_MAX: usize = 63;
 
-/// The text of two files that belong together.
+/// The PEM text of a certificate file and its key file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate, for anybody to see.
+    /// The public certificate.
     pub certificate: String,
-    /// The private key and the secret, for one owner alone.
+    /// The private key and the cluster's secret. Only the owner may read them.
     pub key: String,
 }
 
-/// Why there is no certificate. Each is about what was handed in.
+/// A certificate cannot be read or created from the given input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateError {
     /// The authority's certificate cannot be read.
     Certificate,
     /// The authority's key cannot be read.
     Key,
-    /// The authority's key file has no secret, or one that is not of [`SECRET_BYTES`].
+    /// The authority's key file has no secret of [`SECRET_BYTES`] bytes.
     Secret,
-    /// Certificate and key of the authority do not belong together.
+    /// The authority's key does not match its certificate.
     Pair,
-    /// The time or the days are beyond what a certificate can say.
+    /// The validity period is outside the range that a certificate can express.
     Time,
-    /// It could not be made or signed.
+    /// Key generation or signing failed.
     Signing(String),
 }
 
@@ -87,8 +87,8 @@ impl fmt::Display for CertificateError {
 
 impl std::error::Error for CertificateError {}
 
-/// A new authority that is valid from about `unix_s`, Unix time in seconds, for [`AUTHORITY_DAYS`],
-/// with the cluster's secret beside its key.
+/// Creates an authority that is valid for [`AUTHORITY_DAYS`] from the Unix time `unix_s`. Its key
+/// file includes the cluster's `secret`.
 ///
 /// # Errors
 /// [`CertificateError::Time`] and [`CertificateError::Signing`].
@@ -125,8 +125,8 @@ impl Authority {
         let secret = block(key, SECRET_TAG)
             .and_then(|block| block.contents().try_into().ok())
             .ok_or(CertificateError::Secret)?;
-        // A certificate carries all of these as they are. So a dozen crates that read certificates
-        // are not needed for the one kind that `new_authority` makes.
+        // The DER contains these values verbatim. A byte search recognises the one kind of
+        // certificate that `new_authority` creates, and saves the dozen crates of an X.509 parser.
         let holds =
             |bytes: &[u8]| certificate.contents().windows(bytes.len()).any(|at| at == bytes);
         if !holds(&IS_AUTHORITY) || !holds(AUTHORITY_NAME.as_bytes()) {
@@ -135,13 +135,13 @@ impl Authority {
         if !holds(&pair.subject_public_key_info()) {
             return Err(CertificateError::Pair);
         }
-        // The dates of an issuer do not get into what it signs.
+        // Any dates will do: issued certificates do not include the issuer's validity.
         let params = authority(OffsetDateTime::UNIX_EPOCH..OffsetDateTime::UNIX_EPOCH);
         Ok(Self { issuer: Issuer::new(params, pair), secret })
     }
 
-    /// Files for the node `name`, or for any node that [`ANY_NODE`] stands for, valid from about
-    /// `unix_s`, Unix time in seconds, for `days`. The secret stands beside the key.
+    /// Issues a certificate for the node `name`, or for [`ANY_NODE`], valid for `days` from the
+    /// Unix time `unix_s`. Its key file includes the cluster's secret.
     ///
     /// # Errors
     /// [`CertificateError::Time`] and [`CertificateError::Signing`].
@@ -151,7 +151,7 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // Every node both calls its peers and is called by them.
+        // Every node both dials its peers and accepts their connections.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.subject_alt_names = vec![SanType::URI(ia5(&format!("{NAME_URI_PREFIX}{name}"))?)];
@@ -198,12 +198,12 @@ fn key_file(key: &KeyPair, secret: &[u8; SECRET_BYTES]) -> String {
     pem::encode_many_config(&blocks, EncodeConfig::new().set_line_ending(LineEnding::LF))
 }
 
-/// The first block of `text` under `tag`.
+/// Returns the first PEM block in `text` that has `tag`.
 fn block(text: &str, tag: &str) -> Option<Pem> {
     pem::parse_many(text).ok()?.into_iter().find(|block| block.tag() == tag)
 }
 
-/// Whether a host could be called `name`: then a certificate of the usual kind can say it too.
+/// Whether `name` is a valid host name, which a certificate can also carry as a DNS name.
 fn is_dns_name(name: &str) -> bool {
     let is_label = |label: &str| {
         let is_known = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
@@ -212,7 +212,7 @@ fn is_dns_name(name: &str) -> bool {
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
-    // A name that ends in a number is an address, or would be taken for one.
+    // A name whose last label is numeric could be mistaken for an IP address.
     let is_number = |label: &str| label.bytes().all(|b| b.is_ascii_digit());
     name.split('.').all(is_label) && !name.rsplit('.').next().is_some_and(is_number)
 }

@@ -1,6 +1,6 @@
-//! The one clock of the daemon: nanoseconds since the machine started, and what to add for Unix time.
+//! The daemon's only clock: nanoseconds since boot, and their offset from Unix time.
 //!
-//! It decides nothing. Everything that needs the time is handed a number that was read here.
+//! All other code receives its time from here.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -14,11 +14,11 @@ pub const REFRESH: Duration = Duration::from_secs(1);
 const NS_PER_S: u64 = 1_000_000_000;
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Reads `CLOCK_BOOTTIME`, which goes on while the machine is suspended and never goes back.
+/// Reads `CLOCK_BOOTTIME`, which is monotonic and keeps running while the machine is suspended.
 #[derive(Debug)]
 pub struct Clock {
-    /// Unix time minus the time since start, in nanoseconds. It may be negative: nothing stops the
-    /// wall clock of a machine from standing at 1970.
+    /// Unix time minus the time since boot, in nanoseconds. It may be negative, because a wall
+    /// clock can be set to 1970.
     wall_offset_ns: AtomicI64,
 }
 
@@ -35,9 +35,10 @@ impl Clock {
         boot_ns()
     }
 
-    /// Takes over what the wall clock says now, and gives one moment on both clocks: nanoseconds since
-    /// the machine started, and of Unix time. Times shown to people and callers depend on it, and the
-    /// windows of the limiter that is told of it; no other decision does.
+    /// Updates the offset from the wall clock. Returns the current time in nanoseconds, both since
+    /// boot and as Unix time.
+    ///
+    /// The wall clock affects only reported times and the alignment of the limiter's windows.
     pub fn refresh(&self) -> (u64, u64) {
         let (now_ns, unix_ns) = (self.now_ns(), read_ns(ClockId::Realtime));
         let offset_ns = i128::from(unix_ns) - i128::from(now_ns);
@@ -46,7 +47,8 @@ impl Clock {
         (now_ns, unix_ns)
     }
 
-    /// Unix time in milliseconds, rounded up, at `wait` after `now_ns`; none for never.
+    /// Returns the Unix time at `wait` after `now_ns`, in milliseconds and rounded up. Returns
+    /// `None` for [`Wait::NEVER`].
     pub fn unix_ms(&self, now_ns: u64, wait: Wait) -> Option<u64> {
         if wait == Wait::NEVER {
             return None;
@@ -64,7 +66,7 @@ impl Default for Clock {
     }
 }
 
-/// Nanoseconds since the machine started: the clock of [`Clock::now_ns`], for who has no clock at hand.
+/// Nanoseconds since boot, like [`Clock::now_ns`], for callers that have no [`Clock`].
 pub fn boot_ns() -> u64 {
     read_ns(ClockId::Boottime)
 }
@@ -74,12 +76,12 @@ pub fn unix_ms() -> u64 {
     read_ns(ClockId::Realtime) / NS_PER_MS
 }
 
-/// Unix time in nanoseconds, for records that are put beside those of other machines.
+/// Unix time in nanoseconds, for records that are merged with those of other machines.
 pub fn unix_ns() -> u64 {
     read_ns(ClockId::Realtime)
 }
 
-/// Unix time in seconds, for what is dated, such as a certificate.
+/// Unix time in seconds, for dates such as a certificate's validity.
 pub fn unix_s() -> i64 {
     i64::try_from(read_ns(ClockId::Realtime) / NS_PER_S).unwrap_or(i64::MAX)
 }
@@ -87,6 +89,7 @@ pub fn unix_s() -> i64 {
 #[expect(clippy::disallowed_methods, reason = "the one place that reads a clock")]
 fn read_ns(id: ClockId) -> u64 {
     let time = rustix::time::clock_gettime(id);
+    // A wall clock before 1970 reads as 1970.
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let ns = u64::try_from(time.tv_nsec).unwrap_or(0);
     seconds.saturating_mul(NS_PER_S).saturating_add(ns)

@@ -1,6 +1,6 @@
-//! Counts of what the doors did, cheap enough to be kept on every check.
+//! Per-listener counters, cheap enough to update on every check.
 //!
-//! It only counts; `metrics` puts the counts into words.
+//! The module `metrics` exports them.
 
 use std::num::NonZero;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,7 +14,7 @@ use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 /// One frame in this many has its duration measured, which costs a second clock read.
 pub const SAMPLE_EVERY: u64 = 16;
 
-/// The counts of a node, split by thread so that threads do not share cache lines.
+/// The counters of all listeners, sharded by thread so that threads do not share cache lines.
 #[derive(Debug)]
 pub struct Counters {
     shards: Box<[CachePadded<Shard>]>,
@@ -36,7 +36,7 @@ struct ListenerGauges {
 }
 
 impl Counters {
-    /// Counts that all stand at 0.
+    /// Creates zeroed counters.
     pub fn new() -> Self {
         let shards = available_parallelism().map_or(1, NonZero::get);
         Self {
@@ -45,7 +45,7 @@ impl Counters {
         }
     }
 
-    /// Counts one frame, or one HTTP question, at `listener`. True if its duration is to be measured.
+    /// Counts one frame or HTTP request. Returns true if the caller should measure its duration.
     pub fn count_frame(&self, listener: ListenerKind) -> bool {
         let before = self.shard().frames[listener as usize].fetch_add(1, Ordering::Relaxed);
         before.is_multiple_of(SAMPLE_EVERY)
@@ -74,7 +74,7 @@ impl Counters {
         ConnectionGuard(gauges)
     }
 
-    /// Frames, or HTTP questions, at `listener` since the start.
+    /// Frames or HTTP requests at `listener` since the start.
     pub fn frames(&self, listener: ListenerKind) -> u64 {
         self.sum(|shard| &shard.frames[listener as usize])
     }

@@ -1,4 +1,4 @@
-//! Numbers and times in words, for people at a terminal.
+//! Formats durations and sizes for the terminal.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ const S_PER_MIN: u128 = 60;
 const S_PER_H: u128 = 3_600;
 const S_PER_DAY: u128 = 86_400;
 
-/// A wait, rounded up to the millisecond: `0 ms`, `800 ms`, `1.5 s`, `36 s`, `2 min 5 s`, `1 h`,
-/// `3 days 4 h`; `never` for none.
+/// Formats a wait, rounded up: `0 ms`, `800 ms`, `1.5 s`, `36 s`, `2 min 5 s`, `1 h`, `3 days 4 h`.
+/// `None` gives `never`.
 pub fn wait(wait: Option<Duration>) -> String {
     let Some(wait) = wait else { return "never".to_owned() };
     let ms = wait.as_nanos().div_ceil(1_000_000);
@@ -37,7 +37,7 @@ pub fn wait(wait: Option<Duration>) -> String {
     }
 }
 
-/// Bytes, rounded to the nearest unit below: `512 B`, `64 KiB`, `3 MiB`.
+/// Formats a size in the largest unit that fits, rounded down: `512 B`, `64 KiB`, `3 MiB`.
 pub fn bytes(bytes: u64) -> String {
     const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     UNITS

@@ -1,23 +1,23 @@
-//! The one place that reads environment variables and asks the system who and where it is.
+//! The only module that reads environment variables and the identity of the host.
 
 use std::ffi::OsString;
 
-/// Names the node, after `--node`.
+/// The node's name, unless `--node` is given.
 pub const NODE: &str = "RLNODE_NODE";
-/// The address that commands ask, after `--addr`.
+/// The address that commands connect to, unless `--addr` is given.
 pub const ADDRESS: &str = "RLNODE_ADDR";
-/// What is logged, after `--log`.
+/// The log filter, unless `--log` is given.
 pub const LOG: &str = "RLNODE_LOG";
-/// Says, with any text, that nothing is to be shown in colours.
+/// Disables colours if it is not empty.
 pub const NO_COLOR: &str = "NO_COLOR";
 
-/// The text of the variable `name`; none where it is unset, empty or not Unicode.
+/// Returns the value of the variable `name`, or `None` if it is unset, empty or not Unicode.
 #[expect(clippy::disallowed_methods, reason = "the one place that reads the environment")]
 pub fn text(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Name of this host, up to its first dot; none where it has none that is text.
+/// Returns the host name up to its first dot, or `None` if that is empty or not UTF-8.
 pub fn host_name() -> Option<String> {
     let uname = rustix::system::uname();
     let name = uname.nodename().to_str().ok()?;
@@ -25,14 +25,14 @@ pub fn host_name() -> Option<String> {
     (!short.is_empty()).then(|| short.to_owned())
 }
 
-/// Names this start of the machine; none where the system does not say.
+/// Returns the id of the machine's current boot, if the kernel provides it.
 pub fn boot_id() -> Option<[u8; 16]> {
     let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let digits: String = text.chars().filter(char::is_ascii_hexdigit).collect();
     u128::from_str_radix(&digits, 16).ok().map(u128::to_be_bytes)
 }
 
-/// What decides where a node's sockets are, for the node and for commands that ask one.
+/// Collects the values from which the node and the commands derive the default socket paths.
 pub fn of_process() -> client::Environment {
     client::Environment {
         address: text(ADDRESS),

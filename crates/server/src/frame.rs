@@ -1,4 +1,6 @@
-//! How a node answers a frame: at once, or when the last of its checks is decided.
+//! Turns a request frame into decisions and a reply, for the UDP and unix listeners.
+//!
+//! The reply is ready at once, unless the frame has deferred checks.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -13,21 +15,21 @@ use wire::{
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Asked, Caller, Held, Node};
 
-/// Most frames of one connection that wait for an answer; it is not read meanwhile. Their replies are
-/// all that a client who does not read them makes the node hold, 64 KiB each.
+/// Maximum number of deferred frames per connection. At this bound the listener stops reading. A
+/// client that reads no replies thus costs the node at most this many, of 64 KiB each.
 pub const HELD_FRAMES_MAX: usize = 64;
 
-/// The reply to a frame that comes later. Dropping it gives up the checks that are not decided.
+/// The future reply to a frame with deferred checks. Dropping it cancels the undecided ones.
 pub type LateReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
 
 impl Node {
-    /// Answers one frame, received at `now_ns`, by appending a reply or an error frame to `out`, or
-    /// nothing where silence is the answer. Where a check of it is held there is nothing in `out`,
-    /// and the reply comes later.
+    /// Decides a frame received at `now_ns`, and appends the reply or an error frame to `out`. Some
+    /// invalid frames get neither. If a check is deferred, this leaves `out` unchanged and returns
+    /// the reply as a future.
     ///
     /// # Errors
-    /// What was wrong with the frame; nothing of it was decided. What there is to answer is in `out`
-    /// already. A stream asks [`FrameError::closes_stream`] what to do next.
+    /// The frame is invalid and no check was decided. `out` already has the error frame, if any. A
+    /// stream listener then consults [`FrameError::closes_stream`].
     pub fn answer_frame(
         &self,
         now_ns: u64,
@@ -38,6 +40,7 @@ impl Node {
         let is_sampled = self.counters().count_frame(caller.listener);
         let request = RequestFrame::decode(frame)
             .inspect_err(|error| self.refuse_frame(*error, frame, out, caller))?;
+        // A reply longer than its request would let a spoofed sender amplify traffic.
         if caller.is_forgeable && !request.covers_reply() {
             self.refuse(
                 ErrorCode::ReplyTooLong,
@@ -56,8 +59,8 @@ impl Node {
                 Ok(Asked::Decided(decision)) => self.write(&mut reply, now_ns, &decision),
                 Err(status) => reply.status(status),
                 Ok(Asked::Held(held)) => {
-                    // Those behind it are decided now, each as it would be alone: a frame that waits
-                    // for one waits for none of the others longer than for that one.
+                    // Submit the remaining checks now, so that they wait concurrently and their
+                    // waits do not add up.
                     let mut rest = Vec::with_capacity(checks.len() + 1);
                     rest.push(Answer::Held(held));
                     rest.extend(checks.map(|check| self.ask_check(now_ns, check, caller).into()));
@@ -74,7 +77,7 @@ impl Node {
         Ok(None)
     }
 
-    /// Completes a reply whose next answers are `rest` once all of them are known.
+    /// Waits for the decisions in `rest`, then completes the paused reply.
     async fn answer_late<'n>(
         &'n self,
         reply: PausedReply,
@@ -108,7 +111,7 @@ impl Node {
         self.counters().record_duration(listener, took_ns);
     }
 
-    /// Counts a frame that cannot be read and appends the error frame that its sender gets, if any.
+    /// Counts an invalid frame, and appends the error frame for its sender, if any.
     pub fn refuse_frame(&self, error: FrameError, bytes: &[u8], out: &mut Vec<u8>, caller: Caller) {
         let fault = match error {
             FrameError::Version(_) => ListenerFault::Version,
@@ -124,7 +127,7 @@ impl Node {
         };
         match (error.code(), caller.listener) {
             (Some(code), _) => self.refuse(code, fault, bytes, out, caller),
-            // A stream is about to be closed: its client is told why.
+            // The listener is about to close the stream, so send the client the reason.
             (None, ListenerKind::Stream) => {
                 self.refuse(ErrorCode::Malformed, fault, bytes, out, caller);
             }
@@ -149,6 +152,8 @@ impl Node {
         if caller.may_hold || max_wait == Some(Duration::ZERO) {
             return self.ask(now_ns, &request, caller.listener, max_wait).map_err(Status::from);
         }
+        // The socket cannot defer more frames. Decide at once, and count a denial that waiting
+        // might have avoided.
         let asked = self.ask(now_ns, &request, caller.listener, Some(Duration::ZERO))?;
         let is_check = request.op == Op::Check && !request.is_peek();
         if let Asked::Decided(decision) = &asked
@@ -160,7 +165,7 @@ impl Node {
         Ok(asked)
     }
 
-    /// Appends an error frame, unless a datagram would get back more than it brought.
+    /// Counts the fault and appends an error frame, unless that is longer than the UDP request.
     fn refuse(
         &self,
         code: ErrorCode,
@@ -233,7 +238,7 @@ mod tests {
         out
     }
 
-    /// Each answer as allowed and remaining, or as the status it has instead.
+    /// Returns `(allowed, remaining)` or the error status for each check.
     fn outcomes(reply: &[u8]) -> Vec<Result<(bool, Option<u64>), Status>> {
         match decode_reply(reply).expect("a reply") {
             ServerFrame::Reply(reply) => {
@@ -353,7 +358,7 @@ mod tests {
         assert_eq!(error_code(&answer(&node, &broken(17, 1), LOCAL)), ErrorCode::UnknownFlags);
         assert_eq!(error_code(&answer(&node, &broken(19, 9), LOCAL)), ErrorCode::TooManyChecks);
         assert_eq!(error_code(&answer(&node, &broken(18, 0), LOCAL)), ErrorCode::Malformed);
-        // Neither a frame nor anything that wants an answer.
+        // A wrong magic number and a frame that is not a request get no reply.
         assert!(answer(&node, &broken(0, 0), LOCAL).is_empty());
         assert!(answer(&node, &broken(3, 2), LOCAL).is_empty());
         let counters = node.counters();
@@ -388,7 +393,7 @@ mod tests {
     #[tokio::test]
     async fn a_frame_is_answered_in_order_when_its_last_check_is_decided() {
         let (node, peer) = Scripted::node(10);
-        // Five are this node's share, the next two are held, and a peek behind them is not.
+        // The node's share covers five checks. It defers the next two, but not the peek after them.
         let mut checks = vec![check(); 7];
         checks.push(Request::check(b"GET /", b"bob").with_op(Op::Peek));
         checks.push(Request::check(b"GET /", b""));
@@ -435,7 +440,7 @@ mod tests {
         assert_eq!(denied, 3, "two checks, and the peek");
         assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 2);
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
-        // One that would not wait anyway has lost nothing.
+        // A check with a `max_wait` of 0 would not have waited, so it counts as no fault.
         let mut hasty = Vec::new();
         let mut writer = RequestWriter::new(&mut hasty, 42);
         writer.check(&check(), Some(0)).expect("room");

@@ -1,11 +1,11 @@
-//! A histogram of durations in fixed buckets, two to every doubling.
+//! A histogram of durations with fixed buckets, two per power of two.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Upper end of the first bucket: 2^10 ns, about a microsecond.
+/// Upper bound of the first bucket: 2^10 ns, about a microsecond.
 const FIRST_BIT: u32 = 10;
-/// Buckets with an upper end; the last ends at 2^27 ns, about 134 ms. Whatever is longer is counted
-/// in the sum and the count only.
+/// Number of finite buckets. The last ends at 2^27 ns, about 134 ms. Longer durations add only to
+/// the sum and the count.
 pub const BUCKETS: usize = 35;
 
 /// Counts of durations by bucket. Reading while others write may miss the newest few.
@@ -36,7 +36,7 @@ impl Histogram {
         self.sum_ns.fetch_add(ns, Ordering::Relaxed);
     }
 
-    /// Each bucket's upper end in nanoseconds, inclusive, and what it alone counted.
+    /// Yields each bucket's inclusive upper bound in nanoseconds, and its non-cumulative count.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, u64)> {
         self.buckets.iter().enumerate().map(|(i, n)| (upper_ns(i), n.load(Ordering::Relaxed)))
     }
@@ -46,13 +46,13 @@ impl Histogram {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Their sum, in nanoseconds.
+    /// The sum of all durations, in nanoseconds.
     pub fn sum_ns(&self) -> u64 {
         self.sum_ns.load(Ordering::Relaxed)
     }
 }
 
-/// Index of the first bucket whose upper end is at least `ns`; [`BUCKETS`] or more if there is none.
+/// Returns the first bucket whose upper bound is at least `ns`, or an index past the last.
 fn bucket_of(ns: u64) -> usize {
     let below = ns.saturating_sub(1);
     if below < 1 << FIRST_BIT {

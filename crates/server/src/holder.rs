@@ -1,4 +1,4 @@
-//! Who holds a port, as far as this user may know. Used for error messages only.
+//! Finds the process that uses a port, for error messages.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -22,8 +22,8 @@ impl Transport {
     }
 }
 
-/// `NAME (process ID)` of a process that has the port of `address` open; none if there is none or
-/// this user may not look into it.
+/// Returns `NAME (process ID)` for a process that has the port of `address` open, if this user can
+/// see one.
 pub fn holder_of(transport: Transport, address: SocketAddr) -> Option<String> {
     let tables =
         [format!("/proc/net/{}", transport.as_str()), format!("/proc/net/{}6", transport.as_str())];
@@ -49,8 +49,8 @@ pub fn holder_of(transport: Transport, address: SocketAddr) -> Option<String> {
     })
 }
 
-/// Inodes of the sockets bound to `port`, from the text of a `/proc/net` table; of TCP only those
-/// that listen.
+/// Returns the inodes of the sockets bound to `port` in a `/proc/net` table. For TCP, only
+/// listening sockets count.
 fn inodes_at(table: &str, transport: Transport, port: u16) -> Vec<u64> {
     const LISTENING: &str = "0A";
     let of_line = |line: &str| {

@@ -1,8 +1,8 @@
-//! The doors by which questions come in, and what is counted at each.
+//! The kinds of listeners, check outcomes and faults.
 //!
-//! The labels of the metrics are listed here, so that there are never more than these.
+//! Metrics use these enums as label values, which bounds their cardinality.
 
-/// A way to ask the node.
+/// The protocol that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
     /// One frame per datagram.
@@ -20,11 +20,11 @@ pub enum ListenerKind {
 }
 
 impl ListenerKind {
-    /// Every door; the index of a door is its number.
+    /// All kinds, in the order of their discriminants.
     pub const ALL: [Self; 6] =
         [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy];
 
-    /// The word used in logs, metrics and status.
+    /// The name used in logs, metrics and status.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Udp => "udp",
@@ -37,23 +37,23 @@ impl ListenerKind {
     }
 }
 
-/// Where a door is.
+/// The address that a listener is bound to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerAddress {
-    /// The door.
+    /// The kind of listener.
     pub listener: ListenerKind,
     /// Address or path.
     pub address: String,
 }
 
-/// How one check ended. Every check that a door hands on has exactly one.
+/// How a check ended. Every check that a listener submits has exactly one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckOutcome {
-    /// A check that may go on.
+    /// An allowed check.
     Allowed,
-    /// A check that may not.
+    /// A denied check.
     Denied,
-    /// A peek, whichever way it went.
+    /// A peek, whether allowed or denied.
     Peek,
     /// A debit.
     Debit,
@@ -64,11 +64,11 @@ pub enum CheckOutcome {
 }
 
 impl CheckOutcome {
-    /// Every outcome; the index of an outcome is its number.
+    /// All outcomes, in the order of their discriminants.
     pub const ALL: [Self; 6] =
         [Self::Allowed, Self::Denied, Self::Peek, Self::Debit, Self::Refund, Self::Error];
 
-    /// The word used in metrics and status.
+    /// The name used in metrics and status.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Allowed => "allowed",
@@ -81,10 +81,10 @@ impl CheckOutcome {
     }
 }
 
-/// What went wrong at a door. None of these charges anything.
+/// An error at a listener. No fault itself spends units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerFault {
-    /// Bytes that are not a frame or not a question.
+    /// Bytes that are not a valid frame or request.
     Malformed,
     /// A frame of another version.
     Version,
@@ -94,33 +94,33 @@ pub enum ListenerFault {
     TooLarge,
     /// More checks in one frame or body than allowed.
     TooManyChecks,
-    /// A datagram from outside that is shorter than its reply could be.
+    /// A datagram on a non-loopback socket that is shorter than its longest possible reply.
     TooShortForReply,
-    /// A refund at a door that anybody may knock at.
+    /// A refund from a client that the listener cannot trust.
     Forbidden,
-    /// One check of a well-formed question that cannot be decided.
+    /// An invalid check in a well-formed request.
     BadCheck,
-    /// A check that came before the node knew the counts of its cluster.
+    /// A check that arrived before the node had the cluster's usage.
     Starting,
-    /// A held check whose caller went away before it was decided.
+    /// A deferred check whose client disconnected before the decision.
     Gone,
-    /// A check that was denied for its node's share and not held, because as many frames of the
-    /// socket waited as may.
+    /// A check above the node's share that was denied at once, because the socket already had the
+    /// maximum number of deferred frames.
     HoldLimit,
-    /// The operating system failed a receive; the door goes on.
+    /// A receive failed. The listener continues.
     Receive,
-    /// The operating system failed a send, or the answer found no room; the answer is lost.
+    /// A send failed or the send buffer was full. The reply is lost.
     Send,
-    /// A connection could not be accepted, usually for want of file descriptors.
+    /// An accept failed, usually because the process ran out of file descriptors.
     Accept,
-    /// A connection was closed because the door has as many as it takes.
+    /// The listener closed a connection because it had reached its connection limit.
     ConnectionLimit,
-    /// A connection was closed because it was silent, or slow to finish a question.
+    /// The listener closed a connection that was idle or too slow to complete a request.
     Timeout,
 }
 
 impl ListenerFault {
-    /// Every fault; the index of a fault is its number.
+    /// All faults, in the order of their discriminants.
     pub const ALL: [Self; 16] = [
         Self::Malformed,
         Self::Version,
@@ -140,7 +140,7 @@ impl ListenerFault {
         Self::Timeout,
     ];
 
-    /// The word used in metrics.
+    /// The name used in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Malformed => "malformed",

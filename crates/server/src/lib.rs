@@ -1,7 +1,19 @@
 //! The server: the configuration, listeners, metrics and audit recorder around the limiter.
 //!
-//! [`server`] starts and stops a node. The crate `limiter` decides, and the crate `wire` reads and
-//! writes frames.
+//! A [`listener`] parses a request and submits it to the [`node`], whose [`engine`] decides it with
+//! a standalone limiter or a cluster member. Binary frames, as on UDP, pass through [`frame`].
+//!
+//! | topic | modules |
+//! |---|---|
+//! | start and stop | [`server`], [`shutdown`] |
+//! | settings | [`config`] declares and validates them, [`reload`] applies changes |
+//! | sockets | [`bind`], [`socket_file`], [`holder`] |
+//! | checks | [`listener`], [`frame`], [`path`], [`node`], [`engine`], [`waiting`] |
+//! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
+//! | cluster | [`certificate`], [`proof`], [`refusals`] |
+//! | metrics | [`metrics`], [`counters`], [`histogram`], [`labels`] |
+//! | other output | [`log`], [`audit`], [`display`] |
+//! | the host | [`clock`], [`environment`] |
 
 pub mod admin;
 pub mod audit;

@@ -1,6 +1,6 @@
-//! What every door shares: what answers, the clock and the counts, and how a question is answered.
+//! The state that all listeners share, and the entry point for their checks.
 //!
-//! It owns no socket. `frame` says how a frame of questions is answered.
+//! It owns no socket. The module `frame` handles binary frames of checks.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -27,27 +27,26 @@ use crate::path::Paths;
 use crate::reload::{Reloader, Reloads};
 use crate::waiting::{Waiting, Waits};
 
-/// Longest time that a check is held where the request does not say: some round trips within a data
-/// centre, and less than any caller's patience.
+/// The `max_wait` of a request that sets none: a few round trips within a data centre, and below
+/// any client's timeout.
 pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(5);
-/// Longest time that a check is held whatever the request says: half of what connections get to
-/// finish when the node stops.
+/// The upper bound of `max_wait`: half the time that connections get to finish during shutdown.
 pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Whether the node wants to be asked.
+/// Whether clients should send checks to the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Readiness {
-    /// Not every door is open yet.
+    /// The node is still opening its listeners or waiting for the cluster's usage.
     Starting = 0,
-    /// Ask.
+    /// The node is serving.
     Ready = 1,
     /// The node is about to stop; it still answers.
     Stopping = 2,
 }
 
 impl Readiness {
-    /// The word used by `/readyz` and status.
+    /// The name used by `/readyz` and status.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Starting => "starting",
@@ -57,27 +56,27 @@ impl Readiness {
     }
 }
 
-/// Who asks, as far as that changes the answer.
+/// The properties of a frame's origin that affect the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The door.
+    /// The listener that received the frame.
     pub listener: ListenerKind,
-    /// Anybody on a network could have sent it under anybody's address, so that an answer must not
-    /// be longer than its question, and nothing may be given back.
+    /// The source address may be spoofed. The reply must then be no longer than the request, and
+    /// refunds are forbidden.
     pub is_forgeable: bool,
-    /// A check of its may be held. Otherwise it is decided at once whatever it says: as many answers
-    /// as may come later do already.
+    /// Whether the node may defer checks. It is false while the socket has the maximum number of
+    /// deferred frames, and the node then decides at once regardless of `max_wait`.
     pub may_hold: bool,
 }
 
 impl Caller {
-    /// A caller on this host, or one that a connection has proved to be where it says.
+    /// An origin that cannot be spoofed: a client on this host, or one with a connection.
     pub const fn known(listener: ListenerKind) -> Self {
         Self { listener, is_forgeable: false, may_hold: true }
     }
 }
 
-/// One node.
+/// The shared state of a running node.
 #[derive(Debug)]
 pub struct Node {
     name: String,
@@ -89,28 +88,24 @@ pub struct Node {
     started_ns: u64,
     readiness: AtomicU8,
     show_keys: AtomicBool,
-    /// None: nothing is recorded.
     audit: Option<Audit>,
-    /// None: nobody operates it from elsewhere.
+    /// `None` means that remote operator commands are disabled.
     admin: Option<Admin>,
     operations: Operations,
-    /// What descriptors of Envoy mean.
     mappings: ArcSwap<Mappings>,
     headers: Spoken,
-    /// Paths of gateways stay as they are sent.
+    /// Disables the normalisation of paths from gateways.
     paths_as_sent: AtomicBool,
-    /// Of questions that were refused.
     refused: Throttle,
     reloads: Reloads,
-    /// None: it was not started from a file.
     reloader: Option<Reloader>,
-    /// Hashes the keys that logs mention. Its secret is made at the start and never leaves.
+    /// Hashes keys for the log. Its random secret never leaves the process.
     key_hasher: RandomState,
 }
 
 impl Node {
-    /// A node of this name that is starting and will listen at `addresses`. `show_keys` lets logs
-    /// show keys instead of hashes.
+    /// Creates a starting node that will listen at `addresses`. With `show_keys`, the log shows
+    /// keys instead of their hashes.
     pub fn new(
         name: String,
         addresses: Vec<ListenerAddress>,
@@ -143,38 +138,38 @@ impl Node {
         node
     }
 
-    /// Takes over what the wall clock says, for what is shown and for the windows of the limits: at the
-    /// start, and then once a [`crate::clock::REFRESH`].
+    /// Rereads the wall clock, for reported times and the limiter's windows. The server calls this
+    /// every [`crate::clock::REFRESH`].
     pub fn refresh_clock(&self) {
         let (now_ns, unix_ns) = self.clock.refresh();
         self.limiter().set_wall(now_ns, unix_ns);
     }
 
-    /// The same node, what it lets through being recorded by `audit`.
+    /// Sets the audit that records the node's usage.
     #[must_use]
     pub fn with_audit(mut self, audit: Option<Audit>) -> Self {
         self.audit = audit;
         self
     }
 
-    /// The same node, operated from elsewhere by whoever has the token of `admin`.
+    /// Sets the token that authenticates remote operators.
     #[must_use]
     pub fn with_admin(mut self, admin: Option<Admin>) -> Self {
         self.admin = admin;
         self
     }
 
-    /// Whether there is a token by which it is operated from elsewhere.
+    /// Whether an admin token is configured.
     pub fn has_admin_token(&self) -> bool {
         self.admin.is_some()
     }
 
-    /// Whether `token` is that token.
+    /// Whether `token` is the admin token.
     pub fn is_admin_token(&self, token: &[u8]) -> bool {
         self.admin.as_ref().is_some_and(|admin| admin.allows(token))
     }
 
-    /// The same node, whose file is read again by `reloader`.
+    /// Sets the reloader of the configuration file.
     #[must_use]
     pub fn with_reloader(mut self, reloader: Option<Reloader>) -> Self {
         self.reloader = reloader;
@@ -182,52 +177,52 @@ impl Node {
         self
     }
 
-    /// What reads its file again; none: it was not started from a file.
+    /// The reloader, if the node was started from a file.
     pub fn reloader(&self) -> Option<&Reloader> {
         self.reloader.as_ref()
     }
 
-    /// The headers that tell clients of gateways about their limits.
+    /// The rate limit headers that gateways pass on to their clients.
     pub fn headers(&self) -> &Spoken {
         &self.headers
     }
 
-    /// What becomes of the paths that a gateway sends.
+    /// How the node treats the paths that a gateway sends.
     pub fn paths(&self) -> Paths {
         if self.paths_as_sent.load(Ordering::Relaxed) { Paths::AsSent } else { Paths::Normal }
     }
 
-    /// Takes over what becomes of the paths that a gateway sends.
+    /// Sets how the node treats the paths that a gateway sends.
     pub fn set_paths(&self, paths: Paths) {
         self.paths_as_sent.store(paths == Paths::AsSent, Ordering::Relaxed);
     }
 
-    /// Lets a warning of questions through that were refused.
+    /// The throttle for warnings about refused requests.
     pub(crate) fn refused(&self) -> &Throttle {
         &self.refused
     }
 
-    /// What came of the reloads.
+    /// The results of configuration reloads.
     pub fn reloads(&self) -> &Reloads {
         &self.reloads
     }
 
-    /// Lets logs show keys, or hashes of them.
+    /// Sets whether the log shows keys or their hashes.
     pub(crate) fn set_show_keys(&self, show_keys: bool) {
         self.show_keys.store(show_keys, Ordering::Relaxed);
     }
 
-    /// What descriptors of Envoy mean.
+    /// The mappings from Envoy descriptors to checks.
     pub fn mappings(&self) -> Arc<Mappings> {
         self.mappings.load_full()
     }
 
-    /// Takes over what descriptors of Envoy mean.
+    /// Replaces the mappings from Envoy descriptors to checks.
     pub fn set_mappings(&self, mappings: Mappings) {
         self.mappings.store(Arc::new(mappings));
     }
 
-    /// How many operations were carried out.
+    /// The counters of operator commands.
     pub fn operations(&self) -> &Operations {
         &self.operations
     }
@@ -237,17 +232,17 @@ impl Node {
         &self.name
     }
 
-    /// Where it listens.
+    /// The addresses of the listeners.
     pub fn addresses(&self) -> &[ListenerAddress] {
         &self.addresses
     }
 
-    /// The record of what it lets through; none: there is none.
+    /// The audit, if it is enabled.
     pub fn audit(&self) -> Option<&Audit> {
         self.audit.as_ref()
     }
 
-    /// What answers the checks.
+    /// The engine that decides checks.
     pub fn engine(&self) -> &Engine {
         &self.engine
     }
@@ -262,40 +257,40 @@ impl Node {
         &self.clock
     }
 
-    /// The counts of all doors.
+    /// The counters of all listeners.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// What the checks that are held wait for.
+    /// The number of deferred checks per bucket.
     pub fn waiting(&self) -> &Waiting {
         &self.waiting
     }
 
-    /// Nanoseconds since the node was made.
+    /// Nanoseconds since the node started.
     pub fn uptime_ns(&self) -> u64 {
         self.clock.now_ns().saturating_sub(self.started_ns)
     }
 
-    /// Unix time in seconds at which the node was made, rounded up, by today's wall clock.
+    /// The Unix time of the start in seconds, rounded up, according to the current wall clock.
     pub fn started_unix_s(&self) -> u64 {
         self.clock.unix_ms(self.started_ns, Wait::ZERO).map_or(0, |ms| ms.div_ceil(1_000))
     }
 
-    /// Nanoseconds since its limits were put in force, and Unix time in seconds at which they were, rounded
-    /// up, by today's wall clock.
+    /// Returns the age of the active limits in nanoseconds, and the Unix time of their activation
+    /// in seconds, rounded up, according to the current wall clock.
     pub fn limits_since(&self) -> (u64, u64) {
         let at_ns = self.started_ns.max(self.reloads.in_force_ns());
         let unix_s = self.clock.unix_ms(at_ns, Wait::ZERO).map_or(0, |ms| ms.div_ceil(1_000));
         (self.clock.now_ns().saturating_sub(at_ns), unix_s)
     }
 
-    /// How well it knows the cluster's counts.
+    /// How current the node's view of the cluster's usage is.
     pub fn freshness(&self) -> Freshness {
         self.limiter().freshness().0
     }
 
-    /// Whether it wants to be asked.
+    /// Whether clients should send checks to the node.
     pub fn readiness(&self) -> Readiness {
         match self.readiness.load(Ordering::Acquire) {
             0 => Readiness::Starting,
@@ -305,14 +300,15 @@ impl Node {
         }
     }
 
-    /// Says whether it wants to be asked. A node that knows the counts of its cluster not yet is
-    /// starting all the same.
+    /// Sets the readiness. A node still reports `Starting` until it has the cluster's usage.
     pub fn set_readiness(&self, readiness: Readiness) {
         self.readiness.store(readiness as u8, Ordering::Release);
     }
 
-    /// Puts one request, received at `now_ns`, and counts what comes of it. A check may be held for
-    /// `max_wait`, at most [`MAX_WAIT_MAX`], none: [`DEFAULT_MAX_WAIT`].
+    /// Submits a request received at `now_ns`, and counts its outcome.
+    ///
+    /// The node may defer a check for `max_wait`, which defaults to [`DEFAULT_MAX_WAIT`] and is
+    /// capped at [`MAX_WAIT_MAX`].
     ///
     /// # Errors
     /// The request cannot be decided; nothing was changed.
@@ -337,10 +333,10 @@ impl Node {
             Answer::Held(ticket) => {
                 let waits = self.waiting.enter(ticket.bucket());
                 let settling = self.engine.settle(now_ns, ticket, max_wait);
-                // Made here and not in the future, which may be dropped before it ever runs.
+                // Create the guard outside the future, which may be dropped before its first poll.
                 let mut unsettled =
                     Unsettled { node: self, listener, is_settled: false, _waits: waits };
-                // The key is only of use to a log.
+                // Only the debug log needs the key, so avoid the copy otherwise.
                 let is_logged = tracing::enabled!(tracing::Level::DEBUG);
                 let key = if is_logged { request.key.to_vec() } else { Vec::new() };
                 Ok(Asked::Held(Box::pin(async move {
@@ -353,8 +349,8 @@ impl Node {
         }
     }
 
-    /// Puts several checks, received at `now_ns`, that are decided as one: all are spent, or none. Nothing is
-    /// held. Each is counted.
+    /// Decides several checks atomically: it spends all of their costs or none. It counts each
+    /// check and defers none.
     ///
     /// # Errors
     /// A check cannot be decided; nothing was changed.
@@ -377,10 +373,7 @@ impl Node {
         Ok(decisions)
     }
 
-    /// Decides one request now, and counts it: what could be held is denied.
-    ///
-    /// # Errors
-    /// As [`Node::ask`].
+    /// Like [`Node::ask`], but denies a check instead of deferring it.
     #[cfg(test)]
     pub(crate) fn decide(
         &self,
@@ -407,7 +400,7 @@ impl Node {
             Op::Check if decision.verdict.allowed => CheckOutcome::Allowed,
             Op::Check | Op::Peek => CheckOutcome::Denied,
             Op::Debit => CheckOutcome::Debit,
-            // No door carries a reset; like a refund, it gives units back.
+            // No listener submits a reset here. Like a refund, it would return units.
             Op::Refund | Op::Reset => CheckOutcome::Refund,
         };
         self.counters.count_check(listener, outcome);
@@ -438,23 +431,24 @@ impl Node {
     }
 }
 
-/// What came of a request.
+/// The result of submitting a request.
 pub enum Asked<'n> {
-    /// The decision.
+    /// The node decided at once.
     Decided(Decision<'n>),
-    /// A check that is held: its decision comes later.
+    /// The node deferred the check.
     Held(Held<'n>),
 }
 
-/// A decision that comes later, already counted then. Dropping it gives the check up.
+/// The future decision of a deferred check. It counts its own outcome, and dropping it cancels the
+/// check.
 pub type Held<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
 
 /// Why there is no decision. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Undecided {
-    /// The caller's fault: the request breaks a bound.
+    /// The client sent an invalid request.
     Request(RequestError),
-    /// The node does not know the cluster's counts yet.
+    /// The node does not have the cluster's usage yet.
     Starting,
 }
 
@@ -486,8 +480,7 @@ impl From<Undecided> for Status {
     }
 }
 
-/// A held check that is counted among those that wait; counts one whose caller goes away before it is
-/// decided.
+/// Tracks a deferred check. Counts a fault if the client disconnects before the decision.
 struct Unsettled<'n> {
     node: &'n Node,
     listener: ListenerKind,
@@ -563,7 +556,7 @@ mod tests {
         let denied =
             node.decide(now_ns, &check(), ListenerKind::Http).expect("a sound request").verdict;
         assert_eq!(denied.reason, Reason::Limit);
-        // Midnight UTC, to the millisecond that times are rounded up to.
+        // The window resets at midnight UTC.
         let at_ms = node.clock().unix_ms(now_ns, denied.retry_after).expect("a wait");
         assert_eq!(at_ms % DAY_MS, 0, "{at_ms}");
         assert_eq!(denied.window.to_ms(), Some(DAY_MS));

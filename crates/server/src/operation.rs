@@ -1,4 +1,4 @@
-//! What operators do to keys: carried out, counted and logged, whichever door they come by.
+//! Executes, counts and logs operator commands for all listeners.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,10 +7,10 @@ use limiter::{Operated, Operation, OperationError, Quota, Subject};
 use crate::config::Exception;
 use crate::node::Node;
 
-/// The kinds of operation, by the words of metrics and logs.
+/// The names of the operations in metrics and logs, indexed by [`kind_of`].
 const KINDS: [&str; 6] = ["reset", "grant", "ban", "unban", "override", "end_override"];
 
-/// How many operations of each kind were carried out.
+/// The number of executed operator commands, by kind.
 #[derive(Debug, Default)]
 pub struct Operations([AtomicU64; KINDS.len()]);
 
@@ -38,7 +38,7 @@ fn kind_of(operation: &Operation<'_>) -> usize {
     }
 }
 
-/// The key that `operation` is about; none: a network.
+/// Returns the key that `operation` targets, or `None` if it targets a network.
 fn key_of<'o>(operation: &'o Operation<'_>) -> Option<&'o [u8]> {
     match operation {
         Operation::Reset { request, .. }
@@ -53,7 +53,8 @@ fn key_of<'o>(operation: &'o Operation<'_>) -> Option<&'o [u8]> {
 }
 
 impl Node {
-    /// Carries out `operation` and tells the peers. The caller has shown that it may.
+    /// Executes `operation` and replicates it to the peers. The caller must have authenticated the
+    /// operator.
     ///
     /// # Errors
     /// See [`OperationError`]; nothing is changed.
@@ -82,10 +83,10 @@ impl Node {
         Ok(operated)
     }
 
-    /// The quota that `exception` gives a key in the limit `name`.
+    /// Returns the quota that results from overriding the limit `name` with `exception`.
     ///
     /// # Errors
-    /// There is no such limit, or the exception does not go with it.
+    /// There is no such limit, or the override is incompatible with it.
     pub fn exception(
         &self,
         name: &str,

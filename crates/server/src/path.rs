@@ -1,23 +1,23 @@
-//! The normal form of a path that a gateway sends, so that one request is one endpoint however it is spelled.
+//! Normalises the paths that gateways send, so that all spellings of a path are one endpoint.
 //!
-//! It is pure, and allocates only where something changes. What an application calls its endpoints is not
-//! for it: `login` or `a?b` is no path, and stays.
+//! The functions are pure and allocate only if the path changes. Endpoints that are not paths, such
+//! as `login` or `a?b`, stay unchanged.
 
 use std::borrow::Cow;
 
 use limiter::ENDPOINT_BYTES_MAX;
 
 const HEX_DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-/// What an absolute form begins with, as in `http://host/path`.
+/// The prefixes of a target in absolute form, such as `http://host/path`.
 const SCHEMES: [&[u8]; 2] = [b"http://", b"https://"];
 
-/// What becomes of paths that a gateway sends: `paths` of the file.
+/// The setting `paths`: how the node treats the paths that a gateway sends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Paths {
-    /// They get their normal form.
+    /// Normalise them.
     #[default]
     Normal,
-    /// They stay as they are.
+    /// Leave them unchanged.
     AsSent,
 }
 
@@ -27,7 +27,8 @@ impl Paths {
         match self {
             Self::Normal => match normal(endpoint) {
                 Cow::Owned(mut path) => {
-                    // Escapes may make it longer than a request can have it, and a refusal could let it pass.
+                    // Escaping may push the path over the length limit. Truncate it, because a
+                    // gateway that fails open would admit a request that the node refuses.
                     path.truncate(ENDPOINT_BYTES_MAX);
                     Cow::Owned(path)
                 }
@@ -38,28 +39,28 @@ impl Paths {
     }
 }
 
-/// The normal form of `endpoint`: of a path, or of a word (a method, a host), a space and a path. Anything else
-/// stays as it is.
+/// Normalises an endpoint that is a path, optionally after a word (a method or a host) and a space.
+/// Any other endpoint stays unchanged.
 ///
-/// - A query and a fragment are dropped, and so is what stands before the path in `http://host/path`.
-/// - Letters, digits, braces and `-._~` are decoded once. Other escapes get upper-case digits, and what no URI may hold is
-///   escaped: a space, `é`, a `%` that begins no escape.
-/// - Several slashes are one, and then `.` and `..` are resolved, never above the root.
+/// - It drops the query, the fragment, and the scheme and host of `http://host/path`.
+/// - It decodes letters, digits, braces and `-._~` once, and upper-cases the other escapes.
+/// - It escapes bytes that a URI must not contain, such as a space, `é` or a stray `%`.
+/// - It merges repeated slashes, then resolves `.` and `..`, never above the root.
 ///
-/// Case, a trailing slash, `;parameters` and reserved characters, escaped (`%2F`) or not, stay. The normal form
-/// of a normal form is itself.
+/// It preserves case, a trailing slash, `;parameters` and reserved characters, escaped (`%2F`) or
+/// not. It is idempotent.
 pub fn normal(endpoint: &[u8]) -> Cow<'_, [u8]> {
     normal_where(endpoint, |_| false)
 }
 
-/// The same for an endpoint of the file, in which `{name}`, whatever the name, stands for a segment.
+/// Like [`normal`], but for a configured pattern: it leaves `{name}` segments unchanged.
 pub fn normal_pattern(endpoint: &str) -> Cow<'_, [u8]> {
     normal_where(endpoint.as_bytes(), |segment| {
         segment.starts_with(b"{") && segment.ends_with(b"}")
     })
 }
 
-/// The normal form of `endpoint`, in which the segments stay that `stays` is true of.
+/// Normalises `endpoint`, except for the segments that satisfy `stays`.
 fn normal_where(endpoint: &[u8], stays: fn(&[u8]) -> bool) -> Cow<'_, [u8]> {
     let (word, target) = split_word(endpoint);
     let Some(path) = path_of(target) else { return Cow::Borrowed(endpoint) };
@@ -72,7 +73,7 @@ fn normal_where(endpoint: &[u8], stays: fn(&[u8]) -> bool) -> Cow<'_, [u8]> {
     Cow::Owned(normal)
 }
 
-/// The word in front with its space, and the rest; without one all is rest.
+/// Splits off the leading word and its space. The first part is empty if there is no such word.
 fn split_word(endpoint: &[u8]) -> (&[u8], &[u8]) {
     match endpoint.iter().position(|byte| matches!(byte, b' ' | b'/')) {
         Some(at @ 1..) if endpoint[at] == b' ' => endpoint.split_at(at + 1),
@@ -80,7 +81,7 @@ fn split_word(endpoint: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// The path in what a request line names, with its query; none: it names something else.
+/// Returns the path and query of a request target, if it has a path.
 fn path_of(target: &[u8]) -> Option<&[u8]> {
     if target.starts_with(b"/") {
         return Some(target);
@@ -128,7 +129,8 @@ fn is_normal_escape(high: u8, low: u8) -> bool {
     is_upper(high) && is_upper(low) && escaped(high, low).is_some_and(|byte| !is_unreserved(byte))
 }
 
-/// Adds the normal form of `path`, which begins with its slash, or is empty but for a query: then it is the root.
+/// Appends the normal form of `path`. The path starts with a slash, or it is empty apart from a
+/// query and means the root.
 fn push_path(normal: &mut Vec<u8>, path: &[u8], stays: fn(&[u8]) -> bool) {
     let root = normal.len();
     let mut segments = path.split(|byte| *byte == b'/').peekable();
@@ -144,7 +146,7 @@ fn push_path(normal: &mut Vec<u8>, path: &[u8], stays: fn(&[u8]) -> bool) {
         let end = segment.iter().position(|byte| matches!(byte, b'?' | b'#'));
         is_last |= end.is_some();
         push_segment(normal, segment.get(..end.unwrap_or(segment.len())).unwrap_or_default());
-        // A segment that leads nowhere leaves its slash behind at the end of the path alone.
+        // Drop empty and dot segments. At the end of the path, they leave a trailing slash.
         let keep = match normal.get(start..) {
             Some(b"/" | b"/.") => start,
             Some(b"/..") => {
@@ -160,7 +162,7 @@ fn push_path(normal: &mut Vec<u8>, path: &[u8], stays: fn(&[u8]) -> bool) {
     }
 }
 
-/// Adds a segment, decoded once as far as that changes no meaning.
+/// Appends a segment. Decodes escapes once, and only where that preserves the meaning.
 fn push_segment(normal: &mut Vec<u8>, segment: &[u8]) {
     let mut rest = segment;
     while let [first, after @ ..] = rest {
@@ -188,13 +190,13 @@ fn escaped(high: u8, low: u8) -> Option<u8> {
     Some(value(high)? << 4 | value(low)?)
 }
 
-/// Means the same escaped or not (RFC 3986, 2.3). Braces do too: applications name their routes so, as
-/// `/users/{id}`, and programs differ in whether they escape them.
+/// Whether `byte` means the same escaped or not (RFC 3986, 2.3). Braces count too: applications use
+/// them in route names such as `/users/{id}`, and only some programs escape them.
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~' | b'{' | b'}')
 }
 
-/// May stand in a path as it is; `/`, `?` and `#` part it.
+/// Whether a segment may contain `byte` unescaped. `/`, `?` and `#` are delimiters.
 fn is_of_paths(byte: u8) -> bool {
     is_unreserved(byte) || b"!$&'()*+,;=:@[]".contains(&byte)
 }
@@ -205,7 +207,8 @@ mod tests {
 
     use super::*;
 
-    /// A path as it is sent, a tab, its normal form. The clients in Lua are held to the same lines.
+    /// Each line has a path as sent, a tab, and its normal form. The Lua clients pass the same
+    /// vectors.
     const VECTORS: &str = include_str!("../../../tests/node/paths.tsv");
 
     fn text(bytes: &[u8]) -> String {
@@ -256,7 +259,7 @@ mod tests {
         assert_eq!(Paths::Normal.endpoint(&path).len(), ENDPOINT_BYTES_MAX);
     }
 
-    /// What matters to the rules, often.
+    /// Generates paths that are rich in the sequences that normalisation affects.
     fn path() -> impl Strategy<Value = Vec<u8>> {
         let piece = prop_oneof![
             prop::sample::select(vec![
@@ -284,7 +287,7 @@ mod tests {
             }
         }
 
-        /// A query, a detour or an escape makes no other endpoint of a path.
+        /// A query, dot segments or escapes do not change the endpoint.
         #[test]
         fn spellings_of_one_path_are_one(
             segments in prop::collection::vec("[a-z0-9~_-]{1,4}", 1..4),

@@ -1,5 +1,6 @@
-//! What is proven of the limits of this cluster: what the proof takes for granted of it, and the ceiling
-//! that follows. The proof itself is the limiter's, its words are in docs/accuracy.md.
+//! Computes the proven overshoot ceiling of a limit from the size and latency of this cluster.
+//!
+//! The formula is in `limiter::bound`, and the proof is in docs/accuracy.md.
 
 use std::time::Duration;
 
@@ -8,34 +9,36 @@ use limiter::{Accuracy, Quota};
 
 use crate::node::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
 
-/// Least time within which every member is taken to acknowledge, in microseconds: far above what a
-/// data centre takes, so that a moment's load does not void what is said.
+/// The minimum assumed acknowledgement time, in microseconds. It is far above data centre latency,
+/// so that a brief load spike does not void the ceiling.
 const ACKNOWLEDGED_WITHIN_US_MIN: u64 = 20_000;
-/// Smoothed round trips within which every member is taken to acknowledge.
+/// The ceiling assumes that every member acknowledges within this many smoothed round trips.
 const ROUND_TRIPS: u64 = 4;
 
-/// A cluster as far as the ceiling of its limits depends on it.
+/// The properties of a cluster that determine the ceiling of its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Surroundings {
     /// Members, this node included; at least 1.
     pub members: usize,
-    /// Time between two exchanges, in nanoseconds.
+    /// Nanoseconds between sync rounds.
     pub sync_interval_ns: u64,
-    /// The slowest smoothed round trip to a member, in microseconds; none: none was measured.
+    /// The slowest smoothed round trip to a peer in microseconds, if any was measured.
     pub round_trip_us: Option<u64>,
 }
 
 impl Surroundings {
-    /// Time within which every member is taken to acknowledge a batch, in milliseconds: 20, or four of
-    /// the slowest round trips where that is more.
+    /// The assumed time for every member to acknowledge a batch: 20 ms or four times the slowest
+    /// round trip, whichever is longer.
     pub fn acknowledged_within_ms(&self) -> u64 {
         let by_round_trip = self.round_trip_us.unwrap_or(0).saturating_mul(ROUND_TRIPS);
         by_round_trip.max(ACKNOWLEDGED_WITHIN_US_MIN).div_ceil(1_000)
     }
 
-    /// Units above `burst + rate x t` that the cluster lets through at most in any window of length t,
-    /// while every member reaches all others and acknowledges in that time, and no check waits longer
-    /// than [`DEFAULT_MAX_WAIT`]. None where nothing is counted.
+    /// Returns the most units above `burst + rate x t` that the cluster admits in any window of
+    /// length t, or `None` unless `quota` is a token or leaky bucket.
+    ///
+    /// The bound applies while all members reach each other and acknowledge within
+    /// [`Self::acknowledged_within_ms`], and no check waits longer than [`DEFAULT_MAX_WAIT`].
     pub fn ceiling(&self, accuracy: Accuracy, quota: &Quota) -> Option<u64> {
         let (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }) = *quota
         else {
@@ -53,17 +56,17 @@ impl Surroundings {
     }
 }
 
-/// The slowest of `round_trips`, in microseconds, and whose it is.
+/// Returns the slowest peer and its round trip in microseconds.
 pub fn slowest<'p>(
     round_trips: impl Iterator<Item = (&'p str, Option<u64>)>,
 ) -> Option<(&'p str, u64)> {
     round_trips.filter_map(|(peer, us)| Some((peer, us?))).max_by_key(|(_, us)| *us)
 }
 
-/// What an operator should know of a member that is too far away for checks to wait for it; none where
-/// it is near enough. A check waits for a flush, the round trip and some more: two and a half of it.
+/// Returns a warning if the slowest peer cannot acknowledge within the default `max_wait`.
 pub fn warning_of_distance(slowest: Option<(&str, u64)>) -> Option<String> {
     let (peer, round_trip_us) = slowest?;
+    // A deferred check needs a flush, a round trip and some margin: 2.5 round trips in all.
     let needed = Duration::from_micros(round_trip_us.saturating_mul(5) / 2);
     if needed <= DEFAULT_MAX_WAIT {
         return None;

@@ -1,15 +1,15 @@
-//! Connections between nodes that were refused, by reason: one list for status and metrics.
+//! Counts refused peer connections by reason, for the status and the metrics.
 
 use wire::peer::Refusal;
 
-/// Reasons found before a handshake of the cluster begins, or beside it.
+/// Refusals by the transport, before or outside the cluster handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Early {
-    /// The certificate of the other is not of the authority, is over, or names no node.
+    /// The peer's certificate is from another authority, has expired, or names no node.
     pub authority: u64,
-    /// The other speaks another protocol, or none that is known.
+    /// The peer speaks a different or unknown protocol.
     pub protocol: u64,
-    /// What the other sent breaks the rules of frames and streams.
+    /// The peer violated the rules for frames or streams.
     pub malformed: u64,
 }
 
@@ -22,12 +22,12 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// What the cluster counted, with what was refused `early`.
+    /// Combines the refusals of the cluster with those of the transport.
     pub fn new(counts: &cluster::Counts, early: Early) -> Self {
         Self { early, ours: counts.refused, by_peers: counts.refused_by_peers }
     }
 
-    /// Those that this node refused, by reason; every reason is there.
+    /// Yields the connections that this node refused, for every reason.
     pub fn ours(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let early = self.early;
         let known = reasons().map(move |reason| {
@@ -41,13 +41,13 @@ impl Refusals {
         std::iter::once(("authority", early.authority)).chain(known)
     }
 
-    /// Those by which peers refused this node, by reason; every reason is there.
+    /// Yields the connections that peers refused, for every reason.
     pub fn by_peers(&self) -> impl Iterator<Item = (&'static str, u64)> {
         reasons().map(|reason| (reason.as_str(), self.by_peers.of(reason)))
     }
 }
 
-/// Every reason but one: that a node meets itself at an address of its own is expected.
+/// Every reason except `Itself`: it is normal for a node to dial its own address.
 fn reasons() -> impl Iterator<Item = Refusal> {
     Refusal::ALL.into_iter().filter(|reason| *reason != Refusal::Itself)
 }

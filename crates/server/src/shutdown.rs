@@ -1,37 +1,37 @@
-//! The order in which the daemon stops, as seen by everything that has to stop.
+//! The phases of a graceful shutdown, and the channel that announces them to tasks.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// How long the node still takes new work after it said that it is not ready: time for load
-/// balancers and clients to notice.
+/// How long the node accepts new work after it reports that it is not ready, so that load balancers
+/// and clients can notice.
 pub const DRAIN: Duration = Duration::from_secs(1);
 /// How long connections may take to finish after the drain. Drain and finish together stay below
 /// the five seconds that a stop may take.
 pub const FINISH: Duration = Duration::from_secs(2);
 
-/// How long a socket is looked at once more after the drain, for what arrived but was not read yet.
+/// How long a listener keeps reading after the drain, for requests that have already arrived.
 pub const LAST_LOOK: Duration = Duration::from_millis(20);
 
-/// How far a stop has come. Phases only move forward.
+/// The progress of a shutdown. Phases only move forward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// No stop was asked for.
+    /// No shutdown was requested.
     #[default]
     Running,
-    /// Not ready any more, but everything is answered and connections are accepted.
+    /// The node reports that it is not ready, but still accepts connections and answers requests.
     Draining,
-    /// Answer what was received, then close.
+    /// Listeners answer the requests that they have received, then close.
     Closing,
 }
 
-/// Moves the phase forward; the server's end.
+/// The sending end, with which the server advances the phase.
 #[derive(Debug)]
 pub struct Stop(watch::Sender<Phase>);
 
 impl Stop {
-    /// A stop that nobody has asked for, and the end that others listen at.
+    /// Creates both ends of the channel, in the phase `Running`.
     pub fn new() -> (Self, Shutdown) {
         let (sender, receiver) = watch::channel(Phase::Running);
         (Self(sender), Shutdown(receiver))
@@ -47,19 +47,19 @@ impl Stop {
     }
 }
 
-/// Tells when to stop; each task has its own.
+/// The receiving end. Each task has its own clone.
 #[derive(Clone, Debug)]
 pub struct Shutdown(watch::Receiver<Phase>);
 
 impl Shutdown {
-    /// How far the stop has come.
+    /// The current phase.
     pub fn phase(&self) -> Phase {
         *self.0.borrow()
     }
 
-    /// Waits until the phase is `phase` or later. An owner that is gone counts as the last phase.
+    /// Waits until the phase is `phase` or later, or until the [`Stop`] is dropped.
     pub async fn reached(&mut self, phase: Phase) {
-        // The error says that the sender is gone, and with it all reason to go on.
+        // An error means that the server is gone, so the task should stop too.
         let _ = self.0.wait_for(|current| *current >= phase).await;
     }
 }

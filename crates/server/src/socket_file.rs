@@ -1,5 +1,7 @@
-//! Socket files: made with their final mode and group, never stolen from a live owner, and removed
-//! only while they are still ours. It binds and unlinks; it does not serve.
+//! Binds and unlinks unix socket files. It does not serve them.
+//!
+//! A file appears with its final mode and group. The node never replaces a live socket, and on exit
+//! removes a file only if it is still its own.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
@@ -10,11 +12,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-/// Connections of a listening socket that may wait to be accepted. The kernel cuts it at
-/// `net.core.somaxconn`.
+/// The length of the accept queue. The kernel caps it at `net.core.somaxconn`.
 pub const BACKLOG: i32 = 1024;
-/// How often taking the lock is tried again because its file was removed in between. Each try means
-/// that another process finished a start or a failed one just then.
+/// Maximum attempts to take the lock. A retry is needed only when another process has just finished
+/// binding and removed the lock file.
 const LOCK_TRIES: usize = 16;
 
 /// Who may use a socket file.
@@ -22,11 +23,11 @@ const LOCK_TRIES: usize = 16;
 pub struct Access {
     /// Permission bits of the file, such as 0o660.
     pub mode: u32,
-    /// Group of the file; none: the process's own.
+    /// The group of the file. `None` means the group of the process.
     pub group_id: Option<u32>,
 }
 
-/// A socket file that this process made. Dropping it removes the file if it is still this one.
+/// A socket file that this process created. Dropping it removes the file, unless it was replaced.
 #[derive(Debug)]
 pub struct SocketFile {
     path: PathBuf,
@@ -34,14 +35,14 @@ pub struct SocketFile {
 }
 
 impl SocketFile {
-    /// Binds a listening socket of `kind` at `path`, for the holder of the path's lock.
+    /// Binds a listening socket of `kind` at `path`. The caller must hold the path's lock.
     ///
-    /// The file appears at `path` with its mode and group already set: it is bound in a private
-    /// directory beside it and then linked into place, so that nobody can connect in between.
+    /// The socket is bound in a private directory, gets its mode and group, and is then linked into
+    /// place. No client can connect before the permissions are set.
     ///
     /// # Errors
-    /// If something that is not a dead socket of this user is at `path`, or the system refuses.
-    /// Whatever was there is left alone then.
+    /// `path` exists and is not a stale socket of this user, in which case it stays untouched, or a
+    /// system call fails.
     pub fn bind(
         path: &Path,
         kind: Type,
@@ -52,7 +53,7 @@ impl SocketFile {
         remove_stale(path).map_err(fail)?;
         let nursery = Nursery::beside(path).map_err(|error| fail(error.into()))?;
         let socket = nursery.bind(kind, access).map_err(|error| fail(error.into()))?;
-        // Unlike a rename, a link never replaces what appeared at `path` in the meantime.
+        // Unlike a rename, a link never replaces a file that appeared at `path` in the meantime.
         fs::hard_link(nursery.socket_path(), path).map_err(|error| fail(error.into()))?;
         let identity = fs::symlink_metadata(nursery.socket_path())
             .map(|metadata| identity(&metadata))
@@ -60,7 +61,7 @@ impl SocketFile {
         Ok((socket, Self { path: path.to_owned(), identity }))
     }
 
-    /// Where the file is.
+    /// The path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -76,20 +77,20 @@ impl Drop for SocketFile {
     }
 }
 
-/// The right to bind at a path and its neighbours, held by one process at a time. It is held only
-/// while binding: afterwards a live socket speaks for itself.
+/// An exclusive lock for binding a path and its sibling sockets. A process holds it only while it
+/// binds. After that, other processes detect the live socket.
 #[derive(Debug)]
 pub struct PathLock {
     path: PathBuf,
-    /// Closing it gives the lock up.
+    /// Closing the file releases the lock.
     _file: File,
 }
 
 impl PathLock {
-    /// Takes the lock of the socket `path`: the file beside it whose name ends in `.lock`.
+    /// Locks the file `<path>.lock`.
     ///
     /// # Errors
-    /// If another process holds it, or the file cannot be made.
+    /// Another process holds the lock, or the file cannot be created.
     pub fn take(path: &Path) -> Result<Self, SocketFileError> {
         let fail = |fault| SocketFileError { path: path.to_owned(), fault };
         let lock_path = with_suffix(path, ".lock");
@@ -107,7 +108,7 @@ impl PathLock {
                 Err(rustix::io::Errno::WOULDBLOCK) => return Err(fail(Fault::Starting)),
                 Err(error) => return Err(fail(io::Error::from(error).into())),
             }
-            // The last holder removes the file: a lock on a removed file protects nothing.
+            // The previous holder removes the file, and a lock on a removed file protects nothing.
             let held = file.metadata().map_err(|error| fail(error.into()))?;
             let is_current =
                 fs::symlink_metadata(&lock_path).is_ok_and(|found| same(&found, &held));
@@ -127,7 +128,7 @@ impl Drop for PathLock {
     }
 }
 
-/// Why no socket file was made. Nothing was changed.
+/// A socket file could not be created. Nothing was changed.
 #[derive(Debug)]
 pub struct SocketFileError {
     path: PathBuf,
@@ -200,7 +201,7 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     longer.into()
 }
 
-/// A private directory beside a socket's path, in which the socket is made.
+/// A private directory next to a socket's final path, in which the socket is bound.
 struct Nursery {
     directory: PathBuf,
 }
@@ -237,12 +238,12 @@ impl Nursery {
 
 impl Drop for Nursery {
     fn drop(&mut self) {
-        // What is left is private and empty; the next start of this process id removes it.
+        // A leftover directory is private, and the next start with this process id removes it.
         let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
-/// Removes a socket file that nobody listens at. Anything else at `path` is refused.
+/// Removes a socket file that no process listens on. Fails if anything else is at `path`.
 fn remove_stale(path: &Path) -> Result<(), Fault> {
     let found = match fs::symlink_metadata(path) {
         Ok(found) => found,

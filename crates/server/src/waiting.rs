@@ -1,6 +1,6 @@
-//! Which buckets the checks that are held wait for, so that a person who asks can be told.
+//! Counts the deferred checks per bucket, for `rlnode why`.
 //!
-//! It decides nothing: the member holds and wakes them. It is as long as the list of held checks.
+//! The member defers and wakes the checks, so its bound on them also bounds this map.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use limiter::Bucket;
 #[derive(Debug, Default)]
 pub struct Waiting(Mutex<HashMap<Bucket, usize>>);
 
-/// One check that waits, as long as this is there.
+/// Counts one deferred check until it is dropped.
 #[derive(Debug)]
 pub struct Waits<'w> {
     waiting: &'w Waiting,
@@ -19,7 +19,7 @@ pub struct Waits<'w> {
 }
 
 impl Waiting {
-    /// Counts a check that waits for `bucket`, until what is returned is dropped.
+    /// Counts a check that waits for `bucket`, until the returned guard is dropped.
     pub fn enter(&self, bucket: Bucket) -> Waits<'_> {
         *self.lock().entry(bucket).or_default() += 1;
         Waits { waiting: self, bucket }
@@ -31,7 +31,7 @@ impl Waiting {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Bucket, usize>> {
-        // A count that is off by one after a panic elsewhere harms nobody.
+        // The counts are only diagnostic, so one that is off after a panic does no harm.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! `rlnode audit FILES...`: the worst window that a fleet's records show, against the stated ceiling.
+//! `rlnode audit FILES...`: compares the worst window in the audit files with the ceiling.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,24 +12,25 @@ use server::audit::files::EXTENSION;
 use super::Output;
 use crate::exit::Exit;
 
-/// Most files that are read.
+/// Maximum number of files to read.
 const FILES_MAX: usize = 65_536;
-/// Most keys that are shown of a limit.
+/// Maximum number of keys shown per limit.
 const KEYS_MAX: u64 = 1_000;
 
-/// Merge what nodes recorded and show the worst window of each limit against its ceiling
+/// Merge audit files and compare the worst window of each limit with its ceiling
 ///
-/// Nodes record what they let through if their file has an `[audit]`. Bring the files of all nodes to one
-/// place. Exit 0: every limit is within its ceiling; 1: one is above it; 2: nothing can be read.
+/// A node records its usage if its configuration has an `[audit]` section. Collect the files of all
+/// nodes in one place first. Exit 0 if every limit is within its ceiling, 1 if one exceeds it, 2 if
+/// no file can be read.
 #[derive(Debug, Args)]
 pub(crate) struct Audit {
-    /// Files of nodes, and folders with such files
+    /// Audit files, or folders that contain them
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Only this limit, or this override as LIMIT/OVERRIDE
+    /// Show only this limit, or this override as LIMIT/OVERRIDE
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
-    /// How many keys of each limit are shown, the worst first
+    /// Number of keys to show per limit, worst first
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     keys: u64,
     /// Print a JSON object
@@ -38,7 +39,7 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    /// Reads, and prints what is found.
+    /// Analyses the files and prints the report.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let report = match self.report() {
             Ok(report) => report,
@@ -80,7 +81,7 @@ impl Audit {
     }
 }
 
-/// Adds `path`, or the audit files in it if it is a folder, by name.
+/// Adds `path` to `paths`. For a folder, adds its audit files, sorted by name.
 fn collect(path: &Path, paths: &mut Vec<PathBuf>) -> Result<(), String> {
     let refuse = |error: std::io::Error| format!("`{}` cannot be read: {error}", path.display());
     if !fs::metadata(path).map_err(refuse)?.is_dir() {

@@ -13,19 +13,19 @@ use server::config::{NODE_NAME_BYTES_MAX, is_node_name};
 use super::Output;
 use crate::exit::Exit;
 
-/// Files of the authority.
+/// File stem of the certificate authority.
 const AUTHORITY: &str = "ca";
-/// Files of a certificate that is any node's.
+/// File stem of the wildcard certificate, which any node may use.
 const FLEET: &str = "fleet";
-/// Largest file that is read, in bytes. Certificates have a few thousand.
+/// Maximum bytes read from a file. A certificate has a few thousand.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Permissions of a file with a private key, and of others.
+/// Permissions of a private key file.
 const PRIVATE_MODE: u32 = 0o600;
 const PUBLIC_MODE: u32 = 0o644;
-/// Permissions of a folder that is made for an authority's key.
+/// Permissions of a new folder, which will contain the authority's key.
 const FOLDER_MODE: u32 = 0o700;
 
-/// Make the certificates that the nodes of a cluster know each other by
+/// Create the certificates with which the nodes of a cluster authenticate each other
 #[derive(Debug, Args)]
 pub(crate) struct Cert {
     #[command(subcommand)]
@@ -38,21 +38,22 @@ enum CertCommand {
     Issue(Issue),
 }
 
-/// Make an authority and the cluster's secret: `ca.pem` for every node, `ca.key` for whoever issues
+/// Create a certificate authority and the cluster's secret: `ca.pem` for every node, `ca.key` for
+/// issuing certificates
 #[derive(Debug, Args)]
 struct Init {
     #[command(flatten)]
     place: Place,
 }
 
-/// Make `NAME.pem` and `NAME.key` for a node, signed by the authority
+/// Create `NAME.pem` and `NAME.key` for a node, signed by the authority
 #[derive(Debug, Args)]
 struct Issue {
-    /// Name of the node; repeat it for several. `*` makes `fleet.pem` and `fleet.key`, whose holder
-    /// names itself
+    /// Name of the node; may be repeated. `*` creates `fleet.pem` and `fleet.key`, which are valid
+    /// for any node name
     #[arg(long = "node", value_name = "NAME", required = true)]
     nodes: Vec<String>,
-    /// Days for which it is valid
+    /// Days until the certificate expires
     #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_NODE_DAYS,
           value_parser = clap::value_parser!(u32).range(1..=3_650))]
     days: u32,
@@ -62,16 +63,16 @@ struct Issue {
 
 #[derive(Debug, Args)]
 struct Place {
-    /// Folder of the files
+    /// Folder for the certificates and keys
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
-    /// Replace files that are there already
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
 }
 
 impl Cert {
-    /// Makes the files, all of them or none that would replace another, and says which.
+    /// Creates the files and lists them. Without `--force`, writes nothing if any of them exists.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let made = match self.command {
             CertCommand::Init(init) => init.run(),
@@ -146,7 +147,7 @@ impl Issue {
     }
 }
 
-/// What the files of the node `name` are called, before the dot.
+/// Returns the file stem for the node `name`.
 fn stem_of(name: &str) -> Result<&str, String> {
     match name {
         ANY_NODE => Ok(FLEET),
@@ -200,7 +201,7 @@ struct Names {
 
 impl Names {
     fn of(dir: &Path, stem: &str) -> Self {
-        // Not `with_extension`: a node's name may have dots.
+        // `with_extension` would truncate a node name that contains dots.
         let named = |end: &str| match dir == Path::new(".") {
             true => PathBuf::from(format!("{stem}.{end}")),
             false => dir.join(format!("{stem}.{end}")),
@@ -208,9 +209,9 @@ impl Names {
         Self { certificate: named("pem"), key: named("key") }
     }
 
-    /// Refuses to go on where a file is in the way.
+    /// Fails if either file exists, unless `force` is set.
     fn check_free(&self, force: bool) -> Result<(), String> {
-        // A link that leads nowhere is something too.
+        // `symlink_metadata` also finds a dangling link.
         let taken =
             [&self.certificate, &self.key].into_iter().find(|path| path.symlink_metadata().is_ok());
         match taken {
@@ -235,8 +236,7 @@ impl Names {
     }
 }
 
-/// Writes a file that has its final permissions from the first byte, and is never half there under
-/// its name where it replaces another.
+/// Creates a file with its final permissions. With `force`, replaces an existing file atomically.
 fn write_file(path: &Path, text: &str, mode: u32, force: bool) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(mode);
@@ -253,7 +253,7 @@ fn write_file(path: &Path, text: &str, mode: u32, force: bool) -> io::Result<()>
         fs::rename(&beside, path)
     });
     if written.is_err() {
-        // What is left of it is of no use; the error that matters is the first.
+        // The cleanup is best effort: the caller needs the original error.
         let _ = fs::remove_file(&beside);
     }
     written

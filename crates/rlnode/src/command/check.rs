@@ -1,4 +1,4 @@
-//! `rlnode check ENDPOINT KEY`: one question to the node, its answer in words and numbers.
+//! `rlnode check ENDPOINT KEY`: sends one check to the node and prints the decision.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
@@ -14,27 +14,27 @@ use server::environment;
 use super::Output;
 use crate::exit::Exit;
 
-/// Ask the node once; exit 0 if allowed, 1 if denied, 2 if there is no answer
+/// Send one check to the node; exit 0 if allowed, 1 if denied, 2 if there is no answer
 #[derive(Debug, Args)]
 pub(crate) struct Check {
-    /// What is called, such as `POST /login`
+    /// Endpoint of the request, such as `POST /login`
     endpoint: String,
-    /// Who calls
+    /// Key that identifies the caller
     key: String,
-    /// What it costs [default: 1]
+    /// Cost of the request [default: 1]
     #[arg(long, value_name = "N", value_parser = parse_units)]
     cost: Option<u64>,
     /// Unit of the cost
     #[arg(long, default_value = DEFAULT_UNIT, requires = "cost")]
     unit: String,
-    /// A further fact, such as plan=pro; may be repeated
+    /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
-    /// What to do
+    /// Operation to perform
     #[arg(long, value_enum, default_value_t)]
     op: OpName,
-    /// Node: HOST:PORT for UDP, or the path of a socket [default: $RLNODE_ADDR, else the default
-    /// sockets]
+    /// Address of the node: HOST:PORT for UDP, or the path of a socket [default: $RLNODE_ADDR, else
+    /// the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
     /// How long to wait for the answer, in milliseconds
@@ -48,28 +48,28 @@ pub(crate) struct Check {
     json: bool,
 }
 
-/// What to do, as written.
+/// The values of `--op`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 enum OpName {
-    /// Spend the cost if there is room
+    /// Spend the cost if enough units are left
     #[default]
     Check,
-    /// Ask and change nothing
+    /// Show the decision without spending anything
     Peek,
-    /// Spend the cost whatever is left
+    /// Spend the cost even if too few units are left
     Debit,
     /// Give the cost back
     Refund,
 }
 
-/// A cost or another number of units: decimal digits and nothing else, as at every listener.
+/// Parses a number of units. Like the listeners, it accepts decimal digits only, without a sign.
 pub(super) fn parse_units(text: &str) -> Result<u64, String> {
     let is_whole = text.bytes().all(|byte| byte.is_ascii_digit());
     let number = text.parse().ok().filter(|_| is_whole);
     number.ok_or_else(|| format!("write a whole number from 0 to {}, in digits alone", u64::MAX))
 }
 
-/// The same, and at least 1.
+/// Like [`parse_units`], but rejects 0.
 pub(super) fn parse_some_units(text: &str) -> Result<u64, String> {
     match parse_units(text)? {
         0 => Err("write at least 1".to_owned()),
@@ -83,7 +83,7 @@ pub(super) fn parse_attribute(text: &str) -> Result<(String, String), String> {
 }
 
 impl Check {
-    /// Asks and prints the answer.
+    /// Sends the check and prints the decision.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match self.ask() {
             Ok(answer) => {
@@ -178,7 +178,7 @@ impl Check {
     }
 }
 
-/// The answer by the names of the design, as HTTP gives it.
+/// The output of `--json`, with the field names of the HTTP response.
 #[derive(Serialize)]
 struct AnswerJson<'a> {
     allowed: bool,
@@ -228,8 +228,10 @@ impl<'a> DetailJson<'a> {
     }
 }
 
-/// When the node decided, so that the waits of the details can be told as dates, which a frame gives
-/// for the deciding limit alone. Where that one never resets, the time here is taken.
+/// Returns the time at which the node decided.
+///
+/// A frame carries an absolute reset time only for the deciding limit, so the details derive theirs
+/// from this. If that limit never resets, the local clock stands in.
 fn decided_at(answer: &Answer) -> SystemTime {
     let of_node = answer.reset_at.zip(answer.reset_after);
     of_node.and_then(|(at, after)| at.checked_sub(after)).unwrap_or_else(|| {
@@ -239,17 +241,17 @@ fn decided_at(answer: &Answer) -> SystemTime {
     })
 }
 
-/// Unix time in milliseconds, rounded up; none before 1970.
+/// Converts to Unix milliseconds, rounded up. Returns `None` before 1970.
 fn unix_ms(at: SystemTime) -> Option<u64> {
     ms(at.duration_since(SystemTime::UNIX_EPOCH).ok())
 }
 
-/// Milliseconds, rounded up; none for never.
+/// Converts to milliseconds, rounded up. `None` means never.
 fn ms(wait: Option<Duration>) -> Option<u64> {
     wait.and_then(|wait| u64::try_from(wait.as_nanos().div_ceil(1_000_000)).ok())
 }
 
-/// The answer in a line, and a line for each detail.
+/// Formats the decision as one line, followed by one line per detail.
 fn in_words(answer: &Answer) -> String {
     let mut text = sentence(
         answer.allowed,
@@ -299,7 +301,7 @@ fn sentence(
         "" => write!(text, ": no limit matches"),
         name => write!(text, " by `{name}`"),
     };
-    // What denies without counting has a capacity and nothing of it to give.
+    // A rule that denies without counting may have a capacity, but showing it would mislead.
     let is_counted = reason != Some(Reason::Deny);
     if let (true, Some(remaining), Some(limit)) = (is_counted, remaining, limit) {
         let _ = write!(text, ": {remaining} of {limit} left");
@@ -307,7 +309,7 @@ fn sentence(
     if !allowed {
         let word = reason.map_or("unknown reason", Reason::as_str);
         let _ = match retry_after {
-            // When there is memory for the key again nobody knows.
+            // The node cannot know when it will have memory for the key, so promise nothing.
             Some(_) if reason == Some(Reason::Full) => {
                 write!(text, " ({word}); try again in {}", display::wait(retry_after))
             }
@@ -378,7 +380,7 @@ mod tests {
             ..denied.clone()
         };
         assert_eq!(in_words(&never), "denied by `closed` (deny); no wait helps");
-        // An attribute is missing: the limit has a capacity, which is not what is short.
+        // A missing attribute causes this denial, so the capacity is irrelevant.
         let missing = Answer { limit: Some(5), ..never };
         assert_eq!(in_words(&missing), "denied by `closed` (deny); no wait helps");
         let full = Answer {

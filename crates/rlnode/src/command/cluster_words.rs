@@ -1,4 +1,4 @@
-//! A node's cluster in words, for people at a terminal.
+//! Formats the status of a node's cluster for the terminal.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -8,14 +8,13 @@ use server::listener::http::cluster_status::{ClusterStatus, PeerStatus};
 
 use super::explain::distance_in_words;
 
-/// A certificate that ends within this time is told, in seconds: a month is time to renew it.
+/// Seconds before the certificate expires at which the warning starts: a month to renew it.
 const WARN_BEFORE_S: i64 = 30 * 86_400;
 
-/// Refusals that belong to the life of a cluster: two nodes dial each other at once, one stops.
+/// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 
-/// Lines on the cluster: its size, each other member, what is to be known and what is to be done.
-/// `unix_s` is Unix time now, in seconds.
+/// Formats the cluster's size, its peers, and any warnings. `unix_s` is the current time.
 pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
     let counts = &cluster.counts;
     let mut text = format!(
@@ -69,7 +68,7 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
     text
 }
 
-/// `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
+/// Formats a peer: `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
 pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
     let ms = |ms| display::wait(Some(Duration::from_millis(ms)));
     let mut text = match &peer.name {
@@ -101,7 +100,7 @@ pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
     text
 }
 
-/// A wall clock that is far off, and what to do; none where it is not.
+/// Returns a warning if the peer's wall clock is too far off.
 fn clock_in_words(peer: &PeerStatus) -> Option<String> {
     let skew_ms = peer.skew_ms.filter(|_| peer.clock_off)?;
     Some(format!(

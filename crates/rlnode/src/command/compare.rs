@@ -1,5 +1,5 @@
-//! `rlnode compare`: the same traffic through every algorithm, or yesterday's calls through tomorrow's
-//! file.
+//! `rlnode compare`: runs the same traffic through every algorithm, or replays a trace against a
+//! configuration.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -19,26 +19,26 @@ use sim::compare::{Algorithm, NODES_MAX, Numbers, Setup, Traffic, compare, run_o
 use super::{Output, load_config};
 use crate::exit::Exit;
 
-/// Most keys that are shown of a limit.
+/// Maximum number of keys shown per limit.
 const TOP_MAX: u64 = 1_000;
-/// The node for which a file is read unless one is named: its limits are the same on every node.
+/// The default of `--node`. Any name works, because every node has the same limits.
 const NODE: &str = "compare";
 
-/// Run the same traffic through every algorithm, or a log through the limits of a file
+/// Run the same traffic through every algorithm, or replay a log against a configuration
 ///
-/// Every algorithm is the one that decides in a node, on virtual time. Without a trace the traffic is made
-/// for one key. With --config it says who would have been denied if the calls of the trace had been made
-/// under that file.
+/// This runs the node's own algorithms on virtual time. Without --trace, it generates traffic for
+/// one key. With --config, it reports which keys in the trace that configuration would have denied.
 #[derive(Debug, Args)]
 pub(crate) struct Compare {
-    /// What calls are made: `steady`, `burst`, `window-edge`, `page-load` or `poisson`
+    /// Traffic to generate: `steady`, `burst`, `window-edge`, `page-load` or `poisson`
     #[arg(long, value_name = "NAME", value_parser = parse_traffic, conflicts_with = "trace")]
     traffic: Option<Traffic>,
-    /// Calls that were made: an access log, CSV with `time,key,endpoint,cost`, or JSON lines; `-` is
+    /// Recorded requests: an access log, CSV with `time,key,endpoint,cost`, or JSON lines; `-` is
     /// standard input
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
-    /// Who calls, in the trace: `address`, `user` or `agent` of an access log, else the name of a field
+    /// Field of the trace to use as the key: `address`, `user` or `agent` for an access log, else a
+    /// field name
     #[arg(long, value_name = "FIELD", requires = "trace")]
     key: Option<String>,
     /// The limit, as a rate: `100/min`, `10/s`
@@ -47,16 +47,16 @@ pub(crate) struct Compare {
     /// Capacity of the buckets [default: the count of the limit]
     #[arg(long, value_name = "UNITS", value_parser = clap::value_parser!(u64).range(1..))]
     burst: Option<u64>,
-    /// Which algorithms, by a comma [default: all]
+    /// Algorithms to compare, separated by commas [default: all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_algorithm)]
     algorithms: Vec<Algorithm>,
-    /// Decides when calls are made, and at which node
+    /// Random seed for the time and the node of each request
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Beside the exact node, a simulated cluster of so many nodes
+    /// Also simulate a cluster of N nodes, and show it next to the single exact node
     #[arg(long, value_name = "N", value_parser = parse_nodes, conflicts_with = "trace")]
     nodes: Option<usize>,
-    /// A file whose limits the calls of the trace meet
+    /// Configuration file to replay the trace against
     #[arg(
         long,
         value_name = "FILE",
@@ -64,10 +64,10 @@ pub(crate) struct Compare {
         conflicts_with_all = ["limit", "burst", "algorithms", "nodes", "seed", "svg", "html"]
     )]
     config: Option<PathBuf>,
-    /// Name of the node that would read the file, where it has tables without which it is not valid
+    /// Node name for reading the configuration, if it is valid only for certain nodes
     #[arg(long, value_name = "NAME", requires = "config")]
     node: Option<String>,
-    /// How many keys of each limit are shown with --config, those denied most first
+    /// Number of keys to show per limit with --config, most denied first
     #[arg(
         long,
         value_name = "COUNT",
@@ -76,21 +76,21 @@ pub(crate) struct Compare {
         value_parser = clap::value_parser!(u64).range(1..=TOP_MAX)
     )]
     top: u64,
-    /// How it is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
-    /// Draw it to a file
+    /// Write a chart to an SVG file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
-    /// Write a page to a file, with pictures for some limits and every traffic
+    /// Write an HTML page with charts for several limits and every kind of traffic
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
 
-/// How the answer is printed.
+/// The values of `--format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// Words and columns.
+    /// Text and tables.
     Text,
     /// A JSON object.
     Json,
@@ -116,7 +116,7 @@ fn parse_nodes(text: &str) -> Result<usize, String> {
 }
 
 impl Compare {
-    /// Compares and prints.
+    /// Runs the comparison or the replay and prints the report.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let told = match &self.config {
             Some(config) => self.replay(config),
@@ -192,7 +192,8 @@ impl Compare {
         Ok(report)
     }
 
-    /// What the page shows: `report`, and if its traffic was made, every other traffic and limit.
+    /// Returns the reports for the HTML page: `report` first and, for generated traffic, one for
+    /// every other combination of traffic and limit.
     fn grid(&self, report: Report) -> Result<Vec<Report>, (Exit, String)> {
         let mut reports = Vec::new();
         if report.trace.is_none() {
@@ -246,7 +247,7 @@ impl Compare {
     }
 }
 
-/// What the trace in `file` is called.
+/// Returns the name under which reports show the trace.
 fn name_of(file: &Path) -> String {
     if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
 }

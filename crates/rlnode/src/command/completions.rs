@@ -1,4 +1,4 @@
-//! `rlnode completions SHELL`: a script that teaches a shell this command line.
+//! `rlnode completions SHELL`: prints a shell completion script.
 
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
@@ -10,14 +10,14 @@ use crate::exit::Exit;
 /// Print a completion script for a shell
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
-    /// The shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 
 impl Completions {
     /// Prints the script.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        // Not straight to the output: the generator takes a reader that is gone for a fault.
+        // Buffer the script, because the generator panics on a closed pipe.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "rlnode", &mut script);
         output.print(&script);

@@ -1,4 +1,4 @@
-//! `rlnode demo`: a fleet in this process that holds one limit, in front of your eyes.
+//! `rlnode demo`: shows an in-process cluster that enforces one limit.
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::path::PathBuf;
@@ -13,30 +13,31 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::Output;
 use crate::exit::Exit;
 
-/// Show nodes in this process that hold one limit while the network is cut and they crash
+/// Watch an in-process cluster enforce one limit through partitions and crashes
 ///
-/// Starts real nodes with throw-away certificates on loopback, calls them unevenly at half more than
-/// the limit, and draws what they let through, with the limit as a line. It needs no file and leaves
-/// none. At a terminal keys make things happen; elsewhere it writes a line for each second and event.
+/// Starts real nodes on loopback with temporary certificates, sends them uneven traffic at 1.5
+/// times the limit, and plots the admitted requests against the limit. It needs no files and leaves
+/// none behind. On a terminal, you can trigger events from the keyboard; otherwise it prints one
+/// line per second and per event.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = parse_members)]
     members: usize,
-    /// What happens: `auto`, `none`, or steps such as `2s burst, 4s cut c, 8s heal c, 10s kill b,
-    /// 13s join b, 15s lull, 16s quit`
+    /// Events to play: `auto`, `none`, or steps such as
+    /// `2s burst, 4s cut c, 8s heal c, 10s kill b, 13s join b, 15s lull, 16s quit`
     #[arg(long, value_name = "STEPS", default_value = "auto")]
     script: String,
-    /// When it ends [default: after the script, or at a terminal when told to]
+    /// Stop after N seconds [default: after the script, or on a terminal when you quit]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: Option<u64>,
-    /// Decides who calls where and when
+    /// Random seed for the traffic
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
-    /// Write the picture as it is at the end to a file, as SVG
+    /// Write the final chart to an SVG file
     #[arg(long, value_name = "FILE")]
     picture: Option<PathBuf>,
-    /// Write lines although this is a terminal
+    /// Print plain lines, even on a terminal
     #[arg(long)]
     plain: bool,
 }
@@ -47,7 +48,7 @@ fn parse_members(text: &str) -> Result<usize, String> {
 }
 
 impl Demo {
-    /// Shows the demo to its end.
+    /// Runs the demo until it ends.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let is_terminal = stdout().is_terminal() && stdin().is_terminal();
         let colours = environment::text(environment::NO_COLOR).is_none();
@@ -79,7 +80,7 @@ impl Demo {
     }
 }
 
-/// Tells `interrupt` of the signals that end a process, as long as what is given back lives.
+/// Forwards termination signals to `interrupt` until the returned runtime is dropped.
 fn end_on_signals(interrupt: &Arc<Interrupt>) -> std::io::Result<Runtime> {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let context = runtime.enter();

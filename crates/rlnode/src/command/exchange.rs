@@ -1,4 +1,4 @@
-//! One request to the node's HTTP door, for commands that show what it tells there or say something.
+//! A minimal client for commands that send one request to the node's HTTP listener.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,14 +15,14 @@ use server::environment;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-/// Time for the whole exchange.
+/// Timeout for connecting, sending the request and reading the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest answer: some hundred bytes for each of 65,535 limits.
+/// Maximum response size: a few hundred bytes for each of 65,535 limits.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
-/// What the name of the HTTP socket ends in, instead of the stream socket's extension.
+/// The HTTP socket has the path of the stream socket, with this extension.
 const HTTP_EXTENSION: &str = "http";
 
-/// An HTTP door.
+/// The address of an HTTP listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Target {
     /// `HOST:PORT`.
@@ -41,12 +41,12 @@ impl fmt::Display for Target {
 }
 
 impl Target {
-    /// The door that `explicit` names: `HOST:PORT` or `http://HOST:PORT`, or the path of any of the
-    /// node's sockets. Without it that of `RLNODE_ADDR`, then the first default socket that exists,
-    /// then the default port.
+    /// Parses `explicit`: `HOST:PORT`, `http://HOST:PORT`, or the path of any of the node's
+    /// sockets. Falls back to `RLNODE_ADDR`, then to the first default socket that exists, then to
+    /// the default port.
     ///
     /// # Errors
-    /// If the text is no address, or names a UDP port, which tells nothing.
+    /// The text is not an address, or it names a UDP port, which does not reveal the HTTP address.
     pub(super) fn choose(
         explicit: Option<&str>,
         environment: &client::Environment,
@@ -70,7 +70,7 @@ impl Target {
         Ok(found.unwrap_or_else(|| Self::Tcp(DEFAULT_HTTP.to_owned())))
     }
 
-    /// The HTTP socket of the node whose socket `address` is.
+    /// Returns the HTTP socket of the node that listens at `address`.
     fn beside(address: &Address) -> Result<Self, String> {
         match address {
             Address::Stream(path) | Address::Seqpacket(path) => {
@@ -84,18 +84,18 @@ impl Target {
     }
 }
 
-/// Who acts on a node.
+/// The target and the credentials of an operator's requests.
 pub(super) struct Operator {
     target: Target,
-    /// Shows that it may, where the socket does not.
+    /// The admin token. The node's own user needs none on the unix socket.
     token: Option<String>,
 }
 
 impl Operator {
-    /// Whoever acts on the node at `target`, with the token in `token_file` if there is one.
+    /// Reads the token for `target` from `token_file`, if any.
     ///
     /// # Errors
-    /// The token cannot be read.
+    /// The token file cannot be read.
     pub(super) fn new(target: Target, token_file: Option<&Path>) -> Result<Self, String> {
         let read = |file: &Path| {
             let shown = file.display();
@@ -107,10 +107,10 @@ impl Operator {
     }
 }
 
-/// What the node at `address`, by default the one of this environment, tells at `path` as JSON.
+/// Gets JSON from `path` on the node at `address`. `None` means the default node.
 ///
 /// # Errors
-/// If there is no such node, or its answer cannot be read.
+/// The node is unreachable, or its response cannot be parsed.
 pub(super) fn fetch_json<T: DeserializeOwned>(
     address: Option<&str>,
     path: &str,
@@ -119,15 +119,15 @@ pub(super) fn fetch_json<T: DeserializeOwned>(
     fetch_as(&Operator { target, token: None }, path)
 }
 
-/// What a node tells `operator` at `path` as JSON.
+/// Gets JSON from `path` with the credentials of `operator`.
 ///
 /// # Errors
-/// As [`fetch_json`]; what the node says to a refused one is the reason.
+/// As [`fetch_json`]. If the node refuses the request, the error contains its reason.
 pub(super) fn fetch_as<T: DeserializeOwned>(operator: &Operator, path: &str) -> Result<T, String> {
     read(operator, &ask(operator, Method::GET, path, Bytes::new())?)
 }
 
-/// What a node answers `operator` to a POST of `body` at `path`, as JSON.
+/// Posts `body` to `path` with the credentials of `operator`, and parses the JSON response.
 ///
 /// # Errors
 /// As [`fetch_as`].
@@ -145,7 +145,7 @@ fn read<T: DeserializeOwned>(operator: &Operator, body: &[u8]) -> Result<T, Stri
         .map_err(|error| format!("the answer of `{target}` cannot be read: {error}"))
 }
 
-/// The body of the answer, which comes with status 200 within [`TIMEOUT`].
+/// Sends a request and returns the response body. Requires status 200 within [`TIMEOUT`].
 fn ask(operator: &Operator, method: Method, path: &str, body: Bytes) -> Result<Bytes, String> {
     let Operator { target, token } = operator;
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, "rlnode");
@@ -199,7 +199,7 @@ async fn exchange(
         body.map(|body| (status, body)).map_err(|error| error.to_string())
     };
     let mut answer = std::pin::pin!(answer);
-    // The connection must be driven for the answer to come; it may end right before the answer.
+    // The response arrives only while the connection is polled, and the connection may end first.
     tokio::select! {
         answered = answer.as_mut() => answered,
         driven = connection => match driven {

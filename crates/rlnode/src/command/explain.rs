@@ -1,4 +1,4 @@
-//! `rlnode explain [LIMIT]`: the limits of a file in words, with live figures if a node answers.
+//! `rlnode explain [LIMIT]`: describes the configured limits, with live figures if a node runs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::status::{fetch, limit_in_words};
 use super::{Output, load_config};
 use crate::exit::Exit;
 
-/// Say in words what matches what, and how much it lets through
+/// Describe which requests each limit matches and how much it admits
 #[derive(Debug, Args)]
 pub(crate) struct Explain {
     /// Name of one limit, or of an override as LIMIT/OVERRIDE
@@ -25,14 +25,14 @@ pub(crate) struct Explain {
     /// Name of the node that would read it [default: $RLNODE_NODE, else the host name]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Node to take live figures from: HOST:PORT of its HTTP, or the path of its socket [default:
-    /// $RLNODE_ADDR, else the default sockets]
+    /// Node to take live figures from: HOST:PORT of its HTTP listener, or the path of its socket
+    /// [default: $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
 }
 
 impl Explain {
-    /// Prints the words, and the figures if there are any.
+    /// Prints the description, and the live figures if there are any.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let config = match load_config(&self.config, self.node) {
             Ok(config) => config,
@@ -74,14 +74,14 @@ impl Explain {
                 output.complain(&error);
                 return Exit::Error;
             }
-            // Nobody asked for a node, and none is there: the words are the answer.
+            // Without `--addr`, a running node is optional.
             Err(_) => {}
         }
         Exit::Success
     }
 }
 
-/// What the node that answered knows of the cluster of `config`; none: it is in another, or in none.
+/// Extracts the node's measurements, if it is a member of the cluster in `config`.
 fn measured_by(status: &Status, config: &Config) -> Option<Measured> {
     let of_file = config.cluster.as_ref()?;
     let cluster = status.cluster.as_ref().filter(|cluster| cluster.name == of_file.name)?;
@@ -92,7 +92,7 @@ fn measured_by(status: &Status, config: &Config) -> Option<Measured> {
     })
 }
 
-/// What is to be known of a member that is too far away for checks to wait for it.
+/// Returns a warning if a peer's round trip is too long for deferred checks.
 pub(super) fn distance_in_words(cluster: &ClusterStatus) -> Option<String> {
     let peers = cluster.peers.iter();
     let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));

@@ -1,4 +1,4 @@
-//! `rlnode import envoy FILE`: the files of another limiter as one of ours.
+//! `rlnode import envoy FILE`: converts the configuration of another rate limiter.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -11,10 +11,10 @@ use server::config;
 use super::Output;
 use crate::exit::Exit;
 
-/// Largest file that is read, in bytes: as large as ours may be.
+/// Maximum size of an input file, the same as for rlnode's own configuration.
 const FILE_BYTES_MAX: u64 = config::FILE_BYTES_MAX as u64;
 
-/// Turn the file of another limiter into one of this
+/// Convert the configuration of another rate limiter
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     #[command(subcommand)]
@@ -26,23 +26,23 @@ enum Format {
     Envoy(Envoy),
 }
 
-/// Read the YAML of Envoy's reference rate limit service; exit 0 if all of it that decides is taken over,
-/// 1 if some is not, which is told
+/// Convert the YAML of Envoy's reference rate limit service; exit 0 if every setting that affects
+/// decisions is imported, else list the rest and exit 1
 #[derive(Debug, Args)]
 struct Envoy {
-    /// YAML, a file for each domain
+    /// YAML files, one per domain
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// File to write [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Replace the file that is written, if it is there already
+    /// Overwrite the output file if it exists
     #[arg(long, requires = "output")]
     force: bool,
 }
 
 impl Import {
-    /// Writes our file, and says what of the other it does not hold.
+    /// Writes the converted configuration and reports the settings that it leaves out.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let Format::Envoy(envoy) = self.format;
         match envoy.run(output) {
@@ -81,7 +81,7 @@ impl Envoy {
     }
 }
 
-/// That a node takes what was made.
+/// Verifies that a node accepts the converted configuration.
 fn check(imported: &Imported) -> Result<(), String> {
     if imported.limits == 0 {
         return Err("there is no limit in it that could be taken over; nothing is written".into());

@@ -1,4 +1,4 @@
-//! `rlnode key ...`: what an operator does to keys, told to one node, which tells the others.
+//! `rlnode key ...`: sends an operator command to one node, which replicates it to its peers.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::check::{parse_attribute, parse_some_units, parse_units};
 use super::exchange::{Operator, Target, fetch_as, send_as};
 use crate::exit::Exit;
 
-/// Act on keys: peek, reset, grant, refund, ban, override; on every node of the cluster
+/// Manage keys across the cluster: peek, reset, grant, refund, ban, override
 #[derive(Debug, Args)]
 pub(crate) struct Key {
     #[command(subcommand)]
@@ -24,21 +24,21 @@ pub(crate) struct Key {
 
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
-    /// Show what every limit that applies to a key has left; changes nothing
+    /// Show the units that a key has left in each matching limit; changes nothing
     Peek(Bucket),
-    /// Forget what a key has used
+    /// Clear the usage of a key
     Reset(Limited),
-    /// Give a key units, at most until its buckets are full
+    /// Add units to the buckets of a key, up to their capacity
     Grant(Grant),
-    /// Give back what calls of a key have cost
+    /// Refund the cost of earlier requests of a key
     Refund(Refund),
-    /// Deny every call of a key or a network
+    /// Deny every request from a key or a network
     Ban(Ban),
     /// End a ban
     Unban(Unban),
     /// List the bans
     Bans(Whom),
-    /// Give one key other numbers in a limit; what it used is kept
+    /// Override the parameters of a limit for one key; its usage is kept
     Override(Override),
     /// End an override
     EndOverride(EndOverride),
@@ -46,30 +46,30 @@ enum KeyCommand {
     Overrides(Whom),
 }
 
-/// Which node, and as whom.
+/// The options that every `key` command takes.
 #[derive(Debug, Args)]
 struct Whom {
-    /// Node to tell: the path of its socket, or HOST:PORT of its HTTP [default: $RLNODE_ADDR, else the
-    /// default sockets]
+    /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
+    /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
-    /// File with the token of the node's `[admin]`; not needed at its socket for its own user
+    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
     #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// Print the JSON object that the node gives
+    /// Print the node's JSON response
     #[arg(long)]
     json: bool,
 }
 
-/// Whose buckets.
+/// The arguments that select buckets.
 #[derive(Debug, Args)]
 struct Bucket {
-    /// Who calls
+    /// Key that identifies the caller
     key: String,
-    /// What is called, where limits go by it
+    /// Endpoint, for limits that depend on it
     #[arg(long, default_value = "")]
     endpoint: String,
-    /// A further fact, such as plan=pro; may be repeated
+    /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
     #[command(flatten)]
@@ -80,7 +80,7 @@ struct Bucket {
 struct Limited {
     #[command(flatten)]
     bucket: Bucket,
-    /// In this limit alone [default: in all that apply]
+    /// Apply to this limit only [default: all matching limits]
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
 }
@@ -89,7 +89,7 @@ struct Limited {
 struct Grant {
     #[command(flatten)]
     limited: Limited,
-    /// How many
+    /// Number of units to add
     #[arg(long, value_name = "N", value_parser = parse_some_units)]
     units: u64,
 }
@@ -98,7 +98,7 @@ struct Grant {
 struct Refund {
     #[command(flatten)]
     bucket: Bucket,
-    /// What they cost
+    /// Cost to refund
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_units)]
     cost: u64,
     /// Unit of the cost
@@ -106,14 +106,14 @@ struct Refund {
     unit: String,
 }
 
-/// Who is banned.
+/// The subject of a ban.
 #[derive(Debug, Args)]
 #[group(id = "who", required = true, multiple = false)]
 struct Who {
-    /// The key
+    /// Key that identifies the caller
     #[arg(group = "who")]
     key: Option<String>,
-    /// Whoever has this address, or one of this network: 192.0.2.7, 10.0.0.0/8
+    /// IP address or network, such as 192.0.2.7 or 10.0.0.0/8
     #[arg(long, value_name = "NETWORK", group = "who")]
     ip: Option<String>,
 }
@@ -122,7 +122,7 @@ struct Who {
 struct Ban {
     #[command(flatten)]
     who: Who,
-    /// For how long, such as 15m [default: until it is ended]
+    /// Duration of the ban, such as 15m [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_ns: Option<u64>,
     #[command(flatten)]
@@ -141,7 +141,7 @@ struct Unban {
 struct Override {
     #[command(flatten)]
     bucket: Bucket,
-    /// The limit
+    /// Name of the limit
     #[arg(long, value_name = "NAME")]
     limit: String,
     #[command(flatten)]
@@ -150,25 +150,25 @@ struct Override {
     #[arg(long, value_name = "N", value_parser = parse_units)]
     #[arg(conflicts_with_all = ["count", "deny", "unlimited"])]
     burst: Option<u64>,
-    /// For how long, such as 1h [default: until it is ended]
+    /// Duration of the override, such as 1h [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_ns: Option<u64>,
 }
 
-/// How much the key may.
+/// The parameters of an override.
 #[derive(Debug, Args)]
 #[group(id = "numbers", required = true, multiple = false)]
 struct Numbers {
-    /// Rate of a bucket: 10/s
+    /// Refill rate of the bucket, such as 10/s
     #[arg(long, group = "numbers")]
     rate: Option<String>,
-    /// Count per window: "5 per 15m"
+    /// Count per window, such as "5 per 15m"
     #[arg(long, group = "numbers")]
     count: Option<String>,
-    /// Nothing passes
+    /// Deny every request
     #[arg(long, group = "numbers")]
     deny: bool,
-    /// Everything passes
+    /// Allow every request
     #[arg(long, group = "numbers")]
     unlimited: bool,
 }
@@ -177,13 +177,13 @@ struct Numbers {
 struct EndOverride {
     #[command(flatten)]
     bucket: Bucket,
-    /// The limit
+    /// Name of the limit
     #[arg(long, value_name = "NAME")]
     limit: String,
 }
 
 impl Key {
-    /// Tells the node and prints what it says.
+    /// Sends the command to the node and prints the result.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let told = match self.command {
             KeyCommand::Peek(bucket) => bucket.ask("peek", Map::new()),
@@ -239,7 +239,7 @@ fn count(number: u64, thing: &str) -> String {
     format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
 }
 
-/// A time in milliseconds, rounded up: a ban of less is one of a millisecond.
+/// Builds the `for_ms` field. It rounds up, so that a very short duration does not become 0.
 fn time(for_ns: Option<u64>) -> Body {
     for_ns.map_or_else(Map::new, |ns| members([("for_ms", ns.div_ceil(1_000_000).into())]))
 }
@@ -298,7 +298,7 @@ impl Bucket {
         Ok(body)
     }
 
-    /// Asks what a question is answered with, limit by limit.
+    /// Sends a peek or a refund, and formats the level of each matching limit.
     fn ask(self, what: &str, more: Body) -> Result<String, String> {
         let mut body = self.body()?;
         body.extend(more);
@@ -359,7 +359,7 @@ fn text<'v>(row: &'v Value, name: &str) -> Option<&'v str> {
     row.get(name).and_then(Value::as_str)
 }
 
-/// Who a row is about.
+/// Formats the key or network of a row.
 fn who_words(row: &Value) -> String {
     match (text(row, "key"), text(row, "key_b64"), text(row, "ip")) {
         (Some(key), ..) => key.escape_debug().to_string(),

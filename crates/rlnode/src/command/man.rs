@@ -28,7 +28,7 @@ impl Man {
     }
 }
 
-/// The command and all that is below it, without `help`, which is this very page.
+/// Lists `command` and its subcommands recursively. Skips `help`, which needs no page.
 fn pages(command: &Command) -> Vec<&Command> {
     let below = command.get_subcommands().filter(|page| page.get_name() != "help");
     std::iter::once(command).chain(below.flat_map(pages)).collect()

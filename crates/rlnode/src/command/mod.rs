@@ -1,6 +1,6 @@
-//! The commands: each a file of one shape, `run(self, output) -> Exit`, listed in `cli`.
+//! The commands that `cli` lists. Each has its own file and a `run(self, output) -> Exit`.
 //!
-//! They alone write to standard output.
+//! Only commands write to standard output.
 
 pub(crate) mod audit;
 pub(crate) mod cert;
@@ -33,26 +33,27 @@ use server::environment;
 
 use crate::exit::Exit;
 
-/// Where a command writes.
+/// The output streams of a command.
 pub(crate) struct Output<'w> {
-    /// What was asked for.
+    /// Standard output, for results.
     pub out: &'w mut dyn Write,
-    /// What went wrong.
+    /// Standard error, for errors and warnings.
     pub err: &'w mut dyn Write,
 }
 
 impl Output<'_> {
-    /// Writes a line of what was asked for. A reader that is gone wants no more: that is no error.
+    /// Writes a line to standard output. Ignores errors: a closed pipe means that the reader wants
+    /// no more.
     pub(crate) fn say(&mut self, line: &dyn Display) {
         let _ = writeln!(self.out, "{line}");
     }
 
-    /// Writes a document of what was asked for, as it is.
+    /// Writes `document` verbatim to standard output.
     pub(crate) fn print(&mut self, document: &[u8]) {
         let _ = self.out.write_all(document);
     }
 
-    /// Writes the text that a question was answered with, or why it was not.
+    /// Prints the text or the error of `result`, and returns the matching exit code.
     fn tell(&mut self, told: Result<String, String>) -> Exit {
         match told {
             Ok(text) => {
@@ -66,22 +67,21 @@ impl Output<'_> {
         }
     }
 
-    /// Writes what went wrong, after the program's name.
+    /// Writes a line to standard error, prefixed with the program's name.
     pub(crate) fn complain(&mut self, error: &dyn Display) {
         let _ = writeln!(self.err, "rlnode: {error}");
     }
 }
 
-/// Reads the file at `path` as the node `node`, by default the one that the environment or the host
-/// names.
+/// Loads the configuration at `path` for the node `node`. See [`host`] for the default name.
 ///
 /// # Errors
-/// What is wrong with the file, or that the host has no name.
+/// The file is invalid, or the host has no name.
 fn load_config(path: &Path, node: Option<String>) -> Result<Config, String> {
     config::load(path, &host(node)?).map_err(|errors| errors.to_string())
 }
 
-/// Who reads a file as the node `node`, by default the one that the environment or the host names.
+/// Returns the node's name and environment. The name defaults to `RLNODE_NODE`, then the host name.
 ///
 /// # Errors
 /// The host has no name.

@@ -1,4 +1,4 @@
-//! `rlnode node forget NAME`: tells a running node that a member will not come back.
+//! `rlnode node forget NAME`: removes a member that will not return from the cluster.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use super::Output;
 use super::exchange::{Operator, Target, send_as};
 use crate::exit::Exit;
 
-/// Tell a running node something about its cluster
+/// Manage the members of a running cluster
 #[derive(Debug, Args)]
 pub(crate) struct Node {
     #[command(subcommand)]
@@ -22,22 +22,22 @@ enum NodeCommand {
     Forget(Forget),
 }
 
-/// Say that a member will not come back, so that the others take its part over at once
+/// Remove a member that will not return, so that the others take over its partition quota at once
 #[derive(Debug, Args)]
 struct Forget {
     /// Name of the member
     name: String,
-    /// Node to tell: the path of its socket, or HOST:PORT of its HTTP [default: $RLNODE_ADDR, else the
-    /// default sockets]
+    /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
+    /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
-    /// File with the token of the node's `[admin]`; not needed at its socket for its own user
+    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
     #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
 }
 
 impl Node {
-    /// Tells the node and prints what it says.
+    /// Sends the command to the node and prints the result.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let NodeCommand::Forget(forget) = self.command;
         match forget.run() {
@@ -56,7 +56,7 @@ impl Node {
 impl Forget {
     fn run(self) -> Result<String, String> {
         let Self { name, addr, token_file } = self;
-        // A name that no node can have would be cut at its slashes on the way.
+        // The name becomes a segment of the URL path, so it must not contain a slash.
         if !is_node_name(&name) {
             return Err(format!("`{}` is no name for a node", name.escape_debug()));
         }

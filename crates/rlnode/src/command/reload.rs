@@ -1,4 +1,4 @@
-//! `rlnode reload`: tells a running node to read its file again.
+//! `rlnode reload`: makes a running node reload its configuration.
 
 use std::path::PathBuf;
 
@@ -10,20 +10,20 @@ use super::Output;
 use super::exchange::{Operator, Target, send_as};
 use crate::exit::Exit;
 
-/// Tell a running node to read its file again and to put it in force; a file with a fault changes nothing
+/// Reload the configuration of a running node; an invalid file changes nothing
 #[derive(Debug, Args)]
 pub(crate) struct Reload {
-    /// Node to tell: the path of its socket, or HOST:PORT of its HTTP [default: $RLNODE_ADDR, else the
-    /// default sockets]
+    /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
+    /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
-    /// File with the token of the node's `[admin]`; not needed at its socket for its own user
+    /// File with the `[admin]` token; not needed on the unix socket by the user that runs the node
     #[arg(long, value_name = "FILE", env = "RLNODE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
 }
 
 impl Reload {
-    /// Tells the node and prints what it says.
+    /// Requests the reload and prints the changes.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match self.tell() {
             Ok(line) => {

@@ -1,4 +1,4 @@
-//! `rlnode --config FILE`: the node itself.
+//! `rlnode --config FILE`: runs the node.
 
 use std::path::PathBuf;
 
@@ -21,16 +21,16 @@ pub(crate) struct Run {
     /// Name of this node [default: $RLNODE_NODE, else the host name]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// What is logged, such as `warn` or `info,rlnode=debug` [default: $RLNODE_LOG, else info]
+    /// Log filter, such as `warn` or `info,rlnode=debug` [default: $RLNODE_LOG, else info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
-    /// How a log line looks
+    /// Format of log lines
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
 }
 
 impl Run {
-    /// Runs the node until it is told to stop.
+    /// Runs the node until a signal stops it.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let log = match Log::open(self.log_format) {
             Ok(log) => log,
@@ -39,8 +39,8 @@ impl Run {
                 return Exit::Refused;
             }
         };
-        // The reason for a failed start goes through the log too: it comes after the lines logged before it,
-        // and a stalled reader does not keep the process from its exit.
+        // A startup error goes through the log too. It then follows the earlier log lines, and a
+        // stalled reader cannot block the exit.
         let mut reason = Vec::new();
         let exit = self.serve(&log, &mut Output { out: output.out, err: &mut reason });
         if !reason.is_empty() {
@@ -61,6 +61,7 @@ impl Run {
             ));
             return Exit::Error;
         }
+        // Create the watcher first, so that it notices an edit made while the file is loading.
         let watcher = Watcher::new(&self.config);
         let loaded = host(self.node).and_then(|host| {
             let config = config::load(&self.config, &host).map_err(|errors| errors.to_string())?;
@@ -74,7 +75,7 @@ impl Run {
             }
         };
         let source = Source { file: self.config, host, watcher };
-        // The default is one worker for each unit of parallelism that the process may use.
+        // By default, tokio starts one worker per available CPU.
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
@@ -83,8 +84,8 @@ impl Run {
             }
         };
         let ended = runtime.block_on(server::run(config, source));
-        // All tasks have ended. A read of the file may still hang on a disk that does not answer, and must not
-        // keep the process from its exit.
+        // All tasks have ended, but a read of the configuration may still hang on an unresponsive
+        // disk. It must not block the exit.
         runtime.shutdown_background();
         match ended {
             Ok(()) => Exit::Success,

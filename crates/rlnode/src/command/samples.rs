@@ -16,7 +16,8 @@ pub(super) fn peer() -> PeerStatus {
     }
 }
 
-/// A cluster of three, in which `a` is reachable and `c` is missing. Both have other limits.
+/// A cluster of three, in which `a` is reachable and `c` is missing. Their limits differ from this
+/// node's.
 pub(super) fn cluster() -> ClusterStatus {
     let a = PeerStatus {
         region: "eu".into(),

@@ -1,4 +1,4 @@
-//! `rlnode status`: what the node is and what it has done.
+//! `rlnode status`: shows the state and the counters of a running node.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -15,20 +15,20 @@ use super::cluster_words::cluster_in_words;
 use super::exchange::fetch_json;
 use crate::exit::Exit;
 
-/// Show what the node is and what it has done; exit 2 if it does not answer
+/// Show the state and counters of a running node; exit 2 if it does not answer
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// Node: HOST:PORT of its HTTP, or the path of its socket [default: $RLNODE_ADDR, else the
-    /// default sockets]
+    /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
+    /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
-    /// Print the JSON object that the node gives
+    /// Print the node's JSON response
     #[arg(long)]
     json: bool,
 }
 
 impl Status {
-    /// Asks and prints the answer.
+    /// Fetches and prints the status.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let shown = fetch(self.addr.as_deref()).and_then(|status| {
             if self.json {
@@ -41,10 +41,10 @@ impl Status {
     }
 }
 
-/// The status of the node at `address`, by default the one of this environment.
+/// Fetches the status of the node at `address`. `None` means the default node.
 ///
 /// # Errors
-/// If there is no such node, or its answer cannot be read.
+/// The node is unreachable, or its response cannot be parsed.
 pub(super) fn fetch(address: Option<&str>) -> Result<NodeStatus, String> {
     fetch_json(address, "/v1/status")
 }
@@ -97,7 +97,7 @@ fn in_words(status: &NodeStatus) -> String {
     text
 }
 
-/// Whether the file is in force, and what waits for a restart; nothing where all is well.
+/// Formats warnings about a failed reload and about settings that need a restart, if any.
 fn file_in_words(file: &FileStatus) -> String {
     let mut text = String::new();
     if let Some(error) = &file.error {
@@ -116,7 +116,7 @@ fn file_in_words(file: &FileStatus) -> String {
     text
 }
 
-/// `per-key: 12 allowed, 3 denied, 12 units spent`, with what else happened.
+/// Formats `per-key: 12 allowed, 3 denied, 12 units spent`, plus any other non-zero counters.
 pub(super) fn limit_in_words(limit: &LimitStatus) -> String {
     let mut text = format!("{}: {} allowed, {} denied", limit.name, limit.allowed, limit.denied);
     let others = [

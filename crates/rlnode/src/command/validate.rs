@@ -1,4 +1,4 @@
-//! `rlnode validate FILE`: what the node would say to a file, without running it.
+//! `rlnode validate FILE`: checks a configuration without starting a node.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap::Args;
 use super::{Output, load_config};
 use crate::exit::Exit;
 
-/// Check a configuration file; exit 0 if the node would take it, else 1
+/// Check a configuration file; exit 0 if it is valid, else 1
 #[derive(Debug, Args)]
 pub(crate) struct Validate {
     /// Configuration file
@@ -18,7 +18,7 @@ pub(crate) struct Validate {
 }
 
 impl Validate {
-    /// Reads the file and says what is wrong, or that nothing is.
+    /// Loads the file and prints its errors, or its warnings and a summary.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         match load_config(&self.file, self.node) {
             Ok(config) => {
@@ -46,7 +46,7 @@ impl Validate {
     }
 }
 
-/// How many the lists name; empty where there is none.
+/// Formats the sizes of the allow and ban lists, unless both are empty.
 fn lists_in_words(lists: &limiter::Lists) -> String {
     match (lists.allow.len(), lists.ban.len()) {
         (0, 0) => String::new(),

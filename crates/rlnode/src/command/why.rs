@@ -1,4 +1,4 @@
-//! `rlnode why ENDPOINT KEY`: why a running node would answer a request as it does.
+//! `rlnode why ENDPOINT KEY`: explains how a running node would decide a request.
 
 use clap::Args;
 use limiter::ATTRIBUTES_MAX;
@@ -11,27 +11,27 @@ use super::exchange::fetch_json;
 use super::why_words::in_words;
 use crate::exit::Exit;
 
-/// Ask the node why it would answer a request as it does; spends and changes nothing
+/// Show why the node would allow or deny a request; changes nothing
 #[derive(Debug, Args)]
 pub(crate) struct Why {
-    /// What is called, such as `POST /login`
+    /// Endpoint of the request, such as `POST /login`
     endpoint: String,
-    /// Who calls
+    /// Key that identifies the caller
     key: String,
-    /// A further fact, such as plan=pro; may be repeated
+    /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
-    /// Node: HOST:PORT of its HTTP, or the path of its socket [default: $RLNODE_ADDR, else the
-    /// default sockets]
+    /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
+    /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
-    /// Print the JSON object that the node gives
+    /// Print the node's JSON response
     #[arg(long)]
     json: bool,
 }
 
 impl Why {
-    /// Asks and prints the answer.
+    /// Fetches and prints the explanation.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
         let told = self.ask().and_then(|why| {
             if self.json {
@@ -51,7 +51,7 @@ impl Why {
         fetch_json(self.addr.as_deref(), &self.path())
     }
 
-    /// The path and query that ask it.
+    /// Builds the path and query of the HTTP request.
     fn path(&self) -> String {
         let mut path = format!(
             "/v1/why?endpoint={}&key={}",
@@ -66,7 +66,7 @@ impl Why {
     }
 }
 
-/// `text` as it stands in a query: everything but letters, digits and `-._~` as `%XX`.
+/// Encodes every byte except letters, digits and `-._~` as `%XX`.
 fn percent_encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {

@@ -1,4 +1,4 @@
-//! Why a node answers as it does, in words, for people at a terminal.
+//! Formats the response of `/v1/why` for the terminal.
 
 use std::fmt::{Display, Write};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use server::listener::http::why::{
 
 use super::cluster_words::peer_in_words;
 
-/// Lines on the next check, each limit with its bucket, the peers and the node. `unix_ms` is Unix time
-/// now, in milliseconds, by the clock of whoever reads it.
+/// Formats the next decision, each limit with its bucket, the peers and the node. `unix_ms` is the
+/// current time on this host.
 pub(super) fn in_words(why: &Why, unix_ms: u64) -> String {
     let stale = match why.freshness.as_str() {
         "stale" => format!(" for {}", wait(u64::from(why.stale_ms))),
@@ -133,7 +133,7 @@ fn counted_in_words(applied: &AppliedWhy) -> String {
         key => format!("one bucket for each `{key}`"),
     };
     let hash = applied.hash.as_deref().unwrap_or("none");
-    // A bucket that is no more than a bucket goes without saying.
+    // The token bucket is the default, so the text does not name it.
     let by = applied.algorithm.as_deref().filter(|algorithm| *algorithm != "token-bucket");
     let by = by.map_or_else(String::new, |algorithm| format!(" ({algorithm})"));
     let costs = format!("{cost} of `{unit}`{by}");
@@ -202,9 +202,9 @@ fn cluster_in_words(cluster: &ClusterWhy) -> String {
     text
 }
 
-/// How the node's wall clock stands to that of whoever reads it.
+/// Compares the node's wall clock with this host's.
 fn clock_in_words(node_ms: u64, here_ms: u64) -> String {
-    /// What the question takes on its way.
+    /// Tolerance for the latency of the request.
     const CLOSE_MS: u64 = 100;
     let apart = node_ms.abs_diff(here_ms);
     match node_ms.cmp(&here_ms) {
@@ -357,7 +357,6 @@ clock: the node's wall clock is that of this host; only windows follow it
             let words = next_in_words(&next(reason), &why);
             match reason {
                 "ok" => assert_eq!(words, "allowed by `l`"),
-                // No release bans yet.
                 "banned" => assert!(words.starts_with("denied by `l` (banned)"), "{words}"),
                 _ => assert!(!words.contains(&format!("): {reason};")), "{words}"),
             }

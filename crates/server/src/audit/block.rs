@@ -1,15 +1,16 @@
-//! Blocks of records as they stand in a file: a length, a checksum, and the records.
+//! The framing of audit files: each block has a length, a checksum, and records.
 //!
-//! It opens no file.
+//! This module does no I/O.
 
-/// What every file begins with; the last byte is the version of the format.
+/// The first bytes of every file. The last of them is the format version.
 pub const MAGIC: [u8; 8] = *b"rlaudit\x01";
-/// Bytes before the records of a block: their length and their checksum, little-endian.
+/// Size of a block header: the length and the checksum of the records, little-endian.
 pub const BLOCK_HEADER_BYTES: usize = 8;
-/// Most bytes of the records of a block. What claims more is damaged; nothing is allocated for it.
+/// Maximum size of a block's records. A reader treats a larger length as damage and allocates
+/// nothing for it.
 pub const BLOCK_BYTES_MAX: usize = 128 << 10;
 
-/// Appends a block of `records` to `out`.
+/// Appends a block of `records`, at most [`BLOCK_BYTES_MAX`] long, to `out`.
 pub fn append_block(out: &mut Vec<u8>, records: &[u8]) {
     debug_assert!(records.len() <= BLOCK_BYTES_MAX, "blocks are cut well below the bound");
     let length = u32::try_from(records.len()).unwrap_or(u32::MAX);
@@ -31,7 +32,6 @@ const CRC_TABLE: [u32; 256] = {
     let mut table = [0; 256];
     let mut index = 0;
     while index < 256 {
-        // Below 256.
         #[expect(clippy::cast_possible_truncation, reason = "a constant has no `try_from`")]
         let mut crc = index as u32;
         let mut bit = 0;

@@ -1,4 +1,4 @@
-//! The files of one node's audit in its folder: their names, their number, and the bound on their bytes.
+//! Names and rotates the audit files of one node, and bounds their total size.
 
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -9,26 +9,26 @@ use std::path::{Path, PathBuf};
 use super::block::MAGIC;
 use super::record::Removed;
 
-/// What the names of audit files end with.
+/// The extension of audit files.
 pub const EXTENSION: &str = "rlaudit";
-/// Files that share the bound on bytes: when it is met, an eighth of the records goes.
+/// Number of files that share the size bound, so a rotation discards an eighth of the records.
 const FILES: u64 = 8;
-/// Only the node's user may read what callers do.
+/// The files reveal the activity of callers, so only the node's user may read them.
 const FILE_MODE: u32 = 0o600;
 const FOLDER_MODE: u32 = 0o700;
 
-/// Whose files they are.
+/// The incarnation that writes the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The node's name.
     pub node: String,
     /// Unix time of the start in seconds, so that names sort by age.
     pub started_s: u64,
-    /// Random number of the start.
+    /// The random id of the incarnation.
     pub life: u64,
 }
 
-/// A closed file.
+/// A file that counts towards the size bound.
 #[derive(Debug)]
 struct Kept {
     path: PathBuf,
@@ -36,13 +36,13 @@ struct Kept {
     removed: Removed,
 }
 
-/// The files of a node.
+/// The audit files of a node.
 #[derive(Debug)]
 pub struct Files {
     dir: PathBuf,
     owner: Owner,
     max_bytes: u64,
-    /// Oldest first.
+    /// The closed files, oldest first.
     kept: VecDeque<Kept>,
     last: u64,
     open: Option<Open>,
@@ -56,10 +56,10 @@ struct Open {
 }
 
 impl Files {
-    /// The files in `dir`, which is made if it is not there, with those that earlier lives left.
+    /// Creates `dir` if necessary, and adopts the files that earlier incarnations left there.
     ///
     /// # Errors
-    /// The folder cannot be made or listed.
+    /// The folder cannot be created or listed.
     pub fn new(dir: &Path, owner: Owner, max_bytes: u64) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(dir)?;
         let mut names = Vec::new();
@@ -78,22 +78,22 @@ impl Files {
         Ok(Self { dir: dir.to_owned(), owner, max_bytes, kept, last: 0, open: None })
     }
 
-    /// Whether a block can be written to the file that is open now.
+    /// Whether a file is open and has space for another block.
     pub fn is_open(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.kept.bytes < self.file_bytes())
     }
 
-    /// Bytes of all files.
+    /// The total size of all files.
     pub fn bytes(&self) -> u64 {
         let open = self.open.as_ref().map_or(0, |open| open.kept.bytes);
         self.kept.iter().map(|kept| kept.bytes).sum::<u64>().saturating_add(open)
     }
 
-    /// Closes the file that is open, and opens the next. Removes the oldest first, until there is room
-    /// for it. Gives its number and what was removed.
+    /// Closes the current file and opens the next, first removing the oldest files to make space.
+    /// Returns the new file's number and the removed files.
     ///
     /// # Errors
-    /// The system's. A file may have been removed; none is open.
+    /// An I/O error. Files may have been removed, and none is open.
     pub fn open_next(&mut self) -> io::Result<(u64, Vec<Removed>)> {
         self.close();
         let mut removed = Vec::new();
@@ -110,7 +110,7 @@ impl Files {
         let path = self.dir.join(file_name(&self.owner, file));
         let mut opened =
             OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path)?;
-        // From here on its name is taken, whatever comes.
+        // The name is taken now, even if the write below fails.
         self.last = file;
         let removed_later = Removed { life: self.owner.life, file };
         let written = opened.write_all(&MAGIC);
@@ -120,15 +120,15 @@ impl Files {
         Ok((file, removed))
     }
 
-    /// Writes a block to the file that is open.
+    /// Appends a block to the current file.
     ///
     /// # Errors
-    /// The system's, or that none is open. The file is closed then: a part of the block may be in it,
-    /// and nothing could be read behind that.
+    /// No file is open, or the write fails. A failed write closes the file, because a reader cannot
+    /// continue past a partial block.
     pub fn write(&mut self, block: &[u8]) -> io::Result<()> {
         let Some(open) = &mut self.open else { return Err(io::ErrorKind::NotFound.into()) };
         if let Err(error) = open.file.write_all(block) {
-            // If that fails too, whoever reads it finds where the part begins.
+            // If the truncation fails too, the reader detects the partial block.
             let _ = open.file.set_len(open.kept.bytes);
             self.close();
             return Err(error);
@@ -138,8 +138,8 @@ impl Files {
         Ok(())
     }
 
-    /// Closes the file that is open. One without a block says nothing, and is not left behind: on a full
-    /// disk there would be another each second.
+    /// Closes the current file, and removes it if it has no blocks. A full disk would otherwise
+    /// collect one empty file per second.
     fn close(&mut self) {
         if let Some(Open { file, mut kept, has_blocks }) = self.open.take() {
             kept.bytes = file.metadata().map_or(kept.bytes, |metadata| metadata.len());
@@ -149,13 +149,13 @@ impl Files {
         }
     }
 
-    /// Bytes after which a file is closed. The last block may take it a little further.
+    /// The size at which a file is rotated. Its last block may exceed this slightly.
     fn file_bytes(&self) -> u64 {
         self.max_bytes / FILES
     }
 }
 
-/// `NODE.STARTED-LIFE-NUMBER.rlaudit`: a node's names sort by age.
+/// Returns `NODE.STARTED-INCARNATION-NUMBER.rlaudit`, so that a node's files sort by age.
 fn file_name(owner: &Owner, file: u64) -> String {
     let Owner { node, started_s, life } = owner;
     format!("{node}.{started_s:010}-{life:016x}-{file:08}.{EXTENSION}")
@@ -236,7 +236,7 @@ mod tests {
         for file in 2..5 {
             assert_eq!(files.open_next().unwrap().0, file);
         }
-        // Those without a block are not left behind.
+        // The files without blocks were removed.
         assert_eq!(fs::read_dir(place.path()).unwrap().count(), 2);
         fs::remove_dir_all(place.path()).unwrap();
         assert!(files.open_next().is_err());

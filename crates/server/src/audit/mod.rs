@@ -1,8 +1,8 @@
-//! The record of what a node lets through, and what a fleet's records say about its limits.
+//! Records the usage that a node admits. The laboratory analyses the files.
 //!
-//! [`recorder`] takes the spends on the threads that make them and never waits; [`writer`] is the thread
-//! that puts them into [`files`]; `record` and `block` are their format, which `docs/audit.md` describes
-//! so that others can read it. The laboratory analyses the files.
+//! The [`recorder`] queues spends on the deciding threads and never blocks. The [`writer`] thread
+//! stores them in [`files`]. [`record`] and [`block`] define the format, which `docs/audit.md`
+//! documents for other readers.
 
 pub mod block;
 pub mod files;
@@ -16,24 +16,24 @@ use std::path::PathBuf;
 pub use recorder::{Audit, Sample};
 pub use writer::AuditError;
 
-/// What the file says about the record.
+/// The `[audit]` settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditSettings {
     /// Folder of the files.
     pub dir: PathBuf,
     /// Which keys are recorded.
     pub sample: Sample,
-    /// Most bytes of all files of this node: [`MAX_BYTES_MIN`] to [`MAX_BYTES_MAX`].
+    /// Maximum total size of this node's files, from [`MAX_BYTES_MIN`] to [`MAX_BYTES_MAX`].
     pub max_bytes: u64,
 }
 
-/// Which part of all keys is recorded unless the file says otherwise: one in so many.
+/// By default, the node records one key in this many.
 pub const DEFAULT_SAMPLE: u32 = 64;
-/// Least part of all keys that can be recorded: one in so many.
+/// The sparsest sample: one key in this many.
 pub const SAMPLE_MAX: u32 = 1_000_000;
-/// Most bytes of a node's files unless the file says otherwise.
+/// The default of `max_bytes`.
 pub const DEFAULT_MAX_BYTES: u64 = 64 << 20;
-/// Least of that: eight files of some thousand spends.
+/// The smallest `max_bytes`: eight files of a few thousand spends each.
 pub const MAX_BYTES_MIN: u64 = 1 << 20;
-/// Most of that: days of every spend of a busy node.
+/// The largest `max_bytes`: every spend of a busy node for days.
 pub const MAX_BYTES_MAX: u64 = 64 << 30;

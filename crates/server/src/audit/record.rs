@@ -1,12 +1,11 @@
-//! The records of an audit file: bytes to types and back. All bytes are untrusted.
+//! Encodes and decodes the records of an audit file. The decoder trusts no input.
 //!
-//! A record is the length of what follows its kind (u16, little-endian), its kind (u8), and its fields.
-//! Fields that a later version appends to a record, and records of kinds that it adds, are skipped by
-//! their length.
+//! A record has the length of its fields (u16, little-endian), its kind (u8), and the fields. The
+//! length lets a reader skip fields and kinds that a later version adds.
 
 use limiter::{Spend, SpendKind};
 
-/// Longest text in a record, in bytes; a longer one is cut.
+/// Maximum length of a string in a record, in bytes. The encoder truncates longer ones.
 pub const TEXT_BYTES_MAX: usize = 255;
 /// Latest time that a record may carry, in nanoseconds: 292 years after the machine started.
 pub const TIME_MAX_NS: u64 = i64::MAX.cast_unsigned();
@@ -14,113 +13,113 @@ pub const TIME_MAX_NS: u64 = i64::MAX.cast_unsigned();
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// Whose file it is. In the first block of every file.
+    /// Identifies the writer. The first block of every file has one.
     Begin(Begin),
     /// The first record of every block: the time that it covers.
     Span(Span),
-    /// A limit that is a bucket, before its first spend in the file.
+    /// Defines a token or leaky bucket limit, before its first spend in the file.
     Limit(LimitRecord),
-    /// Any other limit, before its first spend in the file.
+    /// Defines any other limit, before its first spend in the file.
     Other(OtherRecord),
     /// Units taken or given back.
     Spend(Spend),
-    /// What the node knew of its cluster.
+    /// The node's view of its cluster.
     State(State),
     /// Spends that are missing.
     Gap(Gap),
     /// Older files of the node were removed to keep within the bound.
     Removed(Removed),
-    /// The node stopped in order: there is nothing more to come.
+    /// The node stopped cleanly. No records follow.
     End,
 }
 
-/// Whose file it is.
+/// Identifies the node and the incarnation that wrote a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Begin {
-    /// Random number of this start of the process.
+    /// The random id of the incarnation.
     pub life: u64,
-    /// Number of the file among those of this life, from 1.
+    /// The file's sequence number within the incarnation, from 1.
     pub file: u64,
-    /// Names the secret of the bucket hashes: see [`limiter::Limiter::fingerprint`].
+    /// Identifies the secret of the bucket hashes: see [`limiter::Limiter::fingerprint`].
     pub fingerprint: u64,
-    /// One key in so many is recorded.
+    /// The node records one key in this many.
     pub sample: u32,
-    /// Names the start of the machine, whose clock is the same for all processes; zeros: not known.
+    /// The machine's boot id, or zeros if unknown. Processes with the same id share a clock.
     pub boot: [u8; 16],
-    /// Time between two exchanges with peers in nanoseconds; 0: the node is in no cluster.
+    /// Nanoseconds between sync rounds, or 0 for a standalone node.
     pub sync_interval_ns: u64,
     /// The node's name.
     pub node: String,
-    /// The cluster's name; empty: the node is in none.
+    /// The cluster's name, or empty for a standalone node.
     pub cluster: String,
     /// Version of the program.
     pub version: String,
 }
 
-/// The time that a block covers, and what the wall clock said at its end.
+/// The interval that a block covers, and the wall clock at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// Where it begins, in nanoseconds of the node's clock.
+    /// The start, in nanoseconds of the node's clock.
     pub from_ns: u64,
-    /// Where it ends.
+    /// The end, on the same clock.
     pub until_ns: u64,
     /// Unix time at `until_ns`, in nanoseconds.
     pub wall_ns: u64,
 }
 
-/// A limit or an override as the node that recorded it had it.
+/// A limit or an override, as configured on the recording node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitRecord {
-    /// What spends of this file call it.
+    /// The slot by which the spends in this file refer to the rule.
     pub slot: u16,
     /// Its identity, the same on all nodes.
     pub id: u64,
-    /// Units of the rate.
+    /// Units refilled per period.
     pub count: u64,
-    /// In so many nanoseconds.
+    /// The period, in nanoseconds.
     pub period_ns: u64,
     /// Capacity, in units.
     pub burst: u64,
-    /// It decides nothing.
+    /// Whether it is a shadow limit, which denies nothing.
     pub shadow: bool,
-    /// Its accuracy is `fast`.
+    /// Whether its accuracy is `fast`.
     pub fast: bool,
     /// `name`, or `name/override`.
     pub name: String,
 }
 
-/// A limit or an override that counts by windows or a log: its spends are recorded, and have no worst
-/// window above `burst + rate * t`.
+/// A limit or an override that counts by windows or a log. The node records its spends, but
+/// overshoot above `burst + rate * t` is not defined for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherRecord {
-    /// What spends of this file call it.
+    /// The slot by which the spends in this file refer to the rule.
     pub slot: u16,
     /// Its identity, the same on all nodes.
     pub id: u64,
-    /// It decides nothing.
+    /// Whether it is a shadow limit, which denies nothing.
     pub shadow: bool,
-    /// Its accuracy is `fast`.
+    /// Whether its accuracy is `fast`.
     pub fast: bool,
-    /// How it counts, as the configuration file says.
+    /// The algorithm, as the configuration spells it.
     pub algorithm: String,
     /// `name`, or `name/override`.
     pub name: String,
 }
 
-/// What a node knew of its cluster.
+/// A node's view of its cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// When, in nanoseconds of the node's clock.
+    /// The time of this observation, in nanoseconds of the node's clock.
     pub at_ns: u64,
-    /// When the node looked before: what is new came after that.
+    /// The time of the previous observation. Any change happened after it.
     pub since_ns: u64,
     /// Members, this node included.
     pub members: u16,
-    /// Members that are counted, this node included.
+    /// Reachable members, this node included.
     pub reached: u16,
-    /// Steps since the start in which members were lost.
+    /// How often the node has lost members since it started.
     pub splits: u64,
-    /// Times since the start that the counts were given up and taken anew.
+    /// How often the node has discarded its state and rejoined since it started.
     pub joins: u64,
     /// The peers that it knows by name.
     pub peers: Vec<PeerRecord>,
@@ -129,11 +128,11 @@ pub struct State {
 /// A peer as a node saw it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerRecord {
-    /// Its life.
+    /// The peer's incarnation.
     pub life: u64,
-    /// It is counted.
+    /// Whether the peer is reachable.
     pub counted: bool,
-    /// Its wall clock less this node's in milliseconds, as measured when it was linked.
+    /// The peer's wall clock minus this node's in milliseconds, measured when they linked.
     pub skew_ms: Option<i64>,
     /// Smoothed round trip in microseconds.
     pub rtt_us: Option<u64>,
@@ -144,20 +143,20 @@ pub struct PeerRecord {
 /// Spends that are missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Gap {
-    /// None earlier than this is, in nanoseconds of the node's clock.
+    /// The start of the gap, in nanoseconds of the node's clock.
     pub from_ns: u64,
-    /// Nor later than this.
+    /// The end of the gap, on the same clock.
     pub until_ns: u64,
-    /// How many.
+    /// The number of missing spends.
     pub spends: u64,
 }
 
-/// Files that are gone.
+/// Files that the rotation removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
-    /// The life whose files they were.
+    /// The incarnation that wrote them.
     pub life: u64,
-    /// The number of the last of them: all up to it are gone.
+    /// The number of the last removed file. All earlier ones are gone too.
     pub file: u64,
 }
 
@@ -289,7 +288,7 @@ fn append_state(state: &State, out: &mut Vec<u8>) {
 #[derive(Clone, Debug)]
 pub struct Records<'b>(&'b [u8]);
 
-/// A block whose checksum is right holds what is no record: another program wrote it.
+/// A block has a valid checksum but invalid records, so another program must have written it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -299,10 +298,10 @@ impl<'b> Records<'b> {
         Self(body)
     }
 
-    /// The next record of a kind that this version knows; none at the end.
+    /// Returns the next record of a known kind, or `None` at the end of the block.
     ///
     /// # Errors
-    /// The bytes are no record. There is nothing more to be read then.
+    /// The bytes are not a valid record. The rest of the block is then discarded.
     pub fn next_record(&mut self) -> Result<Option<Record>, Malformed> {
         while !self.0.is_empty() {
             let mut fields = Fields(std::mem::take(&mut self.0));
@@ -406,7 +405,7 @@ fn read_state(fields: &mut Fields<'_>) -> Result<State, Malformed> {
     Ok(state)
 }
 
-/// Fields that are left to be read.
+/// A cursor over the unread fields.
 struct Fields<'b>(&'b [u8]);
 
 impl<'b> Fields<'b> {
@@ -438,12 +437,12 @@ impl<'b> Fields<'b> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A time, at most [`TIME_MAX_NS`], so that times can be subtracted.
+    /// Reads a time. The bound [`TIME_MAX_NS`] keeps differences within `i64`.
     fn time(&mut self) -> Result<u64, Malformed> {
         self.u64().and_then(|ns| if ns <= TIME_MAX_NS { Ok(ns) } else { Err(Malformed) })
     }
 
-    /// Text for people. What is not UTF-8, or would move a terminal's cursor, is replaced.
+    /// Reads a string. Replaces invalid UTF-8 and control characters, since terminals display it.
     fn text(&mut self) -> Result<String, Malformed> {
         let length = usize::from(self.u8()?);
         let text = String::from_utf8_lossy(self.take(length)?);

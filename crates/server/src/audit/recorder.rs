@@ -1,4 +1,4 @@
-//! Takes the spends of sampled keys where they are made, and hands them to the writer without waiting.
+//! Samples spends on the deciding threads and queues them for the writer without blocking.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,47 +10,47 @@ use tokio::sync::oneshot;
 
 use super::record::State;
 
-/// Spends that wait for the writer, at most: 1.3 million a second, as often as it looks. A further one
-/// is dropped and counted.
+/// Capacity of the spend queue: 1.3 million spends per second at the writer's polling interval. The
+/// recorder drops and counts any excess.
 pub const QUEUE_LEN: usize = 65_536;
-/// Orders that wait for the writer, at most. A state that finds no room is told again later.
+/// Capacity of the command queue. If a cluster state does not fit, a later one replaces it.
 const ORDERS_LEN: usize = 64;
 
-/// Which keys are recorded: one in `one_in`, chosen by the hash of the bucket, so that every node of a
-/// cluster records the same. Whoever is chosen as one of many is among those chosen as one of fewer.
+/// Selects one key in `one_in` by its bucket hash, so that all nodes of a cluster record the same
+/// keys. A sparser sample is a subset of every denser one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     one_in: u32,
 }
 
 impl Sample {
-    /// One key in `one_in`, at least 1.
+    /// Samples one key in `one_in`. Treats 0 as 1.
     pub fn one_in(one_in: u32) -> Self {
         Self { one_in: one_in.max(1) }
     }
 
-    /// One key in so many.
+    /// Returns N for a sample of one key in N.
     pub fn to_one_in(self) -> u32 {
         self.one_in
     }
 
-    /// Whether the bucket `hash` is recorded. Spread by a multiplication, because the bits of the hash
-    /// itself choose shards and places in tables.
+    /// Whether the sample includes the bucket `hash`.
     pub fn takes(self, hash: u64) -> bool {
+        // Mix the hash first, because its raw bits already select shards and table slots.
         const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
         let place = hash.wrapping_mul(SPREAD) >> 32;
         place.wrapping_mul(u64::from(self.one_in)) >> 32 == 0
     }
 }
 
-/// What the recording did since the start.
+/// The counters of the audit since the node started.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Spends of sampled keys that are in files.
+    /// Sampled spends written to files.
     pub recorded: AtomicU64,
-    /// Spends of sampled keys that are not: the queue was full.
+    /// Sampled spends lost because the queue was full.
     pub dropped: AtomicU64,
-    /// Spends of sampled keys that are not: their block could not be written.
+    /// Sampled spends lost because their block could not be written.
     pub unwritten: AtomicU64,
     /// Times that a file could not be opened or written.
     pub failures: AtomicU64,
@@ -66,7 +66,7 @@ impl Counts {
     }
 }
 
-/// The hot end of the queue.
+/// The sending end of the spend queue. The limiter calls it on the hot path.
 #[derive(Debug)]
 pub struct Recorder {
     sample: Sample,
@@ -76,21 +76,21 @@ pub struct Recorder {
 
 impl Witness for Recorder {
     fn handle_spend(&self, spend: Spend) {
-        // The writer never sleeps on this queue, so that nobody is ever woken here.
+        // The writer polls this queue and never blocks on it, so a send never pays for a wakeup.
         if self.sample.takes(spend.hash) && self.spends.try_send(spend).is_err() {
             Counts::add(&self.counts.dropped, 1);
         }
     }
 }
 
-/// What the writer is told.
+/// A command for the writer thread.
 #[derive(Debug)]
 pub(super) enum Order {
-    /// What the node knows of its cluster now.
+    /// Record the node's current view of its cluster.
     State(State),
-    /// Other limits are in force: see [`Tail::limits`].
+    /// The active limits changed: see [`Tail::limits`].
     Limits,
-    /// Write what is left, and end. Answered when that is done.
+    /// Write the pending records, acknowledge, and exit.
     Finish(oneshot::Sender<()>),
 }
 
@@ -106,7 +106,7 @@ pub struct Tail {
     pub(super) counts: Arc<Counts>,
 }
 
-/// The recording of a node, as the node has it.
+/// The node's handle to its audit.
 #[derive(Debug)]
 pub struct Audit {
     recorder: Arc<Recorder>,
@@ -116,7 +116,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// A recording of `sample`, and the ends that its writer reads.
+    /// Creates an audit of `sample`, and the receiving ends for its writer.
     pub fn new(sample: Sample) -> (Self, Tail) {
         let (spends, spends_end) = sync_channel(QUEUE_LEN);
         let (orders, orders_end) = sync_channel(ORDERS_LEN);
@@ -132,12 +132,12 @@ impl Audit {
         (Self { recorder, orders, limits, counts }, tail)
     }
 
-    /// Who the limiter tells of its spends.
+    /// Returns the observer that the limiter notifies of each spend.
     pub fn witness(&self) -> Arc<dyn Witness> {
         Arc::clone(&self.recorder) as Arc<dyn Witness>
     }
 
-    /// What it did since the start.
+    /// The counters since the node started.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
@@ -147,25 +147,26 @@ impl Audit {
         self.recorder.sample
     }
 
-    /// Takes over what the node knows of its cluster now.
+    /// Sends the node's current view of its cluster to the writer.
     pub fn handle_state(&self, state: State) {
-        // With a queue full of states, a further one says nothing new.
+        // If the queue is full of states, one more adds nothing.
         let _ = self.orders.try_send(Order::State(state));
     }
 
-    /// Takes over other limits. Comes when they are in force: spends that were made meanwhile may be put down
-    /// to the limits before.
+    /// Sends new limits to the writer. They are already active, so the writer may attribute the
+    /// first few spends to the previous limits.
     pub fn handle_limits(&self, plan: Arc<Plan>) {
         *self.limits.lock() = Some(plan);
-        // If the queue is full, the writer finds the limits when it takes its next order.
+        // If the queue is full, the writer finds the limits when it receives its next command.
         let _ = self.orders.try_send(Order::Limits);
     }
 
-    /// Waits until everything is written; at once if the writer has ended.
+    /// Waits until the writer has written everything. Returns at once if the writer has exited or
+    /// its command queue is full.
     pub async fn finish(&self) {
         let (done, finished) = oneshot::channel();
         if self.orders.try_send(Order::Finish(done)).is_ok() {
-            // An error: the writer ended without an answer, and there is nothing to wait for.
+            // An error means that the writer has exited, so there is nothing to wait for.
             let _ = finished.await;
         }
     }

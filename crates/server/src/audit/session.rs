@@ -1,4 +1,4 @@
-//! The record of a node that runs: whose it is, and what it tells of the cluster from time to time.
+//! Starts the audit of a running node, and periodically records the state of its cluster.
 
 use std::io;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use crate::environment;
 use crate::node::Node;
 use crate::shutdown::{Phase, Shutdown};
 
-/// How often the node looks how its cluster is. A change shows in its status within a fifth of a second.
+/// How often the audit samples the cluster status. The status itself lags by up to 200 ms.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Starts the writer for the node `node`, whose checks `engine` answers.
+/// Starts the writer thread for the node named `node`.
 ///
 /// # Errors
 /// See [`AuditError`].
@@ -54,7 +54,8 @@ fn random() -> io::Result<u64> {
     Ok(u64::from_le_bytes(bytes).max(1))
 }
 
-/// Tells `audit` of the cluster until the node stops.
+/// Reports the cluster status to the audit until the node stops. Returns early if the node has no
+/// audit or no cluster.
 pub async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -70,7 +71,6 @@ pub async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-/// What a record keeps of a status.
 fn state_of(status: &cluster::Status, at_ns: u64) -> State {
     let count = |members: usize| u16::try_from(members).unwrap_or(u16::MAX);
     let peers = status.peers.iter().filter_map(|peer| {
@@ -84,7 +84,7 @@ fn state_of(status: &cluster::Status, at_ns: u64) -> State {
     });
     State {
         at_ns,
-        // The writer knows when it was told last.
+        // The writer replaces this with the time of the previous state.
         since_ns: at_ns,
         members: count(status.members),
         reached: count(status.reached),

@@ -1,4 +1,4 @@
-//! The thread that writes what is recorded. It alone waits for the disk.
+//! The thread that writes the audit files, so that no other thread waits for the disk.
 
 use std::fmt;
 use std::io;
@@ -18,17 +18,17 @@ use super::record::{Begin, Gap, LimitRecord, OtherRecord, Record, Removed, Span,
 use super::recorder::{Counts, Order, QUEUE_LEN, Tail};
 use crate::log::Throttle;
 
-/// How often the writer looks at the queue of spends.
+/// How often the writer polls the spend queue.
 const WAKE_EVERY: Duration = Duration::from_millis(50);
-/// A block with spends in it is written after this time at the latest: what a crash loses.
+/// Maximum age of an unwritten block that has spends. It bounds the loss in a crash.
 const FLUSH_AFTER_NS: u64 = 1_000_000_000;
-/// A block is written after this time even if nothing was spent, so that the record says so.
+/// The writer emits an empty block after this time, to show that the node was up but idle.
 const IDLE_AFTER_NS: u64 = 10_000_000_000;
-/// Bytes of records after which a block is written.
+/// The writer flushes a block when its records reach this size.
 const BLOCK_BYTES: usize = 32 << 10;
 /// Time after a failure before a file is opened again.
 const RETRY_AFTER_NS: u64 = 1_000_000_000;
-/// Name of the thread, for whoever looks at the process.
+/// Name of the thread, as process tools show it.
 const THREAD_NAME: &str = "rlnode-audit";
 
 /// The writer's clocks: nanoseconds of the limiter's clock, and Unix time in nanoseconds.
@@ -40,7 +40,7 @@ pub struct Clocks {
     pub wall_ns: fn() -> u64,
 }
 
-/// Why nothing is recorded.
+/// The audit could not start.
 #[derive(Debug)]
 pub struct AuditError {
     dir: PathBuf,
@@ -66,11 +66,11 @@ impl fmt::Display for AuditError {
 
 impl std::error::Error for AuditError {}
 
-/// Starts the thread that writes what `tail` brings; `begin` is whose it is, its `file` still 0. The
-/// thread ends when it is told to, or when the other ends of the queues are gone.
+/// Starts the thread that writes the spends from `tail`. `begin` is the header of every file, and
+/// the writer fills in its `file`. The thread exits on command or when the senders are dropped.
 ///
 /// # Errors
-/// The folder cannot be made or read, or there is no thread to be had.
+/// The folder cannot be created or read, or the thread cannot be spawned.
 pub fn start(
     settings: &AuditSettings,
     begin: Begin,
@@ -82,7 +82,7 @@ pub fn start(
     let spawned = writer.and_then(|writer| {
         thread::Builder::new().name(THREAD_NAME.to_owned()).spawn(move || writer.run())
     });
-    // It ends when the queues do, and says when it has finished: nobody joins it.
+    // The thread needs no join: it acknowledges the finish command and exits with its queues.
     spawned.map(drop).map_err(|error| AuditError::new(settings, error))
 }
 
@@ -90,21 +90,21 @@ pub fn start(
 #[derive(Debug)]
 pub struct Writer {
     begin: Begin,
-    /// The record of every limit that counts, by slot.
+    /// The definition of each counting rule, by slot.
     limits: Vec<Option<Record>>,
-    /// Slots whose limit stands in the file that is open.
+    /// Whether the current file contains the definition, by slot.
     told: Vec<bool>,
     tail: Tail,
     clocks: Clocks,
     files: Files,
     block: Block,
-    /// What is missing since the last block that was written.
+    /// The spends lost since the last written block.
     gap: Option<Gap>,
     dropped_told: u64,
     state: Option<State>,
-    /// When a state was told last, whether it was written or not.
+    /// The time of the last state received, whether or not it was written.
     told_ns: u64,
-    /// Number of the last file of this life that was removed.
+    /// The number of this incarnation's last removed file, or 0.
     removed_to: u64,
     retry_at_ns: u64,
     looked_ns: u64,
@@ -118,12 +118,15 @@ struct Block {
     from_ns: u64,
     spends: u64,
     records: Vec<u8>,
-    /// The gap that is told in it.
+    /// The gap that this block reports. It is carried over if the write fails.
     gap: Option<Gap>,
 }
 
 impl Writer {
-    /// Opens the first file of this incarnation.
+    /// Creates a writer, which opens its first file when it begins a block.
+    ///
+    /// # Errors
+    /// The folder cannot be created or listed.
     pub fn new(
         settings: &AuditSettings,
         begin: Begin,
@@ -163,7 +166,7 @@ impl Writer {
             self.take_limits();
             match order {
                 Ok(Order::State(state)) => self.take_state(state),
-                // It only woke this thread.
+                // This command only wakes the thread.
                 Ok(Order::Limits) => {}
                 Ok(Order::Finish(done)) => return self.finish(Some(done)),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -173,20 +176,20 @@ impl Writer {
         }
     }
 
-    /// Takes the new limits, if there are any.
+    /// Switches to the new limits, if there are any.
     fn take_limits(&mut self) {
         let Some(plan) = self.tail.limits.lock().take() else { return };
-        // What waits was spent under the limits before, but for the last moment.
+        // Drain the queue first: all but its newest spends belong to the previous limits.
         self.look();
         self.limits = limit_records(&plan);
         self.told = vec![false; self.limits.len()];
     }
 
-    /// Takes what is in the queue, and writes what is due.
+    /// Drains the spend queue, and writes the block if it is due.
     pub fn look(&mut self) {
-        // Before the queue is read: what is decided from here on comes with the next look.
+        // Read the clock first, so that the queue already has the spends made before `now_ns`.
         let now_ns = (self.clocks.now_ns)();
-        // As many as there may be, so that a busy node does not keep the writer from its block.
+        // The loop is bounded, so that a busy node cannot starve the flush below.
         for _ in 0..QUEUE_LEN {
             let Ok(spend) = self.tail.spends.try_recv() else { break };
             self.take_spend(spend, now_ns);
@@ -213,7 +216,7 @@ impl Writer {
         Record::End.append(&mut self.block.records);
         self.flush(now_ns);
         if let Some(done) = done {
-            // Whoever asked and did not wait needs no answer.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         }
     }
@@ -239,6 +242,7 @@ impl Writer {
             return self.lose(Gap { from_ns: spend.at_ns, until_ns: now_ns, spends: 1 });
         }
         let slot = usize::from(spend.slot);
+        // Around a reload, a spend may have a slot that the writer's limits lack.
         if let Some(told) = self.told.get_mut(slot)
             && !std::mem::replace(told, true)
             && let Some(limit) = &self.limits[slot]
@@ -252,7 +256,7 @@ impl Writer {
         }
     }
 
-    /// Begins a block if there is none, in a new file if the last is full; false if there is no file.
+    /// Begins a block if necessary, rotating a full file. Returns false if no file can be opened.
     fn begin_block(&mut self, now_ns: u64) -> bool {
         if self.block.is_begun {
             return true;
@@ -278,7 +282,7 @@ impl Writer {
                         let (life, file) = (self.begin.life, self.removed_to);
                         Record::Removed(Removed { life, file }).append(&mut self.block.records);
                     }
-                    // Whoever has only this file must know what the cluster was.
+                    // Repeat the cluster state, so that each file is readable on its own.
                     if let Some(state) = self.state.clone() {
                         Record::State(state).append(&mut self.block.records);
                     }
@@ -318,9 +322,10 @@ impl Writer {
                 if let Some(gap) = block.gap {
                     self.widen_gap(gap.from_ns, gap.until_ns, gap.spends);
                 }
-                // Empty or not, nobody can say any more what was spent in its time.
+                // Even an empty block leaves a gap: a reader cannot know that it was empty.
                 self.lose(Gap { from_ns: block.from_ns, until_ns: now_ns, spends: block.spends });
-                // What the file said is not in the next one.
+                // Forget the state, so that the writer records the next one even if it is
+                // unchanged.
                 self.state = None;
             }
         }
@@ -350,7 +355,7 @@ impl Writer {
     }
 }
 
-/// What is recorded of the rules of `plan`, by slot.
+/// Returns the definitions of the rules in `plan`, by slot.
 fn limit_records(plan: &Plan) -> Vec<Option<Record>> {
     let mut records = Vec::new();
     for rule in plan.rules() {
@@ -363,11 +368,11 @@ fn limit_records(plan: &Plan) -> Vec<Option<Record>> {
     records
 }
 
-/// What is recorded of `rule`; none: it counts nothing.
+/// Returns the definition of `rule`, or `None` if it counts nothing.
 fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<Record> {
     let slot = rule.slot();
     let (id, name) = (rule.id(), rule.name().to_owned());
-    // The carried limit stands in no file.
+    // The rule for per-request limits has no entry in the configuration.
     let limit = plan.limits().get(rule.at().limit);
     let shadow = limit.is_some_and(|limit| limit.shadow);
     let fast = limit.is_some_and(|limit| limit.accuracy == Accuracy::Fast);

@@ -1,7 +1,7 @@
-//! The log of the process: how it is set up, and how a line that repeats is held back.
+//! Sets up logging, and throttles repeated warnings.
 //!
-//! Lines go through a bounded queue to a thread of their own, so that no other thread ever waits for
-//! standard error. Lines that do not fit or cannot be written are counted, and the log says so.
+//! Lines go through a bounded queue to a dedicated thread, so that no other thread blocks on
+//! standard error. The log counts and reports the lines that do not fit or cannot be written.
 
 mod queue;
 mod writer;
@@ -22,7 +22,7 @@ use self::queue::Queue;
 
 /// A warning that could repeat with every request is written at most once in this time.
 pub const REPEAT_NS: u64 = 60 * 1_000_000_000;
-/// What is logged unless the operator says otherwise.
+/// The default log filter.
 pub const DEFAULT_FILTER: &str = "info";
 /// How long the process waits, before it exits, for its last lines to be written.
 const FLUSH_AT_EXIT: Duration = Duration::from_millis(500);
@@ -32,27 +32,27 @@ const FLUSH_AT_PANIC: Duration = Duration::from_millis(50);
 /// The process has one standard error, so it has one queue.
 static QUEUE: Queue = Queue::new();
 
-/// How a log line looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum LogFormat {
-    /// For people: one line of words and fields.
+    /// One line of text and fields per event.
     #[default]
     Text,
-    /// For machines: one JSON object per line.
+    /// One JSON object per line.
     Json,
 }
 
-/// The open log of a process. A drop waits for the last lines, for half a second at most.
+/// The open log of the process. Dropping it flushes the last lines, for half a second at most.
 #[derive(Debug)]
 pub struct Log {
     format: LogFormat,
 }
 
 impl Log {
-    /// Starts the thread that writes to standard error. From now on it writes the messages of panics too.
+    /// Starts the thread that writes to standard error, and routes panic messages through it.
     ///
     /// # Errors
-    /// The system starts no further thread.
+    /// The thread cannot be spawned.
     pub fn open(format: LogFormat) -> io::Result<Self> {
         writer::start(&QUEUE, format)?;
         panic::set_hook(Box::new(log_panic));
@@ -66,10 +66,11 @@ impl Log {
     pub fn log_events(&self, filter: &str) -> Result<(), ParseError> {
         let builder = tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::try_new(filter)?)
-            // The subscriber would print its own errors to standard error, and wait for it.
+            // The subscriber would print its own errors directly to standard error, which may
+            // block.
             .log_internal_errors(false)
             .with_writer(|| EventWriter);
-        // An error says that the process has a subscriber already. It stays.
+        // An error means that the process already has a subscriber, which stays installed.
         let _ = match self.format {
             LogFormat::Text => {
                 builder.with_ansi(io::IsTerminal::is_terminal(&io::stderr())).try_init()
@@ -79,7 +80,7 @@ impl Log {
         Ok(())
     }
 
-    /// Logs `text` as it is, after everything that was logged before.
+    /// Logs `text` verbatim, after all earlier lines.
     pub fn write(&self, text: Vec<u8>) {
         QUEUE.push(text);
     }
@@ -110,11 +111,11 @@ impl io::Write for EventWriter {
     }
 }
 
-/// Logs what the standard library says of a panic. Its own hook would wait for standard error.
+/// Logs a panic like the default hook, which would block on standard error.
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let mut text = format!("\nthread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
-    // It is captured where `RUST_BACKTRACE` asks for it.
+    // This captures nothing unless `RUST_BACKTRACE` enables it.
     let backtrace = Backtrace::capture();
     if backtrace.status() == BacktraceStatus::Captured {
         text.push_str(&format!("stack backtrace:\n{backtrace}"));
@@ -123,16 +124,16 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     QUEUE.flush(FLUSH_AT_PANIC);
 }
 
-/// Lets a warning through once a minute and counts what it held back.
+/// Allows a warning once a minute, and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub struct Throttle {
-    /// When the next may pass, in nanoseconds of the daemon's clock.
+    /// The earliest time for the next warning, in nanoseconds of the daemon's clock.
     next_ns: AtomicU64,
     held_back: AtomicU64,
 }
 
 impl Throttle {
-    /// Some, with the number held back since the last, if the warning may be written now.
+    /// If the caller may log the warning now, returns how many were suppressed since the last one.
     pub fn pass(&self, now_ns: u64) -> Option<u64> {
         let next_ns = self.next_ns.load(Ordering::Relaxed);
         let may_pass = now_ns >= next_ns
@@ -153,11 +154,11 @@ impl Throttle {
     }
 }
 
-/// Most bytes of a key that a line of the log shows.
+/// Maximum number of bytes of a key in a log line.
 const SHOWN_BYTES_MAX: usize = 1024;
 
-/// A key as a log may show it: its text where the operator allows that, else a hash that stays the
-/// same while the node runs.
+/// A key as the log shows it: its text if the operator allows that, else a hash that is stable
+/// while the node runs.
 #[derive(Clone, Copy, Debug)]
 pub enum ShownKey<'k> {
     /// The key itself.

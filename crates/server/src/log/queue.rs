@@ -1,13 +1,14 @@
-//! The bounded queue between the threads that log and the one that writes. Logging never waits for it.
+//! The bounded queue between the logging threads and the writer. A full queue drops lines.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// Most lines in the queue: what a busy node logs at `debug` while its reader pauses for some milliseconds.
+/// Maximum queued lines: enough for a busy node at `debug` while the reader pauses for a few
+/// milliseconds.
 const LINES_MAX: usize = 4_096;
-/// Most bytes in the queue: the memory that a stalled reader costs.
+/// Maximum queued bytes, which bounds the memory that a stalled reader costs.
 const BYTES_MAX: usize = 1 << 20;
 
 /// The queue. Once full, it accepts no line until half of it is written, so that the log has one long gap
@@ -15,9 +16,9 @@ const BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Queue {
     state: Mutex<State>,
-    /// There is something to write.
+    /// Signalled when there is something to write.
     filled: Condvar,
-    /// Everything is written.
+    /// Signalled when everything is written.
     emptied: Condvar,
 }
 
@@ -26,19 +27,19 @@ struct State {
     lines: VecDeque<Line>,
     bytes: usize,
     is_full: bool,
-    /// The writer has taken a line and not asked for the next.
+    /// The writer has taken a line and has not returned for the next yet.
     is_writing: bool,
     /// Lines dropped since the last that was accepted.
     dropped: u64,
     total: Dropped,
 }
 
-/// What the writer takes.
+/// An entry of the queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Line {
     /// Lines dropped just before this one.
     pub(super) dropped: u64,
-    /// The line and its end. Empty if lines were dropped and none was accepted after them.
+    /// The line, including its newline. Empty if the entry only reports dropped lines.
     pub(super) text: Vec<u8>,
 }
 
@@ -69,7 +70,7 @@ impl Queue {
         let mut state = self.state.lock();
         let bytes = state.bytes.saturating_add(text.len());
         if state.is_full || state.lines.len() >= LINES_MAX || bytes > BYTES_MAX {
-            // One line larger than the whole queue must not close it for others.
+            // A single oversized line must not close the queue to other lines.
             state.is_full = !state.is_half_empty();
             state.dropped += 1;
             state.total.queue += 1;
@@ -82,7 +83,7 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// Waits for the next line. The call also says that the line before is written.
+    /// Marks the previous line as written, and waits for the next.
     pub(super) fn next(&self) -> Line {
         let mut state = self.state.lock();
         state.is_writing = false;
@@ -155,7 +156,7 @@ mod tests {
             assert_eq!(queue.next(), line(0, "old\n"));
             queue.push("new\n".into());
         }
-        // Only the last of the new lines met a queue that was half empty.
+        // Only the last new line found the queue half empty.
         let dropped = 7 + LINES_MAX as u64 / 2 - 1;
         assert_eq!(queue.dropped(), Dropped { queue: dropped, write: 0 });
         for _ in 0..LINES_MAX / 2 {

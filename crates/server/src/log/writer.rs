@@ -13,13 +13,13 @@ use super::queue::{Line, Queue};
 
 /// Name of the thread, as process tools show it.
 const THREAD_NAME: &str = "rlnode-log";
-/// Pause before the next try, where another program made standard error non-blocking and it is full.
+/// Delay before a retry if standard error is full and another program has made it non-blocking.
 const RETRY_AFTER: Duration = Duration::from_millis(5);
 
-/// Starts the thread that writes the lines of `queue` for the life of the process.
+/// Starts the thread that writes the lines of `queue` until the process exits.
 ///
 /// # Errors
-/// The system starts no further thread.
+/// The thread cannot be spawned.
 pub(super) fn start(queue: &'static Queue, format: LogFormat) -> io::Result<()> {
     let writer = Writer::new(queue, format, StandardError(io::stderr()));
     let thread = thread::Builder::new().name(THREAD_NAME.to_owned());
@@ -28,7 +28,7 @@ pub(super) fn start(queue: &'static Queue, format: LogFormat) -> io::Result<()> 
     thread.spawn(move || writer.run()).map(drop)
 }
 
-/// Writes the lines of a queue, and says where lines were dropped.
+/// Writes the lines of a queue, and inserts a notice where lines were dropped.
 #[derive(Debug)]
 struct Writer<'q, W> {
     queue: &'q Queue,
@@ -64,13 +64,13 @@ impl<'q, W: Write> Writer<'q, W> {
                 self.dropped += 1;
                 self.queue.count_failed_write();
             }
-            // Only the notice failed. The next line brings it again.
+            // Only the notice failed. The writer retries it with the next line.
             Err(_) => {}
         }
     }
 }
 
-/// The line that says how many lines are missing before it.
+/// Formats the notice about `dropped` missing lines.
 fn notice(format: LogFormat, dropped: u64) -> String {
     const TEXT: &str = "log lines are missing before this one";
     let mut time = String::new();
@@ -97,10 +97,10 @@ struct WholeLines<W> {
 }
 
 impl<W: Write> WholeLines<W> {
-    /// Writes `text`, or at least its beginning.
+    /// Writes `text`, or writes its beginning and keeps the rest for the next call.
     ///
     /// # Errors
-    /// The system's. Nothing of `text` is written.
+    /// An I/O error occurred before any byte of `text` was written.
     fn write(&mut self, text: Vec<u8>) -> io::Result<()> {
         self.write_rest()?;
         let bytes = text.len();
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
     use crate::log::Dropped;
 
-    /// A disk that has this many bytes free.
+    /// A disk with `free` bytes of space.
     #[derive(Debug, Default)]
     struct Disk {
         free: usize,
@@ -175,7 +175,7 @@ mod tests {
     }
 
     impl Writer<'_, Disk> {
-        /// Frees so many bytes of the disk, and writes a line.
+        /// Frees `free` bytes on the disk, then writes a line.
         fn free_and_write(&mut self, free: usize, line: &str) {
             self.out.out.free += free;
             self.queue.push(line.into());

@@ -1,4 +1,4 @@
-//! The metrics of a node that records what it lets through; others have none of them.
+//! The audit metrics. A node without `[audit]` does not export them.
 
 use std::sync::atomic::Ordering;
 

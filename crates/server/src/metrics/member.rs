@@ -1,4 +1,4 @@
-//! The metrics of a node that is a member of a cluster; a node alone has none of them.
+//! The cluster metrics. A standalone node does not export them.
 
 use cluster::PeerState;
 use limiter::{Freshness, Rule};
@@ -88,7 +88,7 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
 }
 
 fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -> Encoded {
-    // Those that were never met have no name to tell them apart.
+    // A peer that has never connected has no name to use as a label.
     let named = || status.peers.iter().filter_map(|peer| Some((peer.name.as_deref()?, peer)));
     gauge_family(
         encoder,
@@ -238,7 +238,7 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
     )
 }
 
-/// What each limit that counts did on either side of what is proven of it.
+/// Encodes the share denials, the deepest debt and the ceiling of each rule that has a ceiling.
 fn encode_limits(
     encoder: &mut DescriptorEncoder<'_>,
     node: &Node,

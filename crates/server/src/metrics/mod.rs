@@ -1,8 +1,7 @@
-//! The node's counts as Prometheus reads them.
+//! Exports the node's metrics for Prometheus.
 //!
-//! Labels are bounded: limits of the file, members of the cluster, doors and the words of `listener`;
-//! never a key or an endpoint. Everything is there at 0 from the start, so that a rate never begins
-//! with a gap.
+//! Label values are bounded: configured limits, cluster members and the enums in `labels`, but
+//! never a key or an endpoint. Every series starts at 0, so that a rate never begins with a gap.
 
 mod audit;
 mod member;
@@ -36,7 +35,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// The format that the header `Accept` asks for; Prometheus text unless it names OpenMetrics.
+    /// Returns OpenMetrics if the `Accept` header names it, else Prometheus text.
     pub fn accepted_by(accept: &str) -> Self {
         if accept.contains("application/openmetrics-text") {
             Self::OpenMetrics
@@ -54,7 +53,7 @@ impl Format {
     }
 }
 
-/// The counts of `node` now, and what it tells of its cluster, if it is in one.
+/// Encodes the current metrics of `node`, including the cluster metrics if `member` is given.
 pub fn encode(node: &Arc<Node>, member: Option<MemberStatus>, format: Format) -> String {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(NodeCollector(Arc::clone(node), member)));
@@ -354,7 +353,7 @@ mod tests {
         encode(node, None, Format::Prometheus).lines().map(ToOwned::to_owned).collect()
     }
 
-    /// The same of a member that records what it lets through: it has every metric that there is.
+    /// The lines of a cluster member with an audit, which exports every metric.
     fn lines_of_member() -> Vec<String> {
         let (node, _) = Scripted::node(1);
         let (audit, _) = Audit::new(Sample::one_in(1));
