@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use server::Source;
 use server::config;
 use server::environment;
@@ -26,13 +26,32 @@ pub(crate) struct Run {
     log: Option<String>,
     /// Format of log lines
     #[arg(long, value_enum, default_value_t)]
-    log_format: LogFormat,
+    log_format: LogFormatArg,
+}
+
+/// The values of `--log-format`. They mirror [`LogFormat`], so that the server needs no clap.
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+enum LogFormatArg {
+    /// One line of text and fields per event
+    #[default]
+    Text,
+    /// One JSON object per line
+    Json,
+}
+
+impl From<LogFormatArg> for LogFormat {
+    fn from(format: LogFormatArg) -> Self {
+        match format {
+            LogFormatArg::Text => Self::Text,
+            LogFormatArg::Json => Self::Json,
+        }
+    }
 }
 
 impl Run {
     /// Runs the node until a signal stops it.
     pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let log = match Log::open(self.log_format) {
+        let log = match Log::open(self.log_format.into()) {
             Ok(log) => log,
             Err(error) => {
                 output.complain(&format_args!("the log cannot start: {error}"));
@@ -57,7 +76,7 @@ impl Run {
         if let Err(error) = log.log_events(&filter) {
             output.complain(&format_args!(
                 "the log filter `{filter}` cannot be read: {error}; give a level, or levels by \
-                 part such as `info,rlnode=debug`"
+                 module such as `info,rlnode=debug`"
             ));
             return Exit::Error;
         }

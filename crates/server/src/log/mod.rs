@@ -33,10 +33,9 @@ const FLUSH_AT_PANIC: Duration = Duration::from_millis(50);
 static QUEUE: Queue = Queue::new();
 
 /// The format of log lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// One line of text and fields per event.
-    #[default]
     Text,
     /// One JSON object per line.
     Json,
