@@ -44,18 +44,18 @@ impl Admin {
             )));
         }
         // Two extra bytes fit a line ending, and reveal a token that is too long.
-        let bound = u64::try_from(TOKEN_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(2);
+        let bound = TOKEN_BYTES_MAX as u64 + 2;
         let mut bytes = Vec::new();
         opened.take(bound).read_to_end(&mut bytes).map_err(unreadable)?;
         let token = bytes.trim_ascii();
         if !(TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&token.len()) {
             return Err(fail(format!(
                 "does not have {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} bytes; write a random one, \
-                 as `openssl rand -hex 16` makes it"
+                 for example with `openssl rand -hex 16`"
             )));
         }
         if !token.iter().all(u8::is_ascii_graphic) {
-            return Err(fail("has other characters than printable ASCII without spaces".into()));
+            return Err(fail("must contain only printable ASCII without spaces".into()));
         }
         Ok(Self::new(token))
     }

@@ -59,7 +59,7 @@ impl Bound {
         // mistake. Set it afterwards, so that the sockets of the other workers can join.
         first.bind(&address.into())?;
         first.set_reuse_port(true)?;
-        let bound_at = first.local_addr()?.as_socket().unwrap_or(address);
+        let bound_at = first.local_addr()?.as_socket().expect("a UDP socket has an IP address");
         let mut sockets = vec![first];
         for _ in 1..workers {
             let socket = udp_socket(address)?;
@@ -248,19 +248,19 @@ impl fmt::Display for BindError {
                 write!(f, "cannot listen on {} `{address}`: ", transport.as_str())?;
                 match (error.kind(), holder) {
                     (ErrorKind::AddrInUse, Some(holder)) => {
-                        write!(f, "it is held by {holder}; stop that")?;
+                        write!(f, "it is in use by {holder}; stop that process")?;
                     }
                     (ErrorKind::AddrInUse, None) => {
-                        write!(f, "another process holds it; stop that")?;
+                        write!(f, "it is in use by another process; stop that process")?;
                     }
                     (ErrorKind::AddrNotAvailable, _) => {
-                        write!(f, "this host has no such address; give it one")?;
+                        write!(f, "this host has no such address; add it to an interface")?;
                     }
                     (ErrorKind::PermissionDenied, _) => {
-                        write!(f, "this user may not; run with the right to bind low ports")?;
+                        write!(f, "permission denied; run with the right to bind low ports")?;
                     }
                     _ => {
-                        write!(f, "{error}; see to that")?;
+                        write!(f, "{error}; fix that")?;
                     }
                 }
                 write!(f, ", or set `{setting}` in [listen] to another address")
@@ -268,13 +268,13 @@ impl fmt::Display for BindError {
             Self::SocketFile(error) => error.fmt(f),
             Self::Folder { folder, error } => write!(
                 f,
-                "`{}` cannot be made for the unix sockets: {error}; set `unix` in [listen] to a \
+                "`{}` cannot be created for the unix sockets: {error}; set `unix` in [listen] to a \
                  path in a directory that exists",
                 folder.display()
             ),
             Self::SharedFolder { folder, user_id } => write!(
                 f,
-                "`{}` is not a directory of user {user_id} alone; remove it or give it mode 0700, \
+                "`{}` is not a private directory of user {user_id}; remove it or give it mode 0700, \
                  or set `unix` in [listen] to another path",
                 folder.display()
             ),
@@ -283,7 +283,7 @@ impl fmt::Display for BindError {
                 "`unix_group` names the group `{name}`, which {GROUP_FILE} does not have; create \
                  it, or give its number"
             ),
-            Self::Runtime(error) => write!(f, "a unix socket cannot be watched: {error}"),
+            Self::Runtime(error) => write!(f, "a unix socket cannot be polled: {error}"),
         }
     }
 }

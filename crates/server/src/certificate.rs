@@ -71,16 +71,16 @@ pub enum CertificateError {
 impl fmt::Display for CertificateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Certificate => f.write_str("there is no certificate of `rlnode cert init` in it"),
-            Self::Key => f.write_str("there is no private key in it that can sign"),
+            Self::Certificate => f.write_str("it contains no certificate from `rlnode cert init`"),
+            Self::Key => f.write_str("it contains no private key that can sign"),
             Self::Secret => write!(
                 f,
-                "there is no block `{SECRET_TAG}` of {SECRET_BYTES} bytes in it; the file of \
-                 `rlnode cert init` has one"
+                "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file from \
+                 `rlnode cert init`"
             ),
             Self::Pair => f.write_str("it is not the key of that certificate"),
-            Self::Time => f.write_str("the certificate would end after the year 9999"),
-            Self::Signing(why) => write!(f, "the certificate cannot be made: {why}"),
+            Self::Time => f.write_str("the certificate would expire after the year 9999"),
+            Self::Signing(why) => write!(f, "the certificate cannot be created: {why}"),
         }
     }
 }

@@ -56,7 +56,7 @@ impl Clock {
         let offset_ns = i128::from(self.wall_offset_ns.load(Ordering::Relaxed));
         let at_ns = i128::from(now_ns) + i128::from(wait.to_ns()) + offset_ns;
         let at_ms = u128::try_from(at_ns).unwrap_or(0).div_ceil(u128::from(NS_PER_MS));
-        Some(u64::try_from(at_ms).unwrap_or(u64::MAX))
+        Some(u64::try_from(at_ms).expect("66 bits of nanoseconds fit 64 bits of milliseconds"))
     }
 }
 
@@ -83,7 +83,7 @@ pub fn unix_ns() -> u64 {
 
 /// Unix time in seconds, for dates such as a certificate's validity.
 pub fn unix_s() -> i64 {
-    i64::try_from(read_ns(ClockId::Realtime) / NS_PER_S).unwrap_or(i64::MAX)
+    i64::try_from(read_ns(ClockId::Realtime) / NS_PER_S).expect("the seconds fit 35 bits")
 }
 
 #[expect(clippy::disallowed_methods, reason = "the one place that reads a clock")]
@@ -91,7 +91,7 @@ fn read_ns(id: ClockId) -> u64 {
     let time = rustix::time::clock_gettime(id);
     // A wall clock before 1970 reads as 1970.
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let ns = u64::try_from(time.tv_nsec).unwrap_or(0);
+    let ns = u64::try_from(time.tv_nsec).expect("the kernel keeps tv_nsec within 0..10^9");
     seconds.saturating_mul(NS_PER_S).saturating_add(ns)
 }
 

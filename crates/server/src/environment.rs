@@ -21,7 +21,7 @@ pub fn text(name: &str) -> Option<String> {
 pub fn host_name() -> Option<String> {
     let uname = rustix::system::uname();
     let name = uname.nodename().to_str().ok()?;
-    let short = name.split('.').next().unwrap_or(name);
+    let short = name.split('.').next().expect("`split` yields at least one part");
     (!short.is_empty()).then(|| short.to_owned())
 }
 

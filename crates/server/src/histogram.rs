@@ -61,7 +61,7 @@ fn bucket_of(ns: u64) -> usize {
     let octave = below.ilog2();
     let is_upper_half = (below >> (octave - 1)) & 1;
     let steps = u64::from(octave - FIRST_BIT) * 2 + is_upper_half + 1;
-    usize::try_from(steps).unwrap_or(BUCKETS)
+    usize::try_from(steps).expect("64 octaves have at most 128 steps")
 }
 
 fn upper_ns(bucket: usize) -> u64 {

@@ -96,7 +96,7 @@ pub enum ListenerFault {
     TooManyChecks,
     /// A datagram on a non-loopback socket that is shorter than its longest possible reply.
     TooShortForReply,
-    /// A refund from a client that the listener cannot trust.
+    /// A refund or an operator command from an untrusted client, or a failed authentication.
     Forbidden,
     /// An invalid check in a well-formed request.
     BadCheck,

@@ -274,14 +274,18 @@ impl Node {
 
     /// The Unix time of the start in seconds, rounded up, according to the current wall clock.
     pub fn started_unix_s(&self) -> u64 {
-        self.clock.unix_ms(self.started_ns, Wait::ZERO).map_or(0, |ms| ms.div_ceil(1_000))
+        self.clock
+            .unix_ms(self.started_ns, Wait::ZERO)
+            .expect("a zero wait is finite")
+            .div_ceil(1_000)
     }
 
     /// Returns the age of the active limits in nanoseconds, and the Unix time of their activation
     /// in seconds, rounded up, according to the current wall clock.
     pub fn limits_since(&self) -> (u64, u64) {
         let at_ns = self.started_ns.max(self.reloads.in_force_ns());
-        let unix_s = self.clock.unix_ms(at_ns, Wait::ZERO).map_or(0, |ms| ms.div_ceil(1_000));
+        let unix_s =
+            self.clock.unix_ms(at_ns, Wait::ZERO).expect("a zero wait is finite").div_ceil(1_000);
         (self.clock.now_ns().saturating_sub(at_ns), unix_s)
     }
 
@@ -383,7 +387,7 @@ impl Node {
     ) -> Result<Decision<'_>, Undecided> {
         match self.ask(now_ns, request, listener, Some(Duration::ZERO))? {
             Asked::Decided(decision) => Ok(decision),
-            Asked::Held(_) => panic!("a check was held that may not be"),
+            Asked::Held(_) => panic!("a check with a `max_wait` of 0 was deferred"),
         }
     }
 
@@ -457,7 +461,7 @@ impl fmt::Display for Undecided {
         match self {
             Self::Request(error) => error.fmt(f),
             Self::Starting => {
-                f.write_str("the node is starting and does not know the counts of its cluster yet")
+                f.write_str("the node is starting and does not have the cluster's usage yet")
             }
         }
     }
@@ -601,7 +605,7 @@ mod tests {
         }
         assert!(matches!(ask(Some(Duration::ZERO)), Asked::Decided(it) if !it.verdict.allowed));
         for wait in [None, Some(Duration::from_millis(1)), Some(Duration::from_secs(3_600))] {
-            let Asked::Held(held) = ask(wait) else { panic!("it may be held") };
+            let Asked::Held(held) = ask(wait) else { panic!("the check should be deferred") };
             let bound = wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
             let bound = bound + Duration::from_millis(2);
             let decision = tokio::time::timeout(bound, held).await.expect("within its wait");

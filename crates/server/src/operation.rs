@@ -16,9 +16,7 @@ pub struct Operations([AtomicU64; KINDS.len()]);
 
 impl Operations {
     fn count(&self, kind: usize) {
-        if let Some(counter) = self.0.get(kind) {
-            counter.fetch_add(1, Ordering::Relaxed);
-        }
+        self.0[kind].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Each kind with its count.
@@ -65,19 +63,19 @@ impl Node {
         let operated = self.engine().operate(self.clock().now_ns(), operation).await?;
         let kind = kind_of(operation);
         self.operations().count(kind);
-        let word = KINDS.get(kind).copied().unwrap_or_default();
+        let word = KINDS[kind];
         match key_of(operation) {
             Some(key) => tracing::info!(
                 operation = word,
                 key = %self.shown_key(key),
                 changed = operated.changed,
                 units = operated.units,
-                "an operator acted on a key"
+                "operator command applied to a key"
             ),
             None => tracing::info!(
                 operation = word,
                 changed = operated.changed,
-                "an operator acted on a network"
+                "operator command applied to a network"
             ),
         }
         Ok(operated)

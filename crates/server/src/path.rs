@@ -90,9 +90,9 @@ fn path_of(target: &[u8]) -> Option<&[u8]> {
         target.get(..scheme.len()).is_some_and(|start| start.eq_ignore_ascii_case(scheme))
     };
     let scheme = SCHEMES.iter().find(begins_with)?;
-    let rest = target.get(scheme.len()..)?;
+    let rest = &target[scheme.len()..];
     let host_len = rest.iter().position(|byte| matches!(byte, b'/' | b'?' | b'#'));
-    rest.get(host_len.unwrap_or(rest.len())..)
+    Some(&rest[host_len.unwrap_or(rest.len())..])
 }
 
 /// Whether `path`, which begins with its slash, is as [`push_path`] would write it.
@@ -145,12 +145,12 @@ fn push_path(normal: &mut Vec<u8>, path: &[u8], stays: fn(&[u8]) -> bool) {
         }
         let end = segment.iter().position(|byte| matches!(byte, b'?' | b'#'));
         is_last |= end.is_some();
-        push_segment(normal, segment.get(..end.unwrap_or(segment.len())).unwrap_or_default());
+        push_segment(normal, &segment[..end.unwrap_or(segment.len())]);
         // Drop empty and dot segments. At the end of the path, they leave a trailing slash.
-        let keep = match normal.get(start..) {
-            Some(b"/" | b"/.") => start,
-            Some(b"/..") => {
-                let before = normal.get(root..start).unwrap_or_default();
+        let keep = match &normal[start..] {
+            b"/" | b"/." => start,
+            b"/.." => {
+                let before = &normal[root..start];
                 root + before.iter().rposition(|byte| *byte == b'/').unwrap_or(0)
             }
             _ => continue,

@@ -51,7 +51,8 @@ impl Surroundings {
             burst,
             sync_interval_ns: self.sync_interval_ns,
             acknowledged_within_ns: self.acknowledged_within_ms().saturating_mul(1_000_000),
-            held_ns: u64::try_from(DEFAULT_MAX_WAIT.as_nanos()).unwrap_or(u64::MAX),
+            held_ns: u64::try_from(DEFAULT_MAX_WAIT.as_nanos())
+                .expect("the default wait is a few milliseconds"),
         }))
     }
 }
@@ -73,9 +74,9 @@ pub fn warning_of_distance(slowest: Option<(&str, u64)>) -> Option<String> {
     }
     let wanted = (needed + DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX).as_micros().div_ceil(1_000);
     Some(format!(
-        "the round trip to `{peer}` takes {} ms, and a check that must wait for its acknowledgement \
-         waits {} ms unless it says otherwise: it is denied for the reason `share` too early; let \
-         requests wait {wanted} ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits",
+        "the round trip to `{peer}` takes {} ms, but a deferred check waits only {} ms by \
+         default, so it is denied too early with the reason `share`; let requests wait \
+         {wanted} ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits",
         round_trip_us.div_ceil(1_000),
         DEFAULT_MAX_WAIT.as_millis(),
     ))
@@ -131,9 +132,9 @@ mod tests {
         let words = warning_of_distance(Some(("b", 8_000))).expect("it is far");
         assert_eq!(
             words,
-            "the round trip to `b` takes 8 ms, and a check that must wait for its acknowledgement \
-             waits 5 ms unless it says otherwise: it is denied for the reason `share` too early; \
-             let requests wait 25 ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits"
+            "the round trip to `b` takes 8 ms, but a deferred check waits only 5 ms by \
+             default, so it is denied too early with the reason `share`; let requests wait \
+             25 ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits"
         );
         let farthest = warning_of_distance(Some(("b", 3_000_000))).expect("it is far");
         assert!(farthest.contains("let requests wait 1000 ms"), "{farthest}");

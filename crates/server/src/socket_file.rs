@@ -176,17 +176,17 @@ impl fmt::Display for SocketFileError {
             ),
             Fault::System(error) if error.kind() == ErrorKind::NotFound => write!(
                 f,
-                "`{path}` cannot be made: its directory does not exist; create it, or set `unix` \
+                "`{path}` cannot be created: its directory does not exist; create it, or set `unix` \
                  in [listen] to another path"
             ),
             Fault::System(error) if error.kind() == ErrorKind::PermissionDenied => write!(
                 f,
-                "`{path}` cannot be made: {error}; let this user write to its directory and be in \
+                "`{path}` cannot be created: {error}; let this user write to its directory and be in \
                  the group of `unix_group`, or set `unix` in [listen] to another path"
             ),
             Fault::System(error) => write!(
                 f,
-                "`{path}` cannot be made: {error}; set `unix` in [listen] to another path"
+                "`{path}` cannot be created: {error}; set `unix` in [listen] to another path"
             ),
         }
     }

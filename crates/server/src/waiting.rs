@@ -39,11 +39,10 @@ impl Waiting {
 impl Drop for Waits<'_> {
     fn drop(&mut self) {
         let mut waiting = self.waiting.lock();
-        if let Some(count) = waiting.get_mut(&self.bucket) {
-            *count = count.saturating_sub(1);
-            if *count == 0 {
-                waiting.remove(&self.bucket);
-            }
+        let count = waiting.get_mut(&self.bucket).expect("`enter` counted this guard");
+        *count -= 1;
+        if *count == 0 {
+            waiting.remove(&self.bucket);
         }
     }
 }

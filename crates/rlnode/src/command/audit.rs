@@ -67,7 +67,7 @@ impl Audit {
         for path in &self.files {
             collect(path, &mut paths)?;
         }
-        let keys = usize::try_from(self.keys).unwrap_or(usize::MAX);
+        let keys = usize::try_from(self.keys).expect("clap limits --keys to KEYS_MAX");
         let options = Options { limit: self.limit.clone(), keys };
         let findings = examine(&paths, &options)?;
         if findings.clusters.is_empty() {
@@ -100,8 +100,8 @@ fn collect(path: &Path, paths: &mut Vec<PathBuf>) -> Result<(), String> {
         if paths.len() == before {
             let folder = path.display();
             return Err(format!(
-                "there is no file *.{EXTENSION} in `{folder}`; nodes write them if their file has \
-                 [audit]"
+                "there is no file *.{EXTENSION} in `{folder}`; a node writes them only if its \
+                 configuration has [audit]"
             ));
         }
         paths[before..].sort();

@@ -96,12 +96,12 @@ impl Init {
         let Place { dir, force } = self.place;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(FOLDER_MODE);
-        builder.create(&dir).map_err(|error| cannot("made", &dir, &error))?;
+        builder.create(&dir).map_err(|error| cannot("created", &dir, &error))?;
         let names = Names::of(&dir, AUTHORITY);
         names.check_free(force)?;
         let mut secret = [0; SECRET_BYTES];
         rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())
-            .map_err(|error| format!("the system gives no random numbers: {error}"))?;
+            .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
         let files = certificate::new_authority(clock::unix_s(), secret);
         names.write(&files.map_err(|error| error.to_string())?, force)?;
         Ok(vec![
@@ -120,7 +120,7 @@ impl Issue {
         let mut files_of: Vec<(&str, Names)> = Vec::with_capacity(self.nodes.len());
         for name in &self.nodes {
             if files_of.iter().any(|(known, _)| known == name) {
-                return Err(format!("`--node {name}` is there twice; drop one"));
+                return Err(format!("`--node {name}` is given twice; remove one"));
             }
             files_of.push((name, Names::of(&dir, stem_of(name)?)));
         }
@@ -133,7 +133,7 @@ impl Issue {
             let files = authority.issue(name, clock::unix_s(), self.days);
             names.write(&files.map_err(|error| error.to_string())?, force)?;
             let whose = match *name {
-                ANY_NODE => "any node, which names itself".into(),
+                ANY_NODE => "any node name".into(),
                 name => format!("the node `{name}`"),
             };
             lines.push(format!(
@@ -152,15 +152,16 @@ fn stem_of(name: &str) -> Result<&str, String> {
     match name {
         ANY_NODE => Ok(FLEET),
         AUTHORITY => Err(format!(
-            "a node `{AUTHORITY}` would have the files of the authority; call it otherwise"
+            "a node `{AUTHORITY}` would overwrite the files of the authority; choose another name"
         )),
         FLEET => Err(format!(
-            "a node `{FLEET}` would have the files of `--node '{ANY_NODE}'`; call it otherwise"
+            "a node `{FLEET}` would overwrite the files of `--node '{ANY_NODE}'`; choose another \
+             name"
         )),
         name if is_node_name(name) => Ok(name),
         name => Err(format!(
-            "`{}` is no name for a node; use 1 to {NODE_NAME_BYTES_MAX} letters, digits, `.`, `_` \
-             and `-`, beginning with a letter or digit",
+            "`{}` is not a valid node name; use 1 to {NODE_NAME_BYTES_MAX} letters, digits, `.`, \
+             `_` and `-`, beginning with a letter or digit",
             name.escape_debug()
         )),
     }
@@ -182,7 +183,7 @@ fn read_authority(dir: &Path) -> Result<Authority, String> {
             certificate::CertificateError::Certificate => &certificate,
             _ => &key,
         };
-        format!("`{}` does not serve: {error}", faulty.display())
+        format!("`{}` cannot be used: {error}", faulty.display())
     })
 }
 
@@ -260,7 +261,7 @@ fn write_file(path: &Path, text: &str, mode: u32, force: bool) -> io::Result<()>
 }
 
 fn is_there(path: &Path) -> String {
-    format!("`{}` is there already; move it away, or give --force to replace it", path.display())
+    format!("`{}` already exists; move it away, or give --force to replace it", path.display())
 }
 
 fn cannot(be: &str, path: &Path, error: &io::Error) -> String {

@@ -66,7 +66,7 @@ enum OpName {
 pub(super) fn parse_units(text: &str) -> Result<u64, String> {
     let is_whole = text.bytes().all(|byte| byte.is_ascii_digit());
     let number = text.parse().ok().filter(|_| is_whole);
-    number.ok_or_else(|| format!("write a whole number from 0 to {}, in digits alone", u64::MAX))
+    number.ok_or_else(|| format!("write a whole number from 0 to {}, in digits only", u64::MAX))
 }
 
 /// Like [`parse_units`], but rejects 0.
@@ -123,7 +123,7 @@ impl Check {
             Source::Node => Ok(answer),
             Source::Fallback(silence) => {
                 let spent = if silence.may_have_been_spent() {
-                    "; the cost may have been spent all the same"
+                    "; the cost may still have been spent"
                 } else {
                     "; nothing was spent"
                 };
@@ -174,7 +174,7 @@ impl Check {
                 answer.details.iter().map(|detail| DetailJson::new(detail, decided_at)).collect()
             }),
         };
-        serde_json::to_string(&json).unwrap_or_default()
+        serde_json::to_string(&json).expect("numbers and strings always serialise")
     }
 }
 
@@ -236,7 +236,7 @@ fn decided_at(answer: &Answer) -> SystemTime {
     let of_node = answer.reset_at.zip(answer.reset_after);
     of_node.and_then(|(at, after)| at.checked_sub(after)).unwrap_or_else(|| {
         let clock = Clock::new();
-        let now_ms = clock.unix_ms(clock.now_ns(), Wait::ZERO).unwrap_or(0);
+        let now_ms = clock.unix_ms(clock.now_ns(), Wait::ZERO).expect("a zero wait is finite");
         SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms)
     })
 }
@@ -278,11 +278,11 @@ fn in_words(answer: &Answer) -> String {
             let _ = write!(text, "; wait {} before acting", display::wait(detail.delay));
         }
         if detail.shadow {
-            text.push_str(" (shadow: decides nothing)");
+            text.push_str(" (shadow: not enforced)");
         }
     }
     if answer.details_cut {
-        text.push_str("\n  and more limits, which found no room in the reply");
+        text.push_str("\n  and more limits, which did not fit in the reply");
     }
     text
 }
@@ -297,7 +297,7 @@ fn sentence(
 ) -> String {
     let mut text = if allowed { "allowed" } else { "denied" }.to_owned();
     let _ = match limit_name {
-        "" if reason == Some(Reason::Banned) => write!(text, " ahead of every limit"),
+        "" if reason == Some(Reason::Banned) => write!(text, " before any limit"),
         "" => write!(text, ": no limit matches"),
         name => write!(text, " by `{name}`"),
     };
@@ -314,7 +314,7 @@ fn sentence(
                 write!(text, " ({word}); try again in {}", display::wait(retry_after))
             }
             Some(_) => write!(text, " ({word}); would pass in {}", display::wait(retry_after)),
-            None => write!(text, " ({word}); no wait helps"),
+            None => write!(text, " ({word}); waiting will not help"),
         };
     }
     if limit.is_some() && reset_after.is_some_and(|wait| !wait.is_zero()) {
@@ -379,10 +379,10 @@ mod tests {
             reset_at: None,
             ..denied.clone()
         };
-        assert_eq!(in_words(&never), "denied by `closed` (deny); no wait helps");
+        assert_eq!(in_words(&never), "denied by `closed` (deny); waiting will not help");
         // A missing attribute causes this denial, so the capacity is irrelevant.
         let missing = Answer { limit: Some(5), ..never };
-        assert_eq!(in_words(&missing), "denied by `closed` (deny); no wait helps");
+        assert_eq!(in_words(&missing), "denied by `closed` (deny); waiting will not help");
         let full = Answer {
             reason: Some(Reason::Full),
             retry_after: Some(Duration::from_secs(1)),
@@ -412,7 +412,7 @@ mod tests {
             told,
             "allowed by `per-key`: 99 of 100 left; full again in 100 ms; wait 1.98 s before acting\n  \
              allowed by `a`: 0 of 100 left\n  allowed by `b`: 0 of 100 left; wait 1.98 s before \
-             acting (shadow: decides nothing)"
+             acting (shadow: not enforced)"
         );
     }
 
@@ -461,7 +461,7 @@ mod tests {
             retry_after: Some(Duration::from_secs(900)),
             ..answer()
         };
-        assert_eq!(in_words(&banned), "denied ahead of every limit (banned); would pass in 15 min");
+        assert_eq!(in_words(&banned), "denied before any limit (banned); would pass in 15 min");
     }
 
     #[test]

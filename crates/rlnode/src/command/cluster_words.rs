@@ -18,7 +18,7 @@ const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
     let counts = &cluster.counts;
     let mut text = format!(
-        "cluster {}: reaches {} of {} members; {} splits, {} heals",
+        "cluster {}: reaches {} of {} members; {} partitions, {} resyncs",
         cluster.name, cluster.reached, cluster.members, counts.splits, counts.heals
     );
     if !cluster.region.is_empty() {
@@ -41,7 +41,8 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
     }
     let _ = writeln!(
         text,
-        "shares: {} held now, {} ever, {} denied; {} in motion, {} charged, deepest debt {} %",
+        "shares: {} deferred now, {} in total, {} denied; {} hot buckets, {} with unreplicated \
+         usage, deepest debt {} %",
         counts.held,
         counts.held_total,
         counts.share_denied,
@@ -60,10 +61,10 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
     }
     let left_s = cluster.certificate_ends_s.saturating_sub(unix_s);
     if left_s <= 0 {
-        text.push_str("** the certificate of this node has ended: issue another and restart\n");
+        text.push_str("** the certificate of this node has expired: issue another and restart\n");
     } else if left_s <= WARN_BEFORE_S {
         let days = left_s / 86_400;
-        let _ = writeln!(text, "** the certificate of this node ends in {days} days: renew it");
+        let _ = writeln!(text, "** the certificate of this node expires in {days} days: renew it");
     }
     text
 }
@@ -73,7 +74,7 @@ pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
     let ms = |ms| display::wait(Some(Duration::from_millis(ms)));
     let mut text = match &peer.name {
         Some(name) => format!("{name}: {}", peer.state),
-        None => "never met: expected".to_owned(),
+        None => "never connected: expected".to_owned(),
     };
     if let Some(missing_ms) = peer.missing_ms {
         let _ = write!(text, " for {}", ms(missing_ms));
@@ -88,9 +89,9 @@ pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
         let _ = write!(text, ", region {}", peer.region);
     }
     if peer.flapping {
-        text.push_str(", comes and goes: not counted before it stays");
+        text.push_str(", flapping: not counted until its link is stable");
     }
-    let lists = [(&peer.drift, "other numbers for"), (&peer.unknown_there, "does not have")];
+    let lists = [(&peer.drift, "different parameters for"), (&peer.unknown_there, "does not have")];
     for (limits, what) in lists.iter().filter(|(limits, _)| !limits.is_empty()) {
         let _ = write!(text, ", {what} {}", limits.join(", "));
     }
@@ -104,8 +105,8 @@ pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
 fn clock_in_words(peer: &PeerStatus) -> Option<String> {
     let skew_ms = peer.skew_ms.filter(|_| peer.clock_off)?;
     Some(format!(
-        "the wall clock of `{}` is {} {} this node's: set both right, with NTP; until then windows \
-         begin and end that far apart",
+        "the wall clock of `{}` is {} {} this node's: synchronise both \
+         with NTP; until then, their windows are offset by that much",
         peer.name.as_deref()?,
         display::wait(Some(Duration::from_millis(skew_ms.unsigned_abs()))),
         if skew_ms < 0 { "behind" } else { "ahead of" }
@@ -122,16 +123,17 @@ mod tests {
         let cluster = samples::cluster();
         let words = cluster_in_words(&cluster, 1_800_000_000 - 86_400);
         let want = "\
-cluster edge: reaches 2 of 3 members; 1 splits, 0 heals
-member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, other numbers for \
-per-key, does not have login, has 1 limits that this node does not have
-member c: missing for 20 s, round trip 400 us, region eu, other numbers for per-key, does not \
-have login, has 1 limits that this node does not have
+cluster edge: reaches 2 of 3 members; 1 partitions, 0 resyncs
+member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, different \
+ parameters for per-key, does not have login, has 1 limits that this node does not have
+member c: missing for 20 s, round trip 400 us, region eu, different \
+ parameters for per-key, does not have login, has 1 limits that this node does not have
 ** 2/3 of every limit without `c`; forgotten by itself in 40 s, or now by `rlnode node forget c`
-shares: 2 held now, 0 ever, 0 denied; 0 in motion, 0 charged, deepest debt 0 %
+shares: 2 deferred now, 0 in total, 0 denied; 0 hot buckets, 0 with unreplicated usage, \
+ deepest debt 0 %
 refused: 3 for authority
 ** `edge-9:7401` cannot be looked up: no such name
-** the certificate of this node ends in 1 days: renew it
+** the certificate of this node expires in 1 days: renew it
 ";
         assert_eq!(words, want);
         let far = {
@@ -151,13 +153,13 @@ refused: 3 for authority
             cluster_in_words(&sample, 1_700_000_000)
         };
         let words = skewed(-5_000, true);
-        let warning = "\n** the wall clock of `a` is 5 s behind this node's: set both right, with NTP; \
-                       until then windows begin and end that far apart\n";
+        let warning = "\n** the wall clock of `a` is 5 s behind this node's: synchronise both \
+         with NTP; until then, their windows are offset by that much\n";
         assert!(words.contains(warning), "{words}");
         assert!(skewed(300, true).contains("`a` is 300 ms ahead of this node's"));
         assert!(!skewed(300, false).contains("wall clock"));
         let later = cluster_in_words(&cluster, 1_800_000_000);
-        assert!(later.ends_with("has ended: issue another and restart\n"), "{later}");
+        assert!(later.ends_with("has expired: issue another and restart\n"), "{later}");
         let earlier = cluster_in_words(&cluster, 1_700_000_000);
         assert!(!earlier.contains("certificate"), "{earlier}");
     }

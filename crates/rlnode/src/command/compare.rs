@@ -220,7 +220,7 @@ impl Compare {
         let node = self.node.clone().unwrap_or_else(|| NODE.to_owned());
         let config = load_config(file, Some(node)).map_err(|why| (Exit::Refused, why))?;
         let Some(traffic) = &self.trace else {
-            return Err((Exit::Error, "--config needs the calls of a --trace".to_owned()));
+            return Err((Exit::Error, "--config requires --trace".to_owned()));
         };
         let mut trace = self.open(traffic)?;
         let replay = replay(&mut trace, config).map_err(|error| about(traffic, &error))?;
@@ -229,7 +229,7 @@ impl Compare {
             name_of(traffic),
             TraceReport::from(trace.counts()),
             &replay,
-            usize::try_from(self.top).unwrap_or(usize::MAX),
+            usize::try_from(self.top).expect("clap limits --top to TOP_MAX"),
         );
         match self.format {
             Format::Text => Ok(replay_in_words(&report)),

@@ -64,7 +64,7 @@ impl Demo {
         };
         let interrupt = Arc::new(Interrupt::default());
         let result = end_on_signals(&interrupt)
-            .map_err(|error| DemoError::System("way to hear of signals", error))
+            .map_err(|error| DemoError::System("signal handler", error))
             .and_then(|_signals| demo::run(&options, output.out, &interrupt));
         match result {
             Ok(()) => Exit::Success,

@@ -77,8 +77,8 @@ impl Target {
                 Ok(Self::Unix(path.with_extension(HTTP_EXTENSION)))
             }
             Address::Udp { .. } => Err(format!(
-                "`{address}` answers checks only; give --addr with HOST:PORT of the node's HTTP, \
-                 or the path of its socket"
+                "`{address}` answers checks only; give --addr with HOST:PORT of the node's HTTP \
+                 listener, or the path of its socket"
             )),
         }
     }

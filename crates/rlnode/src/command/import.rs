@@ -65,7 +65,7 @@ impl Envoy {
             texts.iter().map(|(name, text)| Source { name, text }).collect();
         let imported = import::envoy(&sources)?;
         for finding in &imported.findings {
-            let kind = if finding.decides { "not taken over" } else { "without effect" };
+            let kind = if finding.decides { "not imported" } else { "no effect" };
             output.complain(&format_args!("{kind}: {finding}"));
         }
         check(&imported)?;
@@ -76,7 +76,7 @@ impl Envoy {
         if imported.is_whole() {
             return Ok(Exit::Success);
         }
-        output.complain(&"some calls may be decided otherwise than by the files that were read");
+        output.complain(&"the result may decide some requests differently from the original files");
         Ok(Exit::Refused)
     }
 }
@@ -84,12 +84,12 @@ impl Envoy {
 /// Verifies that a node accepts the converted configuration.
 fn check(imported: &Imported) -> Result<(), String> {
     if imported.limits == 0 {
-        return Err("there is no limit in it that could be taken over; nothing is written".into());
+        return Err("no limit can be imported; nothing is written".into());
     }
     let node = config::Node { name: "import".into(), environment: client::Environment::default() };
-    config::parse(imported.file.as_bytes(), Path::new("what was made"), &node)
+    config::parse(imported.file.as_bytes(), Path::new("imported configuration"), &node)
         .map(drop)
-        .map_err(|errors| format!("a node would not take it; nothing is written:\n{errors}"))
+        .map_err(|errors| format!("the result is not valid; nothing is written:\n{errors}"))
 }
 
 fn read(path: &Path) -> Result<String, String> {
@@ -109,7 +109,7 @@ fn write(path: &Path, text: &str, force: bool) -> Result<(), String> {
     let written = options.open(path).and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => {
-            format!("{}: it is there already; name another, or give --force", path.display())
+            format!("{}: it already exists; name another, or give --force", path.display())
         }
         _ => cannot("written", path, &error),
     })

@@ -58,7 +58,7 @@ impl Forget {
         let Self { name, addr, token_file } = self;
         // The name becomes a segment of the URL path, so it must not contain a slash.
         if !is_node_name(&name) {
-            return Err(format!("`{}` is no name for a node", name.escape_debug()));
+            return Err(format!("`{}` is not a valid node name", name.escape_debug()));
         }
         let target = Target::choose(addr.as_deref(), &environment::of_process())?;
         let operator = Operator::new(target, token_file.as_deref())?;

@@ -43,7 +43,7 @@ impl Reload {
         let answer: Value = send_as(&operator, "/v1/reload", &Value::Null)?;
         let number = |name: &str| answer.get(name).and_then(Value::as_u64).unwrap_or(0);
         let mut line = format!(
-            "in force: {} limits and overrides kept, {} changed, {} added, {} removed",
+            "reloaded: {} limits and overrides kept, {} changed, {} added, {} removed",
             number("kept"),
             number("changed"),
             number("added"),
@@ -59,7 +59,7 @@ impl Reload {
             line.push_str(&format!("; also changed: {changed}"));
         }
         if !waiting.is_empty() {
-            line.push_str(&format!("; until a restart as before: {waiting}"));
+            line.push_str(&format!("; needs a restart: {waiting}"));
         }
         Ok(line)
     }

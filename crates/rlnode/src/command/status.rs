@@ -92,7 +92,7 @@ fn in_words(status: &NodeStatus) -> String {
         let _ = writeln!(text, "limit {}", limit_in_words(limit));
     }
     for listener in status.listeners.iter().filter(|listener| !listener.addresses.is_empty()) {
-        let _ = writeln!(text, "door {}", listener_in_words(listener));
+        let _ = writeln!(text, "listener {}", listener_in_words(listener));
     }
     text
 }
@@ -106,12 +106,12 @@ fn file_in_words(file: &FileStatus) -> String {
         let age = display::wait(Some(age));
         let _ = writeln!(
             text,
-            "** the file has not been in force for {age}, and the limits before still are: {error}"
+            "** reload has been failing for {age}, keeping the previous limits: {error}"
         );
     }
     if !file.needs_restart.is_empty() {
         let settings = file.needs_restart.join(", ");
-        let _ = writeln!(text, "** settings of the file that wait for a restart: {settings}");
+        let _ = writeln!(text, "** changed settings that need a restart: {settings}");
     }
     text
 }

@@ -19,7 +19,7 @@ pub(super) fn in_words(why: &Why, unix_ms: u64) -> String {
     };
     let mut text = format!("node {}: {}, {}{stale}\n", why.node, why.readiness, why.freshness);
     let _ = match &why.next {
-        Some(next) => writeln!(text, "next check: {}", next_in_words(next, why)),
+        Some(next) => writeln!(text, "next check: {}", next_in_words(next)),
         None => writeln!(text, "next check: no answer, the node is starting"),
     };
     for limit in &why.limits {
@@ -47,9 +47,9 @@ fn wait(ms: u64) -> String {
     display::wait(Some(Duration::from_millis(ms)))
 }
 
-fn next_in_words(next: &NextWhy, why: &Why) -> String {
+fn next_in_words(next: &NextWhy) -> String {
     let by = match next.limit_name.as_str() {
-        "" if next.reason == "banned" => " ahead of every limit".to_owned(),
+        "" if next.reason == "banned" => " before any limit".to_owned(),
         "" => ": no limit matches".to_owned(),
         name => format!(" by `{name}`"),
     };
@@ -61,24 +61,24 @@ fn next_in_words(next: &NextWhy, why: &Why) -> String {
     }
     let because = match next.reason.as_str() {
         "limit" => "too few units are left".to_owned(),
-        "share" => "units are left, but not yet this node's to spend".to_owned(),
-        "isolated" => "the node reaches too few members, and the limit denies then".to_owned(),
-        "deny" => "the limit denies it whatever is left".to_owned(),
+        "share" => "units are left, but not within this node's share".to_owned(),
+        "isolated" => "the node reaches too few members, so the limit denies it".to_owned(),
+        "deny" => "the limit denies it regardless of the units left".to_owned(),
         "full" => "there is no memory for the key".to_owned(),
-        "unmatched" => "the file denies what no limit matches".to_owned(),
-        "banned" => "an operator or the file bans who calls".to_owned(),
+        "unmatched" => "the file denies unmatched requests".to_owned(),
+        "banned" => "an operator or the file bans the caller".to_owned(),
         other => other.to_owned(),
     };
     let after = match next.retry_after_ms {
         Some(ms) => format!("would pass in {}", wait(ms)),
-        None => "no wait helps".to_owned(),
+        None => "waiting will not help".to_owned(),
     };
-    let held = match (next.may_wait, why.cluster.is_some()) {
-        (true, _) => "; it is held, and passes if the peers acknowledge in time",
-        (false, _) if next.reason == "share" => "; it is not held",
-        (false, _) => "",
+    let deferral = match next.may_wait {
+        true => "; it is deferred, and passes if the peers acknowledge in time",
+        false if next.reason == "share" => "; it is not deferred",
+        false => "",
     };
-    format!("denied{by} ({}): {because}; {after}{held}", next.reason)
+    format!("denied{by} ({}): {because}; {after}{deferral}", next.reason)
 }
 
 fn limit_in_words(limit: &LimitOfWhy, in_cluster: bool) -> String {
@@ -108,7 +108,7 @@ fn say(text: &mut String, what: &str, words: &dyn Display) {
 }
 
 fn verdict_in_words(applied: &AppliedWhy) -> String {
-    let shadow = if applied.shadow { " (a shadow: decides nothing)" } else { "" };
+    let shadow = if applied.shadow { " (shadow: not enforced)" } else { "" };
     let says = match (applied.allowed, applied.reason.as_deref()) {
         (Some(true), _) => "lets it pass".to_owned(),
         (Some(false), Some(reason)) => format!("denies it ({reason})"),
@@ -140,7 +140,7 @@ fn counted_in_words(applied: &AppliedWhy) -> String {
     match applied.counted.as_str() {
         "bucket" => format!("{costs}, {template}; this is {hash}"),
         "overflow" => {
-            format!("{costs} in the bucket that keys without memory share; {hash} would be its own")
+            format!("{costs} in the shared overflow bucket; {hash} would be its own")
         }
         "no_room" => format!("nothing: there is no memory for {hash}, and `when_full` answers"),
         "missing_attribute" => format!("nothing: the key `{key}` needs an attribute"),
@@ -162,15 +162,15 @@ fn bucket_in_words(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, 
     }
     if bucket.part != limit || bucket.charge != 0 {
         let part = &format!(
-            "{} of {limit} belong to the members that it reaches, {} are left; {} spent that \
-             missing members do not know",
+            "{} of {limit} for the reachable members, {} left; {} not replicated to missing \
+             members",
             bucket.part, bucket.remaining, bucket.charge
         );
-        say(text, "part", part);
+        say(text, "quota", part);
     }
     let share = &format!(
-        "may have {} in flight, has {}: {} not told yet, {} in {} batches that not all have \
-         acknowledged; {} reserved",
+        "may have {} in flight, has {}: {} not sent yet, {} in {} unacknowledged \
+         batches; {} reserved",
         bucket.allowance,
         bucket.in_flight,
         bucket.unpublished,
@@ -180,11 +180,11 @@ fn bucket_in_words(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, 
     );
     say(text, "share", share);
     let demand = &format!(
-        "{} of this node, {} of its peers, in the last second or so",
+        "{} at this node, {} at its peers, in the last second or so",
         bucket.demand, bucket.demand_of_peers
     );
     say(text, "demand", demand);
-    say(text, "held", &format!("{} checks wait for it", bucket.held));
+    say(text, "deferred", &format!("{} checks wait for it", bucket.held));
 }
 
 fn cluster_in_words(cluster: &ClusterWhy) -> String {
@@ -208,7 +208,7 @@ fn clock_in_words(node_ms: u64, here_ms: u64) -> String {
     const CLOSE_MS: u64 = 100;
     let apart = node_ms.abs_diff(here_ms);
     match node_ms.cmp(&here_ms) {
-        _ if apart <= CLOSE_MS => "the node's wall clock is that of this host".to_owned(),
+        _ if apart <= CLOSE_MS => "the node's wall clock matches this host's".to_owned(),
         std::cmp::Ordering::Less => format!("the node's wall clock is {} behind", wait(apart)),
         _ => format!("the node's wall clock is {} ahead", wait(apart)),
     }
@@ -307,8 +307,8 @@ mod tests {
     fn everything_that_decides_is_told() {
         let want = "\
 node b: ready, synced
-next check: denied by `per-key/pro` (share): units are left, but not yet this node's to spend; would \
-pass in 80 ms; it is held, and passes if the peers acknowledge in time
+next check: denied by `per-key/pro` (share): units are left, but not within this node's share; would \
+pass in 80 ms; it is deferred, and passes if the peers acknowledge in time
 limit per-key: denies it (share)
   looked at  `per-key/search` does not match: the endpoint is not `POST /search`
              `per-key/pro` decides
@@ -316,15 +316,15 @@ limit per-key: denies it (share)
              3 more overrides do not match
   counts     1 of `requests`, one bucket for each `{key}`; this is 00000000000000ab
   level      12 of 100, full in 36 s
-  share      may have 4 in flight, has 4: 1 not told yet, 5 in 1 batches that not all have \
-acknowledged; 2 reserved
-  demand     3 of this node, 9 of its peers, in the last second or so
-  held       2 checks wait for it
+  share      may have 4 in flight, has 4: 1 not sent yet, 5 in 1 unacknowledged \
+   batches; 2 reserved
+  demand     3 at this node, 9 at its peers, in the last second or so
+  deferred   2 checks wait for it
 2 more limits do not apply, and name neither the endpoint nor the key
 cluster edge: reaches 3 of 3 members
 member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not acknowledged
 configuration: read 90 s ago
-clock: the node's wall clock is that of this host; only windows follow it
+clock: the node's wall clock matches this host's; only windows follow it
 ";
         assert_eq!(in_words(&why(vec![limit(bucket())]), NOW_MS + 7), want);
     }
@@ -333,11 +333,11 @@ clock: the node's wall clock is that of this host; only windows follow it
     fn the_part_is_told_while_members_are_missing() {
         let split = BucketWhy { part: 67, remaining: 5, charge: 3, ..bucket() };
         let words = limit_in_words(&limit(split.clone()), true);
-        let line = "  part       67 of 100 belong to the members that it reaches, 5 are left; 3 \
-                    spent that missing members do not know\n";
+        let line = "  quota      67 of 100 for the reachable members, 5 left; 3 not replicated to \
+                    missing members\n";
         assert!(words.contains(line), "{words}");
         let alone = limit_in_words(&limit(split), false);
-        for what in ["part", "share  ", "demand", "held"] {
+        for what in ["quota", "share  ", "demand", "deferred"] {
             assert!(!alone.contains(&format!("\n  {what}")), "{alone}");
         }
     }
@@ -352,9 +352,8 @@ clock: the node's wall clock is that of this host; only windows follow it
             delay_ms: Some(0),
             may_wait: false,
         };
-        let why = why(Vec::new());
         for reason in limiter::Reason::ALL.map(limiter::Reason::as_str) {
-            let words = next_in_words(&next(reason), &why);
+            let words = next_in_words(&next(reason));
             match reason {
                 "ok" => assert_eq!(words, "allowed by `l`"),
                 "banned" => assert!(words.starts_with("denied by `l` (banned)"), "{words}"),
@@ -362,7 +361,7 @@ clock: the node's wall clock is that of this host; only windows follow it
             }
         }
         let none = NextWhy { limit_name: String::new(), ..next("unmatched") };
-        let words = next_in_words(&none, &why);
+        let words = next_in_words(&none);
         assert!(words.starts_with("denied: no limit matches (unmatched): the file"), "{words}");
     }
 
@@ -376,7 +375,7 @@ clock: the node's wall clock is that of this host; only windows follow it
             delay_ms: Some(1_980),
             may_wait: false,
         };
-        let words = next_in_words(&next, &why(Vec::new()));
+        let words = next_in_words(&next);
         assert_eq!(words, "allowed by `partner`, to act in 1.98 s");
         let mut limit = limit(bucket());
         limit.applied.as_mut().expect("it applies").algorithm = Some("leaky-bucket".into());

@@ -12,8 +12,8 @@ pub const BLOCK_BYTES_MAX: usize = 128 << 10;
 
 /// Appends a block of `records`, at most [`BLOCK_BYTES_MAX`] long, to `out`.
 pub fn append_block(out: &mut Vec<u8>, records: &[u8]) {
-    debug_assert!(records.len() <= BLOCK_BYTES_MAX, "blocks are cut well below the bound");
-    let length = u32::try_from(records.len()).unwrap_or(u32::MAX);
+    debug_assert!(records.len() <= BLOCK_BYTES_MAX, "the writer flushes well below the bound");
+    let length = u32::try_from(records.len()).expect("a block is far smaller than 4 GiB");
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&crc32(records).to_le_bytes());
     out.extend_from_slice(records);
@@ -32,7 +32,7 @@ const CRC_TABLE: [u32; 256] = {
     let mut table = [0; 256];
     let mut index = 0;
     while index < 256 {
-        #[expect(clippy::cast_possible_truncation, reason = "a constant has no `try_from`")]
+        #[expect(clippy::cast_possible_truncation, reason = "the index is below 256")]
         let mut crc = index as u32;
         let mut bit = 0;
         while bit < 8 {

@@ -204,9 +204,9 @@ impl Record {
             Self::Removed(Removed { life, file }) => append_numbers(out, &[*life, *file]),
             Self::End => {}
         }
-        let length = u16::try_from(out.len() - start - HEADER_BYTES);
-        debug_assert!(length.is_ok(), "64 peers of 300 bytes fit");
-        out[start..start + 2].copy_from_slice(&length.unwrap_or(u16::MAX).to_le_bytes());
+        let length = u16::try_from(out.len() - start - HEADER_BYTES)
+            .expect("the largest record has 64 peers of 300 bytes");
+        out[start..start + 2].copy_from_slice(&length.to_le_bytes());
     }
 
     fn kind(&self) -> u8 {
@@ -232,7 +232,7 @@ fn append_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
 
 fn append_text(out: &mut Vec<u8>, text: &str) {
     let bytes = text.as_bytes().get(..TEXT_BYTES_MAX).unwrap_or(text.as_bytes());
-    out.push(u8::try_from(bytes.len()).unwrap_or(u8::MAX));
+    out.push(u8::try_from(bytes.len()).expect("the text was truncated to 255 bytes"));
     out.extend_from_slice(bytes);
 }
 
@@ -271,7 +271,7 @@ fn append_state(state: &State, out: &mut Vec<u8>) {
     out.extend_from_slice(&state.reached.to_le_bytes());
     append_numbers(out, &[state.splits, state.joins]);
     let peers = state.peers.get(..usize::from(u8::MAX)).unwrap_or(&state.peers);
-    out.push(u8::try_from(peers.len()).unwrap_or(u8::MAX));
+    out.push(u8::try_from(peers.len()).expect("the list was truncated to 255 peers"));
     for peer in peers {
         append_numbers(out, &[peer.life]);
         let counted = u8::from(peer.counted) * IS_COUNTED;

@@ -72,7 +72,7 @@ pub async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
 }
 
 fn state_of(status: &cluster::Status, at_ns: u64) -> State {
-    let count = |members: usize| u16::try_from(members).unwrap_or(u16::MAX);
+    let count = |members: usize| u16::try_from(members).expect("a cluster has at most 64 members");
     let peers = status.peers.iter().filter_map(|peer| {
         Some(PeerRecord {
             life: peer.life,

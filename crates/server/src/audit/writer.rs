@@ -58,7 +58,7 @@ impl fmt::Display for AuditError {
         let Self { dir, error } = self;
         write!(
             f,
-            "the folder `{}` of [audit] cannot be used: {error}; make it, or name another as `dir`",
+            "the folder `{}` of [audit] cannot be used: {error}; create it, or change `dir`",
             dir.display()
         )
     }
@@ -350,7 +350,7 @@ impl Writer {
         self.retry_at_ns = now_ns.saturating_add(RETRY_AFTER_NS);
         Counts::add(&self.tail.counts.failures, 1);
         if self.throttle.pass(now_ns).is_some() {
-            tracing::warn!(%error, "the audit cannot be written: its record has a gap, and checks go on");
+            tracing::warn!(%error, "the audit cannot be written: it will have a gap; checks continue");
         }
     }
 }
@@ -386,7 +386,8 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<Record> {
         | Quota::SlidingWindow { .. }
         | Quota::SlidingLog { .. }
         | Quota::Carried => {
-            let algorithm = rule.quota().algorithm().unwrap_or_default().to_owned();
+            let algorithm =
+                rule.quota().algorithm().expect("a counting quota has an algorithm").to_owned();
             Record::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
         }
     })

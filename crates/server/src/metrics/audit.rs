@@ -27,14 +27,14 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, counts: &Counts) -> En
     counter(
         encoder,
         "rlnode_audit_failures",
-        "Times that a file of the audit could not be opened or written",
+        "Failures to open or write an audit file",
         read(&counts.failures),
     )?;
     counter(
         encoder,
         "rlnode_audit_removed_files",
-        "Files of the audit removed to keep within its bound",
+        "Audit files removed to stay within the size limit",
         read(&counts.removed),
     )?;
-    gauge(encoder, "rlnode_audit_bytes", "Bytes of the files of the audit", read(&counts.bytes))
+    gauge(encoder, "rlnode_audit_bytes", "Total size of the audit files", read(&counts.bytes))
 }

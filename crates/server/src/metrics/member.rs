@@ -24,7 +24,7 @@ pub(super) fn encode(
     gauge(
         encoder,
         "rlnode_cluster_certificate_end_time_seconds",
-        "Unix time at which the certificate of the node ends",
+        "Unix time at which the node's certificate expires",
         u64::try_from(status.certificate_ends_s).unwrap_or(0),
     )?;
     counter_family(
@@ -36,7 +36,7 @@ pub(super) fn encode(
     counter_family(
         encoder,
         "rlnode_cluster_refused_by_peers",
-        "Connections by which peers refused this node, by reason",
+        "Connections of this node that peers refused, by reason",
         status.refusals.by_peers().map(|(reason, count)| ([("reason", reason)], count)),
     )
 }
@@ -46,7 +46,7 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
         ("rlnode_cluster_members", "Members, this node included", status.members as u64),
         (
             "rlnode_cluster_reachable",
-            "Members that are counted, this node included",
+            "Reachable members, this node included",
             status.reached as u64,
         ),
         (
@@ -61,15 +61,15 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
     gauge_family(
         encoder,
         "rlnode_cluster_freshness",
-        "1 for the word that answers carry now",
+        "1 for the freshness that decisions currently report",
         Freshness::ALL
             .iter()
             .filter(|word| **word != Freshness::Alone)
             .map(|word| ([("freshness", word.as_str())], u64::from(*word == status.freshness))),
     )?;
     let counters = [
-        ("rlnode_cluster_splits", "Steps in which members were lost", status.counts.splits),
-        ("rlnode_cluster_heals", "Steps in which members were counted", status.counts.heals),
+        ("rlnode_cluster_splits", "Times members became unreachable", status.counts.splits),
+        ("rlnode_cluster_heals", "Resyncs that made members reachable", status.counts.heals),
         (
             "rlnode_cluster_forgotten",
             "Members that left or were forgotten",
@@ -77,7 +77,7 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
         ),
         (
             "rlnode_cluster_joins",
-            "Times the counts were given up and taken anew",
+            "Times the node discarded its state and rejoined the cluster",
             status.counts.joins,
         ),
     ];
@@ -93,13 +93,13 @@ fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -
     gauge_family(
         encoder,
         "rlnode_cluster_peer_counted",
-        "1 for a member that is reached and counted",
+        "1 for a reachable peer",
         named().map(|(name, peer)| ([("peer", name)], u64::from(peer.state == PeerState::Counted))),
     )?;
     gauge_family(
         encoder,
         "rlnode_cluster_peer_drift_limits",
-        "Limits that have other numbers at a member, or that one of the two does not have",
+        "Limits whose parameters differ at a peer, or that only one of the two nodes has",
         named().map(|(name, peer)| {
             let differing = peer.drift.len() + peer.unknown_there.len();
             ([("peer", name)], (differing as u64).saturating_add(peer.unknown_here))
@@ -114,14 +114,14 @@ fn encode_peers(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status) -
     counter(
         encoder,
         "rlnode_cluster_clock_alarms",
-        "Times the wall clock of a member came to be more than 250 ms off",
+        "Times the wall clock of a member drifted more than 250 ms off",
         status.counts.clock_alarms,
     )?;
     let us = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX).saturating_mul(1_000);
     seconds_family(
         encoder,
         "rlnode_cluster_peer_clock_skew_seconds",
-        "Wall clock of a member less this node's",
+        "Wall clock of a member minus this node's",
         named().filter_map(|(name, peer)| Some((name, peer.skew_ms?.saturating_mul(1_000)))),
     )?;
     seconds_family(
@@ -142,13 +142,13 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
     let families = [
         (
             "rlnode_cluster_batches",
-            "Batches of spends, by direction",
+            "Batches of deltas, by direction",
             counts.batches_sent,
             counts.batches_received,
         ),
         (
             "rlnode_cluster_deltas",
-            "Buckets told in batches, by direction",
+            "Deltas in batches, by direction",
             counts.deltas_sent,
             counts.deltas_received,
         ),
@@ -166,19 +166,19 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
     counter(
         encoder,
         "rlnode_cluster_unknown_limits",
-        "Buckets told by peers whose limit this node does not have",
+        "Deltas from peers for limits that this node does not have",
         counts.unknown_limits,
     )?;
     counter(
         encoder,
         "rlnode_cluster_acts_dropped",
-        "Bans and overrides of keys told by peers for which there was no room",
+        "Bans and key overrides from peers dropped because the table was full",
         counts.acts_dropped,
     )?;
     counter(
         encoder,
         "rlnode_cluster_credits_dropped",
-        "Keys whose reset or grant could not wait for spends that arrive late, for want of room",
+        "Credits of resets and grants dropped because the table was full",
         counts.credits_dropped,
     )
 }
@@ -186,21 +186,21 @@ fn encode_traffic(encoder: &mut DescriptorEncoder<'_>, counts: &cluster::Counts)
 fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> Encoded {
     let shares = &status.cluster.shares;
     let gauges = [
-        ("rlnode_cluster_holding", "Checks that are held now", status.cluster.held as u64),
-        ("rlnode_cluster_motions", "Buckets in motion", shares.motions),
+        ("rlnode_cluster_holding", "Checks currently deferred", status.cluster.held as u64),
+        ("rlnode_cluster_motions", "Hot buckets", shares.motions),
         (
             "rlnode_cluster_charges",
-            "Buckets with spends that missing members do not know",
+            "Buckets with usage not replicated to missing members",
             shares.charges,
         ),
         (
             "rlnode_cluster_credits",
-            "Keys whose reset or grant waits for spends that arrive late",
+            "Keys with a credit from a reset or grant, which cancels late usage",
             status.cluster.credits as u64,
         ),
         (
             "rlnode_cluster_rows_max",
-            "Most buckets in motion, and most with charges",
+            "Maximum number of hot buckets, and of buckets with unreplicated usage",
             shares.rows_max,
         ),
     ];
@@ -208,23 +208,27 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
         gauge(encoder, name, help, value)?;
     }
     let counters = [
-        ("rlnode_cluster_held", "Checks held for an acknowledgement", shares.held),
+        ("rlnode_cluster_held", "Checks deferred until an acknowledgement", shares.held),
         (
             "rlnode_cluster_holds_refused",
-            "Checks not held because too many were",
+            "Checks not deferred because too many were already waiting",
             status.holds_refused(),
         ),
         (
             "rlnode_cluster_rows_full",
-            "Buckets that found no room to be in motion",
+            "Buckets that did not fit in the table of hot buckets",
             shares.rows_full,
         ),
         (
             "rlnode_cluster_clipped",
-            "Spends received that were cut at the bound of a debt",
+            "Deltas from peers clipped at a bucket's maximum debt",
             shares.clipped,
         ),
-        ("rlnode_cluster_dropped", "Spends received for which there was no room", shares.dropped),
+        (
+            "rlnode_cluster_dropped",
+            "Deltas from peers dropped because memory was full",
+            shares.dropped,
+        ),
     ];
     for (name, help, count) in counters {
         counter(encoder, name, help, count)?;
@@ -232,7 +236,7 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
     fraction(
         encoder,
         "rlnode_cluster_debt_ratio",
-        "Deepest debt seen in any bucket, as a part of its capacity",
+        "Deepest debt seen in any bucket, as a fraction of its capacity",
         shares.debt_permille,
         1_000,
     )
@@ -262,7 +266,7 @@ fn encode_limits(
     counter_family(
         encoder,
         "rlnode_cluster_share_denied",
-        "Checks denied by a limit for want of a share while it had units left",
+        "Checks denied because they exceeded the node's share while the limit had units left",
         counted.iter().map(|(name, share_denied, ..)| ([("limit", *name)], *share_denied)),
     )?;
     gauge_family(
@@ -274,7 +278,7 @@ fn encode_limits(
     gauge_family(
         encoder,
         "rlnode_cluster_ceiling_units",
-        "Most units above burst and refill that the cluster lets through, proven while all are reached",
+        "Proven upper bound of the overshoot while all members are reachable",
         counted.iter().map(|(name, .., ceiling)| ([("limit", *name)], *ceiling)),
     )
 }
@@ -282,16 +286,16 @@ fn encode_limits(
 #[expect(
     clippy::cast_precision_loss,
     clippy::float_arithmetic,
-    reason = "Prometheus counts seconds in floating point; nothing is decided by these"
+    reason = "Prometheus counts seconds in floating point; no decision depends on them"
 )]
 fn seconds_family<'l>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    members: impl IntoIterator<Item = (&'l str, i64)>,
+    series: impl IntoIterator<Item = (&'l str, i64)>,
 ) -> Encoded {
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for (peer, us) in members {
+    for (peer, us) in series {
         let seconds = us as f64 / 1e6;
         ConstGauge::new(seconds).encode(family.encode_family(&[("peer", peer)])?)?;
     }
@@ -301,7 +305,7 @@ fn seconds_family<'l>(
 #[expect(
     clippy::cast_precision_loss,
     clippy::float_arithmetic,
-    reason = "Prometheus has ratios in floating point; nothing is decided by this one"
+    reason = "Prometheus has ratios in floating point; no decision depends on them"
 )]
 fn fraction(
     encoder: &mut DescriptorEncoder<'_>,

@@ -124,32 +124,32 @@ fn encode_reloads(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
     counter_family(
         encoder,
         "rlnode_reloads",
-        "Times that the file was read again",
+        "Configuration reloads, by result",
         results.map(|(result, count)| ([("result", result)], count)),
     )?;
     let hash = format!("{:016x}", node.limiter().plan().fingerprint());
     gauge_family(
         encoder,
         "rlnode_config_info",
-        "The limits in force: the same hash on nodes that have the same",
+        "Hash of the active limits, equal on nodes with the same limits",
         [([("hash", hash.as_str())], 1)],
     )?;
     gauge(
         encoder,
         "rlnode_config_in_force",
-        "Whether the file is in force as it is now",
+        "1 if the current configuration file is active",
         u64::from(state.pending.is_none()),
     )?;
     gauge(
         encoder,
         "rlnode_config_last_success_timestamp_seconds",
-        "Unix time at which the file was last put in force",
+        "Unix time at which the configuration was last loaded successfully",
         state.in_force_unix_ms / 1_000,
     )?;
     gauge(
         encoder,
         "rlnode_config_needs_restart",
-        "Settings of the file that wait for a restart",
+        "Changed settings that need a restart",
         state.needs_restart.len() as u64,
     )
 }
@@ -158,7 +158,7 @@ fn encode_operations(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encode
     counter_family(
         encoder,
         "rlnode_operations",
-        "Acts of operators on keys",
+        "Operator commands executed, by operation",
         node.operations().counts().map(|(kind, count)| ([("operation", kind)], count)),
     )
 }
@@ -189,7 +189,7 @@ fn encode_store(encoder: &mut DescriptorEncoder<'_>, usage: &Usage, counts: &Cou
         ("rlnode_unmatched", "Requests that no limit matched", counts.unmatched),
         (
             "rlnode_missing_attribute",
-            "Limits not applied, or denied, for want of an attribute",
+            "Times a limit skipped or denied a request that lacked an attribute",
             counts.missing,
         ),
         (
@@ -198,21 +198,21 @@ fn encode_store(encoder: &mut DescriptorEncoder<'_>, usage: &Usage, counts: &Cou
             counts.opaque_addresses,
         ),
         ("rlnode_full", "Requests answered from an overflow bucket or by when_full", counts.full),
-        ("rlnode_evicted", "Entries at rest that made room for a new key", counts.evicted),
-        ("rlnode_expired", "Entries at rest dropped by the sweep", counts.expired),
+        ("rlnode_evicted", "Idle entries evicted for a new key", counts.evicted),
+        ("rlnode_expired", "Idle entries dropped by the sweep", counts.expired),
         (
             "rlnode_debits_clipped",
-            "Debits cut at the bound of a bucket's debt",
+            "Debits clipped at a bucket's maximum debt",
             counts.debits_clipped,
         ),
-        ("rlnode_banned", "Checks and peeks of those who are banned", counts.banned),
-        ("rlnode_listed", "Requests of those who are always allowed", counts.listed),
+        ("rlnode_banned", "Checks and peeks of banned callers", counts.banned),
+        ("rlnode_listed", "Requests of callers on the allow list", counts.listed),
     ];
     for (name, help, count) in counters {
         counter(encoder, name, help, count)?;
     }
-    gauge(encoder, "rlnode_entries", "Entries held", usage.entries)?;
-    gauge(encoder, "rlnode_entries_max", "Most entries", usage.entries_max)?;
+    gauge(encoder, "rlnode_entries", "Entries stored", usage.entries)?;
+    gauge(encoder, "rlnode_entries_max", "Maximum number of entries", usage.entries_max)?;
     gauge(encoder, "rlnode_table_bytes", "Bytes of the tables", usage.table_bytes)
 }
 
@@ -221,14 +221,14 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
     counter_family(
         encoder,
         "rlnode_frames",
-        "Frames, or HTTP questions, by door",
+        "Frames or HTTP requests, by listener",
         ListenerKind::ALL
             .map(|listener| ([("door", listener.as_str())], counters.frames(listener))),
     )?;
     counter_family(
         encoder,
         "rlnode_checks",
-        "Checks by door and outcome; each has exactly one",
+        "Checks by listener and outcome; each has exactly one",
         pairs(ListenerKind::ALL, CheckOutcome::ALL).map(|(listener, outcome)| {
             let labels = [("door", listener.as_str()), ("outcome", outcome.as_str())];
             (labels, counters.checks(listener, outcome))
@@ -237,7 +237,7 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
     counter_family(
         encoder,
         "rlnode_errors",
-        "Errors by door and kind",
+        "Errors by listener and kind",
         pairs(ListenerKind::ALL, ListenerFault::ALL).map(|(listener, fault)| {
             let labels = [("door", listener.as_str()), ("kind", fault.as_str())];
             (labels, counters.faults(listener, fault))
@@ -246,20 +246,20 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
     gauge_family(
         encoder,
         "rlnode_connections",
-        "Open connections by door",
+        "Open connections by listener",
         ListenerKind::ALL
             .map(|listener| ([("door", listener.as_str())], counters.connections_open(listener))),
     )?;
     counter_family(
         encoder,
         "rlnode_connections_accepted",
-        "Connections accepted by door",
+        "Connections accepted by listener",
         ListenerKind::ALL
             .map(|listener| ([("door", listener.as_str())], counters.connections_total(listener))),
     )?;
     let mut family = encoder.encode_descriptor(
         "rlnode_frame_duration_seconds",
-        "Time from receipt until the answer is composed, of one frame in 16, by door",
+        "Time from receipt until the reply is encoded, for one frame in 16, by listener",
         None,
         MetricType::Histogram,
     )?;
@@ -273,7 +273,7 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
 #[expect(
     clippy::cast_precision_loss,
     clippy::float_arithmetic,
-    reason = "Prometheus counts seconds in floating point; nothing is decided by these"
+    reason = "Prometheus counts seconds in floating point; no decision depends on them"
 )]
 fn encode_histogram(
     mut encoder: prometheus_client::encoding::MetricEncoder<'_>,
@@ -357,7 +357,7 @@ mod tests {
     fn lines_of_member() -> Vec<String> {
         let (node, _) = Scripted::node(1);
         let (audit, _) = Audit::new(Sample::one_in(1));
-        let node = Arc::into_inner(node).expect("nobody else has it").with_audit(Some(audit));
+        let node = Arc::into_inner(node).expect("the only reference").with_audit(Some(audit));
         let text = encode(&Arc::new(node), Some(sample()), Format::Prometheus);
         text.lines().map(ToOwned::to_owned).collect()
     }
