@@ -4,23 +4,23 @@ use std::io::{stderr, stdout};
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::command::Output;
-use crate::command::audit::Audit;
-use crate::command::cert::Cert;
-use crate::command::check::Check;
-use crate::command::compare::Compare;
-use crate::command::completions::Completions;
-use crate::command::demo::Demo;
-use crate::command::explain::Explain;
-use crate::command::import::Import;
-use crate::command::key::Key;
-use crate::command::man::Man;
-use crate::command::node::Node;
-use crate::command::reload::Reload;
-use crate::command::run::Run;
-use crate::command::status::Status;
-use crate::command::validate::Validate;
-use crate::command::why::Why;
+use crate::command::Console;
+use crate::command::audit::AuditArgs;
+use crate::command::cert::CertArgs;
+use crate::command::check::CheckArgs;
+use crate::command::compare::CompareArgs;
+use crate::command::completions::CompletionsArgs;
+use crate::command::demo::DemoArgs;
+use crate::command::explain::ExplainArgs;
+use crate::command::import::ImportArgs;
+use crate::command::key::KeyArgs;
+use crate::command::man::ManArgs;
+use crate::command::node::NodeArgs;
+use crate::command::reload::ReloadArgs;
+use crate::command::run::RunArgs;
+use crate::command::status::StatusArgs;
+use crate::command::validate::ValidateArgs;
+use crate::command::why::WhyArgs;
 use crate::exit::Exit;
 
 /// A clustered rate limiter that runs on every host. Without a command, it starts the node.
@@ -32,55 +32,55 @@ use crate::exit::Exit;
     subcommand_negates_reqs = true,
     max_term_width = 100
 )]
-pub(crate) struct Cli {
+pub(crate) struct CommandLine {
     #[command(subcommand)]
-    command: Option<Command>,
+    command: Option<RootCommand>,
     #[command(flatten)]
-    run: Option<Run>,
+    run: Option<RunArgs>,
 }
 
 /// The subcommands. Each has its own file in `command`.
 #[derive(Debug, Subcommand)]
-enum Command {
-    Check(Check),
-    Status(Status),
-    Validate(Validate),
-    Explain(Explain),
-    Why(Why),
-    Audit(Audit),
-    Cert(Cert),
-    Key(Key),
-    Node(Node),
-    Reload(Reload),
-    Demo(Demo),
-    Compare(Compare),
-    Import(Import),
-    Completions(Completions),
-    Man(Man),
+enum RootCommand {
+    Check(CheckArgs),
+    Status(StatusArgs),
+    Validate(ValidateArgs),
+    Explain(ExplainArgs),
+    Why(WhyArgs),
+    Audit(AuditArgs),
+    Cert(CertArgs),
+    Key(KeyArgs),
+    Node(NodeArgs),
+    Reload(ReloadArgs),
+    Demo(DemoArgs),
+    Compare(CompareArgs),
+    Import(ImportArgs),
+    Completions(CompletionsArgs),
+    Man(ManArgs),
 }
 
-impl Cli {
+impl CommandLine {
     /// Runs the command.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         match (self.command, self.run) {
-            (Some(Command::Check(check)), _) => check.run(output),
-            (Some(Command::Status(status)), _) => status.run(output),
-            (Some(Command::Validate(validate)), _) => validate.run(output),
-            (Some(Command::Explain(explain)), _) => explain.run(output),
-            (Some(Command::Why(why)), _) => why.run(output),
-            (Some(Command::Audit(audit)), _) => audit.run(output),
-            (Some(Command::Cert(cert)), _) => cert.run(output),
-            (Some(Command::Key(key)), _) => key.run(output),
-            (Some(Command::Node(node)), _) => node.run(output),
-            (Some(Command::Reload(reload)), _) => reload.run(output),
-            (Some(Command::Demo(demo)), _) => demo.run(output),
-            (Some(Command::Compare(compare)), _) => compare.run(output),
-            (Some(Command::Import(import)), _) => import.run(output),
-            (Some(Command::Completions(completions)), _) => completions.run(output),
-            (Some(Command::Man(man)), _) => man.run(output),
+            (Some(RootCommand::Check(check)), _) => check.run(output),
+            (Some(RootCommand::Status(status)), _) => status.run(output),
+            (Some(RootCommand::Validate(validate)), _) => validate.run(output),
+            (Some(RootCommand::Explain(explain)), _) => explain.run(output),
+            (Some(RootCommand::Why(why)), _) => why.run(output),
+            (Some(RootCommand::Audit(audit)), _) => audit.run(output),
+            (Some(RootCommand::Cert(cert)), _) => cert.run(output),
+            (Some(RootCommand::Key(key)), _) => key.run(output),
+            (Some(RootCommand::Node(node)), _) => node.run(output),
+            (Some(RootCommand::Reload(reload)), _) => reload.run(output),
+            (Some(RootCommand::Demo(demo)), _) => demo.run(output),
+            (Some(RootCommand::Compare(compare)), _) => compare.run(output),
+            (Some(RootCommand::Import(import)), _) => import.run(output),
+            (Some(RootCommand::Completions(completions)), _) => completions.run(output),
+            (Some(RootCommand::Man(man)), _) => man.run(output),
             (None, Some(run)) => run.run(output),
             (None, None) => {
-                output.complain(&Self::command().render_usage());
+                output.print_error(&Self::command().render_usage());
                 Exit::Error
             }
         }
@@ -90,21 +90,21 @@ impl Cli {
 /// Parses and runs the command line. On a usage error, clap prints a message and exits with the
 /// code of [`Exit::Error`].
 pub(crate) fn main() -> Exit {
-    let cli = Cli::parse();
-    cli.run(&mut Output { out: &mut stdout(), err: &mut stderr() })
+    let cli = CommandLine::parse();
+    cli.run(&mut Console { out: &mut stdout(), err: &mut stderr() })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Cli, clap::Error> {
-        Cli::try_parse_from(line.split(' '))
+    fn parse(line: &str) -> Result<CommandLine, clap::Error> {
+        CommandLine::try_parse_from(line.split(' '))
     }
 
     #[test]
     fn the_definition_is_sound() {
-        Cli::command().debug_assert();
+        CommandLine::command().debug_assert();
     }
 
     #[test]
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_need_no_file_of_the_node() {
+    fn subcommands_parse_without_a_node_configuration() {
         for line in [
             "rlnode check /x alice --cost 3 --unit bytes --attribute plan=pro --op peek --json",
             "rlnode status --addr ./n.sock",
@@ -141,8 +141,10 @@ mod tests {
             "rlnode key overrides",
             "rlnode reload --addr ./n.sock",
             "rlnode demo --plain --seconds 3 --script auto --seed 7 --members 5",
-            "rlnode compare --traffic burst --limit 10/s --burst 20 --algorithms sliding-log --nodes 3",
-            "rlnode compare --config cluster.toml --trace access.log --key user --top 3 --format json",
+            "rlnode compare --traffic burst --limit 10/s --burst 20 --algorithms sliding-log \
+             --nodes 3",
+            "rlnode compare --config cluster.toml --trace access.log --key user --top 3 \
+             --format json",
             "rlnode import envoy config.yaml",
             "rlnode import envoy a.yaml b.yaml --output cluster.toml --force",
             "rlnode completions bash",
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_to_a_key_is_said_once_and_whole() {
+    fn key_commands_reject_missing_or_conflicting_arguments() {
         for line in [
             "rlnode key",
             "rlnode key ban",

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_token_is_the_token() {
+    fn accepts_only_the_exact_token() {
         let admin = load(" 0123456789abcdef\n", 0o600).expect("a token");
         assert!(admin.allows(b"0123456789abcdef"));
         for other in ["", "0123456789abcde", "0123456789abcdef\n", "0123456789abcdeg"] {

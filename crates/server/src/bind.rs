@@ -72,7 +72,7 @@ impl Bound {
             let socket = UdpSocket::from_std(socket.into())?;
             self.endpoints.push(Listener::Udp { socket, is_exposed });
         }
-        self.note(ListenerKind::Udp, bound_at);
+        self.add_address(ListenerKind::Udp, bound_at);
         Ok(())
     }
 
@@ -80,13 +80,13 @@ impl Bound {
         &mut self,
         addresses: &[SocketAddr],
         listener: ListenerKind,
-        endpoint: fn(TcpListener) -> Listener,
+        wrap: fn(TcpListener) -> Listener,
     ) -> Result<(), BindError> {
         for address in addresses {
             let (socket, bound_at) = tcp_listener(*address)
                 .map_err(|error| BindError::at_port(Transport::Tcp, *address, error))?;
-            self.endpoints.push(endpoint(socket));
-            self.note(listener, bound_at);
+            self.endpoints.push(wrap(socket));
+            self.add_address(listener, bound_at);
         }
         Ok(())
     }
@@ -108,28 +108,28 @@ impl Bound {
         let stream = bind(&unix.path, ListenerKind::Stream, Type::STREAM)?;
         let seqpacket = bind(&unix.seqpacket_path(), ListenerKind::Seqpacket, Type::SEQPACKET)?;
         let http = bind(&unix.http_path(), ListenerKind::Http, Type::STREAM)?;
-        let mut bind_opened = |is_open: bool, path: &Path, listener| {
-            is_open.then(|| bind(path, listener, Type::STREAM)).transpose()
+        let mut bind_optional = |is_enabled: bool, path: &Path, listener| {
+            is_enabled.then(|| bind(path, listener, Type::STREAM)).transpose()
         };
-        let redis = bind_opened(listen.redis.unix, &unix.redis_path(), ListenerKind::Redis)?;
-        let envoy = bind_opened(listen.envoy.unix, &unix.envoy_path(), ListenerKind::Envoy)?;
-        let watch = |socket: Socket| UnixListener::from_std(socket.into());
+        let redis = bind_optional(listen.redis.unix, &unix.redis_path(), ListenerKind::Redis)?;
+        let envoy = bind_optional(listen.envoy.unix, &unix.envoy_path(), ListenerKind::Envoy)?;
+        let register = |socket: Socket| UnixListener::from_std(socket.into());
         self.endpoints.extend([
-            Listener::Stream(watch(stream).map_err(BindError::Runtime)?),
-            Listener::Seqpacket(watch(seqpacket).map_err(BindError::Runtime)?),
-            Listener::HttpUnix(watch(http).map_err(BindError::Runtime)?),
+            Listener::Stream(register(stream).map_err(BindError::Runtime)?),
+            Listener::Seqpacket(register(seqpacket).map_err(BindError::Runtime)?),
+            Listener::HttpUnix(register(http).map_err(BindError::Runtime)?),
         ]);
-        for (socket, endpoint) in
+        for (socket, wrap) in
             [(redis, Listener::RedisUnix as fn(_) -> _), (envoy, Listener::EnvoyUnix)]
         {
             if let Some(socket) = socket {
-                self.endpoints.push(endpoint(watch(socket).map_err(BindError::Runtime)?));
+                self.endpoints.push(wrap(register(socket).map_err(BindError::Runtime)?));
             }
         }
         Ok(())
     }
 
-    fn note(&mut self, listener: ListenerKind, address: SocketAddr) {
+    fn add_address(&mut self, listener: ListenerKind, address: SocketAddr) {
         self.addresses.push(ListenerAddress { listener, address: address.to_string() });
     }
 }
@@ -274,8 +274,8 @@ impl fmt::Display for BindError {
             ),
             Self::SharedFolder { folder, user_id } => write!(
                 f,
-                "`{}` is not a private directory of user {user_id}; remove it or give it mode 0700, \
-                 or set `unix` in [listen] to another path",
+                "`{}` is not a private directory of user {user_id}; remove it or give it mode \
+                 0700, or set `unix` in [listen] to another path",
                 folder.display()
             ),
             Self::Group(name) => write!(
@@ -308,7 +308,7 @@ mod tests {
         let ports: Vec<u16> = bound
             .endpoints
             .iter()
-            .map(|endpoint| match endpoint {
+            .map(|listener| match listener {
                 Listener::Udp { socket, is_exposed: false } => {
                     socket.local_addr().expect("an address").port()
                 }

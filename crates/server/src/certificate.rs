@@ -38,7 +38,7 @@ const IS_AUTHORITY: [u8; 18] = [
 /// Prefix of the URI that carries a node's name in its certificate.
 const NAME_URI_PREFIX: &str = "rlnode:node:";
 /// Certificates are backdated by this much, for hosts whose clocks are behind.
-const EARLIER: Duration = Duration::hours(1);
+const BACKDATE: Duration = Duration::hours(1);
 /// Maximum length of a DNS label in bytes.
 const DNS_LABEL_BYTES_MAX: usize = 63;
 
@@ -75,8 +75,8 @@ impl fmt::Display for CertificateError {
             Self::Key => f.write_str("it contains no private key that can sign"),
             Self::Secret => write!(
                 f,
-                "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file from \
-                 `rlnode cert init`"
+                "it contains no `{SECRET_TAG}` block of {SECRET_BYTES} bytes; use the key file \
+                 from `rlnode cert init`"
             ),
             Self::Pair => f.write_str("it is not the key of that certificate"),
             Self::Time => f.write_str("the certificate would expire after the year 9999"),
@@ -127,12 +127,12 @@ impl Authority {
             .ok_or(CertificateError::Secret)?;
         // The DER contains these values verbatim. A byte search recognises the one kind of
         // certificate that `new_authority` creates, and saves the dozen crates of an X.509 parser.
-        let holds =
+        let contains =
             |bytes: &[u8]| certificate.contents().windows(bytes.len()).any(|at| at == bytes);
-        if !holds(&IS_AUTHORITY) || !holds(AUTHORITY_NAME.as_bytes()) {
+        if !contains(&IS_AUTHORITY) || !contains(AUTHORITY_NAME.as_bytes()) {
             return Err(CertificateError::Certificate);
         }
-        if !holds(&pair.subject_public_key_info()) {
+        if !contains(&pair.subject_public_key_info()) {
             return Err(CertificateError::Pair);
         }
         // Any dates will do: issued certificates do not include the issuer's validity.
@@ -182,7 +182,7 @@ fn named(name: &str, validity: Range<OffsetDateTime>) -> CertificateParams {
 
 fn validity(unix_s: i64, days: u32) -> Result<Range<OffsetDateTime>, CertificateError> {
     let now = OffsetDateTime::from_unix_timestamp(unix_s).map_err(|_| CertificateError::Time)?;
-    let start = now.checked_sub(EARLIER).ok_or(CertificateError::Time)?;
+    let start = now.checked_sub(BACKDATE).ok_or(CertificateError::Time)?;
     let end = now.checked_add(Duration::days(days.into())).ok_or(CertificateError::Time)?;
     Ok(start..end)
 }
@@ -230,17 +230,17 @@ mod tests {
         (files, authority)
     }
 
-    fn holds(files: &Files, text: &[u8]) -> bool {
+    fn contains(files: &Files, text: &[u8]) -> bool {
         let der = block(&files.certificate, CERTIFICATE_TAG).expect("a certificate");
         der.contents().windows(text.len()).any(|part| part == text)
     }
 
     #[test]
-    fn a_node_has_its_name_twice_and_the_secret_beside_its_key() {
+    fn issues_uri_and_dns_names_and_a_key_file_with_the_secret() {
         let (_, authority) = new();
         let files = authority.issue("edge-1", NOW_S, DEFAULT_NODE_DAYS).expect("a certificate");
-        assert!(holds(&files, b"\x86\x12rlnode:node:edge-1"), "no URI");
-        assert!(holds(&files, b"\x82\x06edge-1"), "no DNS name");
+        assert!(contains(&files, b"\x86\x12rlnode:node:edge-1"), "no URI");
+        assert!(contains(&files, b"\x82\x06edge-1"), "no DNS name");
         let secret = block(&files.key, SECRET_TAG).expect("a secret");
         assert_eq!(secret.contents(), SECRET);
         assert!(files.key.starts_with("-----BEGIN PRIVATE KEY-----\n"), "{}", files.key);
@@ -248,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_no_host_can_have_is_a_uri_alone() {
+    fn an_invalid_host_name_gets_only_a_uri() {
         let (_, authority) = new();
         for name in [ANY_NODE, "edge_1", "10.0.0.7", "a-"] {
             let files = authority.issue(name, NOW_S, 1).expect("a certificate");
-            assert!(holds(&files, format!("{NAME_URI_PREFIX}{name}").as_bytes()), "{name}");
+            assert!(contains(&files, format!("{NAME_URI_PREFIX}{name}").as_bytes()), "{name}");
             let dns_name = [&[0x82, u8::try_from(name.len()).expect("short")], name.as_bytes()];
-            assert!(!holds(&files, &dns_name.concat()), "{name}");
+            assert!(!contains(&files, &dns_name.concat()), "{name}");
         }
         for name in ["a", "edge-1.example.com", "7a", "x--y"] {
             assert!(is_dns_name(name), "{name}");
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_no_authority_are_refused_with_what_is_missing() {
+    fn invalid_authority_files_give_specific_errors() {
         let (files, authority) = new();
         let other = new_authority(NOW_S, SECRET).expect("another");
         let node = authority.issue("a", NOW_S, 1).expect("a certificate");

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refresh_gives_the_moment_that_it_took_over() {
+    fn refresh_returns_the_times_behind_its_offset() {
         let clock = clock_with_offset(0);
         let (now_ns, unix_ns) = clock.refresh();
         let want_ms = unix_ns.div_ceil(NS_PER_MS);

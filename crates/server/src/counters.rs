@@ -16,13 +16,13 @@ pub const SAMPLE_EVERY: u64 = 16;
 
 /// The counters of all listeners, sharded by thread so that threads do not share cache lines.
 #[derive(Debug)]
-pub struct Counters {
-    shards: Box<[CachePadded<Shard>]>,
+pub struct ListenerCounters {
+    shards: Box<[CachePadded<CounterShard>]>,
     listeners: [ListenerGauges; ListenerKind::ALL.len()],
 }
 
 #[derive(Debug, Default)]
-struct Shard {
+struct CounterShard {
     frames: [AtomicU64; ListenerKind::ALL.len()],
     checks: [[AtomicU64; CheckOutcome::ALL.len()]; ListenerKind::ALL.len()],
     faults: [[AtomicU64; ListenerFault::ALL.len()]; ListenerKind::ALL.len()],
@@ -35,7 +35,7 @@ struct ListenerGauges {
     durations: Histogram,
 }
 
-impl Counters {
+impl ListenerCounters {
     /// Creates zeroed counters.
     pub fn new() -> Self {
         let shards = available_parallelism().map_or(1, NonZero::get);
@@ -104,11 +104,11 @@ impl Counters {
         &self.listeners[listener as usize].durations
     }
 
-    fn sum(&self, counter: impl Fn(&Shard) -> &AtomicU64) -> u64 {
+    fn sum(&self, counter: impl Fn(&CounterShard) -> &AtomicU64) -> u64 {
         self.shards.iter().map(|shard| counter(shard).load(Ordering::Relaxed)).sum()
     }
 
-    fn shard(&self) -> &Shard {
+    fn shard(&self) -> &CounterShard {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
             static THREAD: usize = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -117,7 +117,7 @@ impl Counters {
     }
 }
 
-impl Default for Counters {
+impl Default for ListenerCounters {
     fn default() -> Self {
         Self::new()
     }
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn counts_of_all_threads_are_summed() {
-        let counters = Counters::new();
+        let counters = ListenerCounters::new();
         std::thread::scope(|scope| {
             for _ in 0..8 {
                 scope.spawn(|| counters.count_check(ListenerKind::Udp, CheckOutcome::Denied));
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn one_frame_in_sixteen_is_sampled() {
-        let counters = Counters::new();
+        let counters = ListenerCounters::new();
         let sampled = (0..64).filter(|_| counters.count_frame(ListenerKind::Stream)).count();
         assert_eq!(sampled, 4);
         assert_eq!(counters.frames(ListenerKind::Stream), 64);
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_open_while_its_guard_lives() {
-        let counters = Counters::new();
+        let counters = ListenerCounters::new();
         let guard = counters.open_connection(ListenerKind::Http);
         assert_eq!(counters.connections_open(ListenerKind::Http), 1);
         drop(guard);

@@ -13,7 +13,7 @@ use wire::{
 };
 
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Asked, Caller, Held, Node};
+use crate::node::{Asked, Caller, DeferredDecision, Node};
 
 /// Maximum number of deferred frames per connection. At this bound the listener stops reading. A
 /// client that reads no replies thus costs the node at most this many, of 64 KiB each.
@@ -55,15 +55,17 @@ impl Node {
         let mut reply = ReplyWriter::bounded(out, request.id, request.len(), bytes_max);
         let mut checks = request.checks();
         while let Some(check) = checks.next() {
-            match self.ask_check(now_ns, check, caller) {
+            match self.submit_check(now_ns, check, caller) {
                 Ok(Asked::Decided(decision)) => self.write(&mut reply, now_ns, &decision),
                 Err(status) => reply.status(status),
-                Ok(Asked::Held(held)) => {
+                Ok(Asked::Held(deferred)) => {
                     // Submit the remaining checks now, so that they wait concurrently and their
                     // waits do not add up.
                     let mut rest = Vec::with_capacity(checks.len() + 1);
-                    rest.push(Answer::Held(held));
-                    rest.extend(checks.map(|check| self.ask_check(now_ns, check, caller).into()));
+                    rest.push(CheckSlot::Deferred(deferred));
+                    rest.extend(
+                        checks.map(|check| self.submit_check(now_ns, check, caller).into()),
+                    );
                     let started_ns = is_sampled.then_some(now_ns);
                     let late = self.answer_late(reply.pause(), rest, started_ns, caller.listener);
                     return Ok(Some(Box::pin(late)));
@@ -81,11 +83,11 @@ impl Node {
     async fn answer_late<'n>(
         &'n self,
         reply: PausedReply,
-        rest: Vec<Answer<'n>>,
+        rest: Vec<CheckSlot<'n>>,
         started_ns: Option<u64>,
         listener: ListenerKind,
     ) -> Vec<u8> {
-        let rest = join_all(rest.into_iter().map(Answer::decided)).await;
+        let rest = join_all(rest.into_iter().map(CheckSlot::decided)).await;
         let mut out = Vec::new();
         let mut reply = reply.resume(&mut out);
         let now_ns = self.clock().now_ns();
@@ -135,7 +137,7 @@ impl Node {
         }
     }
 
-    fn ask_check(
+    fn submit_check(
         &self,
         now_ns: u64,
         check: Result<Check<'_>, Status>,
@@ -154,15 +156,15 @@ impl Node {
         }
         // The socket cannot defer more frames. Decide at once, and count a denial that waiting
         // might have avoided.
-        let asked = self.ask(now_ns, &request, caller.listener, Some(Duration::ZERO))?;
+        let submitted = self.ask(now_ns, &request, caller.listener, Some(Duration::ZERO))?;
         let is_check = request.op == Op::Check && !request.is_peek();
-        if let Asked::Decided(decision) = &asked
+        if let Asked::Decided(decision) = &submitted
             && is_check
             && decision.verdict.reason == Reason::Share
         {
             self.counters().count_fault(caller.listener, ListenerFault::HoldLimit);
         }
-        Ok(asked)
+        Ok(submitted)
     }
 
     /// Counts the fault and appends an error frame, unless that is longer than the UDP request.
@@ -182,25 +184,25 @@ impl Node {
 }
 
 /// The answer to one check of a frame.
-enum Answer<'n> {
+enum CheckSlot<'n> {
     Known(Result<Decision<'n>, Status>),
-    Held(Held<'n>),
+    Deferred(DeferredDecision<'n>),
 }
 
-impl<'n> Answer<'n> {
+impl<'n> CheckSlot<'n> {
     async fn decided(self) -> Result<Decision<'n>, Status> {
         match self {
             Self::Known(answer) => answer,
-            Self::Held(held) => Ok(held.await),
+            Self::Deferred(deferred) => Ok(deferred.await),
         }
     }
 }
 
-impl<'n> From<Result<Asked<'n>, Status>> for Answer<'n> {
-    fn from(asked: Result<Asked<'n>, Status>) -> Self {
-        match asked {
+impl<'n> From<Result<Asked<'n>, Status>> for CheckSlot<'n> {
+    fn from(submitted: Result<Asked<'n>, Status>) -> Self {
+        match submitted {
             Ok(Asked::Decided(decision)) => Self::Known(Ok(decision)),
-            Ok(Asked::Held(held)) => Self::Held(held),
+            Ok(Asked::Held(deferred)) => Self::Deferred(deferred),
             Err(status) => Self::Known(Err(status)),
         }
     }
@@ -243,10 +245,10 @@ mod tests {
         match decode_reply(reply).expect("a reply") {
             ServerFrame::Reply(reply) => {
                 assert_eq!(reply.id, 42);
-                let told = |answer: Result<wire::Answer<'_>, Status>| {
+                let summarise = |answer: Result<wire::Answer<'_>, Status>| {
                     answer.map(|answer| (answer.allowed, answer.remaining))
                 };
-                reply.answers().map(told).collect()
+                reply.answers().map(summarise).collect()
             }
             other => panic!("not a reply: {other:?}"),
         }
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn details_never_make_an_answer_longer_than_a_forgeable_question() {
+    fn details_never_make_a_reply_longer_than_a_forgeable_request() {
         let node = Node::with_burst(2);
         let mut request = check();
         request.details = true;
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgeable_sender_gives_nothing_back() {
+    fn a_forgeable_sender_cannot_refund() {
         let node = Node::with_burst(2);
         let refund = check().with_op(Op::Refund);
         let frame = frame_of(&[check(), refund.clone(), check()], true);
@@ -370,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_told_before_it_is_closed() {
+    fn a_stream_gets_an_error_frame_before_it_is_closed() {
         let node = Node::with_burst(1);
         let mut out = Vec::new();
         let error = wire::frame_length(b"GET / HTTP/1.1\r\n\r\n..").expect_err("not a frame");
@@ -382,11 +384,11 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_appended_behind_what_is_there() {
+    fn replies_are_appended_to_the_buffer() {
         let node = Node::with_burst(1);
         let mut out = b"before".to_vec();
         let frame = frame_of(&[check()], false);
-        node.answer_frame(NOW_NS, &frame, &mut out, LOCAL).expect("a sound frame");
+        node.answer_frame(NOW_NS, &frame, &mut out, LOCAL).expect("a valid frame");
         assert!(out.starts_with(b"before") && out.len() > 6 + HEADER_BYTES);
     }
 
@@ -399,7 +401,7 @@ mod tests {
         checks.push(Request::check(b"GET /", b""));
         let mut out = b"before".to_vec();
         let frame = frame_of(&checks, false);
-        let late = node.answer_frame(NOW_NS, &frame, &mut out, LOCAL).expect("a sound frame");
+        let late = node.answer_frame(NOW_NS, &frame, &mut out, LOCAL).expect("a valid frame");
         let late = late.expect("it waits for two checks");
         assert_eq!(out, b"before");
         // Another frame is answered meanwhile.
@@ -421,36 +423,36 @@ mod tests {
         let (node, _peer) = Scripted::node(10);
         let frame = frame_of(&vec![check(); 100], false);
         let late = node.answer_frame(NOW_NS, &frame, &mut Vec::new(), LOCAL);
-        let late = late.expect("a sound frame").expect("it waits");
+        let late = late.expect("a valid frame").expect("it waits");
         let reply = tokio::time::timeout(2 * crate::node::DEFAULT_MAX_WAIT, late).await;
         let outcomes = outcomes(&reply.expect("one wait, not 95 of them"));
         assert_eq!(outcomes.iter().filter(|it| matches!(it, Ok((true, _)))).count(), 5);
     }
 
     #[test]
-    fn a_check_that_may_not_be_held_is_denied_for_its_share_and_counted() {
+    fn a_check_that_cannot_be_deferred_is_denied_for_its_share_and_counted() {
         let (node, _peer) = Scripted::node(10);
         let peek = Request::check(b"GET /", b"alice").with_op(Op::Peek);
         let mut checks = vec![check(); 7];
         checks.push(peek);
         let mut out = Vec::new();
         let late = node.answer_frame(NOW_NS, &frame_of(&checks, false), &mut out, CROWDED);
-        assert!(late.expect("a sound frame").is_none());
+        assert!(late.expect("a valid frame").is_none());
         let denied = outcomes(&out).iter().filter(|it| matches!(it, Ok((false, _)))).count();
         assert_eq!(denied, 3, "two checks, and the peek");
         assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 2);
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
         // A check with a `max_wait` of 0 would not have waited, so it counts as no fault.
-        let mut hasty = Vec::new();
-        let mut writer = RequestWriter::new(&mut hasty, 42);
+        let mut no_wait = Vec::new();
+        let mut writer = RequestWriter::new(&mut no_wait, 42);
         writer.check(&check(), Some(0)).expect("room");
         writer.finish();
-        assert!(matches!(outcomes(&answer(&node, &hasty, CROWDED))[..], [Ok((false, _))]));
+        assert!(matches!(outcomes(&answer(&node, &no_wait, CROWDED))[..], [Ok((false, _))]));
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
     }
 
     #[test]
-    fn a_node_that_starts_says_so_of_each_check() {
+    fn a_starting_node_answers_each_check_with_starting() {
         let (node, peer) = Scripted::node(10);
         peer.set_ready(false);
         let frame = frame_of(&[check(), check()], false);

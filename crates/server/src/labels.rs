@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_index_of_each_word_is_its_number() {
+    fn all_lists_are_in_discriminant_order() {
         assert!(ListenerKind::ALL.iter().enumerate().all(|(i, listener)| *listener as usize == i));
         assert!(CheckOutcome::ALL.iter().enumerate().all(|(i, outcome)| *outcome as usize == i));
         assert!(ListenerFault::ALL.iter().enumerate().all(|(i, fault)| *fault as usize == i));

@@ -16,16 +16,16 @@ use wire::Status;
 use crate::admin::Admin;
 use crate::audit::Audit;
 use crate::clock::{self, Clock};
-use crate::counters::Counters;
+use crate::counters::ListenerCounters;
 use crate::engine::Engine;
 use crate::labels::{CheckOutcome, ListenerAddress, ListenerFault, ListenerKind};
 use crate::listener::envoy::mapping::Mappings;
 use crate::listener::http::Spoken;
 use crate::log::{ShownKey, Throttle};
-use crate::operation::Operations;
+use crate::operation::OperationCounters;
 use crate::path::Paths;
 use crate::reload::{Reloader, Reloads};
-use crate::waiting::{Waiting, Waits};
+use crate::waiting::{BucketWaiterGuard, BucketWaiters};
 
 /// The `max_wait` of a request that sets none: a few round trips within a data centre, and below
 /// any client's timeout.
@@ -83,15 +83,15 @@ pub struct Node {
     addresses: Vec<ListenerAddress>,
     engine: Engine,
     clock: Clock,
-    counters: Counters,
-    waiting: Waiting,
+    counters: ListenerCounters,
+    waiting: BucketWaiters,
     started_ns: u64,
     readiness: AtomicU8,
     show_keys: AtomicBool,
     audit: Option<Audit>,
     /// `None` means that remote operator commands are disabled.
     admin: Option<Admin>,
-    operations: Operations,
+    operations: OperationCounters,
     mappings: ArcSwap<Mappings>,
     headers: Spoken,
     /// Disables the normalisation of paths from gateways.
@@ -119,13 +119,13 @@ impl Node {
             engine,
             started_ns: clock.now_ns(),
             clock,
-            counters: Counters::new(),
-            waiting: Waiting::default(),
+            counters: ListenerCounters::new(),
+            waiting: BucketWaiters::default(),
             readiness: AtomicU8::new(Readiness::Starting as u8),
             show_keys: show_keys.into(),
             audit: None,
             admin: None,
-            operations: Operations::default(),
+            operations: OperationCounters::default(),
             mappings: ArcSwap::default(),
             headers: Spoken::default(),
             paths_as_sent: AtomicBool::new(false),
@@ -223,7 +223,7 @@ impl Node {
     }
 
     /// The counters of operator commands.
-    pub fn operations(&self) -> &Operations {
+    pub fn operations(&self) -> &OperationCounters {
         &self.operations
     }
 
@@ -258,12 +258,12 @@ impl Node {
     }
 
     /// The counters of all listeners.
-    pub fn counters(&self) -> &Counters {
+    pub fn counters(&self) -> &ListenerCounters {
         &self.counters
     }
 
     /// The number of deferred checks per bucket.
-    pub fn waiting(&self) -> &Waiting {
+    pub fn waiting(&self) -> &BucketWaiters {
         &self.waiting
     }
 
@@ -335,17 +335,17 @@ impl Node {
                 Ok(Asked::Decided(decision))
             }
             Answer::Held(ticket) => {
-                let waits = self.waiting.enter(ticket.bucket());
+                let waiter = self.waiting.enter(ticket.bucket());
                 let settling = self.engine.settle(now_ns, ticket, max_wait);
                 // Create the guard outside the future, which may be dropped before its first poll.
-                let mut unsettled =
-                    Unsettled { node: self, listener, is_settled: false, _waits: waits };
+                let mut guard =
+                    DeferredGuard { node: self, listener, is_settled: false, _waiter: waiter };
                 // Only the debug log needs the key, so avoid the copy otherwise.
                 let is_logged = tracing::enabled!(tracing::Level::DEBUG);
                 let key = if is_logged { request.key.to_vec() } else { Vec::new() };
                 Ok(Asked::Held(Box::pin(async move {
                     let decision = settling.await;
-                    unsettled.settle();
+                    guard.settle();
                     self.count(listener, Op::Check, false, &decision, &key);
                     decision
                 })))
@@ -440,12 +440,12 @@ pub enum Asked<'n> {
     /// The node decided at once.
     Decided(Decision<'n>),
     /// The node deferred the check.
-    Held(Held<'n>),
+    Held(DeferredDecision<'n>),
 }
 
 /// The future decision of a deferred check. It counts its own outcome, and dropping it cancels the
 /// check.
-pub type Held<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
+pub type DeferredDecision<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
 
 /// Why there is no decision. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -485,20 +485,20 @@ impl From<Undecided> for Status {
 }
 
 /// Tracks a deferred check. Counts a fault if the client disconnects before the decision.
-struct Unsettled<'n> {
+struct DeferredGuard<'n> {
     node: &'n Node,
     listener: ListenerKind,
     is_settled: bool,
-    _waits: Waits<'n>,
+    _waiter: BucketWaiterGuard<'n>,
 }
 
-impl Unsettled<'_> {
+impl DeferredGuard<'_> {
     fn settle(&mut self) {
         self.is_settled = true;
     }
 }
 
-impl Drop for Unsettled<'_> {
+impl Drop for DeferredGuard<'_> {
     fn drop(&mut self) {
         if !self.is_settled {
             self.node.count_undecided(self.listener, ListenerFault::Gone);
@@ -531,7 +531,7 @@ mod tests {
                 when_full: limiter::WhenFull::Overflow,
                 secret: [7; 16],
             };
-            let limiter = Limiter::new(plan.expect("a sound limit"), store);
+            let limiter = Limiter::new(plan.expect("a valid limit"), store);
             let engine = Engine::Alone(Box::new(limiter));
             Arc::new(Self::new("test".to_owned(), Vec::new(), engine, false))
         }
@@ -544,21 +544,21 @@ mod tests {
     #[test]
     fn a_denial_says_why_and_when() {
         let node = Node::with_burst(1);
-        node.decide(NOW_NS, &check(), ListenerKind::Http).expect("a sound request");
-        let denied = node.decide(NOW_NS, &check(), ListenerKind::Http).expect("a sound request");
+        node.decide(NOW_NS, &check(), ListenerKind::Http).expect("a valid request");
+        let denied = node.decide(NOW_NS, &check(), ListenerKind::Http).expect("a valid request");
         assert_eq!(denied.verdict.reason, Reason::Limit);
         assert_eq!(denied.verdict.retry_after.to_secs(), Some(3_600));
     }
 
     #[test]
-    fn windows_lie_where_the_wall_clock_of_the_node_says() {
+    fn windows_align_with_the_wall_clock() {
         const DAY_MS: u64 = 86_400_000;
         let window = limiter::Window::Period(DAY_MS * 1_000_000);
         let node = Node::with_quota(limiter::Quota::FixedWindow { limit: 1, window });
         let now_ns = node.clock().now_ns();
-        node.decide(now_ns, &check(), ListenerKind::Http).expect("a sound request");
+        node.decide(now_ns, &check(), ListenerKind::Http).expect("a valid request");
         let denied =
-            node.decide(now_ns, &check(), ListenerKind::Http).expect("a sound request").verdict;
+            node.decide(now_ns, &check(), ListenerKind::Http).expect("a valid request").verdict;
         assert_eq!(denied.reason, Reason::Limit);
         // The window resets at midnight UTC.
         let at_ms = node.clock().unix_ms(now_ns, denied.retry_after).expect("a wait");
@@ -576,18 +576,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_held_check_is_counted_when_it_is_decided_and_only_then() {
+    async fn a_deferred_check_is_counted_only_when_it_is_decided() {
         let (node, peer) = Scripted::node(10);
-        let ask =
-            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a sound request");
+        let submit =
+            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a valid request");
         for _ in 0..5 {
-            assert!(matches!(ask(None), Asked::Decided(it) if it.verdict.allowed));
+            assert!(matches!(submit(None), Asked::Decided(it) if it.verdict.allowed));
         }
-        let Asked::Held(held) = ask(None) else { panic!("more than its share") };
+        let Asked::Held(deferred) = submit(None) else { panic!("more than its share") };
         let allowed = || node.counters().checks(ListenerKind::Udp, CheckOutcome::Allowed);
         assert_eq!(allowed(), 5);
         peer.acknowledge();
-        let (decision, ()) = tokio::join!(held, async {
+        let (decision, ()) = tokio::join!(deferred, async {
             tokio::task::yield_now().await;
             peer.acknowledge();
         });
@@ -596,19 +596,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_held_check_is_denied_when_its_wait_is_over_and_a_wait_of_0_holds_nothing() {
+    async fn a_deferred_check_is_denied_after_max_wait_and_a_wait_of_0_defers_nothing() {
         let (node, _peer) = Scripted::node(10);
-        let ask =
-            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a sound request");
+        let submit =
+            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a valid request");
         for _ in 0..5 {
-            ask(None);
+            submit(None);
         }
-        assert!(matches!(ask(Some(Duration::ZERO)), Asked::Decided(it) if !it.verdict.allowed));
+        assert!(matches!(submit(Some(Duration::ZERO)), Asked::Decided(it) if !it.verdict.allowed));
         for wait in [None, Some(Duration::from_millis(1)), Some(Duration::from_secs(3_600))] {
-            let Asked::Held(held) = ask(wait) else { panic!("the check should be deferred") };
+            let Asked::Held(deferred) = submit(wait) else {
+                panic!("the check should be deferred")
+            };
             let bound = wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
             let bound = bound + Duration::from_millis(2);
-            let decision = tokio::time::timeout(bound, held).await.expect("within its wait");
+            let decision = tokio::time::timeout(bound, deferred).await.expect("within its wait");
             assert_eq!(decision.verdict.reason, Reason::Share);
         }
         assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 4);
@@ -617,12 +619,13 @@ mod tests {
     #[tokio::test]
     async fn a_caller_that_goes_away_is_counted_and_nothing_is_spent_for_it() {
         let (node, peer) = Scripted::node(10);
-        let ask = || node.ask(NOW_NS, &check(), ListenerKind::Udp, None).expect("a sound request");
+        let submit =
+            || node.ask(NOW_NS, &check(), ListenerKind::Udp, None).expect("a valid request");
         for _ in 0..5 {
-            ask();
+            submit();
         }
-        let Asked::Held(held) = ask() else { panic!("more than its share") };
-        drop(held);
+        let Asked::Held(deferred) = submit() else { panic!("more than its share") };
+        drop(deferred);
         peer.acknowledge();
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Gone), 1);
         assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Error), 1);
@@ -635,8 +638,8 @@ mod tests {
         assert_eq!(node.readiness(), Readiness::Ready);
         peer.set_ready(false);
         assert_eq!(node.readiness(), Readiness::Starting);
-        let asked = node.ask(NOW_NS, &check(), ListenerKind::Udp, None);
-        assert_eq!(asked.err(), Some(Undecided::Starting));
+        let submitted = node.ask(NOW_NS, &check(), ListenerKind::Udp, None);
+        assert_eq!(submitted.err(), Some(Undecided::Starting));
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Starting), 1);
         assert_eq!(node.limiter().counts().rules[0].units, 0);
     }

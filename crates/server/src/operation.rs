@@ -12,9 +12,9 @@ const KINDS: [&str; 6] = ["reset", "grant", "ban", "unban", "override", "end_ove
 
 /// The number of executed operator commands, by kind.
 #[derive(Debug, Default)]
-pub struct Operations([AtomicU64; KINDS.len()]);
+pub struct OperationCounters([AtomicU64; KINDS.len()]);
 
-impl Operations {
+impl OperationCounters {
     fn count(&self, kind: usize) {
         self.0[kind].fetch_add(1, Ordering::Relaxed);
     }
@@ -63,17 +63,17 @@ impl Node {
         let operated = self.engine().operate(self.clock().now_ns(), operation).await?;
         let kind = kind_of(operation);
         self.operations().count(kind);
-        let word = KINDS[kind];
+        let name = KINDS[kind];
         match key_of(operation) {
             Some(key) => tracing::info!(
-                operation = word,
+                operation = name,
                 key = %self.shown_key(key),
                 changed = operated.changed,
                 units = operated.units,
                 "operator command applied to a key"
             ),
             None => tracing::info!(
-                operation = word,
+                operation = name,
                 changed = operated.changed,
                 "operator command applied to a network"
             ),

@@ -60,16 +60,16 @@ pub fn normal_pattern(endpoint: &str) -> Cow<'_, [u8]> {
     })
 }
 
-/// Normalises `endpoint`, except for the segments that satisfy `stays`.
-fn normal_where(endpoint: &[u8], stays: fn(&[u8]) -> bool) -> Cow<'_, [u8]> {
+/// Normalises `endpoint`, except for the segments that satisfy `is_verbatim`.
+fn normal_where(endpoint: &[u8], is_verbatim: fn(&[u8]) -> bool) -> Cow<'_, [u8]> {
     let (word, target) = split_word(endpoint);
     let Some(path) = path_of(target) else { return Cow::Borrowed(endpoint) };
-    if path.len() == target.len() && is_normal(path, stays) {
+    if path.len() == target.len() && is_normal(path, is_verbatim) {
         return Cow::Borrowed(endpoint);
     }
     let mut normal = Vec::with_capacity(endpoint.len());
     normal.extend_from_slice(word);
-    push_path(&mut normal, path, stays);
+    push_path(&mut normal, path, is_verbatim);
     Cow::Owned(normal)
 }
 
@@ -96,16 +96,16 @@ fn path_of(target: &[u8]) -> Option<&[u8]> {
 }
 
 /// Whether `path`, which begins with its slash, is as [`push_path`] would write it.
-fn is_normal(path: &[u8], stays: fn(&[u8]) -> bool) -> bool {
+fn is_normal(path: &[u8], is_verbatim: fn(&[u8]) -> bool) -> bool {
     let mut segments = path[1..].split(|byte| *byte == b'/').peekable();
     while let Some(segment) = segments.next() {
         let is_last = segments.peek().is_none();
-        let leads_somewhere = match segment {
+        let is_kept = match segment {
             b"." | b".." => false,
             b"" => is_last,
             _ => true,
         };
-        if !leads_somewhere || !(is_normal_segment(segment) || stays(segment)) {
+        if !is_kept || !(is_normal_segment(segment) || is_verbatim(segment)) {
             return false;
         }
     }
@@ -117,7 +117,7 @@ fn is_normal_segment(segment: &[u8]) -> bool {
     while let [byte, after @ ..] = rest {
         rest = match rest {
             [b'%', high, low, after @ ..] if is_normal_escape(*high, *low) => after,
-            _ if is_of_paths(*byte) => after,
+            _ if is_path_char(*byte) => after,
             _ => return false,
         };
     }
@@ -131,7 +131,7 @@ fn is_normal_escape(high: u8, low: u8) -> bool {
 
 /// Appends the normal form of `path`. The path starts with a slash, or it is empty apart from a
 /// query and means the root.
-fn push_path(normal: &mut Vec<u8>, path: &[u8], stays: fn(&[u8]) -> bool) {
+fn push_path(normal: &mut Vec<u8>, path: &[u8], is_verbatim: fn(&[u8]) -> bool) {
     let root = normal.len();
     let mut segments = path.split(|byte| *byte == b'/').peekable();
     let mut is_last = false;
@@ -139,7 +139,7 @@ fn push_path(normal: &mut Vec<u8>, path: &[u8], stays: fn(&[u8]) -> bool) {
         let start = normal.len();
         normal.push(b'/');
         is_last = segments.peek().is_none();
-        if stays(segment) {
+        if is_verbatim(segment) {
             normal.extend_from_slice(segment);
             continue;
         }
@@ -172,7 +172,7 @@ fn push_segment(normal: &mut Vec<u8>, segment: &[u8]) {
         };
         let (byte, is_plain, length) = match escape {
             Some(byte) => (byte, is_unreserved(byte), 3),
-            None => (*first, is_of_paths(*first), 1),
+            None => (*first, is_path_char(*first), 1),
         };
         if is_plain {
             normal.push(byte);
@@ -197,7 +197,7 @@ fn is_unreserved(byte: u8) -> bool {
 }
 
 /// Whether a segment may contain `byte` unescaped. `/`, `?` and `#` are delimiters.
-fn is_of_paths(byte: u8) -> bool {
+fn is_path_char(byte: u8) -> bool {
     is_unreserved(byte) || b"!$&'()*+,;=:@[]".contains(&byte)
 }
 
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_normal_is_not_copied() {
+    fn a_normal_path_is_not_copied() {
         for endpoint in ["POST /login", "/a%2Fb/c;v=1", "login", "", "/"] {
             assert!(matches!(normal(endpoint.as_bytes()), Cow::Borrowed(_)), "{endpoint}");
         }
@@ -248,13 +248,13 @@ mod tests {
     }
 
     #[test]
-    fn the_file_may_have_paths_left_as_they_are_sent() {
+    fn as_sent_disables_normalisation() {
         assert_eq!(&*Paths::AsSent.endpoint(b"GET /a//b?c"), b"GET /a//b?c");
         assert_eq!(&*Paths::default().endpoint(b"GET /a//b?c"), b"GET /a/b");
     }
 
     #[test]
-    fn a_path_that_escapes_make_too_long_is_still_one_of_a_request() {
+    fn a_path_that_escaping_makes_too_long_is_truncated() {
         let path = [&b"/"[..], &[0xff; ENDPOINT_BYTES_MAX / 2]].concat();
         assert_eq!(Paths::Normal.endpoint(&path).len(), ENDPOINT_BYTES_MAX);
     }
@@ -274,22 +274,27 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_normal_form_is_its_own(path in path(), begins in prop::sample::select(vec!["", "/", "GET /"])) {
+        fn normalisation_is_idempotent(
+            path in path(),
+            begins in prop::sample::select(vec!["", "/", "GET /"]),
+        ) {
             let sent = [begins.as_bytes(), &path].concat();
             let once = normal(&sent).into_owned();
             let twice = normal(&once);
-            prop_assert!(matches!(twice, Cow::Borrowed(_)), "{:?}, then {:?}", text(&once), text(&twice));
+            let is_unchanged = matches!(twice, Cow::Borrowed(_));
+            prop_assert!(is_unchanged, "{:?}, then {:?}", text(&once), text(&twice));
             if sent.starts_with(b"/") {
                 let shown = text(&once);
                 prop_assert!(shown.starts_with('/') && !shown.contains("//"), "{}", shown);
                 let dots = shown.split('/').any(|segment| segment == "." || segment == "..");
-                prop_assert!(!dots && shown.bytes().all(|byte| byte.is_ascii_graphic()), "{}", shown);
+                let is_printable = shown.bytes().all(|byte| byte.is_ascii_graphic());
+                prop_assert!(!dots && is_printable, "{}", shown);
             }
         }
 
         /// A query, dot segments or escapes do not change the endpoint.
         #[test]
-        fn spellings_of_one_path_are_one(
+        fn all_spellings_have_the_same_normal_form(
             segments in prop::collection::vec("[a-z0-9~_-]{1,4}", 1..4),
             query in "[a-z/?%#.]{0,6}",
             at in 0..4_usize,

@@ -117,14 +117,14 @@ mod tests {
             acknowledged_within_ns: 80_000_000,
             held_ns: 5_000_000,
         };
-        let told = of(3, Some(20_000)).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR);
-        assert_eq!(told, Some(ceiling(&circumstances)));
+        let actual = of(3, Some(20_000)).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR);
+        assert_eq!(actual, Some(ceiling(&circumstances)));
         assert_eq!(of(1, None).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR), Some(0));
         assert_eq!(of(3, None).ceiling(Accuracy::Fast, &Quota::Unlimited), None);
     }
 
     #[test]
-    fn a_member_that_is_far_away_is_warned_of_with_what_to_do() {
+    fn a_slow_peer_causes_a_warning_with_advice() {
         let near = [("a", Some(400)), ("b", None), ("c", Some(2_000))];
         assert_eq!(slowest(near.into_iter()), Some(("c", 2_000)));
         assert_eq!(warning_of_distance(slowest(near.into_iter())), None);

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_is_there_once_and_meeting_oneself_is_none() {
+    fn lists_each_reason_once_except_itself() {
         let early = Early { authority: 3, protocol: 2, malformed: 1 };
         let refusals = Refusals::new(&cluster::Counts::default(), early);
         let ours: Vec<_> = refusals.ours().collect();

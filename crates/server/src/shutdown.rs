@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_later_phase_satisfies_who_waits_for_an_earlier_one() {
+    async fn a_later_phase_ends_the_wait_for_an_earlier_one() {
         let (stop, mut shutdown) = Stop::new();
         stop.advance(Phase::Closing);
         shutdown.reached(Phase::Draining).await;
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_owner_that_is_gone_ends_the_wait() {
+    async fn dropping_the_sender_ends_the_wait() {
         let (stop, mut shutdown) = Stop::new();
         drop(stop);
         shutdown.reached(Phase::Closing).await;

@@ -51,11 +51,11 @@ impl SocketFile {
     ) -> Result<(Socket, Self), SocketFileError> {
         let fail = |fault| SocketFileError { path: path.to_owned(), fault };
         remove_stale(path).map_err(fail)?;
-        let nursery = Nursery::beside(path).map_err(|error| fail(error.into()))?;
-        let socket = nursery.bind(kind, access).map_err(|error| fail(error.into()))?;
+        let staging = StagingDir::next_to(path).map_err(|error| fail(error.into()))?;
+        let socket = staging.bind(kind, access).map_err(|error| fail(error.into()))?;
         // Unlike a rename, a link never replaces a file that appeared at `path` in the meantime.
-        fs::hard_link(nursery.socket_path(), path).map_err(|error| fail(error.into()))?;
-        let identity = fs::symlink_metadata(nursery.socket_path())
+        fs::hard_link(staging.socket_path(), path).map_err(|error| fail(error.into()))?;
+        let identity = fs::symlink_metadata(staging.socket_path())
             .map(|metadata| identity(&metadata))
             .map_err(|error| fail(error.into()))?;
         Ok((socket, Self { path: path.to_owned(), identity }))
@@ -105,18 +105,18 @@ impl PathLock {
                 .map_err(|error| fail(error.into()))?;
             match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
                 Ok(()) => {}
-                Err(rustix::io::Errno::WOULDBLOCK) => return Err(fail(Fault::Starting)),
+                Err(rustix::io::Errno::WOULDBLOCK) => return Err(fail(SocketFileFault::Starting)),
                 Err(error) => return Err(fail(io::Error::from(error).into())),
             }
             // The previous holder removes the file, and a lock on a removed file protects nothing.
-            let held = file.metadata().map_err(|error| fail(error.into()))?;
+            let locked = file.metadata().map_err(|error| fail(error.into()))?;
             let is_current =
-                fs::symlink_metadata(&lock_path).is_ok_and(|found| same(&found, &held));
+                fs::symlink_metadata(&lock_path).is_ok_and(|found| same(&found, &locked));
             if is_current {
                 return Ok(Self { path: lock_path, _file: file });
             }
         }
-        Err(fail(Fault::Starting))
+        Err(fail(SocketFileFault::Starting))
     }
 }
 
@@ -132,11 +132,11 @@ impl Drop for PathLock {
 #[derive(Debug)]
 pub struct SocketFileError {
     path: PathBuf,
-    fault: Fault,
+    fault: SocketFileFault,
 }
 
 #[derive(Debug)]
-enum Fault {
+enum SocketFileFault {
     Live,
     Starting,
     NotASocket(&'static str),
@@ -144,7 +144,7 @@ enum Fault {
     System(io::Error),
 }
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for SocketFileFault {
     fn from(error: io::Error) -> Self {
         Self::System(error)
     }
@@ -154,37 +154,39 @@ impl fmt::Display for SocketFileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = self.path.display();
         match &self.fault {
-            Fault::Live => write!(
+            SocketFileFault::Live => write!(
                 f,
                 "`{path}` is in use: a process is listening there; stop it, or set `unix` in \
                  [listen] to another path"
             ),
-            Fault::Starting => write!(
+            SocketFileFault::Starting => write!(
                 f,
                 "`{path}` is in use: another process is starting there; stop one of the two, or \
                  set `unix` in [listen] to another path"
             ),
-            Fault::NotASocket(what) => write!(
+            SocketFileFault::NotASocket(what) => write!(
                 f,
                 "`{path}` is a {what}, not a socket, and was left alone; move it, or set `unix` \
                  in [listen] to another path"
             ),
-            Fault::Owner { owner_id, user_id } => write!(
+            SocketFileFault::Owner { owner_id, user_id } => write!(
                 f,
                 "`{path}` belongs to user {owner_id}, but this process runs as user {user_id}; \
                  run as that user, or remove it"
             ),
-            Fault::System(error) if error.kind() == ErrorKind::NotFound => write!(
+            SocketFileFault::System(error) if error.kind() == ErrorKind::NotFound => write!(
                 f,
-                "`{path}` cannot be created: its directory does not exist; create it, or set `unix` \
-                 in [listen] to another path"
+                "`{path}` cannot be created: its directory does not exist; create it, or set \
+                 `unix` in [listen] to another path"
             ),
-            Fault::System(error) if error.kind() == ErrorKind::PermissionDenied => write!(
-                f,
-                "`{path}` cannot be created: {error}; let this user write to its directory and be in \
-                 the group of `unix_group`, or set `unix` in [listen] to another path"
-            ),
-            Fault::System(error) => write!(
+            SocketFileFault::System(error) if error.kind() == ErrorKind::PermissionDenied => {
+                write!(
+                    f,
+                    "`{path}` cannot be created: {error}; let this user write to its directory \
+                     and be in the group of `unix_group`, or set `unix` in [listen] to another path"
+                )
+            }
+            SocketFileFault::System(error) => write!(
                 f,
                 "`{path}` cannot be created: {error}; set `unix` in [listen] to another path"
             ),
@@ -202,12 +204,12 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// A private directory next to a socket's final path, in which the socket is bound.
-struct Nursery {
+struct StagingDir {
     directory: PathBuf,
 }
 
-impl Nursery {
-    fn beside(path: &Path) -> io::Result<Self> {
+impl StagingDir {
+    fn next_to(path: &Path) -> io::Result<Self> {
         let name = format!(".rl{}", std::process::id());
         let directory = path.parent().unwrap_or(Path::new("")).join(name);
         match fs::remove_dir_all(&directory) {
@@ -236,7 +238,7 @@ impl Nursery {
     }
 }
 
-impl Drop for Nursery {
+impl Drop for StagingDir {
     fn drop(&mut self) {
         // A leftover directory is private, and the next start with this process id removes it.
         let _ = fs::remove_dir_all(&self.directory);
@@ -244,7 +246,7 @@ impl Drop for Nursery {
 }
 
 /// Removes a socket file that no process listens on. Fails if anything else is at `path`.
-fn remove_stale(path: &Path) -> Result<(), Fault> {
+fn remove_stale(path: &Path) -> Result<(), SocketFileFault> {
     let found = match fs::symlink_metadata(path) {
         Ok(found) => found,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -252,7 +254,7 @@ fn remove_stale(path: &Path) -> Result<(), Fault> {
     };
     let kind = found.file_type();
     if !kind.is_socket() {
-        return Err(Fault::NotASocket(if kind.is_dir() {
+        return Err(SocketFileFault::NotASocket(if kind.is_dir() {
             "directory"
         } else if kind.is_symlink() {
             "symbolic link"
@@ -262,10 +264,10 @@ fn remove_stale(path: &Path) -> Result<(), Fault> {
     }
     let user_id = rustix::process::geteuid().as_raw();
     if found.uid() != user_id {
-        return Err(Fault::Owner { owner_id: found.uid(), user_id });
+        return Err(SocketFileFault::Owner { owner_id: found.uid(), user_id });
     }
     if is_live(path)? {
-        return Err(Fault::Live);
+        return Err(SocketFileFault::Live);
     }
     fs::remove_file(path)?;
     Ok(())
@@ -377,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_start_at_once_one_gets_the_lock() {
+    fn the_lock_is_exclusive() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("n.sock");
         let lock = PathLock::take(&path).expect("a free lock");

@@ -9,20 +9,20 @@ use limiter::Bucket;
 
 /// How many checks wait for each bucket.
 #[derive(Debug, Default)]
-pub struct Waiting(Mutex<HashMap<Bucket, usize>>);
+pub struct BucketWaiters(Mutex<HashMap<Bucket, usize>>);
 
 /// Counts one deferred check until it is dropped.
 #[derive(Debug)]
-pub struct Waits<'w> {
-    waiting: &'w Waiting,
+pub struct BucketWaiterGuard<'w> {
+    waiting: &'w BucketWaiters,
     bucket: Bucket,
 }
 
-impl Waiting {
+impl BucketWaiters {
     /// Counts a check that waits for `bucket`, until the returned guard is dropped.
-    pub fn enter(&self, bucket: Bucket) -> Waits<'_> {
+    pub fn enter(&self, bucket: Bucket) -> BucketWaiterGuard<'_> {
         *self.lock().entry(bucket).or_default() += 1;
-        Waits { waiting: self, bucket }
+        BucketWaiterGuard { waiting: self, bucket }
     }
 
     /// How many checks wait for `bucket` now.
@@ -36,7 +36,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for BucketWaiterGuard<'_> {
     fn drop(&mut self) {
         let mut waiting = self.waiting.lock();
         let count = waiting.get_mut(&self.bucket).expect("`enter` counted this guard");
@@ -52,9 +52,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_those_that_wait_and_keeps_nothing_of_those_that_have_gone() {
+    fn counts_waiters_and_removes_empty_entries() {
         let (a, b) = (Bucket { slot: 0, hash: 1 }, Bucket { slot: 1, hash: 1 });
-        let waiting = Waiting::default();
+        let waiting = BucketWaiters::default();
         let (first, second) = (waiting.enter(a), waiting.enter(a));
         let other = waiting.enter(b);
         assert_eq!((waiting.count(a), waiting.count(b)), (2, 1));

@@ -9,7 +9,7 @@ use lab::audit::report::Report;
 use lab::audit::text::in_words;
 use server::audit::files::EXTENSION;
 
-use super::Output;
+use super::Console;
 use crate::exit::Exit;
 
 /// Maximum number of files to read.
@@ -23,7 +23,7 @@ const KEYS_MAX: u64 = 1_000;
 /// nodes in one place first. Exit 0 if every limit is within its ceiling, 1 if one exceeds it, 2 if
 /// no file can be read.
 #[derive(Debug, Args)]
-pub(crate) struct Audit {
+pub(crate) struct AuditArgs {
     /// Audit files, or folders that contain them
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -31,33 +31,34 @@ pub(crate) struct Audit {
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
     /// Number of keys to show per limit, worst first
-    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
+    #[arg(long, value_name = "COUNT", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     keys: u64,
     /// Print a JSON object
     #[arg(long)]
     json: bool,
 }
 
-impl Audit {
+impl AuditArgs {
     /// Analyses the files and prints the report.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let report = match self.report() {
             Ok(report) => report,
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 return Exit::Error;
             }
         };
         if self.json {
             match serde_json::to_string_pretty(&report) {
-                Ok(text) => output.say(&text),
+                Ok(text) => output.print_line(&text),
                 Err(error) => {
-                    output.complain(&error);
+                    output.print_error(&error);
                     return Exit::Error;
                 }
             }
         } else {
-            output.say(&in_words(&report).trim_end());
+            output.print_line(&in_words(&report).trim_end());
         }
         if report.within { Exit::Success } else { Exit::Refused }
     }

@@ -10,7 +10,7 @@ use server::certificate::{self, ANY_NODE, Authority, DEFAULT_NODE_DAYS, Files, S
 use server::clock;
 use server::config::{NODE_NAME_BYTES_MAX, is_node_name};
 
-use super::Output;
+use super::Console;
 use crate::exit::Exit;
 
 /// File stem of the certificate authority.
@@ -27,7 +27,7 @@ const FOLDER_MODE: u32 = 0o700;
 
 /// Create the certificates with which the nodes of a cluster authenticate each other
 #[derive(Debug, Args)]
-pub(crate) struct Cert {
+pub(crate) struct CertArgs {
     #[command(subcommand)]
     command: CertCommand,
 }
@@ -43,7 +43,7 @@ enum CertCommand {
 #[derive(Debug, Args)]
 struct Init {
     #[command(flatten)]
-    place: Place,
+    place: CertDestination,
 }
 
 /// Create `NAME.pem` and `NAME.key` for a node, signed by the authority
@@ -58,11 +58,11 @@ struct Issue {
           value_parser = clap::value_parser!(u32).range(1..=3_650))]
     days: u32,
     #[command(flatten)]
-    place: Place,
+    place: CertDestination,
 }
 
 #[derive(Debug, Args)]
-struct Place {
+struct CertDestination {
     /// Folder for the certificates and keys
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
@@ -71,20 +71,20 @@ struct Place {
     force: bool,
 }
 
-impl Cert {
+impl CertArgs {
     /// Creates the files and lists them. Without `--force`, writes nothing if any of them exists.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let made = match self.command {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let created = match self.command {
             CertCommand::Init(init) => init.run(),
             CertCommand::Issue(issue) => issue.run(),
         };
-        match made {
+        match created {
             Ok(lines) => {
-                lines.iter().for_each(|line| output.say(line));
+                lines.iter().for_each(|line| output.print_line(line));
                 Exit::Success
             }
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Refused
             }
         }
@@ -93,22 +93,22 @@ impl Cert {
 
 impl Init {
     fn run(self) -> Result<Vec<String>, String> {
-        let Place { dir, force } = self.place;
+        let CertDestination { dir, force } = self.place;
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(FOLDER_MODE);
         builder.create(&dir).map_err(|error| cannot("created", &dir, &error))?;
-        let names = Names::of(&dir, AUTHORITY);
-        names.check_free(force)?;
+        let paths = CertPaths::of(&dir, AUTHORITY);
+        paths.check_free(force)?;
         let mut secret = [0; SECRET_BYTES];
         rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())
             .map_err(|error| format!("cannot get random bytes from the system: {error}"))?;
         let files = certificate::new_authority(clock::unix_s(), secret);
-        names.write(&files.map_err(|error| error.to_string())?, force)?;
+        paths.write(&files.map_err(|error| error.to_string())?, force)?;
         Ok(vec![
-            format!("{}: the authority; every node needs it", names.certificate.display()),
+            format!("{}: the authority; every node needs it", paths.certificate.display()),
             format!(
                 "{}: its key and the cluster's secret; no node needs it, keep it safe",
-                names.key.display()
+                paths.key.display()
             ),
         ])
     }
@@ -116,30 +116,30 @@ impl Init {
 
 impl Issue {
     fn run(self) -> Result<Vec<String>, String> {
-        let Place { dir, force } = self.place;
-        let mut files_of: Vec<(&str, Names)> = Vec::with_capacity(self.nodes.len());
+        let CertDestination { dir, force } = self.place;
+        let mut targets: Vec<(&str, CertPaths)> = Vec::with_capacity(self.nodes.len());
         for name in &self.nodes {
-            if files_of.iter().any(|(known, _)| known == name) {
+            if targets.iter().any(|(known, _)| known == name) {
                 return Err(format!("`--node {name}` is given twice; remove one"));
             }
-            files_of.push((name, Names::of(&dir, stem_of(name)?)));
+            targets.push((name, CertPaths::of(&dir, stem_of(name)?)));
         }
         let authority = read_authority(&dir)?;
-        for (_, names) in &files_of {
-            names.check_free(force)?;
+        for (_, paths) in &targets {
+            paths.check_free(force)?;
         }
         let mut lines = Vec::new();
-        for (name, names) in &files_of {
+        for (name, paths) in &targets {
             let files = authority.issue(name, clock::unix_s(), self.days);
-            names.write(&files.map_err(|error| error.to_string())?, force)?;
-            let whose = match *name {
+            paths.write(&files.map_err(|error| error.to_string())?, force)?;
+            let subject = match *name {
                 ANY_NODE => "any node name".into(),
                 name => format!("the node `{name}`"),
             };
             lines.push(format!(
-                "{}, {}: for {whose}, for {} days",
-                names.certificate.display(),
-                names.key.display(),
+                "{}, {}: for {subject}, for {} days",
+                paths.certificate.display(),
+                paths.key.display(),
                 self.days
             ));
         }
@@ -168,7 +168,7 @@ fn stem_of(name: &str) -> Result<&str, String> {
 }
 
 fn read_authority(dir: &Path) -> Result<Authority, String> {
-    let Names { certificate, key } = Names::of(dir, AUTHORITY);
+    let CertPaths { certificate, key } = CertPaths::of(dir, AUTHORITY);
     let read = |path: &Path| match read_bounded(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Err(format!(
             "there is no `{}`; make the authority with `rlnode cert init`, or name its folder with \
@@ -195,12 +195,12 @@ fn read_bounded(path: &Path) -> io::Result<String> {
 }
 
 /// The paths of a certificate and its key.
-struct Names {
+struct CertPaths {
     certificate: PathBuf,
     key: PathBuf,
 }
 
-impl Names {
+impl CertPaths {
     fn of(dir: &Path, stem: &str) -> Self {
         // `with_extension` would truncate a node name that contains dots.
         let named = |end: &str| match dir == Path::new(".") {
@@ -216,7 +216,7 @@ impl Names {
         let taken =
             [&self.certificate, &self.key].into_iter().find(|path| path.symlink_metadata().is_ok());
         match taken {
-            Some(path) if !force => Err(is_there(path)),
+            Some(path) if !force => Err(already_exists(path)),
             _ => Ok(()),
         }
     }
@@ -229,7 +229,7 @@ impl Names {
         ];
         for (path, text, mode) in both {
             write_file(path, text, mode, force).map_err(|error| match error.kind() {
-                ErrorKind::AlreadyExists => is_there(path),
+                ErrorKind::AlreadyExists => already_exists(path),
                 _ => cannot("written", path, &error),
             })?;
         }
@@ -246,24 +246,24 @@ fn write_file(path: &Path, text: &str, mode: u32, force: bool) -> io::Result<()>
         file.write_all(text.as_bytes())?;
         return file.sync_all();
     }
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{}", std::process::id()));
-    let written = options.open(&beside).and_then(|mut file| {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}", std::process::id()));
+    let written = options.open(&temporary).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
-        fs::rename(&beside, path)
+        fs::rename(&temporary, path)
     });
     if written.is_err() {
         // The cleanup is best effort: the caller needs the original error.
-        let _ = fs::remove_file(&beside);
+        let _ = fs::remove_file(&temporary);
     }
     written
 }
 
-fn is_there(path: &Path) -> String {
+fn already_exists(path: &Path) -> String {
     format!("`{}` already exists; move it away, or give --force to replace it", path.display())
 }
 
-fn cannot(be: &str, path: &Path, error: &io::Error) -> String {
-    format!("`{}` cannot be {be}: {error}", path.display())
+fn cannot(verb: &str, path: &Path, error: &io::Error) -> String {
+    format!("`{}` cannot be {verb}: {error}", path.display())
 }

@@ -11,12 +11,12 @@ use server::clock::Clock;
 use server::display;
 use server::environment;
 
-use super::Output;
+use super::Console;
 use crate::exit::Exit;
 
 /// Send one check to the node; exit 0 if allowed, 1 if denied, 2 if there is no answer
 #[derive(Debug, Args)]
-pub(crate) struct Check {
+pub(crate) struct CheckArgs {
     /// Endpoint of the request, such as `POST /login`
     endpoint: String,
     /// Key that identifies the caller
@@ -70,7 +70,7 @@ pub(super) fn parse_units(text: &str) -> Result<u64, String> {
 }
 
 /// Like [`parse_units`], but rejects 0.
-pub(super) fn parse_some_units(text: &str) -> Result<u64, String> {
+pub(super) fn parse_positive_units(text: &str) -> Result<u64, String> {
     match parse_units(text)? {
         0 => Err("write at least 1".to_owned()),
         units => Ok(units),
@@ -82,26 +82,26 @@ pub(super) fn parse_attribute(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-impl Check {
+impl CheckArgs {
     /// Sends the check and prints the decision.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        match self.ask() {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        match self.send() {
             Ok(answer) => {
                 if self.json {
-                    output.say(&self.as_json(&answer));
+                    output.print_line(&self.as_json(&answer));
                 } else {
-                    output.say(&in_words(&answer));
+                    output.print_line(&format_decision(&answer));
                 }
                 if answer.allowed { Exit::Success } else { Exit::Refused }
             }
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Error
             }
         }
     }
 
-    fn ask(&self) -> Result<Answer, String> {
+    fn send(&self) -> Result<Answer, String> {
         let address = Address::choose(self.addr.as_deref(), &environment::of_process())
             .map_err(|error| error.to_string())?;
         let options = Options {
@@ -158,7 +158,7 @@ impl Check {
 
     fn as_json(&self, answer: &Answer) -> String {
         let decided_at = decided_at(answer);
-        let json = AnswerJson {
+        let json = CheckJson {
             allowed: answer.allowed,
             limit_name: &answer.limit_name,
             limit: answer.limit,
@@ -171,7 +171,11 @@ impl Check {
             freshness: answer.freshness.map(limiter::Freshness::as_str),
             stale_ms: ms(Some(answer.stale)),
             details: self.details.then(|| {
-                answer.details.iter().map(|detail| DetailJson::new(detail, decided_at)).collect()
+                answer
+                    .details
+                    .iter()
+                    .map(|detail| CheckDetailJson::new(detail, decided_at))
+                    .collect()
             }),
         };
         serde_json::to_string(&json).expect("numbers and strings always serialise")
@@ -180,7 +184,7 @@ impl Check {
 
 /// The output of `--json`, with the field names of the HTTP response.
 #[derive(Serialize)]
-struct AnswerJson<'a> {
+struct CheckJson<'a> {
     allowed: bool,
     limit_name: &'a str,
     limit: Option<u64>,
@@ -193,11 +197,11 @@ struct AnswerJson<'a> {
     freshness: Option<&'static str>,
     stale_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    details: Option<Vec<DetailJson<'a>>>,
+    details: Option<Vec<CheckDetailJson<'a>>>,
 }
 
 #[derive(Serialize)]
-struct DetailJson<'a> {
+struct CheckDetailJson<'a> {
     allowed: bool,
     limit_name: &'a str,
     limit: Option<u64>,
@@ -210,7 +214,7 @@ struct DetailJson<'a> {
     shadow: bool,
 }
 
-impl<'a> DetailJson<'a> {
+impl<'a> CheckDetailJson<'a> {
     fn new(detail: &'a Detail, decided_at: SystemTime) -> Self {
         let reset_at = detail.reset_after.and_then(|after| decided_at.checked_add(after));
         Self {
@@ -252,8 +256,8 @@ fn ms(wait: Option<Duration>) -> Option<u64> {
 }
 
 /// Formats the decision as one line, followed by one line per detail.
-fn in_words(answer: &Answer) -> String {
-    let mut text = sentence(
+fn format_decision(answer: &Answer) -> String {
+    let mut text = format_verdict(
         answer.allowed,
         &answer.limit_name,
         (answer.remaining, answer.limit),
@@ -265,7 +269,7 @@ fn in_words(answer: &Answer) -> String {
         let _ = write!(text, "; wait {} before acting", display::wait(answer.delay));
     }
     for detail in &answer.details {
-        let line = sentence(
+        let line = format_verdict(
             detail.allowed,
             &detail.limit_name,
             (detail.remaining, detail.limit),
@@ -287,7 +291,7 @@ fn in_words(answer: &Answer) -> String {
     text
 }
 
-fn sentence(
+fn format_verdict(
     allowed: bool,
     limit_name: &str,
     (remaining, limit): (Option<u64>, Option<u64>),
@@ -349,9 +353,9 @@ mod tests {
     }
 
     #[test]
-    fn an_allowed_answer_says_what_is_left() {
+    fn an_allowed_answer_shows_the_remaining_units() {
         assert_eq!(
-            in_words(&answer()),
+            format_decision(&answer()),
             "allowed by `per-key`: 99 of 100 left; full again in 100 ms"
         );
     }
@@ -367,7 +371,7 @@ mod tests {
             ..answer()
         };
         assert_eq!(
-            in_words(&denied),
+            format_decision(&denied),
             "denied by `per-key`: 0 of 100 left (limit); would pass in 800 ms; full again in 5 s"
         );
         let never = Answer {
@@ -379,21 +383,24 @@ mod tests {
             reset_at: None,
             ..denied.clone()
         };
-        assert_eq!(in_words(&never), "denied by `closed` (deny); waiting will not help");
+        assert_eq!(format_decision(&never), "denied by `closed` (deny); waiting will not help");
         // A missing attribute causes this denial, so the capacity is irrelevant.
         let missing = Answer { limit: Some(5), ..never };
-        assert_eq!(in_words(&missing), "denied by `closed` (deny); waiting will not help");
+        assert_eq!(format_decision(&missing), "denied by `closed` (deny); waiting will not help");
         let full = Answer {
             reason: Some(Reason::Full),
             retry_after: Some(Duration::from_secs(1)),
             reset_after: None,
             ..denied
         };
-        assert_eq!(in_words(&full), "denied by `per-key`: 0 of 100 left (full); try again in 1 s");
+        assert_eq!(
+            format_decision(&full),
+            "denied by `per-key`: 0 of 100 left (full); try again in 1 s"
+        );
     }
 
     #[test]
-    fn a_turn_in_a_queue_is_told_with_what_to_do() {
+    fn a_queued_check_shows_its_delay() {
         let delay = Some(Duration::from_millis(1_980));
         let detail = |limit_name: &str, delay, shadow| Detail {
             limit_name: limit_name.to_owned(),
@@ -407,20 +414,21 @@ mod tests {
             delay,
         };
         let details = vec![detail("a", Some(Duration::ZERO), false), detail("b", delay, true)];
-        let told = in_words(&Answer { delay, details, ..answer() });
+        let text = format_decision(&Answer { delay, details, ..answer() });
         assert_eq!(
-            told,
-            "allowed by `per-key`: 99 of 100 left; full again in 100 ms; wait 1.98 s before acting\n  \
+            text,
+            "allowed by `per-key`: 99 of 100 left; full again in 100 ms; \
+             wait 1.98 s before acting\n  \
              allowed by `a`: 0 of 100 left\n  allowed by `b`: 0 of 100 left; wait 1.98 s before \
              acting (shadow: not enforced)"
         );
     }
 
     #[test]
-    fn what_is_full_is_not_said_to_be_full_again() {
+    fn a_full_bucket_shows_no_reset_time() {
         let untouched =
             Answer { remaining: Some(100), reset_after: Some(Duration::ZERO), ..answer() };
-        assert_eq!(in_words(&untouched), "allowed by `per-key`: 100 of 100 left");
+        assert_eq!(format_decision(&untouched), "allowed by `per-key`: 100 of 100 left");
     }
 
     #[test]
@@ -437,7 +445,8 @@ mod tests {
             delay: Some(Duration::ZERO),
         };
         let decided_at = decided_at(&answer());
-        let at_ms = |reset_after| DetailJson::new(&detail(reset_after), decided_at).reset_at_ms;
+        let at_ms =
+            |reset_after| CheckDetailJson::new(&detail(reset_after), decided_at).reset_at_ms;
         assert_eq!(at_ms(answer().reset_after), Some(7_000));
         assert_eq!(at_ms(Some(Duration::from_secs(2))), Some(8_900));
         assert_eq!(at_ms(None), None);
@@ -447,11 +456,11 @@ mod tests {
     fn an_answer_without_a_limit_says_so() {
         let unmatched =
             Answer { limit_name: String::new(), limit: None, remaining: None, ..answer() };
-        assert_eq!(in_words(&unmatched), "allowed: no limit matches");
+        assert_eq!(format_decision(&unmatched), "allowed: no limit matches");
     }
 
     #[test]
-    fn a_ban_is_no_limit_that_is_missing() {
+    fn a_ban_is_not_shown_as_unmatched() {
         let banned = Answer {
             allowed: false,
             limit_name: String::new(),
@@ -461,7 +470,10 @@ mod tests {
             retry_after: Some(Duration::from_secs(900)),
             ..answer()
         };
-        assert_eq!(in_words(&banned), "denied before any limit (banned); would pass in 15 min");
+        assert_eq!(
+            format_decision(&banned),
+            "denied before any limit (banned); would pass in 15 min"
+        );
     }
 
     #[test]
@@ -470,7 +482,7 @@ mod tests {
         for text in ["", "+5", "-0", "-1", " 5", "5 ", "1_000", "5.0", "5e0", "0x5", "٥"] {
             assert!(parse_units(text).is_err(), "{text}");
         }
-        assert_eq!((parse_some_units("1"), parse_some_units("0").is_err()), (Ok(1), true));
+        assert_eq!((parse_positive_units("1"), parse_positive_units("0").is_err()), (Ok(1), true));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use server::display;
 use server::listener::http::cluster_status::{ClusterStatus, PeerStatus};
 
-use super::explain::distance_in_words;
+use super::explain::format_latency_warning;
 
 /// Seconds before the certificate expires at which the warning starts: a month to renew it.
 const WARN_BEFORE_S: i64 = 30 * 86_400;
@@ -15,7 +15,7 @@ const WARN_BEFORE_S: i64 = 30 * 86_400;
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 
 /// Formats the cluster's size, its peers, and any warnings. `unix_s` is the current time.
-pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
+pub(super) fn format_cluster(cluster: &ClusterStatus, unix_s: i64) -> String {
     let counts = &cluster.counts;
     let mut text = format!(
         "cluster {}: reaches {} of {} members; {} partitions, {} resyncs",
@@ -26,17 +26,17 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
     }
     text.push('\n');
     for peer in &cluster.peers {
-        let _ = writeln!(text, "member {}", peer_in_words(peer));
+        let _ = writeln!(text, "member {}", format_peer(peer));
     }
     for peer in &cluster.peers {
-        if let Some(warning) = clock_in_words(peer) {
+        if let Some(warning) = format_clock_skew(peer) {
             let _ = writeln!(text, "** {warning}");
         }
     }
     if let Some(advice) = &cluster.advice {
         let _ = writeln!(text, "** {advice}");
     }
-    if let Some(warning) = distance_in_words(cluster) {
+    if let Some(warning) = format_latency_warning(cluster) {
         let _ = writeln!(text, "** {warning}");
     }
     let _ = writeln!(
@@ -51,8 +51,9 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
         counts.debt_permille.div_ceil(10)
     );
     for (refused, by) in [(&cluster.refused, ""), (&cluster.refused_by_peers, " by peers")] {
-        let is_news = |reason: &&str| !EXPECTED_REFUSALS.contains(reason);
-        for (reason, count) in refused.iter().filter(|(reason, _)| is_news(&reason.as_ref())) {
+        let is_unexpected = |reason: &&str| !EXPECTED_REFUSALS.contains(reason);
+        for (reason, count) in refused.iter().filter(|(reason, _)| is_unexpected(&reason.as_ref()))
+        {
             let _ = writeln!(text, "refused{by}: {count} for {reason}");
         }
     }
@@ -70,7 +71,7 @@ pub(super) fn cluster_in_words(cluster: &ClusterStatus, unix_s: i64) -> String {
 }
 
 /// Formats a peer: `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
-pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
+pub(super) fn format_peer(peer: &PeerStatus) -> String {
     let ms = |ms| display::wait(Some(Duration::from_millis(ms)));
     let mut text = match &peer.name {
         Some(name) => format!("{name}: {}", peer.state),
@@ -102,7 +103,7 @@ pub(super) fn peer_in_words(peer: &PeerStatus) -> String {
 }
 
 /// Returns a warning if the peer's wall clock is too far off.
-fn clock_in_words(peer: &PeerStatus) -> Option<String> {
+fn format_clock_skew(peer: &PeerStatus) -> Option<String> {
     let skew_ms = peer.skew_ms.filter(|_| peer.clock_off)?;
     Some(format!(
         "the wall clock of `{}` is {} {} this node's: synchronise both \
@@ -119,9 +120,9 @@ mod tests {
     use crate::command::samples;
 
     #[test]
-    fn a_cluster_is_told_with_what_to_do() {
+    fn cluster_status_includes_warnings_and_advice() {
         let cluster = samples::cluster();
-        let words = cluster_in_words(&cluster, 1_800_000_000 - 86_400);
+        let words = format_cluster(&cluster, 1_800_000_000 - 86_400);
         let want = "\
 cluster edge: reaches 2 of 3 members; 1 partitions, 0 resyncs
 member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, different \
@@ -141,16 +142,16 @@ refused: 3 for authority
             sample.peers[0].rtt_us = Some(8_000);
             sample
         };
-        let words = cluster_in_words(&far, 1_700_000_000);
-        let warning = distance_in_words(&far).expect("it is far");
+        let words = format_cluster(&far, 1_700_000_000);
+        let warning = format_latency_warning(&far).expect("it is far");
         assert!(warning.starts_with("the round trip to `a` takes 8 ms"), "{warning}");
         assert!(words.contains(&format!("\n** {warning}\n")), "{words}");
-        assert_eq!(distance_in_words(&samples::cluster()), None);
+        assert_eq!(format_latency_warning(&samples::cluster()), None);
         let skewed = |skew_ms: i64, clock_off: bool| {
             let mut sample = samples::cluster();
             sample.peers[0].skew_ms = Some(skew_ms);
             sample.peers[0].clock_off = clock_off;
-            cluster_in_words(&sample, 1_700_000_000)
+            format_cluster(&sample, 1_700_000_000)
         };
         let words = skewed(-5_000, true);
         let warning = "\n** the wall clock of `a` is 5 s behind this node's: synchronise both \
@@ -158,9 +159,9 @@ refused: 3 for authority
         assert!(words.contains(warning), "{words}");
         assert!(skewed(300, true).contains("`a` is 300 ms ahead of this node's"));
         assert!(!skewed(300, false).contains("wall clock"));
-        let later = cluster_in_words(&cluster, 1_800_000_000);
+        let later = format_cluster(&cluster, 1_800_000_000);
         assert!(later.ends_with("has expired: issue another and restart\n"), "{later}");
-        let earlier = cluster_in_words(&cluster, 1_700_000_000);
+        let earlier = format_cluster(&cluster, 1_700_000_000);
         assert!(!earlier.contains("certificate"), "{earlier}");
     }
 }

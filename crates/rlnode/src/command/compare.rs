@@ -16,7 +16,7 @@ use serde::Serialize;
 use server::config;
 use sim::compare::{Algorithm, NODES_MAX, Numbers, Setup, Traffic, compare, run_on_cluster};
 
-use super::{Output, load_config};
+use super::{Console, load_config};
 use crate::exit::Exit;
 
 /// Maximum number of keys shown per limit.
@@ -29,7 +29,7 @@ const NODE: &str = "compare";
 /// This runs the node's own algorithms on virtual time. Without --trace, it generates traffic for
 /// one key. With --config, it reports which keys in the trace that configuration would have denied.
 #[derive(Debug, Args)]
-pub(crate) struct Compare {
+pub(crate) struct CompareArgs {
     /// Traffic to generate: `steady`, `burst`, `window-edge`, `page-load` or `poisson`
     #[arg(long, value_name = "NAME", value_parser = parse_traffic, conflicts_with = "trace")]
     traffic: Option<Traffic>,
@@ -77,8 +77,8 @@ pub(crate) struct Compare {
     )]
     top: u64,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    format: Format,
+    #[arg(long, value_enum, default_value_t = CompareFormat::Text)]
+    format: CompareFormat,
     /// Write a chart to an SVG file
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -89,7 +89,7 @@ pub(crate) struct Compare {
 
 /// The values of `--format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum CompareFormat {
     /// Text and tables.
     Text,
     /// A JSON object.
@@ -115,20 +115,20 @@ fn parse_nodes(text: &str) -> Result<usize, String> {
     nodes.ok_or_else(|| format!("give a number from 2 to {NODES_MAX}"))
 }
 
-impl Compare {
+impl CompareArgs {
     /// Runs the comparison or the replay and prints the report.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let told = match &self.config {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let result = match &self.config {
             Some(config) => self.replay(config),
             None => self.compare(),
         };
-        match told {
+        match result {
             Ok(text) => {
-                output.say(&text.trim_end());
+                output.print_line(&text.trim_end());
                 Exit::Success
             }
             Err((exit, why)) => {
-                output.complain(&why);
+                output.print_error(&why);
                 exit
             }
         }
@@ -137,17 +137,19 @@ impl Compare {
     fn compare(&self) -> Result<String, (Exit, String)> {
         let numbers = self.numbers(self.limit);
         let report = match &self.trace {
-            Some(file) => self.of_trace(file, &numbers)?,
-            None => {
-                self.of_traffic(self.traffic.unwrap_or(Traffic::WindowEdge), numbers, self.nodes)?
-            }
+            Some(file) => self.compare_trace(file, &numbers)?,
+            None => self.compare_traffic(
+                self.traffic.unwrap_or(Traffic::WindowEdge),
+                numbers,
+                self.nodes,
+            )?,
         };
         if let Some(file) = &self.svg {
             write(file, &picture(&report))?;
         }
         let text = match self.format {
-            Format::Text => in_words(&report),
-            Format::Json => json(&report)?,
+            CompareFormat::Text => in_words(&report),
+            CompareFormat::Json => json(&report)?,
         };
         if let Some(file) = &self.html {
             write(file, &page(&self.grid(report)?))?;
@@ -165,7 +167,7 @@ impl Compare {
         Algorithm::ALL.into_iter().filter(is_chosen).collect()
     }
 
-    fn of_traffic(
+    fn compare_traffic(
         &self,
         traffic: Traffic,
         numbers: Numbers,
@@ -173,7 +175,7 @@ impl Compare {
     ) -> Result<Report, (Exit, String)> {
         let algorithms = self.chosen();
         let setup = Setup { numbers, traffic, seed: self.seed, algorithms };
-        let found = compare(&setup).map_err(refused)?;
+        let found = compare(&setup).map_err(setup_error)?;
         let mut report = Report::new(traffic.name().to_owned(), &numbers, &found);
         report.seed = Some(self.seed);
         if let Some(nodes) = nodes {
@@ -183,10 +185,10 @@ impl Compare {
         Ok(report)
     }
 
-    fn of_trace(&self, file: &Path, numbers: &Numbers) -> Result<Report, (Exit, String)> {
+    fn compare_trace(&self, file: &Path, numbers: &Numbers) -> Result<Report, (Exit, String)> {
         let mut trace = self.open(file)?;
-        let found =
-            run_trace(&mut trace, numbers, &self.chosen()).map_err(|error| about(file, &error))?;
+        let found = run_trace(&mut trace, numbers, &self.chosen())
+            .map_err(|error| trace_error(file, &error))?;
         let mut report = Report::new(name_of(file), numbers, &found);
         report.trace = Some(TraceReport::from(trace.counts()));
         Ok(report)
@@ -207,7 +209,7 @@ impl Compare {
                 };
                 for traffic in Traffic::ALL {
                     if rate != self.limit || traffic.name() != report.traffic {
-                        reports.push(self.of_traffic(traffic, numbers, None)?);
+                        reports.push(self.compare_traffic(traffic, numbers, None)?);
                     }
                 }
             }
@@ -223,7 +225,7 @@ impl Compare {
             return Err((Exit::Error, "--config requires --trace".to_owned()));
         };
         let mut trace = self.open(traffic)?;
-        let replay = replay(&mut trace, config).map_err(|error| about(traffic, &error))?;
+        let replay = replay(&mut trace, config).map_err(|error| trace_error(traffic, &error))?;
         let report = ReplayReport::new(
             file.display().to_string(),
             name_of(traffic),
@@ -232,8 +234,8 @@ impl Compare {
             usize::try_from(self.top).expect("clap limits --top to TOP_MAX"),
         );
         match self.format {
-            Format::Text => Ok(replay_in_words(&report)),
-            Format::Json => json(&report),
+            CompareFormat::Text => Ok(replay_in_words(&report)),
+            CompareFormat::Json => json(&report),
         }
     }
 
@@ -241,7 +243,7 @@ impl Compare {
         let reader: Box<dyn BufRead> = if file == Path::new("-") {
             Box::new(BufReader::new(io::stdin()))
         } else {
-            Box::new(BufReader::new(File::open(file).map_err(|error| about(file, &error))?))
+            Box::new(BufReader::new(File::open(file).map_err(|error| trace_error(file, &error))?))
         };
         Ok(Trace::new(reader, self.key.clone()))
     }
@@ -252,11 +254,11 @@ fn name_of(file: &Path) -> String {
     if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
 }
 
-fn refused(why: String) -> (Exit, String) {
+fn setup_error(why: String) -> (Exit, String) {
     (Exit::Error, why)
 }
 
-fn about(file: &Path, error: &io::Error) -> (Exit, String) {
+fn trace_error(file: &Path, error: &io::Error) -> (Exit, String) {
     let file = file.display();
     let why = match error.kind() {
         io::ErrorKind::NotFound => "there is no such file; name another".to_owned(),

@@ -10,7 +10,7 @@ use server::environment;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::Output;
+use super::Console;
 use crate::exit::Exit;
 
 /// Watch an in-process cluster enforce one limit through partitions and crashes
@@ -20,7 +20,7 @@ use crate::exit::Exit;
 /// none behind. On a terminal, you can trigger events from the keyboard; otherwise it prints one
 /// line per second and per event.
 #[derive(Debug, Args)]
-pub(crate) struct Demo {
+pub(crate) struct DemoArgs {
     /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = parse_members)]
     members: usize,
@@ -47,9 +47,9 @@ fn parse_members(text: &str) -> Result<usize, String> {
     members.ok_or_else(|| format!("give a number from {MEMBERS_MIN} to {MEMBERS_MAX}"))
 }
 
-impl Demo {
+impl DemoArgs {
     /// Runs the demo until it ends.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let is_terminal = stdout().is_terminal() && stdin().is_terminal();
         let colours = environment::text(environment::NO_COLOR).is_none();
         let face =
@@ -69,11 +69,11 @@ impl Demo {
         match result {
             Ok(()) => Exit::Success,
             Err(error @ DemoError::Script(_)) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Error
             }
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Refused
             }
         }
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_are_two_nodes_to_five() {
+    fn accepts_two_to_five_members() {
         assert_eq!(["2", "5"].map(parse_members), [Ok(2), Ok(5)]);
         for text in ["1", "6", "x", "-3", ""] {
             let error = parse_members(text).expect_err(text);

@@ -18,20 +18,20 @@ use tokio::net::{TcpStream, UnixStream};
 /// Timeout for connecting, sending the request and reading the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum response size: a few hundred bytes for each of 65,535 limits.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The HTTP socket has the path of the stream socket, with this extension.
 const HTTP_EXTENSION: &str = "http";
 
 /// The address of an HTTP listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum HttpTarget {
     /// `HOST:PORT`.
     Tcp(String),
     /// Path of a socket.
     Unix(PathBuf),
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for HttpTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tcp(address) => write!(f, "http://{address}"),
@@ -40,7 +40,7 @@ impl fmt::Display for Target {
     }
 }
 
-impl Target {
+impl HttpTarget {
     /// Parses `explicit`: `HOST:PORT`, `http://HOST:PORT`, or the path of any of the node's
     /// sockets. Falls back to `RLNODE_ADDR`, then to the first default socket that exists, then to
     /// the default port.
@@ -54,24 +54,24 @@ impl Target {
         if let Some(text) = explicit {
             let is_path = text.contains("/") && !text.starts_with("http://");
             return if is_path {
-                Self::beside(&text.parse::<Address>().map_err(|error| error.to_string())?)
+                Self::from_socket(&text.parse::<Address>().map_err(|error| error.to_string())?)
             } else {
                 Ok(Self::Tcp(text.strip_prefix("http://").unwrap_or(text).to_owned()))
             };
         }
         if let Some(text) = &environment.address {
-            return Self::beside(&text.parse::<Address>().map_err(|error| error.to_string())?);
+            return Self::from_socket(&text.parse::<Address>().map_err(|error| error.to_string())?);
         }
         let sockets = Address::defaults(environment);
         let found = sockets
             .iter()
-            .filter_map(|address| Self::beside(address).ok())
+            .filter_map(|address| Self::from_socket(address).ok())
             .find(|target| matches!(target, Self::Unix(path) if path.exists()));
         Ok(found.unwrap_or_else(|| Self::Tcp(DEFAULT_HTTP.to_owned())))
     }
 
     /// Returns the HTTP socket of the node that listens at `address`.
-    fn beside(address: &Address) -> Result<Self, String> {
+    fn from_socket(address: &Address) -> Result<Self, String> {
         match address {
             Address::Stream(path) | Address::Seqpacket(path) => {
                 Ok(Self::Unix(path.with_extension(HTTP_EXTENSION)))
@@ -86,7 +86,7 @@ impl Target {
 
 /// The target and the credentials of an operator's requests.
 pub(super) struct Operator {
-    target: Target,
+    target: HttpTarget,
     /// The admin token. The node's own user needs none on the unix socket.
     token: Option<String>,
 }
@@ -96,7 +96,7 @@ impl Operator {
     ///
     /// # Errors
     /// The token file cannot be read.
-    pub(super) fn new(target: Target, token_file: Option<&Path>) -> Result<Self, String> {
+    pub(super) fn new(target: HttpTarget, token_file: Option<&Path>) -> Result<Self, String> {
         let read = |file: &Path| {
             let shown = file.display();
             std::fs::read_to_string(file)
@@ -115,7 +115,7 @@ pub(super) fn fetch_json<T: DeserializeOwned>(
     address: Option<&str>,
     path: &str,
 ) -> Result<T, String> {
-    let target = Target::choose(address, &environment::of_process())?;
+    let target = HttpTarget::choose(address, &environment::of_process())?;
     fetch_as(&Operator { target, token: None }, path)
 }
 
@@ -124,7 +124,7 @@ pub(super) fn fetch_json<T: DeserializeOwned>(
 /// # Errors
 /// As [`fetch_json`]. If the node refuses the request, the error contains its reason.
 pub(super) fn fetch_as<T: DeserializeOwned>(operator: &Operator, path: &str) -> Result<T, String> {
-    read(operator, &ask(operator, Method::GET, path, Bytes::new())?)
+    parse_json(operator, &send(operator, Method::GET, path, Bytes::new())?)
 }
 
 /// Posts `body` to `path` with the credentials of `operator`, and parses the JSON response.
@@ -136,17 +136,17 @@ pub(super) fn send_as<T: DeserializeOwned>(
     path: &str,
     body: &serde_json::Value,
 ) -> Result<T, String> {
-    read(operator, &ask(operator, Method::POST, path, Bytes::from(body.to_string()))?)
+    parse_json(operator, &send(operator, Method::POST, path, Bytes::from(body.to_string()))?)
 }
 
-fn read<T: DeserializeOwned>(operator: &Operator, body: &[u8]) -> Result<T, String> {
+fn parse_json<T: DeserializeOwned>(operator: &Operator, body: &[u8]) -> Result<T, String> {
     let target = &operator.target;
     serde_json::from_slice(body)
         .map_err(|error| format!("the answer of `{target}` cannot be read: {error}"))
 }
 
 /// Sends a request and returns the response body. Requires status 200 within [`TIMEOUT`].
-fn ask(operator: &Operator, method: Method, path: &str, body: Bytes) -> Result<Bytes, String> {
+fn send(operator: &Operator, method: Method, path: &str, body: Bytes) -> Result<Bytes, String> {
     let Operator { target, token } = operator;
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, "rlnode");
     if let Some(token) = token {
@@ -160,11 +160,11 @@ fn ask(operator: &Operator, method: Method, path: &str, body: Bytes) -> Result<B
     let (status, body) = runtime.block_on(async {
         let exchange = async {
             match target {
-                Target::Tcp(address) => {
+                HttpTarget::Tcp(address) => {
                     let stream = TcpStream::connect(address).await;
                     exchange(stream.map_err(|error| error.to_string())?, request).await
                 }
-                Target::Unix(socket) => {
+                HttpTarget::Unix(socket) => {
                     let stream = UnixStream::connect(socket).await;
                     exchange(stream.map_err(|error| error.to_string())?, request).await
                 }
@@ -190,12 +190,12 @@ async fn exchange(
     io: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Body>,
 ) -> Result<(StatusCode, Bytes), String> {
-    let words = |error: hyper::Error| error.to_string();
-    let (mut sender, connection) = handshake(TokioIo::new(io)).await.map_err(words)?;
+    let describe = |error: hyper::Error| error.to_string();
+    let (mut sender, connection) = handshake(TokioIo::new(io)).await.map_err(describe)?;
     let answer = async {
-        let response = sender.send_request(request).await.map_err(words)?;
+        let response = sender.send_request(request).await.map_err(describe)?;
         let status = response.status();
-        let body = to_bytes(Body::new(response.into_body()), ANSWER_BYTES_MAX).await;
+        let body = to_bytes(Body::new(response.into_body()), RESPONSE_BYTES_MAX).await;
         body.map(|body| (status, body)).map_err(|error| error.to_string())
     };
     let mut answer = std::pin::pin!(answer);
@@ -204,7 +204,7 @@ async fn exchange(
         answered = answer.as_mut() => answered,
         driven = connection => match driven {
             Ok(()) => answer.await,
-            Err(error) => Err(words(error)),
+            Err(error) => Err(describe(error)),
         },
     }
 }
@@ -225,19 +225,19 @@ mod tests {
     fn any_socket_of_a_node_leads_to_its_http_socket() {
         for text in ["/run/n.sock", "unix:///run/n.sock", "/run/n.seq", "/run/n.http"] {
             assert_eq!(
-                Target::choose(Some(text), &environment(None)),
-                Ok(Target::Unix("/run/n.http".into())),
+                HttpTarget::choose(Some(text), &environment(None)),
+                Ok(HttpTarget::Unix("/run/n.http".into())),
                 "{text}"
             );
         }
     }
 
     #[test]
-    fn a_host_and_port_are_those_of_http() {
+    fn a_host_and_port_name_the_http_listener() {
         for text in ["localhost:7480", "http://localhost:7480"] {
             assert_eq!(
-                Target::choose(Some(text), &environment(Some("/run/n.sock"))),
-                Ok(Target::Tcp("localhost:7480".to_owned()))
+                HttpTarget::choose(Some(text), &environment(Some("/run/n.sock"))),
+                Ok(HttpTarget::Tcp("localhost:7480".to_owned()))
             );
         }
     }
@@ -245,18 +245,18 @@ mod tests {
     #[test]
     fn the_environment_comes_before_the_defaults() {
         assert_eq!(
-            Target::choose(None, &environment(Some("/run/n.sock"))),
-            Ok(Target::Unix("/run/n.http".into()))
+            HttpTarget::choose(None, &environment(Some("/run/n.sock"))),
+            Ok(HttpTarget::Unix("/run/n.http".into()))
         );
         assert_eq!(
-            Target::choose(None, &environment(None)),
-            Ok(Target::Tcp(DEFAULT_HTTP.to_owned()))
+            HttpTarget::choose(None, &environment(None)),
+            Ok(HttpTarget::Tcp(DEFAULT_HTTP.to_owned()))
         );
     }
 
     #[test]
-    fn a_udp_address_is_refused_with_what_to_give_instead() {
-        let error = Target::choose(None, &environment(Some("127.0.0.1:7400")));
+    fn a_udp_address_is_refused_with_advice() {
+        let error = HttpTarget::choose(None, &environment(Some("127.0.0.1:7400")));
         assert!(error.expect_err("no HTTP there").contains("answers checks only"));
     }
 }

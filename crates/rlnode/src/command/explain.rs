@@ -10,13 +10,13 @@ use server::listener::http::cluster_status::ClusterStatus;
 use server::listener::http::status::Status;
 use server::proof::{slowest, warning_of_distance};
 
-use super::status::{fetch, limit_in_words};
-use super::{Output, load_config};
+use super::status::{fetch, format_limit};
+use super::{Console, load_config};
 use crate::exit::Exit;
 
 /// Describe which requests each limit matches and how much it admits
 #[derive(Debug, Args)]
-pub(crate) struct Explain {
+pub(crate) struct ExplainArgs {
     /// Name of one limit, or of an override as LIMIT/OVERRIDE
     limit: Option<String>,
     /// Configuration file
@@ -31,35 +31,35 @@ pub(crate) struct Explain {
     addr: Option<String>,
 }
 
-impl Explain {
+impl ExplainArgs {
     /// Prints the description, and the live figures if there are any.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let config = match load_config(&self.config, self.node) {
             Ok(config) => config,
             Err(errors) => {
-                output.complain(&errors);
+                output.print_error(&errors);
                 return Exit::Refused;
             }
         };
         let status = fetch(self.addr.as_deref());
         let measured = status.as_ref().ok().and_then(|status| measured_by(status, &config));
         match config::explain_measured(&config, self.limit.as_deref(), measured.as_ref()) {
-            Ok(text) => output.say(&text.trim_end()),
+            Ok(text) => output.print_line(&text.trim_end()),
             Err(unknown) => {
-                output.complain(&unknown);
+                output.print_error(&unknown);
                 return Exit::Refused;
             }
         }
         match status {
             Ok(status) => {
                 let uptime = Duration::from_millis(status.uptime_ms);
-                output.say(&format_args!(
+                output.print_line(&format_args!(
                     "\nnode {}, in {}:",
                     status.node,
                     display::wait(Some(uptime))
                 ));
-                if let Some(warning) = status.cluster.as_ref().and_then(distance_in_words) {
-                    output.say(&format_args!("  warning: {warning}"));
+                if let Some(warning) = status.cluster.as_ref().and_then(format_latency_warning) {
+                    output.print_line(&format_args!("  warning: {warning}"));
                 }
                 let wanted = |name: &str| {
                     self.limit
@@ -67,11 +67,11 @@ impl Explain {
                         .is_none_or(|limit| name == limit || name.split('/').next() == Some(limit))
                 };
                 for limit in status.limits.iter().filter(|limit| wanted(&limit.name)) {
-                    output.say(&format_args!("  {}", limit_in_words(limit)));
+                    output.print_line(&format_args!("  {}", format_limit(limit)));
                 }
             }
             Err(error) if self.addr.is_some() => {
-                output.complain(&error);
+                output.print_error(&error);
                 return Exit::Error;
             }
             // Without `--addr`, a running node is optional.
@@ -93,7 +93,7 @@ fn measured_by(status: &Status, config: &Config) -> Option<Measured> {
 }
 
 /// Returns a warning if a peer's round trip is too long for deferred checks.
-pub(super) fn distance_in_words(cluster: &ClusterStatus) -> Option<String> {
+pub(super) fn format_latency_warning(cluster: &ClusterStatus) -> Option<String> {
     let peers = cluster.peers.iter();
     let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));
     warning_of_distance(slowest(named))
@@ -109,7 +109,7 @@ mod tests {
     fn config(cluster: &str) -> Config {
         let node = config::Node { name: "a".into(), environment: client::Environment::default() };
         let text = format!("[[limit]]\nname = \"l\"\nrate = \"10/s\"\n{cluster}");
-        config::parse(text.as_bytes(), Path::new("c.toml"), &node).expect("a sound file")
+        config::parse(text.as_bytes(), Path::new("c.toml"), &node).expect("a valid file")
     }
 
     fn member_of(name: &str) -> Config {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_of_the_same_cluster_says_what_its_bounds_depend_on() {
+    fn measurements_come_only_from_the_same_cluster() {
         let status =
             Status { node: "test".into(), cluster: Some(samples::cluster()), ..Status::default() };
         let measured = measured_by(&status, &member_of("edge")).expect("it is the same cluster");

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use lab::import::{self, Imported, Source};
 use server::config;
 
-use super::Output;
+use super::Console;
 use crate::exit::Exit;
 
 /// Maximum size of an input file, the same as for rlnode's own configuration.
@@ -16,13 +16,13 @@ const FILE_BYTES_MAX: u64 = config::FILE_BYTES_MAX as u64;
 
 /// Convert the configuration of another rate limiter
 #[derive(Debug, Args)]
-pub(crate) struct Import {
+pub(crate) struct ImportArgs {
     #[command(subcommand)]
-    format: Format,
+    format: ImportFormat,
 }
 
 #[derive(Debug, Subcommand)]
-enum Format {
+enum ImportFormat {
     Envoy(Envoy),
 }
 
@@ -41,14 +41,14 @@ struct Envoy {
     force: bool,
 }
 
-impl Import {
+impl ImportArgs {
     /// Writes the converted configuration and reports the settings that it leaves out.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let Format::Envoy(envoy) = self.format;
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let ImportFormat::Envoy(envoy) = self.format;
         match envoy.run(output) {
             Ok(exit) => exit,
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Error
             }
         }
@@ -56,7 +56,7 @@ impl Import {
 }
 
 impl Envoy {
-    fn run(self, output: &mut Output<'_>) -> Result<Exit, String> {
+    fn run(self, output: &mut Console<'_>) -> Result<Exit, String> {
         let mut texts = Vec::with_capacity(self.files.len());
         for file in &self.files {
             texts.push((file.display().to_string(), read(file)?));
@@ -66,7 +66,7 @@ impl Envoy {
         let imported = import::envoy(&sources)?;
         for finding in &imported.findings {
             let kind = if finding.decides { "not imported" } else { "no effect" };
-            output.complain(&format_args!("{kind}: {finding}"));
+            output.print_error(&format_args!("{kind}: {finding}"));
         }
         check(&imported)?;
         match &self.output {
@@ -76,7 +76,9 @@ impl Envoy {
         if imported.is_whole() {
             return Ok(Exit::Success);
         }
-        output.complain(&"the result may decide some requests differently from the original files");
+        output.print_error(
+            &"the result may decide some requests differently from the original files",
+        );
         Ok(Exit::Refused)
     }
 }
@@ -115,6 +117,6 @@ fn write(path: &Path, text: &str, force: bool) -> Result<(), String> {
     })
 }
 
-fn cannot(done: &str, path: &Path, error: &io::Error) -> String {
-    format!("{}: it cannot be {done}: {error}", path.display())
+fn cannot(verb: &str, path: &Path, error: &io::Error) -> String {
+    format!("{}: it cannot be {verb}: {error}", path.display())
 }

@@ -1,7 +1,7 @@
 //! `rlnode key ...`: sends an operator command to one node, which replicates it to its peers.
 
+use std::duration_field::Duration;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use limiter::ATTRIBUTES_MAX;
@@ -10,14 +10,14 @@ use server::config::parse_time;
 use server::display;
 use server::environment;
 
-use super::Output;
-use super::check::{parse_attribute, parse_some_units, parse_units};
-use super::exchange::{Operator, Target, fetch_as, send_as};
+use super::Console;
+use super::check::{parse_attribute, parse_positive_units, parse_units};
+use super::exchange::{HttpTarget, Operator, fetch_as, send_as};
 use crate::exit::Exit;
 
 /// Manage keys across the cluster: peek, reset, grant, refund, ban, override
 #[derive(Debug, Args)]
-pub(crate) struct Key {
+pub(crate) struct KeyArgs {
     #[command(subcommand)]
     command: KeyCommand,
 }
@@ -25,9 +25,9 @@ pub(crate) struct Key {
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
     /// Show the units that a key has left in each matching limit; changes nothing
-    Peek(Bucket),
+    Peek(BucketArgs),
     /// Clear the usage of a key
-    Reset(Limited),
+    Reset(ScopedBucketArgs),
     /// Add units to the buckets of a key, up to their capacity
     Grant(Grant),
     /// Refund the cost of earlier requests of a key
@@ -37,18 +37,18 @@ enum KeyCommand {
     /// End a ban
     Unban(Unban),
     /// List the bans
-    Bans(Whom),
+    Bans(NodeAccessArgs),
     /// Override the parameters of a limit for one key; its usage is kept
-    Override(Override),
+    Override(OverrideArgs),
     /// End an override
     EndOverride(EndOverride),
     /// List the overrides
-    Overrides(Whom),
+    Overrides(NodeAccessArgs),
 }
 
 /// The options that every `key` command takes.
 #[derive(Debug, Args)]
-struct Whom {
+struct NodeAccessArgs {
     /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
     /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
@@ -63,7 +63,7 @@ struct Whom {
 
 /// The arguments that select buckets.
 #[derive(Debug, Args)]
-struct Bucket {
+struct BucketArgs {
     /// Key that identifies the caller
     key: String,
     /// Endpoint, for limits that depend on it
@@ -73,13 +73,13 @@ struct Bucket {
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
     #[command(flatten)]
-    whom: Whom,
+    node: NodeAccessArgs,
 }
 
 #[derive(Debug, Args)]
-struct Limited {
+struct ScopedBucketArgs {
     #[command(flatten)]
-    bucket: Bucket,
+    bucket: BucketArgs,
     /// Apply to this limit only [default: all matching limits]
     #[arg(long, value_name = "NAME")]
     limit: Option<String>,
@@ -88,16 +88,16 @@ struct Limited {
 #[derive(Debug, Args)]
 struct Grant {
     #[command(flatten)]
-    limited: Limited,
+    scope: ScopedBucketArgs,
     /// Number of units to add
-    #[arg(long, value_name = "N", value_parser = parse_some_units)]
+    #[arg(long, value_name = "N", value_parser = parse_positive_units)]
     units: u64,
 }
 
 #[derive(Debug, Args)]
 struct Refund {
     #[command(flatten)]
-    bucket: Bucket,
+    bucket: BucketArgs,
     /// Cost to refund
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_units)]
     cost: u64,
@@ -108,44 +108,44 @@ struct Refund {
 
 /// The subject of a ban.
 #[derive(Debug, Args)]
-#[group(id = "who", required = true, multiple = false)]
-struct Who {
+#[group(id = "subject", required = true, multiple = false)]
+struct BanSubjectArgs {
     /// Key that identifies the caller
-    #[arg(group = "who")]
+    #[arg(group = "subject")]
     key: Option<String>,
     /// IP address or network, such as 192.0.2.7 or 10.0.0.0/8
-    #[arg(long, value_name = "NETWORK", group = "who")]
+    #[arg(long, value_name = "NETWORK", group = "subject")]
     ip: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct Ban {
     #[command(flatten)]
-    who: Who,
+    subject: BanSubjectArgs,
     /// Duration of the ban, such as 15m [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
     for_ns: Option<u64>,
     #[command(flatten)]
-    whom: Whom,
+    node: NodeAccessArgs,
 }
 
 #[derive(Debug, Args)]
 struct Unban {
     #[command(flatten)]
-    who: Who,
+    subject: BanSubjectArgs,
     #[command(flatten)]
-    whom: Whom,
+    node: NodeAccessArgs,
 }
 
 #[derive(Debug, Args)]
-struct Override {
+struct OverrideArgs {
     #[command(flatten)]
-    bucket: Bucket,
+    bucket: BucketArgs,
     /// Name of the limit
     #[arg(long, value_name = "NAME")]
     limit: String,
     #[command(flatten)]
-    numbers: Numbers,
+    parameters: QuotaArgs,
     /// Capacity of a bucket [default: the rate's count]
     #[arg(long, value_name = "N", value_parser = parse_units)]
     #[arg(conflicts_with_all = ["count", "deny", "unlimited"])]
@@ -157,81 +157,81 @@ struct Override {
 
 /// The parameters of an override.
 #[derive(Debug, Args)]
-#[group(id = "numbers", required = true, multiple = false)]
-struct Numbers {
+#[group(id = "parameters", required = true, multiple = false)]
+struct QuotaArgs {
     /// Refill rate of the bucket, such as 10/s
-    #[arg(long, group = "numbers")]
+    #[arg(long, group = "parameters")]
     rate: Option<String>,
     /// Count per window, such as "5 per 15m"
-    #[arg(long, group = "numbers")]
+    #[arg(long, group = "parameters")]
     count: Option<String>,
     /// Deny every request
-    #[arg(long, group = "numbers")]
+    #[arg(long, group = "parameters")]
     deny: bool,
     /// Allow every request
-    #[arg(long, group = "numbers")]
+    #[arg(long, group = "parameters")]
     unlimited: bool,
 }
 
 #[derive(Debug, Args)]
 struct EndOverride {
     #[command(flatten)]
-    bucket: Bucket,
+    bucket: BucketArgs,
     /// Name of the limit
     #[arg(long, value_name = "NAME")]
     limit: String,
 }
 
-impl Key {
+impl KeyArgs {
     /// Sends the command to the node and prints the result.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let told = match self.command {
-            KeyCommand::Peek(bucket) => bucket.ask("peek", Map::new()),
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let result = match self.command {
+            KeyCommand::Peek(bucket) => bucket.send_check("peek", Map::new()),
             KeyCommand::Refund(Refund { bucket, cost, unit }) => {
-                bucket.ask("refund", members([("costs", json!({ unit: cost }))]))
+                bucket.send_check("refund", fields([("costs", json!({ unit: cost }))]))
             }
-            KeyCommand::Reset(limited) => limited.send("reset", Map::new()),
-            KeyCommand::Grant(Grant { limited, units }) => {
-                limited.send("grant", members([("units", units.into())]))
+            KeyCommand::Reset(scope) => scope.send("reset", Map::new()),
+            KeyCommand::Grant(Grant { scope, units }) => {
+                scope.send("grant", fields([("units", units.into())]))
             }
-            KeyCommand::Ban(Ban { who, for_ns, whom }) => {
-                let mut body = who.body();
-                body.extend(time(for_ns));
-                whom.send("ban", body)
+            KeyCommand::Ban(Ban { subject, for_ns, node }) => {
+                let mut body = subject.body();
+                body.extend(duration_field(for_ns));
+                node.send("ban", body)
             }
-            KeyCommand::Unban(Unban { who, whom }) => whom.send("unban", who.body()),
-            KeyCommand::Override(Override { bucket, limit, numbers, burst, for_ns }) => {
-                let mut body = numbers.body();
+            KeyCommand::Unban(Unban { subject, node }) => node.send("unban", subject.body()),
+            KeyCommand::Override(OverrideArgs { bucket, limit, parameters, burst, for_ns }) => {
+                let mut body = parameters.body();
                 body.extend(burst.map(|burst| ("burst".to_owned(), burst.into())));
-                body.extend(time(for_ns));
-                Limited { bucket, limit: Some(limit) }.send("override", body)
+                body.extend(duration_field(for_ns));
+                ScopedBucketArgs { bucket, limit: Some(limit) }.send("override", body)
             }
             KeyCommand::EndOverride(EndOverride { bucket, limit }) => {
-                Limited { bucket, limit: Some(limit) }.send("end-override", Map::new())
+                ScopedBucketArgs { bucket, limit: Some(limit) }.send("end-override", Map::new())
             }
-            KeyCommand::Bans(whom) => whom.list("bans", ban_words),
-            KeyCommand::Overrides(whom) => whom.list("overrides", override_words),
+            KeyCommand::Bans(node) => node.list("bans", format_ban),
+            KeyCommand::Overrides(node) => node.list("overrides", format_override),
         };
-        match told {
+        match result {
             Ok(text) => {
-                output.say(&text);
+                output.print_line(&text);
                 Exit::Success
             }
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Refused
             }
         }
     }
 }
 
-type Body = Map<String, Value>;
+type JsonFields = Map<String, Value>;
 
-fn members<const N: usize>(members: [(&str, Value); N]) -> Body {
-    members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+fn fields<const N: usize>(fields: [(&str, Value); N]) -> JsonFields {
+    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-fn wait_words(ms: u64) -> String {
+fn format_wait(ms: u64) -> String {
     display::wait(Some(Duration::from_millis(ms)))
 }
 
@@ -240,25 +240,25 @@ fn count(number: u64, thing: &str) -> String {
 }
 
 /// Builds the `for_ms` field. It rounds up, so that a very short duration does not become 0.
-fn time(for_ns: Option<u64>) -> Body {
-    for_ns.map_or_else(Map::new, |ns| members([("for_ms", ns.div_ceil(1_000_000).into())]))
+fn duration_field(for_ns: Option<u64>) -> JsonFields {
+    for_ns.map_or_else(Map::new, |ns| fields([("for_ms", ns.div_ceil(1_000_000).into())]))
 }
 
-impl Whom {
+impl NodeAccessArgs {
     fn operator(&self) -> Result<Operator, String> {
-        let target = Target::choose(self.addr.as_deref(), &environment::of_process())?;
+        let target = HttpTarget::choose(self.addr.as_deref(), &environment::of_process())?;
         Operator::new(target, self.token_file.as_deref())
     }
 
-    fn send(self, what: &str, body: Body) -> Result<String, String> {
+    fn send(self, route: &str, body: JsonFields) -> Result<String, String> {
         let answer: Value =
-            send_as(&self.operator()?, &format!("/v1/keys/{what}"), &Value::Object(body))?;
+            send_as(&self.operator()?, &format!("/v1/keys/{route}"), &Value::Object(body))?;
         if self.json {
             return Ok(answer.to_string());
         }
         let number = |name| answer.get(name).and_then(Value::as_u64).unwrap_or(0);
         let (changed, units) = (number("changed"), number("units"));
-        Ok(match what {
+        Ok(match route {
             "reset" | "grant" => {
                 format!("{}, {} given back", count(changed, "bucket"), count(units, "unit"))
             }
@@ -267,44 +267,44 @@ impl Whom {
         })
     }
 
-    fn list(self, what: &str, words: fn(&Value) -> String) -> Result<String, String> {
-        let answer: Value = fetch_as(&self.operator()?, &format!("/v1/keys/{what}"))?;
+    fn list(self, route: &str, format_row: fn(&Value) -> String) -> Result<String, String> {
+        let answer: Value = fetch_as(&self.operator()?, &format!("/v1/keys/{route}"))?;
         if self.json {
             return Ok(answer.to_string());
         }
-        let rows = answer.get(what).and_then(Value::as_array).cloned().unwrap_or_default();
+        let rows = answer.get(route).and_then(Value::as_array).cloned().unwrap_or_default();
         if rows.is_empty() {
-            return Ok(format!("no {what}"));
+            return Ok(format!("no {route}"));
         }
-        Ok(rows.iter().map(words).collect::<Vec<_>>().join("\n"))
+        Ok(rows.iter().map(format_row).collect::<Vec<_>>().join("\n"))
     }
 }
 
-impl Bucket {
-    fn body(&self) -> Result<Body, String> {
+impl BucketArgs {
+    fn body(&self) -> Result<JsonFields, String> {
         if self.attributes.len() > ATTRIBUTES_MAX {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
         }
-        let mut body = members([("key", self.key.as_str().into())]);
+        let mut body = fields([("key", self.key.as_str().into())]);
         if !self.endpoint.is_empty() {
-            body.extend(members([("endpoint", self.endpoint.as_str().into())]));
+            body.extend(fields([("endpoint", self.endpoint.as_str().into())]));
         }
         if !self.attributes.is_empty() {
             let pairs = self.attributes.iter();
             let pairs = pairs.map(|(name, value)| (name.clone(), value.as_str().into()));
-            body.extend(members([("attributes", Value::Object(pairs.collect()))]));
+            body.extend(fields([("attributes", Value::Object(pairs.collect()))]));
         }
         Ok(body)
     }
 
     /// Sends a peek or a refund, and formats the level of each matching limit.
-    fn ask(self, what: &str, more: Body) -> Result<String, String> {
+    fn send_check(self, route: &str, more: JsonFields) -> Result<String, String> {
         let mut body = self.body()?;
         body.extend(more);
-        let path = format!("/v1/keys/{what}");
-        let answer: Value = send_as(&self.whom.operator()?, &path, &Value::Object(body))?;
-        if self.whom.json {
+        let path = format!("/v1/keys/{route}");
+        let answer: Value = send_as(&self.node.operator()?, &path, &Value::Object(body))?;
+        if self.node.json {
             return Ok(answer.to_string());
         }
         let details = answer.get("details").and_then(Value::as_array).cloned().unwrap_or_default();
@@ -312,44 +312,44 @@ impl Bucket {
             let reason = answer.get("reason").and_then(Value::as_str).unwrap_or("no limit");
             return Ok(format!("no limit applies ({reason})"));
         }
-        Ok(details.iter().map(level_words).collect::<Vec<_>>().join("\n"))
+        Ok(details.iter().map(format_level).collect::<Vec<_>>().join("\n"))
     }
 }
 
-impl Limited {
-    fn send(self, what: &str, more: Body) -> Result<String, String> {
+impl ScopedBucketArgs {
+    fn send(self, route: &str, more: JsonFields) -> Result<String, String> {
         let mut body = self.bucket.body()?;
         if let Some(limit) = self.limit {
-            body.extend(members([("limit_name", limit.into())]));
+            body.extend(fields([("limit_name", limit.into())]));
         }
         body.extend(more);
-        self.bucket.whom.send(what, body)
+        self.bucket.node.send(route, body)
     }
 }
 
-impl Who {
-    fn body(self) -> Body {
+impl BanSubjectArgs {
+    fn body(self) -> JsonFields {
         match (self.key, self.ip) {
-            (Some(key), _) => members([("key", key.into())]),
-            (None, ip) => members([("ip", ip.into())]),
+            (Some(key), _) => fields([("key", key.into())]),
+            (None, ip) => fields([("ip", ip.into())]),
         }
     }
 }
 
-impl Numbers {
-    fn body(self) -> Body {
+impl QuotaArgs {
+    fn body(self) -> JsonFields {
         let mut body = Map::new();
         if let Some(rate) = self.rate {
-            body.extend(members([("rate", rate.into())]));
+            body.extend(fields([("rate", rate.into())]));
         }
         if let Some(count) = self.count {
-            body.extend(members([("limit", count.into())]));
+            body.extend(fields([("limit", count.into())]));
         }
         if self.deny {
-            body.extend(members([("deny", true.into())]));
+            body.extend(fields([("deny", true.into())]));
         }
         if self.unlimited {
-            body.extend(members([("unlimited", true.into())]));
+            body.extend(fields([("unlimited", true.into())]));
         }
         body
     }
@@ -360,7 +360,7 @@ fn text<'v>(row: &'v Value, name: &str) -> Option<&'v str> {
 }
 
 /// Formats the key or network of a row.
-fn who_words(row: &Value) -> String {
+fn format_subject(row: &Value) -> String {
     match (text(row, "key"), text(row, "key_b64"), text(row, "ip")) {
         (Some(key), ..) => key.escape_debug().to_string(),
         (None, Some(base64), _) => format!("base64 {base64}"),
@@ -368,29 +368,29 @@ fn who_words(row: &Value) -> String {
     }
 }
 
-fn ends_words(row: &Value) -> String {
+fn format_expiry(row: &Value) -> String {
     match row.get("remaining_ms").and_then(Value::as_u64) {
-        Some(ms) => format!("for {}", wait_words(ms)),
+        Some(ms) => format!("for {}", format_wait(ms)),
         None => "until it is ended".to_owned(),
     }
 }
 
-fn ban_words(row: &Value) -> String {
-    format!("{} {}", who_words(row), ends_words(row))
+fn format_ban(row: &Value) -> String {
+    format!("{} {}", format_subject(row), format_expiry(row))
 }
 
-fn override_words(row: &Value) -> String {
+fn format_override(row: &Value) -> String {
     let (limit, quota) = (text(row, "limit_name"), text(row, "quota"));
     let (limit, quota) = (limit.unwrap_or_default(), quota.unwrap_or_default());
-    format!("{} in {limit}: {quota} {}", who_words(row), ends_words(row))
+    format!("{} in {limit}: {quota} {}", format_subject(row), format_expiry(row))
 }
 
-fn level_words(detail: &Value) -> String {
+fn format_level(detail: &Value) -> String {
     let name = text(detail, "limit_name").unwrap_or_default();
     let number = |name| detail.get(name).and_then(Value::as_u64);
     match (number("remaining"), number("limit"), number("retry_after_ms")) {
         (Some(left), Some(limit), Some(retry)) if retry > 0 => {
-            format!("{name}: {left} of {limit} left, the next in {}", wait_words(retry))
+            format!("{name}: {left} of {limit} left, the next in {}", format_wait(retry))
         }
         (Some(left), Some(limit), _) => format!("{name}: {left} of {limit} left"),
         _ => format!("{name}: {}", text(detail, "reason").unwrap_or_default()),

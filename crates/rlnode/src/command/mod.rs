@@ -34,17 +34,17 @@ use server::environment;
 use crate::exit::Exit;
 
 /// The output streams of a command.
-pub(crate) struct Output<'w> {
+pub(crate) struct Console<'w> {
     /// Standard output, for results.
     pub out: &'w mut dyn Write,
     /// Standard error, for errors and warnings.
     pub err: &'w mut dyn Write,
 }
 
-impl Output<'_> {
+impl Console<'_> {
     /// Writes a line to standard output. Ignores errors: a closed pipe means that the reader wants
     /// no more.
-    pub(crate) fn say(&mut self, line: &dyn Display) {
+    pub(crate) fn print_line(&mut self, line: &dyn Display) {
         let _ = writeln!(self.out, "{line}");
     }
 
@@ -54,21 +54,21 @@ impl Output<'_> {
     }
 
     /// Prints the text or the error of `result`, and returns the matching exit code.
-    fn tell(&mut self, told: Result<String, String>) -> Exit {
-        match told {
+    fn print_result(&mut self, result: Result<String, String>) -> Exit {
+        match result {
             Ok(text) => {
-                self.say(&text.trim_end());
+                self.print_line(&text.trim_end());
                 Exit::Success
             }
             Err(error) => {
-                self.complain(&error);
+                self.print_error(&error);
                 Exit::Error
             }
         }
     }
 
     /// Writes a line to standard error, prefixed with the program's name.
-    pub(crate) fn complain(&mut self, error: &dyn Display) {
+    pub(crate) fn print_error(&mut self, error: &dyn Display) {
         let _ = writeln!(self.err, "rlnode: {error}");
     }
 }

@@ -6,13 +6,13 @@ use clap::{Args, Subcommand};
 use server::config::is_node_name;
 use server::environment;
 
-use super::Output;
-use super::exchange::{Operator, Target, send_as};
+use super::Console;
+use super::exchange::{HttpTarget, Operator, send_as};
 use crate::exit::Exit;
 
 /// Manage the members of a running cluster
 #[derive(Debug, Args)]
-pub(crate) struct Node {
+pub(crate) struct NodeArgs {
     #[command(subcommand)]
     command: NodeCommand,
 }
@@ -36,17 +36,17 @@ struct Forget {
     token_file: Option<PathBuf>,
 }
 
-impl Node {
+impl NodeArgs {
     /// Sends the command to the node and prints the result.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let NodeCommand::Forget(forget) = self.command;
         match forget.run() {
             Ok(line) => {
-                output.say(&line);
+                output.print_line(&line);
                 Exit::Success
             }
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Refused
             }
         }
@@ -60,7 +60,7 @@ impl Forget {
         if !is_node_name(&name) {
             return Err(format!("`{}` is not a valid node name", name.escape_debug()));
         }
-        let target = Target::choose(addr.as_deref(), &environment::of_process())?;
+        let target = HttpTarget::choose(addr.as_deref(), &environment::of_process())?;
         let operator = Operator::new(target, token_file.as_deref())?;
         let path = format!("/v1/nodes/{name}/forget");
         let answer: serde_json::Value = send_as(&operator, &path, &serde_json::Value::Null)?;

@@ -6,13 +6,13 @@ use clap::Args;
 use serde_json::Value;
 use server::environment;
 
-use super::Output;
-use super::exchange::{Operator, Target, send_as};
+use super::Console;
+use super::exchange::{HttpTarget, Operator, send_as};
 use crate::exit::Exit;
 
 /// Reload the configuration of a running node; an invalid file changes nothing
 #[derive(Debug, Args)]
-pub(crate) struct Reload {
+pub(crate) struct ReloadArgs {
     /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
     /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
@@ -22,23 +22,23 @@ pub(crate) struct Reload {
     token_file: Option<PathBuf>,
 }
 
-impl Reload {
+impl ReloadArgs {
     /// Requests the reload and prints the changes.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        match self.tell() {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        match self.send() {
             Ok(line) => {
-                output.say(&line);
+                output.print_line(&line);
                 Exit::Success
             }
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Refused
             }
         }
     }
 
-    fn tell(self) -> Result<String, String> {
-        let target = Target::choose(self.addr.as_deref(), &environment::of_process())?;
+    fn send(self) -> Result<String, String> {
+        let target = HttpTarget::choose(self.addr.as_deref(), &environment::of_process())?;
         let operator = Operator::new(target, self.token_file.as_deref())?;
         let answer: Value = send_as(&operator, "/v1/reload", &Value::Null)?;
         let number = |name: &str| answer.get(name).and_then(Value::as_u64).unwrap_or(0);
@@ -54,12 +54,12 @@ impl Reload {
             let names = names.into_iter().flatten().filter_map(Value::as_str);
             names.collect::<Vec<_>>().join(", ")
         };
-        let (changed, waiting) = (names("also_changed"), names("needs_restart"));
+        let (changed, needs_restart) = (names("also_changed"), names("needs_restart"));
         if !changed.is_empty() {
             line.push_str(&format!("; also changed: {changed}"));
         }
-        if !waiting.is_empty() {
-            line.push_str(&format!("; needs a restart: {waiting}"));
+        if !needs_restart.is_empty() {
+            line.push_str(&format!("; needs a restart: {needs_restart}"));
         }
         Ok(line)
     }

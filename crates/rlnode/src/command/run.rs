@@ -6,15 +6,15 @@ use clap::{Args, ValueEnum};
 use server::Source;
 use server::config;
 use server::environment;
-use server::log::{self, Log, LogFormat};
+use server::log::{self, LogFormat, Logger};
 use server::reload::watch::Watcher;
 
-use super::{Output, host};
+use super::{Console, host};
 use crate::exit::Exit;
 
 /// Run the node.
 #[derive(Debug, Args)]
-pub(crate) struct Run {
+pub(crate) struct RunArgs {
     /// Configuration file
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -48,33 +48,33 @@ impl From<LogFormatArg> for LogFormat {
     }
 }
 
-impl Run {
+impl RunArgs {
     /// Runs the node until a signal stops it.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let log = match Log::open(self.log_format.into()) {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let log = match Logger::open(self.log_format.into()) {
             Ok(log) => log,
             Err(error) => {
-                output.complain(&format_args!("the log cannot start: {error}"));
+                output.print_error(&format_args!("the log cannot start: {error}"));
                 return Exit::Refused;
             }
         };
         // A startup error goes through the log too. It then follows the earlier log lines, and a
         // stalled reader cannot block the exit.
         let mut reason = Vec::new();
-        let exit = self.serve(&log, &mut Output { out: output.out, err: &mut reason });
+        let exit = self.serve(&log, &mut Console { out: output.out, err: &mut reason });
         if !reason.is_empty() {
             log.write(reason);
         }
         exit
     }
 
-    fn serve(self, log: &Log, output: &mut Output<'_>) -> Exit {
+    fn serve(self, log: &Logger, output: &mut Console<'_>) -> Exit {
         let filter = self
             .log
             .or_else(|| environment::text(environment::LOG))
             .unwrap_or_else(|| log::DEFAULT_FILTER.to_owned());
         if let Err(error) = log.log_events(&filter) {
-            output.complain(&format_args!(
+            output.print_error(&format_args!(
                 "the log filter `{filter}` cannot be read: {error}; give a level, or levels by \
                  module such as `info,rlnode=debug`"
             ));
@@ -89,7 +89,7 @@ impl Run {
         let (config, host) = match loaded {
             Ok(loaded) => loaded,
             Err(errors) => {
-                output.complain(&errors);
+                output.print_error(&errors);
                 return Exit::Refused;
             }
         };
@@ -98,7 +98,7 @@ impl Run {
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,
             Err(error) => {
-                output.complain(&format_args!("the runtime cannot start: {error}"));
+                output.print_error(&format_args!("the runtime cannot start: {error}"));
                 return Exit::Refused;
             }
         };
@@ -109,7 +109,7 @@ impl Run {
         match ended {
             Ok(()) => Exit::Success,
             Err(error) => {
-                output.complain(&error);
+                output.print_error(&error);
                 Exit::Refused
             }
         }

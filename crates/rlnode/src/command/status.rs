@@ -10,14 +10,14 @@ use server::listener::http::status::{
     FileStatus, LimitStatus, ListenerStatus, Status as NodeStatus,
 };
 
-use super::Output;
-use super::cluster_words::cluster_in_words;
+use super::Console;
+use super::cluster_words::format_cluster;
 use super::exchange::fetch_json;
 use crate::exit::Exit;
 
 /// Show the state and counters of a running node; exit 2 if it does not answer
 #[derive(Debug, Args)]
-pub(crate) struct Status {
+pub(crate) struct StatusArgs {
     /// Address of the node: HOST:PORT of its HTTP listener, or the path of its socket [default:
     /// $RLNODE_ADDR, else the default sockets]
     #[arg(long, value_name = "ADDRESS")]
@@ -27,17 +27,17 @@ pub(crate) struct Status {
     json: bool,
 }
 
-impl Status {
+impl StatusArgs {
     /// Fetches and prints the status.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let shown = fetch(self.addr.as_deref()).and_then(|status| {
             if self.json {
                 serde_json::to_string_pretty(&status).map_err(|error| error.to_string())
             } else {
-                Ok(in_words(&status))
+                Ok(format_status(&status))
             }
         });
-        output.tell(shown)
+        output.print_result(shown)
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn fetch(address: Option<&str>) -> Result<NodeStatus, String> {
     fetch_json(address, "/v1/status")
 }
 
-fn in_words(status: &NodeStatus) -> String {
+fn format_status(status: &NodeStatus) -> String {
     let store = &status.store;
     let mut text = format!(
         "node {} (rlnode {}): {}, {}, up {}\n",
@@ -60,9 +60,9 @@ fn in_words(status: &NodeStatus) -> String {
         display::wait(Some(Duration::from_millis(status.uptime_ms)))
     );
     if let Some(cluster) = &status.cluster {
-        text.push_str(&cluster_in_words(cluster, clock::unix_s()));
+        text.push_str(&format_cluster(cluster, clock::unix_s()));
     }
-    text.push_str(&file_in_words(&status.file));
+    text.push_str(&format_reload_warnings(&status.file));
     let _ = writeln!(
         text,
         "entries {} of {}, tables {}; {} evicted, {} expired, {} from overflow",
@@ -89,16 +89,16 @@ fn in_words(status: &NodeStatus) -> String {
         );
     }
     for limit in &status.limits {
-        let _ = writeln!(text, "limit {}", limit_in_words(limit));
+        let _ = writeln!(text, "limit {}", format_limit(limit));
     }
     for listener in status.listeners.iter().filter(|listener| !listener.addresses.is_empty()) {
-        let _ = writeln!(text, "listener {}", listener_in_words(listener));
+        let _ = writeln!(text, "listener {}", format_listener(listener));
     }
     text
 }
 
 /// Formats warnings about a failed reload and about settings that need a restart, if any.
-fn file_in_words(file: &FileStatus) -> String {
+fn format_reload_warnings(file: &FileStatus) -> String {
     let mut text = String::new();
     if let Some(error) = &file.error {
         let since_ms = file.failing_since_ms.unwrap_or(0);
@@ -117,7 +117,7 @@ fn file_in_words(file: &FileStatus) -> String {
 }
 
 /// Formats `per-key: 12 allowed, 3 denied, 12 units spent`, plus any other non-zero counters.
-pub(super) fn limit_in_words(limit: &LimitStatus) -> String {
+pub(super) fn format_limit(limit: &LimitStatus) -> String {
     let mut text = format!("{}: {} allowed, {} denied", limit.name, limit.allowed, limit.denied);
     let others = [
         (limit.share_denied, "of them with units left"),
@@ -133,7 +133,7 @@ pub(super) fn limit_in_words(limit: &LimitStatus) -> String {
     text
 }
 
-fn listener_in_words(listener: &ListenerStatus) -> String {
+fn format_listener(listener: &ListenerStatus) -> String {
     let checks: u64 = listener.checks.values().sum();
     let mut text = format!(
         "{} at {}: {} frames, {checks} checks, {} connections",
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_tells_only_what_happened() {
+    fn a_limit_omits_zero_counters() {
         let limit = LimitStatus {
             name: "per-key".to_owned(),
             allowed: 12,
@@ -166,7 +166,7 @@ mod tests {
             share_denied: 1,
         };
         assert_eq!(
-            limit_in_words(&limit),
+            format_limit(&limit),
             "per-key: 12 allowed, 3 denied, 1 of them with units left, 2 peeks, 12 units spent"
         );
     }

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Output, load_config};
+use super::{Console, load_config};
 use crate::exit::Exit;
 
 /// Check a configuration file; exit 0 if it is valid, else 1
 #[derive(Debug, Args)]
-pub(crate) struct Validate {
+pub(crate) struct ValidateArgs {
     /// Configuration file
     file: PathBuf,
     /// Name of the node that would read it [default: $RLNODE_NODE, else the host name]
@@ -17,29 +17,29 @@ pub(crate) struct Validate {
     node: Option<String>,
 }
 
-impl Validate {
+impl ValidateArgs {
     /// Loads the file and prints its errors, or its warnings and a summary.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         match load_config(&self.file, self.node) {
             Ok(config) => {
                 for warning in &config.warnings {
-                    output.complain(&format_args!("warning: {warning}"));
+                    output.print_error(&format_args!("warning: {warning}"));
                 }
                 let cluster = config
                     .cluster
                     .as_ref()
                     .map_or_else(String::new, |cluster| format!(" of cluster `{}`", cluster.name));
-                output.say(&format_args!(
+                output.print_line(&format_args!(
                     "{}: valid for node `{}`{cluster}, {} limits and overrides{}",
                     self.file.display(),
                     config.node,
                     config.plan.rules().iter().filter(|rule| !rule.is_carried()).count(),
-                    lists_in_words(&config.lists)
+                    format_lists(&config.lists)
                 ));
                 Exit::Success
             }
             Err(errors) => {
-                output.complain(&errors);
+                output.print_error(&errors);
                 Exit::Refused
             }
         }
@@ -47,7 +47,7 @@ impl Validate {
 }
 
 /// Formats the sizes of the allow and ban lists, unless both are empty.
-fn lists_in_words(lists: &limiter::Lists) -> String {
+fn format_lists(lists: &limiter::Lists) -> String {
     match (lists.allow.len(), lists.ban.len()) {
         (0, 0) => String::new(),
         (allow, ban) => format!(", {allow} always allowed and {ban} banned"),

@@ -5,15 +5,15 @@ use limiter::ATTRIBUTES_MAX;
 use server::clock;
 use server::listener::http::why::Why as NodeWhy;
 
-use super::Output;
+use super::Console;
 use super::check::parse_attribute;
 use super::exchange::fetch_json;
-use super::why_words::in_words;
+use super::why_words::format_why;
 use crate::exit::Exit;
 
 /// Show why the node would allow or deny a request; changes nothing
 #[derive(Debug, Args)]
-pub(crate) struct Why {
+pub(crate) struct WhyArgs {
     /// Endpoint of the request, such as `POST /login`
     endpoint: String,
     /// Key that identifies the caller
@@ -30,20 +30,20 @@ pub(crate) struct Why {
     json: bool,
 }
 
-impl Why {
+impl WhyArgs {
     /// Fetches and prints the explanation.
-    pub(crate) fn run(self, output: &mut Output<'_>) -> Exit {
-        let told = self.ask().and_then(|why| {
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let result = self.fetch().and_then(|why| {
             if self.json {
                 serde_json::to_string_pretty(&why).map_err(|error| error.to_string())
             } else {
-                Ok(in_words(&why, clock::unix_ms()))
+                Ok(format_why(&why, clock::unix_ms()))
             }
         });
-        output.tell(told)
+        output.print_result(result)
     }
 
-    fn ask(&self) -> Result<NodeWhy, String> {
+    fn fetch(&self) -> Result<NodeWhy, String> {
         if self.attributes.len() > ATTRIBUTES_MAX {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));
@@ -84,8 +84,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_survives_the_query() {
-        let why = Why {
+    fn arguments_are_percent_encoded() {
+        let why = WhyArgs {
             endpoint: "GET /a?b&c=d".into(),
             key: "ä+%".into(),
             attributes: vec![("plan".into(), "p=q".into())],

@@ -8,22 +8,22 @@ use server::listener::http::why::{
     AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, Why,
 };
 
-use super::cluster_words::peer_in_words;
+use super::cluster_words::format_peer;
 
 /// Formats the next decision, each limit with its bucket, the peers and the node. `unix_ms` is the
 /// current time on this host.
-pub(super) fn in_words(why: &Why, unix_ms: u64) -> String {
+pub(super) fn format_why(why: &Why, unix_ms: u64) -> String {
     let stale = match why.freshness.as_str() {
         "stale" => format!(" for {}", wait(u64::from(why.stale_ms))),
         _ => String::new(),
     };
     let mut text = format!("node {}: {}, {}{stale}\n", why.node, why.readiness, why.freshness);
     let _ = match &why.next {
-        Some(next) => writeln!(text, "next check: {}", next_in_words(next)),
+        Some(next) => writeln!(text, "next check: {}", format_next_check(next)),
         None => writeln!(text, "next check: no answer, the node is starting"),
     };
     for limit in &why.limits {
-        text.push_str(&limit_in_words(limit, why.cluster.is_some()));
+        text.push_str(&format_limit(limit, why.cluster.is_some()));
     }
     if why.other_limits > 0 {
         let _ = writeln!(
@@ -33,12 +33,12 @@ pub(super) fn in_words(why: &Why, unix_ms: u64) -> String {
         );
     }
     if let Some(cluster) = &why.cluster {
-        text.push_str(&cluster_in_words(cluster));
+        text.push_str(&format_cluster(cluster));
     }
     let _ = writeln!(text, "configuration: read {} ago", wait(why.configuration_age_ms));
     if let Some(now_ms) = why.now_ms {
         let _ =
-            writeln!(text, "clock: {}; only windows follow it", clock_in_words(now_ms, unix_ms));
+            writeln!(text, "clock: {}; only windows follow it", format_clock_skew(now_ms, unix_ms));
     }
     text
 }
@@ -47,7 +47,7 @@ fn wait(ms: u64) -> String {
     display::wait(Some(Duration::from_millis(ms)))
 }
 
-fn next_in_words(next: &NextWhy) -> String {
+fn format_next_check(next: &NextWhy) -> String {
     let by = match next.limit_name.as_str() {
         "" if next.reason == "banned" => " before any limit".to_owned(),
         "" => ": no limit matches".to_owned(),
@@ -81,33 +81,33 @@ fn next_in_words(next: &NextWhy) -> String {
     format!("denied{by} ({}): {because}; {after}{deferral}", next.reason)
 }
 
-fn limit_in_words(limit: &LimitOfWhy, in_cluster: bool) -> String {
+fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
     let mut text = String::new();
     let _ = match &limit.applied {
-        Some(applied) => writeln!(text, "limit {}: {}", limit.name, verdict_in_words(applied)),
+        Some(applied) => writeln!(text, "limit {}: {}", limit.name, format_verdict(applied)),
         None => writeln!(text, "limit {}: does not apply", limit.name),
     };
     for (index, rule) in limit.rules.iter().enumerate() {
-        let what = if index == 0 { "looked at" } else { "" };
-        say(&mut text, what, &rule_in_words(rule));
+        let label = if index == 0 { "looked at" } else { "" };
+        write_row(&mut text, label, &format_rule(rule));
     }
     if limit.left_out > 0 {
-        say(&mut text, "", &format!("{} more overrides do not match", limit.left_out));
+        write_row(&mut text, "", &format!("{} more overrides do not match", limit.left_out));
     }
     if let Some(applied) = &limit.applied {
-        say(&mut text, "counts", &counted_in_words(applied));
+        write_row(&mut text, "counts", &format_counted(applied));
         if let Some(bucket) = &applied.bucket {
-            bucket_in_words(&mut text, applied, bucket, in_cluster);
+            write_bucket(&mut text, applied, bucket, in_cluster);
         }
     }
     text
 }
 
-fn say(text: &mut String, what: &str, words: &dyn Display) {
-    let _ = writeln!(text, "  {what:<10} {words}");
+fn write_row(text: &mut String, label: &str, words: &dyn Display) {
+    let _ = writeln!(text, "  {label:<10} {words}");
 }
 
-fn verdict_in_words(applied: &AppliedWhy) -> String {
+fn format_verdict(applied: &AppliedWhy) -> String {
     let shadow = if applied.shadow { " (shadow: not enforced)" } else { "" };
     let says = match (applied.allowed, applied.reason.as_deref()) {
         (Some(true), _) => "lets it pass".to_owned(),
@@ -118,7 +118,7 @@ fn verdict_in_words(applied: &AppliedWhy) -> String {
     format!("{says}{shadow}")
 }
 
-fn rule_in_words(rule: &RuleWhy) -> String {
+fn format_rule(rule: &RuleWhy) -> String {
     match rule.fit.as_str() {
         "decides" => format!("`{}` decides", rule.name),
         "less_specific" => format!("`{}` matches too, and is less specific", rule.name),
@@ -126,7 +126,7 @@ fn rule_in_words(rule: &RuleWhy) -> String {
     }
 }
 
-fn counted_in_words(applied: &AppliedWhy) -> String {
+fn format_counted(applied: &AppliedWhy) -> String {
     let AppliedWhy { key, unit, cost, .. } = applied;
     let template = match key.as_str() {
         "*" => "one bucket for all".to_owned(),
@@ -148,7 +148,7 @@ fn counted_in_words(applied: &AppliedWhy) -> String {
     }
 }
 
-fn bucket_in_words(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_cluster: bool) {
+fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_cluster: bool) {
     let limit = applied.limit.unwrap_or(0);
     let full = match applied.reset_after_ms {
         Some(0) => "full".to_owned(),
@@ -156,7 +156,7 @@ fn bucket_in_words(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, 
         None => "never full".to_owned(),
     };
     let level = &format!("{} of {limit}, {full}", bucket.level);
-    say(text, "level", level);
+    write_row(text, "level", level);
     if !in_cluster {
         return;
     }
@@ -166,7 +166,7 @@ fn bucket_in_words(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, 
              members",
             bucket.part, bucket.remaining, bucket.charge
         );
-        say(text, "quota", part);
+        write_row(text, "quota", part);
     }
     let share = &format!(
         "may have {} in flight, has {}: {} not sent yet, {} in {} unacknowledged \
@@ -178,16 +178,16 @@ fn bucket_in_words(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, 
         bucket.open_batches,
         bucket.reserved
     );
-    say(text, "share", share);
+    write_row(text, "share", share);
     let demand = &format!(
         "{} at this node, {} at its peers, in the last second or so",
         bucket.demand, bucket.demand_of_peers
     );
-    say(text, "demand", demand);
-    say(text, "deferred", &format!("{} checks wait for it", bucket.held));
+    write_row(text, "demand", demand);
+    write_row(text, "deferred", &format!("{} checks wait for it", bucket.held));
 }
 
-fn cluster_in_words(cluster: &ClusterWhy) -> String {
+fn format_cluster(cluster: &ClusterWhy) -> String {
     let isolated = if cluster.isolated { ", isolated" } else { "" };
     let ClusterWhy { name, members, reached, .. } = cluster;
     let mut text = format!("cluster {name}: reaches {reached} of {members} members{isolated}\n");
@@ -195,7 +195,7 @@ fn cluster_in_words(cluster: &ClusterWhy) -> String {
         let _ = writeln!(
             text,
             "member {}, {} batches not acknowledged",
-            peer_in_words(peer),
+            format_peer(peer),
             peer.unacknowledged
         );
     }
@@ -203,12 +203,12 @@ fn cluster_in_words(cluster: &ClusterWhy) -> String {
 }
 
 /// Compares the node's wall clock with this host's.
-fn clock_in_words(node_ms: u64, here_ms: u64) -> String {
+fn format_clock_skew(node_ms: u64, here_ms: u64) -> String {
     /// Tolerance for the latency of the request.
-    const CLOSE_MS: u64 = 100;
+    const TOLERANCE_MS: u64 = 100;
     let apart = node_ms.abs_diff(here_ms);
     match node_ms.cmp(&here_ms) {
-        _ if apart <= CLOSE_MS => "the node's wall clock matches this host's".to_owned(),
+        _ if apart <= TOLERANCE_MS => "the node's wall clock matches this host's".to_owned(),
         std::cmp::Ordering::Less => format!("the node's wall clock is {} behind", wait(apart)),
         _ => format!("the node's wall clock is {} ahead", wait(apart)),
     }
@@ -304,11 +304,11 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_decides_is_told() {
+    fn shows_every_input_of_the_decision() {
         let want = "\
 node b: ready, synced
-next check: denied by `per-key/pro` (share): units are left, but not within this node's share; would \
-pass in 80 ms; it is deferred, and passes if the peers acknowledge in time
+next check: denied by `per-key/pro` (share): units are left, but not within this node's share; \
+would pass in 80 ms; it is deferred, and passes if the peers acknowledge in time
 limit per-key: denies it (share)
   looked at  `per-key/search` does not match: the endpoint is not `POST /search`
              `per-key/pro` decides
@@ -326,24 +326,24 @@ member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not a
 configuration: read 90 s ago
 clock: the node's wall clock matches this host's; only windows follow it
 ";
-        assert_eq!(in_words(&why(vec![limit(bucket())]), NOW_MS + 7), want);
+        assert_eq!(format_why(&why(vec![limit(bucket())]), NOW_MS + 7), want);
     }
 
     #[test]
-    fn the_part_is_told_while_members_are_missing() {
+    fn shows_the_partition_quota_while_members_are_missing() {
         let split = BucketWhy { part: 67, remaining: 5, charge: 3, ..bucket() };
-        let words = limit_in_words(&limit(split.clone()), true);
+        let words = format_limit(&limit(split.clone()), true);
         let line = "  quota      67 of 100 for the reachable members, 5 left; 3 not replicated to \
                     missing members\n";
         assert!(words.contains(line), "{words}");
-        let alone = limit_in_words(&limit(split), false);
-        for what in ["quota", "share  ", "demand", "deferred"] {
-            assert!(!alone.contains(&format!("\n  {what}")), "{alone}");
+        let alone = format_limit(&limit(split), false);
+        for label in ["quota", "share  ", "demand", "deferred"] {
+            assert!(!alone.contains(&format!("\n  {label}")), "{alone}");
         }
     }
 
     #[test]
-    fn every_reason_has_words() {
+    fn every_reason_has_an_explanation() {
         let next = |reason: &str| NextWhy {
             allowed: reason == "ok",
             limit_name: "l".into(),
@@ -353,7 +353,7 @@ clock: the node's wall clock matches this host's; only windows follow it
             may_wait: false,
         };
         for reason in limiter::Reason::ALL.map(limiter::Reason::as_str) {
-            let words = next_in_words(&next(reason));
+            let words = format_next_check(&next(reason));
             match reason {
                 "ok" => assert_eq!(words, "allowed by `l`"),
                 "banned" => assert!(words.starts_with("denied by `l` (banned)"), "{words}"),
@@ -361,7 +361,7 @@ clock: the node's wall clock matches this host's; only windows follow it
             }
         }
         let none = NextWhy { limit_name: String::new(), ..next("unmatched") };
-        let words = next_in_words(&none);
+        let words = format_next_check(&none);
         assert!(words.starts_with("denied: no limit matches (unmatched): the file"), "{words}");
     }
 
@@ -375,11 +375,11 @@ clock: the node's wall clock matches this host's; only windows follow it
             delay_ms: Some(1_980),
             may_wait: false,
         };
-        let words = next_in_words(&next);
+        let words = format_next_check(&next);
         assert_eq!(words, "allowed by `partner`, to act in 1.98 s");
         let mut limit = limit(bucket());
         limit.applied.as_mut().expect("it applies").algorithm = Some("leaky-bucket".into());
-        let words = limit_in_words(&limit, false);
+        let words = format_limit(&limit, false);
         let line = "  counts     1 of `requests` (leaky-bucket), one bucket for each `{key}`;";
         assert!(words.contains(line), "{words}");
     }
@@ -387,9 +387,9 @@ clock: the node's wall clock matches this host's; only windows follow it
     #[test]
     fn a_starting_node_and_a_clock_that_is_off_say_so() {
         let starting = Why { next: None, cluster: None, ..why(Vec::new()) };
-        let words = in_words(&starting, NOW_MS + 5_000);
+        let words = format_why(&starting, NOW_MS + 5_000);
         assert!(words.contains("next check: no answer, the node is starting\n"), "{words}");
         assert!(words.contains("clock: the node's wall clock is 5 s behind;"), "{words}");
-        assert!(in_words(&starting, NOW_MS - 5_000).contains("5 s ahead;"));
+        assert!(format_why(&starting, NOW_MS - 5_000).contains("5 s ahead;"));
     }
 }

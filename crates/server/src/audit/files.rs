@@ -19,7 +19,7 @@ const FOLDER_MODE: u32 = 0o700;
 
 /// The incarnation that writes the files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct AuditFileOwner {
     /// The node's name.
     pub node: String,
     /// Unix time of the start in seconds, so that names sort by age.
@@ -30,7 +30,7 @@ pub struct Owner {
 
 /// A file that counts towards the size bound.
 #[derive(Debug)]
-struct Kept {
+struct RetainedFile {
     path: PathBuf,
     bytes: u64,
     removed: Removed,
@@ -38,29 +38,29 @@ struct Kept {
 
 /// The audit files of a node.
 #[derive(Debug)]
-pub struct Files {
+pub struct AuditFileSet {
     dir: PathBuf,
-    owner: Owner,
+    owner: AuditFileOwner,
     max_bytes: u64,
     /// The closed files, oldest first.
-    kept: VecDeque<Kept>,
+    kept: VecDeque<RetainedFile>,
     last: u64,
-    open: Option<Open>,
+    open: Option<OpenAuditFile>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenAuditFile {
     file: File,
-    kept: Kept,
+    kept: RetainedFile,
     has_blocks: bool,
 }
 
-impl Files {
+impl AuditFileSet {
     /// Creates `dir` if necessary, and adopts the files that earlier incarnations left there.
     ///
     /// # Errors
     /// The folder cannot be created or listed.
-    pub fn new(dir: &Path, owner: Owner, max_bytes: u64) -> io::Result<Self> {
+    pub fn new(dir: &Path, owner: AuditFileOwner, max_bytes: u64) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(dir)?;
         let mut names = Vec::new();
         for entry in fs::read_dir(dir)? {
@@ -70,7 +70,7 @@ impl Files {
                 && node == owner.node
             {
                 let bytes = entry.metadata().map_or(0, |metadata| metadata.len());
-                names.push((name.to_owned(), Kept { path: entry.path(), bytes, removed }));
+                names.push((name.to_owned(), RetainedFile { path: entry.path(), bytes, removed }));
             }
         }
         names.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -114,8 +114,8 @@ impl Files {
         self.last = file;
         let removed_later = Removed { life: self.owner.life, file };
         let written = opened.write_all(&MAGIC);
-        let kept = Kept { path, bytes: MAGIC.len() as u64, removed: removed_later };
-        self.open = Some(Open { file: opened, kept, has_blocks: false });
+        let kept = RetainedFile { path, bytes: MAGIC.len() as u64, removed: removed_later };
+        self.open = Some(OpenAuditFile { file: opened, kept, has_blocks: false });
         written.inspect_err(|_| self.close())?;
         Ok((file, removed))
     }
@@ -141,7 +141,7 @@ impl Files {
     /// Closes the current file, and removes it if it has no blocks. A full disk would otherwise
     /// collect one empty file per second.
     fn close(&mut self) {
-        if let Some(Open { file, mut kept, has_blocks }) = self.open.take() {
+        if let Some(OpenAuditFile { file, mut kept, has_blocks }) = self.open.take() {
             kept.bytes = file.metadata().map_or(kept.bytes, |metadata| metadata.len());
             if has_blocks || fs::remove_file(&kept.path).is_err() {
                 self.kept.push_back(kept);
@@ -156,8 +156,8 @@ impl Files {
 }
 
 /// Returns `NODE.STARTED-INCARNATION-NUMBER.rlaudit`, so that a node's files sort by age.
-fn file_name(owner: &Owner, file: u64) -> String {
-    let Owner { node, started_s, life } = owner;
+fn file_name(owner: &AuditFileOwner, file: u64) -> String {
+    let AuditFileOwner { node, started_s, life } = owner;
     format!("{node}.{started_s:010}-{life:016x}-{file:08}.{EXTENSION}")
 }
 
@@ -177,8 +177,8 @@ mod tests {
 
     use super::*;
 
-    fn owner(node: &str, started_s: u64) -> Owner {
-        Owner { node: node.to_owned(), started_s, life: 7 + started_s }
+    fn owner(node: &str, started_s: u64) -> AuditFileOwner {
+        AuditFileOwner { node: node.to_owned(), started_s, life: 7 + started_s }
     }
 
     #[test]
@@ -195,10 +195,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_user_may_read_what_is_made() {
+    fn new_files_and_folders_are_private() {
         let place = tempfile::tempdir().unwrap();
         let dir = place.path().join("new/audit");
-        let mut files = Files::new(&dir, owner("a", 1), 1 << 20).unwrap();
+        let mut files = AuditFileSet::new(&dir, owner("a", 1), 1 << 20).unwrap();
         files.open_next().unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!(mode(&dir), 0o700);
@@ -206,11 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_of_the_node_go_when_the_bound_is_met_and_nobody_elses() {
+    fn rotation_removes_only_the_oldest_files_of_this_node() {
         let place = tempfile::tempdir().unwrap();
         let dir = place.path();
         let fill = |node: &str, started_s: u64, count: usize| {
-            let mut files = Files::new(dir, owner(node, started_s), 8_000).unwrap();
+            let mut files = AuditFileSet::new(dir, owner(node, started_s), 8_000).unwrap();
             let mut removed = Vec::new();
             for _ in 0..count {
                 removed.extend(files.open_next().unwrap().1);
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_written_is_closed_and_the_next_has_another_name() {
         let place = tempfile::tempdir().unwrap();
-        let mut files = Files::new(place.path(), owner("a", 1), 1 << 20).unwrap();
+        let mut files = AuditFileSet::new(place.path(), owner("a", 1), 1 << 20).unwrap();
         assert!(files.write(b"x").is_err());
         assert_eq!(files.open_next().unwrap().0, 1);
         files.write(b"x").unwrap();

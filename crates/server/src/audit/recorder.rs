@@ -14,7 +14,7 @@ use super::record::State;
 /// recorder drops and counts any excess.
 pub const QUEUE_LEN: usize = 65_536;
 /// Capacity of the command queue. If a cluster state does not fit, a later one replaces it.
-const ORDERS_LEN: usize = 64;
+const COMMAND_QUEUE_LEN: usize = 64;
 
 /// Selects one key in `one_in` by its bucket hash, so that all nodes of a cluster record the same
 /// keys. A sparser sample is a subset of every denser one.
@@ -45,7 +45,7 @@ impl Sample {
 
 /// The counters of the audit since the node started.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct AuditCounters {
     /// Sampled spends written to files.
     pub recorded: AtomicU64,
     /// Sampled spends lost because the queue was full.
@@ -60,7 +60,7 @@ pub struct Counts {
     pub bytes: AtomicU64,
 }
 
-impl Counts {
+impl AuditCounters {
     pub(super) fn add(counter: &AtomicU64, by: u64) {
         counter.fetch_add(by, Ordering::Relaxed);
     }
@@ -71,21 +71,21 @@ impl Counts {
 pub struct Recorder {
     sample: Sample,
     spends: SyncSender<Spend>,
-    counts: Arc<Counts>,
+    counts: Arc<AuditCounters>,
 }
 
 impl Witness for Recorder {
     fn handle_spend(&self, spend: Spend) {
         // The writer polls this queue and never blocks on it, so a send never pays for a wakeup.
         if self.sample.takes(spend.hash) && self.spends.try_send(spend).is_err() {
-            Counts::add(&self.counts.dropped, 1);
+            AuditCounters::add(&self.counts.dropped, 1);
         }
     }
 }
 
 /// A command for the writer thread.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum WriterCommand {
     /// Record the node's current view of its cluster.
     State(State),
     /// The active limits changed: see [`Tail::limits`].
@@ -100,36 +100,36 @@ pub struct Tail {
     pub(super) sample: Sample,
     /// The sampled usage, in the order of its arrival.
     pub spends: Receiver<Spend>,
-    pub(super) orders: Receiver<Order>,
+    pub(super) commands: Receiver<WriterCommand>,
     /// The active limits, if the writer does not have them yet.
     pub(super) limits: Arc<Mutex<Option<Arc<Plan>>>>,
-    pub(super) counts: Arc<Counts>,
+    pub(super) counts: Arc<AuditCounters>,
 }
 
 /// The node's handle to its audit.
 #[derive(Debug)]
 pub struct Audit {
     recorder: Arc<Recorder>,
-    orders: SyncSender<Order>,
+    commands: SyncSender<WriterCommand>,
     limits: Arc<Mutex<Option<Arc<Plan>>>>,
-    counts: Arc<Counts>,
+    counts: Arc<AuditCounters>,
 }
 
 impl Audit {
     /// Creates an audit of `sample`, and the receiving ends for its writer.
     pub fn new(sample: Sample) -> (Self, Tail) {
         let (spends, spends_end) = sync_channel(QUEUE_LEN);
-        let (orders, orders_end) = sync_channel(ORDERS_LEN);
-        let (counts, limits) = (Arc::<Counts>::default(), Arc::default());
+        let (commands, commands_end) = sync_channel(COMMAND_QUEUE_LEN);
+        let (counts, limits) = (Arc::<AuditCounters>::default(), Arc::default());
         let tail = Tail {
             sample,
             spends: spends_end,
-            orders: orders_end,
+            commands: commands_end,
             limits: Arc::clone(&limits),
             counts: Arc::clone(&counts),
         };
         let recorder = Arc::new(Recorder { sample, spends, counts: Arc::clone(&counts) });
-        (Self { recorder, orders, limits, counts }, tail)
+        (Self { recorder, commands, limits, counts }, tail)
     }
 
     /// Returns the observer that the limiter notifies of each spend.
@@ -138,7 +138,7 @@ impl Audit {
     }
 
     /// The counters since the node started.
-    pub fn counts(&self) -> &Counts {
+    pub fn counts(&self) -> &AuditCounters {
         &self.counts
     }
 
@@ -150,7 +150,7 @@ impl Audit {
     /// Sends the node's current view of its cluster to the writer.
     pub fn handle_state(&self, state: State) {
         // If the queue is full of states, one more adds nothing.
-        let _ = self.orders.try_send(Order::State(state));
+        let _ = self.commands.try_send(WriterCommand::State(state));
     }
 
     /// Sends new limits to the writer. They are already active, so the writer may attribute the
@@ -158,14 +158,14 @@ impl Audit {
     pub fn handle_limits(&self, plan: Arc<Plan>) {
         *self.limits.lock() = Some(plan);
         // If the queue is full, the writer finds the limits when it receives its next command.
-        let _ = self.orders.try_send(Order::Limits);
+        let _ = self.commands.try_send(WriterCommand::Limits);
     }
 
     /// Waits until the writer has written everything. Returns at once if the writer has exited or
     /// its command queue is full.
     pub async fn finish(&self) {
         let (done, finished) = oneshot::channel();
-        if self.orders.try_send(Order::Finish(done)).is_ok() {
+        if self.commands.try_send(WriterCommand::Finish(done)).is_ok() {
             // An error means that the writer has exited, so there is nothing to wait for.
             let _ = finished.await;
         }
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_takes_its_part_and_is_within_every_larger_one() {
+    fn a_sample_has_the_expected_size_and_is_a_subset_of_denser_ones() {
         let hashes = || (0..1 << 20).map(|i: u64| i.wrapping_mul(0x2545_f491_4f6c_dd1d));
         assert!(hashes().all(|hash| Sample::one_in(1).takes(hash)));
         for one_in in [2, 64, 1_000] {
@@ -213,23 +213,23 @@ mod tests {
     fn a_change_of_limits_does_not_wait_for_a_stalled_writer() {
         let plan = || Arc::new(Plan::compile(Vec::new(), Unmatched::Allow).expect("a plan"));
         let (audit, tail) = Audit::new(Sample::one_in(1));
-        let (told, is_told) = sync_channel(0);
+        let (done, is_done) = sync_channel(0);
         let last = plan();
         std::thread::spawn({
             let last = Arc::clone(&last);
             move || {
-                (0..2 * ORDERS_LEN).for_each(|_| audit.handle_limits(plan()));
+                (0..2 * COMMAND_QUEUE_LEN).for_each(|_| audit.handle_limits(plan()));
                 audit.handle_limits(last);
-                told.send(()).expect("the test waits");
+                done.send(()).expect("the test waits");
             }
         });
-        is_told.recv_timeout(Duration::from_secs(30)).expect("it does not wait");
+        is_done.recv_timeout(Duration::from_secs(30)).expect("it does not wait");
         let limits = tail.limits.lock().take().expect("new limits");
         assert!(Arc::ptr_eq(&limits, &last), "the writer takes the active limits");
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_a_writer_that_has_ended() {
+    async fn finish_returns_if_the_writer_has_exited() {
         let (audit, tail) = Audit::new(Sample::one_in(1));
         drop(tail);
         audit.handle_state(State::default());

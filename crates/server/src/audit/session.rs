@@ -15,7 +15,7 @@ use crate::node::Node;
 use crate::shutdown::{Phase, Shutdown};
 
 /// How often the audit samples the cluster status. The status itself lags by up to 200 ms.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts the writer thread for the node named `node`.
 ///
@@ -57,7 +57,7 @@ fn random() -> io::Result<u64> {
 /// Reports the cluster status to the audit until the node stops. Returns early if the node has no
 /// audit or no cluster.
 pub async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -13,13 +13,13 @@ use tokio::sync::oneshot;
 
 use super::AuditSettings;
 use super::block::append_block;
-use super::files::{Files, Owner};
+use super::files::{AuditFileOwner, AuditFileSet};
 use super::record::{Begin, Gap, LimitRecord, OtherRecord, Record, Removed, Span, State};
-use super::recorder::{Counts, Order, QUEUE_LEN, Tail};
+use super::recorder::{AuditCounters, QUEUE_LEN, Tail, WriterCommand};
 use crate::log::Throttle;
 
 /// How often the writer polls the spend queue.
-const WAKE_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum age of an unwritten block that has spends. It bounds the loss in a crash.
 const FLUSH_AFTER_NS: u64 = 1_000_000_000;
 /// The writer emits an empty block after this time, to show that the node was up but idle.
@@ -93,27 +93,27 @@ pub struct Writer {
     /// The definition of each counting rule, by slot.
     limits: Vec<Option<Record>>,
     /// Whether the current file contains the definition, by slot.
-    told: Vec<bool>,
+    is_defined: Vec<bool>,
     tail: Tail,
     clocks: Clocks,
-    files: Files,
-    block: Block,
+    files: AuditFileSet,
+    block: PendingBlock,
     /// The spends lost since the last written block.
     gap: Option<Gap>,
-    dropped_told: u64,
+    dropped_reported: u64,
     state: Option<State>,
     /// The time of the last state received, whether or not it was written.
-    told_ns: u64,
+    last_state_ns: u64,
     /// The number of this incarnation's last removed file, or 0.
     removed_to: u64,
     retry_at_ns: u64,
-    looked_ns: u64,
+    polled_ns: u64,
     throttle: Throttle,
 }
 
 /// Records that are not in a file yet.
 #[derive(Debug, Default)]
-struct Block {
+struct PendingBlock {
     is_begun: bool,
     from_ns: u64,
     spends: u64,
@@ -135,40 +135,40 @@ impl Writer {
         clocks: Clocks,
     ) -> io::Result<Self> {
         let started_s = (clocks.wall_ns)() / 1_000_000_000;
-        let owner = Owner { node: begin.node.clone(), started_s, life: begin.life };
-        let files = Files::new(&settings.dir, owner, settings.max_bytes)?;
+        let owner = AuditFileOwner { node: begin.node.clone(), started_s, life: begin.life };
+        let files = AuditFileSet::new(&settings.dir, owner, settings.max_bytes)?;
         let limits = limit_records(plan);
         let now_ns = (clocks.now_ns)();
-        let block = Block { from_ns: now_ns, ..Block::default() };
+        let block = PendingBlock { from_ns: now_ns, ..PendingBlock::default() };
         let begin = Begin { sample: tail.sample.to_one_in(), ..begin };
         Ok(Self {
             begin,
-            told: vec![false; limits.len()],
+            is_defined: vec![false; limits.len()],
             limits,
             tail,
             clocks,
             files,
             block,
             gap: None,
-            dropped_told: 0,
+            dropped_reported: 0,
             state: None,
-            told_ns: now_ns,
+            last_state_ns: now_ns,
             removed_to: 0,
             retry_at_ns: 0,
-            looked_ns: now_ns,
+            polled_ns: now_ns,
             throttle: Throttle::default(),
         })
     }
 
     fn run(mut self) {
         loop {
-            let order = self.tail.orders.recv_timeout(WAKE_EVERY);
-            self.take_limits();
-            match order {
-                Ok(Order::State(state)) => self.take_state(state),
+            let command = self.tail.commands.recv_timeout(POLL_INTERVAL);
+            self.refresh_limits();
+            match command {
+                Ok(WriterCommand::State(state)) => self.handle_state(state),
                 // This command only wakes the thread.
-                Ok(Order::Limits) => {}
-                Ok(Order::Finish(done)) => return self.finish(Some(done)),
+                Ok(WriterCommand::Limits) => {}
+                Ok(WriterCommand::Finish(done)) => return self.finish(Some(done)),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return self.finish(None),
             }
@@ -177,12 +177,12 @@ impl Writer {
     }
 
     /// Switches to the new limits, if there are any.
-    fn take_limits(&mut self) {
+    fn refresh_limits(&mut self) {
         let Some(plan) = self.tail.limits.lock().take() else { return };
         // Drain the queue first: all but its newest spends belong to the previous limits.
         self.look();
         self.limits = limit_records(&plan);
-        self.told = vec![false; self.limits.len()];
+        self.is_defined = vec![false; self.limits.len()];
     }
 
     /// Drains the spend queue, and writes the block if it is due.
@@ -192,14 +192,14 @@ impl Writer {
         // The loop is bounded, so that a busy node cannot starve the flush below.
         for _ in 0..QUEUE_LEN {
             let Ok(spend) = self.tail.spends.try_recv() else { break };
-            self.take_spend(spend, now_ns);
+            self.handle_spend(spend, now_ns);
         }
         let dropped = self.tail.counts.dropped.load(Ordering::Relaxed);
-        if dropped > self.dropped_told {
-            self.widen_gap(self.looked_ns, now_ns, dropped - self.dropped_told);
-            self.dropped_told = dropped;
+        if dropped > self.dropped_reported {
+            self.widen_gap(self.polled_ns, now_ns, dropped - self.dropped_reported);
+            self.dropped_reported = dropped;
         }
-        self.looked_ns = now_ns;
+        self.polled_ns = now_ns;
         let age_ns = now_ns.saturating_sub(self.block.from_ns);
         let is_due = age_ns >= if self.block.spends > 0 { FLUSH_AFTER_NS } else { IDLE_AFTER_NS };
         if is_due || self.gap.is_some() {
@@ -222,29 +222,30 @@ impl Writer {
     }
 
     /// Records which members the node reaches.
-    pub fn take_state(&mut self, told: State) {
-        let since_ns = std::mem::replace(&mut self.told_ns, told.at_ns);
-        let state = State { since_ns, ..told };
-        let is_news = self.state.as_ref().is_none_or(|last| {
+    pub fn handle_state(&mut self, observed: State) {
+        let since_ns = std::mem::replace(&mut self.last_state_ns, observed.at_ns);
+        let state = State { since_ns, ..observed };
+        let has_changed = self.state.as_ref().is_none_or(|last| {
             (last.members, last.reached) != (state.members, state.reached)
                 || (last.splits, last.joins) != (state.splits, state.joins)
                 || last.peers.iter().map(|peer| peer.life).ne(state.peers.iter().map(|p| p.life))
         });
         let is_old = |last: &State| state.at_ns.saturating_sub(last.at_ns) >= IDLE_AFTER_NS;
-        if (is_news || self.state.as_ref().is_some_and(is_old)) && self.begin_block(state.at_ns) {
+        if (has_changed || self.state.as_ref().is_some_and(is_old)) && self.begin_block(state.at_ns)
+        {
             Record::State(state.clone()).append(&mut self.block.records);
             self.state = Some(state);
         }
     }
 
-    fn take_spend(&mut self, spend: Spend, now_ns: u64) {
+    fn handle_spend(&mut self, spend: Spend, now_ns: u64) {
         if !self.begin_block(now_ns) {
             return self.lose(Gap { from_ns: spend.at_ns, until_ns: now_ns, spends: 1 });
         }
         let slot = usize::from(spend.slot);
         // Around a reload, a spend may have a slot that the writer's limits lack.
-        if let Some(told) = self.told.get_mut(slot)
-            && !std::mem::replace(told, true)
+        if let Some(is_defined) = self.is_defined.get_mut(slot)
+            && !std::mem::replace(is_defined, true)
             && let Some(limit) = &self.limits[slot]
         {
             limit.append(&mut self.block.records);
@@ -267,8 +268,8 @@ impl Writer {
             }
             match self.files.open_next() {
                 Ok((file, removed)) => {
-                    self.told.fill(false);
-                    Counts::add(&self.tail.counts.removed, removed.len() as u64);
+                    self.is_defined.fill(false);
+                    AuditCounters::add(&self.tail.counts.removed, removed.len() as u64);
                     Record::Begin(Begin { file, ..self.begin.clone() })
                         .append(&mut self.block.records);
                     for Removed { life, file } in removed {
@@ -306,7 +307,7 @@ impl Writer {
         if !self.block.is_begun {
             return;
         }
-        let next = Block { from_ns: now_ns, ..Block::default() };
+        let next = PendingBlock { from_ns: now_ns, ..PendingBlock::default() };
         let block = std::mem::replace(&mut self.block, next);
         let wall_ns = (self.clocks.wall_ns)();
         let span = Span { from_ns: block.from_ns, until_ns: now_ns, wall_ns };
@@ -316,7 +317,7 @@ impl Writer {
         let mut bytes = Vec::with_capacity(records.len() + 8);
         append_block(&mut bytes, &records);
         match self.files.write(&bytes) {
-            Ok(()) => Counts::add(&self.tail.counts.recorded, block.spends),
+            Ok(()) => AuditCounters::add(&self.tail.counts.recorded, block.spends),
             Err(error) => {
                 self.fail(now_ns, &error);
                 if let Some(gap) = block.gap {
@@ -333,7 +334,7 @@ impl Writer {
     }
 
     fn lose(&mut self, gap: Gap) {
-        Counts::add(&self.tail.counts.unwritten, gap.spends);
+        AuditCounters::add(&self.tail.counts.unwritten, gap.spends);
         self.widen_gap(gap.from_ns, gap.until_ns, gap.spends);
     }
 
@@ -348,9 +349,12 @@ impl Writer {
 
     fn fail(&mut self, now_ns: u64, error: &io::Error) {
         self.retry_at_ns = now_ns.saturating_add(RETRY_AFTER_NS);
-        Counts::add(&self.tail.counts.failures, 1);
+        AuditCounters::add(&self.tail.counts.failures, 1);
         if self.throttle.pass(now_ns).is_some() {
-            tracing::warn!(%error, "the audit cannot be written: it will have a gap; checks continue");
+            tracing::warn!(
+                %error,
+                "the audit cannot be written: it will have a gap; checks continue"
+            );
         }
     }
 }

@@ -18,7 +18,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
 pub use self::queue::Dropped;
-use self::queue::Queue;
+use self::queue::LogQueue;
 
 /// A warning that could repeat with every request is written at most once in this time.
 pub const REPEAT_NS: u64 = 60 * 1_000_000_000;
@@ -26,11 +26,11 @@ pub const REPEAT_NS: u64 = 60 * 1_000_000_000;
 pub const DEFAULT_FILTER: &str = "info";
 /// How long the process waits, before it exits, for its last lines to be written.
 const FLUSH_AT_EXIT: Duration = Duration::from_millis(500);
-/// How long a thread that panics waits for its message to be written: the process may be about to abort.
+/// How long a panicking thread waits for its message to be written, since an abort may follow.
 const FLUSH_AT_PANIC: Duration = Duration::from_millis(50);
 
 /// The process has one standard error, so it has one queue.
-static QUEUE: Queue = Queue::new();
+static QUEUE: LogQueue = LogQueue::new();
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,11 +43,11 @@ pub enum LogFormat {
 
 /// The open log of the process. Dropping it flushes the last lines, for half a second at most.
 #[derive(Debug)]
-pub struct Log {
+pub struct Logger {
     format: LogFormat,
 }
 
-impl Log {
+impl Logger {
     /// Starts the thread that writes to standard error, and routes panic messages through it.
     ///
     /// # Errors
@@ -85,7 +85,7 @@ impl Log {
     }
 }
 
-impl Drop for Log {
+impl Drop for Logger {
     fn drop(&mut self) {
         QUEUE.flush(FLUSH_AT_EXIT);
     }
@@ -128,7 +128,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 pub struct Throttle {
     /// The earliest time for the next warning, in nanoseconds of the daemon's clock.
     next_ns: AtomicU64,
-    held_back: AtomicU64,
+    suppressed: AtomicU64,
 }
 
 impl Throttle {
@@ -146,9 +146,9 @@ impl Throttle {
                 )
                 .is_ok();
         if may_pass {
-            return Some(self.held_back.swap(0, Ordering::Relaxed));
+            return Some(self.suppressed.swap(0, Ordering::Relaxed));
         }
-        self.held_back.fetch_add(1, Ordering::Relaxed);
+        self.suppressed.fetch_add(1, Ordering::Relaxed);
         None
     }
 }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repeated_warning_passes_once_a_minute_and_says_how_many_were_held_back() {
+    fn the_throttle_passes_one_warning_a_minute_and_counts_the_rest() {
         let throttle = Throttle::default();
         assert_eq!(throttle.pass(1), Some(0));
         assert_eq!(throttle.pass(2), None);

@@ -11,11 +11,11 @@ const LINES_MAX: usize = 4_096;
 /// Maximum queued bytes, which bounds the memory that a stalled reader costs.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The queue. Once full, it accepts no line until half of it is written, so that the log has one long gap
-/// and not thousands of short ones.
+/// Once full, the queue accepts no line until it is half empty. The log then has one long gap
+/// instead of thousands of short ones.
 #[derive(Debug)]
-pub(super) struct Queue {
-    state: Mutex<State>,
+pub(super) struct LogQueue {
+    state: Mutex<LogQueueState>,
     /// Signalled when there is something to write.
     filled: Condvar,
     /// Signalled when everything is written.
@@ -23,8 +23,8 @@ pub(super) struct Queue {
 }
 
 #[derive(Debug)]
-struct State {
-    lines: VecDeque<Line>,
+struct LogQueueState {
+    lines: VecDeque<QueuedLogLine>,
     bytes: usize,
     is_full: bool,
     /// The writer has taken a line and has not returned for the next yet.
@@ -36,7 +36,7 @@ struct State {
 
 /// An entry of the queue.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct QueuedLogLine {
     /// Lines dropped just before this one.
     pub(super) dropped: u64,
     /// The line, including its newline. Empty if the entry only reports dropped lines.
@@ -52,9 +52,9 @@ pub struct Dropped {
     pub write: u64,
 }
 
-impl Queue {
+impl LogQueue {
     pub(super) const fn new() -> Self {
-        let state = State {
+        let state = LogQueueState {
             lines: VecDeque::new(),
             bytes: 0,
             is_full: false,
@@ -77,14 +77,14 @@ impl Queue {
         } else {
             state.bytes = bytes;
             let dropped = std::mem::take(&mut state.dropped);
-            state.lines.push_back(Line { dropped, text });
+            state.lines.push_back(QueuedLogLine { dropped, text });
         }
         drop(state);
         self.filled.notify_one();
     }
 
     /// Marks the previous line as written, and waits for the next.
-    pub(super) fn next(&self) -> Line {
+    pub(super) fn next(&self) -> QueuedLogLine {
         let mut state = self.state.lock();
         state.is_writing = false;
         while state.is_idle() {
@@ -93,7 +93,7 @@ impl Queue {
         }
         state.is_writing = true;
         let Some(line) = state.lines.pop_front() else {
-            return Line { dropped: std::mem::take(&mut state.dropped), text: Vec::new() };
+            return QueuedLogLine { dropped: std::mem::take(&mut state.dropped), text: Vec::new() };
         };
         state.bytes -= line.text.len();
         state.is_full = state.is_full && !state.is_half_empty();
@@ -118,7 +118,7 @@ impl Queue {
     }
 }
 
-impl State {
+impl LogQueueState {
     fn is_idle(&self) -> bool {
         self.lines.is_empty() && self.dropped == 0 && !self.is_writing
     }
@@ -132,13 +132,13 @@ impl State {
 mod tests {
     use super::*;
 
-    fn line(dropped: u64, text: &str) -> Line {
-        Line { dropped, text: text.into() }
+    fn line(dropped: u64, text: &str) -> QueuedLogLine {
+        QueuedLogLine { dropped, text: text.into() }
     }
 
     #[test]
     fn lines_keep_their_order() {
-        let queue = Queue::new();
+        let queue = LogQueue::new();
         for text in ["a\n", "b\n"] {
             queue.push(text.into());
         }
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_lines_in_one_place_and_counts_them() {
-        let queue = Queue::new();
+        let queue = LogQueue::new();
         for _ in 0..LINES_MAX + 7 {
             queue.push("old\n".into());
         }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_line_larger_than_the_queue_is_dropped_alone() {
-        let queue = Queue::new();
+        let queue = LogQueue::new();
         let too_large = || vec![b'x'; BYTES_MAX + 1];
         queue.push(too_large());
         queue.push("small\n".into());
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn the_bytes_in_the_queue_are_bounded() {
-        let queue = Queue::new();
+        let queue = LogQueue::new();
         for _ in 0..20 {
             queue.push(vec![b'x'; BYTES_MAX / 8]);
         }
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_flush_includes_the_line_that_is_being_written() {
-        static QUEUE: Queue = Queue::new();
+        static QUEUE: LogQueue = LogQueue::new();
         QUEUE.flush(Duration::MAX);
         QUEUE.push("a\n".into());
         let _being_written = QUEUE.next();

@@ -1,4 +1,4 @@
-//! The thread that writes the log to standard error. No other thread waits for the disk or the reader.
+//! The thread that writes the log to standard error, so that no other thread blocks on it.
 
 use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Stderr, Write};
@@ -9,7 +9,7 @@ use tracing_subscriber::fmt::format;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use super::LogFormat;
-use super::queue::{Line, Queue};
+use super::queue::{LogQueue, QueuedLogLine};
 
 /// Name of the thread, as process tools show it.
 const THREAD_NAME: &str = "rlnode-log";
@@ -20,26 +20,26 @@ const RETRY_AFTER: Duration = Duration::from_millis(5);
 ///
 /// # Errors
 /// The thread cannot be spawned.
-pub(super) fn start(queue: &'static Queue, format: LogFormat) -> io::Result<()> {
-    let writer = Writer::new(queue, format, StandardError(io::stderr()));
+pub(super) fn start(queue: &'static LogQueue, format: LogFormat) -> io::Result<()> {
+    let writer = LogWriter::new(queue, format, StandardError(io::stderr()));
     let thread = thread::Builder::new().name(THREAD_NAME.to_owned());
-    // It is never joined, because a write to a stalled reader never returns. The process flushes the queue,
-    // for a bounded time, before it exits.
+    // The thread is never joined, because a write to a stalled reader never returns. The process
+    // flushes the queue, for a bounded time, before it exits.
     thread.spawn(move || writer.run()).map(drop)
 }
 
 /// Writes the lines of a queue, and inserts a notice where lines were dropped.
 #[derive(Debug)]
-struct Writer<'q, W> {
-    queue: &'q Queue,
+struct LogWriter<'q, W> {
+    queue: &'q LogQueue,
     format: LogFormat,
     out: WholeLines<W>,
     /// Lines dropped since the last that was written.
     dropped: u64,
 }
 
-impl<'q, W: Write> Writer<'q, W> {
-    fn new(queue: &'q Queue, format: LogFormat, out: W) -> Self {
+impl<'q, W: Write> LogWriter<'q, W> {
+    fn new(queue: &'q LogQueue, format: LogFormat, out: W) -> Self {
         Self { queue, format, out: WholeLines { out, rest: Vec::new() }, dropped: 0 }
     }
 
@@ -51,7 +51,7 @@ impl<'q, W: Write> Writer<'q, W> {
 
     /// Waits for a line and writes it.
     fn write_next(&mut self) {
-        let Line { dropped, text } = self.queue.next();
+        let QueuedLogLine { dropped, text } = self.queue.next();
         self.dropped += dropped;
         let is_line = !text.is_empty();
         let text = match self.dropped {
@@ -88,8 +88,8 @@ fn notice(format: LogFormat, dropped: u64) -> String {
     line
 }
 
-/// Writes a text whole or not at all. When the disk fills up in the middle of a text, the rest of it is
-/// written before the next text.
+/// Keeps lines intact. If the disk fills up in the middle of a line, this writes the rest before
+/// the next line.
 #[derive(Debug)]
 struct WholeLines<W> {
     out: W,
@@ -127,7 +127,7 @@ impl<W: Write> WholeLines<W> {
     }
 }
 
-/// Standard error without the lock of the standard library, which a stalled write would hold for ever.
+/// Standard error without the standard library's lock, which a stalled write would hold forever.
 #[derive(Debug)]
 struct StandardError(Stderr);
 
@@ -174,7 +174,7 @@ mod tests {
         }
     }
 
-    impl Writer<'_, Disk> {
+    impl LogWriter<'_, Disk> {
         /// Frees `free` bytes on the disk, then writes a line.
         fn free_and_write(&mut self, free: usize, line: &str) {
             self.out.out.free += free;
@@ -188,9 +188,9 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_with_room_again_gets_whole_lines_and_the_number_of_missing_ones() {
-        let queue = Queue::new();
-        let mut writer = Writer::new(&queue, LogFormat::Text, Disk::default());
+    fn after_a_full_disk_lines_are_whole_and_the_loss_is_reported() {
+        let queue = LogQueue::new();
+        let mut writer = LogWriter::new(&queue, LogFormat::Text, Disk::default());
         writer.free_and_write(8, "one\n");
         writer.free_and_write(0, "two and three\n");
         assert_eq!(writer.text(), "one\ntwo ", "the disk is full in the middle of a line");

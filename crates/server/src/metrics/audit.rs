@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::{Encoded, counter, counter_family, gauge};
-use crate::audit::recorder::Counts;
+use crate::audit::recorder::AuditCounters;
 
-pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, counts: &Counts) -> Encoded {
+pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, counts: &AuditCounters) -> Encoded {
     let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     counter(
         encoder,

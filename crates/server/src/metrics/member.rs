@@ -62,10 +62,11 @@ fn encode_members(encoder: &mut DescriptorEncoder<'_>, status: &cluster::Status)
         encoder,
         "rlnode_cluster_freshness",
         "1 for the freshness that decisions currently report",
-        Freshness::ALL
-            .iter()
-            .filter(|word| **word != Freshness::Alone)
-            .map(|word| ([("freshness", word.as_str())], u64::from(*word == status.freshness))),
+        Freshness::ALL.iter().filter(|freshness| **freshness != Freshness::Alone).map(
+            |freshness| {
+                ([("freshness", freshness.as_str())], u64::from(*freshness == status.freshness))
+            },
+        ),
     )?;
     let counters = [
         ("rlnode_cluster_splits", "Times members became unreachable", status.counts.splits),
@@ -246,14 +247,14 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
 fn encode_limits(
     encoder: &mut DescriptorEncoder<'_>,
     node: &Node,
-    around: &Surroundings,
+    profile: &Surroundings,
 ) -> Encoded {
     let plan = node.limiter().plan();
     let counts = node.limiter().counts().rules;
     let debts = node.limiter().deepest_debts(&plan);
     let ceiling_of = |rule: &Rule| {
         let accuracy = plan.limits().get(rule.at().limit)?.accuracy;
-        around.ceiling(accuracy, rule.quota())
+        profile.ceiling(accuracy, rule.quota())
     };
     let counted: Vec<_> = plan
         .rules()

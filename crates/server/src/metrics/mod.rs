@@ -315,10 +315,10 @@ fn counter_family<'l, const N: usize>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    members: impl IntoIterator<Item = (Labels<'l, N>, u64)>,
+    series: impl IntoIterator<Item = (Labels<'l, N>, u64)>,
 ) -> Encoded {
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-    for (labels, count) in members {
+    for (labels, count) in series {
         ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
     }
     Ok(())
@@ -328,10 +328,10 @@ fn gauge_family<'l, const N: usize>(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    members: impl IntoIterator<Item = (Labels<'l, N>, u64)>,
+    series: impl IntoIterator<Item = (Labels<'l, N>, u64)>,
 ) -> Encoded {
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for (labels, value) in members {
+    for (labels, value) in series {
         ConstGauge::new(value).encode(family.encode_family(&labels)?)?;
     }
     Ok(())
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_there_at_zero_from_the_start() {
+    fn every_series_starts_at_zero() {
         let lines = lines(&Node::with_burst(1));
         for expected in [
             "rlnode_build_info{version=\"0.1.0\",node=\"test\"} 1",
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn the_outcomes_of_a_door_add_up_to_its_checks_and_no_key_is_a_label() {
+    fn the_outcomes_of_a_listener_add_up_to_its_checks_and_no_key_is_a_label() {
         let node = Node::with_burst(2);
         for key in [&b"secret-key"[..], b"secret-key", b"secret-key", b""] {
             let _ = node.decide(1, &Request::check(b"secret-endpoint", key), ListenerKind::Http);
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_alone_has_no_metrics_of_a_cluster_and_a_member_has_them_all() {
+    fn only_a_member_exports_cluster_metrics() {
         let alone = lines(&Node::with_burst(1));
         assert!(alone.iter().all(|line| !line.contains("rlnode_cluster_")));
         let lines = lines_of_member();
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn openmetrics_is_given_to_who_asks_for_it() {
+    fn the_accept_header_selects_openmetrics() {
         assert_eq!(Format::accepted_by(""), Format::Prometheus);
         assert_eq!(Format::accepted_by("text/plain;version=0.0.4"), Format::Prometheus);
         let accept = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.1";
