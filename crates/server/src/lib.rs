@@ -36,6 +36,7 @@ pub mod node;
 pub mod operation;
 pub mod path;
 pub mod proof;
+mod readiness;
 pub mod refusals;
 pub mod reload;
 #[cfg(test)]

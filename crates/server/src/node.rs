@@ -24,6 +24,7 @@ use crate::listener::http::Spoken;
 use crate::log::{ShownKey, Throttle};
 use crate::operation::OperationCounters;
 use crate::path::Paths;
+pub use crate::readiness::Readiness;
 use crate::reload::{Reloader, Reloads};
 use crate::waiting::{BucketWaiterGuard, BucketWaiters};
 
@@ -32,29 +33,6 @@ use crate::waiting::{BucketWaiterGuard, BucketWaiters};
 pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(5);
 /// The upper bound of `max_wait`: half the time that connections get to finish during shutdown.
 pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// Whether clients should send checks to the node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Readiness {
-    /// The node is still opening its listeners or waiting for the cluster's usage.
-    Starting = 0,
-    /// The node is serving.
-    Ready = 1,
-    /// The node is about to stop; it still answers.
-    Stopping = 2,
-}
-
-impl Readiness {
-    /// The name used by `/readyz` and status.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Ready => "ready",
-            Self::Stopping => "stopping",
-        }
-    }
-}
 
 /// The properties of a frame's origin that affect the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
