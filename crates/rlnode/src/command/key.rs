@@ -1,7 +1,7 @@
 //! `rlnode key ...`: sends an operator command to one node, which replicates it to its peers.
 
-use std::duration_field::Duration;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use limiter::ATTRIBUTES_MAX;
