@@ -10,8 +10,7 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use limiter::{Limiter, StoreConfig};
-use member::tls::TlsFiles;
-use member::{Member, Settings, StartError};
+use member::{Member, StartError};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::{JoinError, JoinSet};
 
@@ -19,7 +18,7 @@ use crate::admin::{Admin, AdminError};
 use crate::audit::{Audit, AuditError, session};
 use crate::bind::{BindError, Bound};
 use crate::clock;
-use crate::config::{self, Cluster, Config, Tls};
+use crate::config::{self, ClusterConfig, Config};
 use crate::engine::Engine;
 use crate::labels::ListenerAddress;
 use crate::listener::{CONNECTIONS_MAX, Listener};
@@ -152,7 +151,7 @@ fn node_of(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, Serv
     };
     let (audit, tail) = settings.as_ref().map(|settings| Audit::new(settings.sample)).unzip();
     let witness = audit.as_ref().map(Audit::witness);
-    let sync_interval_ns = cluster.as_ref().map_or(0, |cluster| cluster.sync_interval_ns);
+    let sync_interval_ns = cluster.as_ref().map_or(0, ClusterConfig::sync_interval_ns);
     let engine = match cluster {
         None => {
             let limiter = Limiter::new(plan, store);
@@ -162,10 +161,9 @@ fn node_of(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, Serv
             }))
         }
         Some(cluster) => {
-            let forget_after_ns = cluster.forget_after_ns;
+            let forget_after_ns = cluster.forget_after_ns();
             let clock = member::Clock { now_ns: clock::boot_ns, unix_ns: clock::unix_ns };
-            let settings = settings_of(node.clone(), cluster);
-            let member = Member::start_with(settings, plan, store, clock, witness);
+            let member = Member::start_with(cluster.member, plan, store, clock, witness);
             let member = member.map_err(ServerError::Member)?;
             Engine::Member { member, forget_after_ns, sync_interval_ns }
         }
@@ -179,23 +177,6 @@ fn node_of(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, Serv
     node.headers().set(headers);
     node.set_paths(paths);
     Ok(node)
-}
-
-fn settings_of(node: String, cluster: Cluster) -> Settings {
-    let Tls { ca, cert, key } = cluster.tls;
-    Settings {
-        node,
-        cluster: cluster.name,
-        region: cluster.region,
-        listen: cluster.listen,
-        advertise: cluster.advertise,
-        peers: cluster.peers,
-        sync_interval: Duration::from_nanos(cluster.sync_interval_ns),
-        expect: cluster.expect,
-        ready_early: cluster.ready_early,
-        tls: TlsFiles { ca, cert, key, secret: cluster.secret },
-        forget_after: Duration::from_nanos(cluster.forget_after_ns),
-    }
 }
 
 async fn serve(

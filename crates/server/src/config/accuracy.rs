@@ -3,7 +3,7 @@
 
 use limiter::{Accuracy, Limit, Quota, Rate, WhenIsolated, Window};
 
-use super::cluster::Cluster;
+use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::found;
 use super::value::{show_rate, show_time};
@@ -27,25 +27,25 @@ pub(super) enum Place<'c> {
     /// By one node.
     Alone,
     /// By a cluster of which the file does not say how many members it has, and no node was asked.
-    Unknown(&'c Cluster),
+    Unknown(&'c ClusterConfig),
     /// By a cluster.
-    Among(&'c Cluster, Surroundings),
+    Among(&'c ClusterConfig, Surroundings),
 }
 
 impl<'c> Place<'c> {
     /// Where the limits of a file with this `cluster` are held, as a node of it `measured`.
-    pub(super) fn new(cluster: Option<&'c Cluster>, measured: Option<&Measured>) -> Self {
+    pub(super) fn new(cluster: Option<&'c ClusterConfig>, measured: Option<&Measured>) -> Self {
         let Some(cluster) = cluster else { return Self::Alone };
-        let members = measured.map(|measured| measured.members).or(cluster.expected());
+        let members = measured.map(|measured| measured.members).or(cluster.expected_members());
         members.map_or(Self::Unknown(cluster), |members| {
             let round_trip_us = measured.and_then(|measured| measured.round_trip_us);
-            let sync_interval_ns = cluster.sync_interval_ns;
+            let sync_interval_ns = cluster.sync_interval_ns();
             Self::Among(cluster, Surroundings { members, sync_interval_ns, round_trip_us })
         })
     }
 
     /// The cluster, if there is one.
-    pub(super) fn cluster(&self) -> Option<&'c Cluster> {
+    pub(super) fn cluster(&self) -> Option<&'c ClusterConfig> {
         match *self {
             Self::Alone => None,
             Self::Unknown(cluster) | Self::Among(cluster, _) => Some(cluster),
@@ -68,7 +68,7 @@ impl<'c> Place<'c> {
             "Bounds are for {} members, {source}, `sync_interval` {}, {round_trip}:\nmembers are \
              taken to acknowledge within {} ms, and checks to wait for {} ms at most.\n",
             around.members,
-            show_time(u128::from(cluster.sync_interval_ns), 1),
+            show_time(cluster.member.sync_interval.as_nanos(), 1),
             around.acknowledged_within_ms(),
             DEFAULT_MAX_WAIT.as_millis(),
         )
@@ -129,7 +129,7 @@ pub(super) fn in_words(
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
         return std::iter::once(proven).chain(found).collect();
     }
-    let forgotten = show_time(u128::from(cluster.forget_after_ns), 1);
+    let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
     let mut lines = vec![
         ("proven:", format!("{at_most}, while every member reaches all others")),
         ("", format!("and acknowledges within {} ms", around.acknowledged_within_ms())),
@@ -213,25 +213,10 @@ mod tests {
     use limiter::Quota;
 
     use super::*;
+    use crate::config::tests::cluster;
 
     const HUNDRED_PER_HOUR: Quota =
         Quota::TokenBucket { rate: Rate { count: 100, period_ns: 3_600_000_000_000 }, burst: 100 };
-
-    fn cluster(expect: Option<usize>) -> Cluster {
-        Cluster {
-            name: "edge".into(),
-            region: String::new(),
-            listen: "127.0.0.1:7401".parse().expect("an address"),
-            advertise: None,
-            peers: vec!["edge:7401".into()],
-            sync_interval_ns: 200_000_000,
-            expect,
-            ready_early: false,
-            tls: crate::config::Tls { ca: "a".into(), cert: "b".into(), key: "c".into() },
-            secret: None,
-            forget_after_ns: 60_000_000_000,
-        }
-    }
 
     fn measured(round_trip_us: Option<u64>) -> Measured {
         Measured { node: "a".into(), members: 3, round_trip_us }

@@ -11,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use super::FILE_BYTES_MAX;
 use super::admin::read_admin;
 use super::audit::read_audit;
-use super::cluster::{Cluster, WrittenCluster, WrittenHost};
+use super::cluster::{CLUSTER, ClusterConfig, HostOverrides, NODE_CLUSTER, read_cluster};
 use super::envoy::read_mappings;
 use super::error::{ConfigErrors, Lines, Problems, Span, quoted};
 use super::headers::read_headers;
@@ -19,9 +19,7 @@ use super::limits::{LimitSettings, ReadLimit, read_limits, report_plan_error};
 use super::listen::{Listen, Node, WrittenListen};
 use super::lists::read_lists;
 use super::paths::{read_paths, where_missing};
-use super::settings::{
-    ADMIN, AUDIT, CLUSTER, ENVOY, LIMIT, LISTEN, MEMORY, NODE, NODE_CLUSTER, NODE_LISTEN, TOP,
-};
+use super::settings::{ADMIN, AUDIT, ENVOY, LIMIT, LISTEN, MEMORY, NODE, NODE_LISTEN, TOP};
 use super::share::Share;
 use super::value::{check_name, parse_size};
 use super::warnings;
@@ -55,9 +53,7 @@ pub struct Config {
     /// Where it listens.
     pub listen: Listen,
     /// Its cluster; none: it is alone.
-    pub cluster: Option<Cluster>,
-    /// The part of every limit that its cluster holds; none: all of them.
-    pub share: Option<Share>,
+    pub cluster: Option<ClusterConfig>,
     /// Bounds of the tables.
     pub memory: Memory,
     /// Where it records what it lets through; none: it does not.
@@ -81,6 +77,13 @@ pub struct Config {
     pub limit_settings: Vec<LimitSettings>,
     /// What an operator should know although nothing is wrong, one sentence each, to be logged.
     pub warnings: Vec<String>,
+}
+
+impl Config {
+    /// This cluster's share of every limit. `None` means that the limits are not divided.
+    pub fn share(&self) -> Option<Share> {
+        self.cluster.as_ref()?.share
+    }
 }
 
 /// Bounds of the tables.
@@ -167,7 +170,7 @@ fn read(
     let show_keys = top.take_bool("show_keys", problems).is_some_and(Spanned::into_inner);
     let headers = read_headers(&mut top, problems);
     let paths = read_paths(&mut top, problems);
-    let (listen, cluster, share) = read_places(&mut top, file, node, problems);
+    let (listen, cluster) = read_places(&mut top, file, node, problems);
     let memory = match top.take_section("memory", &MEMORY, problems) {
         Some(section) => read_memory(section, problems),
         None => Memory::default(),
@@ -191,7 +194,7 @@ fn read(
         problems.add_about_file(MINIMAL_FILE);
         return None;
     }
-    if let Some(share) = share {
+    if let Some(share) = cluster.as_ref().and_then(|cluster| cluster.share) {
         limits.iter_mut().for_each(|limit| limit.divide(share, problems));
         if !problems.is_empty() {
             return None;
@@ -217,7 +220,6 @@ fn read(
         warnings: [listen.warnings(), of_limits.unwrap_or_default(), of_paths].concat(),
         listen,
         cluster,
-        share,
         memory,
         audit,
         admin,
@@ -272,7 +274,7 @@ fn read_places(
     file: &Path,
     node: &Node,
     problems: &mut Problems,
-) -> (Listen, Option<Cluster>, Option<Share>) {
+) -> (Listen, Option<ClusterConfig>) {
     let folder = file.parent().unwrap_or(Path::new(""));
     let general = match top.take_section("listen", &LISTEN, problems) {
         Some(section) => {
@@ -282,9 +284,8 @@ fn read_places(
     };
     let has_cluster = top.has("cluster");
     let cluster = top.take_section("cluster", &CLUSTER, problems);
-    let cluster =
-        cluster.map(|section| WrittenCluster::read(section, &node.name, folder, problems));
-    let (mut own, mut host) = (general.clone(), WrittenHost::default());
+    let finish_cluster = cluster.map(|section| read_cluster(section, &node.name, folder, problems));
+    let (mut own, mut host) = (general.clone(), HostOverrides::default());
     for (name, value) in nodes(top, problems) {
         check_node_name(name.get_ref(), Some(&name.span()), problems);
         let Some(table) = value.get_ref().as_table() else {
@@ -308,16 +309,15 @@ fn read_places(
                 let why = "this has no effect without `[cluster]`; write that too, or drop this";
                 problems.add(cluster.span(), why);
             }
-            let read = WrittenHost::read(cluster, name, problems);
+            let read = HostOverrides::read(cluster, name, problems);
             if *name == node.name {
                 host = read;
             }
         }
         section.finish(problems);
     }
-    let share = cluster.as_ref().and_then(|cluster| cluster.share(&host));
-    let cluster = cluster.and_then(|cluster| cluster.resolve(host, &node.name, problems));
-    (own.resolve(&node.environment, problems), cluster, share)
+    let cluster = finish_cluster.and_then(|finish| finish(host, problems));
+    (own.resolve(&node.environment, problems), cluster)
 }
 
 type Entry<'v, 'a> = (Spanned<&'v str>, &'v Spanned<DeValue<'a>>);

@@ -1,121 +1,207 @@
-//! `[cluster]`: who this node shares its limits with, and what they know each other by.
+//! The `[cluster]` table: its settings, their defaults, and which of them need a restart.
 //!
-//! It resolves no name, opens no file and reads no certificate; the member does.
+//! To add a setting, list it in [`CLUSTER`], parse it in [`read_cluster`] into a new field of
+//! [`ClusterConfig`], and name it in [`ClusterConfig::restart_settings`]. A test then demands its
+//! row in `docs/configuration.md`.
+//!
+//! This module resolves no names and opens no files. The member does both when it starts.
 
+use std::fmt::Debug;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use member::Settings;
+use member::tls::TlsFiles;
 use toml::Spanned;
 
-use super::error::{Problems, Span, quoted};
+use super::error::{Problems, quoted};
 use super::listen::{parse_address, replace_node};
-use super::settings::CLUSTER_TLS;
+use super::settings::Place;
 use super::share::Share;
 use super::value::{check_name, parse_duration};
 use super::written::Section;
 
-/// Most members of a cluster: what a node's tables have room for. Far below it the cost of every
-/// node telling every other becomes the reason to split a fleet.
+pub(super) const CLUSTER: Place = Place {
+    title: "in [cluster]",
+    settings: &[
+        ("name", r#"name = "edge""#),
+        ("listen", r#"listen = "0.0.0.0:7401""#),
+        ("advertise", r#"advertise = "192.0.2.7:7401""#),
+        ("peers", r#"peers = ["edge-1:7401", "edge-2:7401"]"#),
+        ("tls", r#"tls = { ca = "ca.pem", cert = "{node}.pem", key = "{node}.key" }"#),
+        ("secret", r#"secret = "cluster.secret""#),
+        ("sync_interval", r#"sync_interval = "200ms""#),
+        ("expect", "expect = 3"),
+        ("ready", r#"ready = "synced""#),
+        ("share", r#"share = "1 of 3""#),
+        ("region", r#"region = "eu-1""#),
+        ("forget_after", r#"forget_after = "60s""#),
+    ],
+    refused: &[],
+};
+
+pub(super) const CLUSTER_TLS: Place = Place {
+    title: "in [cluster.tls]",
+    settings: &[
+        ("ca", r#"ca = "ca.pem""#),
+        ("cert", r#"cert = "{node}.pem""#),
+        ("key", r#"key = "{node}.key""#),
+    ],
+    refused: &[],
+};
+
+pub(super) const NODE_CLUSTER: Place = Place {
+    title: "in [node.NAME.cluster]",
+    settings: &[
+        ("listen", r#"listen = "127.0.0.1:7412""#),
+        ("advertise", r#"advertise = "192.0.2.7:7412""#),
+        ("region", r#"region = "eu-1""#),
+        ("share", r#"share = "1 of 3""#),
+    ],
+    refused: &[
+        ("name", "`name` is the same on every node; write it in [cluster]"),
+        ("peers", "`peers` is the same on every node, which skips itself; write it in [cluster]"),
+    ],
+};
+
+/// The most members that a node's tables can track. Every node replicates to every other, so that
+/// cost is a reason to split a fleet long before this bound.
 pub const MEMBERS_MAX: usize = 64;
-/// Time between two exchanges unless the file says otherwise, in nanoseconds.
-pub const DEFAULT_SYNC_INTERVAL_NS: u64 = 200 * NS_PER_MS;
-/// Least time between two exchanges, in nanoseconds: below it a node does little else.
-pub const SYNC_INTERVAL_NS_MIN: u64 = 10 * NS_PER_MS;
-/// Most time between two exchanges, in nanoseconds.
-pub const SYNC_INTERVAL_NS_MAX: u64 = 10 * NS_PER_S;
-/// How long a member may be missing before it is forgotten, in nanoseconds.
-pub const DEFAULT_FORGET_AFTER_NS: u64 = 60 * NS_PER_S;
-/// Least of that time, in nanoseconds: a restart takes longer.
-pub const FORGET_AFTER_NS_MIN: u64 = NS_PER_S;
-/// Most of that time, in nanoseconds: a week, within which somebody looks.
-pub const FORGET_AFTER_NS_MAX: u64 = 7 * 86_400 * NS_PER_S;
 
-/// Longest name of a host in the domain name system, in bytes.
+const DEFAULT_SYNC_INTERVAL: Duration = Duration::from_millis(200);
+/// Below the minimum, a node would do little but sync.
+const SYNC_INTERVAL_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(10);
+
+const DEFAULT_FORGET_AFTER: Duration = Duration::from_secs(60);
+/// A restart takes longer than the minimum, and an operator notices a lost member within a week.
+const FORGET_AFTER_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(7 * SECS_PER_DAY);
+
+/// The longest host name that DNS allows.
 const HOST_BYTES_MAX: usize = 253;
-const NS_PER_MS: u64 = 1_000_000;
-const NS_PER_S: u64 = 1_000_000_000;
+const SECS_PER_DAY: u64 = 86_400;
 
-/// A node's place in its cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cluster {
-    /// Name of the cluster; nodes of another name are refused.
-    pub name: String,
-    /// Where this node is, such as a data centre; shown, and empty where nothing is said.
-    pub region: String,
-    /// Where peers reach this node, over UDP. The port is not 0.
-    pub listen: SocketAddr,
-    /// Where peers reach it if that is another address than it listens on. Neither the address nor the
-    /// port is 0.
-    pub advertise: Option<SocketAddr>,
-    /// Where to look for peers: 1 to [`MEMBERS_MAX`] of `HOST:PORT`, this node itself among them or
-    /// not. A host's name may stand for several.
-    pub peers: Vec<String>,
-    /// Time between two exchanges, in nanoseconds: [`SYNC_INTERVAL_NS_MIN`] to
-    /// [`SYNC_INTERVAL_NS_MAX`].
-    pub sync_interval_ns: u64,
-    /// Members at a first start, this node included, 1 to [`MEMBERS_MAX`]; none: as many as `peers`
-    /// gives.
-    pub expect: Option<usize>,
-    /// Checks are answered before the counts of the running cluster are there.
-    pub ready_early: bool,
-    /// The certificates.
-    pub tls: Tls,
-    /// File of the cluster's secret; none: it is in the file of the key.
-    pub secret: Option<PathBuf>,
-    /// How long a member may be missing before it is forgotten, in nanoseconds:
-    /// [`FORGET_AFTER_NS_MIN`] to [`FORGET_AFTER_NS_MAX`].
-    pub forget_after_ns: u64,
+/// The validated `[cluster]` table, with this node's `[node.NAME.cluster]` applied.
+#[derive(Clone, Debug)]
+pub struct ClusterConfig {
+    /// The settings that the member starts with. Users of `rlnode-member` build this struct with a
+    /// literal, so it cannot grow: new settings become fields of `ClusterConfig`.
+    pub member: Settings,
+    /// This cluster's share of every limit. `None` means that it enforces the whole limits.
+    pub share: Option<Share>,
 }
 
-/// Files of certificates, in PEM.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tls {
-    /// The authority that signed every node's certificate.
-    pub ca: PathBuf,
-    /// This node's certificate.
-    pub cert: PathBuf,
-    /// Its private key, and the cluster's secret unless that has a file of its own.
-    pub key: PathBuf,
-}
+impl ClusterConfig {
+    /// The number of members according to the file, this node included. `None` means that the file
+    /// lists a single peer, whose name may resolve to any number of hosts.
+    pub fn expected_members(&self) -> Option<usize> {
+        let listed = Some(self.member.peers.len()).filter(|count| *count > 1);
+        self.member.expect.or(listed)
+    }
 
-impl Cluster {
-    /// Members that the file promises, this node included; none where names may stand for more.
-    pub fn expected(&self) -> Option<usize> {
-        let listed = Some(self.peers.len()).filter(|count| *count > 1);
-        self.expect.or(listed)
+    pub(crate) fn sync_interval_ns(&self) -> u64 {
+        to_ns(self.member.sync_interval)
+    }
+
+    pub(crate) fn forget_after_ns(&self) -> u64 {
+        to_ns(self.member.forget_after)
+    }
+
+    /// The settings that take effect only at a restart, by their names in the file.
+    pub(crate) fn restart_settings(&self) -> Vec<(&'static str, &dyn Debug)> {
+        // The pattern is exhaustive, so that a new field must be listed here or as reloadable.
+        let Self { member, share: _ } = self;
+        vec![
+            ("cluster.name", &member.cluster),
+            ("cluster.region", &member.region),
+            ("cluster.listen", &member.listen),
+            ("cluster.advertise", &member.advertise),
+            ("cluster.sync_interval", &member.sync_interval),
+            ("cluster.expect", &member.expect),
+            ("cluster.ready", &member.ready_early),
+            ("cluster.tls.ca", &member.tls.ca),
+            ("cluster.tls.cert", &member.tls.cert),
+            ("cluster.tls.key", &member.tls.key),
+            ("cluster.secret", &member.tls.secret),
+            ("cluster.forget_after", &member.forget_after),
+        ]
+    }
+
+    /// The settings that a reload applies, by their names in the file.
+    pub(crate) fn reloadable_settings(&self) -> Vec<(&'static str, &dyn Debug)> {
+        vec![("cluster.peers", &self.member.peers), ("cluster.share", &self.share)]
     }
 }
 
-/// `[cluster]` as read. What is none was not written, or was reported.
-pub(super) struct WrittenCluster {
-    span: Span,
-    name: Option<String>,
-    region: Option<String>,
-    listen: Option<SocketAddr>,
-    has_listen: bool,
-    advertise: Option<SocketAddr>,
-    peers: Option<Vec<String>>,
-    sync_interval_ns: Option<u64>,
-    expect: Option<usize>,
-    ready_early: bool,
-    tls: Option<Tls>,
-    secret: Option<PathBuf>,
-    forget_after_ns: Option<u64>,
-    share: Option<Share>,
+/// Reads `[cluster]` for `node`, resolving relative paths against `folder`.
+///
+/// The caller reads the `[node.NAME]` tables afterwards, and passes this node's overrides to the
+/// returned function. That function yields `None` only after a problem has been reported.
+pub(super) fn read_cluster(
+    mut section: Section<'_, '_>,
+    node: &str,
+    folder: &Path,
+    problems: &mut Problems,
+) -> impl FnOnce(HostOverrides, &mut Problems) -> Option<ClusterConfig> + use<> {
+    let name = section.take_parsed("name", |text| parse_name(text, "cluster"), problems);
+    let region = read_region(&mut section, problems);
+    let share = read_share(&mut section, problems);
+    let listen = read_listen(&mut section, node, problems);
+    let advertise = read_advertise(&mut section, node, problems);
+    let peers = read_peers(&mut section, node, problems);
+    let sync_interval = read_duration(&mut section, "sync_interval", SYNC_INTERVAL_RANGE, problems);
+    let expect = section.take_integer("expect", 1..=MEMBERS_MAX as u64, problems);
+    let expect = expect.map(|it| usize::try_from(it.into_inner()).expect("at most MEMBERS_MAX"));
+    let words = [("synced", Ok(false)), ("early", Ok(true))];
+    let ready_early = section.take_word("ready", &words, problems);
+    let tls = read_tls(&mut section, node, folder, problems);
+    let secret = section.take_parsed("secret", |text| parse_path(text, node, folder), problems);
+    let forget_after = read_duration(&mut section, "forget_after", FORGET_AFTER_RANGE, problems);
+    report_missing(&section, problems);
+    let (node, span, has_listen) = (node.to_owned(), section.span().clone(), section.has("listen"));
+    section.finish(problems);
+
+    move |host, problems| {
+        if !has_listen && !host.has_listen {
+            let node = quoted(&node);
+            let message = format!(
+                "nothing says where peers reach the node {node}; write `listen = \
+                 \"0.0.0.0:7401\"` in [cluster], or in its [node.NAME.cluster]"
+            );
+            problems.add(&span, message);
+        }
+        let member = Settings {
+            node,
+            cluster: name?.into_inner(),
+            region: host.region.or(region).unwrap_or_default(),
+            listen: host.listen.or(listen)?,
+            advertise: host.advertise.or(advertise),
+            peers: peers?,
+            sync_interval: sync_interval.unwrap_or(DEFAULT_SYNC_INTERVAL),
+            expect,
+            ready_early: ready_early.unwrap_or(false),
+            tls: TlsFiles { secret: secret.map(Spanned::into_inner), ..tls? },
+            forget_after: forget_after.unwrap_or(DEFAULT_FORGET_AFTER),
+        };
+        Some(ClusterConfig { member, share: host.share.or(share) })
+    }
 }
 
-/// `[node.NAME.cluster]` as read: what differs on one host.
+/// A `[node.NAME.cluster]` table. `None` means that a setting is absent or was reported as invalid.
 #[derive(Default)]
-pub(super) struct WrittenHost {
+pub(super) struct HostOverrides {
     listen: Option<SocketAddr>,
+    /// Keeps an invalid `listen` from being reported as missing too.
     has_listen: bool,
     advertise: Option<SocketAddr>,
     region: Option<String>,
     share: Option<Share>,
 }
 
-impl WrittenHost {
-    /// Reads the table for the node `node`.
+impl HostOverrides {
     pub(super) fn read(mut section: Section<'_, '_>, node: &str, problems: &mut Problems) -> Self {
         let host = Self {
             has_listen: section.has("listen"),
@@ -129,97 +215,14 @@ impl WrittenHost {
     }
 }
 
-impl WrittenCluster {
-    /// Reads the table for the node `node`; relative paths are relative to `folder`.
-    pub(super) fn read(
-        mut section: Section<'_, '_>,
-        node: &str,
-        folder: &Path,
-        problems: &mut Problems,
-    ) -> Self {
-        let path = |text: &str| read_path(text, node, folder);
-        let name = section.take_parsed("name", |text| named(text, "cluster"), problems);
-        let region = read_region(&mut section, problems);
-        let share = read_share(&mut section, problems);
-        let has_listen = section.has("listen");
-        let listen = read_listen(&mut section, node, problems);
-        let advertise = read_advertise(&mut section, node, problems);
-        let peers = read_peers(&mut section, node, problems);
-        let between = |name, min, max| move |text: &str| bounded(text, name, min, max);
-        let sync = between("sync_interval", SYNC_INTERVAL_NS_MIN, SYNC_INTERVAL_NS_MAX);
-        let sync_interval = section.take_parsed("sync_interval", sync, problems);
-        let members_max = u64::try_from(MEMBERS_MAX).unwrap_or(u64::MAX);
-        let expect = section.take_integer("expect", 1..=members_max, problems);
-        let words = [("synced", Ok(false)), ("early", Ok(true))];
-        let ready_early = section.take_word("ready", &words, problems).unwrap_or(false);
-        let tls = read_tls(&mut section, node, folder, problems);
-        let secret = section.take_parsed("secret", path, problems);
-        let forget = between("forget_after", FORGET_AFTER_NS_MIN, FORGET_AFTER_NS_MAX);
-        let forget_after = section.take_parsed("forget_after", forget, problems);
-        for (name, example) in [
-            ("name", "`name = \"edge\"`, the same on every node"),
-            ("peers", "`peers = [\"edge-1:7401\", \"edge-2:7401\"]`, or a name that gives all"),
-        ] {
-            if !section.has(name) {
-                let message = format!("`[cluster]` has no `{name}`; write {example}");
-                problems.add(section.span(), message);
-            }
+fn report_missing(section: &Section<'_, '_>, problems: &mut Problems) {
+    for (name, example) in [
+        ("name", "`name = \"edge\"`, the same on every node"),
+        ("peers", "`peers = [\"edge-1:7401\", \"edge-2:7401\"]`, or a name that gives all"),
+    ] {
+        if !section.has(name) {
+            problems.add(section.span(), format!("`[cluster]` has no `{name}`; write {example}"));
         }
-        let span = section.span().clone();
-        section.finish(problems);
-        Self {
-            span,
-            name: name.map(Spanned::into_inner),
-            region,
-            listen,
-            has_listen,
-            advertise,
-            peers,
-            sync_interval_ns: sync_interval.map(Spanned::into_inner),
-            expect: expect.and_then(|expect| usize::try_from(expect.into_inner()).ok()),
-            ready_early,
-            tls,
-            secret: secret.map(Spanned::into_inner),
-            forget_after_ns: forget_after.map(Spanned::into_inner),
-            share,
-        }
-    }
-
-    /// The part of every limit that the cluster of `host` holds; none: all of them.
-    pub(super) fn share(&self, host: &WrittenHost) -> Option<Share> {
-        host.share.or(self.share)
-    }
-
-    /// The cluster as `node` sees it. None where something is missing, which was or is reported.
-    pub(super) fn resolve(
-        self,
-        host: WrittenHost,
-        node: &str,
-        problems: &mut Problems,
-    ) -> Option<Cluster> {
-        if !self.has_listen && !host.has_listen {
-            let node = quoted(node);
-            problems.add(
-                &self.span,
-                format!(
-                    "nothing says where peers reach the node {node}; write `listen = \
-                     \"0.0.0.0:7401\"` in [cluster], or in its [node.NAME.cluster]"
-                ),
-            );
-        }
-        Some(Cluster {
-            name: self.name?,
-            region: host.region.or(self.region).unwrap_or_default(),
-            listen: host.listen.or(self.listen)?,
-            advertise: host.advertise.or(self.advertise),
-            peers: self.peers?,
-            sync_interval_ns: self.sync_interval_ns.unwrap_or(DEFAULT_SYNC_INTERVAL_NS),
-            expect: self.expect,
-            ready_early: self.ready_early,
-            tls: self.tls?,
-            secret: self.secret,
-            forget_after_ns: self.forget_after_ns.unwrap_or(DEFAULT_FORGET_AFTER_NS),
-        })
     }
 }
 
@@ -257,7 +260,7 @@ fn read_advertise(
 }
 
 fn read_region(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<String> {
-    let region = section.take_parsed("region", |text| named(text, "region"), problems);
+    let region = section.take_parsed("region", |text| parse_name(text, "region"), problems);
     region.map(Spanned::into_inner)
 }
 
@@ -327,7 +330,7 @@ fn read_tls(
     node: &str,
     folder: &Path,
     problems: &mut Problems,
-) -> Option<Tls> {
+) -> Option<TlsFiles> {
     if !section.has("tls") {
         problems.add(
             section.span(),
@@ -344,37 +347,47 @@ fn read_tls(
                 let message = format!("`tls` has no `{name}`; write `{name} = \"{usual}\"`");
                 problems.add(tls.span(), message);
             }
-            let parse = |text: &str| read_path(text, node, folder);
+            let parse = |text: &str| parse_path(text, node, folder);
             tls.take_parsed(name, parse, problems).map(Spanned::into_inner)
         });
     tls.finish(problems);
-    Some(Tls { ca: ca?, cert: cert?, key: key? })
+    Some(TlsFiles { ca: ca?, cert: cert?, key: key?, secret: None })
 }
 
-fn read_path(text: &str, node: &str, folder: &Path) -> Result<PathBuf, String> {
+fn parse_path(text: &str, node: &str, folder: &Path) -> Result<PathBuf, String> {
     if text.is_empty() || text.contains('\0') {
         return Err(format!("{} names no file; write a path", quoted(text)));
     }
     Ok(folder.join(replace_node(text, node)?))
 }
 
-fn named(text: &str, what: &str) -> Result<String, String> {
+fn parse_name(text: &str, what: &str) -> Result<String, String> {
     check_name(text, what).map(|()| text.to_owned())
 }
 
-fn bounded(text: &str, name: &str, min_ns: u64, max_ns: u64) -> Result<u64, String> {
-    match parse_duration(text)? {
-        ns if (min_ns..=max_ns).contains(&ns) => Ok(ns),
+fn read_duration(
+    section: &mut Section<'_, '_>,
+    name: &'static str,
+    range: RangeInclusive<Duration>,
+    problems: &mut Problems,
+) -> Option<Duration> {
+    let show = |bound: &Duration| match (bound.subsec_nanos(), bound.as_secs()) {
+        (0, secs) if secs.is_multiple_of(SECS_PER_DAY) => format!("{}d", secs / SECS_PER_DAY),
+        (0, secs) => format!("{secs}s"),
+        _ => format!("{}ms", bound.as_millis()),
+    };
+    let parse = |text: &str| match Duration::from_nanos(parse_duration(text)?) {
+        duration if range.contains(&duration) => Ok(duration),
         _ => {
-            let shown = |ns: u64| match (ns.is_multiple_of(NS_PER_S), ns / NS_PER_S) {
-                (true, s) if s.is_multiple_of(86_400) => format!("{}d", s / 86_400),
-                (true, s) => format!("{s}s"),
-                (false, _) => format!("{}ms", ns / NS_PER_MS),
-            };
-            let (text, min, max) = (quoted(text), shown(min_ns), shown(max_ns));
+            let (text, min, max) = (quoted(text), show(range.start()), show(range.end()));
             Err(format!("{text} is out of range for `{name}`; write `{min}` to `{max}`"))
         }
-    }
+    };
+    section.take_parsed(name, parse, problems).map(Spanned::into_inner)
+}
+
+fn to_ns(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).expect("durations are parsed as 64-bit nanoseconds")
 }
 
 #[cfg(test)]
@@ -394,9 +407,9 @@ mod tests {
         parse(text.as_bytes(), Path::new("/etc/rlnode/c.toml"), &node).map_err(|e| e.to_string())
     }
 
-    fn of(text: &str) -> Cluster {
+    fn of(text: &str) -> Settings {
         let config = read_as("edge-1", text).unwrap_or_else(|errors| panic!("{errors}"));
-        config.cluster.expect("a cluster")
+        config.cluster.expect("a cluster").member
     }
 
     /// A whole file with these lines in `[cluster]` beside a name.
@@ -414,25 +427,40 @@ mod tests {
     #[test]
     fn what_is_left_out_has_its_documented_default() {
         let cluster = of(&file(&[LISTEN, PEERS, TLS]));
-        let want = Cluster {
-            name: "edge".into(),
+        let want = Settings {
+            node: "edge-1".into(),
+            cluster: "edge".into(),
             region: String::new(),
             listen: "127.0.0.1:7401".parse().expect("an address"),
             advertise: None,
             peers: ["edge-1:7401", "edge-2:7401", "edge-3:7401"].map(String::from).into(),
-            sync_interval_ns: 200_000_000,
+            sync_interval: Duration::from_millis(200),
             expect: None,
             ready_early: false,
-            tls: Tls {
+            tls: TlsFiles {
                 ca: "/etc/rlnode/ca.pem".into(),
                 cert: "/etc/rlnode/edge-1.pem".into(),
                 key: "/etc/rlnode/edge-1.key".into(),
+                secret: None,
             },
-            secret: None,
-            forget_after_ns: 60_000_000_000,
+            forget_after: Duration::from_secs(60),
         };
-        assert_eq!(cluster, want);
-        assert_eq!(read_as("edge-1", LIMIT).expect("a file").cluster, None);
+        // `Settings` does not implement `PartialEq`.
+        assert_eq!(format!("{cluster:?}"), format!("{want:?}"));
+        assert!(read_as("edge-1", LIMIT).expect("a file").cluster.is_none());
+    }
+
+    #[test]
+    fn every_setting_is_either_reloadable_or_needs_a_restart() {
+        let cluster = crate::config::tests::cluster(None);
+        let settings = [cluster.restart_settings(), cluster.reloadable_settings()].concat();
+        let mut classified: Vec<_> = settings.iter().map(|(name, _)| *name).collect();
+        let own = CLUSTER.settings.iter().map(|(name, _)| format!("cluster.{name}"));
+        let tls = CLUSTER_TLS.settings.iter().map(|(name, _)| format!("cluster.tls.{name}"));
+        let mut declared: Vec<_> = own.filter(|name| name != "cluster.tls").chain(tls).collect();
+        classified.sort_unstable();
+        declared.sort_unstable();
+        assert_eq!(classified, declared);
     }
 
     #[test]
@@ -440,11 +468,11 @@ mod tests {
         let others = "sync_interval = \"50ms\"\nexpect = 5\nready = \"early\"\nregion = \"eu\"\n\
                       advertise = \"192.0.2.7:7409\"\nforget_after = \"1h30m\"\nsecret = \"/run/{node}.secret\"\n";
         let cluster = of(&file(&[LISTEN, PEERS, TLS, others]));
-        assert_eq!((cluster.sync_interval_ns, cluster.expect), (50_000_000, Some(5)));
+        assert_eq!((cluster.sync_interval.as_nanos(), cluster.expect), (50_000_000, Some(5)));
         assert_eq!((cluster.ready_early, cluster.region.as_str()), (true, "eu"));
         assert_eq!(cluster.advertise, "192.0.2.7:7409".parse().ok());
-        assert_eq!(cluster.forget_after_ns, 5_400_000_000_000);
-        assert_eq!(cluster.secret.as_deref(), Some(Path::new("/run/edge-1.secret")));
+        assert_eq!(cluster.forget_after.as_nanos(), 5_400_000_000_000);
+        assert_eq!(cluster.tls.secret.as_deref(), Some(Path::new("/run/edge-1.secret")));
         assert!(!of(&file(&[LISTEN, PEERS, TLS, "ready = \"synced\"\n"])).ready_early);
     }
 
@@ -455,7 +483,7 @@ mod tests {
              advertise = \"127.0.0.1:9\"\n[node.b.cluster]\nlisten = \"127.0.0.1:7421\"\n",
             file(&[PEERS, TLS, "region = \"us\"\n"])
         );
-        let on = |node| read_as(node, &text).expect(node).cluster.expect("a cluster");
+        let on = |node| read_as(node, &text).expect(node).cluster.expect("a cluster").member;
         assert_eq!((on("a").listen.port(), on("a").region.as_str()), (7411, "eu"));
         assert_eq!((on("b").listen.port(), on("b").region.as_str()), (7421, "us"));
         assert_eq!((on("a").advertise.map(|it| it.port()), on("b").advertise), (Some(9), None));

@@ -11,7 +11,7 @@ use limiter::{
 
 use super::accuracy::{self, Measured, Place, mode_in_words};
 use super::checked::Config;
-use super::cluster::Cluster;
+use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::limits::LimitSettings;
 use super::share::Share;
@@ -86,7 +86,7 @@ pub fn explain_measured(
             Unmatched::Deny => "denied",
         };
         let mut text = config.cluster.as_ref().map_or_else(String::new, cluster_in_words);
-        if let Some(share) = config.share {
+        if let Some(share) = config.share() {
             text.push_str(&format!(
                 "Several clusters divide the limits, and this one holds the part `{share}`.\n\n"
             ));
@@ -142,7 +142,7 @@ limit `cl.throttle` (of the Redis protocol)
 
 fn carried_in_words(config: &Config) -> String {
     let share = "  share         all: what a call says is what this cluster lets through\n";
-    format!("{CARRIED_IN_WORDS}{}", config.share.map_or("", |_| share))
+    format!("{CARRIED_IN_WORDS}{}", config.share().map_or("", |_| share))
 }
 
 fn has_carried(config: &Config) -> bool {
@@ -177,7 +177,7 @@ impl<'c> Explained<'c> {
         };
         let (name, quota) = (rule.name(), rule.quota());
         let whole = settings.wholes.get(at.override_index.map_or(0, |index| index + 1));
-        let share = config.share.map(|share| (share, whole));
+        let share = config.share().map(|share| (share, whole));
         let paths = config.paths;
         Some(Self { name, limit, exception, line, quota, share, place, paths, is_short })
     }
@@ -285,9 +285,9 @@ fn lists_in_words(lists: &Lists) -> String {
 }
 
 /// A paragraph on the cluster and a blank line.
-fn cluster_in_words(cluster: &Cluster) -> String {
-    let peers: Vec<_> = cluster.peers.iter().map(|peer| quoted(peer)).collect();
-    let begins = match cluster.expected() {
+fn cluster_in_words(cluster: &ClusterConfig) -> String {
+    let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
+    let begins = match cluster.expected_members() {
         Some(members) => format!("begins with {members} members"),
         None => "begins with as many members as that name gives".into(),
     };
@@ -295,11 +295,11 @@ fn cluster_in_words(cluster: &Cluster) -> String {
         "A member of the cluster {} that peers reach at `{}` and that looks for peers at {}.\nIt \
          {begins}, tells them every {} what it let through, and forgets one that is missing for \
          {}\nunless it is isolated itself.\n\n",
-        quoted(&cluster.name),
-        cluster.listen,
+        quoted(&cluster.member.cluster),
+        cluster.member.listen,
         peers.join(", "),
-        show_time(u128::from(cluster.sync_interval_ns), 1),
-        show_time(u128::from(cluster.forget_after_ns), 1),
+        show_time(cluster.member.sync_interval.as_nanos(), 1),
+        show_time(cluster.member.forget_after.as_nanos(), 1),
     )
 }
 

@@ -38,10 +38,7 @@ pub use accuracy::Measured;
 pub use checked::{
     Config, DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, Memory, parse,
 };
-pub use cluster::{
-    Cluster, DEFAULT_FORGET_AFTER_NS, DEFAULT_SYNC_INTERVAL_NS, FORGET_AFTER_NS_MAX,
-    FORGET_AFTER_NS_MIN, MEMBERS_MAX, SYNC_INTERVAL_NS_MAX, SYNC_INTERVAL_NS_MIN, Tls,
-};
+pub use cluster::{ClusterConfig, MEMBERS_MAX};
 pub use error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use exception::{Exception, exception_in_words, parse_time};
 pub use explain::{UnknownLimit, explain, explain_measured};

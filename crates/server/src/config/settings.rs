@@ -2,6 +2,8 @@
 //!
 //! A list only. What a setting means is in `docs/configuration.md`, which a test holds to it.
 
+use super::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
+
 /// A table of the file: which settings it may hold.
 pub(super) struct Place {
     /// As messages name it: `in [listen]`.
@@ -116,35 +118,6 @@ pub(super) const AUDIT: Place = Place {
     refused: &[],
 };
 
-pub(super) const CLUSTER: Place = Place {
-    title: "in [cluster]",
-    settings: &[
-        ("name", r#"name = "edge""#),
-        ("listen", r#"listen = "0.0.0.0:7401""#),
-        ("advertise", r#"advertise = "192.0.2.7:7401""#),
-        ("peers", r#"peers = ["edge-1:7401", "edge-2:7401"]"#),
-        ("tls", r#"tls = { ca = "ca.pem", cert = "{node}.pem", key = "{node}.key" }"#),
-        ("secret", r#"secret = "cluster.secret""#),
-        ("sync_interval", r#"sync_interval = "200ms""#),
-        ("expect", "expect = 3"),
-        ("ready", r#"ready = "synced""#),
-        ("share", r#"share = "1 of 3""#),
-        ("region", r#"region = "eu-1""#),
-        ("forget_after", r#"forget_after = "60s""#),
-    ],
-    refused: &[],
-};
-
-pub(super) const CLUSTER_TLS: Place = Place {
-    title: "in [cluster.tls]",
-    settings: &[
-        ("ca", r#"ca = "ca.pem""#),
-        ("cert", r#"cert = "{node}.pem""#),
-        ("key", r#"key = "{node}.key""#),
-    ],
-    refused: &[],
-};
-
 pub(super) const LIMIT: Place = Place {
     title: "in [[limit]]",
     settings: &[
@@ -202,20 +175,6 @@ pub(super) const NODE: Place = Place {
 
 pub(super) const NODE_LISTEN: Place =
     Place { title: "in [node.NAME.listen]", settings: LISTEN.settings, refused: LISTEN.refused };
-
-pub(super) const NODE_CLUSTER: Place = Place {
-    title: "in [node.NAME.cluster]",
-    settings: &[
-        ("listen", r#"listen = "127.0.0.1:7412""#),
-        ("advertise", r#"advertise = "192.0.2.7:7412""#),
-        ("region", r#"region = "eu-1""#),
-        ("share", r#"share = "1 of 3""#),
-    ],
-    refused: &[
-        ("name", "`name` is the same on every node; write it in [cluster]"),
-        ("peers", "`peers` is the same on every node, which skips itself; write it in [cluster]"),
-    ],
-};
 
 /// Every table of the file.
 pub(super) const PLACES: [&Place; 15] = [

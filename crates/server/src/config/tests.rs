@@ -8,9 +8,10 @@ use limiter::{
 };
 use proptest::prelude::*;
 
+use super::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
 use super::settings::{
-    ADMIN, ALLOW, AUDIT, BAN, CLUSTER, CLUSTER_TLS, ENVOY, LIMIT, LISTEN, MEMORY, NODE,
-    NODE_CLUSTER, NODE_LISTEN, OVERRIDE, PLACES, Place, TOP,
+    ADMIN, ALLOW, AUDIT, BAN, ENVOY, LIMIT, LISTEN, MEMORY, NODE, NODE_LISTEN, OVERRIDE, PLACES,
+    Place, TOP,
 };
 use super::*;
 
@@ -149,6 +150,14 @@ fn accepted(text: &str) -> Config {
     read(text).unwrap_or_else(|errors| panic!("{errors}"))
 }
 
+/// Parses a cluster with a single peer name, so that only `expect` gives its size.
+pub(super) fn cluster(expect: Option<usize>) -> ClusterConfig {
+    let [name, listen, _, tls] = CLUSTER_LINES;
+    let expect = expect.map_or_else(String::new, |members| format!("expect = {members}"));
+    let table = format!("[cluster]\n{name}\n{listen}\n{tls}\npeers = \"edge:7401\"\n{expect}");
+    accepted(&format!("{ONE_LIMIT}{table}")).cluster.expect("a cluster")
+}
+
 /// The errors of a file that must be refused.
 fn refused(text: &str) -> ConfigErrors {
     match read(text) {
@@ -279,7 +288,7 @@ fn what_is_left_out_has_its_documented_default() {
     let rate = Rate { count: 10, period_ns: 1_000_000_000 };
     assert_eq!(limit.quota, Quota::TokenBucket { rate, burst: 10 });
     assert_eq!((limit.accuracy, limit.when_isolated), (Accuracy::Balanced, WhenIsolated::Split));
-    assert_eq!(config.cluster, None);
+    assert!(config.cluster.is_none());
 }
 
 #[test]

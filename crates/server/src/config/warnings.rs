@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use limiter::{Accuracy, Plan, Quota, Selector, Window, endpoint_elsewhere};
 
-use super::cluster::Cluster;
+use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::value::{show_rate, show_time};
 use crate::listener::envoy::mapping::Mappings;
@@ -18,9 +18,9 @@ const WARNINGS_MAX: usize = 20;
 
 /// What is to be known of the limits of `plan` on `cluster`, one sentence each. Nothing where the file
 /// does not say how many members there are.
-pub(super) fn of_limits(plan: &Plan, cluster: &Cluster) -> Vec<String> {
-    let Some(members) = cluster.expected() else { return Vec::new() };
-    let sync_interval_ns = cluster.sync_interval_ns;
+pub(super) fn of_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
+    let Some(members) = cluster.expected_members() else { return Vec::new() };
+    let sync_interval_ns = cluster.sync_interval_ns();
     let around = Surroundings { members, sync_interval_ns, round_trip_us: None };
     let all = plan.rules().iter().flat_map(|rule| {
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
@@ -184,6 +184,7 @@ mod tests {
     use limiter::{Limit, Rate, Unmatched};
 
     use super::*;
+    use crate::config::tests::cluster;
 
     const FIVE: Surroundings =
         Surroundings { members: 5, sync_interval_ns: 200_000_000, round_trip_us: None };
@@ -298,23 +299,9 @@ mod tests {
         let limit = |n| Limit { accuracy, ..Limit::new(format!("l{n}"), bucket(1, 1)) };
         let limits = (0..30).map(limit).collect();
         let plan = Plan::compile(limits, Unmatched::Allow).expect("sound limits");
-        let cluster = Cluster {
-            name: "edge".into(),
-            region: String::new(),
-            listen: "127.0.0.1:7401".parse().expect("an address"),
-            advertise: None,
-            peers: Vec::new(),
-            sync_interval_ns: 200_000_000,
-            expect: Some(3),
-            ready_early: false,
-            tls: crate::config::Tls { ca: "a".into(), cert: "b".into(), key: "c".into() },
-            secret: None,
-            forget_after_ns: 1,
-        };
-        let warnings = of_limits(&plan, &cluster);
+        let warnings = of_limits(&plan, &cluster(Some(3)));
         assert_eq!(warnings.len(), WARNINGS_MAX + 1);
         assert!(warnings[WARNINGS_MAX].starts_with("10 more warnings"), "{warnings:?}");
-        let unknown = Cluster { expect: None, ..cluster };
-        assert!(of_limits(&plan, &unknown).is_empty());
+        assert!(of_limits(&plan, &cluster(None)).is_empty());
     }
 }

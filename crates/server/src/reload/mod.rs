@@ -233,7 +233,7 @@ fn put_in_force(node: &Node, has_carried: bool, config: Config) -> Result<PutInF
     if let Some(audit) = node.audit() {
         audit.handle_limits(node.limiter().plan());
     }
-    Ok(PutInForce { limits, settled, values, peers: cluster.map(|cluster| cluster.peers) })
+    Ok(PutInForce { limits, settled, values, peers: cluster.map(|cluster| cluster.member.peers) })
 }
 
 /// The plan with the limit that the doors need which are open, whatever the file says of doors.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 
-use crate::config::{Config, Tls};
+use crate::config::Config;
 
 /// Settings by name, each with what stands for its value: equal values have equal ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,19 +33,9 @@ impl Values {
         values.add("admin.token_file", &config.admin);
         values.add("cluster", &config.cluster.is_some());
         if let Some(cluster) = &config.cluster {
-            let Tls { ca, cert, key } = &cluster.tls;
-            values.add("cluster.name", &cluster.name);
-            values.add("cluster.region", &cluster.region);
-            values.add("cluster.listen", &cluster.listen);
-            values.add("cluster.advertise", &cluster.advertise);
-            values.add("cluster.sync_interval", &cluster.sync_interval_ns);
-            values.add("cluster.expect", &cluster.expect);
-            values.add("cluster.ready", &cluster.ready_early);
-            values.add("cluster.tls.ca", ca);
-            values.add("cluster.tls.cert", cert);
-            values.add("cluster.tls.key", key);
-            values.add("cluster.secret", &cluster.secret);
-            values.add("cluster.forget_after", &cluster.forget_after_ns);
+            for (name, value) in cluster.restart_settings() {
+                values.add(name, &value);
+            }
         }
         values
     }
@@ -61,8 +51,9 @@ impl Values {
         values.add("ban", &config.lists.ban);
         values.add("envoy", &config.envoy);
         if let Some(cluster) = &config.cluster {
-            values.add("cluster.peers", &cluster.peers);
-            values.add("cluster.share", &config.share);
+            for (name, value) in cluster.reloadable_settings() {
+                values.add(name, &value);
+            }
         }
         values
     }
