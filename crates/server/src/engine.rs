@@ -1,4 +1,4 @@
-//! What answers checks: a limiter of its own, or a member that shares its limits with a cluster.
+//! The engine that decides checks: a standalone limiter, or a member of a cluster.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,14 +13,14 @@ use member::{ForgetFailure, Member};
 use crate::proof::{Surroundings, slowest, warning_of_distance};
 use crate::refusals::{Early, Refusals};
 
-/// Time for what speaks with the peers to say how it is. If it takes longer, what it said last must
-/// do: whoever watches the node needs an answer then most of all.
+/// How long to wait for a fresh status from the replication thread before using its last one.
+/// Monitoring needs an answer most when that thread is stuck.
 const STATUS_TIME: Duration = Duration::from_millis(500);
 
-/// A decision that comes later. Dropping it gives the check up: nothing is spent for it.
+/// The decision of a deferred check. Dropping the future cancels the check and spends nothing.
 pub type Settling<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
 
-/// What a member tells of its cluster.
+/// A member's report on its cluster.
 #[derive(Clone, Debug)]
 pub struct MemberStatus {
     /// The node and its peers as it sees them.
@@ -29,16 +29,16 @@ pub struct MemberStatus {
     pub refusals: Refusals,
     /// How long a member may be missing before it is forgotten, in nanoseconds.
     pub forget_after_ns: u64,
-    /// Time between two exchanges, in nanoseconds.
+    /// The time between two sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
-    /// Checks that were not held because too many were on their way to be. Those that found no room
-    /// where they are held stand in the counts of `cluster`.
+    /// Checks that could not be deferred because the channel to the replication thread was full.
+    /// `cluster` counts those that the thread itself refused.
     pub holds_refused_early: u64,
-    /// When the certificate of this node ends, in seconds of Unix time.
+    /// When this node's certificate expires, in seconds of Unix time.
     pub certificate_ends_s: i64,
-    /// Entries of `peers` that cannot be looked up, each with the reason.
+    /// The entries of `peers` that do not resolve, each with the reason.
     pub unresolved: Vec<(String, String)>,
-    /// Why it does not get ready, and what to do; none: nothing keeps it.
+    /// The reason why the node cannot become ready, and what to do about it, if there is one.
     pub kept_out: Option<String>,
 }
 
@@ -62,7 +62,7 @@ impl MemberStatus {
         }
     }
 
-    /// What the ceiling of a limit depends on.
+    /// Returns the properties of the cluster that a limit's ceiling depends on.
     pub fn surroundings(&self) -> Surroundings {
         let round_trips = self.cluster.peers.iter().filter_map(|peer| peer.rtt_us);
         Surroundings {
@@ -72,14 +72,14 @@ impl MemberStatus {
         }
     }
 
-    /// What is to be known of a member that is too far away for checks to wait for it.
+    /// Returns a warning if a peer's round trip is too long for deferred checks.
     pub fn warning_of_distance(&self) -> Option<String> {
         let peers = self.cluster.peers.iter();
         let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));
         warning_of_distance(slowest(named))
     }
 
-    /// Checks that were not held because too many were, wherever they were refused.
+    /// The total of checks that could not be deferred because too many were waiting.
     pub fn holds_refused(&self) -> u64 {
         self.holds_refused_early.saturating_add(self.cluster.counts.holds_refused)
     }
@@ -90,7 +90,7 @@ impl MemberStatus {
 pub enum ForgetError {
     /// The node is in no cluster.
     Alone,
-    /// The cluster has a reason.
+    /// The member refused the command.
     Refused(ForgetFailure),
 }
 
@@ -105,21 +105,21 @@ impl fmt::Display for ForgetError {
 
 impl std::error::Error for ForgetError {}
 
-/// What answers the checks of a node.
+/// Decides the checks of a node.
 #[derive(Debug)]
 pub enum Engine {
-    /// There is no cluster. Nothing is ever held.
+    /// A standalone limiter, which never defers a check.
     Alone(Box<Limiter>),
     /// A member of a cluster.
     Member {
         /// The member.
         member: Member,
-        /// How long another may be missing before it is forgotten, in nanoseconds.
+        /// How long a peer may be missing before it is forgotten, in nanoseconds.
         forget_after_ns: u64,
-        /// Time between two exchanges, in nanoseconds.
+        /// The time between two sync rounds, in nanoseconds.
         sync_interval_ns: u64,
     },
-    /// A member whose peers are the test.
+    /// A member whose peer a test controls.
     #[cfg(test)]
     Scripted(std::sync::Arc<crate::scripted::Scripted>),
 }
@@ -135,7 +135,7 @@ impl Engine {
         }
     }
 
-    /// It knows the counts that it answers from.
+    /// Whether the engine has the usage that it needs to decide checks.
     pub fn is_ready(&self) -> bool {
         match self {
             Self::Alone(_) => true,
@@ -145,15 +145,14 @@ impl Engine {
         }
     }
 
-    /// Waits until it knows the counts, or never will.
+    /// Waits until the engine is ready, or can no longer become ready.
     pub async fn started(&self) {
         if let Self::Member { member, .. } = self {
             member.ready().await;
         }
     }
 
-    /// Waits until it is a member no more although nobody asked for it: the thread that speaks with
-    /// the peers has failed. A node alone waits for ever.
+    /// Waits until the replication thread stops unexpectedly. Never completes on a standalone node.
     pub async fn failed(&self) {
         match self.member() {
             Some(member) => member.stopped().await,
@@ -161,17 +160,16 @@ impl Engine {
         }
     }
 
-    /// Where peers reach it; none: it is alone.
+    /// The address on which the node listens for peers. `None` means that it is standalone.
     pub fn peer_address(&self) -> Option<SocketAddr> {
         self.member().map(|member| member.status().listen)
     }
 
-    /// What there was to know of its cluster a fifth of a second ago; none: it is alone.
+    /// The cached cluster status, up to 200 ms old. `None` means that the node is standalone.
     pub fn cluster_status(&self) -> Option<cluster::Status> {
         self.member().map(|member| member.status().cluster.clone())
     }
 
-    /// The member, unless the node is alone.
     fn member(&self) -> Option<&Member> {
         match self {
             Self::Member { member, .. } => Some(member),
@@ -181,15 +179,15 @@ impl Engine {
         }
     }
 
-    /// Says goodbye to the cluster, if there is one: the members tell each other what is left to
-    /// tell. It takes about a second at most.
+    /// Leaves the cluster, if any, after a last exchange of usage. This takes about a second at
+    /// most.
     pub async fn leave(&self) {
         if let Some(member) = self.member() {
             member.leave().await;
         }
     }
 
-    /// Says that the member `name` is gone for good, and gives the number of those that remain.
+    /// Removes the missing member `name` from the cluster, and returns how many members remain.
     ///
     /// # Errors
     /// See [`ForgetError`]; nothing is changed.
@@ -199,7 +197,7 @@ impl Engine {
         Ok(member.status_now().await.cluster.members)
     }
 
-    /// Carries out `operation` at `now_ns` and tells the peers.
+    /// Applies an operator command at `now_ns` and replicates it.
     ///
     /// # Errors
     /// See [`OperationError`]; nothing is changed.
@@ -216,15 +214,15 @@ impl Engine {
         }
     }
 
-    /// Looks for peers at `peers` from now on; a node alone does not.
+    /// Replaces the list of peer addresses. Does nothing on a standalone node.
     pub async fn set_peers(&self, peers: Vec<String>) {
         if let Some(member) = self.member() {
-            // One that has left looks for nobody.
+            // A member that has left needs no peers.
             let _is_member = member.set_peers(peers).await;
         }
     }
 
-    /// What there is to know of its cluster now; none: it is alone.
+    /// Fetches the member's current status. `None` means that the node is standalone.
     pub async fn member_status(&self) -> Option<MemberStatus> {
         match self {
             Self::Alone(_) => None,
@@ -238,10 +236,11 @@ impl Engine {
         }
     }
 
-    /// Answers `request` at `now_ns`, or holds it if `may_hold` and peers must hear of it first.
+    /// Decides `request` at `now_ns`, or defers it if `may_hold` is set and the peers must
+    /// acknowledge first.
     ///
     /// # Errors
-    /// The request breaks a bound; nothing is changed.
+    /// The request exceeds a bound; nothing is changed.
     pub fn check(
         &self,
         now_ns: u64,
@@ -256,10 +255,10 @@ impl Engine {
         }
     }
 
-    /// Decides several checks as one at `now_ns`: all are spent, or none. Nothing is held.
+    /// Decides several checks atomically at `now_ns`: it admits all or none, and never defers.
     ///
     /// # Errors
-    /// A request breaks a bound; nothing is changed.
+    /// A request exceeds a bound; nothing is changed.
     pub fn check_together(
         &self,
         now_ns: u64,
@@ -273,10 +272,10 @@ impl Engine {
         }
     }
 
-    /// Waits until the held check is decided, `max_wait` at most.
+    /// Waits up to `max_wait` for the decision of a deferred check.
     pub fn settle(&self, now_ns: u64, ticket: Ticket, max_wait: Duration) -> Settling<'_> {
         match self {
-            // It holds nothing; asked nonetheless, it decides at once.
+            // A standalone limiter has no peers to wait for.
             Self::Alone(limiter) => Box::pin(std::future::ready(limiter.give_up(now_ns, ticket))),
             Self::Member { member, .. } => Box::pin(member.settle(ticket, max_wait)),
             #[cfg(test)]

@@ -1,5 +1,5 @@
-//! A member for the tests of the doors: its limiter is real, and its only peer acknowledges when the
-//! test says so.
+//! A fake member for listener tests. Its limiter is real, and the test decides when its only peer
+//! acknowledges.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use crate::engine::{Engine, MemberStatus};
 use crate::node::{Node, Readiness};
 use crate::refusals::{Early, Refusals};
 
-/// The time of everything here.
+/// The fixed time at which these tests run.
 pub(crate) const NOW_NS: u64 = 1_000_000_000_000;
 
 /// One of two members that reach each other.
@@ -29,7 +29,8 @@ pub struct Scripted {
 }
 
 impl Scripted {
-    /// A node with one limit `per-key` of `burst` units, half of which an idle key may spend at once.
+    /// Builds a node with one limit, `per-key`. An idle key may spend half of `burst` without
+    /// waiting.
     pub(crate) fn node(burst: u64) -> (Arc<Node>, Arc<Self>) {
         let rate = Rate { count: 1, period_ns: 3_600 * 1_000_000_000 };
         let limit = Limit::new("per-key", Quota::TokenBucket { rate, burst });
@@ -70,7 +71,7 @@ impl Scripted {
         self.is_ready.store(is_ready, Ordering::Relaxed);
     }
 
-    /// The peer hears of everything and says so.
+    /// Makes the peer acknowledge all usage in flight.
     pub(crate) fn acknowledge(&self) {
         let (mut deltas, mut woken) = (Vec::new(), Vec::new());
         self.limiter.collect_early(NOW_NS, Members::EMPTY, &mut deltas);
@@ -106,7 +107,7 @@ impl Scripted {
     }
 }
 
-/// Gives a check up when nobody waits for it any more.
+/// Abandons a deferred check when its future is dropped.
 struct Waiting<'l> {
     limiter: &'l Limiter,
     now_ns: u64,
@@ -146,7 +147,7 @@ pub(crate) fn peer(name: Option<&str>, state: PeerState) -> cluster::PeerStatus 
     }
 }
 
-/// A node `b` of three: `a` is counted, `c` is missing.
+/// The status of node `b` in a cluster of three: `a` is reachable and `c` is missing.
 pub(crate) fn sample() -> MemberStatus {
     let cluster = cluster::Status {
         node: "b".into(),
@@ -181,8 +182,8 @@ pub(crate) fn sample() -> MemberStatus {
     }
 }
 
-/// A frame of `checks` checks of `key`, each of which waits up to a second if it is held. Of a node that
-/// [`Scripted::node`] made with ten units, five checks pass at once, and the sixth is held.
+/// Builds a frame of `checks` checks of `key`, each with a `max_wait` of one second. A
+/// [`Scripted::node`] with a burst of ten admits five at once and defers the sixth.
 pub(crate) fn patient_frame(id: u64, key: &str, checks: usize) -> Vec<u8> {
     let mut frame = Vec::new();
     let mut writer = RequestWriter::new(&mut frame, id);

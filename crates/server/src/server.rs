@@ -1,4 +1,4 @@
-//! The running node: every door served, the tables swept, the clock kept, and an orderly stop.
+//! Starts a node, runs its listeners and background tasks, and shuts it down gracefully.
 
 use std::fmt;
 use std::io;
@@ -30,29 +30,30 @@ use crate::shutdown::{DRAIN, FINISH, Phase, Shutdown, Stop};
 
 /// How often a part of the tables is swept.
 const SWEEP_EVERY: Duration = Duration::from_millis(20);
-/// Buckets swept before the doors of the same thread get their turn: some ten microseconds.
+/// Buckets to sweep before yielding to the listeners on the same thread: about ten microseconds.
 const SWEEP_STEP: usize = 8 * 1024;
-/// How often the node looks whether its tables are full.
+/// How often the node checks whether its tables are full.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
-/// How often the node looks how far away its peers are.
+/// How often the node checks the round trips to its peers.
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
-/// Sweeps that visit the whole of the tables: entries at rest are gone ten seconds later, and each
-/// sweep is short enough not to hold up a check.
+/// Sweeps per full pass over the tables. Idle entries go within ten seconds, and each sweep is too
+/// short to delay a check.
 const SWEEPS_PER_ROUND: usize = 500;
-/// What a member gets to leave its cluster, beyond the second that it takes at most. All in all a stop
-/// stays below five seconds.
+/// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
+/// than five seconds.
 const LEAVE: Duration = Duration::from_millis(1_300);
-/// What the audit gets to write what is left, which is a second's at most.
+/// Time for the audit to flush, which covers one second of usage at most.
 const RECORD: Duration = Duration::from_millis(300);
-/// What the doors get beyond the time of their connections, to end themselves.
+/// Time for the listeners to exit after the deadline of their connections.
 const MARGIN: Duration = Duration::from_millis(300);
-/// Open files beside the connections of the doors: sockets, those of peers, the audit, and some to spare.
+/// File descriptors other than client connections: listeners, peers, the audit, and some spare.
 const OPEN_FILES_BESIDE: u64 = 1_024;
 
-/// Runs the node of `config` until it is told to stop by SIGTERM or SIGINT.
+/// Runs the node until it receives SIGTERM or SIGINT.
 ///
 /// # Errors
-/// If it cannot start, in which case nothing is left bound, or if a door fails while it runs.
+/// Fails if the node cannot start, in which case no socket stays bound, or if a listener or the
+/// replication thread fails later.
 pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
     let mut signals = Signals::new().map_err(ServerError::System)?;
     let hang_up = signal(SignalKind::hangup()).map_err(ServerError::System)?;
@@ -65,7 +66,7 @@ pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
     let Source { file, host, watcher } = source;
     let reloader = Reloader::new(file, host, &config, watcher.last());
     let addresses = bound.addresses.clone();
-    // It reads certificates and tokens. A disk that does not answer must not keep the process from its stop.
+    // This reads certificates and tokens. A hung disk must not keep the process from stopping.
     let making = tokio::task::spawn_blocking(move || node_of(config, addresses));
     let node = tokio::select! {
         made = making => made.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))?,
@@ -81,30 +82,30 @@ pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
 /// Where the configuration of a node came from.
 #[derive(Debug)]
 pub struct Source {
-    /// The file.
+    /// The path of the configuration file.
     pub file: PathBuf,
-    /// Who reads it.
+    /// The node for which the file is parsed.
     pub host: config::Node,
-    /// Sees that it has changed. It was made before the file was read, so that no change is missed.
+    /// Detects changes. Create it before reading the file, so that it misses none.
     pub watcher: Watcher,
 }
 
-/// Why the node does not run.
+/// The reason why the node did not start, or stopped unexpectedly.
 #[derive(Debug)]
 pub enum ServerError {
-    /// It cannot listen.
+    /// A listener could not be bound.
     Bind(BindError),
-    /// It cannot be a member of its cluster.
+    /// The cluster member could not start.
     Member(StartError),
-    /// It cannot record what it lets through.
+    /// The audit recorder could not start.
     Audit(AuditError),
-    /// There is no token to operate it by.
+    /// The admin token could not be loaded.
     Admin(AdminError),
-    /// The system refuses something that every process needs.
+    /// The operating system refused a signal handler or random bytes.
     System(io::Error),
-    /// A door failed; the node stopped.
+    /// A listener failed, so the node stopped.
     ListenerKind,
-    /// What speaks with the peers failed; the node stopped, rather than go on as if it were alone.
+    /// The replication thread failed. The node stopped rather than act as if it were standalone.
     Peers,
 }
 
@@ -124,7 +125,7 @@ impl fmt::Display for ServerError {
 
 impl std::error::Error for ServerError {}
 
-/// The node of `config`. A member looks its peers up first, which takes some seconds at most.
+/// Builds the node. A member resolves its peers first, which can block for a few seconds.
 fn node_of(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, ServerError> {
     let Config {
         node,
@@ -232,8 +233,8 @@ async fn serve(
     result
 }
 
-/// Drains, closes, and waits for every task, each for a bounded time. The cluster is left when nobody
-/// asks any more, so that what was let through last is told too.
+/// Drains and closes the listeners and joins every task, with a timeout for each step. The node
+/// leaves the cluster only after the last check, so that its final usage is replicated too.
 async fn wind_down(
     stop: &Stop,
     node: &Node,
@@ -264,7 +265,7 @@ async fn wind_down(
     }
 }
 
-/// Says once that the node answers, which a member does when it knows the counts.
+/// Logs `ready` once the node answers checks. A member first needs the cluster's usage.
 async fn tell_ready(node: Arc<Node>, mut shutdown: Shutdown) {
     tokio::select! {
         () = node.engine().started() => {}
@@ -285,7 +286,7 @@ fn log_failure(ended: Result<(), JoinError>) {
     }
 }
 
-/// Takes over steps of the wall clock.
+/// Follows steps of the wall clock.
 async fn keep_clock(node: Arc<Node>, mut shutdown: Shutdown) {
     let mut ticks = tokio::time::interval(clock::REFRESH);
     loop {
@@ -296,7 +297,7 @@ async fn keep_clock(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-/// Says once a minute that new keys find no room in the tables, if they do.
+/// Warns, at most once a minute, when new keys do not fit in the tables.
 async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
     let throttle = Throttle::default();
     let mut told = 0;
@@ -319,8 +320,8 @@ async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-/// Says when a member turns out to be too far away for checks to wait for it, once each time that it
-/// does and once a minute at most.
+/// Warns when a peer's round trip is too long for deferred checks: once each time that this begins,
+/// and at most once a minute.
 async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
     let throttle = Throttle::default();
     let mut is_told = false;
@@ -344,7 +345,7 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-/// Puts the file in force when it has changed, and on SIGHUP.
+/// Reloads the configuration when the file changes, and on SIGHUP.
 async fn keep_file(
     node: Arc<Node>,
     mut watcher: Watcher,
@@ -352,7 +353,7 @@ async fn keep_file(
     mut shutdown: Shutdown,
 ) {
     loop {
-        // From the end of one look to the next, however long a look took: what both see has stood so long.
+        // A sleep, unlike an interval, keeps two polls a full period apart even if one was slow.
         let is_asked = tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => false,
             asked = hang_up.recv() => asked.is_some(),
@@ -360,12 +361,12 @@ async fn keep_file(
         };
         let Some(reloader) = node.reloader() else { return };
         if is_asked {
-            // What came of it is logged, counted and shown by whoever asks.
+            // The reloader logs the outcome and records it for status and metrics.
             let _ = node.reload().await;
             continue;
         }
         let file = reloader.file().to_owned();
-        // It reads a file, and whoever answers checks should not wait for a disk.
+        // Polling reads the file, and the worker threads must not block on a disk.
         let look = tokio::task::spawn_blocking(move || {
             let settled = watcher.look(&file);
             (watcher, settled)
@@ -378,10 +379,10 @@ async fn keep_file(
     }
 }
 
-/// Drops entries at rest, a part of the tables at a time.
+/// Drops idle entries, a part of the tables at a time.
 async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
     let mut ticks = tokio::time::interval(SWEEP_EVERY);
-    // After a stall the sweep is late; catching up would only hold up checks.
+    // Catching up after a stall would only delay checks.
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -400,8 +401,8 @@ async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-/// Raises the soft limit of open files to the hard one, and says where that is too few for all connections
-/// that the doors take: the node serves those that it has files for, and the others wait.
+/// Raises the soft limit of open files to the hard limit, and logs if that does not cover all the
+/// connections that the listeners allow. Connections beyond the limit wait to be accepted.
 fn raise_open_files(endpoints: &[Listener]) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -416,7 +417,8 @@ fn raise_open_files(endpoints: &[Listener]) {
     };
     let needed = open_files_needed(endpoints);
     if let Some(open_files_max) = open_files_max.filter(|&max| max < needed) {
-        // No fault: few hosts have as many clients, and what is beyond waits and is counted.
+        // This is not a warning: few hosts have that many clients, and the excess waits and is
+        // counted.
         tracing::info!(
             open_files_max,
             needed,
@@ -425,14 +427,14 @@ fn raise_open_files(endpoints: &[Listener]) {
     }
 }
 
-/// Open files of a node all of whose listening sockets have as many connections as they take.
+/// The file descriptors that the node needs when every listener is at its connection limit.
 fn open_files_needed(endpoints: &[Listener]) -> u64 {
     let listeners = endpoints.iter().filter(|it| !matches!(it, Listener::Udp { .. })).count();
     let connections = listeners.saturating_mul(CONNECTIONS_MAX);
     u64::try_from(connections).unwrap_or(u64::MAX).saturating_add(OPEN_FILES_BESIDE)
 }
 
-/// The signals that the node takes.
+/// The signals that stop the node.
 struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -440,7 +442,8 @@ struct Signals {
 
 impl Signals {
     fn new() -> io::Result<Self> {
-        // Without a handler a log that reaches the limit of file sizes ends the process. With one, the write fails.
+        // By default, SIGXFSZ kills the process when the log reaches the file size limit. With a
+        // handler, only the write fails.
         let _ = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -448,7 +451,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one that stops the node and names it.
+    /// Waits for the next signal and returns its name.
     async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",

@@ -1,5 +1,5 @@
-//! How exactly a limit is held, in words: what is proven, what is not, and the worst that was found. The
-//! two are never mixed.
+//! Describes the accuracy of a limit for `rlnode explain`. Proven bounds and the worst results of
+//! simulation always have separate labels.
 
 use limiter::{Accuracy, Limit, Quota, Rate, WhenIsolated, Window};
 
@@ -10,30 +10,30 @@ use super::value::{show_rate, show_time};
 use crate::node::DEFAULT_MAX_WAIT;
 use crate::proof::Surroundings;
 
-/// What a running node of the cluster knows that its file does not.
+/// Facts about a cluster that a running node knows and the file does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Measured {
     /// Name of the node.
     pub node: String,
-    /// Members, the node included.
+    /// The number of members, the node included.
     pub members: usize,
-    /// The slowest smoothed round trip to a member, in microseconds; none: none was measured yet.
+    /// The slowest smoothed round trip to a peer, if any has been measured.
     pub round_trip_us: Option<u64>,
 }
 
-/// Where a limit is held.
+/// The nodes that enforce the limits.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Place<'c> {
-    /// By one node.
+    /// A single node.
     Alone,
-    /// By a cluster of which the file does not say how many members it has, and no node was asked.
+    /// A cluster whose size neither the file nor a running node has given.
     Unknown(&'c ClusterConfig),
-    /// By a cluster.
+    /// A cluster of known size.
     Among(&'c ClusterConfig, Surroundings),
 }
 
 impl<'c> Place<'c> {
-    /// Where the limits of a file with this `cluster` are held, as a node of it `measured`.
+    /// Prefers the size that a running node `measured` to the size in the file.
     pub(super) fn new(cluster: Option<&'c ClusterConfig>, measured: Option<&Measured>) -> Self {
         let Some(cluster) = cluster else { return Self::Alone };
         let members = measured.map(|measured| measured.members).or(cluster.expected_members());
@@ -44,7 +44,6 @@ impl<'c> Place<'c> {
         })
     }
 
-    /// The cluster, if there is one.
     pub(super) fn cluster(&self) -> Option<&'c ClusterConfig> {
         match *self {
             Self::Alone => None,
@@ -52,7 +51,7 @@ impl<'c> Place<'c> {
         }
     }
 
-    /// What bounds are about, and what they take for granted, in a paragraph; empty on a node alone.
+    /// States the assumptions behind the bounds. Empty unless this is a cluster of known size.
     pub(super) fn in_words(&self, measured: Option<&Measured>) -> String {
         let Self::Among(cluster, around) = self else { return String::new() };
         let source = match measured {
@@ -75,7 +74,7 @@ impl<'c> Place<'c> {
     }
 }
 
-/// How the limit is shared, in words; empty where there is nothing to say.
+/// Describes the accuracy mode. Empty for the default mode on a standalone node.
 pub(super) fn mode_in_words(place: &Place<'_>, accuracy: Accuracy) -> &'static str {
     match (place, accuracy) {
         (Place::Alone, Accuracy::Balanced) => "",
@@ -90,9 +89,11 @@ pub(super) fn mode_in_words(place: &Place<'_>, accuracy: Accuracy) -> &'static s
     }
 }
 
-/// What is proven of `quota`, of which the limit is `limit`, and the worst that was found: pairs of a
-/// label and its words, of which an empty label goes on with the one above. In full, or as short as a
-/// list of limits wants it (`is_short`). Empty where nothing is counted.
+/// Describes the proven bounds and the worst overshoot found for `quota`, which belongs to `limit`
+/// or one of its overrides.
+///
+/// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
+/// the form for a list of limits. A quota that counts nothing has no lines.
 pub(super) fn in_words(
     place: &Place<'_>,
     limit: &Limit,
@@ -158,8 +159,8 @@ pub(super) fn in_words(
     lines
 }
 
-/// The same of windows and logs. What they let through on one node follows from how they count; a ceiling
-/// for a cluster is not proven.
+/// Describes windows and logs. Their bound on one node follows from the algorithm, but they have no
+/// proven ceiling in a cluster.
 fn of_windows(place: &Place<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
     let twice = |limit: u64| u128::from(limit) * 2;
     let on_one = match quota {
@@ -191,7 +192,7 @@ fn of_windows(place: &Place<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
     }
 }
 
-/// The worst that was found, labelled as [`in_words`] does.
+/// Describes the worst overshoot found, in the format of [`describe_accuracy`].
 fn found_in_words(
     around: &Surroundings,
     accuracy: Accuracy,
@@ -203,7 +204,6 @@ fn found_in_words(
     labels.zip(lines).collect()
 }
 
-/// `BURST + RATE x t`.
 fn exact_in_words(burst: u64, rate: Rate) -> String {
     format!("{burst} + {} x t", show_rate(rate))
 }

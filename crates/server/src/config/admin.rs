@@ -1,6 +1,6 @@
-//! `[admin]`: what lets an operator act from elsewhere.
+//! `[admin]`: the token that authorises remote operator commands.
 //!
-//! It opens no file.
+//! This module does not open the token file.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use super::error::Problems;
 use super::listen::replace_node;
 use super::written::Section;
 
-/// Reads `[admin]` of a file in `folder` as the node `node`: the file with the token.
+/// Returns the path of the token file, resolved against `folder`.
 pub(super) fn read_admin(
     mut section: Section<'_, '_>,
     folder: &Path,

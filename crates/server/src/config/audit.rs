@@ -1,6 +1,6 @@
-//! `[audit]`: where a node records what it lets through, of which keys, and how much at most.
+//! `[audit]`: the folder, sampling rate and size limit of the audit records.
 //!
-//! It opens no file.
+//! This module opens no files.
 
 use std::path::{Path, PathBuf};
 
@@ -15,10 +15,9 @@ use crate::audit::{
     Sample,
 };
 
-/// Folder of the record unless the file names another.
 const DEFAULT_DIR: &str = "audit";
 
-/// Reads `[audit]` of a file in `folder` as the node `node`.
+/// Reads `[audit]` for `node`, resolving a relative `dir` against `folder`.
 pub(super) fn read_audit(
     mut section: Section<'_, '_>,
     folder: &Path,
@@ -40,7 +39,7 @@ pub(super) fn read_audit(
     }
 }
 
-/// `1/64`: one key in 64.
+/// Parses a fraction such as `1/64`, which samples one key in 64.
 fn parse_sample(text: &str) -> Result<Sample, String> {
     let one_in = text.strip_prefix("1/").filter(|digits| !digits.starts_with(['+', '0']));
     match one_in.and_then(|digits| digits.parse().ok()) {

@@ -1,6 +1,6 @@
-//! The configuration as checked: the whole file as typed values, or everything wrong with it.
+//! Turns the text of a whole file into a validated [`Config`], or into a list of its errors.
 //!
-//! It is pure: the text, the file's name and the host are arguments.
+//! This module does no I/O: the text, the file name and the host are arguments.
 
 use std::path::{Path, PathBuf};
 
@@ -29,53 +29,53 @@ use crate::listener::envoy::mapping::Mappings;
 use crate::listener::http::Dialects;
 use crate::path::Paths;
 
-/// Memory for the tables unless the file says otherwise, in bytes.
+/// The default of `memory.max`.
 pub const DEFAULT_MEMORY_BYTES: u64 = 1 << 30;
-/// Least memory for the tables, in bytes. Below it not even a few thousand keys fit.
+/// The minimum of `memory.max`. Less would not fit a few thousand keys.
 pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
-/// Most memory for the tables, in bytes. The node makes the header of every table at its start, 128
-/// bytes for each 311,440 of memory: 220,000 tables and 28 MB of headers at this bound, a thousand
-/// times that if it were in TiB. A node with this much was started, ready in 0.1 s with 42 MB
-/// resident; none was filled.
+/// The maximum of `memory.max`.
+///
+/// The node allocates every table header at startup: 128 bytes per 311,440 bytes of memory. That is
+/// 220,000 tables and 28 MB at this bound, and would be a thousand times more for 64 TiB. A node of
+/// this size was measured only while empty: it was ready in 0.1 s, with 42 MB resident.
 pub const MEMORY_BYTES_MAX: u64 = 64 << 30;
-/// Most entries that `max_entries` may allow. More than the largest memory holds is a slip.
+/// The maximum of `memory.max_entries`. It exceeds any memory, so a larger value is a typo.
 pub const ENTRIES_MAX: u64 = 1_000_000_000_000;
 
-/// What a file without limits is answered with.
+/// The error message for a file without limits.
 const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
                             [[limit]]\nname = \"per-key\"\nrate = \"10/s\"";
 
-/// A configuration that is right as a whole, and can be put in force as it is.
+/// A fully validated configuration, ready to activate.
 #[derive(Debug)]
 pub struct Config {
     /// Name of this node.
     pub node: String,
-    /// Where it listens.
+    /// The node's listeners.
     pub listen: Listen,
-    /// Its cluster; none: it is alone.
+    /// The node's cluster. `None` means that the node is standalone.
     pub cluster: Option<ClusterConfig>,
-    /// Bounds of the tables.
+    /// The size limits of the bucket tables.
     pub memory: Memory,
-    /// Where it records what it lets through; none: it does not.
+    /// The audit settings. `None` means that the audit is off.
     pub audit: Option<AuditSettings>,
-    /// What descriptors of Envoy mean.
+    /// The mappings from Envoy descriptors to checks.
     pub envoy: Mappings,
-    /// The file with the token by which operators act from elsewhere; none: they cannot.
+    /// The file with the token for remote operator commands. `None` disables those commands.
     pub admin: Option<PathBuf>,
-    /// Logs show keys as they are, not as hashes.
+    /// Whether logs show raw keys instead of hashes.
     pub show_keys: bool,
-    /// What tells the clients of a gateway about their limits.
+    /// The rate limit headers in responses to gateways.
     pub headers: Dialects,
-    /// What becomes of the paths that a gateway sends.
+    /// Whether the paths that gateways send are normalised.
     pub paths: Paths,
-    /// The compiled limits, with `lists` ahead of them.
+    /// The compiled limits, including `lists`.
     pub plan: Plan,
-    /// Who passes, and who does not, whatever the limits say.
+    /// The keys and networks that are allowed or banned regardless of the limits.
     pub lists: Lists,
-    /// What the file says about each limit of the plan beside what the limiter needs, in the same
-    /// order.
+    /// The source details of each limit, in the order of the plan.
     pub limit_settings: Vec<LimitSettings>,
-    /// What an operator should know although nothing is wrong, one sentence each, to be logged.
+    /// Warnings for the log, one sentence each.
     pub warnings: Vec<String>,
 }
 
@@ -86,14 +86,14 @@ impl Config {
     }
 }
 
-/// Bounds of the tables.
+/// The size limits of the bucket tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
     /// Memory for the tables, in bytes: [`MEMORY_BYTES_MIN`] to [`MEMORY_BYTES_MAX`].
     pub max_bytes: u64,
-    /// Most entries, 1 to [`ENTRIES_MAX`]; none: as many as the memory holds.
+    /// The entry limit, 1 to [`ENTRIES_MAX`]. `None` means as many as fit in the memory.
     pub max_entries: Option<u64>,
-    /// What a new key gets when the cap is met and no entry is at rest.
+    /// How a new key is treated when the tables are full and no bucket is idle.
     pub when_full: WhenFull,
 }
 
@@ -103,13 +103,13 @@ impl Default for Memory {
     }
 }
 
-/// Reads the configuration in `bytes`, which came from `file`, as the host `node`.
+/// Parses and validates the configuration in `bytes` for `node`.
 ///
-/// `file` is what messages call it, and its folder is where relative paths begin; it is not opened.
+/// `file` is not opened. Messages name it, and relative paths are resolved against its folder.
 ///
 /// # Errors
-/// Everything wrong with the file, up to [`ERRORS_MAX`](super::ERRORS_MAX) faults. Never panics,
-/// whatever the bytes.
+/// Returns all errors in the file, up to [`ERRORS_MAX`](super::ERRORS_MAX). No input causes a
+/// panic.
 pub fn parse(bytes: &[u8], file: &Path, node: &Node) -> Result<Config, ConfigErrors> {
     if bytes.len() > FILE_BYTES_MAX {
         let message = format!(
@@ -155,7 +155,7 @@ fn report_syntax_error(error: &toml::de::Error, text: &str, problems: &mut Probl
     problems.add(&span, message);
 }
 
-/// Reads the whole document. None where something is wrong, which `problems` then tells.
+/// Reads the whole document. Returns `None` only after reporting a problem.
 fn read(
     root: &DeTable<'_>,
     file: &Path,
@@ -205,7 +205,7 @@ fn read(
         true => with_carried(plan, &limits, problems)?,
         false => plan,
     };
-    // Who stands in both was reported with both places.
+    // `read_lists` has already reported, with both lines, any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
     let of_limits = cluster.as_ref().map(|cluster| warnings::of_limits(&plan, cluster));
     let (paths, of_paths) = match paths {
@@ -238,7 +238,7 @@ fn compile(limits: &[ReadLimit], unmatched: Unmatched, problems: &mut Problems) 
     Plan::compile(list, unmatched).map_err(|error| report_plan_error(&error, limits, problems)).ok()
 }
 
-/// The same plan with the limit of calls that carry their numbers, as the Redis door takes them.
+/// Adds the per-request limit, which the Redis listener needs.
 fn with_carried(plan: Plan, limits: &[ReadLimit], problems: &mut Problems) -> Option<Plan> {
     if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
         let message = format!(
@@ -267,8 +267,8 @@ fn settings(read: &ReadLimit, lines: &Lines<'_>) -> LimitSettings {
     }
 }
 
-/// Reads `[listen]` and `[cluster]`, and what every `[node.NAME]` has in their place, so that a fault
-/// in one shows on all hosts.
+/// Reads `[listen]` and `[cluster]`, and applies this node's overrides. It validates every
+/// `[node.NAME]`, so that an error in one shows on all hosts.
 fn read_places(
     top: &mut Section<'_, '_>,
     file: &Path,
@@ -322,7 +322,7 @@ fn read_places(
 
 type Entry<'v, 'a> = (Spanned<&'v str>, &'v Spanned<DeValue<'a>>);
 
-/// The entries of `[node]`: names of nodes with what is said about each.
+/// Returns the name and value of each entry of `[node]`.
 fn nodes<'v, 'a>(top: &mut Section<'v, 'a>, problems: &mut Problems) -> Vec<Entry<'v, 'a>> {
     let Some(value) = top.take("node") else { return Vec::new() };
     let Some(table) = value.get_ref().as_table() else {

@@ -295,7 +295,7 @@ fn read_peers(
     Some(peers.into_iter().map(Spanned::into_inner).collect())
 }
 
-/// `HOST:PORT`, the host a name or an address.
+/// Parses `HOST:PORT`, where the host is a name or an IP address.
 fn parse_peer(text: &str, node: &str) -> Result<String, String> {
     let replaced = replace_node(text, node)?;
     let has_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port != 0);
@@ -323,8 +323,8 @@ fn is_host(text: &str) -> bool {
     begins_well && text.len() <= HOST_BYTES_MAX && text.bytes().all(is_known)
 }
 
-/// Reads `tls`, for which there is no default and no way around: without it whoever reaches the port
-/// could join and spend, on loopback every process of the host.
+/// Reads `tls`, which is mandatory. Without it, any process that reaches the port could join and
+/// use up the limits. On loopback, that is every process of the host.
 fn read_tls(
     section: &mut Section<'_, '_>,
     node: &str,
@@ -412,7 +412,7 @@ mod tests {
         config.cluster.expect("a cluster").member
     }
 
-    /// A whole file with these lines in `[cluster]` beside a name.
+    /// Builds a file whose `[cluster]` has a name and `lines`.
     fn file(lines: &[&str]) -> String {
         format!("{LIMIT}[cluster]\nname = \"edge\"\n{}\n", lines.concat())
     }
@@ -607,7 +607,7 @@ mod tests {
         assert_eq!(with(&small_override, "").len(), 1);
         let alone = LIMIT.replace("rate = \"10/s\"", &fast("1/s"));
         assert_eq!(warnings(&alone), Vec::<String>::new());
-        // One name may stand for any number of hosts.
+        // A single name may resolve to any number of hosts.
         let one_name = file(&[LISTEN, "peers = \"edge:7401\"\n", TLS]);
         let one_name = one_name.replace("rate = \"10/s\"", &fast("1/s"));
         assert_eq!(warnings(&one_name), Vec::<String>::new());

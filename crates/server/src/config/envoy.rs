@@ -1,4 +1,4 @@
-//! `[[envoy]]`: what descriptors of Envoy's rate limit filter mean.
+//! `[[envoy]]`: maps the descriptors of Envoy's rate limit filter to checks.
 
 use limiter::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, UNIT_BYTES_MAX};
 use toml::Spanned;
@@ -68,8 +68,8 @@ fn read_mapping(mut section: Section<'_, '_>, problems: &mut Problems) -> Option
     Some(mapping)
 }
 
-/// `["remote_address", "generic_key=slow", "path=/static/*"]`: names of entries, each with its values where
-/// they matter.
+/// Reads a list of entry names, each with an optional value pattern, such as `["remote_address",
+/// "generic_key=slow", "path=/static/*"]`.
 fn read_descriptor(
     section: &mut Section<'_, '_>,
     problems: &mut Problems,

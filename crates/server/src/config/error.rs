@@ -1,28 +1,27 @@
-//! What is wrong with a configuration file, shown with file, line, column and a caret.
+//! Collects configuration errors and renders them with file, line, column and a caret.
 //!
-//! It collects and renders; it decides nothing about what is right.
+//! The other modules do the validation.
 
 use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
-/// Bytes of the file that a message is about.
+/// The byte range of the file that a message refers to.
 pub(super) type Span = Range<usize>;
 
-/// Most errors shown for one file; the rest are counted. A file of another program would
-/// otherwise bury the first, which is the one that helps.
+/// The most errors to show for one file. The rest are counted. Otherwise, another program's file
+/// would bury the first error, which is the useful one.
 pub const ERRORS_MAX: usize = 20;
-/// Most characters of a source line shown, so that a file without line ends cannot flood a
-/// terminal.
+/// Bounds a quoted source line, so that a file without line breaks cannot flood the terminal.
 const EXCERPT_CHARS_MAX: usize = 120;
 /// Characters of a long source line shown before the caret.
 const EXCERPT_CHARS_BEFORE: usize = 40;
-/// Most characters of an offending value that a message repeats.
+/// Bounds an offending value that a message quotes.
 const QUOTED_CHARS_MAX: usize = 64;
 
-/// Everything that is wrong with one configuration file. Nothing of the file is in force.
+/// The errors of one configuration file, which is rejected as a whole.
 ///
-/// Shown as one message or more, each with the source line and a caret where there is one:
+/// `Display` shows each message with its source line and a caret, if it has a position:
 ///
 /// ```text
 /// cluster.toml:4:1: unknown name `bursts` in [[limit]]; did you mean `burst`?
@@ -44,12 +43,12 @@ impl ConfigErrors {
         Self { file: file.display().to_string(), errors: vec![error], omitted: 0 }
     }
 
-    /// The errors by line; at least one, at most [`ERRORS_MAX`].
+    /// The errors in line order: at least one, at most [`ERRORS_MAX`].
     pub fn errors(&self) -> &[ConfigError] {
         &self.errors
     }
 
-    /// Errors found beyond those that [`ConfigErrors::errors`] gives.
+    /// The number of errors that [`ConfigErrors::errors`] leaves out.
     pub fn omitted(&self) -> usize {
         self.omitted
     }
@@ -82,7 +81,7 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// One thing that is wrong.
+/// One error in a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
     message: String,
@@ -91,17 +90,17 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    /// What is wrong and what to do: lower case, the offending value in backticks.
+    /// Says what is wrong and what to do, in lower case, with the offending value in backticks.
     pub fn message(&self) -> &str {
         &self.message
     }
 
-    /// Line of the fault, from 1; none where the fault is about the file as a whole.
+    /// The line of the error, from 1. `None` means that it concerns the whole file.
     pub fn line(&self) -> Option<usize> {
         self.at.as_ref().map(|at| at.line)
     }
 
-    /// Line of the other party where two places of the file collide.
+    /// The line that this one conflicts with, if any.
     pub fn other_line(&self) -> Option<usize> {
         self.with.as_ref().map(|with| with.line)
     }
@@ -140,7 +139,7 @@ impl Excerpt {
     }
 }
 
-/// Where the lines of a text begin, to find the line of an offset without reading it again.
+/// The start offsets of all lines, to find the line of an offset without rescanning the text.
 pub(super) struct Lines<'t> {
     text: &'t str,
     starts: Vec<usize>,
@@ -193,24 +192,23 @@ struct Problem {
 }
 
 impl Problems {
-    /// Something wrong at `at`.
     pub(super) fn add(&mut self, at: &Span, message: impl Into<String>) {
         self.push(Problem { message: message.into(), at: Some(at.clone()), with: None });
     }
 
-    /// Something wrong at `at`, whose message is made only if it will be shown.
+    /// Like [`Self::add`], but builds the message only if it will be shown.
     pub(super) fn add_lazily(&mut self, at: &Span, message: impl FnOnce() -> String) {
         let shown = self.found.len() < ERRORS_MAX;
         self.add(at, if shown { message() } else { String::new() });
     }
 
-    /// Something wrong at `at` that collides with what stands at `with`.
+    /// Reports a conflict between `at` and `with`.
     pub(super) fn add_pair(&mut self, at: &Span, with: &Span, message: impl Into<String>) {
         let (at, with) = (Some(at.clone()), Some(with.clone()));
         self.push(Problem { message: message.into(), at, with });
     }
 
-    /// Something wrong with the file as a whole.
+    /// Reports a problem with the file as a whole.
     pub(super) fn add_about_file(&mut self, message: impl Into<String>) {
         self.push(Problem { message: message.into(), at: None, with: None });
     }
@@ -227,7 +225,7 @@ impl Problems {
         }
     }
 
-    /// The errors as shown, by line.
+    /// Sorts the problems by position and attaches their source lines.
     pub(super) fn into_errors(mut self, lines: &Lines<'_>, file: &Path) -> ConfigErrors {
         self.found.sort_by_key(|problem| problem.at.as_ref().map(|span| span.start));
         let errors = self.found.into_iter().map(|problem| ConfigError {
@@ -240,12 +238,12 @@ impl Problems {
     }
 }
 
-/// `value` in backticks for a message, short and printable.
+/// Puts `value` in backticks for a message, truncated and escaped.
 pub(super) fn quoted(value: &str) -> String {
     format!("`{}`", printable(value, QUOTED_CHARS_MAX))
 }
 
-/// `text` cut to `chars_max` characters, with its control characters escaped.
+/// Truncates `text` to `chars_max` characters and escapes its control characters.
 pub(super) fn printable(text: &str, chars_max: usize) -> String {
     let mut chars = text.chars();
     let mut out = String::new();

@@ -1,30 +1,32 @@
-//! The numbers that an operator gives a single key while the node runs, in the words of the file.
+//! Parses the override that an operator gives one key at run time. It uses the syntax of the file.
 
 use limiter::{Calendar, LOG_MAX, Quota, Window};
 
 use super::value::{parse_duration, parse_rate, show_rate, show_time};
 use super::window::{Per, WindowLimit, parse_window_limit, show_calendar};
 
-/// How much a key may, as an operator says it. Exactly one of `rate`, `limit`, `deny` and `unlimited` holds.
+/// The parameters of an operator's override. Exactly one of `rate`, `limit`, `deny` and `unlimited`
+/// must be set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exception<'t> {
-    /// `10/s`: of a limit that is a bucket.
+    /// A rate such as `10/s`, for a token or leaky bucket.
     pub rate: Option<&'t str>,
-    /// Capacity beside `rate`; none: the rate's count.
+    /// The burst that goes with `rate`. `None` means the rate's count.
     pub burst: Option<u64>,
-    /// `5 per 15m`: of a limit that counts per window.
+    /// A count per window such as `5 per 15m`, for a window or log.
     pub limit: Option<&'t str>,
-    /// Nothing passes.
+    /// Denies every request.
     pub deny: bool,
-    /// Everything passes.
+    /// Admits every request.
     pub unlimited: bool,
 }
 
 impl Exception<'_> {
-    /// The quota in place of `of`, by its algorithm. A limit that counts nothing is taken for a token bucket.
+    /// Builds the quota that replaces `base`, with the same algorithm. A `base` that counts nothing
+    /// is treated as a token bucket.
     ///
     /// # Errors
-    /// What is wrong, and what to write.
+    /// The message says what is wrong and what to give instead.
     pub fn quota(&self, of: &Quota) -> Result<Quota, String> {
         let said = [self.rate.is_some(), self.limit.is_some(), self.deny, self.unlimited];
         match said.iter().filter(|is_said| **is_said).count() {
@@ -68,7 +70,7 @@ impl Exception<'_> {
     }
 }
 
-/// `quota` as an operator says it: `100/s burst 500`, `3 per 1h`, `deny`.
+/// Formats `quota` as an operator writes it: `100/s burst 500`, `3 per 1h`, `deny`.
 pub fn exception_in_words(quota: &Quota) -> String {
     let time = |ns: u64| show_time(u128::from(ns), 1).replace(' ', "");
     let per = |limit: u64, ns: u64| format!("{limit} per {}", time(ns));
@@ -134,10 +136,10 @@ fn window(of: &Quota, limit: &str) -> Result<Quota, String> {
     }
 }
 
-/// A time for which a ban or an exception holds: `15m`, `30d`.
+/// Parses the duration of a ban or override, such as `15m` or `30d`, into nanoseconds.
 ///
 /// # Errors
-/// What is wrong, and what to write.
+/// The message says what is wrong and what to write instead.
 pub fn parse_time(text: &str) -> Result<u64, String> {
     parse_duration(text)
 }

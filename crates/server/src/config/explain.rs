@@ -1,6 +1,6 @@
-//! The limits in words: what matches what, and how much it lets through.
+//! The text of `rlnode explain`: which requests each limit matches, and how much it admits.
 //!
-//! It tells what the file says, in the numbers that are in force; live figures are not known here.
+//! It shows the effective parameters of the file. It knows nothing of live usage.
 
 use std::fmt;
 
@@ -21,14 +21,14 @@ use super::window::show_calendar;
 use super::written::nearest;
 use crate::path::Paths;
 
-/// Listed keys shown of one limit or override; the rest are counted.
+/// The most keys to show from one list. The rest are counted.
 const KEYS_SHOWN_MAX: usize = 5;
-/// Names shown to somebody who asked for one that does not exist and is near to none.
+/// The most limit names to list when an unknown name resembles none of them.
 const NAMES_SHOWN_MAX: usize = 8;
-/// Bytes that a sliding log keeps of each unit: its time.
+/// A sliding log stores one timestamp per unit.
 const LOG_UNIT_BYTES: u64 = 8;
 
-/// No limit has the name that was asked for.
+/// No limit has the requested name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownLimit {
     name: String,
@@ -48,8 +48,8 @@ impl fmt::Display for UnknownLimit {
 
 impl std::error::Error for UnknownLimit {}
 
-/// Says in words what the limits of `config` do: all of them, or only the one named `limit`, with
-/// its overrides, or only an override named `limit/override` as decisions name it.
+/// Describes all limits of `config`, or only the one named `limit` with its overrides. A name of
+/// the form `limit/override`, as in decisions, selects one override.
 ///
 /// ```text
 /// limit `search` (line 12)
@@ -66,7 +66,7 @@ pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLi
     explain_measured(config, limit, None)
 }
 
-/// The same with what a running node of the cluster `measured`, on which the bounds depend.
+/// Like [`explain`], but computes the bounds from the values that a running node `measured`.
 ///
 /// # Errors
 /// As [`explain`].
@@ -131,7 +131,7 @@ pub fn explain_measured(
     Ok(format!("{bounds}{blank}{}", asked.join("\n")))
 }
 
-/// The limit that no file writes: see [`limiter::CARRIED`].
+/// Describes the built-in per-request limit, [`limiter::CARRIED`].
 const CARRIED_IN_WORDS: &str = "\
 limit `cl.throttle` (of the Redis protocol)
   lets through  what each call says: a token bucket with the numbers that it carries
@@ -149,14 +149,14 @@ fn has_carried(config: &Config) -> bool {
     config.plan.rules().iter().any(Rule::is_carried)
 }
 
-/// A limit or override with what is said about it.
+/// A limit or override, with the context needed to describe it.
 struct Explained<'c> {
     name: &'c str,
     limit: &'c Limit,
     exception: Option<&'c Override>,
     line: usize,
     quota: &'c Quota,
-    /// What of which this cluster holds.
+    /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(Share, Option<&'c Quota>)>,
     place: Place<'c>,
     paths: Paths,
@@ -164,7 +164,7 @@ struct Explained<'c> {
 }
 
 impl<'c> Explained<'c> {
-    /// None only if the plan is not that of the settings beside it.
+    /// Returns `None` for the per-request limit, which has no entry in the file.
     fn new(config: &'c Config, rule: &'c Rule, place: Place<'c>, is_short: bool) -> Option<Self> {
         let at = rule.at();
         let limit = config.plan.limits().get(at.limit)?;
@@ -263,7 +263,7 @@ impl fmt::Display for Explained<'_> {
     }
 }
 
-/// A line on each list that names somebody.
+/// Returns one line for each non-empty list.
 fn lists_in_words(lists: &Lists) -> String {
     let in_words = |subjects: &[Subject], what: &str| {
         if subjects.is_empty() {
@@ -284,7 +284,7 @@ fn lists_in_words(lists: &Lists) -> String {
         + &in_words(&lists.ban, "Banned, for the reason `banned`,")
 }
 
-/// A paragraph on the cluster and a blank line.
+/// Returns a paragraph about the cluster, followed by a blank line.
 fn cluster_in_words(cluster: &ClusterConfig) -> String {
     let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
     let begins = match cluster.expected_members() {
@@ -303,7 +303,6 @@ fn cluster_in_words(cluster: &ClusterConfig) -> String {
     )
 }
 
-/// How much passes.
 fn quota_in_words(quota: &Quota) -> String {
     match quota {
         Quota::Deny => "nothing".into(),
@@ -331,8 +330,7 @@ fn quota_in_words(quota: &Quota) -> String {
     }
 }
 
-/// What is to be known of how it counts; empty where nothing is, and for a token bucket, of which
-/// [`quota_in_words`] says everything.
+/// Describes how the algorithm counts. Empty if [`quota_in_words`] leaves nothing to add.
 fn algorithm_in_words(quota: &Quota) -> String {
     let algorithm = quota.algorithm().unwrap_or_default();
     let how = match quota {

@@ -1,14 +1,14 @@
-//! The worst that was found of a limit on a cluster, in words: what a search that tried to beat the limit
-//! came to. It proves nothing, and is what to plan with.
+//! Describes the worst overshoot that the simulator's adversarial search found. It is not a proven
+//! bound, but it is the figure to plan with.
 
 use cluster::found::{Find, SEARCHED, Searched, Worst, worst_found};
 use limiter::Accuracy;
 
-/// Bursts from here on are told by the part of the burst, smaller ones by the units.
+/// From this burst upwards, overshoot is given as a fraction of the burst instead of in units.
 const LARGE_BURST_MIN: u64 = 100;
 
-/// What was found for a limit of `burst` units on a cluster of so many members; in full or as short as a
-/// list of limits wants it. Lines, of which all but the first go on with the one above.
+/// Returns the lines that describe the worst overshoot for this burst and cluster size. `is_short`
+/// selects a single line, for a list of limits.
 pub(super) fn in_words(
     accuracy: Accuracy,
     members: usize,
@@ -38,13 +38,13 @@ pub(super) fn in_words(
     ]
 }
 
-/// One kind of find of a size.
+/// Selects one scenario from the search results for a cluster size.
 type Column = fn(&Worst) -> Find;
 
-/// A find for one burst.
+/// A search result, scaled to one burst.
 struct Of {
     units: u64,
-    /// Thousandths of the burst, of a large one.
+    /// The overshoot in thousandths of the burst, for large bursts only.
     permille: Option<u32>,
     members: usize,
     class: &'static str,
@@ -66,7 +66,6 @@ impl Of {
         Self { units, permille: Some(permille), members: worst.members, class, seed }
     }
 
-    /// `29 units (2.9 % of the burst; 3 members, run `undisturbed` 7)`.
     fn told(&self) -> String {
         let part = match self.permille {
             Some(permille) => format!("{}.{} % of the burst; ", permille / 10, permille % 10),

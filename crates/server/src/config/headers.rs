@@ -1,13 +1,12 @@
-//! `headers`: which headers tell the clients of a gateway about their limits.
+//! `headers`: selects the rate limit headers that a gateway's clients receive.
 
 use super::error::{Problems, quoted};
 use super::written::Section;
 use crate::listener::http::{Dialect, Dialects};
 
-/// What says that there are none but `Retry-After`.
+/// Turns off all of these headers except `Retry-After`.
 const NONE: &str = "none";
 
-/// Reads the setting of the file whose top is `top`.
 pub(super) fn read_headers(top: &mut Section<'_, '_>, problems: &mut Problems) -> Dialects {
     let Some(words) = top.take_strings("headers", problems) else { return Dialects::default() };
     let mut dialects = Dialects::NONE;

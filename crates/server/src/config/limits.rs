@@ -1,7 +1,7 @@
-//! Limits and overrides: from the tables of the file to what the limiter compiles.
+//! Reads `[[limit]]` and `[[limit.override]]` into the limits that the limiter compiles.
 //!
-//! What the limiter itself checks when it compiles (names, patterns, key templates, ties) is not
-//! checked here; its errors are given their lines.
+//! The limiter validates names, patterns, key templates and ties. This module only adds line
+//! numbers to those errors.
 
 use limiter::{
     Accuracy, Limit, Missing, Override, PlanError, Quota, RuleAt, Selector, WhenIsolated,
@@ -15,37 +15,37 @@ use super::settings::OVERRIDE;
 use super::share::{Share, Undivided};
 use super::written::Section;
 
-/// Most characters of the limiter's own messages, which repeat what the file says.
+/// Bounds the limiter's messages, which quote the file.
 const PLAN_MESSAGE_CHARS_MAX: usize = 500;
 
-/// The key of a limit that gives none: one bucket for each key.
+/// The default key template: one bucket for each key.
 const DEFAULT_KEY: &str = "{key}";
 
-/// What the file says about a limit beside what the limiter needs.
+/// Details of a limit in the file, which `explain` needs and the limiter does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitSettings {
     /// Line of the limit's name, from 1.
     pub line: usize,
     /// Lines of its overrides, in the order of the file.
     pub override_lines: Vec<usize>,
-    /// What the limit and then each of its overrides let through in all clusters that divide it; empty: this cluster
-    /// holds the whole limit.
+    /// The quotas of the limit and then of its overrides, before `share` divided them. Empty if
+    /// this cluster enforces the whole limit.
     pub wholes: Vec<Quota>,
 }
 
-/// A limit as read, with its places in the file.
+/// A limit with its positions in the file.
 pub(super) struct ReadLimit {
     pub(super) limit: Limit,
     pub(super) span: Span,
     pub(super) override_spans: Vec<Span>,
-    /// Each cluster holds all of it.
+    /// Set by `share = "all"`: each cluster enforces the whole limit.
     holds_all: bool,
     /// See [`LimitSettings::wholes`].
     pub(super) wholes: Vec<Quota>,
 }
 
 impl ReadLimit {
-    /// Leaves of the limit and its overrides what `share` has of them.
+    /// Reduces the quotas of the limit and its overrides to `share`.
     pub(super) fn divide(&mut self, share: Share, problems: &mut Problems) {
         if self.holds_all {
             return;
@@ -80,7 +80,7 @@ impl ReadLimit {
     }
 }
 
-/// Reads every limit. Those that have errors are left out, and the errors reported.
+/// Reads every limit. Invalid ones are reported and left out.
 pub(super) fn read_limits(
     sections: Vec<Section<'_, '_>>,
     problems: &mut Problems,
@@ -88,7 +88,7 @@ pub(super) fn read_limits(
     sections.into_iter().filter_map(|section| read_limit(section, problems)).collect()
 }
 
-/// Gives the limiter's error its place in the file.
+/// Reports the limiter's error at its position in the file.
 pub(super) fn report_plan_error(error: &PlanError, limits: &[ReadLimit], problems: &mut Problems) {
     let span_at = |at: RuleAt| {
         let limit = limits.get(at.limit)?;
@@ -137,7 +137,7 @@ fn read_limit(mut section: Section<'_, '_>, problems: &mut Problems) -> Option<R
         shadow,
         accuracy,
         when_isolated,
-        // One that has errors is never compiled, since then the file is refused.
+        // Dropping an invalid override is safe: it was reported, so the file is never compiled.
         overrides: overrides.into_iter().flatten().collect(),
         ..default
     };
@@ -192,7 +192,7 @@ fn read_when_isolated(section: &mut Section<'_, '_>, problems: &mut Problems) ->
     section.take_word("when_isolated", &words, problems).unwrap_or(WhenIsolated::Split)
 }
 
-/// Refuses settings about parts that the key does not have.
+/// Rejects settings that refer to placeholders which the key template lacks.
 fn check_key_settings(section: &Section<'_, '_>, key: &str, problems: &mut Problems) {
     let mut parts = key.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let key = quoted(key);

@@ -1,6 +1,6 @@
-//! Where the node listens: the addresses and the unix socket that the file and the host give.
+//! `[listen]`: the addresses and unix sockets on which the node listens.
 //!
-//! It resolves no name, opens no socket and makes no folder; the environment is handed in.
+//! This module resolves no names and creates no sockets or folders. The environment is an argument.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
@@ -14,50 +14,49 @@ use super::error::{Problems, quoted};
 use super::value::{check_mode, parse_mode};
 use super::written::Section;
 
-/// Most addresses of one kind: each costs a socket and a task, and for UDP as many as there are
-/// workers.
+/// The most addresses per protocol. Each costs a socket and a task, and for UDP one per worker.
 pub const ADDRESSES_MAX: usize = 16;
-/// Where UDP is served unless the file says otherwise.
+/// The default of `listen.udp`.
 pub const DEFAULT_UDP: &str = "127.0.0.1:7400";
-/// Where HTTP is served unless the file says otherwise.
+/// The default of `listen.http`.
 pub const DEFAULT_HTTP: &str = "127.0.0.1:7480";
-/// Permissions of the unix sockets unless the file says otherwise.
+/// The default permissions of the unix sockets.
 pub const DEFAULT_UNIX_MODE: u32 = 0o600;
 
 const SEQPACKET_EXTENSION: &str = "seq";
 const HTTP_EXTENSION: &str = "http";
 const REDIS_EXTENSION: &str = "redis";
 const ENVOY_EXTENSION: &str = "envoy";
-/// The sockets beside the stream socket.
+/// The extensions of the stream socket's sibling sockets.
 const EXTENSIONS: [&str; 4] =
     [SEQPACKET_EXTENSION, HTTP_EXTENSION, REDIS_EXTENSION, ENVOY_EXTENSION];
 const NODE_PLACEHOLDER: &str = "{node}";
 /// Permissions that let a socket's group use it.
 const GROUP_READ_WRITE: u32 = 0o060;
 
-/// Who reads the file, and on what host.
+/// The node for which a file is parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// Name of this node: 1 to [`NODE_NAME_BYTES_MAX`](super::NODE_NAME_BYTES_MAX) letters,
     /// digits, `.`, `_` and `-`, the first a letter or digit.
     pub name: String,
-    /// What decides the default path of the unix socket.
+    /// Determines the default path of the unix socket.
     pub environment: Environment,
 }
 
-/// A door that is closed unless the file opens it.
+/// A listener that is off unless the file enables it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Opened {
     /// Addresses over TCP, at most [`ADDRESSES_MAX`].
     pub tcp: Vec<SocketAddr>,
-    /// Also by a unix socket beside the others.
+    /// Whether it also listens on a unix socket.
     pub unix: bool,
 }
 
-/// Where the node listens. At least one of `udp`, `http` and `unix` is there.
+/// The node's listeners. At least one of `udp`, `http` and `unix` is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listen {
-    /// Addresses of the frame over UDP, at most [`ADDRESSES_MAX`], none of them unspecified.
+    /// UDP addresses for the binary protocol: at most [`ADDRESSES_MAX`], and no wildcard address.
     pub udp: Vec<SocketAddr>,
     /// Addresses of HTTP over TCP, at most [`ADDRESSES_MAX`].
     pub http: Vec<SocketAddr>,
@@ -69,43 +68,44 @@ pub struct Listen {
     pub envoy: Opened,
 }
 
-/// The unix sockets, side by side and of one name: three, and one for each door that the file opens.
+/// The unix sockets, whose paths differ only in their extension: stream, seqpacket, HTTP, and Redis
+/// and Envoy if enabled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnixSocket {
     /// Path of the stream socket.
     pub path: PathBuf,
-    /// Folder that is the node's to make, with permissions 0700, and to refuse where another user
-    /// owns it; none where the folder must be there already.
+    /// A folder that the node creates with mode 0700, and rejects if another user owns it. `None`
+    /// means that the socket's folder must exist already.
     pub private_folder: Option<PathBuf>,
     /// Permissions of the sockets, at most 0o777.
     pub mode: u32,
-    /// Name of the group that the sockets are given to.
+    /// The group that owns the sockets, if one is set.
     pub group: Option<String>,
 }
 
 impl UnixSocket {
-    /// Path of the seqpacket socket: that of the stream socket with the extension `seq`.
+    /// The stream socket's path with the extension `seq`.
     pub fn seqpacket_path(&self) -> PathBuf {
         self.path.with_extension(SEQPACKET_EXTENSION)
     }
 
-    /// Path of the HTTP socket: that of the stream socket with the extension `http`.
+    /// The stream socket's path with the extension `http`.
     pub fn http_path(&self) -> PathBuf {
         self.path.with_extension(HTTP_EXTENSION)
     }
 
-    /// Path of the socket for the Redis protocol: that of the stream socket with the extension `redis`.
+    /// The stream socket's path with the extension `redis`.
     pub fn redis_path(&self) -> PathBuf {
         self.path.with_extension(REDIS_EXTENSION)
     }
 
-    /// Path of the socket for Envoy: that of the stream socket with the extension `envoy`.
+    /// The stream socket's path with the extension `envoy`.
     pub fn envoy_path(&self) -> PathBuf {
         self.path.with_extension(ENVOY_EXTENSION)
     }
 }
 
-/// A `[listen]` table as read. What is none was not written.
+/// A `[listen]` table before defaults apply. `None` means that a setting is absent.
 #[derive(Clone, Default)]
 pub(super) struct WrittenListen {
     udp: Option<Vec<SocketAddr>>,
@@ -124,8 +124,8 @@ enum WrittenUnix {
 }
 
 impl WrittenListen {
-    /// Reads the table for the node `node`; relative paths are relative to `folder`. Where it is
-    /// silent, what `general` says holds.
+    /// Reads the table for `node`, resolving relative paths against `folder`. Absent settings come
+    /// from `general`.
     pub(super) fn read(
         mut section: Section<'_, '_>,
         node: &str,
@@ -167,7 +167,7 @@ impl WrittenListen {
         }
     }
 
-    /// The listeners, with defaults where nothing was written.
+    /// Applies the defaults and checks the listeners as a whole.
     pub(super) fn resolve(self, environment: &Environment, problems: &mut Problems) -> Listen {
         let default = |address: &str| address.parse().into_iter().collect();
         let (path, private_folder) = match self.unix {
@@ -217,7 +217,7 @@ impl WrittenListen {
 }
 
 impl Listen {
-    /// What an operator should know about these listeners, one sentence each.
+    /// Returns a warning for each address that is not a loopback address.
     pub(super) fn warnings(&self) -> Vec<String> {
         let exposed = |kind: &'static str, addresses: &[SocketAddr]| -> Vec<String> {
             let others = addresses.iter().filter(|a| !a.ip().to_canonical().is_loopback());
@@ -258,7 +258,7 @@ fn read_addresses(
     for text in &written {
         match parse(text.get_ref(), node) {
             Ok(address) => {
-                // Port 0 is a port of the system's choice, another one each time.
+                // Port 0 may repeat, because the system picks a different port each time.
                 let same = addresses.iter().find(|a| *a.get_ref() == address);
                 if let Some(same) = same.filter(|_| address.port() != 0) {
                     let message = format!("`{name}` has the address `{address}` twice; drop one");
@@ -272,8 +272,8 @@ fn read_addresses(
     Some(addresses.into_iter().map(Spanned::into_inner).collect())
 }
 
-/// A door that is closed unless it is opened: by addresses, or by `true` on the unix socket alone. None:
-/// nothing is written, or `false`.
+/// Reads the addresses of an optional listener. `true` gives an empty list, which enables only the
+/// unix socket. `None` means that the setting is absent or `false`.
 fn read_opened(
     section: &mut Section<'_, '_>,
     name: &'static str,
@@ -309,14 +309,15 @@ fn read_unix(
     section.take_parsed("unix", parse, problems).map(|path| WrittenUnix::Path(path.into_inner()))
 }
 
-/// `unix_mode`: an octal number, or its digits as text. A decimal 660 is 0o1224, and never meant.
+/// Reads `unix_mode` as an octal number or a string of octal digits. Decimal numbers are rejected:
+/// 660 is 0o1224, which is never intended.
 fn read_mode(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<u32> {
     const NAME: &str = "unix_mode";
     let value = section.take(NAME)?;
     let mode = match (value.get_ref().as_integer(), value.get_ref().as_str()) {
         (_, Some(text)) => parse_mode(text),
         (Some(number), _) if number.radix() == 8 => {
-            // A number beyond 32 bits is beyond every mode too.
+            // Saturate, so that `check_mode` rejects a number beyond 32 bits as too large.
             check_mode(u32::from_str_radix(number.as_str(), 8).unwrap_or(u32::MAX))
         }
         (Some(number), _) => {
@@ -337,12 +338,12 @@ fn read_group(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<
     section.take_parsed("unix_group", parse, problems).map(Spanned::into_inner)
 }
 
-/// Takes `name` if it is the word that turns a listener off.
+/// Returns whether `name` is `false`, which turns a listener off.
 fn take_false(section: &mut Section<'_, '_>, name: &'static str) -> bool {
     section.take(name).and_then(|value| value.get_ref().as_bool()) == Some(false)
 }
 
-/// An address and its port, in numbers.
+/// Parses an IP address and port.
 pub(super) fn parse_address(text: &str, node: &str) -> Result<SocketAddr, String> {
     let replaced = replace_node(text, node)?;
     replaced.parse().map_err(|_| {
@@ -354,9 +355,9 @@ pub(super) fn parse_address(text: &str, node: &str) -> Result<SocketAddr, String
     })
 }
 
-/// As [`parse_address`], and never the unspecified address. The system sends a datagram from such
-/// a socket with the address that its route has, not with the one that was asked: a client that is
-/// connected to another address of the host would be charged and never see its answer.
+/// Like [`parse_address`], but rejects the wildcard address. Such a socket replies from the address
+/// of the route, which may not be the one that the client used. A connected client would then be
+/// charged and never see the reply.
 fn parse_udp_address(text: &str, node: &str) -> Result<SocketAddr, String> {
     let address = parse_address(text, node)?;
     if !address.ip().to_canonical().is_unspecified() {
@@ -373,7 +374,7 @@ fn parse_udp_address(text: &str, node: &str) -> Result<SocketAddr, String> {
     ))
 }
 
-/// `text` with the node's name for `{node}`; any other brace is refused.
+/// Substitutes the node's name for `{node}`, and rejects any other brace.
 pub(super) fn replace_node(text: &str, node: &str) -> Result<String, String> {
     if text.replace(NODE_PLACEHOLDER, "").contains(['{', '}']) {
         let text = quoted(text);
@@ -384,8 +385,8 @@ pub(super) fn replace_node(text: &str, node: &str) -> Result<String, String> {
     Ok(text.replace(NODE_PLACEHOLDER, node))
 }
 
-/// Path of the stream socket where the file names none, and the folder that the node must make, which
-/// is any but the one that the system made for the service.
+/// Returns the default path of the stream socket, and its folder if the node must create it. Only
+/// the service manager's runtime directory exists already.
 fn default_unix_path(environment: &Environment) -> (PathBuf, Option<PathBuf>) {
     let path = address::default_socket_path(environment);
     let folder = path.parent().map(Path::to_owned);
@@ -393,7 +394,7 @@ fn default_unix_path(environment: &Environment) -> (PathBuf, Option<PathBuf>) {
     (path, folder.filter(|_| !is_made))
 }
 
-/// Says why no socket, and no two beside it, can be bound at `path`.
+/// Checks that the stream socket and all its siblings can be bound at `path`.
 fn check_unix_path(path: &Path) -> Result<(), String> {
     let shown = quoted(&path.display().to_string());
     if path.file_name().is_none() || path.as_os_str().as_bytes().contains(&0) {

@@ -1,4 +1,4 @@
-//! `[allow]` and `[ban]`: who passes, and who does not, ahead of every limit.
+//! `[allow]` and `[ban]`: the keys and networks that are decided before any limit applies.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,6 @@ use super::error::{Problems, Span, quoted};
 use super::settings::{ALLOW, BAN, Place};
 use super::written::Section;
 
-/// Reads both lists of the file whose top is `top`.
 pub(super) fn read_lists(top: &mut Section<'_, '_>, problems: &mut Problems) -> Lists {
     let allow = read_list(top, "allow", &ALLOW, problems);
     let ban = read_list(top, "ban", &BAN, problems);
@@ -23,7 +22,6 @@ pub(super) fn read_lists(top: &mut Section<'_, '_>, problems: &mut Problems) -> 
     Lists { allow: in_order(allow), ban: in_order(ban) }
 }
 
-/// Each subject of a list, with where it stands.
 type Listed = HashMap<Subject, Span>;
 
 fn read_list(
@@ -81,7 +79,7 @@ fn shown(subject: &Subject) -> String {
     }
 }
 
-/// In the order of the file, so that the same file gives the same lists.
+/// Sorts into file order, so that the same file always gives the same lists.
 fn in_order(listed: Listed) -> Vec<Subject> {
     let mut listed: Vec<_> = listed.into_iter().collect();
     listed.sort_unstable_by_key(|(_, at)| at.start);
@@ -103,7 +101,7 @@ mod tests {
         parse(format!("{lists}{LIMIT}").as_bytes(), Path::new("f.toml"), &node)
     }
 
-    /// The line, the line of the other party, and what is said.
+    /// Returns the line, the conflicting line and the message of the only error.
     fn fault(lists: &str) -> (Option<usize>, Option<usize>, String) {
         let errors = read(lists).expect_err(lists);
         let [error] = errors.errors() else { panic!("{errors}") };

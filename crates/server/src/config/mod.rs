@@ -1,9 +1,10 @@
-//! The configuration file: read, checked and compiled, or refused with line and caret.
+//! Reads, validates and compiles the configuration file, and reports errors with line and caret.
 //!
-//! A file passes three stages: *written* (names and typed values with their places), *checked*
-//! (what they mean, and whether they fit together) and *compiled* (the limiter's plan). A
-//! [`Config`] has passed all three, so that it can be put in force as it is. Nothing here opens a
-//! socket, reads a clock or reads the environment, and [`read`] alone touches the disk.
+//! `settings` lists the settings of each table, except that `cluster` lists its own. `section`
+//! reads typed values with their positions, one module per table validates them, and `checked`
+//! assembles a [`Config`] that is ready to activate.
+//!
+//! Nothing here opens a socket or reads a clock or the environment. Only [`read`] touches the disk.
 
 mod accuracy;
 mod admin;
@@ -49,22 +50,22 @@ pub use listen::{
 pub use share::{PARTS_MAX, Share};
 pub use value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
 
-/// Largest configuration file, in bytes: tens of thousands of limits, and small enough that a log
-/// given by mistake is refused before it is read whole.
+/// The size limit of a configuration file. It fits tens of thousands of limits, and stops the node
+/// from reading the whole of a log file that was passed by mistake.
 pub const FILE_BYTES_MAX: usize = 4 << 20;
 
-/// Reads the configuration file `file` as the host `node`.
+/// Reads and parses the configuration `file` for `node`.
 ///
 /// # Errors
-/// The file cannot be read, is larger than [`FILE_BYTES_MAX`], or has faults; see [`parse`].
+/// Fails if the file is unreadable, larger than [`FILE_BYTES_MAX`], or invalid; see [`parse`].
 pub fn load(file: &Path, node: &Node) -> Result<Config, ConfigErrors> {
     parse(&read(file)?, file, node)
 }
 
-/// The bytes of the configuration file `file`, for [`parse`]. The one place that reads it.
+/// Reads the configuration `file` for [`parse`]. No other code reads that file.
 ///
 /// # Errors
-/// It cannot be read.
+/// Fails if the file is unreadable.
 pub fn read(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
     read_bounded(file).map_err(|error| {
         let why = match error.kind() {
@@ -82,7 +83,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
     })
 }
 
-/// At most one byte more than [`FILE_BYTES_MAX`], by which [`parse`] knows a larger file.
+/// Reads up to one byte past [`FILE_BYTES_MAX`], so that [`parse`] can detect an oversized file.
 fn read_bounded(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let bound = u64::try_from(FILE_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(1);

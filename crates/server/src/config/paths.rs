@@ -1,4 +1,4 @@
-//! `paths`: what counts of a path that a gateway sends.
+//! `paths`: whether the node normalises the paths that gateways send.
 
 use limiter::{Plan, Selector};
 
@@ -7,14 +7,15 @@ use super::written::Section;
 use crate::listener::envoy::mapping::Mappings;
 use crate::path::{Paths, normal_pattern};
 
-/// Reads the setting of the file whose top is `top`. `None` means that it is missing.
+/// Reads `paths`, if it is set.
 pub(super) fn read_paths(top: &mut Section<'_, '_>, problems: &mut Problems) -> Option<Paths> {
     let words = [("normal", Ok(Paths::Normal)), ("as-sent", Ok(Paths::AsSent))];
     top.take_word("paths", &words, problems)
 }
 
-/// What holds where the setting is missing, and a warning where that is not the default. A file that names paths
-/// in another form was written for paths as they are sent: its limits go on matching what they matched.
+/// Chooses the mode for a file that does not set `paths`. A file with a path that is not normalised
+/// was written for paths as sent. It keeps that mode, with a warning, so that its limits still
+/// match.
 pub(super) fn where_missing(plan: &Plan, envoy: &Mappings) -> (Paths, Option<String>) {
     let selectors = plan.limits().iter().flat_map(|limit| {
         let overrides = limit.overrides.iter().map(|it| &it.selector);

@@ -1,4 +1,4 @@
-//! How a limit or override counts, and how much it lets through: what the two tables have alike.
+//! Reads the algorithm and its parameters, which `[[limit]]` and `[[limit.override]]` share.
 
 use limiter::{Calendar, CalendarSpan, LOG_MAX, Quota, Rate, Weekday, Window};
 use toml::Spanned;
@@ -8,21 +8,20 @@ use super::value::parse_rate;
 use super::window::{CalendarUnit, Per, WEEKDAYS, WindowLimit, parse_window_limit};
 use super::written::Section;
 
-/// The time zone of calendar windows where the file names none.
 const DEFAULT_TIME_ZONE: &str = "UTC";
 
-/// Most characters of the limiter's message about a time zone, which repeats what the file says.
+/// Bounds the limiter's message about a time zone, which quotes the file.
 const ZONE_MESSAGE_CHARS_MAX: usize = 200;
 
-/// How a limit counts. Its overrides count alike where they say nothing else.
+/// The algorithm and its options. Overrides inherit these from their limit.
 #[derive(Clone, Debug)]
 pub(super) struct Manner<'v> {
     algorithm: Algorithm,
-    /// Of a leaky bucket.
+    /// Applies to leaky buckets.
     queue: bool,
-    /// Of calendar windows; one that exists.
+    /// Applies to calendar windows. The zone is known to exist.
     time_zone: Option<&'v str>,
-    /// Of calendar weeks.
+    /// Applies to calendar weeks.
     week_start: Weekday,
 }
 
@@ -44,7 +43,7 @@ enum Algorithm {
     FixedWindow,
     SlidingWindow,
     SlidingLog,
-    /// The word in the file names none, and was reported.
+    /// The value is invalid and has been reported. This suppresses follow-up errors.
     Unknown,
 }
 
@@ -62,13 +61,13 @@ impl Algorithm {
         word.map_or("unknown", |(word, _)| word)
     }
 
-    /// It takes a rate, and not a count per window.
+    /// Whether the algorithm takes a rate rather than a count per window.
     fn is_bucket(self) -> bool {
         matches!(self, Self::TokenBucket | Self::LeakyBucket)
     }
 }
 
-/// The settings as written; those of a wrong type were reported, and are none.
+/// The settings of one table. `None` means that a setting is absent or was reported as invalid.
 struct Written<'v> {
     algorithm: Option<Algorithm>,
     rate: Option<Rate>,
@@ -109,7 +108,7 @@ impl<'v> Written<'v> {
         }
     }
 
-    /// How it counts: by what is written, else as `of_limit`.
+    /// Fills in the absent options from `of_limit`.
     fn manner(&self, of_limit: &Manner<'v>) -> Manner<'v> {
         Manner {
             algorithm: self.algorithm.unwrap_or(of_limit.algorithm),
@@ -120,7 +119,7 @@ impl<'v> Written<'v> {
     }
 }
 
-/// The time zone, which must exist whether or not a calendar is counted by it here.
+/// Reads `time_zone`, which must be valid even if this table has no calendar window.
 fn read_time_zone<'v>(section: &mut Section<'v, '_>, problems: &mut Problems) -> Option<&'v str> {
     let zone = section.take_string("time_zone", problems)?;
     match Calendar::new(CalendarSpan::Day, zone.get_ref()) {
@@ -132,9 +131,8 @@ fn read_time_zone<'v>(section: &mut Section<'v, '_>, problems: &mut Problems) ->
     }
 }
 
-/// Reads how much is let through: exactly one of a rate, a count per window, `deny` and `unlimited`; and
-/// how it is counted, of which an override takes over from its limit (`of_limit`) what it does not say.
-/// No quota where something is wrong, which `problems` then tells.
+/// Reads the quota: exactly one of `rate`, `limit`, `deny` and `unlimited`. Absent algorithm
+/// options come from `of_limit`. The quota is `None` only after a problem has been reported.
 pub(super) fn read_quota<'v>(
     section: &mut Section<'v, '_>,
     of_limit: &Manner<'v>,
@@ -146,7 +144,7 @@ pub(super) fn read_quota<'v>(
     (manner, quota)
 }
 
-/// What says how much is let through.
+/// The setting that defines a quota.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Said {
     Rate,
@@ -172,7 +170,7 @@ fn quota(
                 Said::Deny => ("deny", Quota::Deny),
                 _ => ("unlimited", Quota::Unlimited),
             };
-            // Its overrides may count, and then as it says.
+            // These settings still matter if there are overrides to inherit them.
             let names = ["algorithm", "queue", "time_zone", "week_start"];
             let useless = names.into_iter().filter(|_| !section.has("override"));
             let mut useless = useless.filter_map(|name| Some((name, section.name_span(name)?)));
@@ -211,14 +209,15 @@ fn quota(
     }
 }
 
-/// What says how much is let through, and where; exactly one thing may.
+/// Finds the one setting that defines the quota. Reports a problem if there are none or several.
 fn said(
     section: &Section<'_, '_>,
     written: &Written<'_>,
     algorithm: Algorithm,
     problems: &mut Problems,
 ) -> Option<(Said, Span)> {
-    // A word that is `false` says nothing; one of the wrong type was reported as that.
+    // `false` counts as absent. A value of the wrong type counts as present, to avoid a second
+    // error.
     let is_said = |said: &Said| match said {
         Said::Deny => written.deny != Some(false),
         Said::Unlimited => written.unlimited != Some(false),
@@ -379,11 +378,11 @@ fn calendar(
         return None;
     }
     let calendar = Calendar::new(span, manner.time_zone.unwrap_or(DEFAULT_TIME_ZONE));
-    // It was looked up before, so that this never fails.
+    // `read_time_zone` has validated the zone, but the lookup depends on the time zone database.
     calendar.map_err(|message| problems.add(section.span(), message)).ok()
 }
 
-/// Refuses a setting of calendar windows where there are none. None if it was written.
+/// Rejects the calendar setting `name` in a quota without a calendar. Returns `None` if it is set.
 fn refuse_without_calendar(
     section: &Section<'_, '_>,
     name: &str,
@@ -410,7 +409,7 @@ mod tests {
 
     const MINUTE: u64 = 60_000_000_000;
 
-    /// The limits of a file before they are compiled, or what is wrong with them.
+    /// Reads the limits of a file without compiling them.
     fn read(text: &str) -> Result<Vec<Limit>, ConfigErrors> {
         let root = DeTable::parse(text).expect("toml");
         let mut problems = Problems::default();
@@ -423,14 +422,13 @@ mod tests {
         }
     }
 
-    /// The quota of a limit of these lines.
     fn quota_of(lines: &str) -> Quota {
         let limits = read(&format!("[[limit]]\nname = \"a\"\n{lines}\n"));
         let limits = limits.unwrap_or_else(|errors| panic!("{errors}"));
         limits[0].quota.clone()
     }
 
-    /// The quota of an override of the lines `own` in a limit of the lines `of_limit`.
+    /// Reads the quota of an override with the lines `own`, in a limit with the lines `of_limit`.
     fn quota_of_override(of_limit: &str, own: &str) -> Quota {
         let text = format!(
             "[[limit]]\nname = \"a\"\n{of_limit}\n[[limit.override]]\nkeys = [\"k\"]\n{own}\n"
@@ -439,8 +437,7 @@ mod tests {
         limits[0].overrides[0].quota.clone()
     }
 
-    /// The line within `lines`, 0 for the header above them, and the message of the one fault that a limit of
-    /// these lines has.
+    /// Returns the line and message of the only error. Lines count within `lines`; the header is 0.
     fn fault(lines: &str) -> (usize, String) {
         let text = format!("[[limit]]\nname = \"a\"\n{lines}\n");
         let errors = read(&text).expect_err(lines);
@@ -518,7 +515,7 @@ mod tests {
                 calendar(CalendarSpan::Week(day), "UTC")
             );
         }
-        // A day that is not of the calendar is 86,400 seconds, counted from the Unix epoch.
+        // A plain `day` is 86,400 seconds, aligned to the Unix epoch.
         assert_eq!(window("limit = \"1000 per day\""), Window::Period(1_440 * MINUTE));
     }
 
@@ -626,7 +623,7 @@ mod tests {
         for (lines, want) in cases {
             let (line, message) = fault(&lines);
             assert!(message.contains(want), "{lines}: {message}");
-            // What is wrong is the last that is written, but where the one before decides.
+            // The error points at the last line, except where `rate` on the line before causes it.
             let before = usize::from(lines.ends_with("burst = 3"));
             assert_eq!(line + before, lines.trim_end().lines().count(), "{lines}");
         }

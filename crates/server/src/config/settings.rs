@@ -1,20 +1,20 @@
-//! The settings that exist: where each may stand, and how it is written.
+//! Declares the settings of each table, with an example of each. `cluster.rs` declares its own.
 //!
-//! A list only. What a setting means is in `docs/configuration.md`, which a test holds to it.
+//! `docs/configuration.md` explains the settings, and a test keeps it in step with these lists.
 
 use super::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
 
-/// A table of the file: which settings it may hold.
+/// The settings that one table of the file accepts.
 pub(super) struct Place {
-    /// As messages name it: `in [listen]`.
+    /// The table as messages refer to it, such as `in [listen]`.
     pub(super) title: &'static str,
-    /// Names, each with a line that shows how it is written.
+    /// The name of each setting, and an example line for error messages.
     pub(super) settings: &'static [(&'static str, &'static str)],
-    /// Names that are known and refused, with what to do.
+    /// Names that are rejected with a specific message.
     pub(super) refused: &'static [(&'static str, &'static str)],
 }
 
-/// Names that other programs have for parts of a quota.
+/// Quota settings that users may know from other programs.
 const QUOTA_REFUSED: &[(&str, &str)] = &[
     (
         "period",
@@ -98,7 +98,7 @@ pub(super) const ENVOY: Place = Place {
     refused: &[],
 };
 
-/// What names somebody in `[allow]` and `[ban]`.
+/// The settings of both `[allow]` and `[ban]`.
 const LISTED: &[(&str, &str)] = &[
     ("keys", r#"keys = ["monitor"]"#),
     ("ips", r#"ips = ["10.0.0.0/8", "2001:db8::/32", "192.0.2.7"]"#),

@@ -1,6 +1,6 @@
-//! The part of every limit that this cluster holds, where several clusters divide the limits.
+//! `share`: divides every limit between several clusters.
 //!
-//! Units are divided so that the parts of all clusters add up to the limit, and rates exactly.
+//! The units of all shares add up to the limit, and rates are divided exactly.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ use limiter::{Quota, Rate};
 
 use super::error::quoted;
 
-/// Most parts that a limit may be divided into. Far more than there are regions is a slip.
+/// The most parts that a limit can have. It far exceeds any number of regions, so more is a typo.
 pub const PARTS_MAX: u64 = 1_000;
 
-/// Some of the parts of a whole, next to each other.
+/// A consecutive range of the equal parts of a limit, such as `1-3 of 6`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// From 1.
@@ -33,7 +33,7 @@ impl fmt::Display for Share {
 }
 
 impl Share {
-    /// Reads `1 of 3`, or several parts, as `1-3 of 6`.
+    /// Parses `1 of 3`, or a range such as `1-3 of 6`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let refuse = |why: &str| {
             let text = quoted(text);
@@ -71,24 +71,23 @@ impl Share {
         }
     }
 
-    /// Parts that it has.
     fn parts(self) -> u64 {
         self.last - self.first + 1
     }
 
-    /// The least number of units of which it surely has one.
+    /// The smallest limit that is sure to give this share one unit.
     pub(super) fn units_min(self) -> u64 {
         self.of.div_ceil(self.parts())
     }
 
-    /// Its units of `whole`: those of all parts add up to it.
+    /// This share's units of `whole`. Rounding the boundaries makes all shares add up to `whole`.
     fn units(self, whole: u64) -> u64 {
         let upto = |part: u64| u128::from(whole) * u128::from(part) / u128::from(self.of);
         u64::try_from(upto(self.last) - upto(self.first - 1)).unwrap_or(whole)
     }
 
-    /// Its part of `whole`, exactly: the same count over a longer time where that is whole nanoseconds. None where
-    /// 64 bits do not hold it.
+    /// This share of `whole`, exactly. It keeps the count and stretches the period if that gives
+    /// whole nanoseconds. Returns `None` if the result does not fit in 64 bits.
     fn rate(self, whole: Rate) -> Option<Rate> {
         let (parts, of) = (u128::from(self.parts()), u128::from(self.of));
         let (count, period) = (u128::from(whole.count), u128::from(whole.period_ns) * of);
@@ -101,7 +100,7 @@ impl Share {
         Some(Rate { count: narrow(count)?, period_ns: narrow(period)? })
     }
 
-    /// Its part of what `whole` lets through.
+    /// Returns this share of the quota `whole`.
     pub(super) fn of(self, whole: &Quota) -> Result<Quota, Undivided> {
         let units = |whole| match self.units(whole) {
             0 => Err(Undivided::NoUnits(whole)),
@@ -132,9 +131,9 @@ impl Share {
 /// Why a limit cannot be divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Undivided {
-    /// None of its so many units would be this cluster's.
+    /// This cluster would get none of the limit's units, whose total is given.
     NoUnits(u64),
-    /// The rate is too odd.
+    /// The exact rate does not fit in 64 bits.
     Rate,
 }
 

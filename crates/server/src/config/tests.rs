@@ -1,4 +1,4 @@
-//! Whole files: what is accepted, what is refused and with which words, and that nothing panics.
+//! Tests of whole files: accepted input, error messages, and the absence of panics.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ mod share;
 const SHIPPED: &str = include_str!("../../../../cluster.toml");
 const MANUAL: &str = include_str!("../../../../docs/configuration.md");
 const ONE_LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
-/// Every setting once.
+/// A file that uses most settings.
 const FULL: &str = r#"
 unmatched = "deny"
 show_keys = true
@@ -123,7 +123,7 @@ listen = "127.0.0.1:7402"
 advertise = "192.0.2.9:7402"
 region = "eu-2"
 "#;
-/// The least that a cluster takes.
+/// The required settings of `[cluster]`.
 const CLUSTER_LINES: [&str; 4] = [
     "name = \"edge\"",
     "listen = \"127.0.0.1:7401\"",
@@ -173,8 +173,8 @@ fn fault(text: &str) -> (Option<usize>, String) {
     (errors.errors()[0].line(), errors.errors()[0].message().to_owned())
 }
 
-/// A file that has `line` in `place`, beside the least that makes it a whole file, without what
-/// that gives for `name` itself. Gives the line's number too.
+/// Builds a minimal file that has `line` in the table `place` and no other line for the setting
+/// `name`. Returns the text and the number of that line.
 fn file_with(place: &Place, name: &str, line: &str) -> (String, usize) {
     let without = |lines: &[&str]| -> String {
         let others = lines.iter().filter(|l| !l.starts_with(&format!("{name} =")));
@@ -391,7 +391,8 @@ fn the_examples_of_the_manual_are_accepted() {
     let mut count = 0;
     for block in blocks {
         let whole = if block.contains("[[limit]]") { "" } else { ONE_LIMIT };
-        // The laptop's nodes have their addresses in tables of their own.
+        // The example for one laptop has its addresses in `[node.NAME]` tables, so parse as its
+        // node `a`.
         let read = parse(format!("{block}{whole}").as_bytes(), Path::new("c.toml"), &node("a"));
         read.unwrap_or_else(|errors| panic!("{errors}"));
         count += 1;
@@ -704,7 +705,7 @@ fn a_file_that_cannot_be_read_says_why() {
     std::fs::remove_dir_all(&folder).expect("removed");
 }
 
-/// What a slip of an editor, a merge or a template does to a file.
+/// Damages `text` as a typo, a merge or a template might.
 fn mutated(text: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
     let bytes = text.as_bytes().to_vec();
     let token = prop::sample::select(vec![

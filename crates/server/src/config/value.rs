@@ -1,7 +1,7 @@
-//! The values of the configuration file that are written as text: durations, rates, sizes, modes.
+//! Parses and formats the values that are written as strings: durations, rates, sizes and modes.
 //!
-//! Each reader takes the text and gives the exact value, in whole numbers, or a message that says
-//! what to write instead. It knows no setting and no line.
+//! Each parser returns an exact integer value, or a message that says what to write instead. The
+//! caller adds the position in the file.
 
 use limiter::Rate;
 
@@ -27,7 +27,7 @@ const TIME_UNITS: [(&[&str], u64); 8] = [
     (&["ns"], 1),
 ];
 const TIME_UNIT_LIST: &str = "`ns`, `us`, `ms`, `s`, `m`, `h`, `d`, `w`";
-/// Words for spans that have no fixed length, and what each is called as a window of the calendar.
+/// Units without a fixed length, and the calendar window to suggest for each.
 const CALENDAR_UNITS: [(&[&str], &str); 2] = [
     (&["mo", "mon", "month", "months"], "calendar-month"),
     (&["y", "year", "years"], "calendar-year"),
@@ -44,14 +44,14 @@ const SIZE_UNITS: [(&str, u64); 8] = [
     ("TB", 1_000_000_000_000),
 ];
 
-/// Longest name of a node, a cluster or a region, in bytes: that of a host name on Linux.
+/// The longest name of a node, cluster or region. It equals the longest host name on Linux.
 pub const NODE_NAME_BYTES_MAX: usize = 64;
 
 /// Permissions that the owner of a unix socket needs to use it.
 const OWNER_READ_WRITE: u32 = 0o600;
 const MODE_MAX: u32 = 0o777;
 
-/// A duration in nanoseconds: `200ms`, `15m`, `1h30m`. At least 1 ns, at most 2^64 - 1 (584 years).
+/// Parses a duration such as `200ms` or `1h30m` into nanoseconds: 1 to 2^64 - 1 (584 years).
 pub(super) fn parse_duration(text: &str) -> Result<u64, String> {
     if text.is_empty() {
         return Err("a duration is empty; write it with its unit, such as `15m`".into());
@@ -100,10 +100,10 @@ pub(super) fn parse_duration(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A rate: a count and a duration or unit of time, `10/s`, `100/min`, `10/5s`. Both at least 1.
+/// Parses a rate such as `10/s`, `100/min` or `10/5s`. Neither count nor period may be zero.
 ///
 /// # Errors
-/// What is wrong, and what to write.
+/// The message says what is wrong and what to write instead.
 pub fn parse_rate(text: &str) -> Result<Rate, String> {
     let refuse = |why: &str| {
         let text = quoted(text);
@@ -133,8 +133,8 @@ pub fn parse_rate(text: &str) -> Result<Rate, String> {
     Ok(Rate { count, period_ns })
 }
 
-/// The time of a rate or a limit in nanoseconds: a duration, `15m`, or a unit alone, `min`. What is wrong
-/// with it is told so that it goes on from what it stands in.
+/// Parses a period such as `15m` or `min` into nanoseconds. An error has no subject, because the
+/// caller prefixes it with the whole rate or limit.
 pub(super) fn parse_period(text: &str) -> Result<u64, String> {
     let is_unit_alone = !text.is_empty() && split_digits(text).0.is_empty();
     if is_unit_alone && !text.starts_with('-') {
@@ -143,7 +143,7 @@ pub(super) fn parse_period(text: &str) -> Result<u64, String> {
     parse_duration(text).map_err(|why| format!("has no valid time: {why}"))
 }
 
-/// A size in bytes: `64MiB`, `1GB`. At least one of its unit.
+/// Parses a non-zero size such as `64MiB` or `1GB` into bytes.
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     let refuse = |why: &str| {
         let text = quoted(text);
@@ -169,8 +169,8 @@ pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Refuses what is no name for a `what`, such as a node. Such names stand in paths, metrics and
-/// certificates.
+/// Validates the name of a node, cluster or region (`what`). These names appear in paths, metrics
+/// and certificates.
 pub(super) fn check_name(name: &str, what: &str) -> Result<(), String> {
     if is_node_name(name) {
         return Ok(());
@@ -189,7 +189,7 @@ pub fn is_node_name(name: &str) -> bool {
     begins_well && name.len() <= NODE_NAME_BYTES_MAX && name.bytes().all(cluster::is_of_name)
 }
 
-/// Permissions of a unix socket, as three or four octal digits: `0660`.
+/// Parses socket permissions from three or four octal digits, such as `0660`.
 pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     let is_octal = text.bytes().all(|b| (b'0'..=b'7').contains(&b));
     if !is_octal || !(3..=4).contains(&text.len()) {
@@ -199,7 +199,7 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     check_mode(mode)
 }
 
-/// `mode`, if it is one that a socket can be used with.
+/// Checks that `mode` is in range and lets the owner use the socket.
 pub(super) fn check_mode(mode: u32) -> Result<u32, String> {
     if mode > MODE_MAX {
         return Err(format!("the mode `0o{mode:o}` is above 0o777; write it like 0o660"));
@@ -212,9 +212,8 @@ pub(super) fn check_mode(mode: u32) -> Result<u32, String> {
     Ok(mode)
 }
 
-/// A time of `numerator_ns / denominator` nanoseconds in the one form in which times are shown: a
-/// number with up to three decimals and the longest unit that it has one of. Preceded by `about`
-/// where the decimals are cut.
+/// Formats `numerator_ns / denominator` nanoseconds in the largest unit that fits, with up to three
+/// decimals. A truncated value is prefixed with `about`.
 pub(super) fn show_time(numerator_ns: u128, denominator: u128) -> String {
     const UNITS: [(&str, u64); 7] = [
         ("d", NS_PER_DAY),
@@ -239,7 +238,7 @@ pub(super) fn show_time(numerator_ns: u128, denominator: u128) -> String {
     format!("{about}{}{point}{decimals} {unit}", thousandths / 1_000)
 }
 
-/// A rate as words: `20/s`, `100/h`, `10 per 5 s`.
+/// Formats a rate, such as `20/s`, `100/h` or `10 per 5 s`.
 pub fn show_rate(rate: Rate) -> String {
     const NAMES: [(&str, u64); 8] = [
         ("week", NS_PER_WEEK),
@@ -257,7 +256,6 @@ pub fn show_rate(rate: Rate) -> String {
     }
 }
 
-/// Nanoseconds of a unit of time, or why it is not one.
 fn time_unit_ns(unit: &str) -> Result<u64, String> {
     if let Some((_, ns)) = TIME_UNITS.iter().find(|(names, _)| names.contains(&unit)) {
         return Ok(*ns);
@@ -281,7 +279,7 @@ fn time_unit_ns(unit: &str) -> Result<u64, String> {
     Err(format!("has the unknown unit {}; {instead}", quoted(unit)))
 }
 
-/// The ASCII digits at the start of `text`, and what follows.
+/// Splits `text` after its leading ASCII digits.
 pub(super) fn split_digits(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     text.split_at(end)

@@ -1,6 +1,7 @@
-//! What an operator should know of a file although nothing is wrong, told by the start of a node, by `validate`
-//! and by `explain` alike: limits out of the range in which a cluster holds them well, paths that no gateway sends,
-//! and patterns that match something else in other tools.
+//! Warnings about a valid file, which the node, `validate` and `explain` all show.
+//!
+//! They cover limits that a cluster enforces poorly, paths that no gateway request can match, and
+//! patterns that mean something else in other tools.
 
 use std::borrow::Cow;
 
@@ -13,23 +14,23 @@ use crate::listener::envoy::mapping::Mappings;
 use crate::path::{Paths, normal_pattern};
 use crate::proof::Surroundings;
 
-/// Most warnings about limits; the rest are counted.
+/// The most warnings of one kind to show. The rest are counted.
 const WARNINGS_MAX: usize = 20;
 
-/// What is to be known of the limits of `plan` on `cluster`, one sentence each. Nothing where the file
-/// does not say how many members there are.
+/// Warns about limits that `cluster` enforces poorly, provided that the file gives its size.
 pub(super) fn of_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let Some(members) = cluster.expected_members() else { return Vec::new() };
     let sync_interval_ns = cluster.sync_interval_ns();
     let around = Surroundings { members, sync_interval_ns, round_trip_us: None };
     let all = plan.rules().iter().flat_map(|rule| {
+        // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
         of_rule(rule.name(), rule.quota(), accuracy.unwrap_or(Accuracy::Balanced), &around)
     });
     within_bound(all.collect())
 }
 
-/// What is to be known of the paths that `plan` and `envoy` name, one sentence each.
+/// Warns about the paths in `plan` and `envoy`.
 pub(super) fn of_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<String> {
     let of_limits = plan.rules().iter().filter_map(|rule| {
         let (at, limit) = (rule.at(), plan.limits().get(rule.at().limit)?);
@@ -55,8 +56,8 @@ pub(super) fn of_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<Strin
     within_bound(of_limits.chain(of_entries).collect())
 }
 
-/// What is to be known of the endpoint of the limit or override `name`: other tools match something else by it, or
-/// no gateway sends a path that it matches.
+/// Warns if the endpoint of the rule `name` means something else in other tools, or cannot match a
+/// normalised path.
 pub(super) fn of_endpoint(paths: Paths, name: &str, selector: &Selector) -> Option<String> {
     let endpoint = selector.endpoint.as_deref()?;
     let normal = match paths {
@@ -90,7 +91,7 @@ fn within_bound(mut warnings: Vec<String>) -> Vec<String> {
     warnings
 }
 
-/// What is to be known of the limit or override `name` among these members, one sentence each.
+/// Warns if the rule `name` is too small, or refills too quickly, for this cluster.
 pub(super) fn of_rule(
     name: &str,
     quota: &Quota,
@@ -115,17 +116,18 @@ pub(super) fn of_rule(
     by_burst.into_iter().chain(by_interval).collect()
 }
 
-/// What a quota has to give at once.
+/// The units that a quota can admit at once.
 struct Capacity {
-    /// The setting that says it.
+    /// The name of the setting that gives `units`.
     word: &'static str,
     units: u64,
-    /// Nanoseconds in which all of it comes back, as a fraction; none: it varies, and is hours.
+    /// The time to refill completely, as numerator and denominator. `None` means a calendar window,
+    /// whose length varies but is many hours.
     full_ns: Option<(u128, u128)>,
 }
 
 impl Capacity {
-    /// None where nothing is counted.
+    /// Returns `None` if the quota has no fixed capacity.
     fn of(quota: &Quota) -> Option<Self> {
         let (word, units, full_ns) = match *quota {
             Quota::Deny | Quota::Unlimited | Quota::Carried => return None,
@@ -144,7 +146,7 @@ impl Capacity {
     }
 }
 
-/// What is to be known of a quota of `units` that is full again sooner than members tell each other.
+/// Warns if a quota of `units` refills completely within one sync interval.
 fn too_quick(
     name: &str,
     quota: &Quota,

@@ -1,16 +1,15 @@
-//! A count per window as it is written: `5 per 15m`, `1000 per calendar-month`.
+//! Parses and formats a count per window, such as `5 per 15m` or `1000 per calendar-month`.
 //!
-//! It reads the text and shows it again; it knows no setting, no line and no time zone.
+//! The caller adds the time zone and the position in the file.
 
 use limiter::{CalendarSpan, Weekday};
 
 use super::error::quoted;
 use super::value::{parse_period, split_digits};
 
-/// Windows are counted in whole milliseconds, in which nodes name them to each other.
+/// Periods are whole milliseconds, because nodes identify windows to each other in that unit.
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The windows of the calendar, by the word for each.
 const CALENDAR_WORDS: [(&str, CalendarUnit); 4] = [
     ("calendar-day", CalendarUnit::Day),
     ("calendar-week", CalendarUnit::Week),
@@ -18,7 +17,7 @@ const CALENDAR_WORDS: [(&str, CalendarUnit); 4] = [
     ("calendar-year", CalendarUnit::Year),
 ];
 
-/// The days that a week may begin with, by the word for each.
+/// The values of `week_start`.
 pub(super) const WEEKDAYS: [(&str, Weekday); 7] = [
     ("monday", Weekday::Monday),
     ("tuesday", Weekday::Tuesday),
@@ -29,25 +28,22 @@ pub(super) const WEEKDAYS: [(&str, Weekday); 7] = [
     ("sunday", Weekday::Sunday),
 ];
 
-/// So many units in each window.
+/// A number of units per window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WindowLimit {
-    /// Units; at least 1.
+    /// At least 1.
     pub(super) count: u64,
-    /// What a window is.
     pub(super) per: Per,
 }
 
-/// What a window is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Per {
-    /// Nanoseconds: whole milliseconds, at least one.
+    /// A length in nanoseconds: a positive whole number of milliseconds.
     Time(u64),
-    /// A window of the calendar.
     Calendar(CalendarUnit),
 }
 
-/// A window of the calendar whose week may begin with any day.
+/// A [`CalendarSpan`] without the first day of the week, which is a separate setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CalendarUnit {
     Day,
@@ -57,13 +53,11 @@ pub(super) enum CalendarUnit {
 }
 
 impl CalendarUnit {
-    /// The word for it in the file.
     pub(super) fn as_str(self) -> &'static str {
         let word = CALENDAR_WORDS.into_iter().find(|(_, unit)| *unit == self);
         word.map_or("calendar-day", |(word, _)| word)
     }
 
-    /// The windows, those of a week beginning with `week_start`.
     pub(super) fn span(self, week_start: Weekday) -> CalendarSpan {
         match self {
             Self::Day => CalendarSpan::Day,
@@ -74,8 +68,7 @@ impl CalendarUnit {
     }
 }
 
-/// A count, ` per `, and a duration, a unit of time or a window of the calendar: `5 per 15m`, `100 per
-/// min`, `1000 per calendar-day`.
+/// Parses `COUNT per PERIOD`, such as `5 per 15m`, `100 per min` or `1000 per calendar-day`.
 pub(super) fn parse_window_limit(text: &str) -> Result<WindowLimit, String> {
     let refuse = |why: &str| {
         let text = quoted(text);
@@ -117,7 +110,6 @@ pub(super) fn parse_window_limit(text: &str) -> Result<WindowLimit, String> {
     Ok(WindowLimit { count, per: Per::Time(period_ns) })
 }
 
-/// The windows of a calendar in words: `calendar day`, `calendar week from sunday on`.
 pub(super) fn show_calendar(span: CalendarSpan) -> String {
     match span {
         CalendarSpan::Day => "calendar day".into(),

@@ -1,7 +1,6 @@
-//! The configuration file as written: names and typed values with their places in the text.
+//! Reads typed values from one TOML table, with their positions, and reports unknown settings.
 //!
-//! It reads each setting with the type it is asked for and reports those that nobody asked for;
-//! what they mean and how they fit together is not decided here.
+//! The callers decide what the values mean and whether they fit together.
 
 use std::ops::RangeInclusive;
 
@@ -11,10 +10,13 @@ use toml::de::{DeString, DeTable, DeValue};
 use super::error::{Problems, Span, quoted};
 use super::settings::{PLACES, Place};
 
-/// Longest unknown name for which a near one is sought: the cost grows with its length.
+/// The longest unknown name that gets a suggestion. The edit distance costs more for long names.
 const NEAR_NAME_BYTES_MAX: usize = 64;
 
-/// A table being read. [`Section::finish`] reports the settings that were never taken.
+/// A table that is being read.
+///
+/// The `take_*` methods return `None` if a setting is absent, or after reporting it as invalid.
+/// [`Section::finish`] reports the settings that were never taken.
 pub(super) struct Section<'v, 'a> {
     place: &'static Place,
     table: &'v DeTable<'a>,
@@ -27,12 +29,12 @@ impl<'v, 'a> Section<'v, 'a> {
         Self { place, table, span, taken: Vec::new() }
     }
 
-    /// The table's header, or the table itself where it is written inline.
+    /// The span of the table's header, or of the whole table if it is inline.
     pub(super) fn span(&self) -> &Span {
         &self.span
     }
 
-    /// Where the setting `name` is written, if it is.
+    /// The span of the key `name`, if present.
     pub(super) fn name_span(&self, name: &str) -> Option<Span> {
         self.table.get_key_value(name).map(|(key, _)| key.span())
     }
@@ -41,14 +43,13 @@ impl<'v, 'a> Section<'v, 'a> {
         self.table.contains_key(name)
     }
 
-    /// The value of `name`, of any type.
+    /// Takes a value of any type.
     pub(super) fn take(&mut self, name: &'static str) -> Option<&'v Spanned<DeValue<'a>>> {
         debug_assert!(self.example(name).is_some(), "`{name}` is not listed in its place");
         self.taken.push(name);
         self.table.get(name)
     }
 
-    /// Text.
     pub(super) fn take_string(
         &mut self,
         name: &'static str,
@@ -61,7 +62,7 @@ impl<'v, 'a> Section<'v, 'a> {
         }
     }
 
-    /// Text that `parse` gives a meaning.
+    /// Takes a string and converts it with `parse`.
     pub(super) fn take_parsed<T>(
         &mut self,
         name: &'static str,
@@ -78,7 +79,7 @@ impl<'v, 'a> Section<'v, 'a> {
         }
     }
 
-    /// One of `words`; those that stand with a message are known and refused with it.
+    /// Takes one of `words`. A word that maps to `Err` is rejected with that message.
     pub(super) fn take_word<T: Copy>(
         &mut self,
         name: &'static str,
@@ -98,7 +99,6 @@ impl<'v, 'a> Section<'v, 'a> {
         Some(self.take_parsed(name, parse, problems)?.into_inner())
     }
 
-    /// Yes or no.
     pub(super) fn take_bool(
         &mut self,
         name: &'static str,
@@ -111,7 +111,6 @@ impl<'v, 'a> Section<'v, 'a> {
         }
     }
 
-    /// A whole number within `range`.
     pub(super) fn take_integer(
         &mut self,
         name: &'static str,
@@ -137,7 +136,7 @@ impl<'v, 'a> Section<'v, 'a> {
         }
     }
 
-    /// A list of texts. A text alone is a list of one; an empty list is refused.
+    /// Takes a non-empty list of strings. A single string counts as a list of one.
     pub(super) fn take_strings(
         &mut self,
         name: &'static str,
@@ -164,7 +163,7 @@ impl<'v, 'a> Section<'v, 'a> {
         Some(texts)
     }
 
-    /// A table of texts, such as `{ plan = "pro" }`, by name. An empty one is refused.
+    /// Takes a non-empty table of strings, such as `{ plan = "pro" }`, ordered by name.
     pub(super) fn take_string_table(
         &mut self,
         name: &'static str,
@@ -188,7 +187,7 @@ impl<'v, 'a> Section<'v, 'a> {
         Some(pairs)
     }
 
-    /// A table within this one.
+    /// Takes a nested table.
     pub(super) fn take_section(
         &mut self,
         name: &'static str,
@@ -202,7 +201,7 @@ impl<'v, 'a> Section<'v, 'a> {
         }
     }
 
-    /// A list of tables within this one, in the order of the file.
+    /// Takes an array of tables, in file order.
     pub(super) fn take_sections(
         &mut self,
         name: &'static str,
@@ -260,7 +259,8 @@ impl<'v, 'a> Section<'v, 'a> {
         setting.map(|(_, example)| *example)
     }
 
-    /// Reports that `value` is not the `expected` thing. Always none, to be returned.
+    /// Reports that `value` is not of the `expected` type. Returns `None` for the caller to pass
+    /// on.
     pub(super) fn wrong_type<T>(
         &self,
         name: &str,
@@ -286,7 +286,7 @@ impl<'v, 'a> Section<'v, 'a> {
     }
 }
 
-/// The one of `known` that `name` was probably meant to be.
+/// Finds the name in `known` of which `name` is probably a misspelling.
 pub(super) fn nearest<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> Option<&'k str> {
     if name.len() > NEAR_NAME_BYTES_MAX {
         return None;

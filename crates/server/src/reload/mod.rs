@@ -1,4 +1,4 @@
-//! Reading the file again while the node runs: all of it or nothing, and what came of it.
+//! Reloads the configuration file while the node runs. A reload that fails changes nothing.
 
 mod settled;
 mod state;
@@ -17,46 +17,47 @@ use self::watch::{Seen, look};
 use crate::config::{self, Config, ConfigErrors};
 use crate::node::Node;
 
-/// The file of a node, to be read again.
+/// Reloads the configuration file of a node.
 #[derive(Debug)]
 pub struct Reloader {
     file: PathBuf,
     host: config::Node,
-    /// What the node was started with, and keeps until it is restarted.
+    /// The settings that the node started with and keeps until a restart.
     settled: Values,
-    /// A door is open at which calls carry their limits.
+    /// Whether an open listener needs the per-request limit.
     has_carried: bool,
-    /// One reload at a time, and what the last left.
+    /// The lock also serialises reloads.
     last: Mutex<Last>,
 }
 
 #[derive(Debug)]
 struct Last {
-    /// What was read, whatever came of it.
+    /// The content that was read last, valid or not.
     seen: Seen,
-    /// What is in force beside the limits.
+    /// The active reloadable settings, other than limits.
     in_force: Values,
 }
 
-/// What a reload did.
+/// The outcome of a successful reload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reloaded {
-    /// What became of the limits.
+    /// The counts of limits that were kept, changed, added and removed.
     pub limits: Replaced,
-    /// What else changed, by the names of the file.
+    /// The names of the other settings that changed.
     pub also_changed: Vec<&'static str>,
-    /// Settings that differ from those in force and wait for a restart, by the names of the file.
+    /// The names of the settings that differ from the active ones and need a restart.
     pub needs_restart: Vec<&'static str>,
 }
 
-/// Why the file is not in force. What was in force still is.
+/// The reason why a reload failed. The previous configuration stays active.
 #[derive(Debug)]
 pub enum ReloadError {
-    /// The file has faults or cannot be read.
+    /// The file is invalid or unreadable.
     Config(ConfigErrors),
-    /// Its limits cannot take the place of those in force while the node runs.
+    /// The new limits cannot replace the active ones while the node runs.
     Limits(ReplaceError),
-    /// A limit has the name of the one that the open Redis door needs, or leaves no room for it.
+    /// The open Redis listener needs the per-request limit, but the file takes its name or has too
+    /// many limits.
     Carried,
     /// The node was not started from a file.
     NoFile,
@@ -84,7 +85,7 @@ impl fmt::Display for ReloadError {
 impl std::error::Error for ReloadError {}
 
 impl Node {
-    /// Reads the file again and puts it in force.
+    /// Reloads the configuration file.
     ///
     /// # Errors
     /// See [`ReloadError`]; nothing is changed.
@@ -97,7 +98,8 @@ impl Node {
 }
 
 impl Reloader {
-    /// The file that gave `config` to `host`, and was `seen` before it was read.
+    /// Creates the reloader for a node that started with `config`. `seen` is the content of `file`
+    /// just before `config` was read from it.
     pub fn new(file: PathBuf, host: config::Node, config: &Config, seen: Seen) -> Self {
         let last = Last { seen, in_force: Values::while_running(config) };
         Self {
@@ -109,13 +111,13 @@ impl Reloader {
         }
     }
 
-    /// The file.
+    /// The path of the configuration file.
     pub fn file(&self) -> &std::path::Path {
         &self.file
     }
 
-    /// Reads the file and puts it in force at `node`, as a whole: limits, overrides, lists, what descriptors
-    /// of Envoy mean, and where to look for peers. What needs a restart is named.
+    /// Reads the file and activates its limits, overrides, lists, Envoy mappings and peers. The
+    /// result names the settings that need a restart.
     ///
     /// # Errors
     /// See [`ReloadError`]; nothing is changed.
@@ -125,24 +127,23 @@ impl Reloader {
         self.finish(node, &mut last, seen, config).await
     }
 
-    /// The same if the file is still as `settled`, and that is not what was read last. What came of it is
-    /// noted at the node.
+    /// Reloads if the content `settled` is new and the file still has it. The outcome goes to the
+    /// log and to [`Node::reloads`].
     pub async fn reload_settled(&self, node: &Arc<Node>, settled: Seen) {
         let mut last = self.last.lock().await;
         if last.seen == settled {
             return;
         }
-        // A file that is being written again is taken when it has settled again.
+        // If the file has changed again, the watcher reports it once it has settled.
         if let Ok((seen, config)) = self.read().await
             && seen == settled
         {
-            // It is logged, counted and shown.
+            // `finish` logs and records the outcome.
             let _ = self.finish(node, &mut last, seen, config).await;
         }
     }
 
-    /// What the file is now. It waits for a disk and may be large, so that whoever answers checks does not do
-    /// it.
+    /// Reads and parses the file off the worker threads: the disk may be slow and the file large.
     async fn read(&self) -> Result<(Seen, Result<Config, ConfigErrors>), ReloadError> {
         let (file, host) = (self.file.clone(), self.host.clone());
         let read = tokio::task::spawn_blocking(move || {
@@ -191,7 +192,8 @@ impl Reloader {
         config: Config,
     ) -> Result<Reloaded, ReloadError> {
         let (has_carried, of_node) = (self.has_carried, Arc::clone(node));
-        // With tens of thousands of limits this takes long, and a worker thread would answer no check meanwhile.
+        // Tens of thousands of limits take long to activate, and would block a worker thread's
+        // checks.
         let put = tokio::task::spawn_blocking(move || put_in_force(&of_node, has_carried, config));
         let PutInForce { limits, settled, values, peers } =
             put.await.map_err(|_| ReloadError::Stopping)??;
@@ -236,7 +238,8 @@ fn put_in_force(node: &Node, has_carried: bool, config: Config) -> Result<PutInF
     Ok(PutInForce { limits, settled, values, peers: cluster.map(|cluster| cluster.member.peers) })
 }
 
-/// The plan with the limit that the doors need which are open, whatever the file says of doors.
+/// Adds the per-request limit. The Redis listener stays open until a restart, even if the new file
+/// no longer enables it.
 fn with_carried(plan: Plan) -> Result<Plan, ReloadError> {
     if plan.rules().iter().any(Rule::is_carried) {
         return Ok(plan);

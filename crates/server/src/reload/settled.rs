@@ -1,16 +1,16 @@
-//! What of a file changes while the node runs and what waits for a restart, by the names of the file.
+//! Finds the settings that differ between two configurations, and says which need a restart.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hasher};
 
 use crate::config::Config;
 
-/// Settings by name, each with what stands for its value: equal values have equal ones.
+/// Pairs of a setting's name in the file and a hash of its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Values(Vec<(&'static str, u64)>);
 
 impl Values {
-    /// What only a restart puts in force.
+    /// Hashes the settings that take effect only at a restart.
     pub(super) fn until_restart(config: &Config) -> Self {
         let mut values = Self(Vec::new());
         let Config { listen, memory, .. } = config;
@@ -40,7 +40,7 @@ impl Values {
         values
     }
 
-    /// What a reload puts in force beside the limits.
+    /// Hashes the settings, other than limits, that a reload applies.
     pub(super) fn while_running(config: &Config) -> Self {
         let mut values = Self(Vec::new());
         values.add("unmatched", &config.plan.unmatched());
@@ -58,7 +58,8 @@ impl Values {
         values
     }
 
-    /// What both have, and differently.
+    /// Names the settings that both sides have, with different values. A table that was added or
+    /// removed therefore shows once, by its own name.
     pub(super) fn differing(&self, other: &Self) -> Vec<&'static str> {
         let theirs = |name| other.0.iter().find(|(it, _)| *it == name).map(|(_, value)| *value);
         let differs =
@@ -67,7 +68,8 @@ impl Values {
     }
 
     fn add(&mut self, name: &'static str, value: &impl fmt::Debug) {
-        // Compared within one process and never shown: what it looks like means nothing.
+        // The hash never leaves this process, so neither it nor the `Debug` format has to be
+        // stable.
         let mut hasher = DefaultHasher::new();
         hasher.write(format!("{value:?}").as_bytes());
         self.0.push((name, hasher.finish()));
@@ -94,7 +96,7 @@ mod tests {
         read.unwrap_or_else(|errors| panic!("{errors}"))
     }
 
-    /// What waits for a restart, and what does not.
+    /// Returns the changed settings that need a restart, and those that do not.
     fn differing(before: &str, after: &str) -> (Vec<&'static str>, Vec<&'static str>) {
         let (before, after) = (read(before), read(after));
         let waits = Values::until_restart(&before).differing(&Values::until_restart(&after));

@@ -1,4 +1,4 @@
-//! What came of the reloads, for status and metrics.
+//! Records the outcomes of reloads, for status and metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use super::{ReloadError, Reloaded};
 
-/// What came of the reloads of a node.
+/// The reload counters and state of a node.
 #[derive(Debug, Default)]
 pub struct Reloads {
     successes: AtomicU64,
@@ -15,34 +15,33 @@ pub struct Reloads {
     state: Mutex<FileState>,
 }
 
-/// How the file stands to what is in force.
+/// How the configuration file relates to the active configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileState {
-    /// When the file was last put in force, in milliseconds of Unix time.
+    /// When the file was last activated, in milliseconds of Unix time.
     pub in_force_unix_ms: u64,
-    /// Why the file as it is now is not in force; none: it is.
+    /// Why the current file is not active. `None` means that it is.
     pub pending: Option<Pending>,
-    /// Settings that wait for a restart, by the names of the file.
+    /// The names of the changed settings that need a restart.
     pub needs_restart: Vec<&'static str>,
 }
 
-/// A file that is not in force.
+/// One or more consecutive failed reloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Since when, in milliseconds of Unix time.
+    /// When the first one failed, in milliseconds of Unix time.
     pub since_unix_ms: u64,
-    /// Why.
+    /// The latest error.
     pub error: String,
 }
 
 impl Reloads {
-    /// Notes that the file was put in force at the start.
+    /// Records the activation of the file at startup.
     pub fn begin(&self, now_ns: u64, unix_ms: u64) {
         self.in_force_ns.store(now_ns, Ordering::Relaxed);
         self.state.lock().in_force_unix_ms = unix_ms;
     }
 
-    /// Notes what came of a reload at `now_ns`.
     pub(super) fn note(&self, now_ns: u64, unix_ms: u64, outcome: &Result<Reloaded, ReloadError>) {
         let mut state = self.state.lock();
         match outcome {
@@ -64,22 +63,22 @@ impl Reloads {
         }
     }
 
-    /// Reloads that put the file in force.
+    /// The number of successful reloads.
     pub fn successes(&self) -> u64 {
         self.successes.load(Ordering::Relaxed)
     }
 
-    /// When the file was last put in force, by the node's clock; 0: the node has no file.
+    /// When the file was last activated, by the node's clock, or 0 if the node has no file.
     pub fn in_force_ns(&self) -> u64 {
         self.in_force_ns.load(Ordering::Relaxed)
     }
 
-    /// Reloads that changed nothing because of a fault.
+    /// The number of failed reloads.
     pub fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
 
-    /// How the file stands to what is in force.
+    /// Returns a copy of the current state.
     pub fn state(&self) -> FileState {
         self.state.lock().clone()
     }

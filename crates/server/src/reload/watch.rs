@@ -1,7 +1,7 @@
-//! Seeing that the file has changed: in place, by a rename onto it, or by a link that points elsewhere.
+//! Detects changes to the configuration file: an edit in place, a rename, or a retargeted link.
 //!
-//! It looks at what the path leads to, twice a second. That is right wherever a file can lie, also on file
-//! systems that tell nobody of a change, and a small file costs nothing to look at.
+//! The watcher polls the path twice a second. That also works on file systems without change
+//! notifications, and is cheap for a small file.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hasher};
@@ -12,14 +12,14 @@ use std::time::Duration;
 use crate::clock;
 use crate::config;
 
-/// How often the file is looked at. A change is taken when two looks have seen the same of it: who writes
-/// in place, and pauses for less than this, is never met half way.
+/// How often the file is polled. A change counts once two polls see the same content. A
+/// half-written file is therefore never loaded, unless its writer pauses for this long.
 pub const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// A file that was written so lately, in seconds, may be written again without its time showing it.
+/// Timestamps are coarse: a file written this recently can change again and keep its timestamp.
 const SETTLES_AFTER_S: i64 = 2;
 
-/// What the file system says of a file.
+/// The metadata that reveals a change without reading the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stamp {
     device: u64,
@@ -31,16 +31,16 @@ struct Stamp {
     created_ns: i64,
 }
 
-/// What was seen of a file.
+/// Identifies the content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// It holds what hashes to this.
+    /// The hash of the content.
     Content(u64),
-    /// It cannot be read.
+    /// The file is unreadable.
     Nothing,
 }
 
-/// Looks at one file again and again.
+/// Polls one file for changes.
 #[derive(Debug)]
 pub struct Watcher {
     stamp: Option<Stamp>,
@@ -49,17 +49,17 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// A watcher of `file`, which is about to be read.
+    /// Starts to watch `file`. Call this before reading it.
     pub fn new(file: &Path) -> Self {
         Self { stamp: None, is_settled: false, last: seen(file) }
     }
 
-    /// What was seen last.
+    /// The content at the last poll.
     pub fn last(&self) -> Seen {
         self.last
     }
 
-    /// Looks at the file; gives what it is, unless the look before saw something else.
+    /// Polls the file. Returns its content if the previous poll saw the same.
     pub fn look(&mut self, file: &Path) -> Option<Seen> {
         let stamp = stamp(file);
         if stamp.is_none() || stamp != self.stamp || !self.is_settled {
@@ -93,7 +93,7 @@ fn seen(file: &Path) -> Seen {
     look(config::read(file).ok().as_deref())
 }
 
-/// What is seen in a file of these bytes; none: it cannot be read.
+/// Hashes a file's content. `None` means that the file is unreadable.
 pub(super) fn look(bytes: Option<&[u8]>) -> Seen {
     bytes.map_or(Seen::Nothing, |bytes| {
         let mut hasher = DefaultHasher::new();
@@ -126,7 +126,8 @@ mod tests {
         }
     }
 
-    /// Which of some looks saw something settled that is not `known`, which it then is.
+    /// Polls `N` times. Returns which polls reported content other than `known`, and updates
+    /// `known`.
     fn changes<const N: usize>(watcher: &mut Watcher, file: &Path, known: &mut Seen) -> [bool; N] {
         std::array::from_fn(|_| match watcher.look(file) {
             Some(seen) if seen != *known => {

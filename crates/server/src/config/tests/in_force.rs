@@ -1,4 +1,4 @@
-//! What a file lets through once it is in force.
+//! Tests of the decisions that a limiter makes with a parsed file.
 
 use limiter::{Limiter, Request, StoreConfig, WhenFull};
 
@@ -61,7 +61,6 @@ fn twenty_per_second_is_twenty_per_second_and_is_told_so() {
     assert!(words.contains("20/s sustained, burst 60, one per 50 ms"), "{words}");
 }
 
-/// The and the cases' values, from the file to the answers.
 #[test]
 fn every_algorithm_lets_through_what_its_line_in_the_file_says() {
     let (second, minute) = (1_000_000_000, 60_000_000_000);
@@ -77,7 +76,7 @@ fn every_algorithm_lets_through_what_its_line_in_the_file_says() {
     assert_eq!(passed(&log, minute, 150), 0);
     assert_eq!(passed(&log, 119 * second - 1, 150), 0);
     assert_eq!(passed(&log, 119 * second, 150), 100);
-    // 80 in the minute before weigh 60 a quarter of a minute later.
+    // A quarter into this minute, the 80 units of the previous minute count as 60.
     let sliding = limiter("algorithm = \"sliding-window\"\nlimit = \"100 per min\"");
     assert_eq!(passed(&sliding, 30 * second, 80), 80);
     assert_eq!(passed(&sliding, 75 * second, 150), 40);
@@ -93,7 +92,7 @@ fn every_algorithm_lets_through_what_its_line_in_the_file_says() {
     assert!(!passes(&queue, 0, "/", "k"));
 }
 
-/// Drained at half past midnight on the day that has 25 hours, and on the one that has 23.
+/// Drains the limit at 00:30 on a day of 25 hours and on a day of 23 hours.
 #[test]
 fn a_day_of_a_time_zone_ends_at_its_midnight() {
     let limiter = limiter(

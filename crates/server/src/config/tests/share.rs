@@ -1,4 +1,4 @@
-//! Several clusters that divide the limits of one file.
+//! Tests of several clusters that divide the limits of one file.
 
 use limiter::{Limiter, Operation, Quota, Rate, Request, StoreConfig, Terms, WhenFull};
 
@@ -69,7 +69,7 @@ fn the_parts_of_all_clusters_add_up_to_every_limit() {
         for (at, whole) in whole.iter().enumerate().take(5) {
             assert_eq!(parts.iter().map(|part| part[at]).sum::<u64>(), *whole, "{shares:?} {at}");
         }
-        // What each cluster holds whole, its override too.
+        // `share = "all"` keeps the limit and its override whole.
         assert!(parts.iter().all(|part| part[5..] == [5, 1]), "{parts:?}");
     }
     assert_eq!(units(&of_share("1 of 1", LIMITS)), whole);
@@ -112,7 +112,7 @@ fn what_is_no_share_is_refused_at_its_line() {
     assert!(message.contains("`1 of 3`") && message.contains("`all`"), "{message}");
 }
 
-/// A part without a unit would deny everything, where nobody wrote `deny`.
+/// A share of zero units would deny everything, although the file does not say `deny`.
 #[test]
 fn a_limit_of_which_the_cluster_has_no_unit_is_refused() {
     let limits = "[[limit]]\nname = \"small\"\nrate = \"2/s\"\n\
@@ -156,7 +156,7 @@ fn both_the_whole_limit_and_the_part_are_explained() {
     assert!(!whole.contains("  share  ") && !whole.contains("divide the limits"), "{whole}");
 }
 
-/// Numbers that no file has are those of this cluster.
+/// Parameters from outside the file apply to this cluster as given.
 #[test]
 fn numbers_that_operators_and_calls_bring_are_not_divided() {
     let config = accepted(&of_share("1 of 3", &format!("{ONE_LIMIT}[listen]\nredis = true\n")));
