@@ -34,7 +34,7 @@ impl Scripted {
     pub(crate) fn node(burst: u64) -> (Arc<Node>, Arc<Self>) {
         let rate = Rate { count: 1, period_ns: 3_600 * 1_000_000_000 };
         let limit = Limit::new("per-key", Quota::TokenBucket { rate, burst });
-        let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a sound limit");
+        let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
         let store = StoreConfig {
             memory_bytes: 1 << 20,
             entries_max: None,
@@ -94,7 +94,7 @@ impl Scripted {
                     () = self.woken.notified() => false,
                     () = deadline.as_mut() => true,
                 };
-                let ticket = waiting.ticket.take().expect("one is there until it is decided");
+                let ticket = waiting.ticket.take().expect("an undecided check has a ticket");
                 if is_last {
                     return self.limiter.give_up(now_ns, ticket);
                 }
@@ -189,7 +189,7 @@ pub(crate) fn patient_frame(id: u64, key: &str, checks: usize) -> Vec<u8> {
     let mut writer = RequestWriter::new(&mut frame, id);
     for _ in 0..checks {
         let check = Request::check(b"GET /", key.as_bytes());
-        writer.check(&check, Some(1_000_000)).expect("room");
+        writer.check(&check, Some(1_000_000)).expect("the checks fit in a frame");
     }
     writer.finish();
     frame

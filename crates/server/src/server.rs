@@ -117,8 +117,8 @@ impl fmt::Display for ServerError {
             Self::Audit(error) => error.fmt(f),
             Self::Admin(error) => error.fmt(f),
             Self::System(error) => write!(f, "the system refused to start the node: {error}"),
-            Self::ListenerKind => write!(f, "a door failed; the log says why"),
-            Self::Peers => write!(f, "what speaks with the peers failed; the log says why"),
+            Self::ListenerKind => write!(f, "a listener failed; the log says why"),
+            Self::Peers => write!(f, "the replication thread failed; the log says why"),
         }
     }
 }
@@ -218,7 +218,7 @@ async fn serve(
             result = Err(ServerError::ListenerKind);
         }
         () = node.engine().failed() => {
-            tracing::error!("the thread that speaks with the peers ended by itself");
+            tracing::error!("the replication thread ended unexpectedly");
             result = Err(ServerError::Peers);
         }
     }
@@ -253,15 +253,18 @@ async fn wind_down(
         while keepers.join_next().await.is_some() {}
     };
     if tokio::time::timeout(FINISH + MARGIN, finish).await.is_err() {
-        tracing::warn!("doors cut at stop");
+        tracing::warn!("listeners did not stop in time and were aborted");
     }
     if tokio::time::timeout(LEAVE, node.engine().leave()).await.is_err() {
-        tracing::warn!("the cluster was not left in time; the peers find out by themselves");
+        tracing::warn!(
+            "leaving the cluster timed out; the peers will detect that this node is \
+                        gone"
+        );
     }
     if let Some(audit) = node.audit()
         && tokio::time::timeout(RECORD, audit.finish()).await.is_err()
     {
-        tracing::warn!("the last spends were not recorded in time");
+        tracing::warn!("the audit timed out before it recorded the last usage");
     }
 }
 
@@ -281,8 +284,8 @@ async fn tell_ready(node: Arc<Node>, mut shutdown: Shutdown) {
 
 fn log_failure(ended: Result<(), JoinError>) {
     match ended {
-        Ok(()) => tracing::error!("a door closed by itself"),
-        Err(error) => tracing::error!(%error, "a door failed"),
+        Ok(()) => tracing::error!("a listener closed unexpectedly"),
+        Err(error) => tracing::error!(%error, "a listener failed"),
     }
 }
 
@@ -422,7 +425,8 @@ fn raise_open_files(endpoints: &[Listener]) {
         tracing::info!(
             open_files_max,
             needed,
-            "the limit of open files is below what the doors may take: connections beyond it wait"
+            "the limit of open files is lower than the listeners may need: connections beyond it \
+             wait"
         );
     }
 }

@@ -65,7 +65,7 @@ impl<'c> Place<'c> {
         };
         format!(
             "Bounds are for {} members, {source}, `sync_interval` {}, {round_trip}:\nmembers are \
-             taken to acknowledge within {} ms, and checks to wait for {} ms at most.\n",
+             assumed to acknowledge within {} ms, and checks to wait for {} ms at most.\n",
             around.members,
             show_time(cluster.member.sync_interval.as_nanos(), 1),
             around.acknowledged_within_ms(),
@@ -113,8 +113,8 @@ pub(super) fn in_words(
     let (cluster, around) = match place {
         Place::Alone => return vec![("proven:", format!("exact: {exact} in any window of t"))],
         Place::Unknown(_) => {
-            let unknown = "depends on how many members there are, which the file does not say: ask a \
-                           running node (--addr), or set `expect`";
+            let unknown = "depends on how many members there are, which the file does not say: \
+                           ask a running node (--addr), or set `expect`";
             return vec![("proven:", unknown.into())];
         }
         Place::Among(_, around) if around.members < 2 => {
@@ -137,15 +137,12 @@ pub(super) fn in_words(
     ];
     match limit.when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => lines.extend([
-            (
-                "proven:",
-                "the parts of groups that are cut off from each other sum to the limit,".into(),
-            ),
+            ("proven:", "during a partition, the quotas of all groups sum to the limit,".into()),
             ("", format!("until one forgets the other ({forgotten})")),
         ]),
         WhenIsolated::Allow => lines.push((
             "not proven:",
-            "while members are cut off: an isolated one allows everything".into(),
+            "during a partition: an isolated member allows everything".into(),
         )),
     }
     lines.extend([
@@ -185,10 +182,9 @@ fn of_windows(place: &Place<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
         Place::Among(_, around) if around.members < 2 => {
             vec![("proven:", format!("{on_one}, while it is the only member"))]
         }
-        Place::Among(..) | Place::Unknown(_) => vec![(
-            "not proven:",
-            "how much more members let through together; measured in docs/accuracy.md".into(),
-        )],
+        Place::Among(..) | Place::Unknown(_) => {
+            vec![("not proven:", "the overshoot of a cluster; measured in docs/accuracy.md".into())]
+        }
     }
 }
 
@@ -259,7 +255,7 @@ mod tests {
             let want = format!(
                 "proven:       at most 100 + 100/h x t + {ceiling} in any window of t, while every \
                  member reaches all others\n              and acknowledges within 32 ms\n\
-                 proven:       the parts of groups that are cut off from each other sum to the limit,\n              \
+                 proven:       during a partition, the quotas of all groups sum to the limit,\n              \
                  until one forgets the other (1 min)\n\
                  not proven:   a ceiling for a window in which members come, go or are lost, and for\n              \
                  groups that share a member\n"
@@ -299,7 +295,7 @@ mod tests {
                 let proven = format!("{:<13} {on_one}", "proven:");
                 assert_eq!(told(None), format!("{proven}\n"));
                 assert_eq!(told(Some(&one)), format!("{proven}, while it is the only member\n"));
-                let not = "not proven:   how much more members let through together; measured in \
+                let not = "not proven:   the overshoot of a cluster; measured in \
                            docs/accuracy.md\n";
                 assert_eq!(told(Some(&three)), not);
                 assert_eq!(told(Some(&unknown)), not);
@@ -364,7 +360,7 @@ mod tests {
         let limit = Limit { when_isolated, ..Limit::new("l", HUNDRED_PER_HOUR) };
         let words = told(&place, &limit, false);
         assert!(!words.contains("sum to the limit"), "{words}");
-        let line = "not proven:   while members are cut off: an isolated one allows everything\n";
+        let line = "not proven:   during a partition: an isolated member allows everything\n";
         assert!(words.contains(line), "{words}");
     }
 
@@ -375,7 +371,7 @@ mod tests {
         assert_eq!(
             by_file,
             "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
-             measured, since no node was asked:\nmembers are taken to acknowledge within 20 ms, \
+             measured, since no node was asked:\nmembers are assumed to acknowledge within 20 ms, \
              and checks to wait for 5 ms at most.\n"
         );
         let measured = measured(Some(400));

@@ -45,7 +45,7 @@ fn parse_sample(text: &str) -> Result<Sample, String> {
     match one_in.and_then(|digits| digits.parse().ok()) {
         Some(one_in) if one_in <= SAMPLE_MAX => Ok(Sample::one_in(one_in)),
         _ => Err(format!(
-            "{} is no part of all keys; write `1/1`, which is every key, to `1/{SAMPLE_MAX}`",
+            "{} is not a valid sampling rate; write `1/1`, which is every key, to `1/{SAMPLE_MAX}`",
             quoted(text)
         )),
     }

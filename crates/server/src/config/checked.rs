@@ -242,8 +242,8 @@ fn compile(limits: &[ReadLimit], unmatched: Unmatched, problems: &mut Problems) 
 fn with_carried(plan: Plan, limits: &[ReadLimit], problems: &mut Problems) -> Option<Plan> {
     if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
         let message = format!(
-            "`{CARRIED}` is the limit of calls that carry their own numbers, which `[listen] redis` \
-             opens; give this one another name"
+            "`{CARRIED}` is reserved for the per-request limit of `[listen] redis`; rename this \
+             limit"
         );
         problems.add(&read.span, message);
         return None;
@@ -251,8 +251,8 @@ fn with_carried(plan: Plan, limits: &[ReadLimit], problems: &mut Problems) -> Op
     let plan = plan.with_carried();
     if !plan.rules().iter().any(limiter::Rule::is_carried) {
         problems.add_about_file(format!(
-            "there are {RULES_MAX} limits and overrides, and `[listen] redis` needs one more for calls \
-             that carry their own numbers; take one out"
+            "there are {RULES_MAX} limits and overrides, and `[listen] redis` needs one more for \
+             its per-request limit; remove one"
         ));
         return None;
     }

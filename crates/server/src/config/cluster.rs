@@ -168,7 +168,7 @@ pub(super) fn read_cluster(
         if !has_listen && !host.has_listen {
             let node = quoted(&node);
             let message = format!(
-                "nothing says where peers reach the node {node}; write `listen = \
+                "no peer address is set for the node {node}; write `listen = \
                  \"0.0.0.0:7401\"` in [cluster], or in its [node.NAME.cluster]"
             );
             problems.add(&span, message);
@@ -218,7 +218,11 @@ impl HostOverrides {
 fn report_missing(section: &Section<'_, '_>, problems: &mut Problems) {
     for (name, example) in [
         ("name", "`name = \"edge\"`, the same on every node"),
-        ("peers", "`peers = [\"edge-1:7401\", \"edge-2:7401\"]`, or a name that gives all"),
+        (
+            "peers",
+            "`peers = [\"edge-1:7401\", \"edge-2:7401\"]`, or a DNS name that resolves to \
+                   all nodes",
+        ),
     ] {
         if !section.has(name) {
             problems.add(section.span(), format!("`[cluster]` has no `{name}`; write {example}"));
@@ -465,8 +469,9 @@ mod tests {
 
     #[test]
     fn every_setting_is_read() {
-        let others = "sync_interval = \"50ms\"\nexpect = 5\nready = \"early\"\nregion = \"eu\"\n\
-                      advertise = \"192.0.2.7:7409\"\nforget_after = \"1h30m\"\nsecret = \"/run/{node}.secret\"\n";
+        let others = "sync_interval = \"50ms\"\nexpect = 5\nready = \"early\"\nregion = \
+                      \"eu\"\nadvertise = \"192.0.2.7:7409\"\nforget_after = \"1h30m\"\nsecret = \
+                      \"/run/{node}.secret\"\n";
         let cluster = of(&file(&[LISTEN, PEERS, TLS, others]));
         assert_eq!((cluster.sync_interval.as_nanos(), cluster.expect), (50_000_000, Some(5)));
         assert_eq!((cluster.ready_early, cluster.region.as_str()), (true, "eu"));
@@ -489,7 +494,10 @@ mod tests {
         assert_eq!((on("a").advertise.map(|it| it.port()), on("b").advertise), (Some(9), None));
         assert_eq!(on("b").tls.key, Path::new("/etc/rlnode/b.key"));
         let other = read_as("c", &text).expect_err("nowhere to listen");
-        assert!(other.contains("peers reach the node `c`; write `listen ="), "{other}");
+        assert!(
+            other.contains("no peer address is set for the node `c`; write `listen ="),
+            "{other}"
+        );
         assert!(other.contains("4 | [cluster]\n  | ^^^^^^^^^"), "{other}");
     }
 
@@ -511,7 +519,7 @@ mod tests {
         let empty = TLS.replace("ca.pem", "");
         assert_refused(&file(&[LISTEN, PEERS, &empty]), "`` names no file");
         let brace = TLS.replace("{node}.key", "{host}.key");
-        assert_refused(&file(&[LISTEN, PEERS, &brace]), "a brace that is not of `{node}`");
+        assert_refused(&file(&[LISTEN, PEERS, &brace]), "a brace that is not part of `{node}`");
     }
 
     #[test]
@@ -520,7 +528,7 @@ mod tests {
         let cases = [
             (format!("{LIMIT}[cluster]\n{LISTEN}{PEERS}{TLS}"), "`[cluster]` has no `name`"),
             (file(&[LISTEN, TLS]), "`[cluster]` has no `peers`"),
-            (file(&[PEERS, TLS]), "nothing says where peers reach the node `edge-1`"),
+            (file(&[PEERS, TLS]), "no peer address is set for the node `edge-1`"),
             (file(&[LISTEN, "peers = []\n", TLS]), "`peers` is empty"),
             (with("sync_interval = \"9ms\""), "write `10ms` to `10s`"),
             (with("sync_interval = \"11s\""), "write `10ms` to `10s`"),
@@ -532,7 +540,7 @@ mod tests {
             (with("ready = \"late\""), "write `synced` or `early`"),
             (with("advertise = \"0.0.0.0:7401\""), "no peer can dial `0.0.0.0:7401`"),
             (with("advertise = \"192.0.2.7:0\""), "no peer can dial `192.0.2.7:0`"),
-            (with("region = \"a b\""), "`a b` is no name for a region"),
+            (with("region = \"a b\""), "`a b` is not a valid name for a region"),
             (file(&["listen = \"127.0.0.1:0\"\n", PEERS, TLS]), "no peer could know it"),
             (file(&["listen = \"edge-1:7401\"\n", PEERS, TLS]), "is not an address and a port"),
             (with("[node.a.cluster]\npeers = [\"a:1\"]"), "`peers` is the same on every node"),

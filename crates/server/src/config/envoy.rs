@@ -61,8 +61,7 @@ fn read_mapping(mut section: Section<'_, '_>, problems: &mut Problems) -> Option
     let named = |name: &str| mapping.descriptor.iter().any(|(own, _)| own == name);
     if let Some(unknown) = templates.flat_map(Template::entries).find(|name| !named(name)) {
         let unknown = quoted(&format!("{{{unknown}}}"));
-        problems
-            .add(&whole, format!("{unknown} is no entry that `descriptor` names; add it there"));
+        problems.add(&whole, format!("{unknown} is not an entry of `descriptor`; add it there"));
         return None;
     }
     Some(mapping)
@@ -76,8 +75,7 @@ fn read_descriptor(
 ) -> Option<Vec<(String, Values)>> {
     let Some(written) = section.take_strings("descriptor", problems) else {
         if !section.has("descriptor") {
-            let message =
-                "nothing says which descriptors are meant; write `descriptor = [\"ENTRY\"]`";
+            let message = "the mapping has no `descriptor`; write `descriptor = [\"ENTRY\"]`";
             problems.add(section.span(), message);
         }
         return None;

@@ -32,11 +32,13 @@ impl Exception<'_> {
         match said.iter().filter(|is_said| **is_said).count() {
             1 => {}
             0 => {
-                return Err("nothing says how much the key may; give a rate, a limit, `deny` or \
+                return Err("the override has no quota; give a rate, a limit, `deny` or \
                             `unlimited`"
                     .into());
             }
-            _ => return Err("only one of a rate, a limit, `deny` and `unlimited` can hold".into()),
+            _ => {
+                return Err("only one of a rate, a limit, `deny` and `unlimited` can be set".into());
+            }
         }
         if self.burst.is_some() && self.rate.is_none() {
             return Err("`burst` has no effect without a rate".into());
@@ -77,7 +79,7 @@ pub fn exception_in_words(quota: &Quota) -> String {
     match quota {
         Quota::Deny => "deny".into(),
         Quota::Unlimited => "unlimited".into(),
-        Quota::Carried => "what each call says".into(),
+        Quota::Carried => "set per request".into(),
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             format!("{} burst {burst}", show_rate(*rate))
         }
@@ -93,11 +95,13 @@ pub fn exception_in_words(quota: &Quota) -> String {
 
 fn window(of: &Quota, limit: &str) -> Result<Quota, String> {
     let WindowLimit { count: limit, per } = parse_window_limit(limit)?;
-    let looks_back = "a window of the calendar is for a limit that is a `fixed-window`";
+    let looks_back = "a calendar window needs a limit that is a `fixed-window`";
     match (of, per) {
         (Quota::FixedWindow { window, .. }, Per::Calendar(unit)) => {
             let Window::Calendar(calendar) = window else {
-                return Err("the limit counts windows of a length; give one, as `5 per 15m`".into());
+                return Err(
+                    "the limit uses fixed-length windows; give one, such as `5 per 15m`".into()
+                );
             };
             let week_start = match calendar.span() {
                 limiter::CalendarSpan::Week(day) => day,
@@ -107,8 +111,7 @@ fn window(of: &Quota, limit: &str) -> Result<Quota, String> {
             Ok(Quota::FixedWindow { limit, window: Window::Calendar(calendar) })
         }
         (Quota::FixedWindow { window: Window::Calendar(_), .. }, Per::Time(_)) => {
-            Err("the limit counts windows of the calendar; give one, as `1000 per calendar-day`"
-                .into())
+            Err("the limit uses calendar windows; give one, such as `1000 per calendar-day`".into())
         }
         (Quota::FixedWindow { .. }, Per::Time(period_ns)) => {
             Ok(Quota::FixedWindow { limit, window: Window::Period(period_ns) })
@@ -193,7 +196,7 @@ mod tests {
         let window = Quota::SlidingWindow { limit: 1, period_ns: 1_000_000 };
         let log = Quota::SlidingLog { limit: 1, period_ns: 1 };
         for (exception, of, why) in [
-            (Exception::default(), &BUCKET, "nothing says"),
+            (Exception::default(), &BUCKET, "has no quota"),
             (Exception { deny: true, ..rate("5/s") }, &BUCKET, "only one"),
             (Exception { burst: Some(1), ..limit("5 per 1s") }, &window, "without a rate"),
             (Exception { burst: Some(0), ..rate("5/s") }, &BUCKET, "burst of 0"),

@@ -88,7 +88,7 @@ pub fn explain_measured(
         let mut text = config.cluster.as_ref().map_or_else(String::new, cluster_in_words);
         if let Some(share) = config.share() {
             text.push_str(&format!(
-                "Several clusters divide the limits, and this one holds the part `{share}`.\n\n"
+                "Several clusters divide the limits, and this one has the share `{share}`.\n\n"
             ));
         }
         text.push_str(&format!(
@@ -134,14 +134,14 @@ pub fn explain_measured(
 /// Describes the built-in per-request limit, [`limiter::CARRIED`].
 const CARRIED_IN_WORDS: &str = "\
 limit `cl.throttle` (of the Redis protocol)
-  lets through  what each call says: a token bucket with the numbers that it carries
+  lets through  set per request: a token bucket with the parameters of each call
   matches       CL.THROTTLE and THROTTLE, and nothing else
-  key           one bucket for each `{key}`, with the numbers of its last call
+  key           one bucket for each `{key}`, with the parameters of its last call
   counts        `requests`
 ";
 
 fn carried_in_words(config: &Config) -> String {
-    let share = "  share         all: what a call says is what this cluster lets through\n";
+    let share = "  share         all: the parameters of a call apply undivided to this cluster\n";
     format!("{CARRIED_IN_WORDS}{}", config.share().map_or("", |_| share))
 }
 
@@ -187,7 +187,7 @@ impl<'c> Explained<'c> {
             "*" => "one bucket for all".into(),
             template => format!("one bucket for each {}", quoted(template)),
         };
-        let apart = self.exception.map_or("", |_| ", apart from the limit's");
+        let apart = self.exception.map_or("", |_| ", separate from the limit's");
         let bits = self.limit.ipv6_prefix;
         let by_prefix = match self.limit.key.contains("{ip}") {
             true => format!(", IPv6 addresses by their first {bits} bits"),
@@ -207,7 +207,7 @@ impl fmt::Display for Explained<'_> {
             Some((share, Some(whole))) => {
                 say("share", &format!("`{share}` of {}", quota_in_words(whole)))?;
             }
-            Some((_, None)) => say("share", "all: each cluster holds the whole limit")?,
+            Some((_, None)) => say("share", "all: each cluster enforces the whole limit")?,
             None => {}
         }
         let algorithm = algorithm_in_words(self.quota);
@@ -237,7 +237,7 @@ impl fmt::Display for Explained<'_> {
             (None, WhenIsolated::Split) => "",
             (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
             (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
-            (Some(_), WhenIsolated::Split) => "goes on with the part of the members it reaches",
+            (Some(_), WhenIsolated::Split) => "continues with the partition quota of its group",
             (Some(_), WhenIsolated::Allow) => "allows everything, and counts it",
             (Some(_), WhenIsolated::Deny) => "denies everything",
         };
@@ -289,11 +289,11 @@ fn cluster_in_words(cluster: &ClusterConfig) -> String {
     let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
     let begins = match cluster.expected_members() {
         Some(members) => format!("begins with {members} members"),
-        None => "begins with as many members as that name gives".into(),
+        None => "begins with as many members as that name resolves to".into(),
     };
     format!(
         "A member of the cluster {} that peers reach at `{}` and that looks for peers at {}.\nIt \
-         {begins}, tells them every {} what it let through, and forgets one that is missing for \
+         {begins}, sends them its usage every {}, and forgets one that is missing for \
          {}\nunless it is isolated itself.\n\n",
         quoted(&cluster.member.cluster),
         cluster.member.listen,
@@ -307,7 +307,7 @@ fn quota_in_words(quota: &Quota) -> String {
     match quota {
         Quota::Deny => "nothing".into(),
         Quota::Unlimited => "everything".into(),
-        Quota::Carried => "what each call says".into(),
+        Quota::Carried => "set per request".into(),
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
             let (one, full) =
@@ -338,13 +338,13 @@ fn algorithm_in_words(quota: &Quota) -> String {
             return String::new();
         }
         Quota::LeakyBucket { queue: false, .. } => {
-            "a meter: what fits passes at once, as with a token bucket".into()
+            "a meter: a call that fits passes at once, as with a token bucket".into()
         }
         Quota::LeakyBucket { rate, burst, queue: true } => {
             let (period, count) = (u128::from(rate.period_ns), u128::from(rate.count));
             let last = show_time(period * u128::from(burst.saturating_sub(1)), count);
             format!(
-                "a queue: a call that passes is told its turn (`delay_ms`), one per {}, at most \
+                "a queue: a call that passes gets a time slot (`delay_ms`), one per {}, at most \
                  {last} ahead",
                 show_time(period, count)
             )
@@ -356,14 +356,14 @@ fn algorithm_in_words(quota: &Quota) -> String {
         Quota::FixedWindow { window: Window::Calendar(calendar), .. } => {
             format!("each begins at a midnight of {}", quoted(calendar.zone()))
         }
-        Quota::SlidingWindow { .. } => "this window, and of the one before the part that is less \
-                                        than a window ago, taken as spread evenly"
+        Quota::SlidingWindow { .. } => "counts the current window, plus the previous one \
+                                        weighted by its overlap with the last period"
             .into(),
         Quota::SlidingLog { limit, .. } => {
             let bytes = u128::from(*limit) * u128::from(LOG_UNIT_BYTES);
             format!(
-                "the time of each unit is kept, {LOG_UNIT_BYTES} B for each: {bytes} B for a bucket \
-                 that is used up, beside its entry"
+                "the time of each unit is kept, {LOG_UNIT_BYTES} B for each: {bytes} B for a \
+                 bucket that is used up, in addition to its entry"
             )
         }
     };
@@ -440,7 +440,7 @@ when_isolated = "allow"
 
     #[test]
     fn a_limit_is_explained_with_its_overrides() {
-        let words = explain(&config(), Some("per-key")).expect("words");
+        let words = explain(&config(), Some("per-key")).expect("an explanation");
         let want = "\
 limit `per-key` (line 4)
   lets through  100/h sustained, burst 100, one per 36 s; empty to full in 1 h
@@ -453,7 +453,7 @@ override `per-key/pro` (line 7)
   lets through  10 per 3 s sustained, burst 40, one per 300 ms; empty to full in 12 s
   matches       attribute `is` is `x`, and key is `a` or `b` or `c` or `d` or `e` or one of 1 more
   of            what limit `per-key` matches: every request
-  key           one bucket for each `{key}`, apart from the limit's
+  key           one bucket for each `{key}`, separate from the limit's
   counts        `requests`
   proven:       exact: 40 + 10 per 3 s x t in any window of t
 
@@ -461,7 +461,7 @@ override `per-key//health/*` (line 14)
   lets through  everything
   matches       endpoints that begin like `/health/*`
   of            what limit `per-key` matches: every request
-  key           one bucket for each `{key}`, apart from the limit's
+  key           one bucket for each `{key}`, separate from the limit's
   counts        `requests`
 ";
         assert_eq!(words, want);
@@ -469,7 +469,7 @@ override `per-key//health/*` (line 14)
 
     #[test]
     fn settings_that_are_not_the_default_are_told() {
-        let words = explain(&config(), Some("login")).expect("words");
+        let words = explain(&config(), Some("login")).expect("an explanation");
         let want = "\
 limit `login` (line 19)
   lets through  5 per 15 min sustained, burst 5, one per 3 min; empty to full in 15 min
@@ -501,12 +501,12 @@ limit `login` (line 19)
             (
                 Quota::LeakyBucket { rate, burst: 100, queue: false },
                 bucket,
-                "leaky-bucket: a meter: what fits passes at once, as with a token bucket",
+                "leaky-bucket: a meter: a call that fits passes at once, as with a token bucket",
             ),
             (
                 Quota::LeakyBucket { rate, burst: 100, queue: true },
                 bucket,
-                "leaky-bucket: a queue: a call that passes is told its turn (`delay_ms`), one per \
+                "leaky-bucket: a queue: a call that passes gets a time slot (`delay_ms`), one per \
                  20 ms, at most 1.98 s ahead",
             ),
             (
@@ -528,14 +528,14 @@ limit `login` (line 19)
             (
                 Quota::SlidingWindow { limit: 100, period_ns: minute },
                 "100 in about any 1 min",
-                "sliding-window: this window, and of the one before the part that is less than a \
-                 window ago, taken as spread evenly",
+                "sliding-window: counts the current window, plus the previous one weighted by \
+                 its overlap with the last period",
             ),
             (
                 Quota::SlidingLog { limit: 5, period_ns: 15 * minute },
                 "at most 5 in any 15 min",
-                "sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket that is \
-                 used up, beside its entry",
+                "sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket \
+                 that is used up, in addition to its entry",
             ),
         ];
         for (quota, passes, how) in cases {
@@ -554,27 +554,27 @@ limit `login` (line 19)
         let node = Node { name: "a".into(), environment: Environment::default() };
         let config = parse(file.as_bytes(), Path::new("c.toml"), &node);
         let config = config.unwrap_or_else(|e| panic!("{e}"));
-        let words = explain(&config, None).expect("words");
+        let words = explain(&config, None).expect("an explanation");
         let want = "\
 A member of the cluster `edge` that peers reach at `127.0.0.1:7401` and that looks for peers at \
 `edge-1:7401`, `edge-2:7401`.
-It begins with 2 members, tells them every 200 ms what it let through, and forgets one that is \
+It begins with 2 members, sends them its usage every 200 ms, and forgets one that is \
 missing for 1 min
 unless it is isolated itself.
 
 Every limit that matches";
         assert!(words.starts_with(want), "{words}");
-        let one = explain(&config, Some("per-key/pro")).expect("words");
+        let one = explain(&config, Some("per-key/pro")).expect("an explanation");
         assert!(one.contains("  accuracy      balanced: each member spends its share"), "{one}");
-        assert!(one.contains("  isolated      goes on with the part"), "{one}");
-        let login = explain(&config, Some("login")).expect("words");
+        assert!(one.contains("  isolated      continues with the partition quota"), "{one}");
+        let login = explain(&config, Some("login")).expect("an explanation");
         assert!(login.contains("  isolated      allows everything, and counts it\n"), "{login}");
     }
 
     #[test]
     fn without_a_name_everything_is_explained() {
         let config = config();
-        let words = explain(&config, None).expect("words");
+        let words = explain(&config, None).expect("an explanation");
         assert!(words.contains("A request that no limit matches is denied."), "{words}");
         for rule in config.plan.rules() {
             assert!(words.contains(&quoted(rule.name())), "{words}");
@@ -583,7 +583,7 @@ Every limit that matches";
 
     #[test]
     fn one_override_can_be_asked_for_by_the_name_that_decisions_give() {
-        let words = explain(&config(), Some("per-key/pro")).expect("words");
+        let words = explain(&config(), Some("per-key/pro")).expect("an explanation");
         assert!(words.starts_with("override `per-key/pro`") && !words.contains("\n\n"), "{words}");
     }
 

@@ -23,7 +23,7 @@ pub(super) fn in_words(
         (Of::new(undisturbed, members, burst), Of::new(disturbed, members, burst));
     if is_short {
         return vec![format!(
-            "{} units above burst + rate x t, {} with cuts, crashes, pauses and restarts",
+            "{} units above burst + rate x t, {} with partitions, crashes, pauses and restarts",
             undisturbed.units, disturbed.units
         )];
     }
@@ -33,7 +33,7 @@ pub(super) fn in_words(
             "{} above burst + rate x t while every member reached all others",
             undisturbed.told()
         ),
-        format!("{} with cuts, crashes, pauses and restarts", disturbed.told()),
+        format!("{} with partitions, crashes, pauses and restarts", disturbed.told()),
         format!("by {runs} runs of the simulator over all sizes, {date}, commit {commit}"),
     ]
 }
@@ -87,8 +87,8 @@ mod tests {
         let Find { permille, class, seed, .. } = worst.undisturbed;
         let units = (250 * u64::from(permille)).div_ceil(1_000);
         let want = format!(
-            "{units} units ({}.{} % of the burst; {} members, run `{class}` {seed}) above burst + rate x t \
-             while every member reached all others",
+            "{units} units ({}.{} % of the burst; {} members, run `{class}` {seed}) above burst \
+             + rate x t while every member reached all others",
             permille / 10,
             permille % 10,
             worst.members

@@ -15,7 +15,7 @@ pub(super) fn read_headers(top: &mut Section<'_, '_>, problems: &mut Problems) -
         let found = Dialect::ALL.into_iter().find(|dialect| dialect.as_str() == text);
         let problem = match found {
             None if text == NONE && words.len() == 1 => continue,
-            None if text == NONE => format!("`{NONE}` stands alone"),
+            None if text == NONE => format!("`{NONE}` cannot be combined with other values"),
             None => {
                 let known = Dialect::ALL.map(|dialect| format!("`{}`", dialect.as_str()));
                 let known = known.join(", ");
@@ -71,7 +71,7 @@ mod tests {
     fn dialects_that_contradict_each_other_are_refused() {
         for (line, said) in [
             ("headers = \"ietf\"", "unknown value `ietf` for `headers`; write `x-ratelimit`, "),
-            ("headers = [\"none\", \"ratelimit\"]", "`none` stands alone"),
+            ("headers = [\"none\", \"ratelimit\"]", "`none` cannot be combined with other values"),
             ("headers = [\"ratelimit\", \"ratelimit\"]", "`headers` has `ratelimit` twice"),
             (
                 "headers = [\"ratelimit-06\", \"ratelimit\"]",

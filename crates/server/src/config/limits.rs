@@ -61,8 +61,8 @@ impl ReadLimit {
                 Err(undivided) => {
                     let why = match undivided {
                         Undivided::NoUnits(units) => format!(
-                            "would deny everything here: of its {units} this cluster, which holds \
-                             `{share}`, has none; let {} through at least",
+                            "would deny everything here: the share `{share}` of {units} rounds \
+                             to zero; raise it to at least {}",
                             share.units_min()
                         ),
                         Undivided::Rate => format!(

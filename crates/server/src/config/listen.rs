@@ -144,13 +144,13 @@ impl WrittenListen {
         for span in spans.iter().flatten().take(1) {
             let effective = mode.unwrap_or(DEFAULT_UNIX_MODE);
             if matches!(unix, Some(WrittenUnix::Off)) {
-                problems.add(span, "this has no effect beside `unix = false`; drop one of the two");
+                problems.add(span, "this has no effect with `unix = false`; drop one of the two");
             } else if group.is_some() && effective & GROUP_READ_WRITE != GROUP_READ_WRITE {
                 problems.add(
                     span,
                     format!(
                         "`unix_group` has no effect with the mode `0o{effective:03o}`, which keeps \
-                         the group out; write `unix_mode = 0o660` beside it"
+                         the group out; write `unix_mode = 0o660` as well"
                     ),
                 );
             }
@@ -177,7 +177,7 @@ impl WrittenListen {
                 let (path, folder) = default_unix_path(environment);
                 if let Err(why) = check_unix_path(&path) {
                     problems.add_about_file(format!(
-                        "the default path of the unix socket does not serve: {why}; write \
+                        "the default path of the unix socket is unusable: {why}; write \
                          `unix = \"PATH\"` or `unix = false` in [listen]"
                     ));
                 }
@@ -208,8 +208,8 @@ impl WrittenListen {
         };
         if listen.udp.is_empty() && listen.http.is_empty() && listen.unix.is_none() {
             problems.add_about_file(
-                "`udp`, `http` and `unix` are all `false`, so that nobody could ask; leave one out \
-                 for its default",
+                "`udp`, `http` and `unix` are all `false`, so no client could connect; leave one \
+                 out for its default",
             );
         }
         listen
@@ -224,8 +224,8 @@ impl Listen {
             others
                 .map(|address| {
                     format!(
-                        "`{kind}` listens on `{address}`, beyond this host, and answers whoever \
-                         asks; keep strangers out by a firewall, or listen on a loopback address"
+                        "`{kind}` listens on `{address}`, beyond this host, and answers any \
+                         client; restrict access with a firewall, or listen on a loopback address"
                     )
                 })
                 .collect()
@@ -351,7 +351,10 @@ pub(super) fn parse_address(text: &str, node: &str) -> Result<SocketAddr, String
             Some(port) if port.parse::<u16>().is_ok() => format!("`127.0.0.1:{port}`"),
             _ => "`127.0.0.1:7400` or `[::1]:7400`".into(),
         };
-        format!("{} is not an address and a port in numbers; write {example}", quoted(&replaced))
+        format!(
+            "{} is not an address and a port in numeric form; write {example}",
+            quoted(&replaced)
+        )
     })
 }
 
@@ -369,8 +372,8 @@ fn parse_udp_address(text: &str, node: &str) -> Result<SocketAddr, String> {
         IpAddr::V6(_) => format!("[\"[::1]:{port}\", \"[2001:db8::7]:{port}\"]"),
     };
     Err(format!(
-        "`{address}` would answer from another address than was asked; list each address of the \
-         host, such as `udp = {example}`"
+        "`{address}` would answer from another address than the client used; list each address \
+         of the host, such as `udp = {example}`"
     ))
 }
 
@@ -379,7 +382,8 @@ pub(super) fn replace_node(text: &str, node: &str) -> Result<String, String> {
     if text.replace(NODE_PLACEHOLDER, "").contains(['{', '}']) {
         let text = quoted(text);
         return Err(format!(
-            "{text} has a brace that is not of `{NODE_PLACEHOLDER}`, the only name replaced here"
+            "{text} has a brace that is not part of `{NODE_PLACEHOLDER}`, the only name replaced \
+             here"
         ));
     }
     Ok(text.replace(NODE_PLACEHOLDER, node))
@@ -402,13 +406,13 @@ fn check_unix_path(path: &Path) -> Result<(), String> {
     }
     if let Some(taken) = path.extension().filter(|own| EXTENSIONS.iter().any(|it| own == it)) {
         let taken = taken.display();
-        return Err(format!("{shown} ends in `.{taken}`, the name of another socket beside it"));
+        return Err(format!("{shown} ends in `.{taken}`, the name of another socket of the node"));
     }
     let beside = EXTENSIONS.iter().map(|it| path.with_extension(it).as_os_str().len());
     let longest = beside.fold(path.as_os_str().len(), usize::max);
     if longest > SOCKET_PATH_BYTES_MAX {
         return Err(format!(
-            "{shown} with the sockets beside it has {longest} bytes, and the system takes \
+            "{shown} with the longest socket extension has {longest} bytes, and the system allows \
              {SOCKET_PATH_BYTES_MAX}"
         ));
     }
@@ -504,8 +508,8 @@ mod tests {
             ("a\\u0000b", "names no file"),
             ("a.seq", "the name of another socket"),
             ("a.http", "the name of another socket"),
-            ("{host}.sock", "a brace that is not of `{node}`"),
-            (long.as_str(), "bytes, and the system takes 107"),
+            ("{host}.sock", "a brace that is not part of `{node}`"),
+            (long.as_str(), "bytes, and the system allows 107"),
         ];
         for (path, want) in cases {
             let message = refused(&format!("unix = \"{path}\""));
@@ -529,7 +533,7 @@ mod tests {
         assert!(off.udp.is_empty() && off.http.is_empty() && off.unix.is_some());
         assert!(read("unix = false").unix.is_none());
         let none = refused("udp = false\nhttp = false\nunix = false");
-        assert!(none.contains("nobody could ask"), "{none}");
+        assert!(none.contains("no client could connect"), "{none}");
     }
 
     #[test]
@@ -566,7 +570,7 @@ mod tests {
     fn the_unspecified_address_is_refused_for_udp_alone() {
         assert_eq!(
             refused("udp = \"0.0.0.0:7400\""),
-            "f:1:7: `0.0.0.0:7400` would answer from another address than was asked; list each \
+            "f:1:7: `0.0.0.0:7400` would answer from another address than the client used; list each \
              address of the host, such as `udp = [\"127.0.0.1:7400\", \"192.0.2.7:7400\"]`\n  |\n\
              1 | udp = \"0.0.0.0:7400\"\n  |       ^^^^^^^^^^^^^^"
         );
@@ -608,9 +612,9 @@ mod tests {
             ("unix_mode = 0o060", "keeps the socket's owner"),
             ("unix_mode = 6.6", "`unix_mode` takes an octal number"),
             ("unix_group = \"\"", "`unix_group` is empty"),
-            ("unix_group = \"www-data\"", "write `unix_mode = 0o660` beside it"),
+            ("unix_group = \"www-data\"", "write `unix_mode = 0o660` as well"),
             ("unix_group = \"www-data\"\nunix_mode = 0o600", "no effect with the mode `0o600`"),
-            ("unix = false\nunix_mode = 0o660", "no effect beside `unix = false`"),
+            ("unix = false\nunix_mode = 0o660", "no effect with `unix = false`"),
         ];
         for (table, want) in cases {
             let message = refused(table);

@@ -33,7 +33,7 @@ fn read_list(
     let mut listed = Listed::new();
     let Some(mut section) = top.take_section(name, place, problems) else { return listed };
     if !section.has("keys") && !section.has("ips") {
-        let message = format!("`[{name}]` names nobody; write `keys` or `ips`, or drop it");
+        let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
         problems.add(section.span(), message);
     }
     let keys = section.take_strings("keys", problems).unwrap_or_default();
@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn lists_are_read_and_a_text_alone_is_a_list_of_one() {
         for lists in [
-            "[allow]\nkeys = [\"monitor\", \"a:b\"]\nips = [\"10.0.0.0/8\", \"2001:db8::/32\", \"192.0.2.7\"]\n",
+            "[allow]\nkeys = [\"monitor\", \"a:b\"]\nips = [\"10.0.0.0/8\", \"2001:db8::/32\", \
+             \"192.0.2.7\"]\n",
             "[ban]\nips = \"203.0.113.0/24\"\n",
             "[allow]\nkeys = \"10.0.0.1\"\n[ban]\nips = \"10.0.0.1\"\n",
             "[allow]\nips = \"10.0.0.0/8\"\n[ban]\nips = \"10.0.0.0/9\"\n",
@@ -124,15 +125,16 @@ mod tests {
     fn who_is_listed_is_explained() {
         let many: Vec<_> = (0..7).map(|it| format!("\"k{it}\"")).collect();
         let lists = format!("[allow]\nips = \"10.0.0.0/8\"\n[ban]\nkeys = [{}]\n", many.join(", "));
-        let config = read(&lists).expect("a sound file");
-        let told = explain(&config, None).expect("all of it");
+        let config = read(&lists).expect("a valid file");
+        let told = explain(&config, None).expect("an explanation");
         for line in [
             "Always allowed, and charged nowhere, ahead of every limit: `10.0.0.0/8`.\n",
-            "Banned, for the reason `banned`, ahead of every limit: `k0`, `k1`, `k2`, `k3`, `k4` and 2 more.\n",
+            "Banned, for the reason `banned`, ahead of every limit: `k0`, `k1`, `k2`, `k3`, `k4` \
+             and 2 more.\n",
         ] {
             assert!(told.contains(line), "{told}");
         }
-        let told = explain(&read("").expect("a sound file"), None).expect("all of it");
+        let told = explain(&read("").expect("a valid file"), None).expect("an explanation");
         assert!(!told.contains("ahead of every limit"), "{told}");
     }
 
@@ -178,7 +180,7 @@ mod tests {
         let bytes_max = limiter::KEY_BYTES_MAX;
         let bounds = format!("is not 1 to {bytes_max} bytes long");
         for (lists, why) in [
-            ("[ban]\n", "`[ban]` names nobody"),
+            ("[ban]\n", "`[ban]` is empty"),
             ("[allow]\nkeys = []\n", "`keys` is empty; leave it out"),
             ("[allow]\nkeys = \"\"\n", &*bounds),
             ("[allow]\nips = [7]\n", "takes a list of strings"),

@@ -29,9 +29,10 @@ pub(super) fn where_missing(plan: &Plan, envoy: &Mappings) -> (Paths, Option<Str
         None => (Paths::Normal, None),
         Some(first) => {
             let warning = format!(
-                "paths of gateways count as they are sent, because the file names {} and does not set \
-                 `paths`: a client that spells a path in another way, as `//login`, misses its limits; write \
-                 `paths = \"normal\"`, and `rlnode validate` says which endpoints to change",
+                "paths of gateways count as they are sent, because the file names {} and does \
+                 not set `paths`: a client that spells a path in another way, as `//login`, \
+                 misses its limits; write `paths = \"normal\"`, and `rlnode validate` says which \
+                 endpoints to change",
                 quoted(&first)
             );
             (Paths::AsSent, Some(warning))

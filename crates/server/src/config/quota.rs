@@ -175,7 +175,7 @@ fn quota(
             let useless = names.into_iter().filter(|_| !section.has("override"));
             let mut useless = useless.filter_map(|name| Some((name, section.name_span(name)?)));
             if let Some((name, span)) = useless.next() {
-                let message = format!("`{name}` has no effect beside `{word} = true`; drop it");
+                let message = format!("`{name}` has no effect with `{word} = true`; drop it");
                 problems.add(&span, message);
                 return None;
             }
@@ -236,7 +236,7 @@ fn said(
     let has_rate = all.iter().any(|(said, _)| *said == Said::Rate);
     if let Some(burst) = section.name_span("burst").filter(|_| !has_rate) {
         let message = match algorithm.is_bucket() {
-            true => "`burst` has no effect without `rate`; write `rate = \"10/s\"` beside it (an \
+            true => "`burst` has no effect without `rate`; write `rate = \"10/s\"` as well (an \
                      override takes neither from its limit)"
                 .into(),
             false => {
@@ -256,7 +256,7 @@ fn said(
             problems.add(
                 section.span(),
                 format!(
-                    "nothing says how much is let through; write `{example}`, `deny = true` or \
+                    "no quota is set; write `{example}`, `deny = true` or \
                      `unlimited = true`"
                 ),
             );
@@ -266,7 +266,7 @@ fn said(
             problems.add_pair(
                 &second,
                 &first,
-                "only one of `rate`, `limit`, `deny` and `unlimited` can hold; drop the others",
+                "only one of `rate`, `limit`, `deny` and `unlimited` can be set; drop the others",
             );
             None
         }
@@ -336,7 +336,7 @@ fn window(
             problems.add(
                 &at,
                 format!(
-                    "`{}` is a fixed window, and `{word}` looks back over a time; write \
+                    "`{}` is a fixed window, and `{word}` needs a duration; write \
                      `algorithm = \"fixed-window\"`, or a duration such as `30d`",
                     unit.as_str()
                 ),
@@ -389,7 +389,7 @@ fn refuse_without_calendar(
     problems: &mut Problems,
 ) -> Option<()> {
     let Some(span) = section.name_span(name) else { return Some(()) };
-    let what = "windows of a length, and buckets, know no calendar; write `algorithm = \
+    let what = "it applies only to calendar windows; write `algorithm = \
                 \"fixed-window\"` and `limit = \"1000 per calendar-day\"`, or drop it";
     problems.add(&span, format!("`{name}` has no effect: {what}"));
     None
@@ -617,8 +617,8 @@ mod tests {
             (format!("{fixed}{day}time_zone = \"\""), "there is no time zone ``"),
             (format!("{fixed}{minute}rate = \"1/s\""), "only one of `rate`, `limit`, `deny` and"),
             (format!("{fixed}{minute}deny = true"), "only one of `rate`, `limit`, `deny` and"),
-            ("deny = true\nalgorithm = \"fixed-window\"".into(), "no effect beside `deny = true`"),
-            ("unlimited = true\nqueue = true".into(), "no effect beside `unlimited = true`"),
+            ("deny = true\nalgorithm = \"fixed-window\"".into(), "no effect with `deny = true`"),
+            ("unlimited = true\nqueue = true".into(), "no effect with `unlimited = true`"),
         ];
         for (lines, want) in cases {
             let (line, message) = fault(&lines);
@@ -640,10 +640,10 @@ mod tests {
         for algorithm in ["fixed-window", "sliding-window", "sliding-log"] {
             let cases = [
                 ("0 per 1m", "lets nothing through; write `deny = true`"),
-                ("5 per 0s", "is no time at all"),
-                ("5 per 0ms", "is no time at all"),
-                ("5 per 1500us", "no whole milliseconds"),
-                ("5 per 1ns", "no whole milliseconds"),
+                ("5 per 0s", "is zero"),
+                ("5 per 0ms", "is zero"),
+                ("5 per 1500us", "not in whole milliseconds"),
+                ("5 per 1ns", "not in whole milliseconds"),
                 ("5 per month", "`limit = \"1000 per calendar-month\"`"),
                 ("5 per 1y", "`limit = \"1000 per calendar-year\"`"),
                 ("-1 per 1m", "does not begin with a whole number"),
@@ -662,7 +662,7 @@ mod tests {
                 assert_eq!(line, 2, "{lines}");
             }
         }
-        for (rate, want) in [("0/s", "write `deny = true`"), ("5/0s", "is no time at all")] {
+        for (rate, want) in [("0/s", "write `deny = true`"), ("5/0s", "is zero")] {
             let (_, message) = fault(&format!("algorithm = \"leaky-bucket\"\nrate = \"{rate}\""));
             assert!(message.contains(want), "{message}");
         }
@@ -706,7 +706,7 @@ mod tests {
         for (own, want) in [
             ("rate = \"1/s\"", "`fixed-window` takes a count per window"),
             ("burst = 5", "`burst` has no effect: a `fixed-window` has none"),
-            ("queue = true\ndeny = true", "`queue` has no effect beside `deny = true`"),
+            ("queue = true\ndeny = true", "`queue` has no effect with `deny = true`"),
         ] {
             let (line, message) = fault(&format!("{head}{own}"));
             assert!(message.contains(want), "{message}");

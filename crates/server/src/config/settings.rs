@@ -18,18 +18,18 @@ pub(super) struct Place {
 const QUOTA_REFUSED: &[(&str, &str)] = &[
     (
         "period",
-        "`period` is a part of the limit; write `limit = \"5 per 15m\"`, or for a window of the \
-         calendar `limit = \"1000 per calendar-month\"`",
+        "`period` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
+         window `limit = \"1000 per calendar-month\"`",
     ),
     (
         "window",
-        "`window` is a part of the limit; write `limit = \"5 per 15m\"`, or for a window of the \
-         calendar `limit = \"1000 per calendar-month\"`",
+        "`window` is a part of the limit; write `limit = \"5 per 15m\"`, or for a calendar \
+         window `limit = \"1000 per calendar-month\"`",
     ),
     (
         "log_max",
-        "`log_max`, the most that a sliding log may allow, is 10000 and cannot be changed; leave it \
-         out",
+        "`log_max`, the most that a sliding log may allow, is 10000 and cannot be changed; leave \
+         it out",
     ),
 ];
 

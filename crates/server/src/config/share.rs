@@ -52,13 +52,13 @@ impl Share {
                 Some((Some(part), Some(of))) => {
                     refuse(&format!("is written with ` of `: `{part} of {of}`"))
                 }
-                _ => refuse("is no part of a whole; write it like `1 of 3`, or `1-3 of 6`"),
+                _ => refuse("is not valid; write it like `1 of 3`, or `1-3 of 6`"),
             };
         };
         match (first, last, of) {
-            (_, _, 0) => refuse("is of no parts; write how many clusters there are: `1 of 3`"),
+            (_, _, 0) => refuse("has zero parts; write how many clusters there are: `1 of 3`"),
             (_, _, of) if of > PARTS_MAX => {
-                refuse(&format!("is of more than {PARTS_MAX} parts; write fewer"))
+                refuse(&format!("has more than {PARTS_MAX} parts; write fewer"))
             }
             (0, ..) => refuse(&format!("begins at 0; the first part is `1 of {of}`")),
             (first, last, _) if first > last => {
@@ -172,10 +172,10 @@ mod tests {
             ("0-2 of 3", "begins at 0; the first part is `1 of 3`"),
             ("4 of 3", "goes beyond the last part, which is `3 of 3`"),
             ("2-4 of 3", "goes beyond the last part, which is `3 of 3`"),
-            ("1 of 0", "is of no parts; write how many clusters there are: `1 of 3`"),
+            ("1 of 0", "has zero parts; write how many clusters there are: `1 of 3`"),
             ("3-1 of 6", "is written backwards; write `1-3 of 6`"),
             ("1/3", "is written with ` of `: `1 of 3`"),
-            ("1 of 1001", "is of more than 1000 parts"),
+            ("1 of 1001", "has more than 1000 parts"),
             ("", "write it like `1 of 3`, or `1-3 of 6`"),
             ("all", "write it like `1 of 3`"),
             ("33%", "write it like `1 of 3`"),

@@ -404,13 +404,13 @@ fn the_examples_of_the_manual_are_accepted() {
 fn zero_and_what_is_no_number_are_refused_with_the_words_that_are_meant() {
     let cases = [
         ("rate = \"0/1s\"", "write `deny = true`"),
-        ("rate = \"5/0s\"", "is no time at all"),
+        ("rate = \"5/0s\"", "is zero"),
         ("rate = 0", "`rate` takes a string, not a whole number"),
         ("rate = 10", "write it like `rate = \"10/s\"`"),
-        ("rate = 10.0", "not a number with a point"),
-        ("rate = nan", "not a number with a point"),
-        ("rate = inf", "not a number with a point"),
-        ("rate = 1e400", "not a number with a point"),
+        ("rate = 10.0", "not a floating-point number"),
+        ("rate = nan", "not a floating-point number"),
+        ("rate = inf", "not a floating-point number"),
+        ("rate = 1e400", "not a floating-point number"),
         ("rate = -1", "not a whole number"),
         ("rate = \"1/s\"\nburst = 0", "a `burst` of `0` lets nothing through"),
         ("rate = \"1/s\"\nburst = -1", "`-1` is out of range for `burst`"),
@@ -428,8 +428,8 @@ fn zero_and_what_is_no_number_are_refused_with_the_words_that_are_meant() {
 #[test]
 fn exactly_one_of_rate_limit_deny_and_unlimited_is_taken() {
     let cases = [
-        ("", "nothing says how much"),
-        ("deny = false", "nothing says how much"),
+        ("", "no quota is set"),
+        ("deny = false", "no quota is set"),
         ("rate = \"1/s\"\ndeny = true", "only one of"),
         ("deny = true\nunlimited = true", "only one of"),
         ("burst = 5", "`burst` has no effect without `rate`"),
@@ -553,7 +553,7 @@ fn a_fault_in_the_table_of_another_node_is_told_on_every_host() {
     let cases = [
         ("[node.edge-9.listen]\nudp = \"x\"\n", Some(5), "not an address"),
         ("[node.edge-9]\nudp = \"x\"\n", Some(5), "it belongs in [node.NAME.listen]"),
-        ("[node.\"a/b\".listen]\n", Some(4), "`a/b` is no name for a node"),
+        ("[node.\"a/b\".listen]\n", Some(4), "`a/b` is not a valid name for a node"),
         ("[node]\nedge-9 = 1\n", Some(5), "write `[node.NAME.listen]`"),
     ];
     for (table, line, want) in cases {
@@ -572,7 +572,7 @@ fn a_name_that_no_node_can_have_is_refused() {
     }
     for name in ["", "a/b", "..", "-a", "a b", "é", &format!("{longest}x")] {
         let errors = read(name).expect_err(name).to_string();
-        assert!(errors.contains("is no name for a node"), "{errors}");
+        assert!(errors.contains("is not a valid name for a node"), "{errors}");
     }
 }
 
@@ -621,7 +621,7 @@ fn the_audit_is_bounded_and_its_sample_is_a_part() {
         ("max_bytes = \"1023KiB\"", "write `1MiB` to `64GiB`"),
         ("max_bytes = \"65GiB\"", "write `1MiB` to `64GiB`"),
         ("dir = \"\"", "`dir` is empty"),
-        ("dir = \"{host}\"", "a brace that is not of `{node}`"),
+        ("dir = \"{host}\"", "a brace that is not part of `{node}`"),
     ];
     for (line, want) in cases {
         let (at, message) = fault(&audit(line));

@@ -95,7 +95,7 @@ pub(super) fn parse_duration(text: &str) -> Result<u64, String> {
         rest = next;
     }
     match total {
-        0 => Err(refuse("is no time at all; write one of at least `1ns`")),
+        0 => Err(refuse("is zero; write one of at least `1ns`")),
         ns => Ok(ns),
     }
 }
@@ -163,7 +163,7 @@ pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     };
     let bytes = digits.parse::<u64>().ok().and_then(|count| count.checked_mul(*unit_bytes));
     match bytes {
-        Some(0) => Err(refuse("is nothing; write one of at least `1KiB`")),
+        Some(0) => Err(refuse("is zero; write one of at least `1KiB`")),
         Some(bytes) => Ok(bytes),
         None => Err(refuse("does not fit in 64 bits; write a smaller one")),
     }
@@ -176,8 +176,8 @@ pub(super) fn check_name(name: &str, what: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{} is no name for a {what}; use 1 to {NODE_NAME_BYTES_MAX} letters, digits, `.`, `_` and \
-         `-`, beginning with a letter or digit",
+        "{} is not a valid name for a {what}; use 1 to {NODE_NAME_BYTES_MAX} letters, digits, \
+         `.`, `_` and `-`, beginning with a letter or digit",
         quoted(name)
     ))
 }
@@ -326,8 +326,8 @@ mod tests {
             ("1M", "did you mean `m`?"),
             ("60 s", "contains a space"),
             ("-1s", "is negative"),
-            ("0s", "is no time at all"),
-            ("0h0m", "is no time at all"),
+            ("0s", "is zero"),
+            ("0h0m", "is zero"),
             ("inf", "does not begin with a number"),
             ("s", "does not begin with a number"),
             ("nan", "does not begin with a number"),
@@ -390,7 +390,7 @@ mod tests {
             ("nan/s", "does not begin with a whole number"),
             ("/s", "does not begin with a whole number"),
             ("0/s", "write `deny = true`, or `unlimited = true`"),
-            ("5/0s", "is no time at all"),
+            ("5/0s", "is zero"),
             ("10/60", "has no unit; write `60s`"),
             ("10/", "is empty"),
             ("10/-1s", "is negative"),
@@ -440,7 +440,7 @@ mod tests {
             ("", "does not begin with a whole number"),
             ("-1GiB", "does not begin with a whole number"),
             ("1.5GiB", "no known unit"),
-            ("0MiB", "is nothing"),
+            ("0MiB", "is zero"),
             ("99999999TiB", "does not fit in 64 bits"),
             ("99999999999999999999KB", "does not fit in 64 bits"),
         ];

@@ -46,8 +46,8 @@ pub(super) fn of_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<Strin
         let named = |value: &str| quoted(&format!("{name}={value}"));
         (paths == Paths::Normal).then(|| {
             format!(
-                "the `descriptor` of an `[[envoy]]` has {}, which matches no call: paths of a gateway \
-                 are in normal form; write {}",
+                "the `descriptor` of an `[[envoy]]` has {}, which matches no call: paths of a \
+                 gateway are in normal form; write {}",
                 named(sent.as_ref()),
                 named(&normal)
             )
@@ -68,15 +68,16 @@ pub(super) fn of_endpoint(paths: Paths, name: &str, selector: &Selector) -> Opti
     let (name, named) = (quoted(name), quoted(endpoint));
     if let Some(there) = endpoint_elsewhere(&normal) {
         return Some(format!(
-            "the limit {name} has the endpoint {named}, which matches something else here than in other \
-             tools; write {} for what it matches there",
+            "the limit {name} has the endpoint {named}, which matches something else here than \
+             in other tools; write {} for what it matches there",
             quoted(&there)
         ));
     }
     (normal != endpoint).then(|| {
         format!(
-            "the limit {name} has the endpoint {named}, which matches no request of a gateway: their paths \
-             are in normal form; write {}, unless an application calls its endpoint so",
+            "the limit {name} has the endpoint {named}, which matches no request of a gateway: \
+             their paths are in normal form; write {}, unless an application sends exactly this \
+             endpoint",
             quoted(&normal)
         )
     })
@@ -107,9 +108,10 @@ pub(super) fn of_rule(
     let twice = 2 * members;
     let by_burst = (accuracy == Accuracy::Fast && units < twice).then(|| {
         format!(
-            "the limit {name} has a {word} of {units}, below {twice}, twice the {members} members: \
-             `accuracy = \"fast\"` may let a few units too many through on each of them; write \
-             `accuracy = \"balanced\"`, which asks the others first, or raise `{word}` to {twice} or more"
+            "the limit {name} has a {word} of {units}, below {twice}, twice the {members} \
+             members: `accuracy = \"fast\"` may let a few units too many through on each of them; \
+             write `accuracy = \"balanced\"`, which waits for the peers, or raise `{word}` to \
+             {twice} or more"
         )
     });
     let by_interval = full_ns.and_then(|full| too_quick(&name, quota, units, full, around));
@@ -164,19 +166,19 @@ fn too_quick(
         Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. } => {
             let refilled = u128::from(rate.count) * interval_ns;
             format!(
-                "the limit {name} fills its burst of {units} in {full}, sooner than members tell \
-                 each other (`sync_interval` {interval}): what one leaves unused is lost before the \
-                 others know of it, and a part of {} stays unused; raise `burst` to {}, or lower \
+                "the limit {name} fills its burst of {units} in {full}, faster than members sync \
+                 (`sync_interval` {interval}): a member's unused share expires before its peers \
+                 can use it, and a part of {} stays unused; raise `burst` to {}, or lower \
                  `sync_interval`",
                 show_rate(rate),
                 refilled.div_ceil(u128::from(rate.period_ns.max(1))),
             )
         }
         _ => format!(
-            "the limit {name} counts by {full}, less than the time between two exchanges of the \
-             members (`sync_interval` {interval}): what one leaves unused is lost before the others \
-             know of it, and a part of {units} per {full} stays unused; write a longer time with as \
-             much more in it, or lower `sync_interval`"
+            "the limit {name} has a period of {full}, shorter than a sync round (`sync_interval` \
+             {interval}): a member's unused share expires before its peers can use it, and a part \
+             of {units} per {full} stays unused; raise the period and the count in proportion, or \
+             lower `sync_interval`"
         ),
     })
 }
@@ -208,9 +210,9 @@ mod tests {
         let [fast] = told(9, 1, Accuracy::Fast).try_into().expect("one");
         assert_eq!(
             fast,
-            "the limit `a` has a burst of 9, below 10, twice the 5 members: `accuracy = \"fast\"` may \
-             let a few units too many through on each of them; write `accuracy = \"balanced\"`, which \
-             asks the others first, or raise `burst` to 10 or more"
+            "the limit `a` has a burst of 9, below 10, twice the 5 members: `accuracy = \
+             \"fast\"` may let a few units too many through on each of them; write `accuracy = \
+             \"balanced\"`, which waits for the peers, or raise `burst` to 10 or more"
         );
         assert_eq!(told(10, 1, Accuracy::Fast), Vec::<String>::new());
         let alone = Surroundings { members: 1, ..FIVE };
@@ -224,9 +226,10 @@ mod tests {
         let [quick] = told(50, 1_000, Accuracy::Balanced).try_into().expect("one");
         assert_eq!(
             quick,
-            "the limit `a` fills its burst of 50 in 50 ms, sooner than members tell each other \
-             (`sync_interval` 200 ms): what one leaves unused is lost before the others know of it, \
-             and a part of 1000/s stays unused; raise `burst` to 200, or lower `sync_interval`"
+            "the limit `a` fills its burst of 50 in 50 ms, faster than members sync \
+             (`sync_interval` 200 ms): a member's unused share expires before its peers can use \
+             it, and a part of 1000/s stays unused; raise `burst` to 200, or lower \
+             `sync_interval`"
         );
         assert_eq!(told(4, 1_000, Accuracy::Fast).len(), 2);
     }
@@ -245,10 +248,10 @@ mod tests {
             let [quick] = told(&quota, Accuracy::Fast).try_into().expect("one");
             assert_eq!(
                 quick,
-                "the limit `a` counts by 199 ms, less than the time between two exchanges of the \
-                 members (`sync_interval` 200 ms): what one leaves unused is lost before the others \
-                 know of it, and a part of 50 per 199 ms stays unused; write a longer time with as \
-                 much more in it, or lower `sync_interval`"
+                "the limit `a` has a period of 199 ms, shorter than a sync round \
+                 (`sync_interval` 200 ms): a member's unused share expires before its peers can \
+                 use it, and a part of 50 per 199 ms stays unused; raise the period and the count \
+                 in proportion, or lower `sync_interval`"
             );
         }
         assert_eq!(told(&window(200 * ms), Accuracy::Balanced), Vec::<String>::new());
@@ -270,8 +273,8 @@ mod tests {
     fn a_pattern_that_matches_something_else_in_other_tools_is_told_with_what_to_write() {
         assert_eq!(
             told_of(Paths::Normal, "/files/{path...}").expect("a warning"),
-            "the limit `a` has the endpoint `/files/{path...}`, which matches something else here than in \
-             other tools; write `/files/*` for what it matches there"
+            "the limit `a` has the endpoint `/files/{path...}`, which matches something else \
+             here than in other tools; write `/files/*` for what it matches there"
         );
         for (endpoint, there) in [
             ("ANY /users", "`/users`"),
@@ -300,7 +303,7 @@ mod tests {
         let accuracy = Accuracy::Fast;
         let limit = |n| Limit { accuracy, ..Limit::new(format!("l{n}"), bucket(1, 1)) };
         let limits = (0..30).map(limit).collect();
-        let plan = Plan::compile(limits, Unmatched::Allow).expect("sound limits");
+        let plan = Plan::compile(limits, Unmatched::Allow).expect("valid limits");
         let warnings = of_limits(&plan, &cluster(Some(3)));
         assert_eq!(warnings.len(), WARNINGS_MAX + 1);
         assert!(warnings[WARNINGS_MAX].starts_with("10 more warnings"), "{warnings:?}");

@@ -100,12 +100,14 @@ pub(super) fn parse_window_limit(text: &str) -> Result<WindowLimit, String> {
     }
     if per_text.starts_with("calendar") {
         let words = CALENDAR_WORDS.map(|(word, _)| format!("`{word}`")).join(", ");
-        let why = format!("names no window of the calendar; those are {words}");
+        let why = format!("names no calendar window; those are {words}");
         return Err(refuse(&why));
     }
     let period_ns = parse_period(per_text).map_err(|why| refuse(&why))?;
     if !period_ns.is_multiple_of(NS_PER_MS) {
-        return Err(refuse("is per a time of no whole milliseconds; write one such as `1ms`"));
+        return Err(refuse(
+            "has a period that is not in whole milliseconds; write one such as `1ms`",
+        ));
     }
     Ok(WindowLimit { count, per: Per::Time(period_ns) })
 }
@@ -173,7 +175,7 @@ mod tests {
             ("1e3 per 1s", "does not begin with a whole number"),
             ("0 per 1s", "write `deny = true`, or `unlimited = true`"),
             ("18446744073709551616 per s", "above 2^64 - 1"),
-            ("5 per 0s", "is no time at all"),
+            ("5 per 0s", "is zero"),
             ("5 per 60", "has no unit; write `60s`"),
             ("5 per 15 min", "contains a space"),
             ("5 per  15m", "has the unknown unit ` 15m`"),
@@ -182,16 +184,17 @@ mod tests {
             ("5 per 1M", "did you mean `m`?"),
             ("5 per Min", "did you mean `min`?"),
             ("5 per 99999999999d", "longer than 584 years"),
-            ("5 per 1500us", "no whole milliseconds; write one such as `1ms`"),
-            ("5 per us", "no whole milliseconds"),
+            ("5 per 1500us", "not in whole milliseconds; write one such as `1ms`"),
+            ("5 per us", "not in whole milliseconds"),
             (
                 "5 per month",
-                "in a limit whose `algorithm` is `fixed-window` `limit = \"1000 per calendar-month\"`",
+                "in a limit whose `algorithm` is `fixed-window` `limit = \"1000 per \
+                 calendar-month\"`",
             ),
             ("5 per 1year", "`limit = \"1000 per calendar-year\"`"),
-            ("5 per calendar-hour", "names no window of the calendar; those are `calendar-day`,"),
-            ("5 per calendar_day", "names no window of the calendar"),
-            ("5 per calendar", "names no window of the calendar"),
+            ("5 per calendar-hour", "names no calendar window; those are `calendar-day`,"),
+            ("5 per calendar_day", "names no calendar window"),
+            ("5 per calendar", "names no calendar window"),
         ];
         for (text, want) in cases {
             let message = parse_window_limit(text).expect_err(text);

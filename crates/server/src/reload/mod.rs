@@ -72,9 +72,8 @@ impl fmt::Display for ReloadError {
             Self::Limits(error) => error.fmt(f),
             Self::Carried => write!(
                 f,
-                "the node's Redis door is open until it is restarted, and needs the limit \
-                 `{CARRIED}` for itself; give the limit of that name another, or, where there are \
-                 too many limits, take one out"
+                "the Redis listener stays open until a restart, and needs the limit `{CARRIED}`; \
+                 rename the limit of that name, or remove a limit if there are too many"
             ),
             Self::NoFile => f.write_str("the node was not started from a file"),
             Self::Stopping => f.write_str("the node is stopping"),
@@ -176,11 +175,9 @@ impl Reloader {
                 removed = reloaded.limits.removed,
                 also_changed = reloaded.also_changed.join(", "),
                 needs_restart = reloaded.needs_restart.join(", "),
-                "the file is in force"
+                "configuration reloaded"
             ),
-            Err(error) => tracing::error!(
-                "the file is not in force, and the limits before still are: {error}"
-            ),
+            Err(error) => tracing::error!("reload failed, keeping the previous limits: {error}"),
         }
         outcome
     }

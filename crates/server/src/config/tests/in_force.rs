@@ -57,7 +57,7 @@ fn twenty_per_second_is_twenty_per_second_and_is_told_so() {
     assert_eq!((0..100).filter(|_| passes(&limiter, 0, "/", "k")).count(), 60);
     let later = (1..=10_000_u64).filter(|ms| passes(&limiter, ms * 1_000_000, "/", "k")).count();
     assert_eq!(later, 200);
-    let words = explain(&accepted(text), None).expect("words");
+    let words = explain(&accepted(text), None).expect("an explanation");
     assert!(words.contains("20/s sustained, burst 60, one per 50 ms"), "{words}");
 }
 

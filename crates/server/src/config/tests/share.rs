@@ -98,7 +98,7 @@ fn what_is_no_share_is_refused_at_its_line() {
     for (written, want) in [
         ("\"0 of 3\"", "begins at 0; the first part is `1 of 3`"),
         ("\"4 of 3\"", "goes beyond the last part, which is `3 of 3`"),
-        ("\"1 of 0\"", "is of no parts"),
+        ("\"1 of 0\"", "has zero parts"),
         ("\"3-1 of 6\"", "is written backwards; write `1-3 of 6`"),
         ("\"1/3\"", "is written with ` of `: `1 of 3`"),
         ("3", "`share` takes a string, not a whole number; write it like `share = \"1 of 3\"`"),
@@ -124,14 +124,14 @@ fn a_limit_of_which_the_cluster_has_no_unit_is_refused() {
         [
             (
                 Some(8),
-                "the limit `small` would deny everything here: of its 2 this cluster, which holds \
-                 `1 of 3`, has none; let 3 through at least, or write `share = \"all\"` in the limit"
+                "the limit `small` would deny everything here: the share `1 of 3` of 2 rounds to \
+                 zero; raise it to at least 3, or write `share = \"all\"` in the limit"
             ),
             (
                 Some(10),
-                "this override of the limit `small` would deny everything here: of its 1 this \
-                 cluster, which holds `1 of 3`, has none; let 3 through at least, or write `share = \
-                 \"all\"` in the limit"
+                "this override of the limit `small` would deny everything here: the share `1 of \
+                 3` of 1 rounds to zero; raise it to at least 3, or write `share = \"all\"` in \
+                 the limit"
             ),
         ]
     );
@@ -141,18 +141,18 @@ fn a_limit_of_which_the_cluster_has_no_unit_is_refused() {
 #[test]
 fn both_the_whole_limit_and_the_part_are_explained() {
     let config = accepted(&of_share("2 of 3", LIMITS));
-    let words = explain(&config, None).expect("words");
+    let words = explain(&config, None).expect("an explanation");
     for want in [
-        "Several clusters divide the limits, and this one holds the part `2 of 3`.",
+        "Several clusters divide the limits, and this one has the share `2 of 3`.",
         "  lets through  100 per 3 s sustained, burst 17, one per 30 ms; empty to full in 510 ms\n  \
          share         `2 of 3` of 100/s sustained, burst 50, one per 10 ms; empty to full in 500 ms",
         "  share         `2 of 3` of 1000/s sustained, burst 1000",
         "  share         `2 of 3` of 10 in each window of 1 d",
-        "  share         all: each cluster holds the whole limit",
+        "  share         all: each cluster enforces the whole limit",
     ] {
         assert!(words.contains(want), "{want}\n{words}");
     }
-    let whole = explain(&accepted(&member("", LIMITS)), None).expect("words");
+    let whole = explain(&accepted(&member("", LIMITS)), None).expect("an explanation");
     assert!(!whole.contains("  share  ") && !whole.contains("divide the limits"), "{whole}");
 }
 
@@ -175,7 +175,7 @@ fn numbers_that_operators_and_calls_bring_are_not_divided() {
     let exception = Exception { rate: Some("60/min"), ..Exception::default() };
     let quota = exception.quota(plan.rules()[0].quota()).expect("a quota");
     let given = Operation::Override { request: request.clone(), limit: "a", quota, for_ns: None };
-    limiter.operate(0, &given).expect("there is room");
+    limiter.operate(0, &given).expect("the override fits");
     assert_eq!(limit_of(&request), Some(60));
     let terms = Terms { rate: Rate { count: 30, period_ns: 60 * SECOND }, burst: 16 };
     assert_eq!(limit_of(&request.with_terms(terms)), Some(16));
