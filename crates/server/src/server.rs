@@ -334,6 +334,7 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
             _ = ticks.tick() => {}
             () = shutdown.reached(Phase::Closing) => return,
         }
+        // A standalone node has no peers to watch.
         let Some(status) = node.engine().member_status().await else { return };
         match status.warning_of_distance() {
             None => is_told = false,
@@ -362,7 +363,7 @@ async fn keep_file(
             asked = hang_up.recv() => asked.is_some(),
             () = shutdown.reached(Phase::Closing) => return,
         };
-        let Some(reloader) = node.reloader() else { return };
+        let reloader = node.reloader().expect("`run` gives the node a reloader");
         if is_asked {
             // The reloader logs the outcome and records it for status and metrics.
             let _ = node.reload().await;
@@ -434,8 +435,7 @@ fn raise_open_files(endpoints: &[Listener]) {
 /// The file descriptors that the node needs when every listener is at its connection limit.
 fn open_files_needed(endpoints: &[Listener]) -> u64 {
     let listeners = endpoints.iter().filter(|it| !matches!(it, Listener::Udp { .. })).count();
-    let connections = listeners.saturating_mul(CONNECTIONS_MAX);
-    u64::try_from(connections).unwrap_or(u64::MAX).saturating_add(OPEN_FILES_BESIDE)
+    (listeners * CONNECTIONS_MAX) as u64 + OPEN_FILES_BESIDE
 }
 
 /// The signals that stop the node.

@@ -123,7 +123,7 @@ pub(super) fn in_words(
         }
         Place::Among(cluster, around) => (cluster, around),
     };
-    let ceiling = around.ceiling(limit.accuracy, quota).unwrap_or(0);
+    let ceiling = around.ceiling(limit.accuracy, quota).expect("a bucket has a ceiling");
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
     let found = found_in_words(around, limit.accuracy, burst, is_short);
     if is_short {
@@ -175,7 +175,7 @@ fn of_windows(place: &Place<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
         Quota::SlidingLog { limit, period_ns } => {
             format!("exact: {limit} in any {}", show_time(u128::from(*period_ns), 1))
         }
-        _ => return Vec::new(),
+        _ => unreachable!("the caller passes only windows and logs"),
     };
     match place {
         Place::Alone => vec![("proven:", on_one)],

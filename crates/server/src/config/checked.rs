@@ -136,7 +136,7 @@ pub fn parse(bytes: &[u8], file: &Path, node: &Node) -> Result<Config, ConfigErr
 
 fn utf8<'b>(bytes: &'b [u8], file: &Path) -> Result<&'b str, ConfigErrors> {
     std::str::from_utf8(bytes).map_err(|error| {
-        let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
+        let valid = &bytes[..error.valid_up_to()];
         let line = 1 + valid.iter().filter(|b| **b == b'\n').count();
         let message = format!("line {line} is not UTF-8; save the file as UTF-8 text");
         ConfigErrors::about_file(file, message)

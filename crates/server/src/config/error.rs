@@ -159,8 +159,8 @@ impl<'t> Lines<'t> {
 
     fn excerpt(&self, span: &Span) -> Excerpt {
         let line = self.line_at(span.start);
-        let begin = self.starts.get(line - 1).copied().unwrap_or(0);
-        let rest = self.text.get(begin..).unwrap_or("");
+        let begin = self.starts[line - 1];
+        let rest = &self.text[begin..];
         let source = rest.lines().next().unwrap_or("");
         let before =
             |offset: usize| source.char_indices().take_while(|(i, _)| begin + i < offset).count();

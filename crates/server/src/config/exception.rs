@@ -65,7 +65,7 @@ impl Exception<'_> {
                 Ok(Quota::TokenBucket { rate, burst })
             }
             Quota::FixedWindow { .. } | Quota::SlidingWindow { .. } | Quota::SlidingLog { .. } => {
-                let word = of.algorithm().unwrap_or_default();
+                let word = of.algorithm().expect("windows and logs have an algorithm");
                 Err(format!("the limit is a `{word}`; give a count per window, as `5 per 15m`"))
             }
         }

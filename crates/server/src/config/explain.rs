@@ -13,7 +13,6 @@ use super::accuracy::{self, Measured, Place, mode_in_words};
 use super::checked::Config;
 use super::cluster::ClusterConfig;
 use super::error::quoted;
-use super::limits::LimitSettings;
 use super::share::Share;
 use super::value::{show_rate, show_time};
 use super::warnings;
@@ -168,12 +167,10 @@ impl<'c> Explained<'c> {
     fn new(config: &'c Config, rule: &'c Rule, place: Place<'c>, is_short: bool) -> Option<Self> {
         let at = rule.at();
         let limit = config.plan.limits().get(at.limit)?;
-        let settings: &LimitSettings = config.limit_settings.get(at.limit)?;
+        let settings = &config.limit_settings[at.limit];
         let (exception, line) = match at.override_index {
             None => (None, settings.line),
-            Some(index) => {
-                (Some(limit.overrides.get(index)?), *settings.override_lines.get(index)?)
-            }
+            Some(index) => (Some(&limit.overrides[index]), settings.override_lines[index]),
         };
         let (name, quota) = (rule.name(), rule.quota());
         let whole = settings.wholes.get(at.override_index.map_or(0, |index| index + 1));
@@ -332,7 +329,6 @@ fn quota_in_words(quota: &Quota) -> String {
 
 /// Describes how the algorithm counts. Empty if [`quota_in_words`] leaves nothing to add.
 fn algorithm_in_words(quota: &Quota) -> String {
-    let algorithm = quota.algorithm().unwrap_or_default();
     let how = match quota {
         Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::TokenBucket { .. } => {
             return String::new();
@@ -367,6 +363,7 @@ fn algorithm_in_words(quota: &Quota) -> String {
             )
         }
     };
+    let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");
     format!("{algorithm}: {how}")
 }
 

@@ -127,7 +127,7 @@ fn read_limit(mut section: Section<'_, '_>, problems: &mut Problems) -> Option<R
 
     let name = name?;
     let default = Limit::new(*name.get_ref(), quota?);
-    let bits = ipv6_prefix.and_then(|bits| u8::try_from(bits.into_inner()).ok());
+    let bits = ipv6_prefix.map(|bits| u8::try_from(bits.into_inner()).expect("at most 128"));
     let limit = Limit {
         selector,
         key: key.unwrap_or(DEFAULT_KEY).into(),

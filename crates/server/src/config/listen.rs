@@ -169,7 +169,7 @@ impl WrittenListen {
 
     /// Applies the defaults and checks the listeners as a whole.
     pub(super) fn resolve(self, environment: &Environment, problems: &mut Problems) -> Listen {
-        let default = |address: &str| address.parse().into_iter().collect();
+        let default = |address: &str| vec![address.parse().expect("the defaults are valid")];
         let (path, private_folder) = match self.unix {
             Some(WrittenUnix::Off) => (None, None),
             Some(WrittenUnix::Path(path)) => (Some(path), None),

@@ -86,7 +86,7 @@ pub fn read(file: &Path) -> Result<Vec<u8>, ConfigErrors> {
 /// Reads up to one byte past [`FILE_BYTES_MAX`], so that [`parse`] can detect an oversized file.
 fn read_bounded(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let bound = u64::try_from(FILE_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(1);
+    let bound = FILE_BYTES_MAX as u64 + 1;
     File::open(file)?.take(bound).read_to_end(&mut bytes)?;
     Ok(bytes)
 }

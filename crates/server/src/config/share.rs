@@ -83,7 +83,7 @@ impl Share {
     /// This share's units of `whole`. Rounding the boundaries makes all shares add up to `whole`.
     fn units(self, whole: u64) -> u64 {
         let upto = |part: u64| u128::from(whole) * u128::from(part) / u128::from(self.of);
-        u64::try_from(upto(self.last) - upto(self.first - 1)).unwrap_or(whole)
+        u64::try_from(upto(self.last) - upto(self.first - 1)).expect("a share is at most the whole")
     }
 
     /// This share of `whole`, exactly. It keeps the count and stretches the period if that gives
@@ -96,7 +96,7 @@ impl Share {
             false => (count * parts, period),
         };
         let divisor = if u64::try_from(period.max(count)).is_ok() { 1 } else { gcd(count, period) };
-        let narrow = |wide: u128| u64::try_from(wide / divisor.max(1)).ok();
+        let narrow = |wide: u128| u64::try_from(wide / divisor).ok();
         Some(Rate { count: narrow(count)?, period_ns: narrow(period)? })
     }
 

@@ -195,7 +195,7 @@ pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     if !is_octal || !(3..=4).contains(&text.len()) {
         return Err(format!("the mode {} is not octal; write it like \"0660\"", quoted(text)));
     }
-    let mode = u32::from_str_radix(text, 8).unwrap_or(u32::MAX);
+    let mode = u32::from_str_radix(text, 8).expect("three or four octal digits fit");
     check_mode(mode)
 }
 

@@ -35,7 +35,7 @@ pub(super) fn of_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<Strin
     let of_limits = plan.rules().iter().filter_map(|rule| {
         let (at, limit) = (rule.at(), plan.limits().get(rule.at().limit)?);
         let selector = match at.override_index {
-            Some(index) => &limit.overrides.get(index)?.selector,
+            Some(index) => &limit.overrides[index].selector,
             None => &limit.selector,
         };
         of_endpoint(paths, rule.name(), selector)
@@ -100,7 +100,7 @@ pub(super) fn of_rule(
     around: &Surroundings,
 ) -> Vec<String> {
     let Some(Capacity { word, units, full_ns }) = Capacity::of(quota) else { return Vec::new() };
-    let members = u64::try_from(around.members).unwrap_or(u64::MAX);
+    let members = around.members as u64;
     if members < 2 {
         return Vec::new();
     }
@@ -171,7 +171,7 @@ fn too_quick(
                  can use it, and a part of {} stays unused; raise `burst` to {}, or lower \
                  `sync_interval`",
                 show_rate(rate),
-                refilled.div_ceil(u128::from(rate.period_ns.max(1))),
+                refilled.div_ceil(u128::from(rate.period_ns)),
             )
         }
         _ => format!(

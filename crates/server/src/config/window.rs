@@ -55,7 +55,7 @@ pub(super) enum CalendarUnit {
 impl CalendarUnit {
     pub(super) fn as_str(self) -> &'static str {
         let word = CALENDAR_WORDS.into_iter().find(|(_, unit)| *unit == self);
-        word.map_or("calendar-day", |(word, _)| word)
+        word.expect("CALENDAR_WORDS lists every unit").0
     }
 
     pub(super) fn span(self, week_start: Weekday) -> CalendarSpan {
@@ -117,7 +117,7 @@ pub(super) fn show_calendar(span: CalendarSpan) -> String {
         CalendarSpan::Day => "calendar day".into(),
         CalendarSpan::Week(start) => {
             let day = WEEKDAYS.into_iter().find(|(_, day)| *day == start);
-            format!("calendar week from {} on", day.map_or("monday", |(word, _)| word))
+            format!("calendar week from {} on", day.expect("WEEKDAYS lists every day").0)
         }
         CalendarSpan::Month => "calendar month".into(),
         CalendarSpan::Year => "calendar year".into(),

@@ -45,7 +45,7 @@ impl<'v, 'a> Section<'v, 'a> {
 
     /// Takes a value of any type.
     pub(super) fn take(&mut self, name: &'static str) -> Option<&'v Spanned<DeValue<'a>>> {
-        debug_assert!(self.example(name).is_some(), "`{name}` is not listed in its place");
+        debug_assert!(self.example(name).is_some(), "`{name}` is not declared for this table");
         self.taken.push(name);
         self.table.get(name)
     }
@@ -277,7 +277,7 @@ impl<'v, 'a> Section<'v, 'a> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
-        let example = self.example(name).unwrap_or_default();
+        let example = self.example(name).expect("only declared settings are read");
         problems.add(
             &value.span(),
             format!("`{name}` takes {expected}, not {found}; write it like `{example}`"),
