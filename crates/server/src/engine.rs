@@ -15,10 +15,10 @@ use crate::refusals::{Early, Refusals};
 
 /// How long to wait for a fresh status from the replication thread before using its last one.
 /// Monitoring needs an answer most when that thread is stuck.
-const STATUS_TIME: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The decision of a deferred check. Dropping the future cancels the check and spends nothing.
-pub type Settling<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
+pub type DeferredDecision<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
 
 /// A member's report on its cluster.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct MemberStatus {
     pub sync_interval_ns: u64,
     /// Checks that could not be deferred because the channel to the replication thread was full.
     /// `cluster` counts those that the thread itself refused.
-    pub holds_refused_early: u64,
+    pub deferrals_refused_early: u64,
     /// When this node's certificate expires, in seconds of Unix time.
     pub certificate_ends_s: i64,
     /// The entries of `peers` that do not resolve, each with the reason.
@@ -55,7 +55,7 @@ impl MemberStatus {
             refusals: Refusals::new(&status.cluster.counts, early),
             forget_after_ns,
             sync_interval_ns,
-            holds_refused_early: status.holds_refused,
+            deferrals_refused_early: status.holds_refused,
             certificate_ends_s: status.certificate_expiry.unix_s,
             unresolved: status.unresolved.clone(),
             kept_out: status.kept_out.clone(),
@@ -81,7 +81,7 @@ impl MemberStatus {
 
     /// The total of checks that could not be deferred because too many were waiting.
     pub fn holds_refused(&self) -> u64 {
-        self.holds_refused_early.saturating_add(self.cluster.counts.holds_refused)
+        self.deferrals_refused_early.saturating_add(self.cluster.counts.holds_refused)
     }
 }
 
@@ -227,7 +227,7 @@ impl Engine {
         match self {
             Self::Alone(_) => None,
             Self::Member { member, forget_after_ns, sync_interval_ns } => {
-                let now = tokio::time::timeout(STATUS_TIME, member.status_now()).await;
+                let now = tokio::time::timeout(STATUS_TIMEOUT, member.status_now()).await;
                 let status = now.unwrap_or_else(|_| member.status());
                 Some(MemberStatus::new(&status, (*forget_after_ns, *sync_interval_ns)))
             }
@@ -236,7 +236,7 @@ impl Engine {
         }
     }
 
-    /// Decides `request` at `now_ns`, or defers it if `may_hold` is set and the peers must
+    /// Decides `request` at `now_ns`, or defers it if `may_defer` is set and the peers must
     /// acknowledge first.
     ///
     /// # Errors
@@ -245,13 +245,13 @@ impl Engine {
         &self,
         now_ns: u64,
         request: &Request<'_>,
-        may_hold: bool,
+        may_defer: bool,
     ) -> Result<Answer<'_>, RequestError> {
         match self {
             Self::Alone(limiter) => limiter.check(now_ns, request, false),
-            Self::Member { member, .. } => member.check(now_ns, request, may_hold),
+            Self::Member { member, .. } => member.check(now_ns, request, may_defer),
             #[cfg(test)]
-            Self::Scripted(scripted) => scripted.limiter().check(now_ns, request, may_hold),
+            Self::Scripted(scripted) => scripted.limiter().check(now_ns, request, may_defer),
         }
     }
 
@@ -273,7 +273,7 @@ impl Engine {
     }
 
     /// Waits up to `max_wait` for the decision of a deferred check.
-    pub fn settle(&self, now_ns: u64, ticket: Ticket, max_wait: Duration) -> Settling<'_> {
+    pub fn settle(&self, now_ns: u64, ticket: Ticket, max_wait: Duration) -> DeferredDecision<'_> {
         match self {
             // A standalone limiter has no peers to wait for.
             Self::Alone(limiter) => Box::pin(std::future::ready(limiter.give_up(now_ns, ticket))),

@@ -85,7 +85,7 @@ impl Scripted {
         ticket: Ticket,
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> {
-        let mut waiting = Waiting { limiter: &self.limiter, now_ns, ticket: Some(ticket) };
+        let mut guard = TicketGuard { limiter: &self.limiter, now_ns, ticket: Some(ticket) };
         async move {
             let deadline = tokio::time::sleep(max_wait);
             let mut deadline = std::pin::pin!(deadline);
@@ -94,13 +94,13 @@ impl Scripted {
                     () = self.woken.notified() => false,
                     () = deadline.as_mut() => true,
                 };
-                let ticket = waiting.ticket.take().expect("an undecided check has a ticket");
+                let ticket = guard.ticket.take().expect("an undecided check has a ticket");
                 if is_last {
                     return self.limiter.give_up(now_ns, ticket);
                 }
                 match self.limiter.retry(now_ns, ticket, false) {
                     Answer::Decided(decision) => return decision,
-                    Answer::Held(again) => waiting.ticket = Some(again),
+                    Answer::Held(again) => guard.ticket = Some(again),
                 }
             }
         }
@@ -108,13 +108,13 @@ impl Scripted {
 }
 
 /// Abandons a deferred check when its future is dropped.
-struct Waiting<'l> {
+struct TicketGuard<'l> {
     limiter: &'l Limiter,
     now_ns: u64,
     ticket: Option<Ticket>,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for TicketGuard<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket.take() {
             self.limiter.abandon(self.now_ns, ticket);
@@ -175,7 +175,7 @@ pub(crate) fn sample() -> MemberStatus {
         refusals,
         forget_after_ns: 60_000_000_000,
         sync_interval_ns: 200_000_000,
-        holds_refused_early: 4,
+        deferrals_refused_early: 4,
         certificate_ends_s: 1_800_000_000,
         unresolved: vec![("edge-9:7401".into(), "no such name".into())],
         kept_out: None,

@@ -25,29 +25,29 @@ use crate::listener::{CONNECTIONS_MAX, Listener};
 use crate::log::Throttle;
 use crate::node::{Node, Readiness};
 use crate::reload::Reloader;
-use crate::reload::watch::{LOOK_EVERY, Watcher};
+use crate::reload::watch::{POLL_INTERVAL, Watcher};
 use crate::shutdown::{DRAIN, FINISH, Phase, Shutdown, Stop};
 
 /// How often a part of the tables is swept.
-const SWEEP_EVERY: Duration = Duration::from_millis(20);
+const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
 /// Buckets to sweep before yielding to the listeners on the same thread: about ten microseconds.
 const SWEEP_STEP: usize = 8 * 1024;
 /// How often the node checks whether its tables are full.
-const WATCH_EVERY: Duration = Duration::from_secs(1);
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks the round trips to its peers.
-const MEASURE_EVERY: Duration = Duration::from_secs(10);
+const ROUND_TRIP_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Sweeps per full pass over the tables. Idle entries go within ten seconds, and each sweep is too
 /// short to delay a check.
 const SWEEPS_PER_ROUND: usize = 500;
 /// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
 /// than five seconds.
-const LEAVE: Duration = Duration::from_millis(1_300);
+const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_300);
 /// Time for the audit to flush, which covers one second of usage at most.
-const RECORD: Duration = Duration::from_millis(300);
+const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 /// Time for the listeners to exit after the deadline of their connections.
-const MARGIN: Duration = Duration::from_millis(300);
+const LISTENER_EXIT_MARGIN: Duration = Duration::from_millis(300);
 /// File descriptors other than client connections: listeners, peers, the audit, and some spare.
-const OPEN_FILES_BESIDE: u64 = 1_024;
+const OPEN_FILES_RESERVED: u64 = 1_024;
 
 /// Runs the node until it receives SIGTERM or SIGINT.
 ///
@@ -67,9 +67,9 @@ pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
     let reloader = Reloader::new(file, host, &config, watcher.last());
     let addresses = bound.addresses.clone();
     // This reads certificates and tokens. A hung disk must not keep the process from stopping.
-    let making = tokio::task::spawn_blocking(move || node_of(config, addresses));
+    let building = tokio::task::spawn_blocking(move || build_node(config, addresses));
     let node = tokio::select! {
-        made = making => made.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))?,
+        built = building => built.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))?,
         name = signals.next() => {
             tracing::info!(signal = name, "stopped before the node had started");
             return Ok(());
@@ -104,7 +104,7 @@ pub enum ServerError {
     /// The operating system refused a signal handler or random bytes.
     System(io::Error),
     /// A listener failed, so the node stopped.
-    ListenerKind,
+    Listener,
     /// The replication thread failed. The node stopped rather than act as if it were standalone.
     Peers,
 }
@@ -117,7 +117,7 @@ impl fmt::Display for ServerError {
             Self::Audit(error) => error.fmt(f),
             Self::Admin(error) => error.fmt(f),
             Self::System(error) => write!(f, "the system refused to start the node: {error}"),
-            Self::ListenerKind => write!(f, "a listener failed; the log says why"),
+            Self::Listener => write!(f, "a listener failed; the log says why"),
             Self::Peers => write!(f, "the replication thread failed; the log says why"),
         }
     }
@@ -126,7 +126,7 @@ impl fmt::Display for ServerError {
 impl std::error::Error for ServerError {}
 
 /// Builds the node. A member resolves its peers first, which can block for a few seconds.
-fn node_of(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, ServerError> {
+fn build_node(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, ServerError> {
     let Config {
         node,
         cluster,
@@ -188,18 +188,18 @@ async fn serve(
 ) -> Result<(), ServerError> {
     let Bound { endpoints, socket_files, .. } = bound;
     let (stop, shutdown) = Stop::new();
-    let mut keepers = JoinSet::new();
-    keepers.spawn(keep_clock(Arc::clone(&node), shutdown.clone()));
-    keepers.spawn(sweep(Arc::clone(&node), shutdown.clone()));
-    keepers.spawn(warn_when_full(Arc::clone(&node), shutdown.clone()));
-    keepers.spawn(warn_when_far(Arc::clone(&node), shutdown.clone()));
-    keepers.spawn(keep_file(Arc::clone(&node), watcher, hang_up, shutdown.clone()));
+    let mut background = JoinSet::new();
+    background.spawn(refresh_clock(Arc::clone(&node), shutdown.clone()));
+    background.spawn(sweep(Arc::clone(&node), shutdown.clone()));
+    background.spawn(warn_when_full(Arc::clone(&node), shutdown.clone()));
+    background.spawn(warn_when_far(Arc::clone(&node), shutdown.clone()));
+    background.spawn(watch_config(Arc::clone(&node), watcher, hang_up, shutdown.clone()));
     if node.audit().is_some() {
-        keepers.spawn(session::watch(Arc::clone(&node), shutdown.clone()));
+        background.spawn(session::watch(Arc::clone(&node), shutdown.clone()));
     }
     let mut listeners = JoinSet::new();
-    for endpoint in endpoints {
-        listeners.spawn(endpoint.serve(Arc::clone(&node), shutdown.clone()));
+    for listener in endpoints {
+        listeners.spawn(listener.serve(Arc::clone(&node), shutdown.clone()));
     }
     for at in node.addresses() {
         tracing::info!(door = at.listener.as_str(), address = at.address, "listening");
@@ -208,14 +208,14 @@ async fn serve(
         tracing::info!(%address, "listening for peers");
     }
     node.set_readiness(Readiness::Ready);
-    keepers.spawn(tell_ready(Arc::clone(&node), shutdown.clone()));
+    background.spawn(log_ready(Arc::clone(&node), shutdown.clone()));
 
     let mut result = Ok(());
     tokio::select! {
         name = signals.next() => tracing::info!(signal = name, "stopping"),
         Some(ended) = listeners.join_next() => {
             log_failure(ended);
-            result = Err(ServerError::ListenerKind);
+            result = Err(ServerError::Listener);
         }
         () = node.engine().failed() => {
             tracing::error!("the replication thread ended unexpectedly");
@@ -224,22 +224,22 @@ async fn serve(
     }
     node.set_readiness(Readiness::Stopping);
     tokio::select! {
-        () = wind_down(&stop, &node, &mut listeners, &mut keepers) => tracing::info!("stopped"),
+        () = shut_down(&stop, &node, &mut listeners, &mut background) => tracing::info!("stopped"),
         name = signals.next() => tracing::warn!(signal = name, "stopped at once"),
     }
     drop(socket_files);
     listeners.shutdown().await;
-    keepers.shutdown().await;
+    background.shutdown().await;
     result
 }
 
 /// Drains and closes the listeners and joins every task, with a timeout for each step. The node
 /// leaves the cluster only after the last check, so that its final usage is replicated too.
-async fn wind_down(
+async fn shut_down(
     stop: &Stop,
     node: &Node,
     listeners: &mut JoinSet<()>,
-    keepers: &mut JoinSet<()>,
+    background: &mut JoinSet<()>,
 ) {
     stop.advance(Phase::Draining);
     tokio::time::sleep(DRAIN).await;
@@ -250,26 +250,26 @@ async fn wind_down(
                 log_failure(ended);
             }
         }
-        while keepers.join_next().await.is_some() {}
+        while background.join_next().await.is_some() {}
     };
-    if tokio::time::timeout(FINISH + MARGIN, finish).await.is_err() {
+    if tokio::time::timeout(FINISH + LISTENER_EXIT_MARGIN, finish).await.is_err() {
         tracing::warn!("listeners did not stop in time and were aborted");
     }
-    if tokio::time::timeout(LEAVE, node.engine().leave()).await.is_err() {
+    if tokio::time::timeout(LEAVE_TIMEOUT, node.engine().leave()).await.is_err() {
         tracing::warn!(
             "leaving the cluster timed out; the peers will detect that this node is \
                         gone"
         );
     }
     if let Some(audit) = node.audit()
-        && tokio::time::timeout(RECORD, audit.finish()).await.is_err()
+        && tokio::time::timeout(AUDIT_FLUSH_TIMEOUT, audit.finish()).await.is_err()
     {
         tracing::warn!("the audit timed out before it recorded the last usage");
     }
 }
 
 /// Logs `ready` once the node answers checks. A member first needs the cluster's usage.
-async fn tell_ready(node: Arc<Node>, mut shutdown: Shutdown) {
+async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
     tokio::select! {
         () = node.engine().started() => {}
         () = shutdown.reached(Phase::Draining) => return,
@@ -290,7 +290,7 @@ fn log_failure(ended: Result<(), JoinError>) {
 }
 
 /// Follows steps of the wall clock.
-async fn keep_clock(node: Arc<Node>, mut shutdown: Shutdown) {
+async fn refresh_clock(node: Arc<Node>, mut shutdown: Shutdown) {
     let mut ticks = tokio::time::interval(clock::REFRESH);
     loop {
         tokio::select! {
@@ -303,22 +303,22 @@ async fn keep_clock(node: Arc<Node>, mut shutdown: Shutdown) {
 /// Warns, at most once a minute, when new keys do not fit in the tables.
 async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
     let throttle = Throttle::default();
-    let mut told = 0;
-    let mut ticks = tokio::time::interval(WATCH_EVERY);
+    let mut reported = 0;
+    let mut ticks = tokio::time::interval(FULL_CHECK_INTERVAL);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
             () = shutdown.reached(Phase::Closing) => return,
         }
         let full = node.limiter().counts().full;
-        if full > told && throttle.pass(node.clock().now_ns()).is_some() {
+        if full > reported && throttle.pass(node.clock().now_ns()).is_some() {
             tracing::warn!(
-                checks = full - told,
+                checks = full - reported,
                 entries_max = node.limiter().usage().entries_max,
                 "the memory is full of keys in use: new keys are answered by `when_full`; raise \
                  `max` in [memory]"
             );
-            told = full;
+            reported = full;
         }
     }
 }
@@ -327,8 +327,8 @@ async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
 /// and at most once a minute.
 async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
     let throttle = Throttle::default();
-    let mut is_told = false;
-    let mut ticks = tokio::time::interval(MEASURE_EVERY);
+    let mut has_warned = false;
+    let mut ticks = tokio::time::interval(ROUND_TRIP_CHECK_INTERVAL);
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -337,11 +337,11 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
         // A standalone node has no peers to watch.
         let Some(status) = node.engine().member_status().await else { return };
         match status.warning_of_distance() {
-            None => is_told = false,
-            Some(_) if is_told => {}
+            None => has_warned = false,
+            Some(_) if has_warned => {}
             Some(warning) => {
-                is_told = throttle.pass(node.clock().now_ns()).is_some();
-                if is_told {
+                has_warned = throttle.pass(node.clock().now_ns()).is_some();
+                if has_warned {
                     tracing::warn!("{warning}");
                 }
             }
@@ -350,7 +350,7 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
 }
 
 /// Reloads the configuration when the file changes, and on SIGHUP.
-async fn keep_file(
+async fn watch_config(
     node: Arc<Node>,
     mut watcher: Watcher,
     mut hang_up: Signal,
@@ -358,24 +358,24 @@ async fn keep_file(
 ) {
     loop {
         // A sleep, unlike an interval, keeps two polls a full period apart even if one was slow.
-        let is_asked = tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => false,
-            asked = hang_up.recv() => asked.is_some(),
+        let got_sighup = tokio::select! {
+            () = tokio::time::sleep(POLL_INTERVAL) => false,
+            received = hang_up.recv() => received.is_some(),
             () = shutdown.reached(Phase::Closing) => return,
         };
         let reloader = node.reloader().expect("`run` gives the node a reloader");
-        if is_asked {
+        if got_sighup {
             // The reloader logs the outcome and records it for status and metrics.
             let _ = node.reload().await;
             continue;
         }
         let file = reloader.file().to_owned();
         // Polling reads the file, and the worker threads must not block on a disk.
-        let look = tokio::task::spawn_blocking(move || {
-            let settled = watcher.look(&file);
+        let poll = tokio::task::spawn_blocking(move || {
+            let settled = watcher.poll(&file);
             (watcher, settled)
         });
-        let Ok((back, settled)) = look.await else { return };
+        let Ok((back, settled)) = poll.await else { return };
         watcher = back;
         if let Some(settled) = settled {
             reloader.reload_settled(&node, settled).await;
@@ -385,7 +385,7 @@ async fn keep_file(
 
 /// Drops idle entries, a part of the tables at a time.
 async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
-    let mut ticks = tokio::time::interval(SWEEP_EVERY);
+    let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
     // Catching up after a stall would only delay checks.
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -407,7 +407,7 @@ async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
 
 /// Raises the soft limit of open files to the hard limit, and logs if that does not cover all the
 /// connections that the listeners allow. Connections beyond the limit wait to be accepted.
-fn raise_open_files(endpoints: &[Listener]) {
+fn raise_open_files(listeners: &[Listener]) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -419,7 +419,7 @@ fn raise_open_files(endpoints: &[Listener]) {
             limit.current
         }
     };
-    let needed = open_files_needed(endpoints);
+    let needed = open_files_needed(listeners);
     if let Some(open_files_max) = open_files_max.filter(|&max| max < needed) {
         // This is not a warning: few hosts have that many clients, and the excess waits and is
         // counted.
@@ -433,9 +433,9 @@ fn raise_open_files(endpoints: &[Listener]) {
 }
 
 /// The file descriptors that the node needs when every listener is at its connection limit.
-fn open_files_needed(endpoints: &[Listener]) -> u64 {
-    let listeners = endpoints.iter().filter(|it| !matches!(it, Listener::Udp { .. })).count();
-    (listeners * CONNECTIONS_MAX) as u64 + OPEN_FILES_BESIDE
+fn open_files_needed(listeners: &[Listener]) -> u64 {
+    let listeners = listeners.iter().filter(|it| !matches!(it, Listener::Udp { .. })).count();
+    (listeners * CONNECTIONS_MAX) as u64 + OPEN_FILES_RESERVED
 }
 
 /// The signals that stop the node.

@@ -5,8 +5,8 @@ use limiter::{Accuracy, Limit, Quota, Rate, WhenIsolated, Window};
 
 use super::cluster::ClusterConfig;
 use super::error::quoted;
-use super::found;
 use super::value::{show_rate, show_time};
+use super::worst_found;
 use crate::node::DEFAULT_MAX_WAIT;
 use crate::proof::Surroundings;
 
@@ -23,42 +23,42 @@ pub struct Measured {
 
 /// The nodes that enforce the limits.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place<'c> {
+pub(super) enum Deployment<'c> {
     /// A single node.
-    Alone,
+    Standalone,
     /// A cluster whose size neither the file nor a running node has given.
-    Unknown(&'c ClusterConfig),
+    UnknownSize(&'c ClusterConfig),
     /// A cluster of known size.
-    Among(&'c ClusterConfig, Surroundings),
+    Cluster(&'c ClusterConfig, Surroundings),
 }
 
-impl<'c> Place<'c> {
+impl<'c> Deployment<'c> {
     /// Prefers the size that a running node `measured` to the size in the file.
     pub(super) fn new(cluster: Option<&'c ClusterConfig>, measured: Option<&Measured>) -> Self {
-        let Some(cluster) = cluster else { return Self::Alone };
+        let Some(cluster) = cluster else { return Self::Standalone };
         let members = measured.map(|measured| measured.members).or(cluster.expected_members());
-        members.map_or(Self::Unknown(cluster), |members| {
+        members.map_or(Self::UnknownSize(cluster), |members| {
             let round_trip_us = measured.and_then(|measured| measured.round_trip_us);
             let sync_interval_ns = cluster.sync_interval_ns();
-            Self::Among(cluster, Surroundings { members, sync_interval_ns, round_trip_us })
+            Self::Cluster(cluster, Surroundings { members, sync_interval_ns, round_trip_us })
         })
     }
 
     pub(super) fn cluster(&self) -> Option<&'c ClusterConfig> {
         match *self {
-            Self::Alone => None,
-            Self::Unknown(cluster) | Self::Among(cluster, _) => Some(cluster),
+            Self::Standalone => None,
+            Self::UnknownSize(cluster) | Self::Cluster(cluster, _) => Some(cluster),
         }
     }
 
     /// States the assumptions behind the bounds. Empty unless this is a cluster of known size.
-    pub(super) fn in_words(&self, measured: Option<&Measured>) -> String {
-        let Self::Among(cluster, around) = self else { return String::new() };
+    pub(super) fn describe_assumptions(&self, measured: Option<&Measured>) -> String {
+        let Self::Cluster(cluster, profile) = self else { return String::new() };
         let source = match measured {
             Some(measured) => format!("as node {} counts them", quoted(&measured.node)),
             None => "as the file says".into(),
         };
-        let round_trip = match around.round_trip_us {
+        let round_trip = match profile.round_trip_us {
             Some(us) => format!("the slowest round trip {us} us"),
             None if measured.is_some() => "no round trip measured yet".into(),
             None => "no round trip measured, since no node was asked".into(),
@@ -66,19 +66,19 @@ impl<'c> Place<'c> {
         format!(
             "Bounds are for {} members, {source}, `sync_interval` {}, {round_trip}:\nmembers are \
              assumed to acknowledge within {} ms, and checks to wait for {} ms at most.\n",
-            around.members,
+            profile.members,
             show_time(cluster.member.sync_interval.as_nanos(), 1),
-            around.acknowledged_within_ms(),
+            profile.acknowledged_within_ms(),
             DEFAULT_MAX_WAIT.as_millis(),
         )
     }
 }
 
 /// Describes the accuracy mode. Empty for the default mode on a standalone node.
-pub(super) fn mode_in_words(place: &Place<'_>, accuracy: Accuracy) -> &'static str {
-    match (place, accuracy) {
-        (Place::Alone, Accuracy::Balanced) => "",
-        (Place::Alone, Accuracy::Fast) => "fast, once in a cluster",
+pub(super) fn describe_mode(deployment: &Deployment<'_>, accuracy: Accuracy) -> &'static str {
+    match (deployment, accuracy) {
+        (Deployment::Standalone, Accuracy::Balanced) => "",
+        (Deployment::Standalone, Accuracy::Fast) => "fast, once in a cluster",
         (_, Accuracy::Balanced) => {
             "balanced: each member spends its share of what is left, and a check may wait some \
              milliseconds for more, or for the last units"
@@ -94,8 +94,8 @@ pub(super) fn mode_in_words(place: &Place<'_>, accuracy: Accuracy) -> &'static s
 ///
 /// Returns pairs of label and text; an empty label continues the previous line. `is_short` selects
 /// the form for a list of limits. A quota that counts nothing has no lines.
-pub(super) fn in_words(
-    place: &Place<'_>,
+pub(super) fn describe_accuracy(
+    deployment: &Deployment<'_>,
     limit: &Limit,
     quota: &Quota,
     is_short: bool,
@@ -106,26 +106,28 @@ pub(super) fn in_words(
             (*rate, *burst)
         }
         Quota::FixedWindow { .. } | Quota::SlidingWindow { .. } | Quota::SlidingLog { .. } => {
-            return of_windows(place, quota);
+            return describe_window(deployment, quota);
         }
     };
-    let exact = exact_in_words(burst, rate);
-    let (cluster, around) = match place {
-        Place::Alone => return vec![("proven:", format!("exact: {exact} in any window of t"))],
-        Place::Unknown(_) => {
+    let exact = describe_exact(burst, rate);
+    let (cluster, profile) = match deployment {
+        Deployment::Standalone => {
+            return vec![("proven:", format!("exact: {exact} in any window of t"))];
+        }
+        Deployment::UnknownSize(_) => {
             let unknown = "depends on how many members there are, which the file does not say: \
                            ask a running node (--addr), or set `expect`";
             return vec![("proven:", unknown.into())];
         }
-        Place::Among(_, around) if around.members < 2 => {
+        Deployment::Cluster(_, profile) if profile.members < 2 => {
             let words = format!("exact: {exact} in any window of t, while it is the only member");
             return vec![("proven:", words)];
         }
-        Place::Among(cluster, around) => (cluster, around),
+        Deployment::Cluster(cluster, profile) => (cluster, profile),
     };
-    let ceiling = around.ceiling(limit.accuracy, quota).expect("a bucket has a ceiling");
+    let ceiling = profile.ceiling(limit.accuracy, quota).expect("a bucket has a ceiling");
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
-    let found = found_in_words(around, limit.accuracy, burst, is_short);
+    let found = describe_found(profile, limit.accuracy, burst, is_short);
     if is_short {
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
         return std::iter::once(proven).chain(found).collect();
@@ -133,7 +135,7 @@ pub(super) fn in_words(
     let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
     let mut lines = vec![
         ("proven:", format!("{at_most}, while every member reaches all others")),
-        ("", format!("and acknowledges within {} ms", around.acknowledged_within_ms())),
+        ("", format!("and acknowledges within {} ms", profile.acknowledged_within_ms())),
     ];
     match limit.when_isolated {
         WhenIsolated::Split | WhenIsolated::Deny => lines.extend([
@@ -158,9 +160,9 @@ pub(super) fn in_words(
 
 /// Describes windows and logs. Their bound on one node follows from the algorithm, but they have no
 /// proven ceiling in a cluster.
-fn of_windows(place: &Place<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
+fn describe_window(deployment: &Deployment<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
     let twice = |limit: u64| u128::from(limit) * 2;
-    let on_one = match quota {
+    let single_node = match quota {
         Quota::FixedWindow { limit, window: Window::Period(period_ns) } => format!(
             "exact: {limit} in each window, so at most {} in any {}",
             twice(*limit),
@@ -177,30 +179,30 @@ fn of_windows(place: &Place<'_>, quota: &Quota) -> Vec<(&'static str, String)> {
         }
         _ => unreachable!("the caller passes only windows and logs"),
     };
-    match place {
-        Place::Alone => vec![("proven:", on_one)],
-        Place::Among(_, around) if around.members < 2 => {
-            vec![("proven:", format!("{on_one}, while it is the only member"))]
+    match deployment {
+        Deployment::Standalone => vec![("proven:", single_node)],
+        Deployment::Cluster(_, profile) if profile.members < 2 => {
+            vec![("proven:", format!("{single_node}, while it is the only member"))]
         }
-        Place::Among(..) | Place::Unknown(_) => {
+        Deployment::Cluster(..) | Deployment::UnknownSize(_) => {
             vec![("not proven:", "the overshoot of a cluster; measured in docs/accuracy.md".into())]
         }
     }
 }
 
 /// Describes the worst overshoot found, in the format of [`describe_accuracy`].
-fn found_in_words(
-    around: &Surroundings,
+fn describe_found(
+    profile: &Surroundings,
     accuracy: Accuracy,
     burst: u64,
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
-    let lines = found::in_words(accuracy, around.members, burst, is_short);
+    let lines = worst_found::describe(accuracy, profile.members, burst, is_short);
     let labels = std::iter::once("worst found:").chain(std::iter::repeat(""));
     labels.zip(lines).collect()
 }
 
-fn exact_in_words(burst: u64, rate: Rate) -> String {
+fn describe_exact(burst: u64, rate: Rate) -> String {
     format!("{burst} + {} x t", show_rate(rate))
 }
 
@@ -218,14 +220,14 @@ mod tests {
         Measured { node: "a".into(), members: 3, round_trip_us }
     }
 
-    fn told(place: &Place<'_>, limit: &Limit, is_short: bool) -> String {
+    fn render(deployment: &Deployment<'_>, limit: &Limit, is_short: bool) -> String {
         let line = |(what, words): (&str, String)| format!("{what:<13} {words}\n");
-        in_words(place, limit, &limit.quota, is_short).into_iter().map(line).collect()
+        describe_accuracy(deployment, limit, &limit.quota, is_short).into_iter().map(line).collect()
     }
 
-    fn ceiling(place: &Place<'_>, accuracy: Accuracy) -> u64 {
-        let Place::Among(_, around) = place else { panic!("no cluster") };
-        around.ceiling(accuracy, &HUNDRED_PER_HOUR).expect("something is counted")
+    fn ceiling(deployment: &Deployment<'_>, accuracy: Accuracy) -> u64 {
+        let Deployment::Cluster(_, profile) = deployment else { panic!("no cluster") };
+        profile.ceiling(accuracy, &HUNDRED_PER_HOUR).expect("something is counted")
     }
 
     #[test]
@@ -233,42 +235,44 @@ mod tests {
         let limit = Limit::new("l", HUNDRED_PER_HOUR);
         let exact = "proven:       exact: 100 + 100/h x t in any window of t\n";
         for is_short in [false, true] {
-            assert_eq!(told(&Place::Alone, &limit, is_short), exact);
+            assert_eq!(render(&Deployment::Standalone, &limit, is_short), exact);
         }
         let unlimited = Limit::new("u", Quota::Unlimited);
-        assert_eq!(told(&Place::Alone, &unlimited, false), "");
-        assert_eq!(Place::new(None, None).in_words(None), "");
+        assert_eq!(render(&Deployment::Standalone, &unlimited, false), "");
+        assert_eq!(Deployment::new(None, None).describe_assumptions(None), "");
         let one = cluster(Some(1));
-        let words = told(&Place::new(Some(&one), None), &limit, false);
+        let words = render(&Deployment::new(Some(&one), None), &limit, false);
         assert_eq!(words, exact.replace("\n", ", while it is the only member\n"));
     }
 
     #[test]
-    fn what_is_proven_of_a_cluster_is_told_with_what_it_takes_for_granted() {
+    fn a_cluster_bound_states_its_assumptions() {
         let cluster = cluster(None);
-        let place = Place::new(Some(&cluster), Some(&measured(Some(8_000))));
+        let deployment = Deployment::new(Some(&cluster), Some(&measured(Some(8_000))));
         for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
-            let ceiling = ceiling(&place, accuracy);
+            let ceiling = ceiling(&deployment, accuracy);
             assert!(ceiling > 0);
-            let words = told(&place, &limit, false);
+            let words = render(&deployment, &limit, false);
             let want = format!(
                 "proven:       at most 100 + 100/h x t + {ceiling} in any window of t, while every \
                  member reaches all others\n              and acknowledges within 32 ms\n\
-                 proven:       during a partition, the quotas of all groups sum to the limit,\n              \
+                 proven:       during a partition, the quotas of all groups sum to the \
+                 limit,\n              \
                  until one forgets the other (1 min)\n\
-                 not proven:   a ceiling for a window in which members come, go or are lost, and for\n              \
+                 not proven:   a ceiling for a window in which members come, go or are lost, \
+                 and for\n              \
                  groups that share a member\n"
             );
             assert!(words.starts_with(&want), "{words}");
-            let short = told(&place, &limit, true);
+            let short = render(&deployment, &limit, true);
             let line = want.lines().next().expect("a line");
             assert!(short.starts_with(line), "{short}");
         }
     }
 
     #[test]
-    fn windows_and_logs_are_said_to_be_held_exactly_by_one_node_alone() {
+    fn windows_and_logs_have_a_proven_bound_only_on_one_node() {
         let minute = 60_000_000_000;
         let window = Window::Period(minute);
         let day = limiter::Calendar::new(limiter::CalendarSpan::Day, "UTC").expect("a zone");
@@ -288,40 +292,40 @@ mod tests {
             (Quota::SlidingLog { limit: 5, period_ns: 15 * minute }, "exact: 5 in any 15 min"),
         ];
         let (three, one, unknown) = (cluster(Some(3)), cluster(Some(1)), cluster(None));
-        for (quota, on_one) in cases {
+        for (quota, single_node) in cases {
             let limit = Limit::new("l", quota);
             for is_short in [false, true] {
-                let told = |cluster| told(&Place::new(cluster, None), &limit, is_short);
-                let proven = format!("{:<13} {on_one}", "proven:");
-                assert_eq!(told(None), format!("{proven}\n"));
-                assert_eq!(told(Some(&one)), format!("{proven}, while it is the only member\n"));
+                let render = |cluster| render(&Deployment::new(cluster, None), &limit, is_short);
+                let proven = format!("{:<13} {single_node}", "proven:");
+                assert_eq!(render(None), format!("{proven}\n"));
+                assert_eq!(render(Some(&one)), format!("{proven}, while it is the only member\n"));
                 let not = "not proven:   the overshoot of a cluster; measured in \
                            docs/accuracy.md\n";
-                assert_eq!(told(Some(&three)), not);
-                assert_eq!(told(Some(&unknown)), not);
+                assert_eq!(render(Some(&three)), not);
+                assert_eq!(render(Some(&unknown)), not);
             }
         }
     }
 
     #[test]
-    fn a_leaky_bucket_is_held_as_a_token_bucket_of_its_numbers() {
+    fn a_leaky_bucket_has_the_bounds_of_an_equal_token_bucket() {
         let three = cluster(Some(3));
-        let place = Place::new(Some(&three), None);
+        let deployment = Deployment::new(Some(&three), None);
         let Quota::TokenBucket { rate, burst } = HUNDRED_PER_HOUR else { panic!("a bucket") };
         for queue in [false, true] {
             let leaky = Limit::new("l", Quota::LeakyBucket { rate, burst, queue });
             let token = Limit::new("l", HUNDRED_PER_HOUR);
-            assert_eq!(told(&place, &leaky, false), told(&place, &token, false));
+            assert_eq!(render(&deployment, &leaky, false), render(&deployment, &token, false));
         }
     }
 
     #[test]
-    fn what_is_proven_and_what_was_found_are_told_apart() {
+    fn proven_bounds_and_search_results_have_separate_labels() {
         let cluster = cluster(Some(3));
-        let place = Place::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None);
         let labels = |accuracy, is_short| {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
-            let lines = in_words(&place, &limit, &HUNDRED_PER_HOUR, is_short);
+            let lines = describe_accuracy(&deployment, &limit, &HUNDRED_PER_HOUR, is_short);
             for (label, words) in &lines {
                 assert!(*label != "proven:" || !words.contains("found"), "{words}");
                 assert!(*label != "worst found:" || !words.contains("proven"), "{words}");
@@ -341,33 +345,33 @@ mod tests {
     #[test]
     fn no_mode_is_named_that_the_file_refuses() {
         let cluster = cluster(Some(3));
-        let place = Place::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None);
         for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
             for is_short in [false, true] {
-                let words = told(&place, &limit, is_short);
+                let words = render(&deployment, &limit, is_short);
                 assert!(!words.contains("exact"), "{words}");
             }
-            assert!(!mode_in_words(&place, accuracy).contains("exact"));
+            assert!(!describe_mode(&deployment, accuracy).contains("exact"));
         }
     }
 
     #[test]
-    fn parts_are_not_said_to_sum_up_where_an_isolated_member_allows_everything() {
+    fn claims_no_partition_bound_if_an_isolated_member_allows_everything() {
         let cluster = cluster(Some(3));
-        let place = Place::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None);
         let when_isolated = WhenIsolated::Allow;
         let limit = Limit { when_isolated, ..Limit::new("l", HUNDRED_PER_HOUR) };
-        let words = told(&place, &limit, false);
+        let words = render(&deployment, &limit, false);
         assert!(!words.contains("sum to the limit"), "{words}");
         let line = "not proven:   during a partition: an isolated member allows everything\n";
         assert!(words.contains(line), "{words}");
     }
 
     #[test]
-    fn what_bounds_are_about_is_told_before_them() {
+    fn the_assumptions_name_their_source() {
         let three = cluster(Some(3));
-        let by_file = Place::new(Some(&three), None).in_words(None);
+        let by_file = Deployment::new(Some(&three), None).describe_assumptions(None);
         assert_eq!(
             by_file,
             "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
@@ -375,18 +379,19 @@ mod tests {
              and checks to wait for 5 ms at most.\n"
         );
         let measured = measured(Some(400));
-        let by_node = Place::new(Some(&three), Some(&measured)).in_words(Some(&measured));
+        let by_node =
+            Deployment::new(Some(&three), Some(&measured)).describe_assumptions(Some(&measured));
         let want = "Bounds are for 3 members, as node `a` counts them, `sync_interval` 200 ms, the \
                     slowest round trip 400 us:\n";
         assert!(by_node.starts_with(want), "{by_node}");
     }
 
     #[test]
-    fn where_the_members_are_unknown_a_node_is_to_be_asked() {
+    fn suggests_a_running_node_if_the_cluster_size_is_unknown() {
         let cluster = cluster(None);
-        let place = Place::new(Some(&cluster), None);
-        let words = told(&place, &Limit::new("l", HUNDRED_PER_HOUR), false);
+        let deployment = Deployment::new(Some(&cluster), None);
+        let words = render(&deployment, &Limit::new("l", HUNDRED_PER_HOUR), false);
         assert!(words.contains("the file does not say: ask a running node (--addr)"), "{words}");
-        assert_eq!(place.in_words(None), "");
+        assert_eq!(deployment.describe_assumptions(None), "");
     }
 }

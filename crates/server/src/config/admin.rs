@@ -8,11 +8,11 @@ use toml::Spanned;
 
 use super::error::Problems;
 use super::listen::replace_node;
-use super::written::Section;
+use super::section::ConfigSection;
 
 /// Returns the path of the token file, resolved against `folder`.
 pub(super) fn read_admin(
-    mut section: Section<'_, '_>,
+    mut section: ConfigSection<'_, '_>,
     folder: &Path,
     node: &str,
     problems: &mut Problems,

@@ -8,8 +8,8 @@ use toml::Spanned;
 
 use super::error::{Problems, quoted};
 use super::listen::replace_node;
+use super::section::ConfigSection;
 use super::value::parse_size;
-use super::written::Section;
 use crate::audit::{
     AuditSettings, DEFAULT_MAX_BYTES, DEFAULT_SAMPLE, MAX_BYTES_MAX, MAX_BYTES_MIN, SAMPLE_MAX,
     Sample,
@@ -19,7 +19,7 @@ const DEFAULT_DIR: &str = "audit";
 
 /// Reads `[audit]` for `node`, resolving a relative `dir` against `folder`.
 pub(super) fn read_audit(
-    mut section: Section<'_, '_>,
+    mut section: ConfigSection<'_, '_>,
     folder: &Path,
     node: &str,
     problems: &mut Problems,

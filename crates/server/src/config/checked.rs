@@ -13,17 +13,17 @@ use super::admin::read_admin;
 use super::audit::read_audit;
 use super::cluster::{CLUSTER, ClusterConfig, HostOverrides, NODE_CLUSTER, read_cluster};
 use super::envoy::read_mappings;
-use super::error::{ConfigErrors, Lines, Problems, Span, quoted};
+use super::error::{ConfigErrors, LineIndex, Problems, SourceSpan, quoted};
 use super::headers::read_headers;
-use super::limits::{LimitSettings, ReadLimit, read_limits, report_plan_error};
-use super::listen::{Listen, Node, WrittenListen};
+use super::limits::{LimitSettings, ParsedLimit, read_limits, report_plan_error};
+use super::listen::{Listen, Node, RawListen};
 use super::lists::read_lists;
-use super::paths::{read_paths, where_missing};
+use super::paths::{infer_paths, read_paths};
+use super::section::ConfigSection;
 use super::settings::{ADMIN, AUDIT, ENVOY, LIMIT, LISTEN, MEMORY, NODE, NODE_LISTEN, TOP};
-use super::share::Share;
+use super::share::RegionShare;
 use super::value::{check_name, parse_size};
 use super::warnings;
-use super::written::Section;
 use crate::audit::AuditSettings;
 use crate::listener::envoy::mapping::Mappings;
 use crate::listener::http::Dialects;
@@ -56,7 +56,7 @@ pub struct Config {
     /// The node's cluster. `None` means that the node is standalone.
     pub cluster: Option<ClusterConfig>,
     /// The size limits of the bucket tables.
-    pub memory: Memory,
+    pub memory: MemoryConfig,
     /// The audit settings. `None` means that the audit is off.
     pub audit: Option<AuditSettings>,
     /// The mappings from Envoy descriptors to checks.
@@ -81,14 +81,14 @@ pub struct Config {
 
 impl Config {
     /// This cluster's share of every limit. `None` means that the limits are not divided.
-    pub fn share(&self) -> Option<Share> {
+    pub fn share(&self) -> Option<RegionShare> {
         self.cluster.as_ref()?.share
     }
 }
 
 /// The size limits of the bucket tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Memory {
+pub struct MemoryConfig {
     /// Memory for the tables, in bytes: [`MEMORY_BYTES_MIN`] to [`MEMORY_BYTES_MAX`].
     pub max_bytes: u64,
     /// The entry limit, 1 to [`ENTRIES_MAX`]. `None` means as many as fit in the memory.
@@ -97,7 +97,7 @@ pub struct Memory {
     pub when_full: WhenFull,
 }
 
-impl Default for Memory {
+impl Default for MemoryConfig {
     fn default() -> Self {
         Self { max_bytes: DEFAULT_MEMORY_BYTES, max_entries: None, when_full: WhenFull::Overflow }
     }
@@ -119,7 +119,7 @@ pub fn parse(bytes: &[u8], file: &Path, node: &Node) -> Result<Config, ConfigErr
         return Err(ConfigErrors::about_file(file, message));
     }
     let text = utf8(bytes, file)?;
-    let lines = Lines::new(text);
+    let lines = LineIndex::new(text);
     let mut problems = Problems::default();
     let config = match DeTable::parse(text) {
         Ok(root) => read(root.get_ref(), file, node, &lines, &mut problems),
@@ -160,20 +160,20 @@ fn read(
     root: &DeTable<'_>,
     file: &Path,
     node: &Node,
-    lines: &Lines<'_>,
+    lines: &LineIndex<'_>,
     problems: &mut Problems,
 ) -> Option<Config> {
-    let mut top = Section::new(&TOP, root, 0..0);
+    let mut top = ConfigSection::new(&TOP, root, 0..0);
     check_node_name(&node.name, None, problems);
     let unmatched_words = [("allow", Ok(Unmatched::Allow)), ("deny", Ok(Unmatched::Deny))];
     let unmatched = top.take_word("unmatched", &unmatched_words, problems);
     let show_keys = top.take_bool("show_keys", problems).is_some_and(Spanned::into_inner);
     let headers = read_headers(&mut top, problems);
     let paths = read_paths(&mut top, problems);
-    let (listen, cluster) = read_places(&mut top, file, node, problems);
+    let (listen, cluster) = read_listen_and_cluster(&mut top, file, node, problems);
     let memory = match top.take_section("memory", &MEMORY, problems) {
         Some(section) => read_memory(section, problems),
-        None => Memory::default(),
+        None => MemoryConfig::default(),
     };
     let folder = file.parent().unwrap_or(Path::new(""));
     let audit = top.take_section("audit", &AUDIT, problems);
@@ -202,22 +202,22 @@ fn read(
     }
     let plan = compile(&limits, unmatched.unwrap_or(Unmatched::Allow), problems)?;
     let plan = match listen.redis.unix || !listen.redis.tcp.is_empty() {
-        true => with_carried(plan, &limits, problems)?,
+        true => with_per_request_limit(plan, &limits, problems)?,
         false => plan,
     };
     // `read_lists` has already reported, with both lines, any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
-    let of_limits = cluster.as_ref().map(|cluster| warnings::of_limits(&plan, cluster));
-    let (paths, of_paths) = match paths {
-        Some(paths) => (paths, warnings::of_paths(paths, &plan, &envoy)),
+    let limit_warnings = cluster.as_ref().map(|cluster| warnings::for_limits(&plan, cluster));
+    let (paths, path_warnings) = match paths {
+        Some(paths) => (paths, warnings::for_paths(paths, &plan, &envoy)),
         None => {
-            let (paths, warning) = where_missing(&plan, &envoy);
+            let (paths, warning) = infer_paths(&plan, &envoy);
             (paths, warning.into_iter().collect())
         }
     };
     Some(Config {
         node: node.name.clone(),
-        warnings: [listen.warnings(), of_limits.unwrap_or_default(), of_paths].concat(),
+        warnings: [listen.warnings(), limit_warnings.unwrap_or_default(), path_warnings].concat(),
         listen,
         cluster,
         memory,
@@ -233,13 +233,17 @@ fn read(
     })
 }
 
-fn compile(limits: &[ReadLimit], unmatched: Unmatched, problems: &mut Problems) -> Option<Plan> {
+fn compile(limits: &[ParsedLimit], unmatched: Unmatched, problems: &mut Problems) -> Option<Plan> {
     let list = limits.iter().map(|read| read.limit.clone()).collect();
     Plan::compile(list, unmatched).map_err(|error| report_plan_error(&error, limits, problems)).ok()
 }
 
 /// Adds the per-request limit, which the Redis listener needs.
-fn with_carried(plan: Plan, limits: &[ReadLimit], problems: &mut Problems) -> Option<Plan> {
+fn with_per_request_limit(
+    plan: Plan,
+    limits: &[ParsedLimit],
+    problems: &mut Problems,
+) -> Option<Plan> {
     if let Some(read) = limits.iter().find(|read| read.limit.name == CARRIED) {
         let message = format!(
             "`{CARRIED}` is reserved for the per-request limit of `[listen] redis`; rename this \
@@ -259,18 +263,18 @@ fn with_carried(plan: Plan, limits: &[ReadLimit], problems: &mut Problems) -> Op
     Some(plan)
 }
 
-fn settings(read: &ReadLimit, lines: &Lines<'_>) -> LimitSettings {
+fn settings(read: &ParsedLimit, lines: &LineIndex<'_>) -> LimitSettings {
     LimitSettings {
         line: lines.line_at(read.span.start),
         override_lines: read.override_spans.iter().map(|span| lines.line_at(span.start)).collect(),
-        wholes: read.wholes.clone(),
+        undivided_quotas: read.undivided_quotas.clone(),
     }
 }
 
 /// Reads `[listen]` and `[cluster]`, and applies this node's overrides. It validates every
 /// `[node.NAME]`, so that an error in one shows on all hosts.
-fn read_places(
-    top: &mut Section<'_, '_>,
+fn read_listen_and_cluster(
+    top: &mut ConfigSection<'_, '_>,
     file: &Path,
     node: &Node,
     problems: &mut Problems,
@@ -278,9 +282,9 @@ fn read_places(
     let folder = file.parent().unwrap_or(Path::new(""));
     let general = match top.take_section("listen", &LISTEN, problems) {
         Some(section) => {
-            WrittenListen::read(section, &node.name, folder, WrittenListen::default(), problems)
+            RawListen::read(section, &node.name, folder, RawListen::default(), problems)
         }
-        None => WrittenListen::default(),
+        None => RawListen::default(),
     };
     let has_cluster = top.has("cluster");
     let cluster = top.take_section("cluster", &CLUSTER, problems);
@@ -297,9 +301,9 @@ fn read_places(
             continue;
         };
         let name = name.get_ref();
-        let mut section = Section::new(&NODE, table, value.span());
+        let mut section = ConfigSection::new(&NODE, table, value.span());
         if let Some(listen) = section.take_section("listen", &NODE_LISTEN, problems) {
-            let read = WrittenListen::read(listen, name, folder, general.clone(), problems);
+            let read = RawListen::read(listen, name, folder, general.clone(), problems);
             if *name == node.name {
                 own = read;
             }
@@ -320,10 +324,13 @@ fn read_places(
     (own.resolve(&node.environment, problems), cluster)
 }
 
-type Entry<'v, 'a> = (Spanned<&'v str>, &'v Spanned<DeValue<'a>>);
+type NodeEntry<'v, 'a> = (Spanned<&'v str>, &'v Spanned<DeValue<'a>>);
 
 /// Returns the name and value of each entry of `[node]`.
-fn nodes<'v, 'a>(top: &mut Section<'v, 'a>, problems: &mut Problems) -> Vec<Entry<'v, 'a>> {
+fn nodes<'v, 'a>(
+    top: &mut ConfigSection<'v, 'a>,
+    problems: &mut Problems,
+) -> Vec<NodeEntry<'v, 'a>> {
     let Some(value) = top.take("node") else { return Vec::new() };
     let Some(table) = value.get_ref().as_table() else {
         return top.wrong_type("node", value, "a table", problems).unwrap_or_default();
@@ -334,7 +341,7 @@ fn nodes<'v, 'a>(top: &mut Section<'v, 'a>, problems: &mut Problems) -> Vec<Entr
         .collect()
 }
 
-fn check_node_name(name: &str, at: Option<&Span>, problems: &mut Problems) {
+fn check_node_name(name: &str, at: Option<&SourceSpan>, problems: &mut Problems) {
     match (check_name(name, "node"), at) {
         (Ok(()), _) => {}
         (Err(message), Some(at)) => problems.add(at, message),
@@ -344,8 +351,8 @@ fn check_node_name(name: &str, at: Option<&Span>, problems: &mut Problems) {
     }
 }
 
-fn read_memory(mut section: Section<'_, '_>, problems: &mut Problems) -> Memory {
-    let default = Memory::default();
+fn read_memory(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> MemoryConfig {
+    let default = MemoryConfig::default();
     let parse_max = |text: &str| match parse_size(text)? {
         bytes if (MEMORY_BYTES_MIN..=MEMORY_BYTES_MAX).contains(&bytes) => Ok(bytes),
         _ => Err(format!(
@@ -364,7 +371,7 @@ fn read_memory(mut section: Section<'_, '_>, problems: &mut Problems) -> Memory 
     ];
     let when_full = section.take_word("when_full", &words, problems);
     section.finish(problems);
-    Memory {
+    MemoryConfig {
         max_bytes: max.map_or(default.max_bytes, Spanned::into_inner),
         max_entries: max_entries.map(Spanned::into_inner),
         when_full: when_full.unwrap_or(default.when_full),

@@ -18,12 +18,12 @@ use toml::Spanned;
 
 use super::error::{Problems, quoted};
 use super::listen::{parse_address, replace_node};
-use super::settings::Place;
-use super::share::Share;
+use super::section::ConfigSection;
+use super::settings::TableSchema;
+use super::share::RegionShare;
 use super::value::{check_name, parse_duration};
-use super::written::Section;
 
-pub(super) const CLUSTER: Place = Place {
+pub(super) const CLUSTER: TableSchema = TableSchema {
     title: "in [cluster]",
     settings: &[
         ("name", r#"name = "edge""#),
@@ -42,7 +42,7 @@ pub(super) const CLUSTER: Place = Place {
     refused: &[],
 };
 
-pub(super) const CLUSTER_TLS: Place = Place {
+pub(super) const CLUSTER_TLS: TableSchema = TableSchema {
     title: "in [cluster.tls]",
     settings: &[
         ("ca", r#"ca = "ca.pem""#),
@@ -52,7 +52,7 @@ pub(super) const CLUSTER_TLS: Place = Place {
     refused: &[],
 };
 
-pub(super) const NODE_CLUSTER: Place = Place {
+pub(super) const NODE_CLUSTER: TableSchema = TableSchema {
     title: "in [node.NAME.cluster]",
     settings: &[
         ("listen", r#"listen = "127.0.0.1:7412""#),
@@ -91,7 +91,7 @@ pub struct ClusterConfig {
     /// literal, so it cannot grow: new settings become fields of `ClusterConfig`.
     pub member: Settings,
     /// This cluster's share of every limit. `None` means that it enforces the whole limits.
-    pub share: Option<Share>,
+    pub share: Option<RegionShare>,
 }
 
 impl ClusterConfig {
@@ -141,7 +141,7 @@ impl ClusterConfig {
 /// The caller reads the `[node.NAME]` tables afterwards, and passes this node's overrides to the
 /// returned function. That function yields `None` only after a problem has been reported.
 pub(super) fn read_cluster(
-    mut section: Section<'_, '_>,
+    mut section: ConfigSection<'_, '_>,
     node: &str,
     folder: &Path,
     problems: &mut Problems,
@@ -198,11 +198,15 @@ pub(super) struct HostOverrides {
     has_listen: bool,
     advertise: Option<SocketAddr>,
     region: Option<String>,
-    share: Option<Share>,
+    share: Option<RegionShare>,
 }
 
 impl HostOverrides {
-    pub(super) fn read(mut section: Section<'_, '_>, node: &str, problems: &mut Problems) -> Self {
+    pub(super) fn read(
+        mut section: ConfigSection<'_, '_>,
+        node: &str,
+        problems: &mut Problems,
+    ) -> Self {
         let host = Self {
             has_listen: section.has("listen"),
             listen: read_listen(&mut section, node, problems),
@@ -215,7 +219,7 @@ impl HostOverrides {
     }
 }
 
-fn report_missing(section: &Section<'_, '_>, problems: &mut Problems) {
+fn report_missing(section: &ConfigSection<'_, '_>, problems: &mut Problems) {
     for (name, example) in [
         ("name", "`name = \"edge\"`, the same on every node"),
         (
@@ -231,7 +235,7 @@ fn report_missing(section: &Section<'_, '_>, problems: &mut Problems) {
 }
 
 fn read_listen(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     node: &str,
     problems: &mut Problems,
 ) -> Option<SocketAddr> {
@@ -248,7 +252,7 @@ fn read_listen(
 }
 
 fn read_advertise(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     node: &str,
     problems: &mut Problems,
 ) -> Option<SocketAddr> {
@@ -263,17 +267,17 @@ fn read_advertise(
     section.take_parsed("advertise", parse, problems).map(Spanned::into_inner)
 }
 
-fn read_region(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<String> {
+fn read_region(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<String> {
     let region = section.take_parsed("region", |text| parse_name(text, "region"), problems);
     region.map(Spanned::into_inner)
 }
 
-fn read_share(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<Share> {
-    section.take_parsed("share", Share::parse, problems).map(Spanned::into_inner)
+fn read_share(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<RegionShare> {
+    section.take_parsed("share", RegionShare::parse, problems).map(Spanned::into_inner)
 }
 
 fn read_peers(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     node: &str,
     problems: &mut Problems,
 ) -> Option<Vec<String>> {
@@ -323,14 +327,14 @@ fn parse_peer(text: &str, node: &str) -> Result<String, String> {
 
 fn is_host(text: &str) -> bool {
     let is_known = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
-    let begins_well = text.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric());
-    begins_well && text.len() <= HOST_BYTES_MAX && text.bytes().all(is_known)
+    let has_valid_start = text.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric());
+    has_valid_start && text.len() <= HOST_BYTES_MAX && text.bytes().all(is_known)
 }
 
 /// Reads `tls`, which is mandatory. Without it, any process that reaches the port could join and
 /// use up the limits. On loopback, that is every process of the host.
 fn read_tls(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     node: &str,
     folder: &Path,
     problems: &mut Problems,
@@ -370,7 +374,7 @@ fn parse_name(text: &str, what: &str) -> Result<String, String> {
 }
 
 fn read_duration(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     name: &'static str,
     range: RangeInclusive<Duration>,
     problems: &mut Problems,
@@ -411,7 +415,7 @@ mod tests {
         parse(text.as_bytes(), Path::new("/etc/rlnode/c.toml"), &node).map_err(|e| e.to_string())
     }
 
-    fn of(text: &str) -> Settings {
+    fn settings_of(text: &str) -> Settings {
         let config = read_as("edge-1", text).unwrap_or_else(|errors| panic!("{errors}"));
         config.cluster.expect("a cluster").member
     }
@@ -429,8 +433,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_has_its_documented_default() {
-        let cluster = of(&file(&[LISTEN, PEERS, TLS]));
+    fn absent_settings_have_their_documented_defaults() {
+        let cluster = settings_of(&file(&[LISTEN, PEERS, TLS]));
         let want = Settings {
             node: "edge-1".into(),
             cluster: "edge".into(),
@@ -472,17 +476,17 @@ mod tests {
         let others = "sync_interval = \"50ms\"\nexpect = 5\nready = \"early\"\nregion = \
                       \"eu\"\nadvertise = \"192.0.2.7:7409\"\nforget_after = \"1h30m\"\nsecret = \
                       \"/run/{node}.secret\"\n";
-        let cluster = of(&file(&[LISTEN, PEERS, TLS, others]));
+        let cluster = settings_of(&file(&[LISTEN, PEERS, TLS, others]));
         assert_eq!((cluster.sync_interval.as_nanos(), cluster.expect), (50_000_000, Some(5)));
         assert_eq!((cluster.ready_early, cluster.region.as_str()), (true, "eu"));
         assert_eq!(cluster.advertise, "192.0.2.7:7409".parse().ok());
         assert_eq!(cluster.forget_after.as_nanos(), 5_400_000_000_000);
         assert_eq!(cluster.tls.secret.as_deref(), Some(Path::new("/run/edge-1.secret")));
-        assert!(!of(&file(&[LISTEN, PEERS, TLS, "ready = \"synced\"\n"])).ready_early);
+        assert!(!settings_of(&file(&[LISTEN, PEERS, TLS, "ready = \"synced\"\n"])).ready_early);
     }
 
     #[test]
-    fn a_table_of_a_node_holds_on_that_host_only() {
+    fn a_node_table_applies_only_to_that_node() {
         let text = format!(
             "{}[node.a.cluster]\nlisten = \"127.0.0.1:7411\"\nregion = \"eu\"\n\
              advertise = \"127.0.0.1:9\"\n[node.b.cluster]\nlisten = \"127.0.0.1:7421\"\n",
@@ -523,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_out_of_range_is_refused_in_words() {
+    fn rejects_missing_and_out_of_range_settings() {
         let with = |line: &str| file(&[LISTEN, PEERS, TLS, line]);
         let cases = [
             (format!("{LIMIT}[cluster]\n{LISTEN}{PEERS}{TLS}"), "`[cluster]` has no `name`"),
@@ -555,7 +559,7 @@ mod tests {
             assert_refused(&text, want);
         }
         for line in ["sync_interval = \"10ms\"", "sync_interval = \"10s\"", "expect = 64"] {
-            of(&with(line));
+            settings_of(&with(line));
         }
     }
 
@@ -569,7 +573,7 @@ mod tests {
             ("[\"[2001:db8::7]:7401\"]", "[2001:db8::7]:7401"),
         ];
         for (list, want) in accepted {
-            assert_eq!(of(&peers(list)).peers, [want]);
+            assert_eq!(settings_of(&peers(list)).peers, [want]);
         }
         let refused = [
             ("[\"edge-1\"]", "write `edge-1:7401`"),
@@ -591,7 +595,7 @@ mod tests {
             let list: Vec<_> = (0..count).map(|i| format!("\"edge-{i}:7401\"")).collect();
             peers(&format!("[{}]", list.join(", ")))
         };
-        assert_eq!(of(&many(MEMBERS_MAX)).peers.len(), MEMBERS_MAX);
+        assert_eq!(settings_of(&many(MEMBERS_MAX)).peers.len(), MEMBERS_MAX);
         assert_refused(&many(MEMBERS_MAX + 1), "`peers` has more than 64 addresses");
     }
 

@@ -3,14 +3,17 @@
 use limiter::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, UNIT_BYTES_MAX};
 use toml::Spanned;
 
-use super::error::{Problems, Span, quoted};
-use super::written::Section;
+use super::error::{Problems, SourceSpan, quoted};
+use super::section::ConfigSection;
 use crate::listener::envoy::mapping::{MAPPINGS_MAX, Mapping, Mappings, Template};
 use crate::listener::envoy::values::{VALUES_BYTES_MAX, Values};
 
 /// Reads every `[[envoy]]`.
-pub(super) fn read_mappings(sections: Vec<Section<'_, '_>>, problems: &mut Problems) -> Mappings {
-    let mut read: Vec<(Mapping, Span)> = Vec::new();
+pub(super) fn read_mappings(
+    sections: Vec<ConfigSection<'_, '_>>,
+    problems: &mut Problems,
+) -> Mappings {
+    let mut read: Vec<(Mapping, SourceSpan)> = Vec::new();
     for section in sections {
         let span = section.span().clone();
         if read.len() >= MAPPINGS_MAX {
@@ -30,7 +33,7 @@ pub(super) fn read_mappings(sections: Vec<Section<'_, '_>>, problems: &mut Probl
     Mappings(read.into_iter().map(|(mapping, _)| mapping).collect())
 }
 
-fn read_mapping(mut section: Section<'_, '_>, problems: &mut Problems) -> Option<Mapping> {
+fn read_mapping(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> Option<Mapping> {
     let domain = section.take_string("domain", problems).map(|it| it.into_inner().to_owned());
     let descriptor = read_descriptor(&mut section, problems);
     let key = section.take_parsed("key", Template::parse, problems);
@@ -70,7 +73,7 @@ fn read_mapping(mut section: Section<'_, '_>, problems: &mut Problems) -> Option
 /// Reads a list of entry names, each with an optional value pattern, such as `["remote_address",
 /// "generic_key=slow", "path=/static/*"]`.
 fn read_descriptor(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
 ) -> Option<Vec<(String, Values)>> {
     let Some(written) = section.take_strings("descriptor", problems) else {
@@ -103,7 +106,7 @@ fn read_descriptor(
 
 fn read_attributes(
     written: Vec<(&str, &str)>,
-    span: &Span,
+    span: &SourceSpan,
     problems: &mut Problems,
 ) -> Option<Vec<(String, Template)>> {
     if written.len() > ATTRIBUTES_MAX {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 /// The byte range of the file that a message refers to.
-pub(super) type Span = Range<usize>;
+pub(super) type SourceSpan = Range<usize>;
 
 /// The most errors to show for one file. The rest are counted. Otherwise, another program's file
 /// would bury the first error, which is the useful one.
@@ -140,12 +140,12 @@ impl Excerpt {
 }
 
 /// The start offsets of all lines, to find the line of an offset without rescanning the text.
-pub(super) struct Lines<'t> {
+pub(super) struct LineIndex<'t> {
     text: &'t str,
     starts: Vec<usize>,
 }
 
-impl<'t> Lines<'t> {
+impl<'t> LineIndex<'t> {
     pub(super) fn new(text: &'t str) -> Self {
         let after_newlines = text.bytes().enumerate().filter(|(_, b)| *b == b'\n');
         let starts = std::iter::once(0).chain(after_newlines.map(|(i, _)| i + 1)).collect();
@@ -157,7 +157,7 @@ impl<'t> Lines<'t> {
         self.starts.partition_point(|start| *start <= offset)
     }
 
-    fn excerpt(&self, span: &Span) -> Excerpt {
+    fn excerpt(&self, span: &SourceSpan) -> Excerpt {
         let line = self.line_at(span.start);
         let begin = self.starts[line - 1];
         let rest = &self.text[begin..];
@@ -172,8 +172,8 @@ impl<'t> Lines<'t> {
         let shown = source.chars().skip(skipped).take(EXCERPT_CHARS_MAX);
         let text: String = shown.map(|c| if c.is_control() { ' ' } else { c }).collect();
         let caret_start = first - skipped;
-        let room = text.chars().count().saturating_sub(caret_start).max(1);
-        let caret_len = last.saturating_sub(first).clamp(1, room);
+        let caret_len_max = text.chars().count().saturating_sub(caret_start).max(1);
+        let caret_len = last.saturating_sub(first).clamp(1, caret_len_max);
         Excerpt { line, column: first + 1, text: text.trim_end().into(), caret_start, caret_len }
     }
 }
@@ -181,43 +181,48 @@ impl<'t> Lines<'t> {
 /// The errors found so far. Keeps the first [`ERRORS_MAX`] and counts the rest.
 #[derive(Default)]
 pub(super) struct Problems {
-    found: Vec<Problem>,
+    found: Vec<ConfigProblem>,
     omitted: usize,
 }
 
-struct Problem {
+struct ConfigProblem {
     message: String,
-    at: Option<Span>,
-    with: Option<Span>,
+    at: Option<SourceSpan>,
+    with: Option<SourceSpan>,
 }
 
 impl Problems {
-    pub(super) fn add(&mut self, at: &Span, message: impl Into<String>) {
-        self.push(Problem { message: message.into(), at: Some(at.clone()), with: None });
+    pub(super) fn add(&mut self, at: &SourceSpan, message: impl Into<String>) {
+        self.push(ConfigProblem { message: message.into(), at: Some(at.clone()), with: None });
     }
 
     /// Like [`Self::add`], but builds the message only if it will be shown.
-    pub(super) fn add_lazily(&mut self, at: &Span, message: impl FnOnce() -> String) {
+    pub(super) fn add_lazily(&mut self, at: &SourceSpan, message: impl FnOnce() -> String) {
         let shown = self.found.len() < ERRORS_MAX;
         self.add(at, if shown { message() } else { String::new() });
     }
 
     /// Reports a conflict between `at` and `with`.
-    pub(super) fn add_pair(&mut self, at: &Span, with: &Span, message: impl Into<String>) {
+    pub(super) fn add_pair(
+        &mut self,
+        at: &SourceSpan,
+        with: &SourceSpan,
+        message: impl Into<String>,
+    ) {
         let (at, with) = (Some(at.clone()), Some(with.clone()));
-        self.push(Problem { message: message.into(), at, with });
+        self.push(ConfigProblem { message: message.into(), at, with });
     }
 
     /// Reports a problem with the file as a whole.
     pub(super) fn add_about_file(&mut self, message: impl Into<String>) {
-        self.push(Problem { message: message.into(), at: None, with: None });
+        self.push(ConfigProblem { message: message.into(), at: None, with: None });
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.found.is_empty()
     }
 
-    fn push(&mut self, problem: Problem) {
+    fn push(&mut self, problem: ConfigProblem) {
         if self.found.len() < ERRORS_MAX {
             self.found.push(problem);
         } else {
@@ -226,7 +231,7 @@ impl Problems {
     }
 
     /// Sorts the problems by position and attaches their source lines.
-    pub(super) fn into_errors(mut self, lines: &Lines<'_>, file: &Path) -> ConfigErrors {
+    pub(super) fn into_errors(mut self, lines: &LineIndex<'_>, file: &Path) -> ConfigErrors {
         self.found.sort_by_key(|problem| problem.at.as_ref().map(|span| span.start));
         let errors = self.found.into_iter().map(|problem| ConfigError {
             message: problem.message,
@@ -267,7 +272,7 @@ mod tests {
     fn shown(text: &str, fill: impl FnOnce(&mut Problems)) -> String {
         let mut problems = Problems::default();
         fill(&mut problems);
-        problems.into_errors(&Lines::new(text), Path::new("cluster.toml")).to_string()
+        problems.into_errors(&LineIndex::new(text), Path::new("cluster.toml")).to_string()
     }
 
     #[test]
@@ -309,7 +314,7 @@ mod tests {
         for _ in 0..ERRORS_MAX + 3 {
             problems.add(&(0..1), "bad");
         }
-        let errors = problems.into_errors(&Lines::new("x"), Path::new("f"));
+        let errors = problems.into_errors(&LineIndex::new("x"), Path::new("f"));
         assert_eq!((errors.errors().len(), errors.omitted()), (ERRORS_MAX, 3));
         assert!(errors.to_string().ends_with("f: and 3 more"));
     }

@@ -9,15 +9,15 @@ use limiter::{
     WhenIsolated, Window,
 };
 
-use super::accuracy::{self, Measured, Place, mode_in_words};
+use super::accuracy::{self, Deployment, Measured, describe_mode};
 use super::checked::Config;
 use super::cluster::ClusterConfig;
 use super::error::quoted;
-use super::share::Share;
+use super::section::nearest;
+use super::share::RegionShare;
 use super::value::{show_rate, show_time};
 use super::warnings;
 use super::window::show_calendar;
-use super::written::nearest;
 use crate::path::Paths;
 
 /// The most keys to show from one list. The rest are counted.
@@ -74,17 +74,17 @@ pub fn explain_measured(
     limit: Option<&str>,
     measured: Option<&Measured>,
 ) -> Result<String, UnknownLimit> {
-    let place = Place::new(config.cluster.as_ref(), measured);
+    let deployment = Deployment::new(config.cluster.as_ref(), measured);
     let is_short = limit.is_none();
-    let explained = |rule| Explained::new(config, rule, place, is_short);
+    let explained = |rule| ExplainedRule::new(config, rule, deployment, is_short);
     let rules: Vec<_> = config.plan.rules().iter().filter_map(explained).collect();
-    let bounds = place.in_words(measured);
+    let bounds = deployment.describe_assumptions(measured);
     let Some(name) = limit else {
         let unmatched = match config.plan.unmatched() {
             Unmatched::Allow => "allowed",
             Unmatched::Deny => "denied",
         };
-        let mut text = config.cluster.as_ref().map_or_else(String::new, cluster_in_words);
+        let mut text = config.cluster.as_ref().map_or_else(String::new, describe_cluster);
         if let Some(share) = config.share() {
             text.push_str(&format!(
                 "Several clusters divide the limits, and this one has the share `{share}`.\n\n"
@@ -94,7 +94,7 @@ pub fn explain_measured(
             "Every limit that matches a request applies; of its overrides, the most specific one \
              that matches\ndecides in its place. A request that no limit matches is {unmatched}.\n"
         ));
-        text.push_str(&lists_in_words(&config.lists));
+        text.push_str(&describe_lists(&config.lists));
         if !bounds.is_empty() {
             text.push_str(&format!("\n{bounds}"));
         }
@@ -102,18 +102,18 @@ pub fn explain_measured(
             text.push('\n');
             text.push_str(&rule.to_string());
         }
-        if has_carried(config) {
+        if has_per_request_limit(config) {
             text.push('\n');
-            text.push_str(&carried_in_words(config));
+            text.push_str(&describe_per_request_limit(config));
         }
         return Ok(text);
     };
-    let is_asked = |rule: &&Explained<'_>| rule.limit.name == name || rule.name == name;
-    let mut asked: Vec<_> = rules.iter().filter(is_asked).map(ToString::to_string).collect();
-    if name == CARRIED && has_carried(config) {
-        asked.push(carried_in_words(config));
+    let is_selected = |rule: &&ExplainedRule<'_>| rule.limit.name == name || rule.name == name;
+    let mut selected: Vec<_> = rules.iter().filter(is_selected).map(ToString::to_string).collect();
+    if name == CARRIED && has_per_request_limit(config) {
+        selected.push(describe_per_request_limit(config));
     }
-    if asked.is_empty() {
+    if selected.is_empty() {
         return Err(UnknownLimit {
             name: name.into(),
             nearest: nearest(name, rules.iter().map(|rule| rule.name)).map(Into::into),
@@ -127,11 +127,11 @@ pub fn explain_measured(
         });
     }
     let blank = if bounds.is_empty() { "" } else { "\n" };
-    Ok(format!("{bounds}{blank}{}", asked.join("\n")))
+    Ok(format!("{bounds}{blank}{}", selected.join("\n")))
 }
 
 /// Describes the built-in per-request limit, [`limiter::CARRIED`].
-const CARRIED_IN_WORDS: &str = "\
+const PER_REQUEST_DESCRIPTION: &str = "\
 limit `cl.throttle` (of the Redis protocol)
   lets through  set per request: a token bucket with the parameters of each call
   matches       CL.THROTTLE and THROTTLE, and nothing else
@@ -139,32 +139,37 @@ limit `cl.throttle` (of the Redis protocol)
   counts        `requests`
 ";
 
-fn carried_in_words(config: &Config) -> String {
+fn describe_per_request_limit(config: &Config) -> String {
     let share = "  share         all: the parameters of a call apply undivided to this cluster\n";
-    format!("{CARRIED_IN_WORDS}{}", config.share().map_or("", |_| share))
+    format!("{PER_REQUEST_DESCRIPTION}{}", config.share().map_or("", |_| share))
 }
 
-fn has_carried(config: &Config) -> bool {
+fn has_per_request_limit(config: &Config) -> bool {
     config.plan.rules().iter().any(Rule::is_carried)
 }
 
 /// A limit or override, with the context needed to describe it.
-struct Explained<'c> {
+struct ExplainedRule<'c> {
     name: &'c str,
     limit: &'c Limit,
     exception: Option<&'c Override>,
     line: usize,
     quota: &'c Quota,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
-    share: Option<(Share, Option<&'c Quota>)>,
-    place: Place<'c>,
+    share: Option<(RegionShare, Option<&'c Quota>)>,
+    deployment: Deployment<'c>,
     paths: Paths,
     is_short: bool,
 }
 
-impl<'c> Explained<'c> {
+impl<'c> ExplainedRule<'c> {
     /// Returns `None` for the per-request limit, which has no entry in the file.
-    fn new(config: &'c Config, rule: &'c Rule, place: Place<'c>, is_short: bool) -> Option<Self> {
+    fn new(
+        config: &'c Config,
+        rule: &'c Rule,
+        deployment: Deployment<'c>,
+        is_short: bool,
+    ) -> Option<Self> {
         let at = rule.at();
         let limit = config.plan.limits().get(at.limit)?;
         let settings = &config.limit_settings[at.limit];
@@ -173,10 +178,10 @@ impl<'c> Explained<'c> {
             Some(index) => (Some(&limit.overrides[index]), settings.override_lines[index]),
         };
         let (name, quota) = (rule.name(), rule.quota());
-        let whole = settings.wholes.get(at.override_index.map_or(0, |index| index + 1));
+        let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
         let share = config.share().map(|share| (share, whole));
         let paths = config.paths;
-        Some(Self { name, limit, exception, line, quota, share, place, paths, is_short })
+        Some(Self { name, limit, exception, line, quota, share, deployment, paths, is_short })
     }
 
     fn key(&self) -> String {
@@ -194,43 +199,43 @@ impl<'c> Explained<'c> {
     }
 }
 
-impl fmt::Display for Explained<'_> {
+impl fmt::Display for ExplainedRule<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = self.exception.map_or("limit", |_| "override");
         writeln!(f, "{kind} {} (line {})", quoted(self.name), self.line)?;
-        let mut say = |what: &str, words: &str| writeln!(f, "  {what:<13} {words}");
-        say("lets through", &quota_in_words(self.quota))?;
+        let mut row = |what: &str, words: &str| writeln!(f, "  {what:<13} {words}");
+        row("lets through", &describe_quota(self.quota))?;
         match self.share.filter(|_| self.quota.algorithm().is_some()) {
             Some((share, Some(whole))) => {
-                say("share", &format!("`{share}` of {}", quota_in_words(whole)))?;
+                row("share", &format!("`{share}` of {}", describe_quota(whole)))?;
             }
-            Some((_, None)) => say("share", "all: each cluster enforces the whole limit")?,
+            Some((_, None)) => row("share", "all: each cluster enforces the whole limit")?,
             None => {}
         }
-        let algorithm = algorithm_in_words(self.quota);
+        let algorithm = describe_algorithm(self.quota);
         if !algorithm.is_empty() {
-            say("algorithm", &algorithm)?;
+            row("algorithm", &algorithm)?;
         }
         match self.exception {
-            None => say("matches", &selector_in_words(&self.limit.selector, "every request"))?,
+            None => row("matches", &describe_selector(&self.limit.selector, "every request"))?,
             Some(exception) => {
-                say("matches", &selector_in_words(&exception.selector, "nothing"))?;
-                let limit = selector_in_words(&self.limit.selector, "every request");
-                say("of", &format!("what limit {} matches: {limit}", quoted(&self.limit.name)))?;
+                row("matches", &describe_selector(&exception.selector, "nothing"))?;
+                let limit = describe_selector(&self.limit.selector, "every request");
+                row("of", &format!("what limit {} matches: {limit}", quoted(&self.limit.name)))?;
             }
         }
-        say("key", &self.key())?;
-        say("counts", &quoted(&self.limit.unit))?;
+        row("key", &self.key())?;
+        row("counts", &quoted(&self.limit.unit))?;
         if self.limit.missing == Missing::Deny {
-            say("missing", "denies a request that lacks an attribute of the key")?;
+            row("missing", "denies a request that lacks an attribute of the key")?;
         }
         if self.limit.shadow {
-            say("shadow", "counted and reported, decides nothing")?;
+            row("shadow", "counted and reported, decides nothing")?;
         }
         let is_counted = self.quota.algorithm().is_some();
-        let mode = mode_in_words(&self.place, self.limit.accuracy);
+        let mode = describe_mode(&self.deployment, self.limit.accuracy);
         let accuracy = if is_counted { mode } else { "" };
-        let isolated = match (self.place.cluster(), self.limit.when_isolated) {
+        let isolated = match (self.deployment.cluster(), self.limit.when_isolated) {
             (None, WhenIsolated::Split) => "",
             (None, WhenIsolated::Allow) => "allows everything, once in a cluster",
             (None, WhenIsolated::Deny) => "denies everything, once in a cluster",
@@ -240,20 +245,21 @@ impl fmt::Display for Explained<'_> {
         };
         for (what, words) in [("accuracy", accuracy), ("isolated", isolated)] {
             if !words.is_empty() {
-                say(what, words)?;
+                row(what, words)?;
             }
         }
-        for (what, words) in accuracy::in_words(&self.place, self.limit, self.quota, self.is_short)
+        for (what, words) in
+            accuracy::describe_accuracy(&self.deployment, self.limit, self.quota, self.is_short)
         {
-            say(what, &words)?;
+            row(what, &words)?;
         }
         let selector = self.exception.map_or(&self.limit.selector, |it| &it.selector);
-        if let Some(words) = warnings::of_endpoint(self.paths, self.name, selector) {
-            say("warning:", &words)?;
+        if let Some(words) = warnings::for_endpoint(self.paths, self.name, selector) {
+            row("warning:", &words)?;
         }
-        if let Place::Among(_, around) = &self.place {
-            for words in warnings::of_rule(self.name, self.quota, self.limit.accuracy, around) {
-                say("warning:", &words)?;
+        if let Deployment::Cluster(_, profile) = &self.deployment {
+            for words in warnings::for_rule(self.name, self.quota, self.limit.accuracy, profile) {
+                row("warning:", &words)?;
             }
         }
         Ok(())
@@ -261,8 +267,8 @@ impl fmt::Display for Explained<'_> {
 }
 
 /// Returns one line for each non-empty list.
-fn lists_in_words(lists: &Lists) -> String {
-    let in_words = |subjects: &[Subject], what: &str| {
+fn describe_lists(lists: &Lists) -> String {
+    let describe_list = |subjects: &[Subject], what: &str| {
         if subjects.is_empty() {
             return String::new();
         }
@@ -277,12 +283,12 @@ fn lists_in_words(lists: &Lists) -> String {
         };
         format!("{what} ahead of every limit: {shown}{more}.\n")
     };
-    in_words(&lists.allow, "Always allowed, and charged nowhere,")
-        + &in_words(&lists.ban, "Banned, for the reason `banned`,")
+    describe_list(&lists.allow, "Always allowed, and charged nowhere,")
+        + &describe_list(&lists.ban, "Banned, for the reason `banned`,")
 }
 
 /// Returns a paragraph about the cluster, followed by a blank line.
-fn cluster_in_words(cluster: &ClusterConfig) -> String {
+fn describe_cluster(cluster: &ClusterConfig) -> String {
     let peers: Vec<_> = cluster.member.peers.iter().map(|peer| quoted(peer)).collect();
     let begins = match cluster.expected_members() {
         Some(members) => format!("begins with {members} members"),
@@ -300,7 +306,7 @@ fn cluster_in_words(cluster: &ClusterConfig) -> String {
     )
 }
 
-fn quota_in_words(quota: &Quota) -> String {
+fn describe_quota(quota: &Quota) -> String {
     match quota {
         Quota::Deny => "nothing".into(),
         Quota::Unlimited => "everything".into(),
@@ -327,8 +333,8 @@ fn quota_in_words(quota: &Quota) -> String {
     }
 }
 
-/// Describes how the algorithm counts. Empty if [`quota_in_words`] leaves nothing to add.
-fn algorithm_in_words(quota: &Quota) -> String {
+/// Describes how the algorithm counts. Empty if [`describe_quota`] leaves nothing to add.
+fn describe_algorithm(quota: &Quota) -> String {
     let how = match quota {
         Quota::Deny | Quota::Unlimited | Quota::Carried | Quota::TokenBucket { .. } => {
             return String::new();
@@ -367,7 +373,7 @@ fn algorithm_in_words(quota: &Quota) -> String {
     format!("{algorithm}: {how}")
 }
 
-fn selector_in_words(selector: &Selector, all: &str) -> String {
+fn describe_selector(selector: &Selector, all: &str) -> String {
     let mut parts = Vec::new();
     if let Some(endpoint) = &selector.endpoint {
         let what = match endpoint.ends_with('*') {
@@ -465,7 +471,7 @@ override `per-key//health/*` (line 14)
     }
 
     #[test]
-    fn settings_that_are_not_the_default_are_told() {
+    fn shows_settings_that_differ_from_the_default() {
         let words = explain(&config(), Some("login")).expect("an explanation");
         let want = "\
 limit `login` (line 19)
@@ -483,7 +489,7 @@ limit `login` (line 19)
     }
 
     #[test]
-    fn every_algorithm_is_told_in_its_own_words() {
+    fn every_algorithm_has_its_own_description() {
         let rate = limiter::Rate { count: 50, period_ns: 1_000_000_000 };
         let minute = 60_000_000_000;
         let calendar = |span, zone| {
@@ -536,13 +542,13 @@ limit `login` (line 19)
             ),
         ];
         for (quota, passes, how) in cases {
-            assert_eq!(quota_in_words(&quota), passes);
-            assert_eq!(algorithm_in_words(&quota), how);
+            assert_eq!(describe_quota(&quota), passes);
+            assert_eq!(describe_algorithm(&quota), how);
         }
     }
 
     #[test]
-    fn a_member_is_told_how_its_cluster_holds_the_limits() {
+    fn describes_how_the_cluster_enforces_the_limits() {
         let tls = "tls = { ca = \"ca.pem\", cert = \"a.pem\", key = \"a.key\" }";
         let file = format!(
             "{FILE}\n[cluster]\nname = \"edge\"\nlisten = \"127.0.0.1:7401\"\n\
@@ -579,15 +585,18 @@ Every limit that matches";
     }
 
     #[test]
-    fn one_override_can_be_asked_for_by_the_name_that_decisions_give() {
+    fn selects_an_override_by_its_name_in_decisions() {
         let words = explain(&config(), Some("per-key/pro")).expect("an explanation");
         assert!(words.starts_with("override `per-key/pro`") && !words.contains("\n\n"), "{words}");
     }
 
     #[test]
     fn an_unknown_name_is_answered_with_the_nearest() {
-        let told = |name| explain(&config(), Some(name)).expect_err(name).to_string();
-        assert_eq!(told("per_kye"), "no limit is named `per_kye`; did you mean `per-key`?");
-        assert_eq!(told("zzzzzz"), "no limit is named `zzzzzz`; the file has `per-key`, `login`");
+        let error_for = |name| explain(&config(), Some(name)).expect_err(name).to_string();
+        assert_eq!(error_for("per_kye"), "no limit is named `per_kye`; did you mean `per-key`?");
+        assert_eq!(
+            error_for("zzzzzz"),
+            "no limit is named `zzzzzz`; the file has `per-key`, `login`"
+        );
     }
 }

@@ -1,13 +1,13 @@
 //! `headers`: selects the rate limit headers that a gateway's clients receive.
 
 use super::error::{Problems, quoted};
-use super::written::Section;
+use super::section::ConfigSection;
 use crate::listener::http::{Dialect, Dialects};
 
 /// Turns off all of these headers except `Retry-After`.
 const NONE: &str = "none";
 
-pub(super) fn read_headers(top: &mut Section<'_, '_>, problems: &mut Problems) -> Dialects {
+pub(super) fn read_headers(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Dialects {
     let Some(words) = top.take_strings("headers", problems) else { return Dialects::default() };
     let mut dialects = Dialects::NONE;
     for word in &words {
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn dialects_that_contradict_each_other_are_refused() {
-        for (line, said) in [
+        for (line, want) in [
             ("headers = \"ietf\"", "unknown value `ietf` for `headers`; write `x-ratelimit`, "),
             ("headers = [\"none\", \"ratelimit\"]", "`none` cannot be combined with other values"),
             ("headers = [\"ratelimit\", \"ratelimit\"]", "`headers` has `ratelimit` twice"),
@@ -82,7 +82,7 @@ mod tests {
             ("headers = 6", "a list of strings"),
         ] {
             let error = read(line).expect_err(line);
-            assert!(error.contains(said), "{line}: {error}");
+            assert!(error.contains(want), "{line}: {error}");
         }
     }
 }

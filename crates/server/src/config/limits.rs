@@ -9,11 +9,11 @@ use limiter::{
 
 use toml::Spanned;
 
-use super::error::{Problems, Span, printable, quoted};
-use super::quota::{Manner, read_quota};
+use super::error::{Problems, SourceSpan, printable, quoted};
+use super::quota::{AlgorithmOptions, read_quota};
+use super::section::ConfigSection;
 use super::settings::OVERRIDE;
-use super::share::{Share, Undivided};
-use super::written::Section;
+use super::share::{DivideError, RegionShare};
 
 /// Bounds the limiter's messages, which quote the file.
 const PLAN_MESSAGE_CHARS_MAX: usize = 500;
@@ -30,24 +30,24 @@ pub struct LimitSettings {
     pub override_lines: Vec<usize>,
     /// The quotas of the limit and then of its overrides, before `share` divided them. Empty if
     /// this cluster enforces the whole limit.
-    pub wholes: Vec<Quota>,
+    pub undivided_quotas: Vec<Quota>,
 }
 
 /// A limit with its positions in the file.
-pub(super) struct ReadLimit {
+pub(super) struct ParsedLimit {
     pub(super) limit: Limit,
-    pub(super) span: Span,
-    pub(super) override_spans: Vec<Span>,
+    pub(super) span: SourceSpan,
+    pub(super) override_spans: Vec<SourceSpan>,
     /// Set by `share = "all"`: each cluster enforces the whole limit.
-    holds_all: bool,
-    /// See [`LimitSettings::wholes`].
-    pub(super) wholes: Vec<Quota>,
+    is_undivided: bool,
+    /// See [`LimitSettings::undivided_quotas`].
+    pub(super) undivided_quotas: Vec<Quota>,
 }
 
-impl ReadLimit {
+impl ParsedLimit {
     /// Reduces the quotas of the limit and its overrides to `share`.
-    pub(super) fn divide(&mut self, share: Share, problems: &mut Problems) {
-        if self.holds_all {
+    pub(super) fn divide(&mut self, share: RegionShare, problems: &mut Problems) {
+        if self.is_undivided {
             return;
         }
         let name = quoted(&self.limit.name);
@@ -56,16 +56,16 @@ impl ReadLimit {
         let spans = std::iter::once(&self.span).chain(&self.override_spans);
         for (at, (quota, span)) in quotas.zip(spans).enumerate() {
             let what = if at == 0 { "the limit" } else { "this override of the limit" };
-            let part = match share.of(quota) {
+            let part = match share.divide(quota) {
                 Ok(part) => part,
-                Err(undivided) => {
-                    let why = match undivided {
-                        Undivided::NoUnits(units) => format!(
+                Err(error) => {
+                    let why = match error {
+                        DivideError::NoUnits(units) => format!(
                             "would deny everything here: the share `{share}` of {units} rounds \
                              to zero; raise it to at least {}",
                             share.units_min()
                         ),
-                        Undivided::Rate => format!(
+                        DivideError::Rate => format!(
                             "has a rate of which `{share}` cannot be counted exactly; write a \
                              rounder one"
                         ),
@@ -75,21 +75,25 @@ impl ReadLimit {
                     continue;
                 }
             };
-            self.wholes.push(std::mem::replace(quota, part));
+            self.undivided_quotas.push(std::mem::replace(quota, part));
         }
     }
 }
 
 /// Reads every limit. Invalid ones are reported and left out.
 pub(super) fn read_limits(
-    sections: Vec<Section<'_, '_>>,
+    sections: Vec<ConfigSection<'_, '_>>,
     problems: &mut Problems,
-) -> Vec<ReadLimit> {
+) -> Vec<ParsedLimit> {
     sections.into_iter().filter_map(|section| read_limit(section, problems)).collect()
 }
 
 /// Reports the limiter's error at its position in the file.
-pub(super) fn report_plan_error(error: &PlanError, limits: &[ReadLimit], problems: &mut Problems) {
+pub(super) fn report_plan_error(
+    error: &PlanError,
+    limits: &[ParsedLimit],
+    problems: &mut Problems,
+) {
     let span_at = |at: RuleAt| {
         let limit = limits.get(at.limit)?;
         at.override_index.map_or(Some(&limit.span), |index| limit.override_spans.get(index))
@@ -102,7 +106,7 @@ pub(super) fn report_plan_error(error: &PlanError, limits: &[ReadLimit], problem
     }
 }
 
-fn read_limit(mut section: Section<'_, '_>, problems: &mut Problems) -> Option<ReadLimit> {
+fn read_limit(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> Option<ParsedLimit> {
     let name = section.take_string("name", problems);
     if !section.has("name") {
         problems.add(section.span(), "this limit has no name; write `name = \"per-key\"`");
@@ -110,20 +114,20 @@ fn read_limit(mut section: Section<'_, '_>, problems: &mut Problems) -> Option<R
     let selector = read_selector(&mut section, problems);
     let key = section.take_string("key", problems).map(Spanned::into_inner);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
-    let (manner, quota) = read_quota(&mut section, &Manner::default(), problems);
+    let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
     let accuracy = read_accuracy(&mut section, problems);
     let when_isolated = read_when_isolated(&mut section, problems);
     let missing_words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
     let missing = section.take_word("missing", &missing_words, problems);
     let ipv6_prefix = section.take_integer("ipv6_prefix", 1..=128, problems);
     let shadow = section.take_bool("shadow", problems).is_some_and(Spanned::into_inner);
-    let holds_all = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
+    let is_undivided = section.take_word("share", &[("all", Ok(true))], problems).unwrap_or(false);
     let sections = section.take_sections("override", &OVERRIDE, problems).unwrap_or_default();
     check_key_settings(&section, key.unwrap_or(DEFAULT_KEY), problems);
     section.finish(problems);
     let spans = sections.iter().map(|section| section.span().clone()).collect();
     let overrides: Vec<_> =
-        sections.into_iter().map(|section| read_override(section, &manner, problems)).collect();
+        sections.into_iter().map(|section| read_override(section, &options, problems)).collect();
 
     let name = name?;
     let default = Limit::new(*name.get_ref(), quota?);
@@ -141,28 +145,28 @@ fn read_limit(mut section: Section<'_, '_>, problems: &mut Problems) -> Option<R
         overrides: overrides.into_iter().flatten().collect(),
         ..default
     };
-    Some(ReadLimit {
+    Some(ParsedLimit {
         limit,
         span: name.span(),
         override_spans: spans,
-        holds_all,
-        wholes: Vec::new(),
+        is_undivided,
+        undivided_quotas: Vec::new(),
     })
 }
 
 fn read_override<'v>(
-    mut section: Section<'v, '_>,
-    of_limit: &Manner<'v>,
+    mut section: ConfigSection<'v, '_>,
+    inherited: &AlgorithmOptions<'v>,
     problems: &mut Problems,
 ) -> Option<Override> {
     let name = section.take_string("name", problems).map(|name| name.into_inner().to_owned());
     let selector = read_selector(&mut section, problems);
-    let (_, quota) = read_quota(&mut section, of_limit, problems);
+    let (_, quota) = read_quota(&mut section, inherited, problems);
     section.finish(problems);
     Some(Override { name, selector, quota: quota? })
 }
 
-fn read_selector(section: &mut Section<'_, '_>, problems: &mut Problems) -> Selector {
+fn read_selector(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Selector {
     let endpoint = section.take_string("endpoint", problems);
     let attributes = section.take_string_table("attributes", problems).unwrap_or_default();
     let keys = section.take_strings("keys", problems).unwrap_or_default();
@@ -173,7 +177,7 @@ fn read_selector(section: &mut Section<'_, '_>, problems: &mut Problems) -> Sele
     }
 }
 
-fn read_accuracy(section: &mut Section<'_, '_>, problems: &mut Problems) -> Accuracy {
+fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Accuracy {
     let words = [
         ("balanced", Ok(Accuracy::Balanced)),
         ("fast", Ok(Accuracy::Fast)),
@@ -183,7 +187,10 @@ fn read_accuracy(section: &mut Section<'_, '_>, problems: &mut Problems) -> Accu
     section.take_word("accuracy", &words, problems).unwrap_or(Accuracy::Balanced)
 }
 
-fn read_when_isolated(section: &mut Section<'_, '_>, problems: &mut Problems) -> WhenIsolated {
+fn read_when_isolated(
+    section: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> WhenIsolated {
     let words = [
         ("split", Ok(WhenIsolated::Split)),
         ("allow", Ok(WhenIsolated::Allow)),
@@ -193,7 +200,7 @@ fn read_when_isolated(section: &mut Section<'_, '_>, problems: &mut Problems) ->
 }
 
 /// Rejects settings that refer to placeholders which the key template lacks.
-fn check_key_settings(section: &Section<'_, '_>, key: &str, problems: &mut Problems) {
+fn check_key_settings(section: &ConfigSection<'_, '_>, key: &str, problems: &mut Problems) {
     let mut parts = key.split('{').skip(1).filter_map(|rest| rest.split('}').next());
     let key = quoted(key);
     if let Some(span) = section.name_span("ipv6_prefix")

@@ -11,8 +11,8 @@ use client::address::{self, SOCKET_PATH_BYTES_MAX};
 use toml::Spanned;
 
 use super::error::{Problems, quoted};
+use super::section::ConfigSection;
 use super::value::{check_mode, parse_mode};
-use super::written::Section;
 
 /// The most addresses per protocol. Each costs a socket and a task, and for UDP one per worker.
 pub const ADDRESSES_MAX: usize = 16;
@@ -46,7 +46,7 @@ pub struct Node {
 
 /// A listener that is off unless the file enables it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Opened {
+pub struct OptionalListener {
     /// Addresses over TCP, at most [`ADDRESSES_MAX`].
     pub tcp: Vec<SocketAddr>,
     /// Whether it also listens on a unix socket.
@@ -63,9 +63,9 @@ pub struct Listen {
     /// The unix sockets, unless they are turned off.
     pub unix: Option<UnixSocket>,
     /// The Redis protocol.
-    pub redis: Opened,
+    pub redis: OptionalListener,
     /// Envoy's rate limit service.
-    pub envoy: Opened,
+    pub envoy: OptionalListener,
 }
 
 /// The unix sockets, whose paths differ only in their extension: stream, seqpacket, HTTP, and Redis
@@ -107,10 +107,10 @@ impl UnixSocket {
 
 /// A `[listen]` table before defaults apply. `None` means that a setting is absent.
 #[derive(Clone, Default)]
-pub(super) struct WrittenListen {
+pub(super) struct RawListen {
     udp: Option<Vec<SocketAddr>>,
     http: Option<Vec<SocketAddr>>,
-    unix: Option<WrittenUnix>,
+    unix: Option<RawUnix>,
     mode: Option<u32>,
     group: Option<String>,
     redis: Option<Spanned<Vec<SocketAddr>>>,
@@ -118,16 +118,16 @@ pub(super) struct WrittenListen {
 }
 
 #[derive(Clone)]
-enum WrittenUnix {
+enum RawUnix {
     Off,
     Path(PathBuf),
 }
 
-impl WrittenListen {
+impl RawListen {
     /// Reads the table for `node`, resolving relative paths against `folder`. Absent settings come
     /// from `general`.
     pub(super) fn read(
-        mut section: Section<'_, '_>,
+        mut section: ConfigSection<'_, '_>,
         node: &str,
         folder: &Path,
         general: Self,
@@ -135,15 +135,15 @@ impl WrittenListen {
     ) -> Self {
         let udp = read_addresses(&mut section, "udp", parse_udp_address, node, problems);
         let http = read_addresses(&mut section, "http", parse_address, node, problems);
-        let redis = read_opened(&mut section, "redis", node, problems);
-        let envoy = read_opened(&mut section, "envoy", node, problems);
+        let redis = read_optional_listener(&mut section, "redis", node, problems);
+        let envoy = read_optional_listener(&mut section, "envoy", node, problems);
         let unix = read_unix(&mut section, node, folder, problems);
         let mode = read_mode(&mut section, problems).or(general.mode);
         let group = read_group(&mut section, problems).or(general.group);
         let spans = ["unix_group", "unix_mode"].map(|name| section.name_span(name));
         for span in spans.iter().flatten().take(1) {
             let effective = mode.unwrap_or(DEFAULT_UNIX_MODE);
-            if matches!(unix, Some(WrittenUnix::Off)) {
+            if matches!(unix, Some(RawUnix::Off)) {
                 problems.add(span, "this has no effect with `unix = false`; drop one of the two");
             } else if group.is_some() && effective & GROUP_READ_WRITE != GROUP_READ_WRITE {
                 problems.add(
@@ -171,8 +171,8 @@ impl WrittenListen {
     pub(super) fn resolve(self, environment: &Environment, problems: &mut Problems) -> Listen {
         let default = |address: &str| vec![address.parse().expect("the defaults are valid")];
         let (path, private_folder) = match self.unix {
-            Some(WrittenUnix::Off) => (None, None),
-            Some(WrittenUnix::Path(path)) => (Some(path), None),
+            Some(RawUnix::Off) => (None, None),
+            Some(RawUnix::Path(path)) => (Some(path), None),
             None => {
                 let (path, folder) = default_unix_path(environment);
                 if let Err(why) = check_unix_path(&path) {
@@ -188,7 +188,7 @@ impl WrittenListen {
         let group = self.group;
         let has_unix = path.is_some();
         let mut open = |name: &str, written: Option<Spanned<Vec<SocketAddr>>>| {
-            let Some(written) = written else { return Opened::default() };
+            let Some(written) = written else { return OptionalListener::default() };
             if written.get_ref().is_empty() && !has_unix {
                 let message = format!(
                     "`{name} = true` opens the unix socket alone, and `unix` is `false`; write \
@@ -196,7 +196,7 @@ impl WrittenListen {
                 );
                 problems.add(&written.span(), message);
             }
-            Opened { tcp: written.into_inner(), unix: has_unix }
+            OptionalListener { tcp: written.into_inner(), unix: has_unix }
         };
         let (redis, envoy) = (open("redis", self.redis), open("envoy", self.envoy));
         let listen = Listen {
@@ -237,7 +237,7 @@ impl Listen {
 }
 
 fn read_addresses(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     name: &'static str,
     parse: fn(&str, &str) -> Result<SocketAddr, String>,
     node: &str,
@@ -274,8 +274,8 @@ fn read_addresses(
 
 /// Reads the addresses of an optional listener. `true` gives an empty list, which enables only the
 /// unix socket. `None` means that the setting is absent or `false`.
-fn read_opened(
-    section: &mut Section<'_, '_>,
+fn read_optional_listener(
+    section: &mut ConfigSection<'_, '_>,
     name: &'static str,
     node: &str,
     problems: &mut Problems,
@@ -290,13 +290,13 @@ fn read_opened(
 }
 
 fn read_unix(
-    section: &mut Section<'_, '_>,
+    section: &mut ConfigSection<'_, '_>,
     node: &str,
     folder: &Path,
     problems: &mut Problems,
-) -> Option<WrittenUnix> {
+) -> Option<RawUnix> {
     if take_false(section, "unix") {
-        return Some(WrittenUnix::Off);
+        return Some(RawUnix::Off);
     }
     let parse = |text: &str| {
         let path = folder.join(replace_node(text, node)?);
@@ -306,12 +306,12 @@ fn read_unix(
             Err(why) => Err(format!("{why}; write another")),
         }
     };
-    section.take_parsed("unix", parse, problems).map(|path| WrittenUnix::Path(path.into_inner()))
+    section.take_parsed("unix", parse, problems).map(|path| RawUnix::Path(path.into_inner()))
 }
 
 /// Reads `unix_mode` as an octal number or a string of octal digits. Decimal numbers are rejected:
 /// 660 is 0o1224, which is never intended.
-fn read_mode(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<u32> {
+fn read_mode(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<u32> {
     const NAME: &str = "unix_mode";
     let value = section.take(NAME)?;
     let mode = match (value.get_ref().as_integer(), value.get_ref().as_str()) {
@@ -330,7 +330,7 @@ fn read_mode(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<u
     mode.map_err(|message| problems.add(&value.span(), message)).ok()
 }
 
-fn read_group(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<String> {
+fn read_group(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Option<String> {
     let parse = |text: &str| match text {
         "" => Err("`unix_group` is empty; write a group's name".into()),
         name => Ok(name.to_owned()),
@@ -339,7 +339,7 @@ fn read_group(section: &mut Section<'_, '_>, problems: &mut Problems) -> Option<
 }
 
 /// Returns whether `name` is `false`, which turns a listener off.
-fn take_false(section: &mut Section<'_, '_>, name: &'static str) -> bool {
+fn take_false(section: &mut ConfigSection<'_, '_>, name: &'static str) -> bool {
     section.take(name).and_then(|value| value.get_ref().as_bool()) == Some(false)
 }
 
@@ -408,8 +408,8 @@ fn check_unix_path(path: &Path) -> Result<(), String> {
         let taken = taken.display();
         return Err(format!("{shown} ends in `.{taken}`, the name of another socket of the node"));
     }
-    let beside = EXTENSIONS.iter().map(|it| path.with_extension(it).as_os_str().len());
-    let longest = beside.fold(path.as_os_str().len(), usize::max);
+    let siblings = EXTENSIONS.iter().map(|it| path.with_extension(it).as_os_str().len());
+    let longest = siblings.fold(path.as_os_str().len(), usize::max);
     if longest > SOCKET_PATH_BYTES_MAX {
         return Err(format!(
             "{shown} with the longest socket extension has {longest} bytes, and the system allows \
@@ -423,7 +423,7 @@ fn check_unix_path(path: &Path) -> Result<(), String> {
 mod tests {
     use toml::de::DeTable;
 
-    use super::super::error::Lines;
+    use super::super::error::LineIndex;
     use super::super::settings::LISTEN;
     use super::*;
 
@@ -440,15 +440,15 @@ mod tests {
     /// Reads `table` alone as `[listen]`, for the node `edge-1` and a file in `/etc/rlnode`.
     fn listen(table: &str, environment: &Environment) -> Result<Listen, String> {
         let root = DeTable::parse(table).expect("toml");
-        let section = Section::new(&LISTEN, root.get_ref(), 0..0);
+        let section = ConfigSection::new(&LISTEN, root.get_ref(), 0..0);
         let mut problems = Problems::default();
         let folder = Path::new("/etc/rlnode");
-        let general = WrittenListen::default();
-        let read = WrittenListen::read(section, "edge-1", folder, general, &mut problems);
+        let general = RawListen::default();
+        let read = RawListen::read(section, "edge-1", folder, general, &mut problems);
         let listen = read.resolve(environment, &mut problems);
         match problems.is_empty() {
             true => Ok(listen),
-            false => Err(problems.into_errors(&Lines::new(table), Path::new("f")).to_string()),
+            false => Err(problems.into_errors(&LineIndex::new(table), Path::new("f")).to_string()),
         }
     }
 
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn the_three_unix_sockets_stand_side_by_side() {
+    fn unix_socket_paths_differ_only_in_their_extension() {
         let socket = read("unix = \"run/{node}.sock\"").unix.expect("a unix socket");
         assert_eq!(socket.path, Path::new("/etc/rlnode/run/edge-1.sock"));
         assert_eq!(socket.seqpacket_path(), Path::new("/etc/rlnode/run/edge-1.seq"));
@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_one_that_is() {
+    fn rejects_invalid_addresses_with_an_example() {
         let cases = [
             ("\"localhost:7400\"", "write `127.0.0.1:7400`"),
             ("\":81\"", "write `127.0.0.1:81`"),
@@ -570,8 +570,9 @@ mod tests {
     fn the_unspecified_address_is_refused_for_udp_alone() {
         assert_eq!(
             refused("udp = \"0.0.0.0:7400\""),
-            "f:1:7: `0.0.0.0:7400` would answer from another address than the client used; list each \
-             address of the host, such as `udp = [\"127.0.0.1:7400\", \"192.0.2.7:7400\"]`\n  |\n\
+            "f:1:7: `0.0.0.0:7400` would answer from another address than the client used; \
+             list each address of the host, such as \
+             `udp = [\"127.0.0.1:7400\", \"192.0.2.7:7400\"]`\n  |\n\
              1 | udp = \"0.0.0.0:7400\"\n  |       ^^^^^^^^^^^^^^"
         );
         let cases = [

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use limiter::{KEY_BYTES_MAX, Lists, Network, Subject};
 use toml::Spanned;
 
-use super::error::{Problems, Span, quoted};
-use super::settings::{ALLOW, BAN, Place};
-use super::written::Section;
+use super::error::{Problems, SourceSpan, quoted};
+use super::section::ConfigSection;
+use super::settings::{ALLOW, BAN, TableSchema};
 
-pub(super) fn read_lists(top: &mut Section<'_, '_>, problems: &mut Problems) -> Lists {
+pub(super) fn read_lists(top: &mut ConfigSection<'_, '_>, problems: &mut Problems) -> Lists {
     let allow = read_list(top, "allow", &ALLOW, problems);
     let ban = read_list(top, "ban", &BAN, problems);
     for (subject, at) in &ban {
@@ -22,16 +22,16 @@ pub(super) fn read_lists(top: &mut Section<'_, '_>, problems: &mut Problems) -> 
     Lists { allow: in_order(allow), ban: in_order(ban) }
 }
 
-type Listed = HashMap<Subject, Span>;
+type SubjectSpans = HashMap<Subject, SourceSpan>;
 
 fn read_list(
-    top: &mut Section<'_, '_>,
+    top: &mut ConfigSection<'_, '_>,
     name: &'static str,
-    place: &'static Place,
+    schema: &'static TableSchema,
     problems: &mut Problems,
-) -> Listed {
-    let mut listed = Listed::new();
-    let Some(mut section) = top.take_section(name, place, problems) else { return listed };
+) -> SubjectSpans {
+    let mut listed = SubjectSpans::new();
+    let Some(mut section) = top.take_section(name, schema, problems) else { return listed };
     if !section.has("keys") && !section.has("ips") {
         let message = format!("`[{name}]` is empty; write `keys` or `ips`, or drop it");
         problems.add(section.span(), message);
@@ -50,7 +50,7 @@ fn read_list(
     listed
 }
 
-fn add(listed: &mut Listed, subject: Spanned<Subject>, name: &str, problems: &mut Problems) {
+fn add(listed: &mut SubjectSpans, subject: Spanned<Subject>, name: &str, problems: &mut Problems) {
     let at = subject.span();
     let subject = subject.into_inner();
     if let Some(other) = listed.get(&subject) {
@@ -80,7 +80,7 @@ fn shown(subject: &Subject) -> String {
 }
 
 /// Sorts into file order, so that the same file always gives the same lists.
-fn in_order(listed: Listed) -> Vec<Subject> {
+fn in_order(listed: SubjectSpans) -> Vec<Subject> {
     let mut listed: Vec<_> = listed.into_iter().collect();
     listed.sort_unstable_by_key(|(_, at)| at.start);
     listed.into_iter().map(|(subject, _)| subject).collect()
@@ -102,14 +102,14 @@ mod tests {
     }
 
     /// Returns the line, the conflicting line and the message of the only error.
-    fn fault(lists: &str) -> (Option<usize>, Option<usize>, String) {
+    fn only_error(lists: &str) -> (Option<usize>, Option<usize>, String) {
         let errors = read(lists).expect_err(lists);
         let [error] = errors.errors() else { panic!("{errors}") };
         (error.line(), error.other_line(), error.message().to_owned())
     }
 
     #[test]
-    fn lists_are_read_and_a_text_alone_is_a_list_of_one() {
+    fn accepts_lists_and_single_strings() {
         for lists in [
             "[allow]\nkeys = [\"monitor\", \"a:b\"]\nips = [\"10.0.0.0/8\", \"2001:db8::/32\", \
              \"192.0.2.7\"]\n",
@@ -122,25 +122,25 @@ mod tests {
     }
 
     #[test]
-    fn who_is_listed_is_explained() {
+    fn explain_shows_both_lists() {
         let many: Vec<_> = (0..7).map(|it| format!("\"k{it}\"")).collect();
         let lists = format!("[allow]\nips = \"10.0.0.0/8\"\n[ban]\nkeys = [{}]\n", many.join(", "));
         let config = read(&lists).expect("a valid file");
-        let told = explain(&config, None).expect("an explanation");
+        let text = explain(&config, None).expect("an explanation");
         for line in [
             "Always allowed, and charged nowhere, ahead of every limit: `10.0.0.0/8`.\n",
             "Banned, for the reason `banned`, ahead of every limit: `k0`, `k1`, `k2`, `k3`, `k4` \
              and 2 more.\n",
         ] {
-            assert!(told.contains(line), "{told}");
+            assert!(text.contains(line), "{text}");
         }
-        let told = explain(&read("").expect("a valid file"), None).expect("an explanation");
-        assert!(!told.contains("ahead of every limit"), "{told}");
+        let text = explain(&read("").expect("a valid file"), None).expect("an explanation");
+        assert!(!text.contains("ahead of every limit"), "{text}");
     }
 
     #[test]
-    fn what_is_no_network_is_refused_with_the_one_to_write() {
-        let refused = |ip: &str| fault(&format!("[ban]\nips = [\"192.0.2.1\",\n\"{ip}\"]\n"));
+    fn rejects_invalid_networks_with_a_hint() {
+        let refused = |ip: &str| only_error(&format!("[ban]\nips = [\"192.0.2.1\",\n\"{ip}\"]\n"));
         for (ip, why) in [
             ("10.1.2.3/8", "has bits that do not count; write `10.0.0.0/8`"),
             ("2001:db8::1/32", "write `2001:db8::/32`"),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_stands_twice_is_refused_and_both_lines_are_named() {
+    fn rejects_duplicates_and_names_both_lines() {
         for (lists, lines, why) in [
             ("[ban]\nkeys = [\"a\",\n\"b\",\n\"a\"]\n", (4, 2), "`[ban]` has the key `a` twice"),
             ("[allow]\nips = [\"10.0.0.7\",\n\"10.0.0.7/32\"]\n", (3, 2), "has `10.0.0.7` twice"),
@@ -169,14 +169,14 @@ mod tests {
             ("[allow]\nkeys = \"a\"\n[ban]\nkeys = \"a\"\n", (4, 2), "both allowed and banned"),
             ("[ban]\nips = \"::1\"\n[allow]\nips = \"::1\"\n", (2, 4), "both allowed and banned"),
         ] {
-            let (line, other, message) = fault(lists);
+            let (line, other, message) = only_error(lists);
             assert_eq!((line, other), (Some(lines.0), Some(lines.1)), "{message}");
             assert!(message.contains(why), "{message}");
         }
     }
 
     #[test]
-    fn a_list_of_nobody_and_keys_that_no_call_can_have_are_refused() {
+    fn rejects_empty_lists_and_invalid_keys() {
         let bytes_max = limiter::KEY_BYTES_MAX;
         let bounds = format!("is not 1 to {bytes_max} bytes long");
         for (lists, why) in [
@@ -185,10 +185,10 @@ mod tests {
             ("[allow]\nkeys = \"\"\n", &*bounds),
             ("[allow]\nips = [7]\n", "takes a list of strings"),
         ] {
-            assert!(fault(lists).2.contains(why), "{lists}");
+            assert!(only_error(lists).2.contains(why), "{lists}");
         }
         let longest = "k".repeat(bytes_max);
         assert!(read(&format!("[ban]\nkeys = \"{longest}\"\n")).is_ok());
-        assert!(fault(&format!("[ban]\nkeys = \"{longest}k\"\n")).2.contains(&bounds));
+        assert!(only_error(&format!("[ban]\nkeys = \"{longest}k\"\n")).2.contains(&bounds));
     }
 }

@@ -13,15 +13,15 @@ mod checked;
 mod cluster;
 mod envoy;
 mod error;
-mod exception;
 mod explain;
-mod found;
 mod headers;
+mod key_override;
 mod limits;
 mod listen;
 mod lists;
 mod paths;
 mod quota;
+mod section;
 mod settings;
 mod share;
 #[cfg(test)]
@@ -29,7 +29,7 @@ mod tests;
 mod value;
 mod warnings;
 mod window;
-mod written;
+mod worst_found;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -37,17 +37,18 @@ use std::path::Path;
 
 pub use accuracy::Measured;
 pub use checked::{
-    Config, DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, Memory, parse,
+    Config, DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
+    parse,
 };
 pub use cluster::{ClusterConfig, MEMBERS_MAX};
 pub use error::{ConfigError, ConfigErrors, ERRORS_MAX};
-pub use exception::{Exception, exception_in_words, parse_time};
 pub use explain::{UnknownLimit, explain, explain_measured};
+pub use key_override::{Exception, exception_in_words, parse_time};
 pub use limits::LimitSettings;
 pub use listen::{
     ADDRESSES_MAX, DEFAULT_HTTP, DEFAULT_UDP, DEFAULT_UNIX_MODE, Listen, Node, UnixSocket,
 };
-pub use share::{PARTS_MAX, Share};
+pub use share::{PARTS_MAX, RegionShare};
 pub use value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
 
 /// The size limit of a configuration file. It fits tens of thousands of limits, and stops the node

@@ -3,12 +3,15 @@
 use limiter::{Plan, Selector};
 
 use super::error::{Problems, quoted};
-use super::written::Section;
+use super::section::ConfigSection;
 use crate::listener::envoy::mapping::Mappings;
 use crate::path::{Paths, normal_pattern};
 
 /// Reads `paths`, if it is set.
-pub(super) fn read_paths(top: &mut Section<'_, '_>, problems: &mut Problems) -> Option<Paths> {
+pub(super) fn read_paths(
+    top: &mut ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> Option<Paths> {
     let words = [("normal", Ok(Paths::Normal)), ("as-sent", Ok(Paths::AsSent))];
     top.take_word("paths", &words, problems)
 }
@@ -16,7 +19,7 @@ pub(super) fn read_paths(top: &mut Section<'_, '_>, problems: &mut Problems) -> 
 /// Chooses the mode for a file that does not set `paths`. A file with a path that is not normalised
 /// was written for paths as sent. It keeps that mode, with a warning, so that its limits still
 /// match.
-pub(super) fn where_missing(plan: &Plan, envoy: &Mappings) -> (Paths, Option<String>) {
+pub(super) fn infer_paths(plan: &Plan, envoy: &Mappings) -> (Paths, Option<String>) {
     let selectors = plan.limits().iter().flat_map(|limit| {
         let overrides = limit.overrides.iter().map(|it| &it.selector);
         std::iter::once(&limit.selector).chain(overrides)
@@ -24,7 +27,8 @@ pub(super) fn where_missing(plan: &Plan, envoy: &Mappings) -> (Paths, Option<Str
     let entries = envoy.0.iter().flat_map(|mapping| &mapping.descriptor);
     let values = entries.filter(|(_, values)| values.normal_path().is_some());
     let values = values.filter_map(|(name, values)| Some(format!("{name}={}", values.text()?)));
-    let mut named = selectors.filter_map(in_another_form).map(ToOwned::to_owned).chain(values);
+    let mut named =
+        selectors.filter_map(unnormalised_endpoint).map(ToOwned::to_owned).chain(values);
     match named.next() {
         None => (Paths::Normal, None),
         Some(first) => {
@@ -40,7 +44,7 @@ pub(super) fn where_missing(plan: &Plan, envoy: &Mappings) -> (Paths, Option<Str
     }
 }
 
-fn in_another_form(selector: &Selector) -> Option<&str> {
+fn unnormalised_endpoint(selector: &Selector) -> Option<&str> {
     let endpoint = selector.endpoint.as_deref()?;
     (*normal_pattern(endpoint) != *endpoint.as_bytes()).then_some(endpoint)
 }

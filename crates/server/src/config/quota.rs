@@ -3,10 +3,10 @@
 use limiter::{Calendar, CalendarSpan, LOG_MAX, Quota, Rate, Weekday, Window};
 use toml::Spanned;
 
-use super::error::{Problems, Span, printable};
+use super::error::{Problems, SourceSpan, printable};
+use super::section::ConfigSection;
 use super::value::parse_rate;
-use super::window::{CalendarUnit, Per, WEEKDAYS, WindowLimit, parse_window_limit};
-use super::written::Section;
+use super::window::{CalendarUnit, WEEKDAYS, WindowLimit, WindowPeriod, parse_window_limit};
 
 const DEFAULT_TIME_ZONE: &str = "UTC";
 
@@ -15,8 +15,8 @@ const ZONE_MESSAGE_CHARS_MAX: usize = 200;
 
 /// The algorithm and its options. Overrides inherit these from their limit.
 #[derive(Clone, Debug)]
-pub(super) struct Manner<'v> {
-    algorithm: Algorithm,
+pub(super) struct AlgorithmOptions<'v> {
+    algorithm: QuotaAlgorithm,
     /// Applies to leaky buckets.
     queue: bool,
     /// Applies to calendar windows. The zone is known to exist.
@@ -25,10 +25,10 @@ pub(super) struct Manner<'v> {
     week_start: Weekday,
 }
 
-impl Default for Manner<'_> {
+impl Default for AlgorithmOptions<'_> {
     fn default() -> Self {
         Self {
-            algorithm: Algorithm::TokenBucket,
+            algorithm: QuotaAlgorithm::TokenBucket,
             queue: false,
             time_zone: None,
             week_start: Weekday::Monday,
@@ -37,7 +37,7 @@ impl Default for Manner<'_> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Algorithm {
+enum QuotaAlgorithm {
     TokenBucket,
     LeakyBucket,
     FixedWindow,
@@ -47,7 +47,7 @@ enum Algorithm {
     Unknown,
 }
 
-impl Algorithm {
+impl QuotaAlgorithm {
     const WORDS: [(&'static str, Result<Self, &'static str>); 5] = [
         ("token-bucket", Ok(Self::TokenBucket)),
         ("leaky-bucket", Ok(Self::LeakyBucket)),
@@ -68,8 +68,8 @@ impl Algorithm {
 }
 
 /// The settings of one table. `None` means that a setting is absent or was reported as invalid.
-struct Written<'v> {
-    algorithm: Option<Algorithm>,
+struct RawQuota<'v> {
+    algorithm: Option<QuotaAlgorithm>,
     rate: Option<Rate>,
     burst: Option<Spanned<u64>>,
     queue: Option<bool>,
@@ -80,9 +80,9 @@ struct Written<'v> {
     unlimited: Option<bool>,
 }
 
-impl<'v> Written<'v> {
-    fn read(section: &mut Section<'v, '_>, problems: &mut Problems) -> Self {
-        let algorithm = section.take_word("algorithm", &Algorithm::WORDS, problems);
+impl<'v> RawQuota<'v> {
+    fn read(section: &mut ConfigSection<'v, '_>, problems: &mut Problems) -> Self {
+        let algorithm = section.take_word("algorithm", &QuotaAlgorithm::WORDS, problems);
         let rate = section.take_parsed("rate", parse_rate, problems);
         let burst = section.take_integer("burst", 0..=u64::MAX, problems);
         let queue = section.take_bool("queue", problems);
@@ -94,7 +94,7 @@ impl<'v> Written<'v> {
         let unlimited = section.take_bool("unlimited", problems);
         Self {
             algorithm: match section.has("algorithm") {
-                true => Some(algorithm.unwrap_or(Algorithm::Unknown)),
+                true => Some(algorithm.unwrap_or(QuotaAlgorithm::Unknown)),
                 false => None,
             },
             rate: rate.map(Spanned::into_inner),
@@ -108,19 +108,22 @@ impl<'v> Written<'v> {
         }
     }
 
-    /// Fills in the absent options from `of_limit`.
-    fn manner(&self, of_limit: &Manner<'v>) -> Manner<'v> {
-        Manner {
-            algorithm: self.algorithm.unwrap_or(of_limit.algorithm),
-            queue: self.queue.unwrap_or(of_limit.queue),
-            time_zone: self.time_zone.or(of_limit.time_zone),
-            week_start: self.week_start.unwrap_or(of_limit.week_start),
+    /// Fills in the absent options from `inherited`.
+    fn options(&self, inherited: &AlgorithmOptions<'v>) -> AlgorithmOptions<'v> {
+        AlgorithmOptions {
+            algorithm: self.algorithm.unwrap_or(inherited.algorithm),
+            queue: self.queue.unwrap_or(inherited.queue),
+            time_zone: self.time_zone.or(inherited.time_zone),
+            week_start: self.week_start.unwrap_or(inherited.week_start),
         }
     }
 }
 
 /// Reads `time_zone`, which must be valid even if this table has no calendar window.
-fn read_time_zone<'v>(section: &mut Section<'v, '_>, problems: &mut Problems) -> Option<&'v str> {
+fn read_time_zone<'v>(
+    section: &mut ConfigSection<'v, '_>,
+    problems: &mut Problems,
+) -> Option<&'v str> {
     let zone = section.take_string("time_zone", problems)?;
     match Calendar::new(CalendarSpan::Day, zone.get_ref()) {
         Ok(_) => Some(zone.into_inner()),
@@ -132,21 +135,21 @@ fn read_time_zone<'v>(section: &mut Section<'v, '_>, problems: &mut Problems) ->
 }
 
 /// Reads the quota: exactly one of `rate`, `limit`, `deny` and `unlimited`. Absent algorithm
-/// options come from `of_limit`. The quota is `None` only after a problem has been reported.
+/// options come from `inherited`. The quota is `None` only after a problem has been reported.
 pub(super) fn read_quota<'v>(
-    section: &mut Section<'v, '_>,
-    of_limit: &Manner<'v>,
+    section: &mut ConfigSection<'v, '_>,
+    inherited: &AlgorithmOptions<'v>,
     problems: &mut Problems,
-) -> (Manner<'v>, Option<Quota>) {
-    let written = Written::read(section, problems);
-    let manner = written.manner(of_limit);
-    let quota = quota(section, &written, &manner, problems);
-    (manner, quota)
+) -> (AlgorithmOptions<'v>, Option<Quota>) {
+    let raw = RawQuota::read(section, problems);
+    let options = raw.options(inherited);
+    let quota = quota(section, &raw, &options, problems);
+    (options, quota)
 }
 
 /// The setting that defines a quota.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Said {
+enum QuotaSetting {
     Rate,
     Limit,
     Deny,
@@ -154,20 +157,20 @@ enum Said {
 }
 
 fn quota(
-    section: &Section<'_, '_>,
-    written: &Written<'_>,
-    manner: &Manner<'_>,
+    section: &ConfigSection<'_, '_>,
+    raw: &RawQuota<'_>,
+    options: &AlgorithmOptions<'_>,
     problems: &mut Problems,
 ) -> Option<Quota> {
-    let algorithm = manner.algorithm;
-    if algorithm == Algorithm::Unknown {
+    let algorithm = options.algorithm;
+    if algorithm == QuotaAlgorithm::Unknown {
         return None;
     }
-    let (said, at) = said(section, written, algorithm, problems)?;
-    match said {
-        Said::Deny | Said::Unlimited => {
-            let (word, quota) = match said {
-                Said::Deny => ("deny", Quota::Deny),
+    let (setting, at) = find_quota_setting(section, raw, algorithm, problems)?;
+    match setting {
+        QuotaSetting::Deny | QuotaSetting::Unlimited => {
+            let (word, quota) = match setting {
+                QuotaSetting::Deny => ("deny", Quota::Deny),
                 _ => ("unlimited", Quota::Unlimited),
             };
             // These settings still matter if there are overrides to inherit them.
@@ -181,9 +184,9 @@ fn quota(
             }
             Some(quota)
         }
-        Said::Rate if algorithm.is_bucket() => bucket(section, written, manner, problems),
-        Said::Limit if !algorithm.is_bucket() => window(section, written, manner, problems),
-        Said::Rate => {
+        QuotaSetting::Rate if algorithm.is_bucket() => bucket(section, raw, options, problems),
+        QuotaSetting::Limit if !algorithm.is_bucket() => window(section, raw, options, problems),
+        QuotaSetting::Rate => {
             let word = algorithm.as_str();
             problems.add(
                 &at,
@@ -194,7 +197,7 @@ fn quota(
             );
             None
         }
-        Said::Limit => {
+        QuotaSetting::Limit => {
             let word = algorithm.as_str();
             problems.add(
                 &at,
@@ -210,30 +213,30 @@ fn quota(
 }
 
 /// Finds the one setting that defines the quota. Reports a problem if there are none or several.
-fn said(
-    section: &Section<'_, '_>,
-    written: &Written<'_>,
-    algorithm: Algorithm,
+fn find_quota_setting(
+    section: &ConfigSection<'_, '_>,
+    raw: &RawQuota<'_>,
+    algorithm: QuotaAlgorithm,
     problems: &mut Problems,
-) -> Option<(Said, Span)> {
+) -> Option<(QuotaSetting, SourceSpan)> {
     // `false` counts as absent. A value of the wrong type counts as present, to avoid a second
     // error.
-    let is_said = |said: &Said| match said {
-        Said::Deny => written.deny != Some(false),
-        Said::Unlimited => written.unlimited != Some(false),
-        Said::Rate | Said::Limit => true,
+    let is_set = |setting: &QuotaSetting| match setting {
+        QuotaSetting::Deny => raw.deny != Some(false),
+        QuotaSetting::Unlimited => raw.unlimited != Some(false),
+        QuotaSetting::Rate | QuotaSetting::Limit => true,
     };
     let names = [
-        ("rate", Said::Rate),
-        ("limit", Said::Limit),
-        ("deny", Said::Deny),
-        ("unlimited", Said::Unlimited),
+        ("rate", QuotaSetting::Rate),
+        ("limit", QuotaSetting::Limit),
+        ("deny", QuotaSetting::Deny),
+        ("unlimited", QuotaSetting::Unlimited),
     ];
-    let all = names.into_iter().filter(|(_, said)| is_said(said));
-    let all = all.filter_map(|(name, said)| Some((said, section.name_span(name)?)));
+    let all = names.into_iter().filter(|(_, setting)| is_set(setting));
+    let all = all.filter_map(|(name, setting)| Some((setting, section.name_span(name)?)));
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|(_, span)| span.start);
-    let has_rate = all.iter().any(|(said, _)| *said == Said::Rate);
+    let has_rate = all.iter().any(|(setting, _)| *setting == QuotaSetting::Rate);
     if let Some(burst) = section.name_span("burst").filter(|_| !has_rate) {
         let message = match algorithm.is_bucket() {
             true => "`burst` has no effect without `rate`; write `rate = \"10/s\"` as well (an \
@@ -270,33 +273,33 @@ fn said(
             );
             None
         }
-        (Some(said), None) => Some(said),
+        (Some(setting), None) => Some(setting),
     }
 }
 
 fn bucket(
-    section: &Section<'_, '_>,
-    written: &Written<'_>,
-    manner: &Manner<'_>,
+    section: &ConfigSection<'_, '_>,
+    raw: &RawQuota<'_>,
+    options: &AlgorithmOptions<'_>,
     problems: &mut Problems,
 ) -> Option<Quota> {
     for name in ["time_zone", "week_start"] {
         refuse_without_calendar(section, name, problems)?;
     }
-    let is_leaky = manner.algorithm == Algorithm::LeakyBucket;
+    let is_leaky = options.algorithm == QuotaAlgorithm::LeakyBucket;
     if let Some(span) = section.name_span("queue").filter(|_| !is_leaky) {
         let what = "only a leaky bucket has one; write `algorithm = \"leaky-bucket\"`, or drop it";
         problems.add(&span, format!("`queue` has no effect: {what}"));
         return None;
     }
-    let rate = written.rate?;
-    let burst = match &written.burst {
+    let rate = raw.rate?;
+    let burst = match &raw.burst {
         Some(burst) => nonzero_burst(burst, problems)?,
         None if section.has("burst") => return None,
         None => rate.count,
     };
     Some(match is_leaky {
-        true => Quota::LeakyBucket { rate, burst, queue: manner.queue },
+        true => Quota::LeakyBucket { rate, burst, queue: options.queue },
         false => Quota::TokenBucket { rate, burst },
     })
 }
@@ -313,26 +316,26 @@ fn nonzero_burst(burst: &Spanned<u64>, problems: &mut Problems) -> Option<u64> {
 }
 
 fn window(
-    section: &Section<'_, '_>,
-    written: &Written<'_>,
-    manner: &Manner<'_>,
+    section: &ConfigSection<'_, '_>,
+    raw: &RawQuota<'_>,
+    options: &AlgorithmOptions<'_>,
     problems: &mut Problems,
 ) -> Option<Quota> {
-    let word = manner.algorithm.as_str();
+    let word = options.algorithm.as_str();
     if let Some(span) = section.name_span("queue") {
         let what = format!("only a leaky bucket has one, and this is a `{word}`; drop it");
         problems.add(&span, format!("`queue` has no effect: {what}"));
         return None;
     }
-    let written = written.limit.as_ref()?;
-    let (at, WindowLimit { count: limit, per }) = (written.span(), *written.get_ref());
+    let raw = raw.limit.as_ref()?;
+    let (at, WindowLimit { count: limit, per }) = (raw.span(), *raw.get_ref());
     let period_ns = match per {
-        Per::Time(period_ns) => period_ns,
-        Per::Calendar(unit) if manner.algorithm == Algorithm::FixedWindow => {
-            let calendar = calendar(section, unit, manner, problems)?;
+        WindowPeriod::Time(period_ns) => period_ns,
+        WindowPeriod::Calendar(unit) if options.algorithm == QuotaAlgorithm::FixedWindow => {
+            let calendar = calendar(section, unit, options, problems)?;
             return Some(Quota::FixedWindow { limit, window: Window::Calendar(calendar) });
         }
-        Per::Calendar(unit) => {
+        WindowPeriod::Calendar(unit) => {
             problems.add(
                 &at,
                 format!(
@@ -347,8 +350,8 @@ fn window(
     for name in ["time_zone", "week_start"] {
         refuse_without_calendar(section, name, problems)?;
     }
-    match manner.algorithm {
-        Algorithm::SlidingLog if limit > LOG_MAX => {
+    match options.algorithm {
+        QuotaAlgorithm::SlidingLog if limit > LOG_MAX => {
             problems.add(
                 &at,
                 format!(
@@ -359,32 +362,32 @@ fn window(
             );
             None
         }
-        Algorithm::SlidingLog => Some(Quota::SlidingLog { limit, period_ns }),
-        Algorithm::SlidingWindow => Some(Quota::SlidingWindow { limit, period_ns }),
+        QuotaAlgorithm::SlidingLog => Some(Quota::SlidingLog { limit, period_ns }),
+        QuotaAlgorithm::SlidingWindow => Some(Quota::SlidingWindow { limit, period_ns }),
         _ => Some(Quota::FixedWindow { limit, window: Window::Period(period_ns) }),
     }
 }
 
 fn calendar(
-    section: &Section<'_, '_>,
+    section: &ConfigSection<'_, '_>,
     unit: CalendarUnit,
-    manner: &Manner<'_>,
+    options: &AlgorithmOptions<'_>,
     problems: &mut Problems,
 ) -> Option<Calendar> {
-    let span = unit.span(manner.week_start);
+    let span = unit.span(options.week_start);
     if let Some(at) = section.name_span("week_start").filter(|_| unit != CalendarUnit::Week) {
         let what = "only a `calendar-week` begins with a day; drop it";
         problems.add(&at, format!("`week_start` has no effect: {what}"));
         return None;
     }
-    let calendar = Calendar::new(span, manner.time_zone.unwrap_or(DEFAULT_TIME_ZONE));
+    let calendar = Calendar::new(span, options.time_zone.unwrap_or(DEFAULT_TIME_ZONE));
     // `read_time_zone` has validated the zone, but the lookup depends on the time zone database.
     calendar.map_err(|message| problems.add(section.span(), message)).ok()
 }
 
 /// Rejects the calendar setting `name` in a quota without a calendar. Returns `None` if it is set.
 fn refuse_without_calendar(
-    section: &Section<'_, '_>,
+    section: &ConfigSection<'_, '_>,
     name: &str,
     problems: &mut Problems,
 ) -> Option<()> {
@@ -402,7 +405,7 @@ mod tests {
     use limiter::Limit;
     use toml::de::DeTable;
 
-    use super::super::error::{ConfigErrors, Lines};
+    use super::super::error::{ConfigErrors, LineIndex};
     use super::super::limits::read_limits;
     use super::super::settings::TOP;
     use super::*;
@@ -413,12 +416,12 @@ mod tests {
     fn read(text: &str) -> Result<Vec<Limit>, ConfigErrors> {
         let root = DeTable::parse(text).expect("toml");
         let mut problems = Problems::default();
-        let mut top = Section::new(&TOP, root.get_ref(), 0..0);
+        let mut top = ConfigSection::new(&TOP, root.get_ref(), 0..0);
         let sections = top.take_sections("limit", &super::super::settings::LIMIT, &mut problems);
         let limits = read_limits(sections.expect("limits"), &mut problems);
         match problems.is_empty() {
             true => Ok(limits.into_iter().map(|read| read.limit).collect()),
-            false => Err(problems.into_errors(&Lines::new(text), Path::new("c.toml"))),
+            false => Err(problems.into_errors(&LineIndex::new(text), Path::new("c.toml"))),
         }
     }
 
@@ -428,17 +431,17 @@ mod tests {
         limits[0].quota.clone()
     }
 
-    /// Reads the quota of an override with the lines `own`, in a limit with the lines `of_limit`.
-    fn quota_of_override(of_limit: &str, own: &str) -> Quota {
+    /// Reads the quota of an override with the lines `own`, in a limit with the lines `inherited`.
+    fn quota_of_override(inherited: &str, own: &str) -> Quota {
         let text = format!(
-            "[[limit]]\nname = \"a\"\n{of_limit}\n[[limit.override]]\nkeys = [\"k\"]\n{own}\n"
+            "[[limit]]\nname = \"a\"\n{inherited}\n[[limit.override]]\nkeys = [\"k\"]\n{own}\n"
         );
         let limits = read(&text).unwrap_or_else(|errors| panic!("{errors}"));
         limits[0].overrides[0].quota.clone()
     }
 
     /// Returns the line and message of the only error. Lines count within `lines`; the header is 0.
-    fn fault(lines: &str) -> (usize, String) {
+    fn only_error(lines: &str) -> (usize, String) {
         let text = format!("[[limit]]\nname = \"a\"\n{lines}\n");
         let errors = read(&text).expect_err(lines);
         let [error] = errors.errors() else { panic!("{lines}: {errors}") };
@@ -450,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn every_algorithm_is_read_with_its_numbers() {
+    fn every_algorithm_is_read_with_its_parameters() {
         let rate = Rate { count: 20, period_ns: 1_000_000_000 };
         let cases = [
             ("rate = \"20/s\"", Quota::TokenBucket { rate, burst: 20 }),
@@ -520,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn an_override_counts_as_its_limit_does_and_has_numbers_of_its_own() {
+    fn an_override_inherits_the_algorithm_but_not_the_parameters() {
         let rate = |count| Rate { count, period_ns: 1_000_000_000 };
         let queue = "algorithm = \"leaky-bucket\"\nrate = \"1/s\"\nburst = 9\nqueue = true";
         let berlin = "algorithm = \"fixed-window\"\nlimit = \"9 per calendar-week\"\n\
@@ -567,13 +570,13 @@ mod tests {
                 Quota::SlidingWindow { limit: 7, period_ns: MINUTE },
             ),
         ];
-        for (of_limit, own, want) in cases {
-            assert_eq!(quota_of_override(of_limit, own), want, "{of_limit}\n{own}");
+        for (inherited, own, want) in cases {
+            assert_eq!(quota_of_override(inherited, own), want, "{inherited}\n{own}");
         }
     }
 
     #[test]
-    fn what_does_not_go_together_is_refused_with_its_line_and_what_to_write() {
+    fn rejects_conflicting_settings_with_line_and_hint() {
         let fixed = "algorithm = \"fixed-window\"\n";
         let sliding = "algorithm = \"sliding-window\"\n";
         let log = "algorithm = \"sliding-log\"\n";
@@ -621,13 +624,13 @@ mod tests {
             ("unlimited = true\nqueue = true".into(), "no effect with `unlimited = true`"),
         ];
         for (lines, want) in cases {
-            let (line, message) = fault(&lines);
+            let (line, message) = only_error(&lines);
             assert!(message.contains(want), "{lines}: {message}");
             // The error points at the last line, except where `rate` on the line before causes it.
             let before = usize::from(lines.ends_with("burst = 3"));
             assert_eq!(line + before, lines.trim_end().lines().count(), "{lines}");
         }
-        let (line, message) = fault(fixed.trim_end());
+        let (line, message) = only_error(fixed.trim_end());
         assert_eq!(
             (line, message.contains("write `limit = \"5 per 15m\"`")),
             (0, true),
@@ -636,7 +639,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_nothing_and_times_that_no_window_can_have_are_refused() {
+    fn rejects_zero_limits_and_invalid_periods() {
         for algorithm in ["fixed-window", "sliding-window", "sliding-log"] {
             let cases = [
                 ("0 per 1m", "lets nothing through; write `deny = true`"),
@@ -651,27 +654,28 @@ mod tests {
             ];
             for (limit, want) in cases {
                 let lines = format!("algorithm = \"{algorithm}\"\nlimit = \"{limit}\"");
-                let (line, message) = fault(&lines);
+                let (line, message) = only_error(&lines);
                 assert!(message.contains(want), "{lines}: {message}");
                 assert_eq!(line, 2, "{lines}");
             }
             for limit in ["5", "5.0", "nan", "inf", "1e400", "0"] {
                 let lines = format!("algorithm = \"{algorithm}\"\nlimit = {limit}");
-                let (line, message) = fault(&lines);
+                let (line, message) = only_error(&lines);
                 assert!(message.starts_with("`limit` takes a string, not"), "{lines}: {message}");
                 assert_eq!(line, 2, "{lines}");
             }
         }
         for (rate, want) in [("0/s", "write `deny = true`"), ("5/0s", "is zero")] {
-            let (_, message) = fault(&format!("algorithm = \"leaky-bucket\"\nrate = \"{rate}\""));
+            let (_, message) =
+                only_error(&format!("algorithm = \"leaky-bucket\"\nrate = \"{rate}\""));
             assert!(message.contains(want), "{message}");
         }
         let leaky = "algorithm = \"leaky-bucket\"\nrate = \"1/s\"\nburst = 0";
-        assert!(fault(leaky).1.contains("a `burst` of `0` lets nothing through"));
+        assert!(only_error(leaky).1.contains("a `burst` of `0` lets nothing through"));
     }
 
     #[test]
-    fn names_that_other_programs_have_are_refused_with_the_word_here() {
+    fn rejects_setting_names_of_other_programs_with_a_hint() {
         let fixed = "algorithm = \"fixed-window\"\nlimit = \"5 per 1m\"\n";
         for (line, want) in [
             ("period = \"month\"", "`limit = \"1000 per calendar-month\"`"),
@@ -679,17 +683,17 @@ mod tests {
             ("log_max = 20000", "is 10000 and cannot be changed"),
             ("timezone = \"UTC\"", "did you mean `time_zone`?"),
         ] {
-            let (at, message) = fault(&format!("{fixed}{line}"));
+            let (at, message) = only_error(&format!("{fixed}{line}"));
             assert!(message.contains(want), "{message}");
             assert_eq!(at, 3, "{message}");
         }
     }
 
     #[test]
-    fn an_algorithm_that_does_not_exist_is_the_only_fault_told() {
+    fn an_unknown_algorithm_causes_no_further_errors() {
         for rest in ["rate = \"1/s\"\nburst = 5", "limit = \"5 per 1m\"\ntime_zone = \"UTC\""] {
             let over = "[[limit.override]]\nkeys = [\"k\"]\nlimit = \"5 per 1m\"";
-            let (line, message) = fault(&format!("algorithm = \"gcra\"\n{rest}\n{over}"));
+            let (line, message) = only_error(&format!("algorithm = \"gcra\"\n{rest}\n{over}"));
             assert_eq!(line, 1);
             assert_eq!(
                 message,
@@ -700,7 +704,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_in_an_override_is_told_by_what_it_takes_from_its_limit() {
+    fn override_errors_refer_to_the_inherited_algorithm() {
         let head = "algorithm = \"fixed-window\"\nlimit = \"5 per 1m\"\n[[limit.override]]\n\
                     keys = [\"k\"]\n";
         for (own, want) in [
@@ -708,11 +712,11 @@ mod tests {
             ("burst = 5", "`burst` has no effect: a `fixed-window` has none"),
             ("queue = true\ndeny = true", "`queue` has no effect with `deny = true`"),
         ] {
-            let (line, message) = fault(&format!("{head}{own}"));
+            let (line, message) = only_error(&format!("{head}{own}"));
             assert!(message.contains(want), "{message}");
             assert_eq!(line, 5, "{message}");
         }
-        let (line, message) = fault(head.trim_end());
+        let (line, message) = only_error(head.trim_end());
         assert!(message.contains("write `limit = \"5 per 15m\"`"), "{message}");
         assert_eq!(line, 3);
     }

@@ -5,7 +5,7 @@
 use super::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
 
 /// The settings that one table of the file accepts.
-pub(super) struct Place {
+pub(super) struct TableSchema {
     /// The table as messages refer to it, such as `in [listen]`.
     pub(super) title: &'static str,
     /// The name of each setting, and an example line for error messages.
@@ -33,7 +33,7 @@ const QUOTA_REFUSED: &[(&str, &str)] = &[
     ),
 ];
 
-pub(super) const TOP: Place = Place {
+pub(super) const TOP: TableSchema = TableSchema {
     title: "at the top of the file",
     settings: &[
         ("unmatched", r#"unmatched = "allow""#),
@@ -54,7 +54,7 @@ pub(super) const TOP: Place = Place {
     refused: &[],
 };
 
-pub(super) const LISTEN: Place = Place {
+pub(super) const LISTEN: TableSchema = TableSchema {
     title: "in [listen]",
     settings: &[
         ("udp", r#"udp = "127.0.0.1:7400""#),
@@ -68,7 +68,7 @@ pub(super) const LISTEN: Place = Place {
     refused: &[],
 };
 
-pub(super) const MEMORY: Place = Place {
+pub(super) const MEMORY: TableSchema = TableSchema {
     title: "in [memory]",
     settings: &[
         ("max", r#"max = "1GiB""#),
@@ -78,13 +78,13 @@ pub(super) const MEMORY: Place = Place {
     refused: &[],
 };
 
-pub(super) const ADMIN: Place = Place {
+pub(super) const ADMIN: TableSchema = TableSchema {
     title: "in [admin]",
     settings: &[("token_file", r#"token_file = "admin.token""#)],
     refused: &[],
 };
 
-pub(super) const ENVOY: Place = Place {
+pub(super) const ENVOY: TableSchema = TableSchema {
     title: "in [[envoy]]",
     settings: &[
         ("domain", r#"domain = "edge""#),
@@ -104,11 +104,13 @@ const LISTED: &[(&str, &str)] = &[
     ("ips", r#"ips = ["10.0.0.0/8", "2001:db8::/32", "192.0.2.7"]"#),
 ];
 
-pub(super) const ALLOW: Place = Place { title: "in [allow]", settings: LISTED, refused: &[] };
+pub(super) const ALLOW: TableSchema =
+    TableSchema { title: "in [allow]", settings: LISTED, refused: &[] };
 
-pub(super) const BAN: Place = Place { title: "in [ban]", settings: LISTED, refused: &[] };
+pub(super) const BAN: TableSchema =
+    TableSchema { title: "in [ban]", settings: LISTED, refused: &[] };
 
-pub(super) const AUDIT: Place = Place {
+pub(super) const AUDIT: TableSchema = TableSchema {
     title: "in [audit]",
     settings: &[
         ("dir", r#"dir = "audit""#),
@@ -118,7 +120,7 @@ pub(super) const AUDIT: Place = Place {
     refused: &[],
 };
 
-pub(super) const LIMIT: Place = Place {
+pub(super) const LIMIT: TableSchema = TableSchema {
     title: "in [[limit]]",
     settings: &[
         ("name", r#"name = "per-key""#),
@@ -147,7 +149,7 @@ pub(super) const LIMIT: Place = Place {
     refused: QUOTA_REFUSED,
 };
 
-pub(super) const OVERRIDE: Place = Place {
+pub(super) const OVERRIDE: TableSchema = TableSchema {
     title: "in [[limit.override]]",
     settings: &[
         ("name", r#"name = "pro""#),
@@ -167,17 +169,20 @@ pub(super) const OVERRIDE: Place = Place {
     refused: QUOTA_REFUSED,
 };
 
-pub(super) const NODE: Place = Place {
+pub(super) const NODE: TableSchema = TableSchema {
     title: "in [node.NAME]",
     settings: &[("listen", "[node.NAME.listen]"), ("cluster", "[node.NAME.cluster]")],
     refused: &[],
 };
 
-pub(super) const NODE_LISTEN: Place =
-    Place { title: "in [node.NAME.listen]", settings: LISTEN.settings, refused: LISTEN.refused };
+pub(super) const NODE_LISTEN: TableSchema = TableSchema {
+    title: "in [node.NAME.listen]",
+    settings: LISTEN.settings,
+    refused: LISTEN.refused,
+};
 
 /// Every table of the file.
-pub(super) const PLACES: [&Place; 15] = [
+pub(super) const SCHEMAS: [&TableSchema; 15] = [
     &TOP,
     &LISTEN,
     &MEMORY,

@@ -13,7 +13,7 @@ pub const PARTS_MAX: u64 = 1_000;
 
 /// A consecutive range of the equal parts of a limit, such as `1-3 of 6`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct RegionShare {
     /// From 1.
     first: u64,
     /// At least `first`.
@@ -22,7 +22,7 @@ pub struct Share {
     of: u64,
 }
 
-impl fmt::Display for Share {
+impl fmt::Display for RegionShare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { first, last, of } = self;
         match first == last {
@@ -32,7 +32,7 @@ impl fmt::Display for Share {
     }
 }
 
-impl Share {
+impl RegionShare {
     /// Parses `1 of 3`, or a range such as `1-3 of 6`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let refuse = |why: &str| {
@@ -101,12 +101,12 @@ impl Share {
     }
 
     /// Returns this share of the quota `whole`.
-    pub(super) fn of(self, whole: &Quota) -> Result<Quota, Undivided> {
+    pub(super) fn divide(self, whole: &Quota) -> Result<Quota, DivideError> {
         let units = |whole| match self.units(whole) {
-            0 => Err(Undivided::NoUnits(whole)),
+            0 => Err(DivideError::NoUnits(whole)),
             units => Ok(units),
         };
-        let rate = |whole| self.rate(whole).ok_or(Undivided::Rate);
+        let rate = |whole| self.rate(whole).ok_or(DivideError::Rate);
         Ok(match whole {
             Quota::Deny | Quota::Unlimited | Quota::Carried => whole.clone(),
             Quota::TokenBucket { rate: whole, burst } => {
@@ -130,7 +130,7 @@ impl Share {
 
 /// Why a limit cannot be divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Undivided {
+pub(super) enum DivideError {
     /// This cluster would get none of the limit's units, whose total is given.
     NoUnits(u64),
     /// The exact rate does not fit in 64 bits.
@@ -153,8 +153,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    fn share(text: &str) -> Share {
-        Share::parse(text).expect(text)
+    fn share(text: &str) -> RegionShare {
+        RegionShare::parse(text).expect(text)
     }
 
     #[test]
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_share_is_refused_with_what_to_write() {
+    fn rejects_invalid_shares_with_a_hint() {
         for (text, want) in [
             ("0 of 3", "begins at 0; the first part is `1 of 3`"),
             ("0-2 of 3", "begins at 0; the first part is `1 of 3`"),
@@ -185,7 +185,7 @@ mod tests {
             ("1  of 3", "write it like `1 of 3`"),
             ("1 of 99999999999999999999", "write it like `1 of 3`"),
         ] {
-            let message = Share::parse(text).expect_err(text);
+            let message = RegionShare::parse(text).expect_err(text);
             assert!(message.starts_with(&format!("the share `{text}` ")), "{message}");
             assert!(message.ends_with(want) || message.contains(want), "{text}: {message}");
         }
@@ -210,9 +210,9 @@ mod tests {
             (Quota::Deny, Quota::Deny),
             (Quota::Unlimited, Quota::Unlimited),
         ] {
-            assert_eq!(share("2 of 3").of(&whole), Ok(part), "{whole:?}");
+            assert_eq!(share("2 of 3").divide(&whole), Ok(part), "{whole:?}");
         }
-        assert_eq!(share("1 of 3").of(&fixed(2)), Err(Undivided::NoUnits(2)));
+        assert_eq!(share("1 of 3").divide(&fixed(2)), Err(DivideError::NoUnits(2)));
         assert_eq!(share("1 of 3").units_min(), 3);
         assert_eq!(share("1-2 of 3").units_min(), 2);
     }
@@ -238,8 +238,8 @@ mod tests {
             ends.push(of);
             let (mut first, mut sum, mut parts) = (1, 0_u64, 0);
             for last in ends {
-                let share = Share { first, last, of };
-                prop_assert_eq!(Share::parse(&share.to_string()), Ok(share));
+                let share = RegionShare { first, last, of };
+                prop_assert_eq!(RegionShare::parse(&share.to_string()), Ok(share));
                 sum += share.units(whole);
                 parts += share.parts();
                 first = last + 1;
@@ -252,7 +252,7 @@ mod tests {
             (count, period_ns, of) in (1..1_000_000_u64, 1..u64::MAX >> 20, 1..=PARTS_MAX),
             last in 1..=PARTS_MAX,
         ) {
-            let share = Share { first: 1, last: last.min(of), of };
+            let share = RegionShare { first: 1, last: last.min(of), of };
             if let Some(part) = share.rate(Rate { count, period_ns }) {
                 let cross = |a: u64, b: u64, c: u64| u128::from(a) * u128::from(b) * u128::from(c);
                 prop_assert_eq!(
@@ -263,9 +263,12 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_the_reader_panic(text in "\\PC{0,12}|[0-9]{0,21}-?[0-9]{0,3}( of |/)[0-9]{0,21}") {
-            if let Ok(share) = Share::parse(&text) {
-                prop_assert!(share.first >= 1 && share.last <= share.of && share.first <= share.last);
+        fn no_text_makes_the_reader_panic(
+            text in "\\PC{0,12}|[0-9]{0,21}-?[0-9]{0,3}( of |/)[0-9]{0,21}",
+        ) {
+            if let Ok(share) = RegionShare::parse(&text) {
+                prop_assert!(share.first >= 1 && share.last <= share.of);
+                prop_assert!(share.first <= share.last);
             }
         }
     }

@@ -10,12 +10,12 @@ use proptest::prelude::*;
 
 use super::cluster::{CLUSTER, CLUSTER_TLS, NODE_CLUSTER};
 use super::settings::{
-    ADMIN, ALLOW, AUDIT, BAN, ENVOY, LIMIT, LISTEN, MEMORY, NODE, NODE_LISTEN, OVERRIDE, PLACES,
-    Place, TOP,
+    ADMIN, ALLOW, AUDIT, BAN, ENVOY, LIMIT, LISTEN, MEMORY, NODE, NODE_LISTEN, OVERRIDE, SCHEMAS,
+    TOP, TableSchema,
 };
 use super::*;
 
-mod in_force;
+mod decisions;
 mod share;
 
 const SHIPPED: &str = include_str!("../../../../cluster.toml");
@@ -167,21 +167,21 @@ fn refused(text: &str) -> ConfigErrors {
 }
 
 /// The one error of a file that must be refused: its line and message.
-fn fault(text: &str) -> (Option<usize>, String) {
+fn only_error(text: &str) -> (Option<usize>, String) {
     let errors = refused(text);
     assert_eq!(errors.errors().len(), 1, "{errors}");
     (errors.errors()[0].line(), errors.errors()[0].message().to_owned())
 }
 
-/// Builds a minimal file that has `line` in the table `place` and no other line for the setting
+/// Builds a minimal file that has `line` in the table `schema` and no other line for the setting
 /// `name`. Returns the text and the number of that line.
-fn file_with(place: &Place, name: &str, line: &str) -> (String, usize) {
+fn file_with(schema: &TableSchema, name: &str, line: &str) -> (String, usize) {
     let without = |lines: &[&str]| -> String {
         let others = lines.iter().filter(|l| !l.starts_with(&format!("{name} =")));
         others.map(|l| format!("{l}\n")).collect()
     };
     let limit = |lines: &[&str]| format!("[[limit]]\n{}", without(lines));
-    let before = match place.title {
+    let before = match schema.title {
         title if title == TOP.title => String::new(),
         title if title == LISTEN.title => format!("{ONE_LIMIT}[listen]\n"),
         title if title == MEMORY.title => format!("{ONE_LIMIT}[memory]\n"),
@@ -214,7 +214,7 @@ fn file_with(place: &Place, name: &str, line: &str) -> (String, usize) {
         title if title == NODE_LISTEN.title => format!("{ONE_LIMIT}[node.edge-9.listen]\n"),
         other => panic!("no file for {other}"),
     };
-    let after = if place.title == TOP.title && name != "limit" { ONE_LIMIT } else { "" };
+    let after = if schema.title == TOP.title && name != "limit" { ONE_LIMIT } else { "" };
     let number = before.lines().count() + 1;
     (format!("{before}{line}\n{after}"), number)
 }
@@ -230,7 +230,7 @@ fn every_setting_is_read() {
     assert_eq!(unix.path, PathBuf::from("etc/run/edge-1.sock"));
     assert_eq!((unix.mode, unix.group.as_deref()), (0o660, Some("www-data")));
     let memory =
-        Memory { max_bytes: 64 << 20, max_entries: Some(100_000), when_full: WhenFull::Deny };
+        MemoryConfig { max_bytes: 64 << 20, max_entries: Some(100_000), when_full: WhenFull::Deny };
     assert_eq!(config.memory, memory);
     let audit = config.audit.as_ref().expect("a record");
     assert_eq!(audit.dir, PathBuf::from("etc/run/edge-1-audit"));
@@ -273,13 +273,13 @@ fn every_setting_is_read() {
 }
 
 #[test]
-fn what_is_left_out_has_its_documented_default() {
+fn absent_settings_have_their_documented_defaults() {
     let config = accepted(ONE_LIMIT);
     assert_eq!(config.listen.udp, [DEFAULT_UDP.parse().expect("an address")]);
     assert_eq!(config.listen.http, [DEFAULT_HTTP.parse().expect("an address")]);
     let unix = config.listen.unix.expect("a unix socket");
     assert_eq!((unix.mode, unix.group), (DEFAULT_UNIX_MODE, None));
-    assert_eq!(config.memory, Memory::default());
+    assert_eq!(config.memory, MemoryConfig::default());
     assert_eq!(config.audit, None);
     assert!(!config.show_keys);
     assert_eq!(config.plan.unmatched(), Unmatched::Allow);
@@ -293,20 +293,20 @@ fn what_is_left_out_has_its_documented_default() {
 
 #[test]
 fn a_misspelt_name_is_refused_with_its_line_and_the_right_one() {
-    for place in PLACES {
-        for (name, _) in place.settings {
+    for schema in SCHEMAS {
+        for (name, _) in schema.settings {
             let mut near = vec![name.to_uppercase(), name.replace('_', "-"), format!("{name}x")];
             near.push(name[1..].to_owned());
             near.push(name[..name.len() - 1].to_owned());
             let is_known = |near: &String| {
-                let known = place.settings.iter().chain(place.refused);
+                let known = schema.settings.iter().chain(schema.refused);
                 known.clone().any(|(known, _)| known == near)
             };
             for near in near.into_iter().filter(|near| !is_known(near)) {
-                let (text, line) = file_with(place, name, &format!("{near} = 1"));
+                let (text, line) = file_with(schema, name, &format!("{near} = 1"));
                 let errors = refused(&text);
                 let error = errors.errors().iter().find(|e| e.message().contains("unknown name"));
-                let error = error.unwrap_or_else(|| panic!("{near} {}: {errors}", place.title));
+                let error = error.unwrap_or_else(|| panic!("{near} {}: {errors}", schema.title));
                 assert_eq!(error.line(), Some(line), "{errors}");
                 assert!(error.message().contains(&format!("`{near}`")), "{errors}");
                 if name.len() > 3 {
@@ -319,48 +319,48 @@ fn a_misspelt_name_is_refused_with_its_line_and_the_right_one() {
 
 #[test]
 fn a_name_at_the_wrong_level_is_refused_with_its_right_place() {
-    for place in PLACES {
-        for (name, _) in PLACES.iter().flat_map(|other| other.settings) {
-            if place.settings.iter().chain(place.refused).any(|(known, _)| known == name) {
+    for schema in SCHEMAS {
+        for (name, _) in SCHEMAS.iter().flat_map(|other| other.settings) {
+            if schema.settings.iter().chain(schema.refused).any(|(known, _)| known == name) {
                 continue;
             }
-            let (text, line) = file_with(place, name, &format!("{name} = 1"));
+            let (text, line) = file_with(schema, name, &format!("{name} = 1"));
             let errors = refused(&text);
             let error = errors.errors().iter().find(|e| e.message().contains("it belongs"));
-            let error = error.unwrap_or_else(|| panic!("{name} {}: {errors}", place.title));
+            let error = error.unwrap_or_else(|| panic!("{name} {}: {errors}", schema.title));
             assert_eq!(error.line(), Some(line), "{errors}");
         }
     }
     let (_, message) =
-        fault("[listen]\n[[limit]]\nname = \"a\"\nrate = \"1/s\"\nshow_keys = true\n");
+        only_error("[listen]\n[[limit]]\nname = \"a\"\nrate = \"1/s\"\nshow_keys = true\n");
     assert!(message.ends_with("it belongs at the top of the file"), "{message}");
 }
 
 #[test]
 fn a_name_given_twice_is_refused_with_the_line_of_the_second() {
-    for place in PLACES {
-        for (name, written) in place.settings.iter().filter(|(_, w)| !w.starts_with('[')) {
-            let (text, line) = file_with(place, name, &format!("{written}\n{written}"));
-            let (at, message) = fault(&text);
+    for schema in SCHEMAS {
+        for (name, written) in schema.settings.iter().filter(|(_, w)| !w.starts_with('[')) {
+            let (text, line) = file_with(schema, name, &format!("{written}\n{written}"));
+            let (at, message) = only_error(&text);
             assert_eq!(
                 (at, message),
                 (Some(line + 1), format!("`{name}` is written twice; drop one"))
             );
         }
     }
-    let (line, message) = fault(&format!("[memory]\n[memory]\n{ONE_LIMIT}"));
+    let (line, message) = only_error(&format!("[memory]\n[memory]\n{ONE_LIMIT}"));
     assert_eq!((line, message.as_str()), (Some(2), "`memory` is written twice; drop one"));
 }
 
 #[test]
 fn every_listed_setting_is_read_and_checked_for_its_type() {
-    for place in PLACES {
-        for (name, written) in place.settings {
-            let (text, line) = file_with(place, name, &format!("{name} = 1979-05-27"));
+    for schema in SCHEMAS {
+        for (name, written) in schema.settings {
+            let (text, line) = file_with(schema, name, &format!("{name} = 1979-05-27"));
             let errors = refused(&text);
             let want = format!("`{name}` takes ");
             let error = errors.errors().iter().find(|e| e.message().starts_with(&want));
-            let error = error.unwrap_or_else(|| panic!("{name} {}: {errors}", place.title));
+            let error = error.unwrap_or_else(|| panic!("{name} {}: {errors}", schema.title));
             assert_eq!(error.line(), Some(line), "{errors}");
             assert!(error.message().ends_with(&format!("write it like `{written}`")), "{errors}");
         }
@@ -370,15 +370,15 @@ fn every_listed_setting_is_read_and_checked_for_its_type() {
 #[test]
 fn the_manual_documents_every_setting_and_no_other() {
     let is_repeated =
-        |place: &&&Place| [NODE_LISTEN.title, NODE_CLUSTER.title].contains(&place.title);
-    for place in PLACES.iter().filter(|place| !is_repeated(place)) {
-        let title = place.title.trim_start_matches("in ");
+        |schema: &&&TableSchema| [NODE_LISTEN.title, NODE_CLUSTER.title].contains(&schema.title);
+    for schema in SCHEMAS.iter().filter(|schema| !is_repeated(schema)) {
+        let title = schema.title.trim_start_matches("in ");
         let heading = format!("\n## {title}\n").replace("## at", "## At");
         let (_, rest) = MANUAL.split_once(&heading).unwrap_or_else(|| panic!("no {heading}"));
         let section = rest.split("\n## ").next().unwrap_or(rest);
         let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
         let mut documented: Vec<_> = rows.filter_map(|row| row.split('`').next()).collect();
-        let mut known: Vec<_> = place.settings.iter().map(|(name, _)| *name).collect();
+        let mut known: Vec<_> = schema.settings.iter().map(|(name, _)| *name).collect();
         documented.sort_unstable();
         known.sort_unstable();
         assert_eq!(documented, known, "{title}");
@@ -401,7 +401,7 @@ fn the_examples_of_the_manual_are_accepted() {
 }
 
 #[test]
-fn zero_and_what_is_no_number_are_refused_with_the_words_that_are_meant() {
+fn rejects_zero_and_malformed_numbers_with_a_hint() {
     let cases = [
         ("rate = \"0/1s\"", "write `deny = true`"),
         ("rate = \"5/0s\"", "is zero"),
@@ -419,7 +419,7 @@ fn zero_and_what_is_no_number_are_refused_with_the_words_that_are_meant() {
         ("rate = \"1/s\"\nburst = 99999999999999999999", "is out of range for `burst`"),
     ];
     for (lines, want) in cases {
-        let (line, message) = fault(&format!("[[limit]]\nname = \"a\"\n{lines}\n"));
+        let (line, message) = only_error(&format!("[[limit]]\nname = \"a\"\n{lines}\n"));
         assert!(message.contains(want), "{lines}: {message}");
         assert_eq!(line, Some(2 + lines.lines().count()), "{lines}");
     }
@@ -442,7 +442,7 @@ fn exactly_one_of_rate_limit_deny_and_unlimited_is_taken() {
             "[[limit]]\nname = \"a\"\n",
             "[[limit]]\nname = \"a\"\nrate = \"1/s\"\n[[limit.override]]\nkeys = [\"k\"]\n",
         ] {
-            let (_, message) = fault(&format!("{head}{lines}\n"));
+            let (_, message) = only_error(&format!("{head}{lines}\n"));
             assert!(message.contains(want), "{lines}: {message}");
         }
     }
@@ -450,7 +450,7 @@ fn exactly_one_of_rate_limit_deny_and_unlimited_is_taken() {
 }
 
 #[test]
-fn what_comes_later_is_refused_as_such() {
+fn rejects_unsupported_modes_with_a_reason() {
     let limit = |line: &str| format!("{ONE_LIMIT}{line}\n");
     let cases = [
         (limit("accuracy = \"exact\""), "comes in a later release"),
@@ -458,21 +458,21 @@ fn what_comes_later_is_refused_as_such() {
         (limit("when_isolated = \"open\""), "write `split` or `allow` or `deny`"),
     ];
     for (text, want) in cases {
-        let (line, message) = fault(&text);
+        let (line, message) = only_error(&text);
         assert!(message.contains(want), "{message}");
         assert_eq!(line, Some(4), "{message}");
     }
 }
 
 #[test]
-fn the_token_of_operators_is_a_file_beside_this_one() {
+fn the_admin_token_path_is_relative_to_the_file() {
     let config = accepted(&format!("{ONE_LIMIT}[admin]\ntoken_file = \"{{node}}.token\"\n"));
     assert_eq!(config.admin.as_deref(), Some(Path::new("etc/edge-1.token")));
     assert_eq!(accepted(ONE_LIMIT).admin, None);
-    let (line, message) = fault(&format!("{ONE_LIMIT}[admin]\n"));
+    let (line, message) = only_error(&format!("{ONE_LIMIT}[admin]\n"));
     assert!(message.contains("where the token is"), "{message}");
     assert_eq!(line, Some(4));
-    let (_, message) = fault(&format!("{ONE_LIMIT}[admin]\ntoken_file = \"\"\n"));
+    let (_, message) = only_error(&format!("{ONE_LIMIT}[admin]\ntoken_file = \"\"\n"));
     assert!(message.contains("is empty"), "{message}");
 }
 
@@ -486,7 +486,7 @@ fn settings_without_effect_are_refused() {
         ("attributes = {}", "`attributes` is empty"),
     ];
     for (lines, want) in cases {
-        let (_, message) = fault(&format!("{ONE_LIMIT}{lines}\n"));
+        let (_, message) = only_error(&format!("{ONE_LIMIT}{lines}\n"));
         assert!(message.contains(want), "{lines}: {message}");
     }
     accepted(&format!(
@@ -514,7 +514,7 @@ fn two_rules_for_the_same_thing_are_refused_with_both_lines() {
 }
 
 #[test]
-fn what_the_limiter_refuses_has_its_line() {
+fn limiter_errors_have_a_line() {
     let cases = [
         ("[[limit]]\nname = \"a/b\"\nrate = \"1/s\"\n", 2),
         ("[[limit]]\nrate = \"1/s\"\nname = \"a\"\nkey = \"{ip\"\n", 3),
@@ -528,12 +528,12 @@ fn what_the_limiter_refuses_has_its_line() {
         ),
     ];
     for (text, line) in cases {
-        assert_eq!(fault(text).0, Some(line), "{text}");
+        assert_eq!(only_error(text).0, Some(line), "{text}");
     }
 }
 
 #[test]
-fn a_table_of_a_node_holds_on_that_host_only() {
+fn a_node_table_applies_only_to_that_node() {
     let text = format!(
         "{ONE_LIMIT}[listen]\nudp = \"127.0.0.1:1\"\nunix = \"{{node}}.sock\"\n\
          [node.edge-2.listen]\nudp = \"127.0.0.1:2\"\nhttp = false\n"
@@ -549,7 +549,7 @@ fn a_table_of_a_node_holds_on_that_host_only() {
 }
 
 #[test]
-fn a_fault_in_the_table_of_another_node_is_told_on_every_host() {
+fn reports_errors_in_the_tables_of_other_nodes() {
     let cases = [
         ("[node.edge-9.listen]\nudp = \"x\"\n", Some(5), "not an address"),
         ("[node.edge-9]\nudp = \"x\"\n", Some(5), "it belongs in [node.NAME.listen]"),
@@ -557,7 +557,7 @@ fn a_fault_in_the_table_of_another_node_is_told_on_every_host() {
         ("[node]\nedge-9 = 1\n", Some(5), "write `[node.NAME.listen]`"),
     ];
     for (table, line, want) in cases {
-        let (at, message) = fault(&format!("{ONE_LIMIT}{table}"));
+        let (at, message) = only_error(&format!("{ONE_LIMIT}{table}"));
         assert_eq!(at, line, "{message}");
         assert!(message.contains(want), "{message}");
     }
@@ -595,14 +595,14 @@ fn memory_is_bounded_on_both_sides() {
         ("when_full = \"evict\"", "write `overflow` or `allow` or `deny`"),
     ];
     for (line, want) in cases {
-        let (at, message) = fault(&memory(line));
+        let (at, message) = only_error(&memory(line));
         assert!(message.contains(want), "{message}");
         assert_eq!(at, Some(5));
     }
 }
 
 #[test]
-fn the_audit_is_bounded_and_its_sample_is_a_part() {
+fn the_audit_is_bounded_and_its_sample_is_a_fraction() {
     let audit = |line: &str| format!("{ONE_LIMIT}[audit]\n{line}\n");
     let config = accepted(&audit(""));
     let default = config.audit.expect("the table is enough");
@@ -624,7 +624,7 @@ fn the_audit_is_bounded_and_its_sample_is_a_part() {
         ("dir = \"{host}\"", "a brace that is not part of `{node}`"),
     ];
     for (line, want) in cases {
-        let (at, message) = fault(&audit(line));
+        let (at, message) = only_error(&audit(line));
         assert!(message.contains(want), "{message}");
         assert_eq!(at, Some(5));
     }
@@ -638,7 +638,7 @@ fn a_listener_beyond_this_host_is_accepted_with_a_warning() {
 }
 
 #[test]
-fn many_faults_are_told_in_one_run_by_line() {
+fn reports_many_errors_at_once_in_line_order() {
     let errors = refused("unmached = 1\n[memory]\nmax = 5\n[[limit]]\nname = 7\nrate = \"1\"\n");
     let lines: Vec<_> = errors.errors().iter().map(ConfigError::line).collect();
     assert_eq!(lines, [Some(1), Some(3), Some(5), Some(6)], "{errors}");
@@ -663,7 +663,7 @@ fn an_error_reads_like_the_compilers() {
 #[test]
 fn a_file_without_limits_is_refused_with_a_minimal_one() {
     for text in ["", "\n# nothing\n", "show_keys = true\n", "limit = []\n", "\u{feff}"] {
-        let (line, message) = fault(text);
+        let (line, message) = only_error(text);
         assert_eq!(line, None);
         let example = message.split_once("\n\n").expect("an example").1;
         accepted(example);
@@ -684,7 +684,7 @@ fn what_is_not_toml_is_refused_with_its_line() {
 #[test]
 fn a_file_beyond_the_bound_is_refused() {
     let text = format!("{ONE_LIMIT}#{}", "x".repeat(FILE_BYTES_MAX));
-    let (_, message) = fault(&text);
+    let (_, message) = only_error(&text);
     assert!(message.contains("larger than 4 MiB"), "{message}");
     let fits = format!("{ONE_LIMIT}#{}", "x".repeat(FILE_BYTES_MAX - ONE_LIMIT.len() - 1));
     accepted(&fits);
@@ -695,11 +695,11 @@ fn a_file_that_cannot_be_read_says_why() {
     let folder = std::env::temp_dir().join(format!("rlnode-config-test-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let file = folder.join("cluster.toml");
-    let told = |file: &Path| load(file, &node("a")).expect_err("refused").to_string();
-    assert!(told(&file).contains("there is no such file"));
-    assert!(told(&folder).contains("this is a folder"));
+    let error_for = |file: &Path| load(file, &node("a")).expect_err("refused").to_string();
+    assert!(error_for(&file).contains("there is no such file"));
+    assert!(error_for(&folder).contains("this is a folder"));
     std::fs::write(&file, "").expect("written");
-    assert!(told(&file).contains("there is no limit in it"));
+    assert!(error_for(&file).contains("there is no limit in it"));
     std::fs::write(&file, ONE_LIMIT).expect("written");
     assert!(load(&file, &node("a")).is_ok());
     std::fs::remove_dir_all(&folder).expect("removed");

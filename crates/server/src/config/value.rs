@@ -185,8 +185,8 @@ pub(super) fn check_name(name: &str, what: &str) -> Result<(), String> {
 /// Whether a node may be called `name`: 1 to [`NODE_NAME_BYTES_MAX`] letters, digits, `.`, `_` and
 /// `-`, the first a letter or digit.
 pub fn is_node_name(name: &str) -> bool {
-    let begins_well = name.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric());
-    begins_well && name.len() <= NODE_NAME_BYTES_MAX && name.bytes().all(cluster::is_of_name)
+    let has_valid_start = name.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric());
+    has_valid_start && name.len() <= NODE_NAME_BYTES_MAX && name.bytes().all(cluster::is_of_name)
 }
 
 /// Parses socket permissions from three or four octal digits, such as `0660`.
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused_with_a_way_out() {
+    fn rejects_invalid_durations_with_a_hint() {
         let cases = [
             ("10", "has no unit; write `10s`"),
             ("1h30", "has no unit; write `30s`"),
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rate_is_refused_with_a_way_out() {
+    fn rejects_invalid_rates_with_a_hint() {
         let cases = [
             ("", "not a count and a time"),
             ("10", "not a count and a time"),
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused_with_a_way_out() {
+    fn rejects_invalid_sizes_with_a_hint() {
         let cases = [
             ("1G", "`GiB` (powers of 1,024) or `GB`"),
             ("1gib", "`GiB` (powers of 1,024) or `GB`"),

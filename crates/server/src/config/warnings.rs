@@ -18,30 +18,30 @@ use crate::proof::Surroundings;
 const WARNINGS_MAX: usize = 20;
 
 /// Warns about limits that `cluster` enforces poorly, provided that the file gives its size.
-pub(super) fn of_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
+pub(super) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let Some(members) = cluster.expected_members() else { return Vec::new() };
     let sync_interval_ns = cluster.sync_interval_ns();
-    let around = Surroundings { members, sync_interval_ns, round_trip_us: None };
+    let profile = Surroundings { members, sync_interval_ns, round_trip_us: None };
     let all = plan.rules().iter().flat_map(|rule| {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
-        of_rule(rule.name(), rule.quota(), accuracy.unwrap_or(Accuracy::Balanced), &around)
+        for_rule(rule.name(), rule.quota(), accuracy.unwrap_or(Accuracy::Balanced), &profile)
     });
-    within_bound(all.collect())
+    truncate(all.collect())
 }
 
 /// Warns about the paths in `plan` and `envoy`.
-pub(super) fn of_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<String> {
-    let of_limits = plan.rules().iter().filter_map(|rule| {
+pub(super) fn for_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<String> {
+    let limit_warnings = plan.rules().iter().filter_map(|rule| {
         let (at, limit) = (rule.at(), plan.limits().get(rule.at().limit)?);
         let selector = match at.override_index {
             Some(index) => &limit.overrides[index].selector,
             None => &limit.selector,
         };
-        of_endpoint(paths, rule.name(), selector)
+        for_endpoint(paths, rule.name(), selector)
     });
     let entries = envoy.0.iter().flat_map(|mapping| &mapping.descriptor);
-    let of_entries = entries.filter_map(|(name, values)| {
+    let entry_warnings = entries.filter_map(|(name, values)| {
         let (sent, normal) = (values.text()?, values.normal_path()?);
         let named = |value: &str| quoted(&format!("{name}={value}"));
         (paths == Paths::Normal).then(|| {
@@ -53,12 +53,12 @@ pub(super) fn of_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<Strin
             )
         })
     });
-    within_bound(of_limits.chain(of_entries).collect())
+    truncate(limit_warnings.chain(entry_warnings).collect())
 }
 
 /// Warns if the endpoint of the rule `name` means something else in other tools, or cannot match a
 /// normalised path.
-pub(super) fn of_endpoint(paths: Paths, name: &str, selector: &Selector) -> Option<String> {
+pub(super) fn for_endpoint(paths: Paths, name: &str, selector: &Selector) -> Option<String> {
     let endpoint = selector.endpoint.as_deref()?;
     let normal = match paths {
         Paths::Normal => normal_pattern(endpoint),
@@ -83,7 +83,7 @@ pub(super) fn of_endpoint(paths: Paths, name: &str, selector: &Selector) -> Opti
     })
 }
 
-fn within_bound(mut warnings: Vec<String>) -> Vec<String> {
+fn truncate(mut warnings: Vec<String>) -> Vec<String> {
     let more = warnings.len().saturating_sub(WARNINGS_MAX);
     if more > 0 {
         warnings.truncate(WARNINGS_MAX);
@@ -93,14 +93,14 @@ fn within_bound(mut warnings: Vec<String>) -> Vec<String> {
 }
 
 /// Warns if the rule `name` is too small, or refills too quickly, for this cluster.
-pub(super) fn of_rule(
+pub(super) fn for_rule(
     name: &str,
     quota: &Quota,
     accuracy: Accuracy,
-    around: &Surroundings,
+    profile: &Surroundings,
 ) -> Vec<String> {
     let Some(Capacity { word, units, full_ns }) = Capacity::of(quota) else { return Vec::new() };
-    let members = around.members as u64;
+    let members = profile.members as u64;
     if members < 2 {
         return Vec::new();
     }
@@ -114,7 +114,7 @@ pub(super) fn of_rule(
              {twice} or more"
         )
     });
-    let by_interval = full_ns.and_then(|full| too_quick(&name, quota, units, full, around));
+    let by_interval = full_ns.and_then(|full| for_fast_refill(&name, quota, units, full, profile));
     by_burst.into_iter().chain(by_interval).collect()
 }
 
@@ -149,14 +149,14 @@ impl Capacity {
 }
 
 /// Warns if a quota of `units` refills completely within one sync interval.
-fn too_quick(
+fn for_fast_refill(
     name: &str,
     quota: &Quota,
     units: u64,
     (full_ns, divisor): (u128, u128),
-    around: &Surroundings,
+    profile: &Surroundings,
 ) -> Option<String> {
-    let interval_ns = u128::from(around.sync_interval_ns);
+    let interval_ns = u128::from(profile.sync_interval_ns);
     if full_ns >= divisor.saturating_mul(interval_ns) {
         return None;
     }
@@ -197,33 +197,33 @@ mod tests {
         Quota::TokenBucket { rate: Rate { count: per_s, period_ns: 1_000_000_000 }, burst }
     }
 
-    fn told(burst: u64, per_s: u64, accuracy: Accuracy) -> Vec<String> {
-        of_rule("a", &bucket(burst, per_s), accuracy, &FIVE)
+    fn warnings(burst: u64, per_s: u64, accuracy: Accuracy) -> Vec<String> {
+        for_rule("a", &bucket(burst, per_s), accuracy, &FIVE)
     }
 
     #[test]
-    fn a_small_burst_is_told_with_what_to_do_where_the_limit_is_fast() {
+    fn warns_of_a_small_burst_in_fast_mode() {
         for burst in [1, 4, 9] {
-            assert_eq!(told(burst, 1, Accuracy::Balanced), Vec::<String>::new());
-            assert_eq!(told(burst, 1, Accuracy::Fast).len(), 1);
+            assert_eq!(warnings(burst, 1, Accuracy::Balanced), Vec::<String>::new());
+            assert_eq!(warnings(burst, 1, Accuracy::Fast).len(), 1);
         }
-        let [fast] = told(9, 1, Accuracy::Fast).try_into().expect("one");
+        let [fast] = warnings(9, 1, Accuracy::Fast).try_into().expect("one");
         assert_eq!(
             fast,
             "the limit `a` has a burst of 9, below 10, twice the 5 members: `accuracy = \
              \"fast\"` may let a few units too many through on each of them; write `accuracy = \
              \"balanced\"`, which waits for the peers, or raise `burst` to 10 or more"
         );
-        assert_eq!(told(10, 1, Accuracy::Fast), Vec::<String>::new());
+        assert_eq!(warnings(10, 1, Accuracy::Fast), Vec::<String>::new());
         let alone = Surroundings { members: 1, ..FIVE };
-        assert!(of_rule("a", &bucket(1, 1), Accuracy::Fast, &alone).is_empty());
-        assert!(of_rule("a", &Quota::Deny, Accuracy::Fast, &FIVE).is_empty());
+        assert!(for_rule("a", &bucket(1, 1), Accuracy::Fast, &alone).is_empty());
+        assert!(for_rule("a", &Quota::Deny, Accuracy::Fast, &FIVE).is_empty());
     }
 
     #[test]
-    fn a_burst_that_fills_within_an_interval_is_told_with_what_would_do() {
-        assert_eq!(told(200, 1_000, Accuracy::Balanced), Vec::<String>::new());
-        let [quick] = told(50, 1_000, Accuracy::Balanced).try_into().expect("one");
+    fn warns_of_a_burst_that_refills_within_a_sync_interval() {
+        assert_eq!(warnings(200, 1_000, Accuracy::Balanced), Vec::<String>::new());
+        let [quick] = warnings(50, 1_000, Accuracy::Balanced).try_into().expect("one");
         assert_eq!(
             quick,
             "the limit `a` fills its burst of 50 in 50 ms, faster than members sync \
@@ -231,21 +231,21 @@ mod tests {
              it, and a part of 1000/s stays unused; raise `burst` to 200, or lower \
              `sync_interval`"
         );
-        assert_eq!(told(4, 1_000, Accuracy::Fast).len(), 2);
+        assert_eq!(warnings(4, 1_000, Accuracy::Fast).len(), 2);
     }
 
     #[test]
     fn windows_and_logs_are_warned_of_by_their_limit_and_their_time() {
-        let told = |quota: &Quota, accuracy| of_rule("a", quota, accuracy, &FIVE);
+        let warnings = |quota: &Quota, accuracy| for_rule("a", quota, accuracy, &FIVE);
         let (s, ms) = (1_000_000_000, 1_000_000);
         let log = |limit, period_ns| Quota::SlidingLog { limit, period_ns };
-        assert_eq!(told(&log(10, s), Accuracy::Fast), Vec::<String>::new());
-        let [few] = told(&log(9, s), Accuracy::Fast).try_into().expect("one");
+        assert_eq!(warnings(&log(10, s), Accuracy::Fast), Vec::<String>::new());
+        let [few] = warnings(&log(9, s), Accuracy::Fast).try_into().expect("one");
         assert!(few.starts_with("the limit `a` has a limit of 9, below 10,"), "{few}");
         assert!(few.ends_with("or raise `limit` to 10 or more"), "{few}");
         let window = |ns| Quota::FixedWindow { limit: 50, window: Window::Period(ns) };
         for quota in [window(199 * ms), Quota::SlidingWindow { limit: 50, period_ns: 199 * ms }] {
-            let [quick] = told(&quota, Accuracy::Fast).try_into().expect("one");
+            let [quick] = warnings(&quota, Accuracy::Fast).try_into().expect("one");
             assert_eq!(
                 quick,
                 "the limit `a` has a period of 199 ms, shorter than a sync round \
@@ -254,25 +254,25 @@ mod tests {
                  in proportion, or lower `sync_interval`"
             );
         }
-        assert_eq!(told(&window(200 * ms), Accuracy::Balanced), Vec::<String>::new());
+        assert_eq!(warnings(&window(200 * ms), Accuracy::Balanced), Vec::<String>::new());
         let leaky =
             Quota::LeakyBucket { rate: Rate { count: 1, period_ns: s }, burst: 9, queue: true };
-        assert_eq!(told(&leaky, Accuracy::Fast), told(&bucket(9, 1), Accuracy::Fast));
+        assert_eq!(warnings(&leaky, Accuracy::Fast), warnings(&bucket(9, 1), Accuracy::Fast));
         let calendar = limiter::Calendar::new(limiter::CalendarSpan::Day, "UTC").expect("a zone");
         let day = |limit| Quota::FixedWindow { limit, window: Window::Calendar(calendar.clone()) };
-        assert_eq!(told(&day(9), Accuracy::Fast).len(), 1);
-        assert_eq!(told(&day(10), Accuracy::Fast).len(), 0);
+        assert_eq!(warnings(&day(9), Accuracy::Fast).len(), 1);
+        assert_eq!(warnings(&day(10), Accuracy::Fast).len(), 0);
     }
 
-    fn told_of(paths: Paths, endpoint: &str) -> Option<String> {
+    fn endpoint_warning(paths: Paths, endpoint: &str) -> Option<String> {
         let selector = Selector { endpoint: Some(endpoint.into()), ..Selector::default() };
-        of_endpoint(paths, "a", &selector)
+        for_endpoint(paths, "a", &selector)
     }
 
     #[test]
-    fn a_pattern_that_matches_something_else_in_other_tools_is_told_with_what_to_write() {
+    fn warns_of_patterns_that_other_tools_read_differently() {
         assert_eq!(
-            told_of(Paths::Normal, "/files/{path...}").expect("a warning"),
+            endpoint_warning(Paths::Normal, "/files/{path...}").expect("a warning"),
             "the limit `a` has the endpoint `/files/{path...}`, which matches something else \
              here than in other tools; write `/files/*` for what it matches there"
         );
@@ -282,31 +282,31 @@ mod tests {
             ("GET /api/.*", "`GET /api/*`"),
             ("/users/.+?x=1", "`/users/*`"),
         ] {
-            let told = told_of(Paths::Normal, endpoint).unwrap_or_default();
-            assert!(told.contains(&format!("; write {there} for")), "{endpoint}: {told}");
+            let warning = endpoint_warning(Paths::Normal, endpoint).unwrap_or_default();
+            assert!(warning.contains(&format!("; write {there} for")), "{endpoint}: {warning}");
         }
-        assert!(told_of(Paths::AsSent, "ANY /users").is_some());
+        assert!(endpoint_warning(Paths::AsSent, "ANY /users").is_some());
     }
 
     #[test]
     fn a_name_in_braces_may_be_any_text() {
         for endpoint in ["/users/{größe}", "/users/{user|id}", "/users/{id:[0-9]+}", "/users/{id?}"]
         {
-            assert_eq!(told_of(Paths::Normal, endpoint), None, "{endpoint}");
+            assert_eq!(endpoint_warning(Paths::Normal, endpoint), None, "{endpoint}");
         }
-        let told = told_of(Paths::Normal, "/café/{größe}").unwrap_or_default();
-        assert!(told.contains("write `/caf%C3%A9/{größe}`"), "{told}");
+        let warning = endpoint_warning(Paths::Normal, "/café/{größe}").unwrap_or_default();
+        assert!(warning.contains("write `/caf%C3%A9/{größe}`"), "{warning}");
     }
 
     #[test]
-    fn a_file_of_many_such_limits_is_warned_of_in_a_screenful() {
+    fn warnings_beyond_the_bound_are_counted() {
         let accuracy = Accuracy::Fast;
         let limit = |n| Limit { accuracy, ..Limit::new(format!("l{n}"), bucket(1, 1)) };
         let limits = (0..30).map(limit).collect();
         let plan = Plan::compile(limits, Unmatched::Allow).expect("valid limits");
-        let warnings = of_limits(&plan, &cluster(Some(3)));
+        let warnings = for_limits(&plan, &cluster(Some(3)));
         assert_eq!(warnings.len(), WARNINGS_MAX + 1);
         assert!(warnings[WARNINGS_MAX].starts_with("10 more warnings"), "{warnings:?}");
-        assert!(of_limits(&plan, &cluster(None)).is_empty());
+        assert!(for_limits(&plan, &cluster(None)).is_empty());
     }
 }

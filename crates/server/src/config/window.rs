@@ -33,11 +33,11 @@ pub(super) const WEEKDAYS: [(&str, Weekday); 7] = [
 pub(super) struct WindowLimit {
     /// At least 1.
     pub(super) count: u64,
-    pub(super) per: Per,
+    pub(super) per: WindowPeriod,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Per {
+pub(super) enum WindowPeriod {
     /// A length in nanoseconds: a positive whole number of milliseconds.
     Time(u64),
     Calendar(CalendarUnit),
@@ -96,7 +96,7 @@ pub(super) fn parse_window_limit(text: &str) -> Result<WindowLimit, String> {
         return Err(refuse("lets nothing through; write `deny = true`, or `unlimited = true`"));
     }
     if let Some((_, unit)) = CALENDAR_WORDS.into_iter().find(|(word, _)| *word == per_text) {
-        return Ok(WindowLimit { count, per: Per::Calendar(unit) });
+        return Ok(WindowLimit { count, per: WindowPeriod::Calendar(unit) });
     }
     if per_text.starts_with("calendar") {
         let words = CALENDAR_WORDS.map(|(word, _)| format!("`{word}`")).join(", ");
@@ -109,7 +109,7 @@ pub(super) fn parse_window_limit(text: &str) -> Result<WindowLimit, String> {
             "has a period that is not in whole milliseconds; write one such as `1ms`",
         ));
     }
-    Ok(WindowLimit { count, per: Per::Time(period_ns) })
+    Ok(WindowLimit { count, per: WindowPeriod::Time(period_ns) })
 }
 
 pub(super) fn show_calendar(span: CalendarSpan) -> String {
@@ -135,21 +135,21 @@ mod tests {
     #[test]
     fn limits_equal_their_plain_meaning() {
         let cases = [
-            ("5 per 15m", 5, Per::Time(900 * SECOND)),
-            ("100 per min", 100, Per::Time(60 * SECOND)),
-            ("100 per 1min", 100, Per::Time(60 * SECOND)),
-            ("10 per s", 10, Per::Time(SECOND)),
-            ("10 per 200ms", 10, Per::Time(200_000_000)),
-            ("1 per 1ms", 1, Per::Time(1_000_000)),
-            ("1 per 1000000ns", 1, Per::Time(1_000_000)),
-            ("7 per 1h30m", 7, Per::Time(5_400 * SECOND)),
-            ("1000 per day", 1_000, Per::Time(86_400 * SECOND)),
-            ("1 per 30d", 1, Per::Time(2_592_000 * SECOND)),
-            ("1000 per calendar-day", 1_000, Per::Calendar(CalendarUnit::Day)),
-            ("1000 per calendar-week", 1_000, Per::Calendar(CalendarUnit::Week)),
-            ("1000 per calendar-month", 1_000, Per::Calendar(CalendarUnit::Month)),
-            ("1000 per calendar-year", 1_000, Per::Calendar(CalendarUnit::Year)),
-            ("18446744073709551615 per s", u64::MAX, Per::Time(SECOND)),
+            ("5 per 15m", 5, WindowPeriod::Time(900 * SECOND)),
+            ("100 per min", 100, WindowPeriod::Time(60 * SECOND)),
+            ("100 per 1min", 100, WindowPeriod::Time(60 * SECOND)),
+            ("10 per s", 10, WindowPeriod::Time(SECOND)),
+            ("10 per 200ms", 10, WindowPeriod::Time(200_000_000)),
+            ("1 per 1ms", 1, WindowPeriod::Time(1_000_000)),
+            ("1 per 1000000ns", 1, WindowPeriod::Time(1_000_000)),
+            ("7 per 1h30m", 7, WindowPeriod::Time(5_400 * SECOND)),
+            ("1000 per day", 1_000, WindowPeriod::Time(86_400 * SECOND)),
+            ("1 per 30d", 1, WindowPeriod::Time(2_592_000 * SECOND)),
+            ("1000 per calendar-day", 1_000, WindowPeriod::Calendar(CalendarUnit::Day)),
+            ("1000 per calendar-week", 1_000, WindowPeriod::Calendar(CalendarUnit::Week)),
+            ("1000 per calendar-month", 1_000, WindowPeriod::Calendar(CalendarUnit::Month)),
+            ("1000 per calendar-year", 1_000, WindowPeriod::Calendar(CalendarUnit::Year)),
+            ("18446744073709551615 per s", u64::MAX, WindowPeriod::Time(SECOND)),
         ];
         for (text, count, per) in cases {
             assert_eq!(parse_window_limit(text), Ok(WindowLimit { count, per }), "{text}");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_limit_is_refused_with_a_way_out() {
+    fn rejects_invalid_limits_with_a_hint() {
         let cases = [
             ("", "not a count and a time"),
             ("10", "not a count and a time"),
@@ -218,7 +218,7 @@ mod tests {
         ) {
             if let Ok(limit) = parse_window_limit(&text) {
                 prop_assert!(limit.count > 0);
-                if let Per::Time(ns) = limit.per {
+                if let WindowPeriod::Time(ns) = limit.per {
                     prop_assert!(ns > 0 && ns % NS_PER_MS == 0);
                 }
             }

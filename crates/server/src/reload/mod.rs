@@ -1,6 +1,6 @@
 //! Reloads the configuration file while the node runs. A reload that fails changes nothing.
 
-mod settled;
+mod diff;
 mod state;
 pub mod watch;
 
@@ -11,9 +11,9 @@ use std::sync::Arc;
 use limiter::{CARRIED, Plan, ReplaceError, Replaced, Rule};
 use tokio::sync::Mutex;
 
-use self::settled::Values;
-pub use self::state::{FileState, Pending, Reloads};
-use self::watch::{Seen, look};
+use self::diff::SettingHashes;
+pub use self::state::{FileState, ReloadFailure, Reloads};
+use self::watch::{FileContent, hash_content};
 use crate::config::{self, Config, ConfigErrors};
 use crate::node::Node;
 
@@ -23,19 +23,19 @@ pub struct Reloader {
     file: PathBuf,
     host: config::Node,
     /// The settings that the node started with and keeps until a restart.
-    settled: Values,
+    restart_only: SettingHashes,
     /// Whether an open listener needs the per-request limit.
-    has_carried: bool,
+    has_per_request_limit: bool,
     /// The lock also serialises reloads.
-    last: Mutex<Last>,
+    last: Mutex<LastReload>,
 }
 
 #[derive(Debug)]
-struct Last {
+struct LastReload {
     /// The content that was read last, valid or not.
-    seen: Seen,
+    content: FileContent,
     /// The active reloadable settings, other than limits.
-    in_force: Values,
+    active: SettingHashes,
 }
 
 /// The outcome of a successful reload.
@@ -58,7 +58,7 @@ pub enum ReloadError {
     Limits(ReplaceError),
     /// The open Redis listener needs the per-request limit, but the file takes its name or has too
     /// many limits.
-    Carried,
+    PerRequestLimit,
     /// The node was not started from a file.
     NoFile,
     /// The node is stopping.
@@ -70,7 +70,7 @@ impl fmt::Display for ReloadError {
         match self {
             Self::Config(errors) => errors.fmt(f),
             Self::Limits(error) => error.fmt(f),
-            Self::Carried => write!(
+            Self::PerRequestLimit => write!(
                 f,
                 "the Redis listener stays open until a restart, and needs the limit `{CARRIED}`; \
                  rename the limit of that name, or remove a limit if there are too many"
@@ -97,15 +97,15 @@ impl Node {
 }
 
 impl Reloader {
-    /// Creates the reloader for a node that started with `config`. `seen` is the content of `file`
+    /// Creates the reloader for a node that started with `config`. `content` identifies `file`
     /// just before `config` was read from it.
-    pub fn new(file: PathBuf, host: config::Node, config: &Config, seen: Seen) -> Self {
-        let last = Last { seen, in_force: Values::while_running(config) };
+    pub fn new(file: PathBuf, host: config::Node, config: &Config, content: FileContent) -> Self {
+        let last = LastReload { content, active: SettingHashes::reloadable(config) };
         Self {
             file,
             host,
-            settled: Values::until_restart(config),
-            has_carried: config.plan.rules().iter().any(Rule::is_carried),
+            restart_only: SettingHashes::restart_only(config),
+            has_per_request_limit: config.plan.rules().iter().any(Rule::is_carried),
             last: Mutex::new(last),
         }
     }
@@ -122,34 +122,34 @@ impl Reloader {
     /// See [`ReloadError`]; nothing is changed.
     pub async fn reload(&self, node: &Arc<Node>) -> Result<Reloaded, ReloadError> {
         let mut last = self.last.lock().await;
-        let (seen, config) = self.read().await?;
-        self.finish(node, &mut last, seen, config).await
+        let (content, config) = self.read().await?;
+        self.finish(node, &mut last, content, config).await
     }
 
     /// Reloads if the content `settled` is new and the file still has it. The outcome goes to the
     /// log and to [`Node::reloads`].
-    pub async fn reload_settled(&self, node: &Arc<Node>, settled: Seen) {
+    pub async fn reload_settled(&self, node: &Arc<Node>, settled: FileContent) {
         let mut last = self.last.lock().await;
-        if last.seen == settled {
+        if last.content == settled {
             return;
         }
         // If the file has changed again, the watcher reports it once it has settled.
-        if let Ok((seen, config)) = self.read().await
-            && seen == settled
+        if let Ok((content, config)) = self.read().await
+            && content == settled
         {
             // `finish` logs and records the outcome.
-            let _ = self.finish(node, &mut last, seen, config).await;
+            let _ = self.finish(node, &mut last, content, config).await;
         }
     }
 
     /// Reads and parses the file off the worker threads: the disk may be slow and the file large.
-    async fn read(&self) -> Result<(Seen, Result<Config, ConfigErrors>), ReloadError> {
+    async fn read(&self) -> Result<(FileContent, Result<Config, ConfigErrors>), ReloadError> {
         let (file, host) = (self.file.clone(), self.host.clone());
         let read = tokio::task::spawn_blocking(move || {
             let bytes = config::read(&file);
             let config = bytes.as_ref().map_err(Clone::clone);
             let config = config.and_then(|bytes| config::parse(bytes, &file, &host));
-            (look(bytes.ok().as_deref()), config)
+            (hash_content(bytes.ok().as_deref()), config)
         });
         read.await.map_err(|_| ReloadError::Stopping)
     }
@@ -157,16 +157,16 @@ impl Reloader {
     async fn finish(
         &self,
         node: &Arc<Node>,
-        last: &mut Last,
-        seen: Seen,
+        last: &mut LastReload,
+        content: FileContent,
         config: Result<Config, ConfigErrors>,
     ) -> Result<Reloaded, ReloadError> {
-        last.seen = seen;
+        last.content = content;
         let outcome = match config {
-            Ok(config) => self.put_in_force(node, last, config).await,
+            Ok(config) => self.activate(node, last, config).await,
             Err(errors) => Err(ReloadError::Config(errors)),
         };
-        node.reloads().note(node.clock().now_ns(), crate::clock::unix_ms(), &outcome);
+        node.reloads().record(node.clock().now_ns(), crate::clock::unix_ms(), &outcome);
         match &outcome {
             Ok(reloaded) => tracing::info!(
                 kept = reloaded.limits.kept,
@@ -182,44 +182,51 @@ impl Reloader {
         outcome
     }
 
-    async fn put_in_force(
+    async fn activate(
         &self,
         node: &Arc<Node>,
-        last: &mut Last,
+        last: &mut LastReload,
         config: Config,
     ) -> Result<Reloaded, ReloadError> {
-        let (has_carried, of_node) = (self.has_carried, Arc::clone(node));
+        let (has_per_request_limit, task_node) = (self.has_per_request_limit, Arc::clone(node));
         // Tens of thousands of limits take long to activate, and would block a worker thread's
         // checks.
-        let put = tokio::task::spawn_blocking(move || put_in_force(&of_node, has_carried, config));
-        let PutInForce { limits, settled, values, peers } =
-            put.await.map_err(|_| ReloadError::Stopping)??;
+        let task = tokio::task::spawn_blocking(move || {
+            activate(&task_node, has_per_request_limit, config)
+        });
+        let Activation { limits, restart_only, reloadable, peers } =
+            task.await.map_err(|_| ReloadError::Stopping)??;
         if let Some(peers) = peers {
             node.engine().set_peers(peers).await;
         }
-        let needs_restart = self.settled.differing(&settled);
-        let also_changed = last.in_force.differing(&values);
-        last.in_force = values;
+        let needs_restart = self.restart_only.differing(&restart_only);
+        let also_changed = last.active.differing(&reloadable);
+        last.active = reloadable;
         Ok(Reloaded { limits, also_changed, needs_restart })
     }
 }
 
-/// The result of [`put_in_force`].
-struct PutInForce {
+/// The result of [`activate`].
+struct Activation {
     limits: Replaced,
     /// Settings of the file that need a restart.
-    settled: Values,
+    restart_only: SettingHashes,
     /// Settings of the file, other than limits, that are active now.
-    values: Values,
+    reloadable: SettingHashes,
     /// The new `peers`, which the member does not know yet.
     peers: Option<Vec<String>>,
 }
 
 /// Activates the file, except for its `peers`.
-fn put_in_force(node: &Node, has_carried: bool, config: Config) -> Result<PutInForce, ReloadError> {
-    let (settled, values) = (Values::until_restart(&config), Values::while_running(&config));
+fn activate(
+    node: &Node,
+    has_per_request_limit: bool,
+    config: Config,
+) -> Result<Activation, ReloadError> {
+    let (restart_only, reloadable) =
+        (SettingHashes::restart_only(&config), SettingHashes::reloadable(&config));
     let Config { plan, warnings, envoy, show_keys, headers, paths, cluster, .. } = config;
-    let plan = if has_carried { with_carried(plan)? } else { plan };
+    let plan = if has_per_request_limit { with_per_request_limit(plan)? } else { plan };
     let limits = node.limiter().replace(node.clock().now_ns(), plan);
     let limits = limits.map_err(ReloadError::Limits)?;
     for warning in &warnings {
@@ -232,12 +239,17 @@ fn put_in_force(node: &Node, has_carried: bool, config: Config) -> Result<PutInF
     if let Some(audit) = node.audit() {
         audit.handle_limits(node.limiter().plan());
     }
-    Ok(PutInForce { limits, settled, values, peers: cluster.map(|cluster| cluster.member.peers) })
+    Ok(Activation {
+        limits,
+        restart_only,
+        reloadable,
+        peers: cluster.map(|cluster| cluster.member.peers),
+    })
 }
 
 /// Adds the per-request limit. The Redis listener stays open until a restart, even if the new file
 /// no longer enables it.
-fn with_carried(plan: Plan) -> Result<Plan, ReloadError> {
+fn with_per_request_limit(plan: Plan) -> Result<Plan, ReloadError> {
     if plan.rules().iter().any(Rule::is_carried) {
         return Ok(plan);
     }
@@ -245,6 +257,6 @@ fn with_carried(plan: Plan) -> Result<Plan, ReloadError> {
     let plan = plan.with_carried();
     match !is_taken && plan.rules().iter().any(Rule::is_carried) {
         true => Ok(plan),
-        false => Err(ReloadError::Carried),
+        false => Err(ReloadError::PerRequestLimit),
     }
 }

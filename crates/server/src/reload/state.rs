@@ -21,14 +21,14 @@ pub struct FileState {
     /// When the file was last activated, in milliseconds of Unix time.
     pub in_force_unix_ms: u64,
     /// Why the current file is not active. `None` means that it is.
-    pub pending: Option<Pending>,
+    pub pending: Option<ReloadFailure>,
     /// The names of the changed settings that need a restart.
     pub needs_restart: Vec<&'static str>,
 }
 
 /// One or more consecutive failed reloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pending {
+pub struct ReloadFailure {
     /// When the first one failed, in milliseconds of Unix time.
     pub since_unix_ms: u64,
     /// The latest error.
@@ -42,7 +42,12 @@ impl Reloads {
         self.state.lock().in_force_unix_ms = unix_ms;
     }
 
-    pub(super) fn note(&self, now_ns: u64, unix_ms: u64, outcome: &Result<Reloaded, ReloadError>) {
+    pub(super) fn record(
+        &self,
+        now_ns: u64,
+        unix_ms: u64,
+        outcome: &Result<Reloaded, ReloadError>,
+    ) {
         let mut state = self.state.lock();
         match outcome {
             Ok(reloaded) => {
@@ -58,7 +63,7 @@ impl Reloads {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 let since_unix_ms =
                     state.pending.as_ref().map_or(unix_ms, |pending| pending.since_unix_ms);
-                state.pending = Some(Pending { since_unix_ms, error: error.to_string() });
+                state.pending = Some(ReloadFailure { since_unix_ms, error: error.to_string() });
             }
         }
     }

@@ -14,91 +14,91 @@ use crate::config;
 
 /// How often the file is polled. A change counts once two polls see the same content. A
 /// half-written file is therefore never loaded, unless its writer pauses for this long.
-pub const LOOK_EVERY: Duration = Duration::from_millis(500);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timestamps are coarse: a file written this recently can change again and keep its timestamp.
 const SETTLES_AFTER_S: i64 = 2;
 
 /// The metadata that reveals a change without reading the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     device: u64,
     inode: u64,
     bytes: u64,
-    changed_s: i64,
-    changed_ns: i64,
-    created_s: i64,
-    created_ns: i64,
+    mtime_s: i64,
+    mtime_ns: i64,
+    ctime_s: i64,
+    ctime_ns: i64,
 }
 
 /// Identifies the content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum FileContent {
     /// The hash of the content.
-    Content(u64),
+    Hash(u64),
     /// The file is unreadable.
-    Nothing,
+    Unreadable,
 }
 
 /// Polls one file for changes.
 #[derive(Debug)]
 pub struct Watcher {
-    stamp: Option<Stamp>,
+    stamp: Option<FileStamp>,
     is_settled: bool,
-    last: Seen,
+    last: FileContent,
 }
 
 impl Watcher {
     /// Starts to watch `file`. Call this before reading it.
     pub fn new(file: &Path) -> Self {
-        Self { stamp: None, is_settled: false, last: seen(file) }
+        Self { stamp: None, is_settled: false, last: read_content(file) }
     }
 
     /// The content at the last poll.
-    pub fn last(&self) -> Seen {
+    pub fn last(&self) -> FileContent {
         self.last
     }
 
     /// Polls the file. Returns its content if the previous poll saw the same.
-    pub fn look(&mut self, file: &Path) -> Option<Seen> {
+    pub fn poll(&mut self, file: &Path) -> Option<FileContent> {
         let stamp = stamp(file);
         if stamp.is_none() || stamp != self.stamp || !self.is_settled {
             self.is_settled = stamp.is_some_and(is_settled);
             self.stamp = stamp;
-            let before = std::mem::replace(&mut self.last, seen(file));
+            let before = std::mem::replace(&mut self.last, read_content(file));
             return (before == self.last).then_some(self.last);
         }
         Some(self.last)
     }
 }
 
-fn stamp(file: &Path) -> Option<Stamp> {
+fn stamp(file: &Path) -> Option<FileStamp> {
     let metadata = fs::metadata(file).ok()?;
-    Some(Stamp {
+    Some(FileStamp {
         device: metadata.dev(),
         inode: metadata.ino(),
         bytes: metadata.size(),
-        changed_s: metadata.mtime(),
-        changed_ns: metadata.mtime_nsec(),
-        created_s: metadata.ctime(),
-        created_ns: metadata.ctime_nsec(),
+        mtime_s: metadata.mtime(),
+        mtime_ns: metadata.mtime_nsec(),
+        ctime_s: metadata.ctime(),
+        ctime_ns: metadata.ctime_nsec(),
     })
 }
 
-fn is_settled(stamp: Stamp) -> bool {
-    clock::unix_s().saturating_sub(stamp.changed_s.max(stamp.created_s)) > SETTLES_AFTER_S
+fn is_settled(stamp: FileStamp) -> bool {
+    clock::unix_s().saturating_sub(stamp.mtime_s.max(stamp.ctime_s)) > SETTLES_AFTER_S
 }
 
-fn seen(file: &Path) -> Seen {
-    look(config::read(file).ok().as_deref())
+fn read_content(file: &Path) -> FileContent {
+    hash_content(config::read(file).ok().as_deref())
 }
 
 /// Hashes a file's content. `None` means that the file is unreadable.
-pub(super) fn look(bytes: Option<&[u8]>) -> Seen {
-    bytes.map_or(Seen::Nothing, |bytes| {
+pub(super) fn hash_content(bytes: Option<&[u8]>) -> FileContent {
+    bytes.map_or(FileContent::Unreadable, |bytes| {
         let mut hasher = DefaultHasher::new();
         hasher.write(bytes);
-        Seen::Content(hasher.finish())
+        FileContent::Hash(hasher.finish())
     })
 }
 
@@ -108,11 +108,11 @@ mod tests {
 
     use super::*;
 
-    struct Place {
+    struct Scratch {
         folder: tempfile::TempDir,
     }
 
-    impl Place {
+    impl Scratch {
         fn new() -> Self {
             Self { folder: tempfile::tempdir().expect("a folder") }
         }
@@ -128,10 +128,14 @@ mod tests {
 
     /// Polls `N` times. Returns which polls reported content other than `known`, and updates
     /// `known`.
-    fn changes<const N: usize>(watcher: &mut Watcher, file: &Path, known: &mut Seen) -> [bool; N] {
-        std::array::from_fn(|_| match watcher.look(file) {
-            Some(seen) if seen != *known => {
-                *known = seen;
+    fn changes<const N: usize>(
+        watcher: &mut Watcher,
+        file: &Path,
+        known: &mut FileContent,
+    ) -> [bool; N] {
+        std::array::from_fn(|_| match watcher.poll(file) {
+            Some(content) if content != *known => {
+                *known = content;
                 true
             }
             _ => false,
@@ -139,67 +143,67 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_taken_when_it_was_seen_twice() {
-        let place = Place::new();
-        place.write("f", "one");
-        let file = place.path("f");
+    fn reports_a_change_after_two_equal_polls() {
+        let scratch = Scratch::new();
+        scratch.write("f", "one");
+        let file = scratch.path("f");
         let mut watcher = Watcher::new(&file);
         let mut known = watcher.last();
         assert_eq!(changes(&mut watcher, &file, &mut known), [false, false]);
-        place.write("f", "two");
+        scratch.write("f", "two");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false, true, false]);
-        place.write("f", "half");
+        scratch.write("f", "half");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false]);
-        place.write("f", "half and half");
+        scratch.write("f", "half and half");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false, true, false]);
-        place.write("f", "half and half");
+        scratch.write("f", "half and half");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false; 3], "the same content");
     }
 
     #[test]
-    fn what_changed_while_the_file_was_first_read_is_seen() {
-        let place = Place::new();
-        place.write("f", "one");
-        let file = place.path("f");
+    fn detects_a_change_during_the_first_read() {
+        let scratch = Scratch::new();
+        scratch.write("f", "one");
+        let file = scratch.path("f");
         let mut watcher = Watcher::new(&file);
         let mut known = watcher.last();
-        place.write("f", "two");
+        scratch.write("f", "two");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false, true]);
     }
 
     #[test]
     fn renames_and_links_are_changes() {
-        let place = Place::new();
-        place.write("a", "one");
-        place.write("b", "two");
-        symlink("a", place.path("data")).expect("a link");
-        symlink("data", place.path("f")).expect("a link");
-        let file = place.path("f");
+        let scratch = Scratch::new();
+        scratch.write("a", "one");
+        scratch.write("b", "two");
+        symlink("a", scratch.path("data")).expect("a link");
+        symlink("data", scratch.path("f")).expect("a link");
+        let file = scratch.path("f");
         let mut watcher = Watcher::new(&file);
         let mut known = watcher.last();
         for target in ["b", "a", "b"] {
-            symlink(target, place.path("new")).expect("a link");
-            fs::rename(place.path("new"), place.path("data")).expect("swapped");
+            symlink(target, scratch.path("new")).expect("a link");
+            fs::rename(scratch.path("new"), scratch.path("data")).expect("swapped");
             assert_eq!(changes(&mut watcher, &file, &mut known), [false, true, false], "{target}");
         }
         for text in ["three", "four", "five"] {
-            place.write("new", text);
-            fs::rename(place.path("new"), place.path("f")).expect("replaced");
+            scratch.write("new", text);
+            fs::rename(scratch.path("new"), scratch.path("f")).expect("replaced");
             assert_eq!(changes(&mut watcher, &file, &mut known), [false, true, false], "{text}");
         }
     }
 
     #[test]
     fn a_file_that_goes_and_comes_is_two_changes() {
-        let place = Place::new();
-        place.write("f", "one");
-        let file = place.path("f");
+        let scratch = Scratch::new();
+        scratch.write("f", "one");
+        let file = scratch.path("f");
         let mut watcher = Watcher::new(&file);
         let mut known = watcher.last();
         fs::remove_file(&file).expect("removed");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false, true, false]);
-        assert_eq!(known, Seen::Nothing);
-        place.write("f", "one");
+        assert_eq!(known, FileContent::Unreadable);
+        scratch.write("f", "one");
         assert_eq!(changes(&mut watcher, &file, &mut known), [false, true, false]);
     }
 }

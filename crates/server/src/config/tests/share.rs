@@ -2,7 +2,7 @@
 
 use limiter::{Limiter, Operation, Quota, Rate, Request, StoreConfig, Terms, WhenFull};
 
-use super::{CLUSTER_LINES, ONE_LIMIT, accepted, explain, fault, node, parse, refused};
+use super::{CLUSTER_LINES, ONE_LIMIT, accepted, explain, node, only_error, parse, refused};
 use crate::config::Exception;
 
 const SECOND: u64 = 1_000_000_000;
@@ -94,7 +94,7 @@ fn a_host_may_be_in_the_cluster_of_another_share() {
 }
 
 #[test]
-fn what_is_no_share_is_refused_at_its_line() {
+fn rejects_an_invalid_share_at_its_line() {
     for (written, want) in [
         ("\"0 of 3\"", "begins at 0; the first part is `1 of 3`"),
         ("\"4 of 3\"", "goes beyond the last part, which is `3 of 3`"),
@@ -103,11 +103,11 @@ fn what_is_no_share_is_refused_at_its_line() {
         ("\"1/3\"", "is written with ` of `: `1 of 3`"),
         ("3", "`share` takes a string, not a whole number; write it like `share = \"1 of 3\"`"),
     ] {
-        let (line, message) = fault(&member(&format!("share = {written}"), ONE_LIMIT));
+        let (line, message) = only_error(&member(&format!("share = {written}"), ONE_LIMIT));
         assert!(message.contains(want), "{written}: {message}");
         assert_eq!(line, Some(6), "{written}");
     }
-    let (line, message) = fault(&format!("{ONE_LIMIT}share = \"1 of 3\"\n"));
+    let (line, message) = only_error(&format!("{ONE_LIMIT}share = \"1 of 3\"\n"));
     assert_eq!(line, Some(4));
     assert!(message.contains("`1 of 3`") && message.contains("`all`"), "{message}");
 }
@@ -118,9 +118,9 @@ fn a_limit_of_which_the_cluster_has_no_unit_is_refused() {
     let limits = "[[limit]]\nname = \"small\"\nrate = \"2/s\"\n\
                   [[limit.override]]\nkeys = [\"k\"]\nrate = \"1/s\"\n";
     let errors = refused(&of_share("1 of 3", limits));
-    let told: Vec<_> = errors.errors().iter().map(|it| (it.line(), it.message())).collect();
+    let reported: Vec<_> = errors.errors().iter().map(|it| (it.line(), it.message())).collect();
     assert_eq!(
-        told,
+        reported,
         [
             (
                 Some(8),
@@ -144,8 +144,10 @@ fn both_the_whole_limit_and_the_part_are_explained() {
     let words = explain(&config, None).expect("an explanation");
     for want in [
         "Several clusters divide the limits, and this one has the share `2 of 3`.",
-        "  lets through  100 per 3 s sustained, burst 17, one per 30 ms; empty to full in 510 ms\n  \
-         share         `2 of 3` of 100/s sustained, burst 50, one per 10 ms; empty to full in 500 ms",
+        "  lets through  100 per 3 s sustained, burst 17, one per 30 ms; \
+         empty to full in 510 ms\n  \
+         share         `2 of 3` of 100/s sustained, burst 50, one per 10 ms; \
+         empty to full in 500 ms",
         "  share         `2 of 3` of 1000/s sustained, burst 1000",
         "  share         `2 of 3` of 10 in each window of 1 d",
         "  share         all: each cluster enforces the whole limit",
@@ -158,7 +160,7 @@ fn both_the_whole_limit_and_the_part_are_explained() {
 
 /// Parameters from outside the file apply to this cluster as given.
 #[test]
-fn numbers_that_operators_and_calls_bring_are_not_divided() {
+fn operator_overrides_and_per_request_limits_are_not_divided() {
     let config = accepted(&of_share("1 of 3", &format!("{ONE_LIMIT}[listen]\nredis = true\n")));
     let store = StoreConfig {
         memory_bytes: 1 << 20,

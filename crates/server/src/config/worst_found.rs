@@ -9,18 +9,18 @@ const LARGE_BURST_MIN: u64 = 100;
 
 /// Returns the lines that describe the worst overshoot for this burst and cluster size. `is_short`
 /// selects a single line, for a list of limits.
-pub(super) fn in_words(
+pub(super) fn describe(
     accuracy: Accuracy,
     members: usize,
     burst: u64,
     is_short: bool,
 ) -> Vec<String> {
-    let (undisturbed, disturbed): (Column, Column) = match accuracy {
+    let (undisturbed, disturbed): (FindSelector, FindSelector) = match accuracy {
         Accuracy::Balanced => (|worst| worst.undisturbed, |worst| worst.disturbed),
         Accuracy::Fast => (|worst| worst.fast_undisturbed, |worst| worst.fast_disturbed),
     };
     let (undisturbed, disturbed) =
-        (Of::new(undisturbed, members, burst), Of::new(disturbed, members, burst));
+        (ScaledFind::new(undisturbed, members, burst), ScaledFind::new(disturbed, members, burst));
     if is_short {
         return vec![format!(
             "{} units above burst + rate x t, {} with partitions, crashes, pauses and restarts",
@@ -31,18 +31,18 @@ pub(super) fn in_words(
     vec![
         format!(
             "{} above burst + rate x t while every member reached all others",
-            undisturbed.told()
+            undisturbed.describe()
         ),
-        format!("{} with partitions, crashes, pauses and restarts", disturbed.told()),
+        format!("{} with partitions, crashes, pauses and restarts", disturbed.describe()),
         format!("by {runs} runs of the simulator over all sizes, {date}, commit {commit}"),
     ]
 }
 
 /// Selects one scenario from the search results for a cluster size.
-type Column = fn(&Worst) -> Find;
+type FindSelector = fn(&Worst) -> Find;
 
 /// A search result, scaled to one burst.
-struct Of {
+struct ScaledFind {
     units: u64,
     /// The overshoot in thousandths of the burst, for large bursts only.
     permille: Option<u32>,
@@ -51,22 +51,22 @@ struct Of {
     seed: u64,
 }
 
-impl Of {
-    fn new(column: Column, members: usize, burst: u64) -> Self {
+impl ScaledFind {
+    fn new(select: FindSelector, members: usize, burst: u64) -> Self {
         if burst < LARGE_BURST_MIN {
-            let worst = worst_found(members, |worst| column(worst).units);
-            let Find { units, units_class, units_seed, .. } = column(worst);
+            let worst = worst_found(members, |worst| select(worst).units);
+            let Find { units, units_class, units_seed, .. } = select(worst);
             let (units, members) = (units.into(), worst.members);
             return Self { units, permille: None, members, class: units_class, seed: units_seed };
         }
-        let worst = worst_found(members, |worst| column(worst).permille);
-        let Find { permille, class, seed, .. } = column(worst);
+        let worst = worst_found(members, |worst| select(worst).permille);
+        let Find { permille, class, seed, .. } = select(worst);
         let units = (u128::from(burst) * u128::from(permille)).div_ceil(1_000);
         let units = u64::try_from(units).unwrap_or(u64::MAX);
         Self { units, permille: Some(permille), members: worst.members, class, seed }
     }
 
-    fn told(&self) -> String {
+    fn describe(&self) -> String {
         let part = match self.permille {
             Some(permille) => format!("{}.{} % of the burst; ", permille / 10, permille % 10),
             None => String::new(),
@@ -81,8 +81,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_words_name_what_can_be_run_again() {
-        let words = in_words(Accuracy::Balanced, 3, 250, false);
+    fn names_the_run_that_reproduces_the_result() {
+        let words = describe(Accuracy::Balanced, 3, 250, false);
         let worst = worst_found(3, |worst| worst.undisturbed.permille);
         let Find { permille, class, seed, .. } = worst.undisturbed;
         let units = (250 * u64::from(permille)).div_ceil(1_000);
@@ -99,12 +99,12 @@ mod tests {
 
     #[test]
     fn small_bursts_and_fast_have_their_own_figures() {
-        let small = in_words(Accuracy::Balanced, 2, 99, true);
+        let small = describe(Accuracy::Balanced, 2, 99, true);
         let worst = worst_found(2, |worst| worst.undisturbed.units).undisturbed.units;
         assert!(small[0].starts_with(&format!("{worst} units above")), "{small:?}");
-        let fast = in_words(Accuracy::Fast, 10, 20, true);
+        let fast = describe(Accuracy::Fast, 10, 20, true);
         let worst = worst_found(10, |worst| worst.fast_undisturbed.units).fast_undisturbed.units;
         assert!(fast[0].starts_with(&format!("{worst} units above")), "{fast:?}");
-        assert_eq!(in_words(Accuracy::Balanced, 3, u64::MAX, true).len(), 1);
+        assert_eq!(describe(Accuracy::Balanced, 3, u64::MAX, true).len(), 1);
     }
 }

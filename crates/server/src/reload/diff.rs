@@ -7,11 +7,11 @@ use crate::config::Config;
 
 /// Pairs of a setting's name in the file and a hash of its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Values(Vec<(&'static str, u64)>);
+pub(super) struct SettingHashes(Vec<(&'static str, u64)>);
 
-impl Values {
+impl SettingHashes {
     /// Hashes the settings that take effect only at a restart.
-    pub(super) fn until_restart(config: &Config) -> Self {
+    pub(super) fn restart_only(config: &Config) -> Self {
         let mut values = Self(Vec::new());
         let Config { listen, memory, .. } = config;
         values.add("listen.udp", &listen.udp);
@@ -41,7 +41,7 @@ impl Values {
     }
 
     /// Hashes the settings, other than limits, that a reload applies.
-    pub(super) fn while_running(config: &Config) -> Self {
+    pub(super) fn reloadable(config: &Config) -> Self {
         let mut values = Self(Vec::new());
         values.add("unmatched", &config.plan.unmatched());
         values.add("show_keys", &config.show_keys);
@@ -99,15 +99,19 @@ mod tests {
     /// Returns the changed settings that need a restart, and those that do not.
     fn differing(before: &str, after: &str) -> (Vec<&'static str>, Vec<&'static str>) {
         let (before, after) = (read(before), read(after));
-        let waits = Values::until_restart(&before).differing(&Values::until_restart(&after));
-        (waits, Values::while_running(&before).differing(&Values::while_running(&after)))
+        let needs_restart =
+            SettingHashes::restart_only(&before).differing(&SettingHashes::restart_only(&after));
+        (
+            needs_restart,
+            SettingHashes::reloadable(&before).differing(&SettingHashes::reloadable(&after)),
+        )
     }
 
     #[test]
     fn each_setting_that_differs_is_named_once() {
         assert_eq!(differing("", ""), (vec![], vec![]));
         let line = |line: &str| format!("{CLUSTER}{line}\n");
-        for (before, after, waits) in [
+        for (before, after, needs_restart) in [
             (String::new(), "[listen]\nudp = \"127.0.0.1:7\"\n".to_owned(), "listen.udp"),
             (String::new(), "[listen]\nhttp = false\n".to_owned(), "listen.http"),
             (String::new(), "[listen]\nunix = \"other.sock\"\n".to_owned(), "listen.unix"),
@@ -130,12 +134,16 @@ mod tests {
             (line(""), line("").replace("n.pem", "m.pem"), "cluster.tls.cert"),
             (line(""), line("").replace("\"edge\"", "\"other\""), "cluster.name"),
         ] {
-            assert_eq!(differing(&before, &after), (vec![waits], vec![]), "{before}{after}");
+            assert_eq!(
+                differing(&before, &after),
+                (vec![needs_restart], vec![]),
+                "{before}{after}"
+            );
         }
     }
 
     #[test]
-    fn what_changes_while_the_node_runs_waits_for_nothing() {
+    fn reloadable_settings_need_no_restart() {
         for (before, after, changed) in [
             ("", "unmatched = \"deny\"\n", "unmatched"),
             ("", "show_keys = true\n", "show_keys"),

@@ -51,7 +51,7 @@ fn the_order_of_the_file_does_not_decide_which_override_wins() {
 }
 
 #[test]
-fn twenty_per_second_is_twenty_per_second_and_is_told_so() {
+fn twenty_per_second_is_enforced_and_explained_as_written() {
     let text = "[[limit]]\nname = \"a\"\nrate = \"20/s\"\nburst = 60\n";
     let limiter = limiter(text);
     assert_eq!((0..100).filter(|_| passes(&limiter, 0, "/", "k")).count(), 60);
@@ -62,7 +62,7 @@ fn twenty_per_second_is_twenty_per_second_and_is_told_so() {
 }
 
 #[test]
-fn every_algorithm_lets_through_what_its_line_in_the_file_says() {
+fn every_algorithm_admits_its_configured_quota() {
     let (second, minute) = (1_000_000_000, 60_000_000_000);
     let limiter = |lines: &str| limiter(&format!("[[limit]]\nname = \"a\"\n{lines}\n"));
     let passed = |limiter: &Limiter, now_ns, calls: usize| {

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::error::{Problems, Span, quoted};
-use super::settings::{PLACES, Place};
+use super::error::{Problems, SourceSpan, quoted};
+use super::settings::{SCHEMAS, TableSchema};
 
 /// The longest unknown name that gets a suggestion. The edit distance costs more for long names.
 const NEAR_NAME_BYTES_MAX: usize = 64;
@@ -16,26 +16,30 @@ const NEAR_NAME_BYTES_MAX: usize = 64;
 /// A table that is being read.
 ///
 /// The `take_*` methods return `None` if a setting is absent, or after reporting it as invalid.
-/// [`Section::finish`] reports the settings that were never taken.
-pub(super) struct Section<'v, 'a> {
-    place: &'static Place,
+/// [`ConfigSection::finish`] reports the settings that were never taken.
+pub(super) struct ConfigSection<'v, 'a> {
+    schema: &'static TableSchema,
     table: &'v DeTable<'a>,
-    span: Span,
+    span: SourceSpan,
     taken: Vec<&'static str>,
 }
 
-impl<'v, 'a> Section<'v, 'a> {
-    pub(super) fn new(place: &'static Place, table: &'v DeTable<'a>, span: Span) -> Self {
-        Self { place, table, span, taken: Vec::new() }
+impl<'v, 'a> ConfigSection<'v, 'a> {
+    pub(super) fn new(
+        schema: &'static TableSchema,
+        table: &'v DeTable<'a>,
+        span: SourceSpan,
+    ) -> Self {
+        Self { schema, table, span, taken: Vec::new() }
     }
 
     /// The span of the table's header, or of the whole table if it is inline.
-    pub(super) fn span(&self) -> &Span {
+    pub(super) fn span(&self) -> &SourceSpan {
         &self.span
     }
 
     /// The span of the key `name`, if present.
-    pub(super) fn name_span(&self, name: &str) -> Option<Span> {
+    pub(super) fn name_span(&self, name: &str) -> Option<SourceSpan> {
         self.table.get_key_value(name).map(|(key, _)| key.span())
     }
 
@@ -191,12 +195,12 @@ impl<'v, 'a> Section<'v, 'a> {
     pub(super) fn take_section(
         &mut self,
         name: &'static str,
-        place: &'static Place,
+        schema: &'static TableSchema,
         problems: &mut Problems,
-    ) -> Option<Section<'v, 'a>> {
+    ) -> Option<ConfigSection<'v, 'a>> {
         let value = self.take(name)?;
         match value.get_ref().as_table() {
-            Some(table) => Some(Section::new(place, table, value.span())),
+            Some(table) => Some(ConfigSection::new(schema, table, value.span())),
             None => self.wrong_type(name, value, "a table", problems),
         }
     }
@@ -205,9 +209,9 @@ impl<'v, 'a> Section<'v, 'a> {
     pub(super) fn take_sections(
         &mut self,
         name: &'static str,
-        place: &'static Place,
+        schema: &'static TableSchema,
         problems: &mut Problems,
-    ) -> Option<Vec<Section<'v, 'a>>> {
+    ) -> Option<Vec<ConfigSection<'v, 'a>>> {
         let value = self.take(name)?;
         let Some(array) = value.get_ref().as_array() else {
             return self.wrong_type(name, value, "a list of tables", problems);
@@ -215,7 +219,7 @@ impl<'v, 'a> Section<'v, 'a> {
         let mut sections = Vec::with_capacity(array.len());
         for item in array.iter() {
             match item.get_ref().as_table() {
-                Some(table) => sections.push(Section::new(place, table, item.span())),
+                Some(table) => sections.push(ConfigSection::new(schema, table, item.span())),
                 None => return self.wrong_type(name, item, "a list of tables", problems),
             }
         }
@@ -233,13 +237,13 @@ impl<'v, 'a> Section<'v, 'a> {
     }
 
     fn unknown(&self, name: &str) -> String {
-        if let Some((_, why)) = self.place.refused.iter().find(|(refused, _)| *refused == name) {
+        if let Some((_, why)) = self.schema.refused.iter().find(|(refused, _)| *refused == name) {
             return (*why).into();
         }
-        let (shown, title) = (quoted(name), self.place.title);
-        let near = nearest(name, self.place.settings.iter().map(|(known, _)| *known));
-        let holders = PLACES.iter().filter(|p| p.settings.iter().any(|(known, _)| *known == name));
-        let nested_first = |p: &&&Place| !p.title.starts_with(title.trim_end_matches(']'));
+        let (shown, title) = (quoted(name), self.schema.title);
+        let near = nearest(name, self.schema.settings.iter().map(|(known, _)| *known));
+        let holders = SCHEMAS.iter().filter(|p| p.settings.iter().any(|(known, _)| *known == name));
+        let nested_first = |p: &&&TableSchema| !p.title.starts_with(title.trim_end_matches(']'));
         let instead = match (holders.min_by_key(nested_first), near) {
             (Some(holder), Some(near)) => {
                 format!("it belongs {}, or did you mean `{near}`?", holder.title)
@@ -247,7 +251,7 @@ impl<'v, 'a> Section<'v, 'a> {
             (Some(holder), None) => format!("it belongs {}", holder.title),
             (None, Some(near)) => format!("did you mean `{near}`?"),
             (None, None) => {
-                let known: Vec<_> = self.place.settings.iter().map(|(known, _)| *known).collect();
+                let known: Vec<_> = self.schema.settings.iter().map(|(known, _)| *known).collect();
                 format!("the names known there are {}", known.join(", "))
             }
         };
@@ -255,7 +259,7 @@ impl<'v, 'a> Section<'v, 'a> {
     }
 
     fn example(&self, name: &str) -> Option<&'static str> {
-        let setting = self.place.settings.iter().find(|(known, _)| *known == name);
+        let setting = self.schema.settings.iter().find(|(known, _)| *known == name);
         setting.map(|(_, example)| *example)
     }
 

@@ -3,7 +3,7 @@
 use limiter::{Calendar, LOG_MAX, Quota, Window};
 
 use super::value::{parse_duration, parse_rate, show_rate, show_time};
-use super::window::{Per, WindowLimit, parse_window_limit, show_calendar};
+use super::window::{WindowLimit, WindowPeriod, parse_window_limit, show_calendar};
 
 /// The parameters of an operator's override. Exactly one of `rate`, `limit`, `deny` and `unlimited`
 /// must be set.
@@ -27,9 +27,9 @@ impl Exception<'_> {
     ///
     /// # Errors
     /// The message says what is wrong and what to give instead.
-    pub fn quota(&self, of: &Quota) -> Result<Quota, String> {
-        let said = [self.rate.is_some(), self.limit.is_some(), self.deny, self.unlimited];
-        match said.iter().filter(|is_said| **is_said).count() {
+    pub fn quota(&self, base: &Quota) -> Result<Quota, String> {
+        let given = [self.rate.is_some(), self.limit.is_some(), self.deny, self.unlimited];
+        match given.iter().filter(|is_given| **is_given).count() {
             1 => {}
             0 => {
                 return Err("the override has no quota; give a rate, a limit, `deny` or \
@@ -44,20 +44,20 @@ impl Exception<'_> {
             return Err("`burst` has no effect without a rate".into());
         }
         match (self.rate, self.limit) {
-            (Some(rate), _) => self.bucket(of, rate),
-            (None, Some(limit)) => window(of, limit),
+            (Some(rate), _) => self.bucket(base, rate),
+            (None, Some(limit)) => window(base, limit),
             (None, None) if self.deny => Ok(Quota::Deny),
             (None, None) => Ok(Quota::Unlimited),
         }
     }
 
-    fn bucket(&self, of: &Quota, rate: &str) -> Result<Quota, String> {
+    fn bucket(&self, base: &Quota, rate: &str) -> Result<Quota, String> {
         let rate = parse_rate(rate)?;
         let burst = self.burst.unwrap_or(rate.count);
         if burst == 0 {
             return Err("a burst of 0 lets nothing through; say `deny` instead".into());
         }
-        match of {
+        match base {
             Quota::LeakyBucket { queue, .. } => {
                 Ok(Quota::LeakyBucket { rate, burst, queue: *queue })
             }
@@ -65,7 +65,7 @@ impl Exception<'_> {
                 Ok(Quota::TokenBucket { rate, burst })
             }
             Quota::FixedWindow { .. } | Quota::SlidingWindow { .. } | Quota::SlidingLog { .. } => {
-                let word = of.algorithm().expect("windows and logs have an algorithm");
+                let word = base.algorithm().expect("windows and logs have an algorithm");
                 Err(format!("the limit is a `{word}`; give a count per window, as `5 per 15m`"))
             }
         }
@@ -93,11 +93,11 @@ pub fn exception_in_words(quota: &Quota) -> String {
     }
 }
 
-fn window(of: &Quota, limit: &str) -> Result<Quota, String> {
+fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
     let WindowLimit { count: limit, per } = parse_window_limit(limit)?;
-    let looks_back = "a calendar window needs a limit that is a `fixed-window`";
-    match (of, per) {
-        (Quota::FixedWindow { window, .. }, Per::Calendar(unit)) => {
+    let needs_fixed_window = "a calendar window needs a limit that is a `fixed-window`";
+    match (base, per) {
+        (Quota::FixedWindow { window, .. }, WindowPeriod::Calendar(unit)) => {
             let Window::Calendar(calendar) = window else {
                 return Err(
                     "the limit uses fixed-length windows; give one, such as `5 per 15m`".into()
@@ -110,23 +110,23 @@ fn window(of: &Quota, limit: &str) -> Result<Quota, String> {
             let calendar = Calendar::new(unit.span(week_start), calendar.zone())?;
             Ok(Quota::FixedWindow { limit, window: Window::Calendar(calendar) })
         }
-        (Quota::FixedWindow { window: Window::Calendar(_), .. }, Per::Time(_)) => {
+        (Quota::FixedWindow { window: Window::Calendar(_), .. }, WindowPeriod::Time(_)) => {
             Err("the limit uses calendar windows; give one, such as `1000 per calendar-day`".into())
         }
-        (Quota::FixedWindow { .. }, Per::Time(period_ns)) => {
+        (Quota::FixedWindow { .. }, WindowPeriod::Time(period_ns)) => {
             Ok(Quota::FixedWindow { limit, window: Window::Period(period_ns) })
         }
-        (Quota::SlidingWindow { .. }, Per::Time(period_ns)) => {
+        (Quota::SlidingWindow { .. }, WindowPeriod::Time(period_ns)) => {
             Ok(Quota::SlidingWindow { limit, period_ns })
         }
-        (Quota::SlidingLog { .. }, Per::Time(_)) if limit > LOG_MAX => {
+        (Quota::SlidingLog { .. }, WindowPeriod::Time(_)) if limit > LOG_MAX => {
             Err(format!("a sliding log allows {LOG_MAX} at most, not {limit}"))
         }
-        (Quota::SlidingLog { .. }, Per::Time(period_ns)) => {
+        (Quota::SlidingLog { .. }, WindowPeriod::Time(period_ns)) => {
             Ok(Quota::SlidingLog { limit, period_ns })
         }
-        (Quota::SlidingWindow { .. } | Quota::SlidingLog { .. }, Per::Calendar(_)) => {
-            Err(looks_back.into())
+        (Quota::SlidingWindow { .. } | Quota::SlidingLog { .. }, WindowPeriod::Calendar(_)) => {
+            Err(needs_fixed_window.into())
         }
         (
             Quota::TokenBucket { .. }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exception_counts_as_its_limit_does() {
+    fn an_override_keeps_the_algorithm_of_its_limit() {
         let leaky = Quota::LeakyBucket { rate: RATE, burst: 1, queue: true };
         let five = Rate { count: 5, ..RATE };
         assert_eq!(rate("5/s").quota(&BUCKET), Ok(Quota::TokenBucket { rate: five, burst: 5 }));
@@ -192,10 +192,10 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_with_the_limit_is_refused_with_what_to_give() {
+    fn rejects_parameters_that_do_not_fit_the_limit() {
         let window = Quota::SlidingWindow { limit: 1, period_ns: 1_000_000 };
         let log = Quota::SlidingLog { limit: 1, period_ns: 1 };
-        for (exception, of, why) in [
+        for (exception, base, why) in [
             (Exception::default(), &BUCKET, "has no quota"),
             (Exception { deny: true, ..rate("5/s") }, &BUCKET, "only one"),
             (Exception { burst: Some(1), ..limit("5 per 1s") }, &window, "without a rate"),
@@ -206,7 +206,7 @@ mod tests {
             (limit("10001 per 1s"), &log, "10000 at most"),
             (limit("5 per calendar-day"), &window, "is a `fixed-window`"),
         ] {
-            let error = exception.quota(of).expect_err(why);
+            let error = exception.quota(base).expect_err(why);
             assert!(error.contains(why), "{error}");
         }
     }
