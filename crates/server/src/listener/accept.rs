@@ -1,5 +1,7 @@
-//! Accepting connections, the same for every door that has them: bounded in number, patient when
-//! the process is out of file descriptors, and finished in an orderly way.
+//! The accept loop that all connection-oriented listeners share.
+//!
+//! It bounds the number of connections, backs off when the process runs out of file descriptors,
+//! and drains the connections at shutdown.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -18,19 +20,18 @@ use crate::shutdown::{FINISH, Phase, Shutdown};
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::accept";
 
-/// Pause after a failed accept. Without it a process that is out of file descriptors would spin,
-/// since the connection stays in the queue; with it, it recovers this soon after one is free.
+/// The pause after a failed accept. The connection stays in the accept queue, so a process without
+/// free file descriptors would otherwise spin. The pause also bounds the time to recover.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// A listening socket.
 pub(super) trait Accept: Send + Sync + 'static {
-    /// What it accepts.
     type Connection: Send + 'static;
 
-    /// Waits for a connection. Cancelling loses none.
+    /// Waits for a connection. This method is cancel safe.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 
-    /// Number of the user at the other end; none where the system does not know.
+    /// The user id of the client, if the system knows it.
     fn user_of(connection: &Self::Connection) -> Option<u32>;
 }
 
@@ -51,7 +52,7 @@ impl Accept for TcpListener {
 
     async fn accept(&self) -> io::Result<TcpStream> {
         let (stream, _) = Self::accept(self).await?;
-        // Answers are small and written whole: waiting to fill a segment would only delay them.
+        // Replies are small and written whole, so Nagle's algorithm would only delay them.
         stream.set_nodelay(true)?;
         Ok(stream)
     }
@@ -61,8 +62,8 @@ impl Accept for TcpListener {
     }
 }
 
-/// Accepts connections and runs `serve` for each until the shutdown closes, then waits for them to
-/// finish, for [`FINISH`] at most.
+/// Accepts connections and runs `serve` for each until the shutdown reaches [`Phase::Closing`].
+/// Then waits at most [`FINISH`] for them to end.
 pub(super) async fn serve_connections<L, F>(
     socket: L,
     listener: ListenerKind,
@@ -99,7 +100,7 @@ pub(super) async fn serve_connections<L, F>(
             Some(ended) = connections.join_next() => log_panic(listener, ended),
         }
     }
-    // Who is in the queue has connected already, and would see a reset.
+    // Clients in the accept queue are already connected. Closing the socket would reset them.
     for _ in 0..CONNECTIONS_MAX {
         match timeout(Duration::ZERO, socket.accept()).await {
             Ok(Ok(connection)) => open(&mut connections, connection),
@@ -110,7 +111,7 @@ pub(super) async fn serve_connections<L, F>(
     finish(connections, listener).await;
 }
 
-/// Waits for connections to end, and cuts those that do not in time.
+/// Waits for the connections to end, and aborts those that take too long.
 async fn finish(mut connections: JoinSet<()>, listener: ListenerKind) {
     let ended = async {
         while let Some(ended) = connections.join_next().await {
@@ -123,7 +124,7 @@ async fn finish(mut connections: JoinSet<()>, listener: ListenerKind) {
     }
 }
 
-/// Counts a failed accept and, unless the failure was the peer's, pauses.
+/// Counts a failed accept, and pauses unless the failure concerned only that attempt.
 async fn recover(error: io::Error, listener: ListenerKind, node: &Node, throttle: &Throttle) {
     node.counters().count_fault(listener, ListenerFault::Accept);
     if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::Interrupted) {
@@ -168,7 +169,7 @@ mod tests {
     use super::*;
     use crate::shutdown::Stop;
 
-    /// Gives each of its results once, by number, then waits for ever.
+    /// Returns `result(n)` from the nth accept, and blocks once that is `None`.
     struct Scripted<F> {
         accepted: Arc<AtomicUsize>,
         result: F,
@@ -248,7 +249,8 @@ mod tests {
             },
         );
         let task = tokio::spawn(async move {
-            // Fifty failures take fifty pauses; one second more and the connection is served.
+            // Fifty failures take fifty pauses. The connection is served within a second after
+            // them.
             let pauses = PAUSE_AFTER_FAILURE * u32::try_from(FAILURES).expect("a small number");
             let wait =
                 timeout(pauses - PAUSE_AFTER_FAILURE / 2, own_shutdown.reached(Phase::Closing));

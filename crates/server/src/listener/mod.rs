@@ -1,7 +1,17 @@
-//! The doors: each serves one kind of bound socket for the node until it is told to stop.
+//! The listeners: each serves one client protocol on a bound socket until the node shuts down.
 //!
-//! Every door is a file of one shape, `serve(socket, node, shutdown)`, and is listed here. None
-//! binds: the server does, and a test hands in a socket of its own.
+//! | module | protocol | where a request becomes a decision |
+//! |---|---|---|
+//! | [`udp`], [`stream`], [`seqpacket`] | binary frames | [`Node::answer_frame`] in `../frame.rs` |
+//! | [`http`] | HTTP/1.1 | `http/routes.rs` |
+//! | [`envoy`] | Envoy's rate limit service | `envoy/service.rs` |
+//! | [`redis`] | RESP2 and RESP3 | `redis/command/mod.rs` |
+//!
+//! `http/response_headers.rs` builds the rate limit headers of HTTP responses, and
+//! `envoy/response.rs` builds the headers for Envoy.
+//!
+//! Every module has the entry point `serve(socket, node, shutdown)`. No listener binds its own
+//! socket, so a test can pass in any socket.
 
 mod accept;
 pub mod envoy;
@@ -22,18 +32,18 @@ use crate::labels::ListenerKind;
 use crate::node::Node;
 use crate::shutdown::Shutdown;
 
-/// Most connections of each listening socket. Ten thousand that do nothing must not keep out who asks,
-/// and each that only waits costs some KiB, which docs/operating.md states for every door.
+/// The maximum number of connections per listening socket. Ten thousand idle connections must not
+/// lock out active clients. Each idle connection costs a few KiB (see docs/figures.md).
 pub const CONNECTIONS_MAX: usize = 16_384;
 
-/// A bound socket and the door that it is for.
+/// A bound socket, tagged with the protocol that it serves.
 #[derive(Debug)]
 pub enum Listener {
     /// Frames over UDP.
     Udp {
         /// The socket.
         socket: UdpSocket,
-        /// It can be reached from beyond this host.
+        /// Whether other hosts can reach the socket.
         is_exposed: bool,
     },
     /// Frames over a unix stream.
@@ -67,7 +77,7 @@ impl Listener {
         }
     }
 
-    /// Serves the socket until `shutdown` says to close and what was received is answered.
+    /// Serves the socket until the shutdown closes it and all received requests are answered.
     pub async fn serve(self, node: Arc<Node>, shutdown: Shutdown) {
         match self {
             Self::Udp { socket, is_exposed } => {
@@ -85,8 +95,10 @@ impl Listener {
     }
 }
 
-/// Whether the client at the other end, which sends no more, takes nothing either: it has gone, and
-/// nothing is to be spent for it. One that only said that it sends no more waits for its answers.
+/// Distinguishes a full close from a half-close after the client has stopped sending.
+///
+/// A client that has disconnected must not be charged for its deferred checks. A client that has
+/// closed only its write half still waits for the replies.
 async fn has_gone(client: &UnixStream) -> bool {
     let ready = client.ready(Interest::READABLE | Interest::WRITABLE).await;
     ready.is_ok_and(|ready| ready.is_write_closed())

@@ -1,21 +1,21 @@
-//! How long a connection may be silent, and how long it may take to finish a frame.
+//! Timeouts for idle connections and for incomplete frames.
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::time::Sleep;
 
-/// A connection on which no byte moves for this long is closed. Long, because a client that keeps
-/// one open for its next burst costs little.
+/// A connection that transfers no byte for this long is closed. The timeout is long because a
+/// connection that a client keeps for its next burst costs little.
 const IDLE_NS_MAX: u64 = 600 * 1_000_000_000;
-/// A frame must be complete this long after its first byte. Together with [`PATROL`] it keeps a
-/// half frame for at most 30 seconds.
+/// A frame must be complete this long after its first byte. With the delay of [`PATROL`], the node
+/// keeps an incomplete frame for at most 30 seconds.
 const INCOMPLETE_NS_MAX: u64 = 20 * 1_000_000_000;
-/// How often a connection looks whether it has waited too long. One timer per connection, not one
-/// per read: setting a timer costs more than a check.
+/// How often a connection tests its timeouts. It uses one periodic timer because setting a timer
+/// for each read would cost more than the check itself.
 const PATROL: Duration = Duration::from_secs(10);
 
-/// The patience with one connection. Times are those of the daemon's clock, handed in.
+/// The timeouts of one connection. The caller passes in times from the daemon's clock.
 #[derive(Debug)]
 pub(super) struct Patience {
     patrol: Pin<Box<Sleep>>,
@@ -24,7 +24,6 @@ pub(super) struct Patience {
 }
 
 impl Patience {
-    /// Patience that begins at `now_ns`.
     pub(super) fn new(now_ns: u64) -> Self {
         Self {
             patrol: Box::pin(tokio::time::sleep(PATROL)),
@@ -33,7 +32,7 @@ impl Patience {
         }
     }
 
-    /// Bytes moved; `is_incomplete` says that a frame has begun and not ended.
+    /// Records a transfer. `is_incomplete` means that a frame has begun but not ended.
     pub(super) fn note(&mut self, now_ns: u64, is_incomplete: bool) {
         self.last_progress_ns = now_ns;
         self.incomplete_since_ns = match (is_incomplete, self.incomplete_since_ns) {
@@ -43,18 +42,17 @@ impl Patience {
         };
     }
 
-    /// A frame ended. If another has begun already, it has its own time.
+    /// Records the end of a frame, so that the next frame gets its own deadline.
     pub(super) fn note_frame(&mut self) {
         self.incomplete_since_ns = None;
     }
 
-    /// Waits for the next patrol, after which [`Patience::is_over`] is to be asked.
+    /// Waits until it is time to call [`Patience::is_over`] again.
     pub(super) async fn patrol(&mut self) {
         self.patrol.as_mut().await;
         self.patrol.set(tokio::time::sleep(PATROL));
     }
 
-    /// Whether the connection has waited too long.
     pub(super) fn is_over(&self, now_ns: u64) -> bool {
         let has_passed = |since_ns: u64, max_ns: u64| now_ns.saturating_sub(since_ns) >= max_ns;
         has_passed(self.last_progress_ns, IDLE_NS_MAX)

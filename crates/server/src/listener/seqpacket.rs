@@ -1,8 +1,9 @@
-//! Frames over a unix seqpacket socket: one message in, one message out.
+//! Frames over a unix seqpacket socket: one message in, one message out. [`Node::answer_frame`]
+//! decides each frame.
 //!
-//! Tokio has no type for such sockets. Those of unix streams serve, as long as only `try_read` and
-//! `try_write` are used: the system keeps the bounds of messages, and these two, unlike the others,
-//! do not take a short read for the end of what there is.
+//! Tokio has no seqpacket type. Its unix stream types work as long as only `try_read` and
+//! `try_write` are used. The kernel preserves message boundaries, and only these two methods do not
+//! conclude from a short read that the socket is drained.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -21,15 +22,15 @@ use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 
-/// Messages answered before other tasks of the thread get their turn.
+/// The number of messages that a connection answers before it yields to other tasks.
 const BURST: usize = 64;
-/// One byte more than the longest frame, so that a longer message shows.
+/// One byte more than the longest frame, so that an oversized message is detected.
 const MESSAGE_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
 
 const CALLER: Caller = Caller::known(ListenerKind::Seqpacket);
 
-/// Answers the messages of every connection until the shutdown closes and what was received is
-/// answered. The listener's socket is of the type seqpacket.
+/// Serves connections until the shutdown closes them and all received messages are answered.
+/// `socket` must have the type `SOCK_SEQPACKET`.
 pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
     serve_connections(socket, ListenerKind::Seqpacket, node, shutdown, serve_connection).await;
 }
@@ -64,15 +65,16 @@ async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shu
 struct Connection<'n> {
     socket: &'n UnixStream,
     node: &'n Node,
-    /// Answers that found no room: one, and the late ones. While there is one nothing is read.
+    /// Replies that did not fit into the send buffer: at most one immediate reply, plus the
+    /// deferred ones. The connection reads nothing until they are sent.
     unsent: VecDeque<Vec<u8>>,
-    /// Replies that come later, at most [`HELD_FRAMES_MAX`].
+    /// Replies that wait for a deferred check, at most [`HELD_FRAMES_MAX`].
     late: FuturesUnordered<LateReply<'n>>,
 }
 
 impl Connection<'_> {
-    /// Waits until the socket can go on, and answers a burst, or until a reply comes that is late.
-    /// Cancelling loses nothing: an answer that was not sent is in `unsent`.
+    /// Waits for the socket or for a deferred reply, then sends replies or answers a burst of
+    /// messages. This method is cancel safe: replies stay in `unsent` until they are sent.
     async fn progress(&mut self) -> io::Result<()> {
         let wants_more = self.unsent.is_empty() && self.late.len() < HELD_FRAMES_MAX;
         tokio::select! {
@@ -104,16 +106,16 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Answers what the socket still holds, after a stop.
+    /// Drains the socket at shutdown.
     async fn finish(&mut self) {
         let last_look = async { while self.progress().await.is_ok() {} };
-        // The time-out is the regular end: by then nothing had been waiting any more.
+        // The timeout is the normal exit: the socket is drained by then.
         let _ = tokio::time::timeout(LAST_LOOK, last_look).await;
-        // An error says that the client is gone, and with it whoever would want the answers.
+        // An error means that the client has disconnected and needs no replies.
         let _ = self.finish_late().await;
     }
 
-    /// Waits for the replies that come later, and sends them and what found no room before.
+    /// Waits for all deferred replies, then sends every unsent reply.
     async fn finish_late(&mut self) -> io::Result<()> {
         while let Some(reply) = self.late.next().await {
             self.unsent.push_back(reply);
@@ -125,7 +127,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Sends what found no room before, as far as there is room now.
+    /// Sends queued replies until the socket would block.
     fn send_unsent(&mut self) -> io::Result<()> {
         while let Some(answer) = self.unsent.front() {
             match self.socket.try_write(answer) {
@@ -137,27 +139,27 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Receives one message and sends its answer, or puts it into `unsent`, or its reply comes later.
+    /// Receives one message and sends, queues or defers its reply.
     ///
     /// # Errors
-    /// `WouldBlock` if there is no message; anything else ends the connection.
+    /// `WouldBlock` if there is no message. Any other error ends the connection.
     fn answer_message(&mut self) -> io::Result<()> {
         thread_local! {
-            // Of the thread, not of the connection: a message is answered without a wait in between,
-            // and thousands of connections then need no 64 KiB each.
+            // The buffers are never borrowed across an await, so the connections of a thread can
+            // share them. That saves 64 KiB for each of thousands of connections.
             static BUFFERS: RefCell<(Vec<u8>, Vec<u8>)> =
                 RefCell::new((vec![0; MESSAGE_BYTES_MAX], Vec::new()));
         }
         BUFFERS.with_borrow_mut(|(message, answer)| {
             let length = self.socket.try_read(message)?;
             if length == 0 {
-                // The end. An empty message looks the same and is no frame either.
+                // End of file. An empty message looks the same, and is not a valid frame either.
                 return Err(ErrorKind::UnexpectedEof.into());
             }
             answer.clear();
             let frame = message.get(..length).unwrap_or_default();
             let now_ns = self.node.clock().now_ns();
-            // What was wrong is counted and, where it should be, already in `answer`.
+            // The node has already counted any error and written its error frame to `answer`.
             if let Ok(Some(late)) = self.node.answer_frame(now_ns, frame, answer, CALLER) {
                 self.late.push(late);
             }
@@ -295,7 +297,7 @@ mod tests {
         assert_eq!(node.counters().frames(ListenerKind::Seqpacket), sent);
     }
 
-    /// Six checks of one key: five are the node's share, the sixth is held.
+    /// Six checks of one key: the node's share covers five, and the sixth is deferred.
     fn six(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 6)
     }

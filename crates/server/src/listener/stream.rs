@@ -1,4 +1,6 @@
-//! Frames over a unix stream socket: many in one read, their answers in one write.
+//! Frames over a unix stream socket. [`Node::answer_frame`] decides each frame.
+//!
+//! One read may bring many frames, and their replies go out in one write.
 
 use std::io;
 use std::sync::Arc;
@@ -16,16 +18,15 @@ use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 
-/// Room made for each read.
+/// The buffer space reserved for each read.
 const READ_BYTES: usize = 16 * 1024;
-/// Answers are written once there are this many bytes of them, before further frames are decided.
-/// With one more answer on top this bounds what a client that does not read can make the node hold.
+/// The connection flushes once this many bytes of replies are pending, before it decides more
+/// frames. This size plus one reply bounds the memory for a client that does not read.
 const WRITE_BYTES: usize = 64 * 1024;
 
 const CALLER: Caller = Caller::known(ListenerKind::Stream);
 
-/// Answers the frames of every connection until the shutdown closes and what was received is
-/// answered.
+/// Serves connections until the shutdown closes them and all received frames are answered.
 pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
     serve_connections(socket, ListenerKind::Stream, node, shutdown, serve_connection).await;
 }
@@ -36,7 +37,7 @@ async fn serve_connection(stream: UnixStream, node: Arc<Node>, shutdown: Shutdow
 
 /// Why a connection ends. None of these is an error of the node.
 enum End {
-    /// The client closed, failed, or sent what cannot be answered.
+    /// The client closed the connection, failed, or broke the framing.
     Client,
     /// The client took too long.
     Timeout,
@@ -54,13 +55,13 @@ struct Connection<'n> {
     stream: UnixStream,
     node: &'n Node,
     patience: Patience,
-    /// Bytes that no frame was made of yet: less than one frame once they are answered.
+    /// Received bytes that are not parsed yet.
     input: Vec<u8>,
-    /// Answers that are not written yet.
+    /// Replies that are not written yet.
     output: Vec<u8>,
-    /// Replies that come later, at most [`HELD_FRAMES_MAX`].
+    /// Replies that wait for a deferred check, at most [`HELD_FRAMES_MAX`].
     late: FuturesUnordered<LateReply<'n>>,
-    /// The client sent what has no next frame: write what there is, then close.
+    /// The client broke the framing, so the connection writes its pending replies and closes.
     is_closing: bool,
 }
 
@@ -87,7 +88,7 @@ impl<'n> Connection<'n> {
         }
     }
 
-    /// Reads and answers until the connection ends. Cancelling loses nothing that was received.
+    /// Reads and answers frames until the connection ends. This method is cancel safe.
     async fn serve(&mut self) -> End {
         loop {
             if let Err(end) = self.answer().await {
@@ -99,7 +100,7 @@ impl<'n> Connection<'n> {
         }
     }
 
-    /// Answers what was received and what the socket still holds, after a stop.
+    /// Drains the input buffer and the socket at shutdown.
     async fn finish(&mut self) -> End {
         if let Ok(end) = tokio::time::timeout(LAST_LOOK, self.serve()).await {
             return end;
@@ -110,7 +111,7 @@ impl<'n> Connection<'n> {
         }
     }
 
-    /// Waits for bytes, or for a reply that comes later.
+    /// Waits for input or for a deferred reply.
     async fn progress(&mut self) -> Result<(), End> {
         let wants_more = self.late.len() < HELD_FRAMES_MAX;
         self.make_room();
@@ -134,8 +135,8 @@ impl<'n> Connection<'n> {
         }
     }
 
-    /// The client sends no more. One that is gone altogether gets nothing spent; one that only said
-    /// so still waits for its answers.
+    /// Handles the end of the input. A half-closed client still gets its replies. The deferred
+    /// checks of a disconnected client are dropped and cost nothing.
     async fn end(&mut self) -> Result<(), End> {
         if !has_gone(&self.stream).await {
             self.finish_frames().await?;
@@ -143,7 +144,7 @@ impl<'n> Connection<'n> {
         Err(End::Client)
     }
 
-    /// Answers every complete frame, and waits for the replies that come later.
+    /// Answers every complete frame, including those with deferred checks.
     async fn finish_frames(&mut self) -> Result<(), End> {
         loop {
             self.answer().await?;
@@ -154,7 +155,7 @@ impl<'n> Connection<'n> {
         }
     }
 
-    /// Waits for the replies that come later, and writes them.
+    /// Waits for all deferred replies and writes them.
     async fn finish_late(&mut self) -> Result<(), End> {
         while let Some(reply) = self.late.next().await {
             self.output.extend_from_slice(&reply);
@@ -162,7 +163,7 @@ impl<'n> Connection<'n> {
         self.write().await
     }
 
-    /// Makes room for one read, and gives back what a long frame needed.
+    /// Reserves space for one read, and releases the memory that a long frame needed.
     fn make_room(&mut self) {
         if self.input.is_empty() {
             self.input.shrink_to(2 * READ_BYTES);
@@ -170,8 +171,8 @@ impl<'n> Connection<'n> {
         self.input.reserve(READ_BYTES);
     }
 
-    /// Answers every complete frame in the input. Frames that are answered leave it before anything
-    /// is awaited, so that a stop in between decides none twice.
+    /// Answers every complete frame in the input. Answered frames leave the buffer before any
+    /// await, so a cancellation at shutdown cannot decide a frame twice.
     async fn answer(&mut self) -> Result<(), End> {
         loop {
             let answered = self.answer_until_full();
@@ -185,12 +186,13 @@ impl<'n> Connection<'n> {
                 }
             }
         }
-        // Only now: a client that is slow to read is not one that is slow to send.
+        // The frame timeout starts after the write, so a slow reader does not count as a slow
+        // sender.
         self.patience.note(self.node.clock().now_ns(), !self.input.is_empty());
         Ok(())
     }
 
-    /// Answers complete frames while there is room for answers.
+    /// Answers complete frames until the output buffer is full.
     fn answer_until_full(&mut self) -> Answered {
         let mut taken = 0;
         let answered = loop {
@@ -230,7 +232,7 @@ impl<'n> Connection<'n> {
         while !self.output.is_empty() {
             tokio::select! {
                 biased;
-                // A client that is slow to read holds nothing for longer than it may be held.
+                // Keep polling deferred checks, so that a slow reader cannot extend their wait.
                 Some(reply) = self.late.next(), if !self.late.is_empty() => {
                     self.output.extend_from_slice(&reply);
                 }
@@ -256,13 +258,13 @@ impl<'n> Connection<'n> {
     }
 }
 
-/// What became of the input.
+/// Why the connection stopped answering frames from its input.
 enum Answered {
-    /// Every complete frame is answered, or as many wait for an answer as may.
+    /// Every complete frame is answered, or the maximum number of frames is deferred.
     WantsMore,
-    /// The answers are to be written first.
+    /// The replies must be written first.
     Full,
-    /// The start of the next frame cannot be known.
+    /// The start of the next frame cannot be found.
     Closes,
 }
 
@@ -313,7 +315,7 @@ mod tests {
         frame
     }
 
-    /// Id and what is left after the only check of a reply.
+    /// The id of a reply and the remaining units after its only check.
     fn told(frame: &[u8]) -> (u64, u64) {
         match decode_reply(frame) {
             Ok(ServerFrame::Reply(reply)) => {
@@ -408,7 +410,7 @@ mod tests {
     async fn a_client_that_does_not_read_bounds_what_the_node_holds() {
         let mut served = serve_pair(1_000_000);
         let chunk: Vec<u8> = (0..FRAMES).flat_map(frame).collect();
-        // Writing goes on until both sides' buffers are full; the node must not take more.
+        // Write until the buffers of both sides are full. The node must then stop reading.
         let mut written = 0;
         loop {
             match served.client.try_write(&chunk[written % chunk.len()..]) {
@@ -435,7 +437,7 @@ mod tests {
         assert_eq!(served.node.counters().frames(ListenerKind::Stream), whole);
     }
 
-    /// Six checks of one key: five are the node's share, the sixth is held.
+    /// Six checks of one key: the node's share covers five, and the sixth is deferred.
     fn six(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 6)
     }
@@ -490,7 +492,7 @@ mod tests {
             std::iter::once(six(1)).chain((0..held).map(|_| one())).flatten().collect();
         served.client.write_all(&all).await.expect("room");
         served.client.write_all(&frame(9)).await.expect("room");
-        // Whatever was read, no more than the bound is asked of the limiter.
+        // However much the node has read, it passes no more frames than the bound to the limiter.
         for _ in 0..1_000 {
             tokio::task::yield_now().await;
         }
@@ -505,7 +507,7 @@ mod tests {
         assert!(ids.contains(&9), "{ids:?}");
     }
 
-    /// A check that is held behind [`six`].
+    /// A check that is deferred behind [`six`].
     fn one() -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, 5);

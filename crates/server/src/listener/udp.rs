@@ -1,4 +1,7 @@
 //! Frames over UDP: one datagram in, at most one datagram out.
+//!
+//! `answer_burst` receives each datagram and passes it to [`Node::answer_frame`] in `../frame.rs`.
+//! That function decodes the frame, decides its checks and encodes the reply.
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -15,23 +18,22 @@ use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 
-/// Datagrams answered before other tasks of the thread get their turn.
+/// The number of datagrams that the listener answers before it yields to other tasks.
 const BURST: usize = 64;
-/// One byte more than the longest frame, so that a longer datagram shows.
+/// One byte more than the longest frame, so that an oversized datagram is detected.
 const DATAGRAM_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
-/// Most frames of one socket that wait for a held check; checks of further ones are decided at once.
-/// Senders of datagrams cannot be made to wait as a connection can, so that what they make the node
-/// keep must end somewhere: a quarter of what may be held in all, with one check each.
+/// The maximum number of frames per socket that wait for a deferred check. The checks of further
+/// frames are decided at once, because UDP has no backpressure to bound the node's memory. With one
+/// check per frame, this is a quarter of all checks that the node may defer.
 const LATE_FRAMES_MAX: usize = 256;
-/// Pause after a receive that failed for another reason than an empty socket, so that a failure
-/// that lasts does not take the thread.
+/// The pause after a receive error, so that a persistent error does not monopolise the thread.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 
-/// Answers datagrams until the shutdown closes and the socket is empty. Every failure to receive
-/// or send is passing: it is counted, and the next datagram is answered.
+/// Answers datagrams until the shutdown closes the listener and the socket is drained. Receive and
+/// send errors are counted and never stop the listener.
 ///
-/// `is_exposed` says that the socket can be reached from beyond this host: senders can be forged,
-/// so no answer is longer than its question.
+/// `is_exposed` means that other hosts can reach the socket. Source addresses can then be forged,
+/// so no reply is longer than its request.
 pub async fn serve(socket: UdpSocket, is_exposed: bool, node: Arc<Node>, mut shutdown: Shutdown) {
     let caller = Caller { is_forgeable: is_exposed, ..Caller::known(ListenerKind::Udp) };
     let late = FuturesUnordered::new();
@@ -40,27 +42,26 @@ pub async fn serve(socket: UdpSocket, is_exposed: bool, node: Arc<Node>, mut shu
         never = service.answer_all() => match never {},
         () = shutdown.reached(Phase::Closing) => {}
     }
-    // The time-out is the regular end: by then nothing had been waiting any more.
+    // The timeout is the normal exit: the socket is drained by then.
     let _ = tokio::time::timeout(LAST_LOOK, service.answer_all()).await;
     while let Some((answer, sender)) = service.late.next().await {
         service.send(&answer, sender);
     }
 }
 
-/// A reply that comes later, and whom it is for.
+/// A deferred reply and its destination.
 type Late<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddr)> + Send + 'n>>;
 
-/// One socket being served.
 struct Service<'n> {
     socket: &'n UdpSocket,
     node: &'n Node,
     caller: Caller,
-    /// Replies that come later, at most [`LATE_FRAMES_MAX`].
+    /// Replies that wait for a deferred check, at most [`LATE_FRAMES_MAX`].
     late: FuturesUnordered<Late<'n>>,
 }
 
 impl Service<'_> {
-    /// Answers datagrams for ever. Cancelling it loses none that was received.
+    /// Answers datagrams forever. This method is cancel safe.
     async fn answer_all(&mut self) -> Infallible {
         let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
         let mut answer = Vec::with_capacity(wire::FRAME_BYTES_MAX);
@@ -97,9 +98,9 @@ impl Service<'_> {
             answer.clear();
             let frame = datagram.get(..length).unwrap_or_default();
             let now_ns = self.node.clock().now_ns();
-            // What was wrong is counted and, where it should be, already in `answer`.
             let may_hold = self.late.len() < LATE_FRAMES_MAX;
             let caller = Caller { may_hold, ..self.caller };
+            // The node counts any error and writes its error frame to `answer`.
             let late = self.node.answer_frame(now_ns, frame, answer, caller);
             if let Ok(Some(late)) = late {
                 self.late.push(Box::pin(async move { (late.await, sender) }));
@@ -110,15 +111,15 @@ impl Service<'_> {
         Ok(Left::Maybe)
     }
 
-    /// Sends every late reply that is there. One in a turn would be too few: a turn may bring as many
-    /// new ones as it takes datagrams in.
+    /// Sends every deferred reply that is ready. One reply per loop iteration would fall behind,
+    /// because an iteration can defer a whole burst of datagrams.
     fn send_ready(&mut self) {
         while let Some(Some((answer, sender))) = self.late.next().now_or_never() {
             self.send(&answer, sender);
         }
     }
 
-    /// Sends, or drops and counts: a sender that cannot be reached must not hold up the others.
+    /// Sends a reply, or drops and counts it: an unreachable client must not delay the others.
     fn send(&self, answer: &[u8], to: SocketAddr) {
         if self.socket.try_send_to(answer, to).is_err() {
             self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Send);
@@ -126,7 +127,7 @@ impl Service<'_> {
     }
 }
 
-/// What the socket holds after a burst.
+/// The state of the socket after a burst.
 enum Left {
     Nothing,
     Maybe,
@@ -207,7 +208,7 @@ mod tests {
         task.await.expect("no panic");
     }
 
-    /// Six checks of one key: five are the node's share, the sixth is held.
+    /// Six checks of one key: the node's share covers five, and the sixth is deferred.
     fn six(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 6)
     }
@@ -223,7 +224,7 @@ mod tests {
         assert_eq!(id_of_next(&client).await, 1);
     }
 
-    /// One check that is held behind [`six`].
+    /// One check that is deferred behind [`six`].
     fn seventh(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 1)
     }
@@ -237,7 +238,7 @@ mod tests {
             client.send(&seventh(1_000 + id)).await.expect("room");
             tokio::task::yield_now().await;
         }
-        // Those that wait are silent; those above the bound are told no.
+        // Deferred frames have no reply yet. Frames above the bound are denied at once.
         for id in 2..12 {
             client.send(&seventh(id)).await.expect("room");
             assert_eq!(id_of_next(&client).await, id);
@@ -257,7 +258,7 @@ mod tests {
         }
         assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
         assert_eq!(node.limiter().counts().rules[0].units, 10);
-        // There is room again: what would be denied at once waits, and passes.
+        // The socket is below the bound again, so the sixth check is deferred and then allowed.
         client.send(&patient_frame(7, "carol", 6)).await.expect("room");
         while counters.checks(ListenerKind::Udp, CheckOutcome::Allowed) < 16 {
             peer.acknowledge();

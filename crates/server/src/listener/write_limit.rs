@@ -1,5 +1,4 @@
-//! A connection that fails when its client stops reading: hyper bounds the time for which it reads,
-//! not that for which it writes.
+//! A write timeout for clients that stop reading. Hyper has timeouts only for reads.
 
 use std::io;
 use std::pin::Pin;
@@ -9,10 +8,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// Longest time for which a client may take nothing of what is written to it.
+/// The longest time that a write may block without progress.
 const STALL_TIME: Duration = Duration::from_secs(30);
 
-/// `io`, whose writes fail with [`io::ErrorKind::TimedOut`] when nothing was taken for [`STALL_TIME`].
+/// Wraps a stream so that a write fails with [`io::ErrorKind::TimedOut`] after [`STALL_TIME`]
+/// without progress.
 #[derive(Debug)]
 pub(super) struct WriteLimit<S> {
     io: S,
@@ -25,7 +25,7 @@ impl<S> WriteLimit<S> {
         Self { io, stalled: None }
     }
 
-    /// `polled`, unless it has waited for too long.
+    /// Returns `polled`, or an error if the write has been pending for too long.
     fn limited<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -40,7 +40,7 @@ impl<S> WriteLimit<S> {
     }
 }
 
-/// Whether a connection failed because its client took nothing, or sent nothing, for too long.
+/// Whether a connection failed because its client stopped reading or sending for too long.
 pub(super) fn is_stalled(error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|it| it.downcast_ref::<io::Error>());
     source.is_some_and(|error| error.kind() == io::ErrorKind::TimedOut)

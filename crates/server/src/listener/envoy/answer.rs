@@ -1,4 +1,5 @@
-//! The answer to Envoy: from decisions to statuses, headers and a body.
+//! Builds the response to Envoy from decisions: statuses, response headers and the body of a
+//! denial.
 
 use limiter::{Decision, Verdict, Wait};
 use serde_json::json;
@@ -9,17 +10,16 @@ use super::messages::{
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// What one descriptor came to: its decision, and whether that can deny.
 pub(super) struct Told<'d> {
     pub(super) decision: Decision<'d>,
-    /// A debit and a refund are always carried out.
+    /// False for debits and refunds, which always succeed.
     pub(super) may_deny: bool,
 }
 
-/// The answer to a call, whose descriptors came to `told`.
+/// Builds the response to a call from the decisions of its descriptors.
 pub(super) fn response(told: &[Told<'_>]) -> RateLimitResponse {
     let denied = told.iter().filter(|it| it.may_deny && !it.decision.verdict.allowed);
-    // The one that has the longest wait: before that the call would not pass.
+    // Report the denial with the longest wait, because an earlier retry would fail again.
     let worst = denied.map(|it| &it.decision.verdict).max_by_key(|it| it.retry_after);
     let mut response = RateLimitResponse {
         overall_code: Code::Ok.into(),
@@ -29,7 +29,8 @@ pub(super) fn response(told: &[Told<'_>]) -> RateLimitResponse {
     };
     if let Some(verdict) = worst {
         response.overall_code = Code::OverLimit.into();
-        // Envoy appends headers to what the upstream sends, so that none is added where that answers.
+        // Only denials get headers. On an allowed request, Envoy would append them to the
+        // upstream's own headers.
         response.response_headers_to_add = headers(verdict);
         response.raw_body = body(verdict).into_bytes();
     }
@@ -43,14 +44,14 @@ fn status(told: &Told<'_>) -> DescriptorStatus {
         code: code.into(),
         current_limit: verdict.limit.map(|limit| current_limit(verdict, limit)),
         limit_remaining: verdict.remaining.map_or(0, to_u32),
-        // Whole seconds, rounded up: Envoy cuts fractions off.
+        // Round up to whole seconds, because Envoy truncates fractions.
         duration_until_reset: verdict.limit.and(verdict.reset_after.to_secs()).map(|seconds| {
             Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX), nanos: 0 }
         }),
     }
 }
 
-/// The capacity per window where that is a unit of time, else without one.
+/// The capacity per window. The unit is `Unknown` unless the window equals one of Envoy's units.
 fn current_limit(verdict: &Verdict<'_>, limit: u64) -> RateLimit {
     let units = [
         (Unit::Second, 1),
@@ -81,7 +82,7 @@ fn headers(verdict: &Verdict<'_>) -> Vec<HeaderValue> {
     headers
 }
 
-/// A problem document, with the fields that HTTP has.
+/// A problem document with the same field names as on the HTTP listener.
 fn body(verdict: &Verdict<'_>) -> String {
     json!({
         "type": "about:blank",

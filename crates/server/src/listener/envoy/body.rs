@@ -1,7 +1,8 @@
-//! The message of a call, which is read as a whole before it is decoded.
+//! Buffers the whole message of a call before it is decoded.
 //!
-//! Each call of a connection may have a short message. Only a few may have a long one at a time: others wait for their
-//! turn, and the windows of HTTP/2 bound what the client sends meanwhile.
+//! All calls of a connection may buffer a short message at once. A long message needs one of a few
+//! permits. While a call waits for its permit, HTTP/2 flow control bounds the bytes that the client
+//! sends.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -14,24 +15,27 @@ use tonic::Status;
 use super::STREAMS_MAX;
 use super::service::DESCRIPTORS_MAX;
 
-/// Longest message, in bytes. A refusal may let the request pass, and its client chooses what stands in the message:
-/// Envoy takes 60 KiB of headers, which each descriptor may hold whole. That is 3.75 MiB, and the names.
+/// The longest message, in bytes. Envoy may fail open on a refusal, and its client controls the
+/// content of the message, so every possible message must fit. Envoy accepts 60 KiB of headers, and
+/// each descriptor may contain all of them. That makes 3.75 MiB, plus the entry names.
 pub(super) const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Longest message that needs no turn, in bytes.
+/// The longest message that needs no permit, in bytes.
 const SHORT_BYTES_MAX: u32 = 256 * 1024;
-/// Calls of one connection that may have a long message at a time.
+/// The maximum number of concurrent long messages per connection.
 const LONG_CALLS_MAX: usize = 4;
-/// Most fields of a long message and of its descriptors. A field of two bytes takes fifty when it is decoded.
+/// The maximum number of fields in a long message and its descriptors. A field of two bytes
+/// occupies fifty once it is decoded.
 const LONG_FIELDS_MAX: usize = 64 * DESCRIPTORS_MAX;
-/// What gRPC sends before a message: whether it is compressed, and its length.
+/// The size of the gRPC message prefix: a compression flag and the length.
 const HEAD_BYTES: usize = 5;
 
-/// What a client may send of one call before the node reads it, in bytes.
+/// The flow control window of one call, in bytes.
 pub(super) const CALL_WINDOW_BYTES: u32 = SHORT_BYTES_MAX;
-/// The same of all calls. It has room for each, so that calls that wait do not stop the others.
+/// The flow control window of a connection, in bytes. It covers the windows of all calls, so
+/// waiting calls do not block the others.
 pub(super) const CONNECTION_WINDOW_BYTES: u32 = STREAMS_MAX * CALL_WINDOW_BYTES;
 
-/// The turns of long messages on one connection.
+/// The permits for long messages on one connection.
 #[derive(Debug)]
 pub(super) struct LongCalls(Semaphore);
 
@@ -42,11 +46,10 @@ impl Default for LongCalls {
 }
 
 impl LongCalls {
-    /// Reads the message of a call and what stands before it. A long one comes with its turn, which ends when that is
-    /// dropped.
+    /// Reads the message of a call, including its prefix. A long message comes with its permit.
     ///
     /// # Errors
-    /// If the message is outside the bounds, or the client gave the call up.
+    /// The message exceeds a bound, or the client cancelled the call.
     pub(super) async fn read(
         &self,
         mut body: Incoming,
@@ -65,6 +68,7 @@ impl LongCalls {
                 turn = self.0.acquire().await.ok();
             }
         }
+        // The client may have sent less than a prefix. The gRPC decoder rejects that later.
         let message = read.get(HEAD_BYTES..).unwrap_or_default();
         if turn.is_some() && fields(message).is_none_or(|fields| fields > LONG_FIELDS_MAX) {
             let message = format!("the message is long and has more than {LONG_FIELDS_MAX} fields");
@@ -74,13 +78,13 @@ impl LongCalls {
     }
 }
 
-/// The length of the message that begins with these bytes, as far as it is known.
+/// The message length that the prefix declares, or 0 while the prefix is incomplete.
 fn announced(read: &[u8]) -> usize {
     let length = read.get(1..HEAD_BYTES).and_then(|length| length.try_into().ok());
     length.map_or(0, |length| u32::from_be_bytes(length) as usize)
 }
 
-/// How many fields `message` has, with those of its descriptors. `None` means that it is malformed.
+/// Counts the fields of `message` and of its descriptors. `None` means that it is malformed.
 fn fields(mut message: &[u8]) -> Option<usize> {
     const DESCRIPTORS: usize = 2;
     let mut count = 0;
@@ -95,11 +99,11 @@ fn fields(mut message: &[u8]) -> Option<usize> {
     Some(count)
 }
 
-/// Takes the next field from `message`: its number, and the bytes that it holds.
+/// Consumes the next protobuf field of `message` and returns its number and payload.
 fn next_field<'m>(message: &mut &'m [u8]) -> Option<(usize, &'m [u8])> {
     let key = decode_length_delimiter(&mut *message).ok()?;
     let length = match key & 7 {
-        // A number, which is written as a length is.
+        // A varint has the same encoding as a length.
         0 => decode_length_delimiter(&mut *message).ok().map(|_| 0)?,
         1 => 8,
         2 => decode_length_delimiter(&mut *message).ok()?,

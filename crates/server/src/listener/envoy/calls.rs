@@ -1,4 +1,4 @@
-//! The calls of one connection: a connection without any is idle.
+//! Tracks the calls of a connection to detect when it is idle.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// A connection is idle when no call came and none was open for ten minutes, as with the other listeners.
+/// A connection is idle after ten minutes without a new or open call, as on the other listeners.
 const LOOKS: u32 = 10;
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
@@ -17,12 +17,11 @@ pub(super) struct Calls {
     ended: AtomicU64,
 }
 
-/// A call that is open until this is dropped.
+/// A guard that keeps a call open until it is dropped.
 #[derive(Debug)]
 pub(super) struct OpenCall(Arc<Calls>);
 
 impl Calls {
-    /// Counts a call that begins.
     pub(super) fn begin(self: &Arc<Self>) -> OpenCall {
         self.begun.fetch_add(1, Ordering::Relaxed);
         OpenCall(Arc::clone(self))

@@ -1,4 +1,4 @@
-//! The health service of gRPC: whether the node wants to be asked.
+//! The gRPC health service, which reports whether the node is ready for checks.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,10 +13,9 @@ use super::messages::{HealthCheckRequest, HealthCheckResponse, Serving};
 use crate::node::{Node, Readiness};
 use crate::shutdown::{Phase, Shutdown};
 
-/// How often a watcher is told of a change, at most.
+/// How often a `Watch` call polls the node's readiness.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// What a watcher is sent.
 pub(super) type Watched =
     Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static>>;
 
@@ -31,7 +30,7 @@ fn serving(node: &Node) -> Serving {
     }
 }
 
-/// How the node is now.
+/// `Health/Check`: returns the current status.
 pub(super) fn check(
     node: &Node,
     request: &HealthCheckRequest,
@@ -42,7 +41,8 @@ pub(super) fn check(
     Ok(HealthCheckResponse { status: serving(node).into() })
 }
 
-/// How the node is now, and each time that it is otherwise, until it closes. The call is `open` as long.
+/// `Health/Watch`: streams the current status and every change until shutdown. The stream owns
+/// `open`, so the connection does not count as idle.
 pub(super) fn watch(
     node: Arc<Node>,
     request: &HealthCheckRequest,

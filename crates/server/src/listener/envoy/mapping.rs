@@ -1,4 +1,4 @@
-//! What a descriptor of Envoy means: endpoint, key, attributes and cost of a request.
+//! Maps an Envoy descriptor to the endpoint, key, attributes and unit of a request.
 
 use std::borrow::Cow;
 
@@ -11,14 +11,14 @@ use super::messages::Entry;
 use super::values::Values;
 use crate::path::Paths;
 
-/// Most mappings in a file: they are looked through one after the other.
+/// The maximum number of mappings in the configuration, because matching scans them linearly.
 pub const MAPPINGS_MAX: usize = 1_024;
 
-/// Entries that hold a path, whatever a mapping makes of them.
+/// Entries that always contain a path, however a mapping uses them.
 const PATHS: [&str; 2] = ["path", ":path"];
-/// Entries that hold an address, in the order in which they are asked.
+/// Entries that contain an address, in order of precedence.
 const ADDRESSES: [&str; 2] = ["remote_address", "masked_remote_address"];
-/// The key of a caller whose gateway gives an empty one, which no limit takes.
+/// The substitute for an empty key from a gateway, because the limiter rejects empty keys.
 pub const EMPTY_KEY: &[u8] = b"-";
 
 /// Text in which `{name}` stands for the value of an entry.
@@ -32,10 +32,10 @@ enum Piece {
 }
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// A brace that stands alone, or an entry without a name.
+    /// A brace is unmatched, or a placeholder has no name.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (mut pieces, mut rest) = (Vec::new(), text);
         let refuse = || {
@@ -60,7 +60,7 @@ impl Template {
         Ok(Self(pieces))
     }
 
-    /// The entries that it names.
+    /// The names of the entries that the template uses.
     pub fn entries(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|piece| match piece {
             Piece::Entry(name) => Some(name.as_str()),
@@ -68,7 +68,7 @@ impl Template {
         })
     }
 
-    /// With what `value_of` gives for each name.
+    /// Replaces each placeholder with the result of `value_of`.
     fn fill<'v>(&self, value_of: impl Fn(&str) -> Option<&'v [u8]>) -> Vec<u8> {
         let mut filled = Vec::new();
         for piece in &self.0 {
@@ -81,23 +81,24 @@ impl Template {
     }
 }
 
-/// What descriptors of one kind mean.
+/// A rule that turns matching descriptors into requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mapping {
-    /// The domain; none: any.
+    /// The domain to match. `None` matches any domain.
     pub domain: Option<String>,
-    /// The entries that the descriptor has, all of them and no other, in any order, and which of their values
-    /// are meant. Of entries of one name the first here is the first there.
+    /// The name and value pattern of each entry. A descriptor must have exactly these entries, in
+    /// any order. Repeated names match in order.
     pub descriptor: Vec<(String, Values)>,
-    /// The key.
+    /// The template of the key.
     pub key: Template,
-    /// The endpoint.
+    /// The template of the endpoint.
     pub endpoint: Template,
-    /// The attributes.
+    /// The name and value template of each attribute.
     pub attributes: Vec<(String, Template)>,
-    /// It is charged always and never denied: its cost is known afterwards.
+    /// Whether the request is a debit, which is never denied. This suits costs that are known only
+    /// afterwards.
     pub debit: bool,
-    /// What is counted; none: requests.
+    /// The unit of the cost. `None` means `requests`.
     pub unit: Option<String>,
 }
 
@@ -111,7 +112,7 @@ impl Mapping {
             })
     }
 
-    /// What a descriptor with `entries` means, which the mapping matches.
+    /// Builds the request for `entries`, which must match this mapping.
     fn meant(&self, entries: &[Sent<'_>]) -> Meant {
         let of_endpoint = |name: &str| find(entries, name).map(|entry| &*entry.in_form);
         let of_caller = |name: &str| {
@@ -132,7 +133,7 @@ impl Mapping {
         }
     }
 
-    /// Each entry with how many of its name stand before it.
+    /// Yields each entry with the number of earlier entries of the same name.
     fn numbered(&self) -> impl Iterator<Item = (&str, usize, &Values)> {
         self.descriptor.iter().enumerate().map(|(at, (name, values))| {
             let before = self.descriptor.iter().take(at);
@@ -140,13 +141,13 @@ impl Mapping {
         })
     }
 
-    /// Greater decides: one that names the domain, and then entry by entry.
+    /// The specificity; the greatest wins. A named domain counts first, then each entry in order.
     fn rank(&self) -> (bool, Vec<(u8, usize)>) {
         let values = self.descriptor.iter().map(|(_, values)| values.rank());
         (self.domain.is_some(), values.collect())
     }
 
-    /// Whether some descriptor would match both, and neither is more specific.
+    /// Whether some descriptor would match both mappings, and neither is more specific.
     pub fn ties_with(&self, other: &Self) -> bool {
         let is_met = |(name, nth, values): (&str, usize, &Values)| {
             let theirs = other.numbered().find(|(own, at, _)| (*own, *at) == (name, nth));
@@ -158,33 +159,34 @@ impl Mapping {
         self.domain == other.domain
             && self.descriptor.len() == other.descriptor.len()
             && self.numbered().all(is_met)
-            // In another order the first to differ is another.
+            // Ranks compare by position, so they cannot order mappings that list their entries
+            // differently.
             && (names(self) != names(other) || self.rank() == other.rank())
     }
 }
 
-/// What a descriptor means.
+/// The request that a descriptor maps to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meant {
-    /// What is called.
+    /// The endpoint that the caller calls.
     pub endpoint: Vec<u8>,
-    /// Who calls.
+    /// The identity of the caller.
     pub key: Vec<u8>,
     /// Names and values, at most [`ATTRIBUTES_MAX`].
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// It is charged always and never denied.
+    /// Whether the request is a debit, which is never denied.
     pub debit: bool,
-    /// What is counted; none: requests.
+    /// The unit of the cost. `None` means `requests`.
     pub unit: Option<String>,
 }
 
-/// Every mapping of the file.
+/// All mappings of the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mappings(pub Vec<Mapping>);
 
 impl Mappings {
-    /// What a descriptor with `entries` of `domain` means: by the most specific mapping that matches it, else
-    /// by the rule for all others.
+    /// Maps a descriptor to a request with the most specific matching mapping, or with the default
+    /// mapping if none matches.
     pub fn meaning(&self, paths: Paths, domain: &str, entries: &[Entry]) -> Meant {
         let entries: Vec<_> = entries.iter().map(|entry| Sent::new(paths, entry)).collect();
         let matching = self.0.iter().filter(|mapping| mapping.matches(domain, &entries));
@@ -195,12 +197,12 @@ impl Mappings {
     }
 }
 
-/// An entry of a call.
+/// A descriptor entry with both its raw and its normalised value.
 struct Sent<'e> {
     name: &'e str,
     value: &'e [u8],
-    /// The value as mappings match it and endpoints hold it. One that begins with `/` is a path there: Envoy sends it
-    /// with its query, under whatever name its configuration chose.
+    /// The value for matching and for endpoints. Any value that begins with `/` is treated as a
+    /// path, because Envoy sends paths with their query and under any configured name.
     in_form: Cow<'e, [u8]>,
 }
 
@@ -212,15 +214,16 @@ impl<'e> Sent<'e> {
         Self { name: &entry.key, value, in_form }
     }
 
-    /// The value as keys and attributes hold it. It may name a caller, such as `/O=Example/CN=alice`, and then each
-    /// spelling is another.
+    /// The value for keys and attributes. It stays raw unless the entry is a known path, because
+    /// different spellings of a name such as `/O=Example/CN=alice` are different callers.
     fn of_caller(&self) -> &[u8] {
         if PATHS.contains(&self.name) { &self.in_form } else { self.value }
     }
 }
 
-/// A refusal would let the whole call pass where Envoy is told to let failures pass. No value of a call is longer
-/// than a request may have it; a template that has several, or one several times, can make it so, and loses its end.
+/// Truncates instead of refusing, because Envoy may fail open on a refusal. A single value of a
+/// call always fits into a request. Only a template that combines or repeats values can exceed the
+/// bound.
 fn cut(mut value: Vec<u8>, bytes_max: usize) -> Vec<u8> {
     value.truncate(bytes_max);
     value
@@ -234,7 +237,7 @@ fn attribute(value: Vec<u8>) -> Vec<u8> {
     cut(value, ATTRIBUTE_VALUE_BYTES_MAX)
 }
 
-/// What a descriptor means that no mapping names.
+/// The default mapping, for descriptors that no configured mapping matches.
 fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
     let in_form = |name| find(entries, name).map(|entry| &*entry.in_form);
     let endpoint = match (in_form("method"), in_form("path"), in_form("generic_key")) {
@@ -252,7 +255,7 @@ fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
             attributes.push((name.into(), attribute(value.into())));
         }
     };
-    // What limits go by most often comes first, so that many entries do not push it out.
+    // Add the most commonly used attributes first, so that many entries cannot crowd them out.
     if let Some(address) = address {
         add("ip", address.value.split(|byte| *byte == b'/').next().unwrap_or_default());
     }
@@ -267,7 +270,6 @@ fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
     }
 }
 
-/// The first entry `name`.
 fn find<'s, 'e>(entries: &'s [Sent<'e>], name: &str) -> Option<&'s Sent<'e>> {
     entries.iter().find(|entry| entry.name == name)
 }
@@ -305,7 +307,7 @@ mod tests {
         }
     }
 
-    /// PR-14: entries of one descriptor are not looked for in another, and all must be there.
+    /// PR-14: a mapping matches within one descriptor, which must have all of its entries.
     #[test]
     fn a_mapping_matches_all_entries_and_no_others() {
         let mapped = Mappings(vec![mapping(None, &[("a", None), ("b", None)], "{b}{a}")]);
@@ -374,7 +376,7 @@ mod tests {
         assert_eq!(key(&[("generic_key", "b"), ("generic_key", "a")]), b"a", "the usual rule");
     }
 
-    /// A value that is too long or empty must not make the call fail: Envoy would let it pass.
+    /// An empty or oversized value must not fail the call, because Envoy would fail open.
     #[test]
     fn what_callers_send_always_makes_a_request() {
         let mut mapped = mapping(None, &[("user", None)], "{user}");
@@ -432,7 +434,8 @@ mod tests {
         assert_eq!(masked.attributes[0], pair("ip", "10.1.0.0"));
     }
 
-    /// What names a caller is no path, also where it begins like one: each spelling is another caller.
+    /// A caller's name is not normalised even if it looks like a path: each spelling is a different
+    /// caller.
     #[test]
     fn keys_and_attributes_hold_what_was_sent_unless_it_is_a_path() {
         let names = ["/O=Example Inc/CN=alice", "/t?a", "/t?b", "/a//b"];
@@ -466,7 +469,7 @@ mod tests {
         }
     }
 
-    /// `/login` and its spellings, at every place where a path may stand.
+    /// All spellings of `/login` are equal wherever a path can appear.
     #[test]
     fn one_path_is_one_whatever_its_entry_is_called() {
         let mut mapped =

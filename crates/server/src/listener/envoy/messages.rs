@@ -1,16 +1,18 @@
-//! The messages of Envoy's rate limit service (`envoy.service.ratelimit.v3`) and of gRPC health, as far as
-//! they have a meaning here. Fields that are not listed are skipped.
+//! The protobuf messages of Envoy's rate limit service (`envoy.service.ratelimit.v3`) and of the
+//! gRPC health service.
+//!
+//! Only the fields that the node uses are declared. The decoder skips the others.
 
 /// `RateLimitRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RateLimitRequest {
-    /// Which of Envoy's filters asks.
+    /// The domain of the Envoy filter that makes the call.
     #[prost(string, tag = "1")]
     pub domain: String,
-    /// What each has a status of its own.
+    /// The descriptors. Each gets its own status in the response.
     #[prost(message, repeated, tag = "2")]
     pub descriptors: Vec<Descriptor>,
-    /// What a descriptor costs that does not say it itself; 0 means 1.
+    /// The cost of descriptors without their own `hits_addend`. 0 means 1.
     #[prost(uint32, tag = "3")]
     pub hits_addend: u32,
 }
@@ -21,10 +23,10 @@ pub struct Descriptor {
     /// Names and values.
     #[prost(message, repeated, tag = "1")]
     pub entries: Vec<Entry>,
-    /// What it costs; 0 is a peek.
+    /// The cost. 0 makes the check a peek.
     #[prost(message, optional, tag = "3")]
     pub hits_addend: Option<UInt64Value>,
-    /// The cost is given back.
+    /// Whether the cost is a refund.
     #[prost(bool, tag = "4")]
     pub is_negative_hits: bool,
 }
@@ -32,11 +34,11 @@ pub struct Descriptor {
 /// `RateLimitDescriptor.Entry`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Entry {
-    /// Name.
+    /// The name.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Value: a text by its definition. Envoy puts the bytes of headers into it, which may be no text, and a call that
-    /// cannot be read lets its request pass.
+    /// The value. The schema declares a string, but Envoy copies raw header bytes into it. Invalid
+    /// UTF-8 would fail the call, and Envoy would then let the request pass.
     #[prost(bytes = "vec", tag = "2")]
     pub value: Vec<u8>,
 }
@@ -55,7 +57,7 @@ pub struct Duration {
     /// Whole seconds.
     #[prost(int64, tag = "1")]
     pub seconds: i64,
-    /// Nanoseconds beside.
+    /// The fraction of a second, in nanoseconds.
     #[prost(int32, tag = "2")]
     pub nanos: i32,
 }
@@ -63,13 +65,13 @@ pub struct Duration {
 /// `RateLimitResponse`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RateLimitResponse {
-    /// What Envoy goes by.
+    /// The result that Envoy acts on.
     #[prost(enumeration = "Code", tag = "1")]
     pub overall_code: i32,
-    /// One for each descriptor, in their order.
+    /// One status per descriptor, in request order.
     #[prost(message, repeated, tag = "2")]
     pub statuses: Vec<DescriptorStatus>,
-    /// What Envoy adds to the response that its client gets.
+    /// Headers that Envoy adds to its response to the client.
     #[prost(message, repeated, tag = "3")]
     pub response_headers_to_add: Vec<HeaderValue>,
     /// Body of the response to a denied request.
@@ -83,25 +85,25 @@ pub struct RateLimitResponse {
 pub enum Code {
     /// Never sent.
     Unknown = 0,
-    /// It may go on.
+    /// The request is allowed.
     Ok = 1,
-    /// It may not.
+    /// The request is denied.
     OverLimit = 2,
 }
 
 /// `RateLimitResponse.DescriptorStatus`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DescriptorStatus {
-    /// Whether this descriptor alone may go on.
+    /// The result for this descriptor alone.
     #[prost(enumeration = "Code", tag = "1")]
     pub code: i32,
-    /// The limit that decided; none where none applies.
+    /// The deciding limit, if any applies.
     #[prost(message, optional, tag = "2")]
     pub current_limit: Option<RateLimit>,
     /// Whole units left.
     #[prost(uint32, tag = "3")]
     pub limit_remaining: u32,
-    /// Until it is as if untouched.
+    /// The time until the bucket is idle.
     #[prost(message, optional, tag = "4")]
     pub duration_until_reset: Option<Duration>,
 }
@@ -156,7 +158,7 @@ pub struct HeaderValue {
 /// `grpc.health.v1.HealthCheckRequest`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HealthCheckRequest {
-    /// Which service; empty: all.
+    /// The service name. An empty name means the whole server.
     #[prost(string, tag = "1")]
     pub service: String,
 }
@@ -164,7 +166,7 @@ pub struct HealthCheckRequest {
 /// `grpc.health.v1.HealthCheckResponse`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct HealthCheckResponse {
-    /// How it is.
+    /// The health of the service.
     #[prost(enumeration = "Serving", tag = "1")]
     pub status: i32,
 }
@@ -175,11 +177,11 @@ pub struct HealthCheckResponse {
 pub enum Serving {
     /// Never sent.
     Unknown = 0,
-    /// Ask.
+    /// The node is ready for checks.
     Serving = 1,
-    /// Do not.
+    /// The node is starting or stopping.
     NotServing = 2,
-    /// There is no such service; only `Watch` says so.
+    /// The service does not exist. Only `Watch` returns this status.
     ServiceUnknown = 3,
 }
 
@@ -189,9 +191,9 @@ mod tests {
 
     use super::*;
 
-    /// A call as the Python package `xds-protos` 1.85.0 writes it: `RateLimitRequest(domain="edge",
-    /// hits_addend=7, descriptors=[...]).SerializeToString()`, the first descriptor with a `limit` of its own,
-    /// the others with `hits_addend` 300 and 0.
+    /// A call encoded by the Python package `xds-protos` 1.85.0: `RateLimitRequest(domain="edge",
+    /// hits_addend=7, descriptors=[...]).SerializeToString()`. The first descriptor has its own
+    /// `limit`, and the others have `hits_addend` 300 and 0.
     const CALL: &[u8] = b"\x0a\x04edge\x12\x1e\x0a\x0a\x0a\x04path\x12\x02/x\x0a\x0a\x0a\x04user\x12\x02\xc3\xa9\
         \x12\x04\x08\x09\x10\x02\x12\x0a\x0a\x03\x0a\x01a\x1a\x03\x08\xac\x02\x12\x0a\x0a\x06\x0a\x01b\x12\x01c\x1a\x00\
         \x18\x07";
@@ -220,7 +222,7 @@ mod tests {
             hits_addend: 7,
         };
         assert_eq!(RateLimitRequest::decode(CALL).expect("a message"), call);
-        // That package does not know the field of refunds: number 4, a truth value.
+        // That package lacks the refund field, a boolean with tag 4.
         let refund = Descriptor::decode(&b"\x0a\x03\x0a\x01a\x20\x01"[..]).expect("a message");
         assert!(refund.is_negative_hits);
     }

@@ -1,7 +1,9 @@
-//! Envoy's rate limit service, version 3, and the health service of gRPC: HTTP/2 on TCP and on a unix socket.
+//! The Envoy listener: the rate limit service (version 3) and the gRPC health service, over HTTP/2
+//! on TCP or a unix socket.
 //!
-//! It bounds what a connection may cost: streams, bytes of a message, time for a frame and for a message, and how
-//! long it may be idle.
+//! This file routes calls and bounds each connection: concurrent streams, message size, time per
+//! frame and message, and idle time. [`mapping`] turns descriptors into requests, `service.rs`
+//! decides them, and `response.rs` builds the response with its headers.
 
 mod answer;
 mod body;
@@ -43,23 +45,24 @@ use frames::Frames;
 use messages::{HealthCheckRequest, HealthCheckResponse, RateLimitRequest, RateLimitResponse};
 use refusals::Refusals;
 
-/// Name of the service.
 const RATE_LIMIT_SERVICE: &str = "envoy.service.ratelimit.v3.RateLimitService";
-/// Calls of one connection that are answered at a time; more wait at the client.
+/// The maximum number of concurrent calls per connection. Further calls wait at the client.
 const STREAMS_MAX: u32 = 256;
-/// Calls that the client cancelled before they were looked at, on one connection: more end it.
+/// The maximum number of calls per connection that the client cancels before the node accepts them.
+/// One more closes the connection.
 const RESETS_MAX: usize = 16_384;
-/// Longest header of a call, in bytes. A refusal may let the request pass, and Envoy adds what its client chooses: with
-/// tracing the header `tracestate`, which may have all of the 60 KiB that Envoy takes.
+/// The longest header list of a call, in bytes. Envoy may fail open on a refusal, so headers that
+/// its client controls must fit. With tracing enabled, Envoy forwards `tracestate`, which may fill
+/// its whole limit of 60 KiB.
 const HEADER_BYTES_MAX: u32 = 80 * 1024;
 /// The message of a call must be complete this long after its header.
 const MESSAGE_TIME: Duration = Duration::from_secs(30);
-/// A connection on which nothing came for this long is asked whether it is alive, and then closed if it does not
-/// say so in [`ALIVE_TIME`].
+/// The node pings a connection that has been silent for this long, and closes it unless the client
+/// responds within [`ALIVE_TIME`].
 const SILENCE_TIME: Duration = Duration::from_secs(60);
 const ALIVE_TIME: Duration = Duration::from_secs(20);
 
-/// Serves every connection until the shutdown closes and what was received is answered.
+/// Serves connections until the shutdown closes them and all received calls are answered.
 pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
 where
     L: Accept,
@@ -107,12 +110,12 @@ async fn serve_connection(
         () = calls.idle() => {
             node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
             connection.as_mut().graceful_shutdown();
-            // Only an answer to the farewell is awaited now: it does not matter how that ends.
+            // Only the GOAWAY handshake remains, and its outcome does not matter.
             let _ = connection.await;
             return;
         }
         () = shutdown.reached(Phase::Closing) => {
-            // A call may have arrived that was not read yet.
+            // An unread call may already be in the socket.
             match tokio::time::timeout(LAST_LOOK, connection.as_mut()).await {
                 Ok(ended) => ended,
                 Err(_) => {
@@ -122,7 +125,8 @@ async fn serve_connection(
             }
         }
     };
-    // What the library refuses is counted where it says so; else the client went away, which is its right.
+    // `Frames` counts the refusals of `h2`. Any other error but a timeout means that the client
+    // disconnected, which is not a fault.
     if ended.is_err_and(|error| error.is_timeout() || is_stalled(&error)) {
         node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
     }
@@ -172,7 +176,7 @@ async fn answer(
     response
 }
 
-/// Whether the call could not be read, or is outside the bounds.
+/// Whether the call was malformed or exceeded a bound.
 fn is_refusal(status: &Status) -> bool {
     [
         Code::InvalidArgument,
@@ -198,7 +202,7 @@ where
     Grpc::new(ProstCodec::default()).max_decoding_message_size(body::MESSAGE_BYTES_MAX)
 }
 
-/// How long the caller waits: `grpc-timeout`, eight digits at most and a unit.
+/// Parses the client's `grpc-timeout` header: at most eight digits, then a unit.
 fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

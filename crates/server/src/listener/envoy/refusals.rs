@@ -1,4 +1,4 @@
-//! Calls that get no decision: Envoy may let their requests pass, so each is counted, and the log says why.
+//! Counts and logs calls that get no decision, because Envoy may let their requests pass.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::node::Node;
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::envoy::refusals";
 
-/// Where the connections of one socket report refusals.
+/// The reporter that all connections of one socket share.
 #[derive(Clone)]
 pub(super) struct Refusals {
     node: Arc<Node>,
@@ -21,7 +21,7 @@ impl Refusals {
         Self { node, throttle: Arc::default() }
     }
 
-    /// Counts a refusal, and logs one a minute at most.
+    /// Counts a refusal, and logs at most one per minute.
     pub(super) fn note(&self, fault: ListenerFault, reason: &str) {
         self.node.counters().count_fault(ListenerKind::Envoy, fault);
         if let Some(held_back) = self.throttle.pass(self.node.clock().now_ns()) {

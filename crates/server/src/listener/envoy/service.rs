@@ -1,4 +1,4 @@
-//! Envoy's rate limit service: what a call means, what comes of it.
+//! `ShouldRateLimit`: turns the descriptors of a call into requests and decides them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,9 @@ use super::messages::{Descriptor, RateLimitRequest, RateLimitResponse};
 use crate::labels::ListenerKind;
 use crate::node::{Asked, DEFAULT_MAX_WAIT, Node, Undecided};
 
-/// Most descriptors of one call. Envoy sends one for each of the actions of a route.
+/// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
 pub(super) const DESCRIPTORS_MAX: usize = 64;
 
-/// One descriptor, as it is put to the limits.
 struct Question {
     meant: Meant,
     op: Op,
@@ -23,7 +22,7 @@ struct Question {
 }
 
 impl Question {
-    /// What `descriptor` asks; what it costs unless it says so is `addend`.
+    /// `addend` is the cost of a descriptor that has none of its own.
     fn new(node: &Node, domain: &str, descriptor: &Descriptor, addend: u64) -> Self {
         let meant = node.mappings().meaning(node.paths(), domain, &descriptor.entries);
         let op = match (descriptor.is_negative_hits, meant.debit) {
@@ -41,7 +40,7 @@ impl Question {
             .with_op(self.op)
             .with_unit_cost(unit.as_bytes(), self.cost);
         if unit != DEFAULT_UNIT {
-            // What counts another unit is no request.
+            // A descriptor with another unit must not also count as one request.
             request = request.with_cost(0);
         }
         for (name, value) in self.meant.attributes.iter().take(ATTRIBUTES_MAX) {
@@ -51,7 +50,7 @@ impl Question {
     }
 }
 
-/// Answers one call, whose caller waits for `patience` at most; none: it does not say.
+/// Answers one call. `patience` is the client's timeout, if it sent one.
 pub(super) async fn should_rate_limit(
     node: Arc<Node>,
     call: RateLimitRequest,
@@ -60,6 +59,7 @@ pub(super) async fn should_rate_limit(
     let is_sampled = node.counters().count_frame(ListenerKind::Envoy);
     let started_ns = node.clock().now_ns();
     let questions = questions(&node, &call)?;
+    // Defer for at most half of the client's timeout, so that the response arrives in time.
     let max_wait = patience.map_or(DEFAULT_MAX_WAIT, |patience| DEFAULT_MAX_WAIT.min(patience / 2));
     let told = told(&node, &questions, max_wait).await.map_err(refusal)?;
     let response = response(&told);
@@ -89,8 +89,8 @@ fn questions(node: &Node, call: &RateLimitRequest) -> Result<Vec<Question>, Stat
     Ok(descriptors.map(|it| Question::new(node, &call.domain, it, addend)).collect())
 }
 
-/// What each of `questions` came to, in their order. The checks among them are decided as one; what is
-/// charged or given back whatever they say comes after them.
+/// Returns the decisions in the order of `questions`. The checks are decided first, all or nothing.
+/// Debits and refunds follow, whatever the result of the checks.
 async fn told<'n>(
     node: &'n Node,
     questions: &[Question],
@@ -101,7 +101,7 @@ async fn told<'n>(
     let checks: Vec<Request<'_>> = requests.iter().filter(is_check).cloned().collect();
     let now_ns = node.clock().now_ns();
     let mut decided = match checks.as_slice() {
-        // One alone may wait until peers know of it.
+        // Only a single check can be deferred.
         [check] => match node.ask(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
             Asked::Decided(decision) => vec![decision],
             Asked::Held(held) => vec![held.await],
@@ -123,8 +123,8 @@ async fn told<'n>(
     Ok(told)
 }
 
-/// Whoever asks a node that is starting is answered as one that gets no answer: Envoy then does what its
-/// filter says for that.
+/// A starting node reports `UNAVAILABLE`, so Envoy applies the same failure mode as for a node that
+/// is down.
 fn refusal(undecided: Undecided) -> Status {
     match undecided {
         Undecided::Request(_) => Status::invalid_argument(undecided.to_string()),

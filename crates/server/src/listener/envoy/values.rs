@@ -1,26 +1,26 @@
-//! Which values of an entry a mapping means: any, those like a text with stars, or one.
+//! Patterns for the value of a descriptor entry: any value, a wildcard pattern, or an exact value.
 
 use std::borrow::Cow;
 
 use crate::path;
 
-/// Longest text that says which values are meant, in bytes.
+/// The longest pattern, in bytes.
 pub const VALUES_BYTES_MAX: usize = 1_024;
 
-/// Which values of an entry are meant.
+/// A pattern for the value of a descriptor entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Values {
-    /// Every one, the empty one too.
+    /// Matches every value, including the empty one.
     Any,
-    /// Those that have these pieces in this order, the first at the start and the last at the end: what
-    /// stands between the stars of a text. There are two at least.
+    /// The literal pieces around the `*` wildcards, at least two. A matching value starts with the
+    /// first piece, contains the others in order, and ends with the last.
     Like(Vec<String>),
-    /// This one.
+    /// Matches only this value.
     Exactly(String),
 }
 
 impl Values {
-    /// What `text` means: `*` stands for any text, the empty one too.
+    /// Parses a pattern in which `*` matches any text, including the empty text.
     pub fn parse(text: &str) -> Self {
         if text.contains('*') {
             Self::Like(text.split('*').map(ToOwned::to_owned).collect())
@@ -29,7 +29,7 @@ impl Values {
         }
     }
 
-    /// Whether `value` is meant.
+    /// Whether `value` matches the pattern.
     pub fn take(&self, value: &[u8]) -> bool {
         match self {
             Self::Any => true,
@@ -38,7 +38,7 @@ impl Values {
         }
     }
 
-    /// How much is said: greater is more specific.
+    /// The specificity of the pattern. A greater rank is more specific.
     pub fn rank(&self) -> (u8, usize) {
         match self {
             Self::Any => (0, 0),
@@ -47,7 +47,7 @@ impl Values {
         }
     }
 
-    /// The text that [`Values::parse`] reads as these values; none for any.
+    /// The text that [`Values::parse`] turns into this pattern, or `None` for [`Values::Any`].
     pub fn text(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Any => None,
@@ -56,7 +56,8 @@ impl Values {
         }
     }
 
-    /// The text that means these paths in their normal form; none where they are that, or are no paths.
+    /// The pattern as a normalised path. `None` means that it is already normalised or is not a
+    /// path.
     pub fn normal_path(&self) -> Option<String> {
         let text = self.text().filter(|text| text.starts_with('/'))?;
         match path::normal(text.as_bytes()) {
@@ -65,14 +66,15 @@ impl Values {
         }
     }
 
-    /// Whether some value is meant by both.
+    /// Whether some value matches both patterns.
     pub fn meet(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) | (_, Self::Any) => true,
             (Self::Exactly(value), values) | (values, Self::Exactly(value)) => {
                 values.take(value.as_bytes())
             }
-            // What begins as both, then has the pieces of the one and of the other, and ends as both.
+            // Only the ends must be compatible: a value can contain the middle pieces of one
+            // pattern followed by those of the other.
             (Self::Like(own), Self::Like(theirs)) => {
                 let ends = |pieces: &[String]| pieces.first().cloned().zip(pieces.last().cloned());
                 let Some(((start, end), (their_start, their_end))) = ends(own).zip(ends(theirs))
@@ -85,12 +87,13 @@ impl Values {
         }
     }
 
-    /// Whether every value that `other` means is meant.
+    /// Whether this pattern matches every value that `other` matches.
     pub fn cover(&self, other: &Self) -> bool {
         match other {
             Self::Any => *self == Self::Any,
             Self::Exactly(value) => self.take(value.as_bytes()),
-            // No piece has a star, so that one of the other's is met by one of ours.
+            // No piece contains `*`, so only a wildcard of this pattern can match a `*` of the
+            // other.
             Self::Like(pieces) => match self {
                 Self::Exactly(_) => false,
                 _ => self.take(pieces.join("*").as_bytes()),
@@ -99,7 +102,7 @@ impl Values {
     }
 }
 
-/// As it is written; nothing for any.
+/// Writes `=pattern`, or nothing for [`Values::Any`].
 impl std::fmt::Display for Values {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.text().map_or(Ok(()), |text| write!(f, "={text}"))
@@ -110,7 +113,7 @@ fn is_like(pieces: &[String], value: &[u8]) -> bool {
     let [first, middle @ .., last] = pieces else { return false };
     let Some(rest) = value.strip_prefix(first.as_bytes()) else { return false };
     let Some(mut rest) = rest.strip_suffix(last.as_bytes()) else { return false };
-    // The leftmost place of each leaves most to those that follow.
+    // The leftmost match of each piece leaves the most input for the later pieces.
     for piece in middle.iter().filter(|piece| !piece.is_empty()) {
         let mut places = rest.windows(piece.len());
         let Some(at) = places.position(|place| place == piece.as_bytes()) else { return false };
@@ -126,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// By the meaning of a star, letter by letter.
+    /// A naive matcher that follows the definition of `*`.
     fn model(pattern: &[u8], value: &[u8]) -> bool {
         match pattern {
             [] => value.is_empty(),

@@ -1,12 +1,11 @@
-//! A decision as JSON, by the names of the design.
+//! The JSON form of a decision, with the field names of docs/semantics.md.
 
 use limiter::{Decision, Verdict};
 use serde::Serialize;
 
 use crate::clock::Clock;
 
-/// A decision as `POST /v1/check` gives it. A wait that never ends is null, and so is a number that
-/// there is not.
+/// A decision as `POST /v1/check` returns it. Infinite waits and absent numbers are null.
 #[derive(Debug, Serialize)]
 pub(super) struct DecisionJson<'d> {
     #[serde(flatten)]
@@ -18,7 +17,7 @@ pub(super) struct DecisionJson<'d> {
 }
 
 impl<'d> DecisionJson<'d> {
-    /// The decision made at `now_ns`, with its details if they were asked for.
+    /// Converts a decision that was made at `now_ns`.
     pub(super) fn new(
         decision: &'d Decision<'_>,
         has_details: bool,

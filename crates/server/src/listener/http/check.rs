@@ -1,6 +1,6 @@
-//! A question as HTTP brings it, and the JSON body that `POST /v1/check` takes.
+//! The owned form of a request, and the parser for the JSON body of `POST /v1/check`.
 //!
-//! Parsing is pure: bytes to a question or to words about what is wrong. Nothing is decided here.
+//! Parsing is pure: it turns bytes into requests or an error message, and decides nothing.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,28 +15,28 @@ use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Unexpected, Vi
 
 use crate::path::Paths;
 
-/// Most checks in one body, as many as in one frame.
+/// The maximum number of checks in one body, the same as in one frame.
 pub const CHECKS_MAX: usize = wire::CHECKS_MAX;
-/// Longest `max_wait_ms`, in milliseconds. A caller that would wait longer has no use for a limiter.
+/// The largest `max_wait_ms`. A client that would wait longer has no use for a limiter.
 pub const MAX_WAIT_MS_MAX: u64 = 60_000;
 
-/// One question, with everything it names.
+/// A parsed request that owns its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
-    /// What to do.
+    /// The operation.
     pub op: Op,
-    /// What is called; may be empty.
+    /// The endpoint, which may be empty.
     pub endpoint: Vec<u8>,
-    /// Who calls. The limiter judges its length.
+    /// The identity of the caller. The limiter validates its length.
     pub key: Vec<u8>,
     /// Attribute names and values, at most [`ATTRIBUTES_MAX`].
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Costs by unit, at most [`COSTS_MAX`]; none means one request.
+    /// Costs by unit, at most [`COSTS_MAX`]. An empty list means one request.
     pub costs: Vec<(Vec<u8>, u64)>,
-    /// Longest time the check may be held, in milliseconds, at most [`MAX_WAIT_MS_MAX`]; none: the
-    /// node's default. A node without peers never holds one.
+    /// How long the check may be deferred, in milliseconds, at most [`MAX_WAIT_MS_MAX`]. `None`
+    /// means the node's default. A node without peers never defers a check.
     pub max_wait_ms: Option<u64>,
-    /// Report every limit that applied.
+    /// Whether to report every limit that applied.
     pub details: bool,
 }
 
@@ -73,7 +73,7 @@ impl Question {
         }
     }
 
-    /// The same question of a gateway, whose endpoint may be a path as it was sent.
+    /// Normalises the endpoint according to `paths`, because a gateway forwards raw paths.
     #[must_use]
     pub(super) fn with_paths(mut self, paths: Paths) -> Self {
         if let Cow::Owned(endpoint) = paths.endpoint(&self.endpoint) {
@@ -82,7 +82,7 @@ impl Question {
         self
     }
 
-    /// The request to the limiter.
+    /// Borrows the data as a request for the limiter.
     pub fn to_request(&self) -> Request<'_> {
         let attributes = self.attributes.iter().map(|(name, value)| (&**name, &**value));
         let costs = self.costs.iter().map(|(unit, cost)| (&**unit, *cost));
@@ -90,7 +90,7 @@ impl Question {
             op: self.op,
             endpoint: &self.endpoint,
             key: &self.key,
-            // The fields are public: what a caller adds beyond the bounds is not taken.
+            // The fields are public, so they may exceed the bounds. The excess is ignored.
             attributes: attributes.take(ATTRIBUTES_MAX).collect::<Attributes<'_>>(),
             costs: costs.take(COSTS_MAX).collect::<Costs<'_>>(),
             details: self.details,
@@ -99,7 +99,7 @@ impl Question {
     }
 }
 
-/// What a body asks.
+/// The parsed body of `POST /v1/check`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Questions {
     /// One check, answered by one decision.
@@ -108,7 +108,7 @@ pub enum Questions {
     Many(Vec<Question>),
 }
 
-/// What is wrong with a question, in words for whoever sent it. Nothing was charged.
+/// An invalid request, with a message for the client. Nothing was charged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuestionError {
     pub(super) message: String,
@@ -129,16 +129,16 @@ impl fmt::Display for QuestionError {
 
 impl std::error::Error for QuestionError {}
 
-/// Reads the body of `POST /v1/check`.
+/// Parses the body of `POST /v1/check`.
 ///
 /// # Errors
-/// If it is not JSON of the documented form, names a field that there is not, or breaks a bound.
+/// The body is not JSON of the documented form, has an unknown field, or exceeds a bound.
 pub fn parse_body(body: &[u8]) -> Result<Questions, QuestionError> {
     let Object::<Written>(written) = parse_json(body)?;
     written.check_body()
 }
 
-/// The one JSON value that `body` is, or where and why it is none of the wanted form.
+/// Parses `body` as exactly one JSON value. An error names the path of the offending field.
 pub(super) fn parse_json<'b, T: Deserialize<'b>>(body: &'b [u8]) -> Result<T, QuestionError> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
@@ -153,7 +153,7 @@ pub(super) fn parse_json<'b, T: Deserialize<'b>>(body: &'b [u8]) -> Result<T, Qu
     Ok(value)
 }
 
-/// Bytes of `text` in base64, of either alphabet, with or without padding.
+/// Decodes standard or URL-safe base64, with or without padding.
 pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
     const CONFIG: GeneralPurposeConfig =
         GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
@@ -165,12 +165,11 @@ pub(super) fn from_base64(text: &str) -> Option<Vec<u8>> {
     GeneralPurpose::new(&alphabet, CONFIG).decode(text).ok()
 }
 
-/// `bytes` in base64.
 pub(super) fn to_base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
-/// The key of a question that may give it as text or as base64, but must give it once.
+/// Returns the key, which a request must give either as text or as base64.
 pub(super) fn key_of(
     text: Option<Vec<u8>>,
     base64: Option<&str>,
@@ -186,7 +185,7 @@ pub(super) fn key_of(
     }
 }
 
-/// The body, or one of its `checks`, as written.
+/// The body, or one of its `checks`, before validation.
 #[derive(Default, PartialEq, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Written {
@@ -202,7 +201,7 @@ struct Written {
     details: Option<bool>,
 }
 
-/// What to do, as a word.
+/// An operation that deserialises only from a string.
 #[derive(PartialEq)]
 struct WrittenOp(Op);
 
@@ -241,7 +240,8 @@ impl<'de> Deserialize<'de> for WrittenOp {
     }
 }
 
-/// A `T` that stands there as an object. What serde derives would also take a list, by place.
+/// A `T` that must be a JSON object. A derived `Deserialize` would also accept an array of the
+/// fields in order.
 #[derive(PartialEq)]
 pub(super) struct Object<T>(pub(super) T);
 
@@ -336,7 +336,8 @@ pub(super) fn too_many(what: &str, count: usize, max: usize) -> QuestionError {
     QuestionError::new(format!("there are {count} {what}; send {max} at most"))
 }
 
-/// A whole number from 0 to 2^64 - 1. What is negative, broken or larger is refused, not cut.
+/// An integer from 0 to 2^64 - 1. Negative, fractional and larger numbers are refused, not
+/// truncated.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Whole(pub(super) u64);
 
@@ -360,7 +361,7 @@ impl<'de> Deserialize<'de> for Whole {
     }
 }
 
-/// The members of an object in their order. A name that comes twice is refused.
+/// The members of a JSON object, in order. Duplicate names are refused.
 #[derive(PartialEq)]
 pub(super) struct Pairs<T>(pub(super) Vec<(String, T)>);
 
@@ -376,7 +377,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Pairs<T> {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Pairs<T>, A::Error> {
-                // One more than any list may hold is enough to refuse it.
+                // One pair above the largest bound is enough for the caller to refuse the list.
                 const PAIRS_MAX: usize =
                     if ATTRIBUTES_MAX > COSTS_MAX { ATTRIBUTES_MAX } else { COSTS_MAX };
                 let mut pairs: Vec<(String, T)> = Vec::new();
@@ -528,7 +529,7 @@ mod tests {
             refusal(body);
         }
         refusal(&"[".repeat(100_000));
-        // A list is no question, though its places could be taken for the fields in their order.
+        // An array is not a request, although serde could read its elements as the fields.
         let message = refusal(r#"[null,null,"GET /","arr"]"#);
         assert!(message.contains("invalid type: sequence, expected an object"), "{message}");
         let message = refusal(r#"{"checks":[{"key":"a"},[null,null,"GET /","arr"]]}"#);

@@ -13,43 +13,45 @@ use crate::engine::MemberStatus;
 pub struct ClusterStatus {
     /// Name of the cluster.
     pub name: String,
-    /// Where this node is; empty: nothing is said.
+    /// The region of this node, or empty if none is configured.
     pub region: String,
-    /// Number of this start of the node, in hexadecimal digits.
+    /// The incarnation of this node, in hexadecimal.
     pub life: String,
     /// Members, this node included.
     pub members: u64,
-    /// Members that it reaches, itself included.
+    /// Reachable members, this node included.
     pub reached: u64,
-    /// It reaches too few to take the part of the missing over by itself.
+    /// Whether the node reaches too few members to take over the quota of missing members
+    /// automatically.
     pub isolated: bool,
-    /// Unix time in seconds at which the certificate of this node ends.
+    /// When the certificate of this node expires, in Unix seconds.
     pub certificate_ends_s: i64,
-    /// Entries of `peers` that cannot be looked up, each with the reason.
+    /// Entries of `peers` that do not resolve, each with the reason.
     pub unresolved: BTreeMap<String, String>,
-    /// What recovers by itself, and what somebody has to do; none where nothing is missing.
+    /// How the cluster recovers and what the operator can do. `None` means that no member is
+    /// missing.
     pub advice: Option<String>,
-    /// The other members by name; those that were never met come last.
+    /// The other members, sorted by name. Members that never connected come last.
     pub peers: Vec<PeerStatus>,
-    /// What was counted.
+    /// The counters and gauges.
     #[serde(flatten)]
     pub counts: ClusterCounts,
-    /// Connections that this node refused, by reason, without those that did not happen.
+    /// Connections that this node refused, by reason. Zero counts are omitted.
     pub refused: BTreeMap<Cow<'static, str>, u64>,
-    /// Connections by which peers refused this node, by reason, without those that did not happen.
+    /// Connections of this node that peers refused, by reason. Zero counts are omitted.
     pub refused_by_peers: BTreeMap<Cow<'static, str>, u64>,
 }
 
-/// What happened in the cluster since the node started, and what it holds for it now.
+/// Cluster counters since the node started, and current gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterCounts {
-    /// Steps in which peers were lost.
+    /// Times that one or more peers became unreachable.
     pub splits: u64,
-    /// Steps in which peers were reached again.
+    /// Times that one or more peers became reachable again.
     pub heals: u64,
     /// Members forgotten, those that left included.
     pub forgotten: u64,
-    /// Times that this node gave its counts up and took them anew.
+    /// Times that this node discarded its usage and took a new snapshot.
     pub joins: u64,
     /// Batches sent.
     pub batches_sent: u64,
@@ -59,66 +61,67 @@ pub struct ClusterCounts {
     pub bytes_sent: u64,
     /// Bytes received from peers.
     pub bytes_received: u64,
-    /// Checks that are held now.
+    /// Checks that are deferred now.
     pub held: u64,
-    /// Checks that were held.
+    /// Checks deferred in total.
     pub held_total: u64,
-    /// Checks that were not held because too many were.
+    /// Checks that could not be deferred because too many were waiting.
     pub holds_refused: u64,
-    /// Checks denied for want of a share while units were left.
+    /// Checks denied because the node's share was exhausted, although the bucket had units left.
     pub share_denied: u64,
-    /// Buckets in motion.
+    /// Hot buckets.
     pub motions: u64,
-    /// Buckets with spends that missing members do not know.
+    /// Buckets with unreplicated usage.
     pub charges: u64,
-    /// Most of each.
+    /// The maximum number of hot buckets, and of buckets with unreplicated usage.
     pub rows_max: u64,
-    /// Buckets for which there was no room among these.
+    /// Buckets that could not be tracked because `rows_max` was reached.
     pub rows_full: u64,
     /// Deepest debt seen in any bucket, in thousandths of its capacity.
     pub debt_permille: u64,
-    /// Buckets that peers told of and whose limit this node does not have.
+    /// Buckets that peers reported for a limit that this node does not have.
     pub unknown_limits: u64,
 }
 
-/// Another member.
+/// The state of a peer as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerStatus {
-    /// Its name; none: it is expected and was never met.
+    /// The peer's name. `None` means that it is expected but has never connected.
     pub name: Option<String>,
-    /// Its region.
+    /// The peer's region.
     pub region: String,
     /// `counted`, `linked`, `missing` or `unmet`.
     pub state: Cow<'static, str>,
-    /// Milliseconds since it was heard; none: it is not connected.
+    /// Milliseconds since the peer's last message, if it is connected.
     pub heard_ms: Option<u64>,
-    /// Milliseconds for which it has been missing; none: it is not.
+    /// Milliseconds since the peer went missing, if it is missing.
     pub missing_ms: Option<u64>,
-    /// Batches of this node that it has not acknowledged.
+    /// Batches of this node that the peer has not acknowledged.
     #[serde(default)]
     pub unacknowledged: u64,
-    /// Milliseconds that it is behind in what this node told it.
+    /// The replication lag from this node to the peer, in milliseconds.
     pub lag_ms: u64,
-    /// Microseconds from a batch to its acknowledgement; none: not known yet.
+    /// Microseconds from a batch to its acknowledgement, once measured.
     pub rtt_us: Option<u64>,
-    /// Its wall clock less this node's, in milliseconds, as of a few seconds ago at most; none: it is not
-    /// connected.
+    /// The peer's wall clock minus this node's, in milliseconds, measured within the last few
+    /// seconds. `None` means that the peer is not connected.
     pub skew_ms: Option<i64>,
-    /// Its wall clock is so far off that it is warned of.
+    /// Whether the clock skew is large enough for a warning.
     #[serde(default)]
     pub clock_off: bool,
-    /// Limits whose numbers differ there.
+    /// Limits whose parameters differ on the peer.
     pub drift: Vec<String>,
-    /// Limits of this node that it does not have.
+    /// Limits of this node that the peer does not have.
     pub unknown_there: Vec<String>,
-    /// How many limits it has that this node does not have.
+    /// The number of the peer's limits that this node does not have.
     pub unknown_here: u64,
-    /// It comes and goes, and is not counted before it stays.
+    /// Whether the peer keeps reconnecting. It does not count as reachable until its link is
+    /// stable.
     pub flapping: bool,
 }
 
 impl ClusterStatus {
-    /// The JSON of what a member tells.
+    /// Converts the status of a member to its JSON form.
     pub fn new(member: &MemberStatus) -> Self {
         let MemberStatus { cluster: status, refusals, forget_after_ns, .. } = member;
         let (counts, shares) = (&status.counts, &status.shares);
@@ -160,7 +163,6 @@ impl ClusterStatus {
 }
 
 impl PeerStatus {
-    /// The JSON of what a member knows of another.
     pub(super) fn new(peer: &cluster::PeerStatus) -> Self {
         Self {
             name: peer.name.clone(),
@@ -185,7 +187,7 @@ fn happened(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'
     counts.filter(|(_, n)| *n > 0).map(|(reason, n)| (reason.into(), n)).collect()
 }
 
-/// Which side recovers by itself, and what to do on the other.
+/// Explains whether this group recovers automatically, and what the operator can do.
 fn advice(status: &cluster::Status, forget_after_ms: u64) -> Option<String> {
     let is_missing = |state| matches!(state, PeerState::Missing | PeerState::Unmet);
     let missing: Vec<_> = status.peers.iter().filter(|peer| is_missing(peer.state)).collect();

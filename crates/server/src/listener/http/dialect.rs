@@ -1,20 +1,22 @@
-//! Which headers tell a client of a gateway about its limits: there are several customs.
+//! The conventions for rate limit headers that a node can use. `response_headers.rs` builds the
+//! headers.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A custom of naming them. `Retry-After` is of none: a denial that a wait ends always has it.
+/// A convention for rate limit headers. `Retry-After` belongs to no dialect: every denial with a
+/// finite wait has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
     /// `X-RateLimit-Limit`, `-Remaining`, and `-Reset` in Unix seconds.
     XRateLimit,
     /// The same with `-Reset` in seconds from now.
     XRateLimitDelta,
-    /// `RateLimit` and `RateLimit-Policy`, lists of structured fields, as
-    /// draft-ietf-httpapi-ratelimit-headers has them since revision 08.
+    /// `RateLimit` and `RateLimit-Policy` as structured field lists, following
+    /// draft-ietf-httpapi-ratelimit-headers from revision 08.
     RateLimit,
-    /// `RateLimit-Limit`, `-Remaining`, `-Reset` in seconds from now, and `RateLimit-Policy`, as the same draft
-    /// had them up to revision 06.
+    /// `RateLimit-Limit`, `-Remaining`, `-Reset` in seconds from now, and `RateLimit-Policy`,
+    /// following the same draft up to revision 06.
     RateLimit06,
 }
 
@@ -23,7 +25,7 @@ impl Dialect {
     pub const ALL: [Self; 4] =
         [Self::XRateLimit, Self::XRateLimitDelta, Self::RateLimit, Self::RateLimit06];
 
-    /// Its name in the file.
+    /// The name of the dialect in the configuration.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::XRateLimit => "x-ratelimit",
@@ -33,7 +35,7 @@ impl Dialect {
         }
     }
 
-    /// The one that gives headers of the same names another meaning.
+    /// The dialect that uses the same header names with a different meaning.
     pub fn rival(self) -> Self {
         match self {
             Self::XRateLimit => Self::XRateLimitDelta,
@@ -48,21 +50,21 @@ impl Dialect {
     }
 }
 
-/// The dialects that are spoken, all at once.
+/// A set of dialects. A response has the headers of all of them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Dialects(u8);
 
 impl Dialects {
-    /// None: `Retry-After` alone.
+    /// The empty set, which leaves only `Retry-After`.
     pub const NONE: Self = Self(0);
 
-    /// With `dialect`, too.
+    /// Returns the set with `dialect` added.
     #[must_use]
     pub const fn with(self, dialect: Dialect) -> Self {
         Self(self.0 | dialect.bit())
     }
 
-    /// Whether `dialect` is spoken.
+    /// Whether the set contains `dialect`.
     pub fn has(self, dialect: Dialect) -> bool {
         self.0 & dialect.bit() != 0
     }
@@ -80,7 +82,7 @@ impl fmt::Debug for Dialects {
     }
 }
 
-/// The dialects of a node: a reload changes them.
+/// The active dialects of a node, which a reload can change.
 #[derive(Debug)]
 pub struct Spoken(AtomicU8);
 
@@ -91,12 +93,12 @@ impl Default for Spoken {
 }
 
 impl Spoken {
-    /// What is spoken now.
+    /// Returns the active dialects.
     pub fn get(&self) -> Dialects {
         Dialects(self.0.load(Ordering::Relaxed))
     }
 
-    /// Speaks `dialects` from now on.
+    /// Replaces the active dialects.
     pub fn set(&self, dialects: Dialects) {
         self.0.store(dialects.0, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
-//! The question of `GET /v1/auth`: what a gateway forwards, in the query or in headers.
+//! Parses the request that a gateway forwards to `GET /v1/auth`, from the query and the headers.
 //!
-//! Parsing is pure. What both give is refused: a gateway that sends its clients' query along would let them say
-//! who they are.
+//! Parsing is pure. A value that appears in both places is refused. Otherwise a gateway that passes
+//! on its client's query would let the client choose its own identity.
 
 use std::borrow::Cow;
 
@@ -16,29 +16,31 @@ const URI: &str = "x-forwarded-uri";
 const KEY: &str = "x-ratelimit-key";
 const ENDPOINT: &str = "x-ratelimit-endpoint";
 const COST: &str = "x-ratelimit-cost";
-/// The rest of the header's name is the attribute's, in lower case as HTTP/2 has it.
+/// The rest of the header name is the attribute name, in lower case as in HTTP/2.
 const ATTRIBUTE_PREFIX: &str = "x-ratelimit-attribute-";
 
-/// A gateway's question and how it wants a denial.
+/// A check that a gateway forwarded, and the status that it wants for a denial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// The question; details are asked for, since the headers list every limit.
+    /// The check. It always requests details, because the response headers list every limit.
     pub question: Question,
-    /// Status of a denial: 429, or 403 for gateways that know no other.
+    /// The status of a denial: 429, or 403 for gateways that support no other.
     pub denied: StatusCode,
 }
 
-/// Reads the question from the query of the URL, without its `?`, and from the headers.
+/// Parses a check from the URL's query, without its `?`, and from the headers.
 ///
-/// The query is percent-decoded once, `+` being a space; headers are taken as they are. The endpoint
-/// is `endpoint` or `X-RateLimit-Endpoint`, else made of `X-Forwarded-Method` and the path of
-/// `X-Forwarded-Uri`, as in `GET /search`. Paths are as they are sent, without their query.
+/// The query is percent-decoded once, and `+` means a space. Headers are not decoded. The endpoint
+/// is `endpoint` or `X-RateLimit-Endpoint`. Without those, it consists of `X-Forwarded-Method` and
+/// the path of `X-Forwarded-Uri`, as in `GET /search`. The path loses its query but is not
+/// normalised.
 ///
-/// A gateway's client may leave out what the gateway takes the key from. That makes the key `-`, as with Envoy: a
-/// refusal would let the request pass where the gateway lets failures pass.
+/// A gateway's client may omit the value that the gateway uses as the key. The key is then `-`, as
+/// with Envoy, because a gateway that fails open would let a refused request pass.
 ///
 /// # Errors
-/// If there is no key and no gateway says what is called, a parameter is unknown, or a number or bound does not hold.
+/// The request has neither a key nor a gateway header, a parameter is unknown or repeated, a number
+/// is invalid, or a bound is exceeded.
 pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, QuestionError> {
     let written = Written::from_query(query)?;
     let header = |name| once(headers, name);
@@ -47,7 +49,7 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, Qu
         return Err(given_twice("the key", KEY));
     }
     let key = written.key.or(header(KEY)?);
-    // nginx sends no header whose value is empty: the others tell that a gateway asks.
+    // nginx omits empty headers, so any of the other headers also identifies a gateway.
     let is_of_gateway = headers.keys().any(|name| is_of_gateways(name.as_str()));
     let key = match key_of(key, written.key_b64.as_deref()) {
         Ok(key) if key.is_empty() && is_of_gateway => EMPTY_KEY.to_vec(),
@@ -87,11 +89,11 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, Qu
     Ok(Forwarded { question, denied: written.denied.unwrap_or(StatusCode::TOO_MANY_REQUESTS) })
 }
 
-/// Reads the question of `GET /v1/why` from the query of the URL, without its `?`: that of a gateway, of
-/// which nothing stands in a header.
+/// Parses the query of `GET /v1/why`, without its `?`. It has the parameters of `GET /v1/auth`, and
+/// headers are ignored.
 ///
 /// # Errors
-/// As [`parse_forwarded`], and if it says how a denial is told or how long to wait.
+/// The same as for [`parse_forwarded`]. `deny` and `max_wait_ms` are refused too.
 pub(super) fn parse_why(query: &str) -> Result<Question, QuestionError> {
     let written = Written::from_query(query)?;
     if written.denied.is_some() || written.max_wait_ms.is_some() {
@@ -101,7 +103,7 @@ pub(super) fn parse_why(query: &str) -> Result<Question, QuestionError> {
     Ok(parse_forwarded(query, &HeaderMap::new())?.question)
 }
 
-/// The query as written.
+/// The parameters of the query, before they are merged with the headers.
 #[derive(Default)]
 struct Written {
     endpoint: Option<Vec<u8>>,
@@ -159,29 +161,28 @@ impl Written {
     }
 }
 
-/// Adds `name`; false if it is there already.
+/// Appends a pair, and returns whether `name` is new.
 fn push_new<T>(pairs: &mut Vec<(Vec<u8>, T)>, name: &[u8], value: T) -> bool {
     let is_new = pairs.iter().all(|(known, _)| known != name);
     pairs.push((name.to_vec(), value));
     is_new
 }
 
-/// What the query says and a header does too.
+/// The error for a value that is in both the query and a header.
 fn given_twice(what: &str, header: &str) -> QuestionError {
     QuestionError::new(format!(
         "{what} is in the query and in the header `{header}`; leave one out, and let no client's query through"
     ))
 }
 
-/// Whether a header is one of those that are read here.
 fn is_of_gateways(name: &str) -> bool {
     [KEY, ENDPOINT, COST, METHOD, URI].contains(&name) || name.starts_with(ATTRIBUTE_PREFIX)
 }
 
-/// Names and values.
 type Named = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The value of a header that may be there once: of two, one may be the client's.
+/// Returns the value of a header, and refuses duplicates: one of them may come from the gateway's
+/// client.
 fn once(headers: &HeaderMap, name: &str) -> Result<Option<Vec<u8>>, QuestionError> {
     let mut values = headers.get_all(name).iter();
     let first = values.next().map(|value| value.as_bytes().to_vec());
@@ -193,7 +194,6 @@ fn once(headers: &HeaderMap, name: &str) -> Result<Option<Vec<u8>>, QuestionErro
     }
 }
 
-/// Adds the attributes of the headers.
 fn with_header_attributes(
     mut attributes: Named,
     headers: &HeaderMap,
@@ -209,10 +209,10 @@ fn with_header_attributes(
     Ok(attributes)
 }
 
-/// `METHOD PATH` from what a gateway forwards; whichever is missing is left out.
+/// Builds `METHOD PATH`, omitting a part that the gateway did not send.
 fn forwarded_endpoint(method: Option<Vec<u8>>, uri: Option<Vec<u8>>) -> Vec<u8> {
     let path = uri.map(|mut uri| match uri.iter().position(|byte| *byte == b'?') {
-        // What nginx makes of `GET http://host?query`.
+        // nginx forwards `GET http://host?query` with an empty path.
         Some(0) => b"/".to_vec(),
         Some(end) => {
             uri.truncate(end);
@@ -334,7 +334,7 @@ mod tests {
         assert_eq!(parsed("key=k", &[]).question.endpoint, b"");
     }
 
-    /// A gateway's client chooses whether it shows a token: without one it has limits all the same.
+    /// A gateway's client must not escape its limits by omitting its token.
     #[test]
     fn a_gateway_without_a_key_to_give_asks_for_all_such_callers() {
         for (query, pairs) in [
@@ -379,7 +379,7 @@ mod tests {
         assert_eq!(question.costs, [(b"bytes".to_vec(), 5), (b"requests".to_vec(), 9)]);
         let attributes = [(b"ip".to_vec(), b"::1".to_vec()), (b"plan".to_vec(), b"free".to_vec())];
         assert_eq!(question.attributes, attributes);
-        // An endpoint goes before what a gateway says of the request.
+        // An explicit endpoint takes precedence over the forwarded method and path.
         let pairs: Pairs<'_> = &[(METHOD, b"GET"), (URI, b"/a")];
         assert_eq!(parsed("key=k&endpoint=login", pairs).question.endpoint, b"login");
     }

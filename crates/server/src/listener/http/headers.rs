@@ -1,7 +1,8 @@
-//! A decision as response headers, in the dialects that the node speaks, and `Retry-After`.
+//! Builds the rate limit response headers of a decision: `X-RateLimit-*`, `RateLimit*` and
+//! `Retry-After`.
 //!
-//! `RateLimit` and `RateLimit-Policy` are lists of structured fields (RFC 9651) as
-//! draft-ietf-httpapi-ratelimit-headers has them since revision 08.
+//! The active [`Dialects`] select the headers. `RateLimit` and `RateLimit-Policy` are structured
+//! field lists (RFC 9651), following draft-ietf-httpapi-ratelimit-headers from revision 08.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use limiter::{Decision, Verdict, Wait};
@@ -21,10 +22,11 @@ const RESET_06: HeaderName = HeaderName::from_static("ratelimit-reset");
 const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
 
-/// The headers of `decision`, made with details. `reset_at_ms` is the Unix time in milliseconds at
-/// which the deciding limit is as if untouched. A limit without numbers has no headers.
+/// Builds the headers for `decision`, which must include details. `reset_at_ms` is the Unix time in
+/// milliseconds at which the deciding bucket becomes idle. A limit without a capacity has no
+/// headers.
 ///
-/// Every time is in seconds, rounded up.
+/// All times in the headers are seconds, rounded up.
 pub(super) fn rate_limit_headers(
     dialects: Dialects,
     decision: &Decision<'_>,
@@ -61,7 +63,7 @@ pub(super) fn rate_limit_headers(
     headers
 }
 
-/// The deciding limit first, then the others that decide.
+/// Yields the deciding limit first, then the other limits that are not shadows.
 fn counted_verdicts<'d>(decision: &'d Decision<'_>) -> impl Iterator<Item = &'d Verdict<'d>> {
     let deciding = &decision.verdict;
     let others = decision
@@ -71,8 +73,8 @@ fn counted_verdicts<'d>(decision: &'d Decision<'_>) -> impl Iterator<Item = &'d 
     std::iter::once(deciding).chain(others)
 }
 
-/// `"name";r=50;t=30`: in `t` seconds there is more. For a caller that was denied that is the time after
-/// which it may come back, as `Retry-After` says; for one that was allowed, the time until full.
+/// Formats `"name";r=50;t=30`. For a denial, `t` is the wait before a retry, as in `Retry-After`.
+/// Otherwise it is the time until the bucket is full.
 fn quota_left(verdict: &Verdict<'_>) -> Option<String> {
     let remaining = verdict.remaining?.min(INTEGER_MAX);
     let mut item = format!("{};r={remaining}", string(verdict.limit_name));
@@ -105,7 +107,8 @@ fn policy_06(verdict: &Verdict<'_>) -> Option<String> {
     })
 }
 
-/// The capacity, what is left and, unless that is never, `reset`, where there are numbers.
+/// Inserts the capacity, the remaining units and `reset`, if the limit has a capacity. A `reset` of
+/// `None` means never, and is omitted.
 fn insert_numbers(
     headers: &mut HeaderMap,
     [limit_name, remaining_name, reset_name]: [HeaderName; 3],
@@ -120,7 +123,7 @@ fn insert_numbers(
     }
 }
 
-/// A structured field's string. It holds printable ASCII only; whatever else a name has becomes `?`.
+/// Quotes `text` as a structured field string. Characters other than printable ASCII become `?`.
 fn string(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');

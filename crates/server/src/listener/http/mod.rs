@@ -1,6 +1,8 @@
-//! HTTP/1.1 on TCP and on a unix socket: questions, the gateway's question, status and metrics.
+//! The HTTP/1.1 listener, on TCP or a unix socket: checks, forward authentication for gateways,
+//! operator commands, status and metrics.
 //!
-//! It bounds what a connection may cost: time for a header and a body, bytes of both.
+//! This file serves connections and bounds the size and duration of request headers. `routes.rs`
+//! has the handlers and bounds the body. `response_headers.rs` builds the rate limit headers.
 
 mod answer;
 pub mod check;
@@ -33,21 +35,21 @@ use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
 use routes::Caller;
 
-/// A request's header must be complete this long after the connection opened or the last answer
-/// was sent; so it is also how long a connection may be idle.
+/// The request headers must be complete this long after the connection opened or the last response
+/// was sent. This is therefore also the idle timeout.
 const HEADER_TIME: Duration = Duration::from_secs(30);
-/// Room for a request's line and headers: 16 attributes and a key as long as they may be, and what
-/// a gateway adds. It is where hyper stops making room; what exceeds that after its last read is
-/// answered with 431.
+/// The buffer size for the request line and headers. It fits 16 attributes and a key of maximum
+/// length, plus the headers that a gateway adds. Hyper stops growing its buffer here, and responds
+/// with 431 if the headers are still incomplete after its last read.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
-/// Serves every connection until the shutdown closes and what was received is answered.
+/// Serves connections until the shutdown closes them and all received requests are answered.
 pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
 where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
-    // Two, made once: what a caller may do is known when it connects, and costs no request anything.
+    // A client's role is known when it connects, so one router per role saves work on each request.
     let [for_operators, for_anybody] = [Caller::Operator, Caller::Anybody].map(|caller| {
         let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
         routes::router(Arc::clone(&node), caller).layer(require_host)
@@ -84,7 +86,7 @@ async fn serve_connection(
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         () = shutdown.reached(Phase::Closing) => {
-            // A request may have arrived that was not read yet; its answer ends the connection.
+            // An unread request may already be in the socket. Its response ends the connection.
             match tokio::time::timeout(LAST_LOOK, connection.as_mut()).await {
                 Ok(ended) => ended,
                 Err(_) => {
@@ -102,7 +104,7 @@ async fn serve_connection(
         } else if error.is_parse() {
             ListenerFault::Malformed
         } else {
-            // The client went away in the middle, which is its right.
+            // The client disconnected during a request, which is not a fault.
             return;
         };
         node.counters().count_fault(ListenerKind::Http, fault);

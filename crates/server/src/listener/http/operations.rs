@@ -1,4 +1,4 @@
-//! `/v1/keys/...`: what operators do to keys, over HTTP.
+//! `/v1/keys/...`: operator commands over HTTP.
 
 use std::sync::Arc;
 
@@ -23,10 +23,10 @@ use crate::config::{Exception, exception_in_words};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 
-/// What a token is shown as.
+/// The prefix of the admin token in the `Authorization` header.
 const BEARER: &[u8] = b"Bearer ";
 
-/// The routes of operations, for whoever may use them.
+/// The routes of the operator commands, guarded by [`admit`].
 pub(super) fn router(node: &Arc<Node>, caller: Caller) -> Router<Arc<Node>> {
     let asks = |op| post(move |node: State<Arc<Node>>, body: HttpRequest| ask(node, op, body));
     let acts = |act| post(move |node: State<Arc<Node>>, body: HttpRequest| act_on(node, act, body));
@@ -44,7 +44,8 @@ pub(super) fn router(node: &Arc<Node>, caller: Caller) -> Router<Arc<Node>> {
         .route_layer(from_fn_with_state((Arc::clone(node), caller), admit))
 }
 
-/// Lets through who may operate the node: its user and root at the unix socket, and whoever shows the token.
+/// Admits only operators: the node's user or root on the unix socket, and any client with the admin
+/// token.
 pub(super) async fn admit(
     State((node, caller)): State<(Arc<Node>, Caller)>,
     request: HttpRequest,
@@ -72,7 +73,6 @@ pub(super) async fn admit(
     (challenge, Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
 }
 
-/// What is done to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Act {
     Reset,
@@ -84,7 +84,7 @@ enum Act {
 }
 
 impl Act {
-    /// The members of the body that have a meaning for it.
+    /// The body fields that this command accepts.
     fn members(self) -> &'static [&'static str] {
         match self {
             Self::Reset => &["endpoint", "key", "key_b64", "attributes", "limit_name"],
@@ -109,7 +109,7 @@ impl Act {
     }
 }
 
-/// The body of an operation, as written.
+/// The body of an operator command, before validation.
 #[derive(Default, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Written {
@@ -167,7 +167,7 @@ impl Written {
         ip.parse::<Network>().map(Subject::Network).map_err(QuestionError::new)
     }
 
-    /// Whose buckets.
+    /// The request that selects the buckets.
     fn question(&mut self) -> Result<Question, QuestionError> {
         let key = key_of(self.key.take().map(String::into_bytes), self.key_b64.as_deref())?;
         Question::of(self.endpoint.take(), key, self.attributes.take())
@@ -208,7 +208,6 @@ impl Written {
     }
 }
 
-/// Why an operation was not carried out.
 enum Refused {
     Question(QuestionError),
     Operation(OperationError),
@@ -283,7 +282,7 @@ async fn carry_out(node: &Node, act: Act, body: &Bytes) -> Result<Operated, Refu
     Ok(node.operate(&operation).await?)
 }
 
-/// A peek or a refund, answered as `POST /v1/check` answers one, with details.
+/// Runs a peek or a refund, and responds like `POST /v1/check` with details.
 async fn ask(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Response {
     let body = match routes::read_body(&node, request).await {
         Ok(body) => body,
@@ -308,7 +307,7 @@ async fn ask(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Res
     }
 }
 
-/// Whom a row of a list is about, as operations take it.
+/// The subject of a listed ban or override, with the field names that the commands accept.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Who {

@@ -1,4 +1,4 @@
-//! What went wrong or was denied, as `application/problem+json` (RFC 9457).
+//! Errors and denials as `application/problem+json` (RFC 9457).
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -6,12 +6,12 @@ use axum::response::{IntoResponse, Response};
 use limiter::{Decision, Reason};
 use serde::Serialize;
 
-/// The registered type of a denial for want of quota.
+/// The registered problem type for an exhausted quota.
 const QUOTA_EXCEEDED: &str = "https://iana.org/assignments/http-problem-types#quota-exceeded";
-/// No type of its own: the status says it.
+/// The problem type that adds nothing to the status code.
 const ABOUT_BLANK: &str = "about:blank";
 
-/// The body of an answer that is not a success.
+/// The body of an error response or a denial.
 #[derive(Debug, Serialize)]
 pub(super) struct Problem<'d> {
     #[serde(rename = "type")]
@@ -37,7 +37,7 @@ struct Denial<'d> {
 }
 
 impl<'d> Problem<'d> {
-    /// A problem that the status names, with what to do about it.
+    /// A generic problem for `status`. `detail` should say how to fix it.
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self {
             kind: ABOUT_BLANK,
@@ -48,7 +48,7 @@ impl<'d> Problem<'d> {
         }
     }
 
-    /// A denial, made with details.
+    /// The problem for a denial. `decision` must include details.
     pub(super) fn denial(status: StatusCode, decision: &'d Decision<'_>) -> Self {
         let verdict = &decision.verdict;
         let (kind, title) = match verdict.reason {

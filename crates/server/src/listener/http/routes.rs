@@ -1,4 +1,4 @@
-//! The paths of HTTP and what each does.
+//! The HTTP routes and their handlers.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -34,19 +34,19 @@ use crate::reload::{ReloadError, Reloaded};
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 
-/// Longest body, in bytes, like the longest frame rounded up.
+/// The longest body, in bytes: the size of the longest frame, rounded up.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 /// A body must be complete this long after its header.
 const BODY_TIME: Duration = Duration::from_secs(30);
 
 const _: () = assert!(CHECKS_MAX <= BODY_BYTES_MAX / r#"{"key":"k"},"#.len());
 
-/// Who is at the other end of a connection, as far as that changes what may be asked.
+/// The privilege that a client has by its connection alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Caller {
-    /// The user of the node, or root, at its unix socket.
+    /// The node's user or root, on the unix socket.
     Operator,
-    /// Anybody.
+    /// Any other client. It needs the admin token for operator commands.
     Anybody,
 }
 
@@ -57,7 +57,7 @@ pub(super) fn router(node: Arc<Node>, caller: Caller) -> Router {
         .route("/v1/reload", post(reload).route_layer(admit))
         .merge(operations::router(&node, caller))
         .route("/v1/check", post(check))
-        // Without HEAD, which axum would answer as a GET: a question is charged.
+        // Refuse HEAD, because axum would handle it as a GET and charge the check.
         .route("/v1/auth", get(auth).head(refuse_all_but_get).fallback(refuse_all_but_get))
         .route("/v1/status", get(status))
         .route("/v1/why", get(why))
@@ -72,7 +72,7 @@ pub(super) fn router(node: Arc<Node>, caller: Caller) -> Router {
         .with_state(node)
 }
 
-/// What every answer has: no cache may keep it, and while the node stops the connection ends.
+/// Forbids caching of every response, and closes the connection while the node stops.
 async fn finish(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
@@ -83,7 +83,8 @@ async fn finish(State(node): State<Arc<Node>>, request: Request, next: Next) -> 
     response
 }
 
-/// Refuses what names no host, or several, as HTTP/1.1 has it: what stands in front may have gone by another.
+/// Requires exactly one `Host` header, as HTTP/1.1 does. Otherwise a proxy in front may have routed
+/// by a different host.
 pub(super) async fn require_host(
     State(node): State<Arc<Node>>,
     request: Request,
@@ -99,7 +100,6 @@ pub(super) async fn require_host(
     ([(header::CONNECTION, "close")], problem).into_response()
 }
 
-/// An element of a batch's answer.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Element<'d> {
@@ -136,7 +136,7 @@ async fn answer_many(node: &Node, now_ns: u64, questions: &[Question]) -> Respon
         decisions: Vec<Element<'d>>,
     }
 
-    // All are asked before the first is waited for, so that no wait adds to another.
+    // Submit all checks before awaiting any, so that their waits overlap.
     let asked: Vec<_> = questions.iter().map(|question| ask(node, now_ns, question)).collect();
     let decided = join_all(asked.into_iter().map(|asked| decided(node, asked))).await;
     if let [(_, Err(Undecided::Starting)), ..] = decided[..] {
@@ -184,8 +184,8 @@ async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Res
     if decision.verdict.allowed {
         (StatusCode::OK, headers).into_response()
     } else if forwarded.denied == StatusCode::FORBIDDEN {
-        // Whoever asks for 403 is a gateway that reads no body of a denial, and would give the
-        // connection up for one that it did not read.
+        // Gateways that want 403 do not read the body of a denial, and an unread body would make
+        // them close the connection.
         (StatusCode::FORBIDDEN, headers).into_response()
     } else {
         let mut response = Problem::denial(forwarded.denied, &decision).into_response();
@@ -201,7 +201,7 @@ pub(super) fn ask<'n>(node: &'n Node, now_ns: u64, question: &Question) -> Asked
     (now_ns, node.ask(now_ns, &question.to_request(), ListenerKind::Http, max_wait))
 }
 
-/// The decision, and the time at which it was made.
+/// Waits for the decision if it is deferred, and returns it with the time at which it was made.
 pub(super) async fn decided<'n>(
     node: &'n Node,
     (asked_ns, asked): AskedAt<'n>,
@@ -220,13 +220,13 @@ async fn status(State(node): State<Arc<Node>>) -> Json<Status> {
     Json(Status::of(&node).await)
 }
 
-/// What this door takes and gives, for machines.
+/// Serves the OpenAPI description of this listener.
 async fn openapi() -> Response {
     const TEXT: &str = include_str!("../../../../../docs/openapi.json");
     ([(header::CONTENT_TYPE, "application/json")], TEXT).into_response()
 }
 
-/// Tells why a request would be answered as it is. Nothing is decided, counted or changed.
+/// Explains the decision that a request would get, without counting or changing anything.
 async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Response {
     let question = match parse_why(query.as_deref().unwrap_or_default()) {
         Ok(question) => question.with_paths(node.paths()),
@@ -241,7 +241,7 @@ async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Respon
     }
 }
 
-/// Tells the cluster that a member will not come back.
+/// Removes a member that will not return from the cluster.
 async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Response {
     #[derive(Serialize)]
     struct Forgotten {
@@ -266,7 +266,7 @@ async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Resp
     }
 }
 
-/// Reads the file again and puts it in force.
+/// Reloads the configuration file.
 async fn reload(State(node): State<Arc<Node>>) -> Response {
     #[derive(Serialize)]
     struct Done {
@@ -278,7 +278,7 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
         needs_restart: Vec<&'static str>,
     }
 
-    // A task of its own: an asker who goes away must not leave the half of a file in force.
+    // Use a separate task, so that a client that disconnects cannot leave the file half applied.
     let reload = tokio::spawn(async move { node.reload().await });
     match reload.await.unwrap_or(Err(ReloadError::Stopping)) {
         Ok(Reloaded { limits, also_changed, needs_restart }) => {
@@ -330,7 +330,7 @@ async fn refuse_all_but_get() -> Response {
     ([(header::ALLOW, "GET")], refuse_method().await).into_response()
 }
 
-/// Reads a whole body, within its bounds of bytes and time.
+/// Reads the whole body, within [`BODY_BYTES_MAX`] and [`BODY_TIME`].
 pub(super) async fn read_body(
     node: &Node,
     request: Request,
@@ -357,7 +357,7 @@ pub(super) async fn read_body(
     }
 }
 
-/// Logs, at most once a minute, that a question was refused.
+/// Logs a refused request, at most once per minute.
 pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
     if let Some(held_back) = node.refused().pass(node.clock().now_ns()) {
         tracing::warn!(
@@ -376,7 +376,7 @@ pub(super) fn refuse_question(node: &Node, error: QuestionError) -> Response {
     Problem::new(StatusCode::BAD_REQUEST, error.message).into_response()
 }
 
-/// Whoever asks a node that is starting is answered as one that gets no answer.
+/// A starting node responds with 503, so that clients treat it like a node that is down.
 pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
     let status = match undecided {
         Undecided::Request(_) => StatusCode::BAD_REQUEST,
@@ -385,7 +385,8 @@ pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
     Problem::new(status, undecided.to_string()).into_response()
 }
 
-/// Counts one question, and of one in a few the time that `answer` takes from the time it is given.
+/// Counts a request and runs `answer` with the current time. Records the duration for a sample of
+/// the requests.
 async fn measured(node: &Node, answer: impl AsyncFnOnce(u64) -> Response) -> Response {
     let is_sampled = node.counters().count_frame(ListenerKind::Http);
     let now_ns = node.clock().now_ns();
@@ -498,7 +499,7 @@ mod tests {
             (&told["next"]["allowed"], &told["next"]["reason"]),
             (&json!(false), &json!("limit"))
         );
-        // It is asked a moment later, so the wait is no longer than was told.
+        // The check comes a moment later, so its wait cannot exceed the predicted one.
         let waits_ms = |json: &Value| json["retry_after_ms"].as_u64().expect("a wait");
         let (asked, told) = (waits_ms(&check().await.json()), waits_ms(&told["next"]));
         assert!(asked > 0 && asked <= told, "{asked} and {told}");

@@ -1,4 +1,4 @@
-//! `GET /v1/status`: what the node is and what it has done, for people and for `rlnode status`.
+//! The response of `GET /v1/status`, which `rlnode status` also reads.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use crate::node::Node;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// What the node is and what it has done since it started. Fields may be added.
+/// The state of the node and its counters since it started. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// Version of the program.
@@ -23,68 +23,68 @@ pub struct Status {
     pub node: String,
     /// `starting`, `ready` or `stopping`.
     pub readiness: String,
-    /// How well it knows the fleet's counts, as in a decision.
+    /// How current the node's view of the cluster's usage is, as in a decision.
     pub freshness: String,
-    /// Milliseconds since it started.
+    /// Milliseconds since the node started.
     pub uptime_ms: u64,
-    /// Entries held, most entries, and bytes of the tables.
+    /// The size and counters of the bucket store.
     #[serde(flatten)]
     pub store: StoreStatus,
-    /// The file that its limits are of.
+    /// The state of the configuration file.
     #[serde(default)]
     pub file: FileStatus,
-    /// Its cluster; none: it is alone.
+    /// The node's cluster, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterStatus>,
-    /// What is recorded of what it lets through; none: nothing.
+    /// The audit counters, if auditing is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditStatus>,
     /// Each limit and override, in the order of the file.
     pub limits: Vec<LimitStatus>,
-    /// Each door.
+    /// One entry per kind of listener.
     #[serde(rename = "doors")]
     pub listeners: Vec<ListenerStatus>,
 }
 
-/// The tables.
+/// The size and counters of the bucket store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreStatus {
-    /// Entries held.
+    /// The current number of entries.
     pub entries: u64,
-    /// Most entries.
+    /// The maximum number of entries.
     pub entries_max: u64,
     /// Bytes of the tables.
     pub table_bytes: u64,
-    /// Entries at rest that made room for a new key.
+    /// Idle entries evicted for a new key.
     pub evicted: u64,
-    /// Entries at rest that were dropped in time.
+    /// Idle entries that expired.
     pub expired: u64,
     /// Requests that no limit matched.
     pub unmatched: u64,
-    /// Limits not applied, or denied, for want of an attribute.
+    /// Times that a limit was skipped or denied a request because an attribute was missing.
     pub missing_attribute: u64,
     /// Requests answered from an overflow bucket, or by `when_full`.
     pub full: u64,
-    /// Debits cut at the bound of a bucket's debt.
+    /// Debits clipped at the maximum debt of a bucket.
     pub debits_clipped: u64,
 }
 
-/// The file, and what is in force of it.
+/// The state of the configuration file and its reloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStatus {
-    /// Names the limits in force: the same on nodes that have the same.
+    /// A hash of the active limits. Nodes with equal limits have equal hashes.
     pub limits_hash: String,
-    /// When it was last put in force, in milliseconds of Unix time.
+    /// When the file was last applied, in Unix milliseconds.
     pub in_force_at_ms: u64,
-    /// Times that it was put in force while the node ran.
+    /// Successful reloads.
     pub reloads: u64,
-    /// Times that it could not be.
+    /// Failed reloads.
     pub failed_reloads: u64,
-    /// Why it is not in force as it is now; null: it is.
+    /// Why the current file could not be applied. `None` means that it is active.
     pub error: Option<String>,
-    /// Since when it is not, in milliseconds of Unix time; null: it is.
+    /// When reloads began to fail, in Unix milliseconds. `None` means that the file is active.
     pub failing_since_ms: Option<u64>,
-    /// Settings that differ from those in force and wait for a restart, by the names of the file.
+    /// The names of changed settings that need a restart.
     pub needs_restart: Vec<String>,
 }
 
@@ -103,16 +103,16 @@ impl FileStatus {
     }
 }
 
-/// The record of what the node lets through, since it started.
+/// The counters of the audit log since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditStatus {
-    /// One key in so many is recorded.
+    /// The node records one in this many keys.
     pub sample: u32,
-    /// Spends recorded.
+    /// Usage events recorded.
     pub recorded: u64,
-    /// Spends not recorded because too many waited for the disk.
+    /// Usage events dropped because the write queue was full.
     pub dropped: u64,
-    /// Spends not recorded because the disk refused them.
+    /// Usage events lost to write errors.
     pub unwritten: u64,
     /// Times that a file could not be opened or written.
     pub failures: u64,
@@ -138,7 +138,7 @@ impl AuditStatus {
     }
 }
 
-/// What one limit or override decided.
+/// The counters of one limit or override.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitStatus {
     /// `name` or `name/override`.
@@ -147,7 +147,7 @@ pub struct LimitStatus {
     pub allowed: u64,
     /// Checks denied.
     pub denied: u64,
-    /// Checks that it would have denied, were it not a shadow.
+    /// Checks that a shadow limit would have denied.
     pub shadow_denied: u64,
     /// Peeks.
     pub peeks: u64,
@@ -157,7 +157,7 @@ pub struct LimitStatus {
     pub refunds: u64,
     /// Units spent.
     pub units: u64,
-    /// Denials of checks for want of a share while it had units left.
+    /// Checks denied because the node's share was exhausted, although the bucket had units left.
     #[serde(default)]
     pub share_denied: u64,
 }
@@ -180,26 +180,26 @@ impl LimitStatus {
     }
 }
 
-/// What one door did.
+/// The addresses and counters of one kind of listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListenerStatus {
-    /// The word for the door.
+    /// The kind of listener, such as `udp`.
     #[serde(rename = "door")]
     pub listener: String,
-    /// Its addresses and paths; none if it is closed.
+    /// The bound addresses and socket paths. The list is empty if the listener is disabled.
     pub addresses: Vec<String>,
-    /// Frames, or HTTP questions.
+    /// Frames or requests received.
     pub frames: u64,
     /// Checks by outcome.
     pub checks: BTreeMap<Cow<'static, str>, u64>,
-    /// Errors by kind, without those that did not happen.
+    /// Errors by kind. Zero counts are omitted.
     pub errors: BTreeMap<Cow<'static, str>, u64>,
     /// Open connections.
     pub connections: u64,
 }
 
 impl Status {
-    /// The status of `node` now.
+    /// Collects the current status of `node`.
     pub async fn of(node: &Node) -> Self {
         let member = node.engine().member_status().await;
         let limiter = node.limiter();

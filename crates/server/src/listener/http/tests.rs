@@ -1,4 +1,4 @@
-//! Whether docs/http.md is true: each of its tables names what the code takes and gives, no more.
+//! Tests that the tables of docs/http.md list exactly the names that the code accepts and returns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ fn documented(heading: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Every second piece of `text` between backticks: the names in it.
+/// The names that `text` has in backticks.
 fn quoted(text: &str) -> BTreeSet<String> {
     text.split('`').skip(1).step_by(2).map(ToOwned::to_owned).collect()
 }
 
-/// Names of the members of `value`, at every depth; those of lists' elements after `list[].` where
-/// `has_paths`.
+/// Collects the field names of `value` and of the elements of its arrays. With `has_paths`, the
+/// latter get the prefix `list[].`.
 fn members(value: &Value, prefix: &str, has_paths: bool, into: &mut BTreeSet<String>) {
     for (name, member) in value.as_object().into_iter().flatten() {
         into.insert(format!("{prefix}{name}"));
@@ -49,13 +49,13 @@ async fn ask(node: &Arc<Node>, request: Request<Body>) -> (HeaderMap, Value) {
     (parts.headers, serde_json::from_slice(&body).unwrap_or_default())
 }
 
-/// Whether the file for machines has the paths and methods of this door, and no others.
+/// docs/openapi.json must have exactly the paths and methods of this listener.
 #[tokio::test]
 async fn the_contract_has_every_path_and_method_and_no_other() {
     let contract: Value =
         serde_json::from_str(include_str!("../../../../../docs/openapi.json")).expect("json");
     let paths = contract["paths"].as_object().expect("paths");
-    // What is said to be routed, where it is routed.
+    // An axum router cannot list its routes, so read them from the source.
     let source = [include_str!("routes.rs"), include_str!("operations.rs")].concat();
     let routed: BTreeSet<_> = source
         .split(".route(\"")
@@ -151,7 +151,7 @@ async fn every_field_of_the_cluster_is_documented_and_no_other() {
     let (node, _) = Scripted::node(1);
     let (_, status) = get(&node, "/v1/status").await;
     let mut given = BTreeSet::new();
-    // The reasons are those of the metric, and each name of `unresolved` is one of `peers`.
+    // The keys of these maps are data: metric labels and entries of `peers`.
     let mut cluster = status["cluster"].clone();
     for object in ["refused", "refused_by_peers", "unresolved"] {
         cluster[object] = Value::Null;
@@ -160,7 +160,7 @@ async fn every_field_of_the_cluster_is_documented_and_no_other() {
     assert_eq!(documented("### Of a cluster"), given);
 }
 
-/// Names of the members of `value` at every depth, with the way to them.
+/// Collects the full path of every field of `value`, at any depth.
 fn paths(value: &Value, prefix: &str, into: &mut BTreeSet<String>) {
     for (name, member) in value.as_object().into_iter().flatten() {
         into.insert(format!("{prefix}{name}"));
@@ -175,7 +175,7 @@ fn paths(value: &Value, prefix: &str, into: &mut BTreeSet<String>) {
 async fn every_field_of_why_is_documented_and_no_other() {
     let (node, _) = Scripted::node(1);
     let (_, mut why) = get(&node, "/v1/why?endpoint=GET%20/&key=a").await;
-    // They are those of the status.
+    // The fields of peers are documented with the status.
     why["cluster"]["peers"] = Value::Null;
     let mut given = BTreeSet::new();
     paths(&why, "", &mut given);

@@ -1,4 +1,4 @@
-//! `GET /v1/why`: why a request would be answered as it is, for people and for `rlnode why`.
+//! The response of `GET /v1/why`, which explains a decision. `rlnode why` also reads it.
 
 use limiter::{Applied, BucketState, Counted, Fit, Lack, LimitWhy, Plan, Request, RequestError};
 use limiter::{Selector, Wait};
@@ -10,75 +10,77 @@ use crate::node::{Node, Readiness};
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Why a request would be answered as it is. Fields may be added.
+/// An explanation of the decision that a request would get. Fields may be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Why {
     /// Name of the node.
     pub node: String,
     /// `starting`, `ready` or `stopping`.
     pub readiness: String,
-    /// How well it knows the fleet's counts, as in a decision.
+    /// How current the node's view of the cluster's usage is, as in a decision.
     pub freshness: String,
-    /// Age of the oldest news from a peer, in milliseconds, where it is `stale`.
+    /// The age of the oldest update from a peer, in milliseconds, if the freshness is `stale`.
     pub stale_ms: u32,
-    /// Unix time in seconds at which the configuration was last put in force.
+    /// When the configuration was last applied, in Unix seconds.
     pub configuration_read_s: u64,
     /// Milliseconds since then.
     pub configuration_age_ms: u64,
     /// The node's wall clock, in milliseconds of Unix time.
     pub now_ms: Option<u64>,
-    /// What the check would be answered; none: the node is starting and answers none.
+    /// The decision that the check would get. `None` means that the node is still starting.
     pub next: Option<NextWhy>,
-    /// The limits that apply, and those that name the endpoint or the key and do not, in the order of
-    /// the file.
+    /// The limits that apply, and those that name the endpoint or the key but do not apply, in file
+    /// order.
     pub limits: Vec<LimitOfWhy>,
-    /// How many limits there are beside.
+    /// The number of limits that are not listed.
     pub other_limits: u64,
-    /// Its cluster; none: it is alone.
+    /// The node's cluster, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterWhy>,
 }
 
-/// What a check would be answered that does not wait.
+/// The decision that a check would get without being deferred.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextWhy {
-    /// It would go on.
+    /// Whether the check would be allowed.
     pub allowed: bool,
-    /// The limit that decides; empty: none matches.
+    /// The deciding limit, or empty if no limit matches.
     pub limit_name: String,
-    /// Why, as in a decision.
+    /// The reason, as in a decision.
     pub reason: String,
-    /// Milliseconds after which it would pass; none: no wait helps.
+    /// Milliseconds until the check would be allowed. `None` means never.
     pub retry_after_ms: Option<u64>,
-    /// Milliseconds that the caller would have to wait before it acts, although it would go on.
+    /// Milliseconds that the caller would have to wait before it proceeds, although the check is
+    /// allowed.
     #[serde(default)]
     pub delay_ms: Option<u64>,
-    /// It would be denied, and may pass if it is held until peers know of it.
+    /// Whether the check would be denied now but might be allowed if it were deferred.
     pub may_wait: bool,
 }
 
-/// A limit that applies, or names the endpoint or the key and does not.
+/// A limit that applies, or that names the endpoint or the key but does not apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LimitOfWhy {
-    /// Its name.
+    /// The name of the limit.
     pub name: String,
-    /// Its overrides from the most specific on, and itself as the last; alone if it does not apply.
+    /// The overrides, most specific first, then the limit itself. A limit that does not apply lists
+    /// only itself.
     pub rules: Vec<RuleWhy>,
     /// Overrides that do not match and were left out.
     pub left_out: u64,
-    /// What decides, and where it is counted; none: it does not apply.
+    /// The deciding rule and its bucket, if the limit applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<AppliedWhy>,
 }
 
-/// A limit or override that was looked at.
+/// A limit or override that was matched against the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleWhy {
     /// `name` or `name/override`.
     pub name: String,
     /// `decides`, `less_specific` (it matches, and a more specific one decides) or `lacks`.
     pub fit: String,
-    /// Why it does not match, in words.
+    /// The reasons why the rule does not match, as sentences.
     pub lacks: Vec<String>,
 }
 
@@ -87,91 +89,95 @@ pub struct RuleWhy {
 pub struct AppliedWhy {
     /// `name` or `name/override`.
     pub limit_name: String,
-    /// What has a bucket of its own, as written.
+    /// The key template, as written in the configuration.
     pub key: String,
-    /// The unit that it counts.
+    /// The unit that the rule counts.
     pub unit: String,
-    /// What the request costs in it.
+    /// The cost of the request in that unit.
     pub cost: u64,
-    /// How it counts, as the file says; none: it counts nothing.
+    /// The algorithm, as named in the configuration. `None` means that the rule counts nothing.
     #[serde(default)]
     pub algorithm: Option<String>,
-    /// Counted and reported, decides nothing.
+    /// Whether this is a shadow limit, which counts and reports but never denies.
     pub shadow: bool,
-    /// It would let the check pass; none: it is skipped.
+    /// Whether the rule would allow the check. `None` means that the rule is skipped.
     pub allowed: Option<bool>,
-    /// Why, as in a decision; none: it is skipped.
+    /// The reason, as in a decision. `None` means that the rule is skipped.
     pub reason: Option<String>,
-    /// Milliseconds after which it would let it pass; none: no wait helps, or it is skipped.
+    /// Milliseconds until the rule would allow the check. `None` means never, or that the rule is
+    /// skipped.
     pub retry_after_ms: Option<u64>,
-    /// Milliseconds until the bucket is full; none: never, or it is skipped.
+    /// Milliseconds until the bucket is full. `None` means never, or that the rule is skipped.
     pub reset_after_ms: Option<u64>,
-    /// Capacity, in units; none: nothing is counted.
+    /// The capacity, in units. `None` means that the rule counts nothing.
     pub limit: Option<u64>,
-    /// `bucket`, `overflow` (the one of all keys that found no memory), `no_room` (`when_full` answers),
-    /// `nothing` (it denies everything or lets everything pass) or `missing_attribute`.
+    /// Where the request is counted: `bucket`, `overflow` (the bucket shared by keys that do not
+    /// fit into the store), `no_room` (`when_full` decides), `nothing` (the rule denies or allows
+    /// everything) or `missing_attribute`.
     pub counted: String,
     /// Identity of the bucket, in hexadecimal digits: the same on every node of the cluster.
     pub hash: Option<String>,
-    /// How the bucket stands.
+    /// The state of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<BucketWhy>,
 }
 
-/// A bucket as the node knows it. All are units of the limit, rounded down, but for what says otherwise.
+/// The node's view of a bucket. Amounts are in the limit's unit and rounded down, unless stated
+/// otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketWhy {
-    /// The store has an entry for it; else it is full.
+    /// Whether the store has an entry for the bucket. A bucket without an entry is full.
     pub has_entry: bool,
     /// The level that all nodes should agree on; negative in debt.
     pub level: i64,
-    /// The part of the capacity that belongs to the members that reach each other.
+    /// The partition quota: the part of the capacity that belongs to this node's group.
     pub part: u64,
-    /// What they may still spend.
+    /// The units that the group may still admit.
     pub remaining: u64,
-    /// What this node may have in flight.
+    /// This node's share: the units that it may have in flight.
     pub allowance: i64,
-    /// What it has in flight: of `unpublished` and `unacknowledged` what peers do not know as reserved, without
-    /// what batches give back.
+    /// The usage in flight: `unpublished` plus `unacknowledged`, excluding units that peers know as
+    /// reserved and refunds in batches.
     pub in_flight: i64,
-    /// Spent here and in no batch yet; negative after a refund.
+    /// Local usage that is not in a batch yet. A refund can make it negative.
     pub unpublished: i64,
-    /// In batches that some reachable peer has not acknowledged.
+    /// Usage in batches that some reachable peer has not acknowledged.
     pub unacknowledged: i64,
-    /// Units that it has reserved for a check that waits, or keeps for a client that was told to ask again.
+    /// Units reserved for a deferred check, or for a client that is expected to retry.
     pub reserved: u64,
-    /// Batches that carry the bucket and are not acknowledged by all.
+    /// Batches with a delta of this bucket that some peer has not acknowledged.
     pub open_batches: u16,
-    /// Spent and not known to members that are missing, rounded up.
+    /// Unreplicated usage, rounded up.
     pub charge: i64,
     /// Demand of this node in the last second or so, as its peers know it.
     pub demand: u64,
-    /// The same of the peers, as they told it.
+    /// The demand that the peers reported for the same period.
     pub demand_of_peers: u64,
-    /// Checks that are held and wait for this bucket.
+    /// Deferred checks that wait for this bucket.
     pub held: u64,
 }
 
-/// The cluster of the node, as far as it says why.
+/// The cluster state that affects a decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterWhy {
     /// Name of the cluster.
     pub name: String,
     /// Members, this node included.
     pub members: u64,
-    /// Members that it reaches, itself included.
+    /// Reachable members, this node included.
     pub reached: u64,
-    /// It reaches too few to take the part of the missing over by itself.
+    /// Whether the node reaches too few members to take over the quota of missing members
+    /// automatically.
     pub isolated: bool,
-    /// The other members by name; those that were never met come last.
+    /// The other members, sorted by name. Members that never connected come last.
     pub peers: Vec<PeerStatus>,
 }
 
 impl Why {
-    /// Why `node` would answer `request` as it does. Nothing is counted or changed.
+    /// Explains the decision that `request` would get, without counting or changing anything.
     ///
     /// # Errors
-    /// The request breaks a bound.
+    /// The request exceeds a bound.
     pub async fn of(node: &Node, request: &Request<'_>) -> Result<Self, RequestError> {
         let member = node.engine().member_status().await;
         let (limiter, now_ns, readiness) =
@@ -238,7 +244,7 @@ fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
     }
 }
 
-/// Why a rule does not match: what the file wants and the request has not.
+/// Describes a condition of `rule` that the request does not meet.
 fn lack_in_words(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
     let at = rule.at();
     let limit = plan.limits().get(at.limit);
@@ -246,7 +252,7 @@ fn lack_in_words(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
         .override_index
         .and_then(|index| Some(&limit?.overrides.get(index)?.selector))
         .or(limit.map(|limit| &limit.selector));
-    // What an override does not say itself its limit says.
+    // An override inherits the conditions that it does not set from its limit.
     let selectors: [Option<&Selector>; 2] = [own, limit.map(|limit| &limit.selector)];
     let mut selectors = selectors.into_iter().flatten();
     match lack {
@@ -268,6 +274,7 @@ fn lack_in_words(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
 
 fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> Option<AppliedWhy> {
     let rule = plan.rules().get(usize::from(applied.index))?;
+    // The rule for per-request limits has no entry among the configured limits.
     let limit = plan.limits().get(rule.at().limit);
     let verdict = applied.verdict.as_ref();
     let (counted, bucket, state) = match applied.counted {

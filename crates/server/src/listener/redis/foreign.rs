@@ -1,12 +1,12 @@
-//! Lines of other protocols.
+//! Detects other line-based protocols, to prevent cross-protocol attacks.
 //!
-//! A command may be a line of words, and other protocols consist of such lines too. A browser, a proxy or a client
-//! with a wrong port may send them. The first of them ends the connection: a value or a body follows, and an
-//! attacker may have written commands into it.
+//! An inline command is a line of words, like the lines that a browser, a proxy or a misconfigured
+//! client may send. The first such line closes the connection, because an attacker may have put
+//! commands into the value or body that follows.
 
 use super::command::is_known;
 
-/// The protocol that the line `words` is of, unless it can be a command.
+/// The protocol that the line `words` belongs to. `None` means that it may be a Redis command.
 pub(super) fn protocol_of(words: &[&[u8]]) -> Option<&'static str> {
     let (name, rest) = words.split_first()?;
     let is_known = is_known(name);
@@ -26,18 +26,19 @@ pub(super) fn protocol_of(words: &[&[u8]]) -> Option<&'static str> {
     }
 }
 
-/// Whether the line begins a request or is a header. A method may have any name, also that of a command.
+/// Whether the line is a request line or a header. An HTTP method may have any name, even that of a
+/// command.
 fn is_http(name: &[u8], rest: &[&[u8]], is_known: bool) -> bool {
     let is_header = name.contains(&b':');
     let has_version = rest.len() >= 2
         && rest.last().and_then(|word| word.get(..5)).is_some_and(|it| it == b"HTTP/");
-    // Without a version, as when a line break was smuggled into the path.
+    // The version may be missing, for example if a line break was smuggled into the path.
     let is_target =
         |word: &&[u8]| word.starts_with(b"/") || word.windows(3).any(|three| three == b"://");
     is_header || has_version || (!is_known && rest.first().is_some_and(is_target))
 }
 
-/// Whether a value follows the line: flags, time and length stand behind the key.
+/// Whether flags, expiry time and length follow the key, as when memcached expects a value next.
 fn has_value(rest: &[&[u8]]) -> bool {
     let numbers = rest.get(1..4).unwrap_or_default();
     let is_number = |word: &&[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_digit);

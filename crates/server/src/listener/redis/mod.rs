@@ -1,4 +1,7 @@
-//! The Redis protocol over TCP and a unix socket: many commands in one read, their replies in one write.
+//! The Redis listener, on TCP or a unix socket.
+//!
+//! This file handles connections: one read may bring many commands, and their replies go out in
+//! order in one write. `command/` implements the commands.
 
 mod command;
 mod foreign;
@@ -29,14 +32,14 @@ use session::Session;
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::redis";
 
-/// Room made for each read.
+/// The buffer space reserved for each read.
 const READ_BYTES: usize = 16 * 1024;
-/// Replies are written once there are this many bytes of them, before further commands are carried out.
+/// The connection flushes once this many bytes of replies are ready, before it runs more commands.
 const WRITE_BYTES: usize = 64 * 1024;
-/// Commands whose replies come later, and that are carried out at the same time; one more waits for them.
+/// The maximum number of pending replies per connection. Further commands wait for them.
 const LATER_MAX: usize = 64;
 
-/// Serves every connection until the shutdown closes and what was received is answered.
+/// Serves connections until the shutdown closes them and all received commands are answered.
 pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
 where
     L: Accept,
@@ -58,7 +61,7 @@ where
 
 /// Why a connection ends. None of these is an error of the node.
 enum End {
-    /// The client closed, failed, said goodbye, or sent what cannot be answered.
+    /// The client closed the connection, failed, sent `QUIT`, or violated the protocol.
     Client,
     /// The client took too long.
     Timeout,
@@ -75,19 +78,19 @@ struct Connection<'n, S> {
     node: &'n Node,
     session: Session,
     patience: Patience,
-    /// Bytes that no command was made of yet.
+    /// Received bytes that are not parsed yet.
     input: Vec<u8>,
     /// How many bytes at the beginning of the input are commands that `EXEC` released.
     released: usize,
     /// Replies that are not written yet.
     output: Vec<u8>,
-    /// Replies behind them that come later.
+    /// Pending replies, which follow `output` in order.
     later: FuturesOrdered<command::Later<'n>>,
-    /// What is ready behind each of `later`.
+    /// One buffer per element of `later`, with the finished replies that must follow it.
     behind: VecDeque<Vec<u8>>,
-    /// What is ready is written, and the connection ends.
+    /// The connection writes its remaining replies and closes.
     is_closing: bool,
-    /// Warnings of other protocols.
+    /// Throttles the warnings about other protocols.
     warnings: &'n Throttle,
 }
 
@@ -119,7 +122,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         self.finish_transaction().await;
     }
 
-    /// Reads and answers until the connection ends. Cancelling loses neither a command nor a reply.
+    /// Reads and answers commands until the connection ends. This method is cancel safe.
     async fn serve(&mut self) -> End {
         loop {
             if let Err(end) = self.step().await {
@@ -128,7 +131,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         }
     }
 
-    /// Answers what was received and what the socket still holds, after a stop.
+    /// Drains the input buffer and the socket at shutdown.
     async fn finish(&mut self) -> End {
         match tokio::time::timeout(LAST_LOOK, self.serve()).await {
             Ok(end) => end,
@@ -136,7 +139,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         }
     }
 
-    /// Carries out what is left of a transaction whose client has gone: once it has begun, it is done whole.
+    /// Runs the rest of a transaction after its client has disconnected, because `EXEC` must run
+    /// all of its commands.
     async fn finish_transaction(&mut self) {
         self.input.truncate(self.released);
         while self.released > 0 && !self.is_closing {
@@ -167,9 +171,9 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         }
     }
 
-    /// Answers every command that is whole.
+    /// Answers every complete command in the input.
     async fn answer(&mut self) -> Result<(), End> {
-        // A stop may have come between a command and its reply.
+        // The shutdown may have cancelled this method between a command and its reply.
         self.write().await?;
         loop {
             let is_done = self.carry_out();
@@ -181,12 +185,14 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
                 break;
             }
         }
-        // Only now: a client that is slow to read is not one that is slow to send.
+        // The frame timeout starts after the write, so a slow reader does not count as a slow
+        // sender.
         self.patience.note(self.node.clock().now_ns(), !self.input.is_empty());
         Ok(())
     }
 
-    /// Carries out commands while there is room for replies; whether all that are whole were.
+    /// Runs commands until replies must be flushed or awaited. Returns whether no complete command
+    /// is left to run.
     fn carry_out(&mut self) -> bool {
         let (mut input, mut taken) = (std::mem::take(&mut self.input), 0);
         let is_done = loop {
@@ -243,12 +249,12 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         self.behind.push_back(Vec::new());
     }
 
-    /// Bytes of replies that are known.
+    /// The total size of the finished replies.
     fn ready_bytes(&self) -> usize {
         self.output.len() + self.behind.iter().map(Vec::len).sum::<usize>()
     }
 
-    /// Tells a client whose next command cannot be found why the connection ends.
+    /// Closes the connection after a parse error, because the next command cannot be found.
     fn refuse(&mut self, error: RespError) {
         let fault = match error {
             RespError::TooLong => ListenerFault::TooLarge,
@@ -260,7 +266,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         self.close(fault, &error.to_string());
     }
 
-    /// Ends the connection of a client that speaks `protocol`. Nothing behind its line is carried out.
+    /// Closes the connection of a client that speaks `protocol`. The rest of its input is never
+    /// executed.
     fn refuse_protocol(&mut self, protocol: &str) {
         self.warn(protocol);
         self.close(
@@ -269,7 +276,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         );
     }
 
-    /// Writes why the connection ends behind the replies that are due.
+    /// Queues a protocol error after the outstanding replies, and marks the connection as closing.
     fn close(&mut self, fault: ListenerFault, why: &str) {
         self.node.counters().count_fault(ListenerKind::Redis, fault);
         let out = self.behind.back_mut().unwrap_or(&mut self.output);
@@ -289,7 +296,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         }
     }
 
-    /// Waits until every reply is known.
+    /// Awaits all pending replies and moves them to the output, in order.
     async fn take_replies(&mut self) {
         while let Some(reply) = self.later.next().await {
             self.output.extend_from_slice(&reply);
@@ -297,14 +304,15 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         }
     }
 
-    /// Writes the replies in their order, when the last of them is known.
+    /// Awaits all pending replies, then writes the output.
     async fn write(&mut self) -> Result<(), End> {
         self.take_replies().await;
         if self.output.is_empty() {
             return Ok(());
         }
         while !self.output.is_empty() {
-            // What is written leaves the output at once: a stop may come between two writes.
+            // Remove written bytes at once, because the shutdown may cancel this loop between
+            // writes.
             let written = self.io.write(&self.output).await?;
             if written == 0 {
                 return Err(End::Client);

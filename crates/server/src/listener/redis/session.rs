@@ -1,4 +1,4 @@
-//! What a connection has said of itself.
+//! The state that a Redis client sets on its connection.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,21 +11,19 @@ pub(super) const NAME_BYTES_MAX: usize = 64;
 
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
 
-/// One client.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) id: u64,
     pub(super) version: RespVersion,
     pub(super) name: Vec<u8>,
-    /// It may act on keys.
+    /// Whether the client may send operator commands.
     pub(super) is_operator: bool,
-    /// What it was when it connected.
+    /// The initial value of `is_operator`, which `RESET` restores.
     was_operator: bool,
     pub(super) transaction: Transaction,
 }
 
 impl Session {
-    /// A client that has just connected.
     pub(super) fn new(is_operator: bool) -> Self {
         Self {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,
@@ -37,7 +35,7 @@ impl Session {
         }
     }
 
-    /// Forgets all that it said.
+    /// Restores the state of a new connection.
     pub(super) fn reset(&mut self) {
         self.version = RespVersion::V2;
         self.name.clear();

@@ -1,4 +1,5 @@
-//! A connection over a socket pair: transactions whose checks are held, and a stop or a client that goes in between.
+//! Tests of one connection over a socket pair: deferred checks, transactions, shutdown and
+//! disconnects.
 
 use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
@@ -30,7 +31,7 @@ impl Served {
         self.client.write_all(lines.as_bytes()).await.expect("room");
     }
 
-    /// Waits until the node has been asked `checks` times.
+    /// Waits until the node has received `checks` checks.
     async fn asked(&self, checks: u64) {
         while self.node.counters().frames(ListenerKind::Redis) < checks {
             tokio::task::yield_now().await;
@@ -46,10 +47,11 @@ impl Served {
     }
 }
 
-/// Of the ten units that the node has, five pass at once, and the sixth check is held.
+/// The node's share covers five of the ten units, so the sixth check is deferred.
 const CHECK: &str = "RL.CHECK bob / MAXWAIT 1000\r\n";
 
-/// The place of every answer to a check, and of every other reply that is a word.
+/// Reduces replies to the lines that show their order: simple strings, array headers, and `allowed`
+/// for each decision.
 fn places(replies: &str) -> Vec<&str> {
     let is_place = |line: &&str| line.starts_with(['+', '*']) || *line == "allowed";
     replies.split("\r\n").filter(is_place).collect()

@@ -1,33 +1,32 @@
-//! A transaction: commands that wait until the client says `EXEC`.
+//! The state of a transaction: the commands queued between `MULTI` and `EXEC`.
 
 use std::fmt;
 
-/// Most commands that wait in one connection.
+/// The maximum number of queued commands per connection.
 pub(super) const COMMANDS_MAX: usize = 1_024;
-/// Most bytes that they have together, as the client sent them: twice the longest command.
+/// The maximum total size of the raw queued commands: twice the longest command.
 pub(super) const BYTES_MAX: usize = 2 * wire::resp::COMMAND_BYTES_MAX;
 
 /// The transaction of a connection.
 #[derive(Debug, Default)]
 pub(super) enum Transaction {
-    /// Commands are carried out as they come.
+    /// Commands run as they arrive.
     #[default]
     Closed,
-    /// Commands wait.
+    /// Commands are queued.
     Open(Queue),
-    /// A command was refused: `EXEC` will carry out none, so that none is kept.
+    /// A command was refused. `EXEC` will fail, so no commands are kept.
     Spoiled,
 }
 
-/// Commands that wait.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) count: usize,
-    /// The commands one after the other, as they came.
+    /// The raw commands, concatenated.
     pub(super) bytes: Vec<u8>,
 }
 
-/// There are [`COMMANDS_MAX`] commands already, or they would be longer than [`BYTES_MAX`].
+/// The transaction would exceed [`COMMANDS_MAX`] or [`BYTES_MAX`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooLong;
 
@@ -42,19 +41,19 @@ impl fmt::Display for TooLong {
 }
 
 impl Transaction {
-    /// Whether a client has begun it and not ended it.
+    /// Whether the client is inside `MULTI`, even if the transaction is aborted.
     pub(super) fn is_open(&self) -> bool {
         !matches!(self, Self::Closed)
     }
 
-    /// A command was refused. Without a transaction that changes nothing.
+    /// Makes the next `EXEC` fail. Does nothing outside a transaction.
     pub(super) fn spoil(&mut self) {
         if self.is_open() {
             *self = Self::Spoiled;
         }
     }
 
-    /// Lets `command` wait. One that finds no room spoils the transaction.
+    /// Queues `command`. A command that does not fit aborts the transaction.
     pub(super) fn queue(&mut self, command: &[u8]) -> Result<(), TooLong> {
         let Self::Open(queue) = self else { return Ok(()) };
         if queue.count >= COMMANDS_MAX || queue.bytes.len() + command.len() > BYTES_MAX {
@@ -66,7 +65,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Ends it and gives what it was.
+    /// Ends the transaction and returns its last state.
     pub(super) fn end(&mut self) -> Self {
         std::mem::take(self)
     }

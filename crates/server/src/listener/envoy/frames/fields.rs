@@ -1,42 +1,43 @@
-//! Lists of header fields in the form of HTTP/2 (RFC 7541), as far as the field `:authority` needs it.
+//! Just enough HPACK (RFC 7541) to rewrite the `:authority` field of a header block.
 //!
-//! The HTTP/2 library refuses a call whose `:authority` is not the name of a host. Envoy sends the name of its
-//! cluster there, which may be any text. Nothing of the node reads that name, so another may stand in its place.
+//! The `h2` crate refuses a call whose `:authority` is not a host name. Envoy sends its cluster
+//! name there, which may be any text. The node never reads that name, so it can substitute a valid
+//! one.
 //!
-//! The new name is as long as the old one. The client and the library both keep a table of fields that they have
-//! seen, and forget the oldest when the lengths in it exceed a limit. With equal lengths they forget the same fields.
+//! The substitute has the same length as the original. The client and `h2` both keep a dynamic
+//! table and evict its oldest entries by size. Equal lengths keep the two tables in step.
 
 use axum::http::uri::Authority;
 
 use super::huffman;
 
 const AUTHORITY: &[u8] = b":authority";
-/// Number of `:authority` in the table of names that every HTTP/2 program knows. A client could also give the
-/// number of a field that it sent before. No known client does so for a name of this table, and the library then
-/// refuses the call, which is counted.
+/// The index of `:authority` in the static table. A client could also refer to the name through the
+/// dynamic table, but no known client does that for a static name. `h2` would then refuse the call,
+/// and the refusal is counted.
 const AUTHORITY_NUMBER: usize = 1;
 
-/// `fields` with an `:authority` that the library takes. `None` means that nothing has to change, or that
-/// `fields` cannot be read, which the library finds too.
+/// Returns `fields` with an `:authority` that `h2` accepts. `None` means that no change is needed,
+/// or that the block is malformed, which `h2` detects too.
 pub(super) fn repaired(fields: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader { rest: fields };
     let mut changed = Vec::new();
     let mut copied = 0;
     while let Some(first) = reader.rest.first() {
         let bits_of_number = match first {
-            // A whole field by its number.
+            // An indexed field.
             0x80.. => {
                 reader.integer(7)?;
                 continue;
             }
-            // A field that both sides remember.
+            // A literal field with incremental indexing.
             0x40.. => 6,
-            // A new size for the table of fields.
+            // A dynamic table size update.
             0x20.. => {
                 reader.integer(5)?;
                 continue;
             }
-            // A field that is not remembered.
+            // A literal field without indexing, or never indexed.
             _ => 4,
         };
         let is_authority = match reader.integer(bits_of_number)? {
@@ -58,8 +59,8 @@ pub(super) fn repaired(fields: &[u8]) -> Option<Vec<u8>> {
     Some(changed)
 }
 
-/// A name that the library takes in place of `name`. `None` means that it takes `name` itself, or that `name` is
-/// empty: no name of that length is valid.
+/// Returns a valid substitute for `name`. `None` means that `name` is valid already, or that it is
+/// empty and so has no valid substitute of the same length.
 fn valid_name(mut name: Vec<u8>) -> Option<Vec<u8>> {
     if name.is_empty() || Authority::try_from(name.as_slice()).is_ok() {
         return None;
@@ -72,12 +73,12 @@ fn valid_name(mut name: Vec<u8>) -> Option<Vec<u8>> {
     Some(name)
 }
 
-/// Reads one part of a list after the other. `None` means that the list is malformed or ends too early.
+/// A cursor over a header block. Its methods return `None` if the block is malformed or truncated.
 struct Reader<'f> {
     rest: &'f [u8],
 }
 
-/// A text as it was sent.
+/// A string literal, still encoded.
 struct Text<'f> {
     bytes: &'f [u8],
     is_huffman: bool,
@@ -96,14 +97,14 @@ impl<'f> Reader<'f> {
         Some(*first)
     }
 
-    /// A number that begins in the last `bits` of a byte.
+    /// Reads an integer with a prefix of `bits` bits.
     fn integer(&mut self, bits: u32) -> Option<usize> {
         let full = (1 << bits) - 1;
         let mut number = usize::from(self.byte()?) & full;
         if number < full {
             return Some(number);
         }
-        // The library reads as many bytes of a number, and refuses one that has more.
+        // `h2` also refuses an integer with more than four continuation bytes.
         for shift in [0, 7, 14, 21] {
             let byte = self.byte()?;
             number += usize::from(byte & 0x7f) << shift;
@@ -123,7 +124,7 @@ impl<'f> Reader<'f> {
     }
 }
 
-/// Writes `text` byte by byte, without Huffman code.
+/// Appends `text` as a string literal without Huffman coding.
 fn push_text(fields: &mut Vec<u8>, text: &[u8]) {
     const FULL: usize = 0x7f;
     let length = text.len();
@@ -148,16 +149,16 @@ pub(super) mod tests {
     use super::*;
     use crate::listener::envoy::frames::huffman::tests::encode;
 
-    /// How a field is written.
+    /// The representation of a literal field.
     #[derive(Clone, Copy, Debug)]
     pub(in super::super) enum Form {
-        /// By the number of its name; both sides remember it.
+        /// An indexed name, with incremental indexing.
         Remembered,
-        /// By the number of its name.
+        /// An indexed name, without indexing.
         Forgotten,
-        /// By the number of its name, and no program on the way may remember it.
+        /// An indexed name, never indexed.
         Secret,
-        /// By its name.
+        /// A literal name, with incremental indexing.
         Spelled,
     }
 
@@ -182,7 +183,8 @@ pub(super) mod tests {
         written
     }
 
-    /// `:method: POST`, then `authority`, then `:scheme: http` and a field that looks like another authority.
+    /// Puts `authority` after `:method: POST`, and before `:scheme: http` and a field whose value
+    /// looks like another authority.
     fn around(authority: &[u8]) -> Vec<u8> {
         let other = [&b"\x00\x01x"[..], &text(b"\x41\x03a|b", false)].concat();
         [&b"\x20\x3f\xe1\x1f\x83"[..], authority, b"\x86", &other].concat()
@@ -220,7 +222,7 @@ pub(super) mod tests {
                 assert_eq!(repaired(&fields), None, "{name}");
             }
         }
-        // A path, and a field by its number, are no authority.
+        // Neither a path nor an indexed field is rewritten.
         assert_eq!(repaired(b"\x44\x03a|b\x81\xbe"), None);
     }
 
@@ -228,7 +230,7 @@ pub(super) mod tests {
     fn a_list_that_ends_too_early_is_left_as_it_is() {
         let fields = around(&authority(b"a|b", Form::Remembered, false));
         assert!(repaired(&fields).is_some());
-        // Without the end of its last text, or in the middle of a number.
+        // The block ends inside its last string, or inside an integer.
         assert_eq!(repaired(&fields[..fields.len() - 1]), None);
         assert_eq!(repaired(b"\x41\x03a|b\x41\x7f\x80"), None);
         assert_eq!(repaired(b"\x41\x03a|b\xff\xff\xff\xff\xff\x0f"), None);

@@ -1,4 +1,4 @@
-//! The head of a frame of HTTP/2 (RFC 9113, section 4.1), and what surrounds the fields in a frame.
+//! The HTTP/2 frame header (RFC 9113, section 4.1), and the padding and priority of HEADERS frames.
 
 /// Bytes before the payload.
 pub(super) const HEAD_BYTES: usize = 9;
@@ -8,18 +8,17 @@ pub(super) const RST_STREAM: u8 = 0x3;
 pub(super) const GOAWAY: u8 = 0x7;
 pub(super) const CONTINUATION: u8 = 0x9;
 
-/// The frame is the last with fields of one list.
+/// The frame ends its header block.
 pub(super) const END_HEADERS: u8 = 0x4;
-/// The payload begins with the length of the zeros at its end.
+/// The payload begins with the length of its trailing padding.
 pub(super) const PADDED: u8 = 0x8;
-/// [`PRIORITY_BYTES`] stand before the fields.
+/// [`PRIORITY_BYTES`] precede the header block fragment.
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
-/// The head of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Of the payload, in bytes.
+    /// The length of the payload, in bytes.
     pub(super) length: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
@@ -27,7 +26,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// The head that `bytes` begin with. `None` means that it is not whole.
+    /// Parses the header at the start of `bytes`. `None` means that it is incomplete.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let [high, middle, low, kind, flags, stream @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
         let length = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
@@ -44,8 +43,8 @@ impl Head {
         self.flags & flag != 0
     }
 
-    /// Of the payload of a HEADERS frame the priority, which may be empty, and the fields. `None` means that the
-    /// frame is malformed.
+    /// Splits the payload of a HEADERS frame into the priority, which may be empty, and the header
+    /// block fragment. `None` means that the frame is malformed.
     pub(super) fn fields<'p>(&self, mut payload: &'p [u8]) -> Option<(&'p [u8], &'p [u8])> {
         if self.has(PADDED) {
             let (padding, rest) = payload.split_first()?;
@@ -55,7 +54,7 @@ impl Head {
     }
 }
 
-/// Head and payload of the first of `frames`, and the frames behind it.
+/// Returns the header and payload of the first frame, and the remaining bytes.
 pub(super) fn split_frame(frames: &[u8]) -> Option<(Head, &[u8], &[u8])> {
     let head = Head::parse(frames)?;
     let (payload, rest) = frames.get(HEAD_BYTES..)?.split_at_checked(head.length)?;

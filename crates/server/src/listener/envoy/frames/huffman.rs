@@ -1,9 +1,9 @@
-//! The Huffman code of HTTP/2 header fields (RFC 7541, appendix B): decoding alone.
+//! A decoder for the Huffman code of HPACK (RFC 7541, appendix B).
 
-/// Length in bits of the code of each byte; the last is that of the mark for the end of a text.
+/// The code length of each byte, in bits. The last entry is for the end-of-string symbol (EOS).
 ///
-/// The code is canonical, so that the lengths say all of it: codes are numbered in the order of their lengths, and
-/// within a length in the order of the bytes.
+/// The code is canonical, so the lengths define it: codes are assigned in order of length, then in
+/// order of byte value.
 const LENGTHS: [u8; SYMBOLS] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -48,24 +48,24 @@ const BY_CODE: [usize; SYMBOLS] = {
     by_code
 };
 
-/// The text whose code is `bytes`. `None` means that they are not the code of a text.
+/// Decodes `bytes`. `None` means that the encoding is invalid.
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(bytes.len().saturating_mul(8) / 5);
     let bits = bytes.iter().flat_map(|byte| (0..8).rev().map(move |place| (byte >> place) & 1));
-    // `first` is the first code that has as many bits as `code`, and `place` is its place in `BY_CODE`.
+    // `first` is the first code with as many bits as `code`, and `place` is its index in `BY_CODE`.
     let (mut code, mut length, mut first, mut place) = (0, 0, 0, 0);
     for bit in bits {
         (code, length) = ((code << 1) | usize::from(bit), length + 1);
         let count = *COUNTS.get(length)?;
         if code - first < count {
-            // The mark for the end does not fit into a byte: no text may hold it.
+            // EOS is symbol 256, so the conversion rejects it. No string may contain EOS.
             text.push(u8::try_from(*BY_CODE.get(place + code - first)?).ok()?);
             (code, length, first, place) = (0, 0, 0, 0);
         } else {
             (first, place) = ((first + count) << 1, place + count);
         }
     }
-    // The last byte is filled up with ones, as the mark for the end begins.
+    // The padding of the last byte must be a prefix of EOS, which is all ones.
     (length < 8 && code + 1 == 1 << length).then_some(text)
 }
 
@@ -75,7 +75,6 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The code of `text`, by the numbers of [`code_of`].
     pub(in super::super) fn encode(text: &[u8]) -> Vec<u8> {
         let mut bits = String::new();
         for byte in text {
@@ -89,7 +88,8 @@ pub(super) mod tests {
         bits.as_bytes().chunks(8).map(byte).collect()
     }
 
-    /// Number and length of a code: one more than that of the symbol before it, with zeros for longer ones.
+    /// The code of `symbol` and its length. Each code is the previous code plus one, shifted left
+    /// to its own length.
     fn code_of(symbol: usize) -> (usize, usize) {
         let mut order: Vec<usize> = (0..SYMBOLS).collect();
         order.sort_by_key(|symbol| (LENGTHS[*symbol], *symbol));

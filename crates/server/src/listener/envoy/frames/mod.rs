@@ -1,8 +1,8 @@
-//! The connection of a client as the HTTP/2 library sees it.
+//! A filter for the HTTP/2 frames between a client and the `h2` crate.
 //!
-//! Envoy may let a request pass when the library refuses its call, so that a refusal must have a good reason and be
-//! seen: names that Envoy sends are made valid, and what the library still refuses is counted and logged. A client
-//! that does not finish what it sends is given up.
+//! Envoy may fail open when `h2` refuses a call, so refusals must be justified and visible. The
+//! filter repairs invalid `:authority` values, and counts and logs the remaining refusals. It also
+//! disconnects a client that leaves a frame incomplete.
 
 mod fields;
 mod head;
@@ -26,20 +26,20 @@ use crate::labels::ListenerFault;
 use received::Received;
 use sent::{Refused, Sent};
 
-/// The preface and the first frame must be complete this long after the connection opened, and each later frame
-/// this long after its first byte.
+/// The preface and the first frame must be complete this long after the connection opens. Each
+/// later frame must be complete this long after its first byte.
 const FRAME_TIME: Duration = Duration::from_secs(30);
 
-/// `io` between a client and the library.
+/// Wraps the stream of a client, and inspects the frames in both directions.
 pub(super) struct Frames<S> {
     io: S,
     refusals: Refusals,
     received: Received,
     sent: Sent,
-    /// Bytes for the library, and how many of them it has read.
+    /// Filtered bytes for `h2`, which has consumed the first `read` of them.
     passed: Vec<u8>,
     read: usize,
-    /// Runs while a frame is not complete.
+    /// Runs while a frame is incomplete.
     late: Option<Pin<Box<Sleep>>>,
 }
 
@@ -56,7 +56,7 @@ impl<S> Frames<S> {
         }
     }
 
-    /// Gives the library what it may read; whether there was anything.
+    /// Copies filtered bytes into `buffer`, and returns whether it copied any.
     fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
         let rest = self.passed.get(self.read..).unwrap_or_default();
         let (given, left) = rest.split_at(rest.len().min(buffer.remaining()));
@@ -64,13 +64,12 @@ impl<S> Frames<S> {
         self.read += given.len();
         let was_any = !given.is_empty();
         if left.is_empty() {
-            // A connection that waits keeps no memory for it.
+            // Free the buffer, so that an idle connection does not keep its memory.
             (self.passed, self.read) = (Vec::new(), 0);
         }
         was_any
     }
 
-    /// Takes what the client sent.
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         let frames = self.received.frames();
         self.passed.reserve(bytes.len());
@@ -94,7 +93,7 @@ impl<S> Frames<S> {
         late.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Looks at what the library wrote.
+    /// Reports the refusals among the bytes that `h2` wrote.
     fn look(&mut self, bytes: &[u8]) {
         self.sent.follow(bytes, |refused| match refused {
             Refused::Call(Reason::REFUSED_STREAM) => {
@@ -128,6 +127,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Frames<S> {
                 return Poll::Ready(Ok(()));
             }
             self.take(bytes)?;
+            // `buffer` served only as scratch space: `h2` must see the filtered bytes instead.
             buffer.set_filled(before);
         }
         Poll::Ready(Ok(()))

@@ -1,5 +1,6 @@
-//! What a client sends, frame by frame (RFC 9113): everything passes as it is, but for the names in `:authority` that
-//! the HTTP/2 library would refuse.
+//! Filters the frames that a client sends (RFC 9113).
+//!
+//! Everything passes unchanged, except for `:authority` values that `h2` would refuse.
 
 use std::borrow::Cow;
 
@@ -7,46 +8,47 @@ use super::super::HEADER_BYTES_MAX;
 use super::fields;
 use super::head::{self, HEAD_BYTES, Head};
 
-/// What every client of HTTP/2 sends first.
+/// The connection preface that every HTTP/2 client sends first.
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Longest payload of a frame, in bytes: the limit of the standard for those who agree on no other.
+/// The longest frame payload, in bytes: the standard's default for `SETTINGS_MAX_FRAME_SIZE`.
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
-/// Most frames of one list of fields. The library takes those that [`HEADER_BYTES_MAX`] fills, a quarter more and two,
-/// and ends the connection when another comes.
+/// The maximum number of frames per header block. `h2` accepts the frames that [`HEADER_BYTES_MAX`]
+/// fills, plus a quarter, plus two. It closes the connection at the next one.
 const LIST_FRAMES_MAX: usize = HEADER_BYTES_MAX as usize / PAYLOAD_BYTES_MAX * 5 / 4 + 2;
-/// Most bytes of a list of fields that are held back until it is whole.
+/// The maximum number of bytes buffered for an incomplete header block.
 const HELD_BYTES_MAX: usize = LIST_FRAMES_MAX * (HEAD_BYTES + PAYLOAD_BYTES_MAX);
-/// Room that is kept for the next list.
+/// The buffer capacity kept for the next header block.
 const HELD_BYTES_KEPT: usize = 1024;
 
-/// The client speaks no HTTP/2.
+/// The client does not speak HTTP/2.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NoPreface;
 
-/// Follows the frames of one client.
+/// An incremental parser and filter for the frames of one client.
 #[derive(Debug, Default)]
 pub struct Received {
     stage: Stage,
-    /// The beginning of a frame, after frames with the beginning of a list of fields.
+    /// The frames of an incomplete header block, if any, followed by the start of the current
+    /// frame.
     held: Vec<u8>,
-    /// Where in `held` the last frame begins.
+    /// The offset of the current frame in `held`.
     frame_at: usize,
-    /// How many frames were followed to their end. Those with one list of fields count as one.
+    /// The number of complete frames. All frames of one header block count as one.
     frames: u64,
 }
 
-/// What comes next.
+/// The part of the stream that the parser expects next.
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// The preface, of which the first bytes have come.
+    /// The preface, of which `seen` bytes have arrived.
     Preface { seen: usize },
-    /// The head of a frame.
+    /// A frame header.
     Head,
-    /// The payload of a frame that is held back.
+    /// The payload of a HEADERS or CONTINUATION frame, which is buffered.
     Fields { left: usize, is_last: bool },
-    /// The payload of a frame that passes.
+    /// Any other payload, which passes through.
     Payload { left: usize },
-    /// Frames that cannot be followed. The library ends the connection.
+    /// The framing is invalid. All bytes pass through, and `h2` closes the connection.
     Lost,
 }
 
@@ -57,12 +59,12 @@ impl Default for Stage {
 }
 
 impl Received {
-    /// How many frames have ended.
     pub(super) fn frames(&self) -> u64 {
         self.frames
     }
 
-    /// Whether the client may be silent now: it has sent its preface and a frame, and none is half sent.
+    /// Whether the client may idle now: it has sent the preface and a frame, and no frame is
+    /// incomplete.
     pub(super) fn is_whole(&self) -> bool {
         match self.stage {
             Stage::Head => self.frames > 0 && self.held.is_empty(),
@@ -71,10 +73,11 @@ impl Received {
         }
     }
 
-    /// Takes the next `bytes` of the client, and appends to `passed` what the library may read now.
+    /// Consumes the next `bytes` from the client, and appends the bytes that `h2` may read now to
+    /// `passed`.
     ///
     /// # Errors
-    /// If the first bytes of the client are no preface.
+    /// The stream does not start with the HTTP/2 preface.
     pub fn follow(&mut self, mut bytes: &[u8], passed: &mut Vec<u8>) -> Result<(), NoPreface> {
         loop {
             let wanted = match self.stage {
@@ -100,7 +103,7 @@ impl Received {
         }
     }
 
-    /// Takes bytes that all belong to the current stage.
+    /// Consumes bytes that all belong to the current stage.
     fn take(&mut self, taken: &[u8], passed: &mut Vec<u8>) -> Result<(), NoPreface> {
         match &mut self.stage {
             Stage::Preface { seen } => {
@@ -132,7 +135,7 @@ impl Received {
         Ok(())
     }
 
-    /// Decides what becomes of the frame whose head has come.
+    /// Decides from its header whether to buffer a frame or pass it through.
     fn begin_frame(&mut self, head: &Head, passed: &mut Vec<u8>) {
         let is_too_long = head.length > PAYLOAD_BYTES_MAX || self.held.len() > HELD_BYTES_MAX;
         self.stage = match (head.kind, self.frame_at) {
@@ -140,7 +143,7 @@ impl Received {
             (head::HEADERS, 0) | (head::CONTINUATION, 1..) => {
                 Stage::Fields { left: head.length, is_last: head.has(head::END_HEADERS) }
             }
-            // A list of fields without a beginning, or with another frame in the middle.
+            // The header block has no HEADERS frame, or another frame interrupts it.
             (head::CONTINUATION, 0) | (_, 1..) => Stage::Lost,
             _ => Stage::Payload { left: head.length },
         };
@@ -150,7 +153,7 @@ impl Received {
         }
     }
 
-    /// Passes the list of fields if it is whole.
+    /// Forwards the header block if this frame completes it.
     fn end_frame_of_fields(&mut self, is_last: bool, passed: &mut Vec<u8>) {
         self.stage = Stage::Head;
         if !is_last {
@@ -167,8 +170,8 @@ impl Received {
     }
 }
 
-/// The frames of one list of fields, with an `:authority` that the library takes. `None` means that they may stay as
-/// they are.
+/// Rebuilds the frames of a header block with an `:authority` that `h2` accepts. `None` means that
+/// the frames pass unchanged.
 fn repaired(frames: &[u8]) -> Option<Vec<u8>> {
     let (first, payload, mut rest) = head::split_frame(frames)?;
     let (priority, fields) = first.fields(payload)?;
@@ -182,7 +185,7 @@ fn repaired(frames: &[u8]) -> Option<Vec<u8>> {
         rest = after;
     }
     let fields = fields::repaired(&fields)?;
-    // A name without Huffman code is longer, so that one frame may not be enough.
+    // The name is longer without Huffman coding, so the block may need more frames.
     let in_first = fields.len().min(PAYLOAD_BYTES_MAX - priority.len());
     let (in_first, rest) = fields.split_at_checked(in_first)?;
     let mut chunks = rest.chunks(PAYLOAD_BYTES_MAX).peekable();

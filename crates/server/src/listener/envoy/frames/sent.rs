@@ -1,10 +1,9 @@
-//! What the HTTP/2 library answers by itself: the calls and the connections that it refuses.
+//! Scans outgoing frames for the calls and connections that `h2` refuses on its own.
 
 use h2::Reason;
 
 use super::head::{self, HEAD_BYTES, Head};
 
-/// What the library refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
     /// One call.
@@ -13,17 +12,17 @@ pub(super) enum Refused {
     Connection(Reason),
 }
 
-/// Follows the frames to one client.
+/// An incremental parser for the frames sent to one client.
 #[derive(Debug, Default)]
 pub(super) struct Sent {
-    /// The head of a frame, and the payload up to the reason if it has one.
+    /// The header of the current frame, and its payload through the error code, if it has one.
     beginning: Vec<u8>,
-    /// Bytes of the frame that are still to come behind that.
+    /// The bytes of the current frame that remain to be skipped.
     left: usize,
 }
 
 impl Sent {
-    /// Takes the next `bytes` to the client, and calls `note` for each refusal in them.
+    /// Consumes the next outgoing `bytes`, and calls `note` for each refusal in them.
     pub(super) fn follow(&mut self, mut bytes: &[u8], mut note: impl FnMut(Refused)) {
         while !bytes.is_empty() {
             let wanted = if self.left > 0 { self.left } else { self.missing() };
@@ -43,7 +42,7 @@ impl Sent {
         }
     }
 
-    /// How many bytes the beginning lacks.
+    /// The number of bytes that `beginning` still needs.
     fn missing(&self) -> usize {
         let with_reason = |head: Head| {
             HEAD_BYTES
@@ -57,12 +56,12 @@ impl Sent {
     }
 }
 
-/// What the frame refuses that begins like this.
+/// The refusal in the frame that starts with `beginning`, if any.
 fn refused(beginning: &[u8]) -> Option<Refused> {
     let kind = Head::parse(beginning)?.kind;
     let reason = || Some(Reason::from(u32::from_be_bytes(*beginning.last_chunk()?)));
     match kind {
-        // A call that the client cancelled, or that has its answer already, is not refused.
+        // Resetting a cancelled or already answered call is not a refusal.
         head::RST_STREAM => reason()
             .filter(|reason| {
                 ![Reason::NO_ERROR, Reason::CANCEL, Reason::STREAM_CLOSED].contains(reason)
@@ -81,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    /// SETTINGS, an answer, a call refused, one cancelled, PING, and the end of the connection with a text.
+    /// SETTINGS, a response, a refused call, a cancelled call, PING, and GOAWAY with debug data.
     const FRAMES: &[u8] = b"\0\0\x06\x04\0\0\0\0\0\0\x03\0\0\x01\0\
         \0\0\x04\0\x01\0\0\0\x01\x03\x07\x03\x07\
         \0\0\x04\x03\0\0\0\0\x03\0\0\0\x01\

@@ -1,4 +1,4 @@
-//! Connections of clients to the listener, from the first byte to the last, on virtual time.
+//! Byte-level tests of whole connections to the Envoy listener, on virtual time.
 
 use std::sync::Arc;
 
@@ -26,10 +26,9 @@ const ACK: u8 = 0x1;
 const PING: u8 = 0x6;
 const DATA: u8 = 0x0;
 const END_STREAM: u8 = 0x1;
-/// Longer than any time-out of a connection.
+/// Longer than any timeout of a connection.
 const HOURS: Duration = Duration::from_secs(10 * 3_600);
 
-/// A frame of `stream`.
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     Head { length: payload.len(), kind, flags, stream: [0, 0, 0, stream] }.write(&mut frame);
@@ -37,7 +36,7 @@ fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// The fields of a call of `path`, with the field `authority` as it was written.
+/// The header block of a call to `path`, with the already encoded field `authority`.
 fn fields(path: &str, authority: &[u8]) -> Vec<u8> {
     let mut fields = vec![0x83, 0x86];
     fields.extend_from_slice(authority);
@@ -46,7 +45,7 @@ fn fields(path: &str, authority: &[u8]) -> Vec<u8> {
     fields
 }
 
-/// The frames of a list of fields.
+/// Splits a header block into frames.
 fn list(stream: u8, fields: &[u8]) -> Vec<u8> {
     let mut frames = Vec::new();
     let mut parts = fields.chunks(16 * 1024).peekable();
@@ -58,7 +57,7 @@ fn list(stream: u8, fields: &[u8]) -> Vec<u8> {
     frames
 }
 
-/// A message of gRPC.
+/// Encodes `message` with its gRPC prefix.
 fn message(message: &impl Message) -> Vec<u8> {
     let bytes = message.encode_to_vec();
     [&[0][..], &u32::try_from(bytes.len()).expect("short").to_be_bytes(), &bytes].concat()
@@ -73,7 +72,7 @@ fn question() -> Vec<u8> {
     })
 }
 
-/// A client that sends what a test says, served by the listener.
+/// A raw HTTP/2 client that is connected to the listener.
 struct Client {
     io: DuplexStream,
     node: Arc<Node>,
@@ -82,7 +81,7 @@ struct Client {
 }
 
 impl Client {
-    /// One that has sent nothing.
+    /// A client that has sent nothing.
     fn silent() -> Self {
         let (io, other) = duplex(256 * 1024);
         let (node, (stop, shutdown)) = (Node::with_burst(100), Stop::new());
@@ -91,7 +90,7 @@ impl Client {
         Self { io, node, served, _stop: stop }
     }
 
-    /// One that has sent its preface and settings.
+    /// A client that has sent its preface and settings.
     async fn greeted() -> Self {
         let mut client = Self::silent();
         client.send(&[PREFACE, &frame(SETTINGS, 0, 0, b"")].concat()).await;
@@ -102,7 +101,8 @@ impl Client {
         self.io.write_all(bytes).await.expect("the listener reads");
     }
 
-    /// The next frame of the listener; `None` means that it closed the connection. Pings are answered.
+    /// Reads the next frame, and acknowledges pings. `None` means that the listener closed the
+    /// connection.
     async fn frame(&mut self) -> Option<(Head, Vec<u8>)> {
         let mut bytes = [0; head::HEAD_BYTES];
         self.io.read_exact(&mut bytes).await.ok()?;
@@ -110,13 +110,14 @@ impl Client {
         let mut payload = vec![0; head.length];
         self.io.read_exact(&mut payload).await.ok()?;
         if head.kind == PING && !head.has(ACK) {
-            // It fails when the listener has closed the connection, which the next read finds.
+            // The write fails if the listener has closed the connection. The next read detects
+            // that.
             let _ = self.io.write_all(&frame(PING, ACK, 0, &payload)).await;
         }
         Some((head, payload))
     }
 
-    /// The next frame of a kind.
+    /// Skips to the next frame of type `kind`.
     async fn next(&mut self, kind: u8) -> Option<(Head, Vec<u8>)> {
         loop {
             let (head, payload) = self.frame().await?;
@@ -126,12 +127,12 @@ impl Client {
         }
     }
 
-    /// Asks on `stream`, and whether the answer has a message.
+    /// Makes a call on `stream`, and returns whether the response has a message.
     async fn ask(&mut self, stream: u8, authority: &[u8]) -> bool {
         self.ask_with(stream, &fields(ASK, authority)).await
     }
 
-    /// The same with these fields.
+    /// Like `ask`, with a complete header block.
     async fn ask_with(&mut self, stream: u8, fields: &[u8]) -> bool {
         self.send(&[list(stream, fields), frame(DATA, END_STREAM, stream, &question())].concat())
             .await;
@@ -147,7 +148,7 @@ impl Client {
         self.node.counters().faults(ListenerKind::Envoy, fault)
     }
 
-    /// Waits until the listener closes the connection, and how long that took.
+    /// Waits until the listener closes the connection, and returns the elapsed time.
     async fn closed(&mut self) -> Duration {
         let start = now();
         let closed = async { while self.next(u8::MAX).await.is_some() {} };
@@ -170,7 +171,7 @@ async fn calls_with_any_name_of_a_cluster_are_answered() {
             let mut client = Client::greeted().await;
             let name = name.as_bytes();
             assert!(client.ask(1, &authority(name, Form::Remembered, is_huffman)).await);
-            // The field that both sides remember now, by its number.
+            // Refer to the field that is now in the dynamic table.
             assert!(client.ask(3, b"\xbe").await);
             assert!(client.ask(5, &authority(name, Form::Secret, is_huffman)).await);
             assert!(client.ask(7, &authority(name, Form::Spelled, is_huffman)).await);
@@ -179,11 +180,11 @@ async fn calls_with_any_name_of_a_cluster_are_answered() {
     }
 }
 
-/// The tables of both sides forget the same fields, however long the names are.
+/// The dynamic tables of both sides evict the same fields, however long the names are.
 #[tokio::test]
 async fn remembered_fields_are_the_same_on_both_sides() {
     let mut client = Client::greeted().await;
-    // Of 4,096 bytes two of these leave 10, with their names and the 32 bytes that a field costs.
+    // Two of these leave 10 of 4,096 bytes, counting their names and 32 bytes of overhead each.
     let long = |letter: &str| format!("{}|", letter.repeat(2_000));
     assert!(client.ask(1, &authority(b"a|b", Form::Remembered, true)).await);
     assert!(client.ask(3, &authority(long("x").as_bytes(), Form::Remembered, true)).await);
@@ -207,13 +208,14 @@ async fn a_call_that_the_library_refuses_is_counted() {
     let (head, _) = client.next(head::RST_STREAM).await.expect("the call is refused");
     assert_eq!((head.stream[3], client.faults(ListenerFault::Malformed)), (5, 3));
     assert!(client.ask(7, &authority(b"a|b", Form::Remembered, true)).await, "it goes on");
-    // Fields that cannot be read end the connection.
+    // A malformed header block ends the connection.
     client.send(&frame(head::HEADERS, head::END_HEADERS, 9, b"\x80")).await;
     client.closed().await;
     assert_eq!(client.faults(ListenerFault::Malformed), 4);
 }
 
-/// With tracing Envoy sends the header `tracestate` of its client, which may be as long as all that Envoy takes.
+/// With tracing enabled, Envoy forwards its client's `tracestate` header, which may fill Envoy's
+/// whole header limit.
 #[tokio::test]
 async fn a_call_with_a_long_header_is_answered() {
     let mut client = Client::greeted().await;
@@ -282,7 +284,7 @@ async fn a_client_that_does_not_finish_is_given_up() {
         let mut client = Client::silent();
         client.send(sent).await;
         assert_eq!(client.closed().await.as_secs(), FRAME_TIME.as_secs(), "{sent:02x?}");
-        // The message of a call has the same time.
+        // The message of a call has the same timeout, so both may fire.
         assert!((1..=2).contains(&client.faults(ListenerFault::Timeout)), "{sent:02x?}");
     }
 }
@@ -321,7 +323,7 @@ async fn an_idle_connection_is_closed_in_order() {
     assert_eq!(payload[4..8], [0; 4], "NO_ERROR");
     let idle = now() - start;
     assert!((600..=660).contains(&idle.as_secs()), "{idle:?}");
-    // A call that was sent before the client knew has its answer.
+    // A call that crosses the GOAWAY is still answered.
     assert!(client.ask(3, b"").await);
     client.closed().await;
     assert_eq!(
@@ -345,7 +347,7 @@ async fn a_call_now_and_then_and_an_open_watch_keep_a_connection() {
     client.closed().await;
 }
 
-/// What a client of another make sends for `calls`, each with its own header.
+/// The bytes that the `h2` client sends for `calls`, each an authority and a header value.
 async fn bytes_of_calls(calls: Vec<(String, String)>) -> Vec<u8> {
     let (io, mut other) = duplex(1024 * 1024);
     let builder = h2::client::Builder::new().initial_max_send_streams(100).handshake(io);
@@ -435,7 +437,7 @@ proptest! {
     }
 }
 
-/// A name without Huffman code is longer: what no longer fits into a frame goes on in the next.
+/// A name is longer without Huffman coding, so the block can overflow into a CONTINUATION frame.
 #[test]
 fn a_list_that_grows_is_divided() {
     let fields = fields(ASK, &authority(&vec![b'/'; 20_000], Form::Forgotten, true));

@@ -1,4 +1,4 @@
-//! `RL.CHECK`, `RL.PEEK`, `RL.DEBIT` and `RL.REFUND`: questions to the limits of the file.
+//! `RL.CHECK`, `RL.PEEK`, `RL.DEBIT` and `RL.REFUND`: requests against the configured limits.
 
 use std::time::Duration;
 
@@ -8,11 +8,10 @@ use wire::resp::RespWriter;
 use super::{Call, Refusal, Reply, is_word, unsigned};
 use crate::node::Node;
 
-/// The arguments of each of them.
+/// The arguments of all four commands.
 pub(super) const USAGE: &str = "<key> <endpoint> [COST <n>] [UNIT <name> <n>]... [ATTR <name> \
                                 <value>]... [MAXWAIT <ms>]";
 
-/// What a question says beside key and endpoint.
 struct Question<'c> {
     request: Request<'c>,
     max_wait: Option<Duration>,
@@ -34,7 +33,7 @@ impl<'c> Question<'c> {
         Ok(question)
     }
 
-    /// Takes one option, and gives what follows it.
+    /// Consumes one option and returns the remaining arguments.
     fn take(&mut self, option: &[u8], rest: &'c [&'c [u8]]) -> Result<&'c [&'c [u8]], Refusal> {
         match rest {
             [cost, rest @ ..] if is_word(option, "COST") => {
@@ -70,7 +69,7 @@ impl<'c> Question<'c> {
     }
 }
 
-/// `RL.CHECK`: spends the cost if there is room.
+/// `RL.CHECK`: charges the cost if the limits allow it.
 pub(super) fn check<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     ask(call, Op::Check)
 }
@@ -80,7 +79,7 @@ pub(super) fn peek<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     ask(call, Op::Peek)
 }
 
-/// `RL.DEBIT`: spends the cost in any case.
+/// `RL.DEBIT`: charges the cost unconditionally.
 pub(super) fn debit<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     ask(call, Op::Debit)
 }
@@ -90,7 +89,7 @@ pub(super) fn refund<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     ask(call, Op::Refund)
 }
 
-/// Asks, and replies with a map of the names that HTTP has.
+/// Decides the request, and replies with a map that has the same field names as the HTTP response.
 fn ask<'n>(call: &mut Call<'_, 'n>, op: Op) -> Reply<'n> {
     let [key, endpoint, options @ ..] = call.arguments else { return call.misused() };
     match Question::read(key, endpoint, options, op) {

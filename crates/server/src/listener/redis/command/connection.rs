@@ -1,11 +1,11 @@
-//! What a client says of itself and asks of the connection.
+//! Connection commands: `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`, `AUTH`, `HELLO` and `CLIENT`.
 
 use super::super::session::NAME_BYTES_MAX;
 use super::{After, Call, Reply, is_v3, is_word};
 use crate::labels::{ListenerFault, ListenerKind};
 use wire::resp::RespVersion;
 
-/// What the node says that it is: clients choose what they send by the number.
+/// The Redis version that the node reports. Clients choose their commands by it.
 pub(super) const VERSION: &str = "7.4.0";
 
 /// `PING [message]`.
@@ -31,7 +31,7 @@ pub(super) fn echo<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     Reply::Done(After::Go)
 }
 
-/// `SELECT 0`: there is one.
+/// `SELECT 0`: there is only one database.
 pub(super) fn select<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     match call.arguments {
         [b"0"] => call.ok(),
@@ -40,20 +40,20 @@ pub(super) fn select<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     }
 }
 
-/// `RESET`: the connection is as it was when it was opened.
+/// `RESET`: restores the initial state of the connection.
 pub(super) fn reset<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     call.session.reset();
     call.reply().word("RESET");
     Reply::Done(After::Go)
 }
 
-/// `QUIT`: the connection ends.
+/// `QUIT`: closes the connection.
 pub(super) fn quit<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     call.reply().word("OK");
     Reply::Done(After::Close)
 }
 
-/// `AUTH [user] token`: from now on the client may act on keys.
+/// `AUTH [user] token`: authorises the client to send operator commands.
 pub(super) fn auth<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let ([token] | [_, token]) = call.arguments else {
         return call.misused();
@@ -131,7 +131,7 @@ pub(super) fn hello<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     Reply::Done(After::Go)
 }
 
-/// `CLIENT ...`: what clients send when they connect, and no more.
+/// `CLIENT ...`: only the subcommands that client libraries send when they connect.
 pub(super) fn client<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let [what, rest @ ..] = call.arguments else {
         return call.misused();

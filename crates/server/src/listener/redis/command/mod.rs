@@ -1,4 +1,6 @@
-//! The commands: each file has those of one kind.
+//! Dispatches Redis commands and passes their checks to the node.
+//!
+//! `table.rs` lists all commands. Each of the other files implements one family of them.
 
 mod check;
 mod connection;
@@ -18,41 +20,39 @@ use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Asked, Node, Undecided};
 use table::{Command, Kind};
 
-/// A reply that comes later. Dropping it gives a check up that is held: nothing is spent for it.
+/// A reply that is not ready yet. Dropping it cancels a deferred check, which then costs nothing.
 pub(super) type Later<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
 
-/// What became of a command.
 pub(super) enum Reply<'n> {
-    /// Its reply is written.
+    /// The reply is in the output buffer.
     Done(After),
-    /// Its reply comes later; those behind it may be carried out meanwhile.
+    /// The reply is pending. Later commands may run in the meantime.
     Later(Later<'n>),
-    /// The same, and those behind it wait until it is carried out.
+    /// The reply is pending, and later commands must wait for it.
     First(Later<'n>),
-    /// These commands, which waited, are next. The beginning of their reply is written.
+    /// `EXEC` released these queued commands, which run next. The header of their reply array is in
+    /// the output buffer.
     Release(Vec<u8>),
 }
 
-/// What becomes of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum After {
-    /// It goes on.
     Go,
-    /// It ends when its replies are written.
+    /// Close the connection once its replies are written.
     Close,
 }
 
-/// What a command has to do with.
+/// The context of one command.
 struct Call<'c, 'n> {
     node: &'n Node,
     session: &'c mut Session,
     command: &'static Command,
-    /// What follows the name.
+    /// The arguments after the command name.
     arguments: &'c [&'c [u8]],
     out: &'c mut Vec<u8>,
 }
 
-/// Why a command is refused: the text of the error.
+/// The text of an error reply, including its prefix such as `ERR`.
 type Refusal = String;
 
 impl<'n> Call<'_, 'n> {
@@ -65,12 +65,12 @@ impl<'n> Call<'_, 'n> {
         Reply::Done(After::Go)
     }
 
-    /// Refuses it, as a question that cannot be meant.
+    /// Refuses the command as malformed.
     fn refuse(&mut self, text: &str) -> Reply<'n> {
         refuse(self.node, self.session, self.out, ListenerFault::Malformed, text)
     }
 
-    /// Refuses it for the number of its arguments.
+    /// Refuses the command because it has the wrong number of arguments.
     fn misused(&mut self) -> Reply<'n> {
         if self.command.name == "exec" {
             return transaction::misused_exec(self);
@@ -79,7 +79,7 @@ impl<'n> Call<'_, 'n> {
         self.refuse(&self.command.misuse())
     }
 
-    /// Whether the client may send it, which it is told if it may not.
+    /// Returns whether the client may send this command, and writes the error reply if not.
     fn may_act(&mut self) -> bool {
         let may_act = self.session.is_operator || !self.command.is_operation();
         if !may_act {
@@ -90,7 +90,7 @@ impl<'n> Call<'_, 'n> {
         may_act
     }
 
-    /// Lets it wait for `EXEC`. `bytes` are the command as it came.
+    /// Queues the command until `EXEC`. `bytes` is the raw command.
     fn queue(&mut self, bytes: &[u8]) -> Reply<'n> {
         if !self.may_act() {
             self.session.transaction.spoil();
@@ -108,7 +108,7 @@ impl<'n> Call<'_, 'n> {
         }
     }
 
-    /// Puts `request` to the limits and writes what comes of it by `write`.
+    /// Decides `request`, and encodes the decision with `write`.
     fn ask(
         &mut self,
         request: &Request<'_>,
@@ -142,7 +142,7 @@ impl<'n> Call<'_, 'n> {
     }
 }
 
-/// Clients know `LOADING` as the word of a server that will answer soon.
+/// Redis clients treat `LOADING` as a temporary error.
 fn undecided_text(undecided: Undecided) -> String {
     match undecided {
         Undecided::Request(_) => format!("ERR {undecided}"),
@@ -163,8 +163,8 @@ fn refuse<'n>(
     Reply::Done(After::Go)
 }
 
-/// Carries out one command of `session`, or lets it wait in its transaction, and appends the reply to `out`,
-/// unless that comes later. `bytes` are the command as it came.
+/// Executes one command, or queues it if a transaction is open. An immediate reply is appended to
+/// `out`. `bytes` is the raw command.
 pub(super) fn carry_out<'n>(
     node: &'n Node,
     session: &mut Session,
@@ -189,18 +189,16 @@ pub(super) fn carry_out<'n>(
     (command.run)(&mut call)
 }
 
-/// Whether there is a command `name`.
 pub(super) fn is_known(name: &[u8]) -> bool {
     Command::of_name(name).is_some()
 }
 
-/// A whole number in decimal digits and nothing else.
+/// Parses decimal digits. Unlike `str::parse`, this rejects a leading `+`.
 fn unsigned(argument: &[u8]) -> Option<u64> {
     let is_whole = argument.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(argument).ok().filter(|_| is_whole)?.parse().ok()
 }
 
-/// Whether `argument` is `word`, in whatever case.
 fn is_word(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
 }

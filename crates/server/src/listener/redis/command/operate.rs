@@ -1,4 +1,5 @@
-//! `RL.RESET`, `RL.GRANT`, `RL.BAN`, `RL.UNBAN`, `RL.OVERRIDE` and `RL.ENDOVERRIDE`: what operators do to keys.
+//! Operator commands: `RL.RESET`, `RL.GRANT`, `RL.BAN`, `RL.UNBAN`, `RL.OVERRIDE` and
+//! `RL.ENDOVERRIDE`.
 
 use limiter::{Network, Operated, Operation, OperationError, Subject};
 use wire::resp::{RespVersion, RespWriter};
@@ -23,7 +24,6 @@ pub(super) const OVERRIDE_USAGE: &str = "<key> <endpoint> <limit> RATE <rate> [B
 /// The arguments of `RL.ENDOVERRIDE`.
 pub(super) const END_OVERRIDE_USAGE: &str = "<key> <endpoint> <limit> [ATTR <name> <value>]...";
 
-/// Options with one value each.
 struct Options<'c> {
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
     limit: Option<&'c str>,
@@ -40,7 +40,7 @@ fn text(argument: &[u8]) -> Result<&str, Refusal> {
 }
 
 impl<'c> Options<'c> {
-    /// Reads options; only those in `known` mean anything.
+    /// Parses the options, and refuses any that are not in `known`.
     fn read(mut rest: &'c [&'c [u8]], known: &[&str]) -> Result<Self, Refusal> {
         let mut options = Self {
             attributes: Vec::new(),
@@ -98,13 +98,14 @@ impl<'c> Options<'c> {
         Ok(options)
     }
 
-    /// Whose buckets.
+    /// The request that selects the buckets.
     fn question(&mut self, key: &[u8], endpoint: &[u8]) -> Question {
         Question::of_bytes(endpoint, key, std::mem::take(&mut self.attributes))
     }
 }
 
-/// Waits for what `operation` gives, and replies with what was changed: buckets or registers, and units.
+/// Awaits `operation`, and replies with two numbers: the changed buckets, bans or overrides, and
+/// the units.
 fn act<'n>(
     call: &Call<'_, 'n>,
     operation: impl Future<Output = Result<Operated, OperationError>> + Send + 'n,
@@ -168,7 +169,7 @@ pub(super) fn grant<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     })
 }
 
-/// Who is meant: `KEY key` or `IP network`.
+/// Parses `KEY key` or `IP network`.
 fn subject(kind: &[u8], who: &[u8]) -> Result<Subject, Refusal> {
     if is_word(kind, "KEY") {
         return Ok(Subject::Key(who.to_vec()));

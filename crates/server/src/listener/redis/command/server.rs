@@ -1,4 +1,4 @@
-//! What clients ask of the server before they use it.
+//! `INFO` and `COMMAND`, which clients use to inspect the server.
 
 use wire::resp::RespWriter;
 
@@ -7,7 +7,7 @@ use super::table::{COMMANDS, Command};
 use super::{After, Call, Reply, is_word};
 use crate::node::Readiness;
 
-/// `INFO [section]`: enough for clients that look whether the server is ready.
+/// `INFO [section]`: just enough for the readiness checks of client libraries.
 pub(super) fn info<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let node = call.node;
     let is_loading = node.readiness() == Readiness::Starting;
@@ -24,7 +24,8 @@ pub(super) fn info<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     Reply::Done(After::Go)
 }
 
-/// `COMMAND [COUNT | LIST | DOCS | INFO [name]...]`: names and where the key stands, and no descriptions.
+/// `COMMAND [COUNT | LIST | DOCS | INFO [name]...]`: reports names and key positions, but no
+/// documentation.
 pub(super) fn command<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let arguments = call.arguments;
     let mut reply = call.reply();
@@ -57,8 +58,8 @@ fn write_name(reply: &mut RespWriter<'_>, command: &Command) {
     reply.bulk(command.name.to_ascii_lowercase().as_bytes());
 }
 
-/// The ten fields that Redis has for a command: name, number of words, flags, the first key, the last one and the step
-/// between them, and four lists that are empty here.
+/// Writes the ten fields that Redis reports for a command: name, arity, flags, first key, last key,
+/// key step, and four lists that are empty here.
 fn describe(reply: &mut RespWriter<'_>, command: &Command) {
     reply.array(10);
     write_name(reply, command);

@@ -1,4 +1,4 @@
-//! The list of the commands.
+//! The table of all Redis commands that the node supports.
 
 use wire::resp::ARGUMENTS_MAX;
 
@@ -6,32 +6,31 @@ use super::{Call, Reply, check, connection, operate, server, throttle, transacti
 
 /// A command that clients may send.
 pub(super) struct Command {
-    /// As messages write it; clients may write it in any case.
+    /// The spelling for error messages. Lookup ignores case.
     pub(super) name: &'static str,
-    /// Fewest and most arguments.
+    /// The minimum and maximum number of arguments.
     arguments: (usize, usize),
-    /// The arguments, for a client that sends too few or too many; empty for commands that Redis has too.
+    /// The synopsis for arity errors. It is empty for standard Redis commands.
     usage: &'static str,
     pub(super) kind: Kind,
     pub(super) run: for<'c, 'n> fn(&mut Call<'c, 'n>) -> Reply<'n>,
 }
 
-/// What a command is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The connection, or the node.
+    /// Concerns the connection or the node.
     Connection,
-    /// The connection. It is carried out at once, also within a transaction.
+    /// Controls the connection, and runs at once even inside a transaction.
     Control,
-    /// The limits of the key that is the first argument.
+    /// Takes a key as its first argument.
     Key,
-    /// The same, and only operators may send it.
+    /// Takes a key as its first argument, and is restricted to operators.
     KeyOperation,
-    /// Bans: only operators may send it.
+    /// Changes bans, and is restricted to operators.
     Ban,
 }
 
-/// Every command, by its name.
+/// All commands, sorted by name.
 #[rustfmt::skip]
 pub(super) static COMMANDS: [Command; 27] = [
     Command { name: "auth", arguments: (1, 2), usage: "", kind: Kind::Connection, run: connection::auth },
@@ -63,22 +62,21 @@ pub(super) static COMMANDS: [Command; 27] = [
     Command { name: "watch", arguments: (1, ANY), usage: "", kind: Kind::Control, run: transaction::watch },
 ];
 
-/// As many arguments as a command can have.
+/// No bound other than that of the parser.
 const ANY: usize = ARGUMENTS_MAX;
 
 impl Command {
-    /// The command that a client calls `name`.
     pub(super) fn of_name(name: &[u8]) -> Option<&'static Self> {
         COMMANDS.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// Whether it can have `count` arguments.
+    /// Whether the command accepts `count` arguments.
     pub(super) fn takes(&self, count: usize) -> bool {
         let (fewest, most) = self.arguments;
         (fewest..=most).contains(&count)
     }
 
-    /// What a client is told that sends too few arguments, or too many.
+    /// The error for a wrong number of arguments.
     pub(super) fn misuse(&self) -> String {
         match self.usage {
             "" => format!("ERR wrong number of arguments for '{}' command", self.name),
@@ -86,7 +84,7 @@ impl Command {
         }
     }
 
-    /// The number of words as Redis lists it, the name included; negative: at least so many.
+    /// The arity as Redis reports it, including the name. `-n` means at least `n`.
     pub(super) fn arity(&self) -> i64 {
         let (fewest, most) = self.arguments;
         let words = i64::try_from(fewest).unwrap_or(i64::MAX).saturating_add(1);
@@ -98,7 +96,6 @@ impl Command {
         matches!(self.kind, Kind::Key | Kind::KeyOperation)
     }
 
-    /// Whether only operators may send it.
     pub(super) fn is_operation(&self) -> bool {
         matches!(self.kind, Kind::KeyOperation | Kind::Ban)
     }

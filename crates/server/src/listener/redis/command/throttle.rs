@@ -1,6 +1,7 @@
-//! `CL.THROTTLE` as redis-cell answers it, `THROTTLE` as throttlecrab does: limits that the call carries.
+//! `CL.THROTTLE`, compatible with redis-cell, and `THROTTLE`, compatible with throttlecrab.
 //!
-//! Both count in the carried limit: the key alone is the bucket.
+//! Both use the per-request limit: the command supplies the parameters, and the key alone selects
+//! the bucket.
 
 use limiter::{Decision, Rate, Request, Terms, Wait};
 use wire::resp::RespWriter;
@@ -9,17 +10,16 @@ use super::{Call, Refusal, Reply, unsigned};
 use crate::node::Node;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// The arguments of both.
+/// The arguments of both commands.
 pub(super) const USAGE: &str = "<key> <max_burst> <count per period> <period> [<quantity>]";
 
-/// The numbers of a call.
 struct Numbers {
     max_burst: u64,
     rate: Rate,
     quantity: u64,
 }
 
-/// Key and numbers, or why there are none.
+/// Parses the key and the numeric arguments.
 fn read<'c>(call: &Call<'c, '_>) -> Result<(&'c [u8], Numbers), Refusal> {
     let [key, max_burst, count, period, quantity @ ..] = call.arguments else {
         return Err(call.command.misuse());
@@ -34,7 +34,7 @@ fn read<'c>(call: &Call<'c, '_>) -> Result<(&'c [u8], Numbers), Refusal> {
     Ok((key, numbers))
 }
 
-/// A number from `least` to the highest that a reply can hold.
+/// Parses an integer from `least` to `i64::MAX`, the largest that a reply can contain.
 fn number(name: &str, argument: &[u8], least: u64) -> Result<u64, Refusal> {
     let number = unsigned(argument).filter(|number| *number >= least);
     number.filter(|number| i64::try_from(*number).is_ok()).ok_or_else(|| {
@@ -43,12 +43,15 @@ fn number(name: &str, argument: &[u8], least: u64) -> Result<u64, Refusal> {
     })
 }
 
-/// `CL.THROTTLE key max_burst count period [quantity]`: limited, limit, remaining, retry after, reset after.
+/// `CL.THROTTLE key max_burst count period [quantity]`.
+///
+/// The reply is: limited, limit, remaining, retry after, reset after.
 pub(super) fn cl_throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let (key, numbers) = match read(call) {
         Ok(read) => read,
         Err(refusal) => return call.refuse(&refusal),
     };
+    // In redis-cell, `max_burst` does not include the first request.
     let terms = Terms { rate: numbers.rate, burst: numbers.max_burst.saturating_add(1) };
     let request = Request::check(b"", key).with_cost(numbers.quantity).with_terms(terms);
     call.ask(&request, None, |reply, _: &Node, _, decision| {
@@ -62,7 +65,9 @@ pub(super) fn cl_throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     })
 }
 
-/// `THROTTLE key max_burst count period [quantity]`: allowed, limit, remaining, reset after, retry after.
+/// `THROTTLE key max_burst count period [quantity]`.
+///
+/// The reply is: allowed, limit, remaining, reset after, retry after.
 pub(super) fn throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let (key, numbers) = match read(call) {
         Ok(read) => read,
@@ -84,7 +89,7 @@ pub(super) fn throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     })
 }
 
-/// Seconds to wait; `allowed` where there is nothing to wait for, and -1 where no wait helps.
+/// Writes the seconds until a retry: the value `allowed` for an allowed check, and -1 for never.
 fn retry_after(reply: &mut RespWriter<'_>, decision: &Decision<'_>, allowed: i64) {
     match decision.verdict.retry_after.to_secs() {
         _ if decision.verdict.allowed => reply.integer(allowed),

@@ -1,9 +1,9 @@
-//! `MULTI`, `EXEC` and `DISCARD`, and `WATCH`, which there is none of.
+//! Transaction commands: `MULTI`, `EXEC` and `DISCARD`. `WATCH` is not supported.
 
 use super::super::transaction::Transaction;
 use super::{After, Call, Reply};
 
-/// `MULTI`: commands wait from now on.
+/// `MULTI`: starts queueing commands.
 pub(super) fn multi<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     if call.session.transaction.is_open() {
         return call.refuse("ERR MULTI calls can not be nested");
@@ -12,7 +12,7 @@ pub(super) fn multi<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     call.ok()
 }
 
-/// `EXEC`: the commands that wait are carried out, in their order, and their replies make one array.
+/// `EXEC`: runs the queued commands in order, and returns their replies as one array.
 pub(super) fn exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     match call.session.transaction.end() {
         Transaction::Closed => call.refuse("ERR EXEC without MULTI"),
@@ -27,7 +27,7 @@ pub(super) fn exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     }
 }
 
-/// `EXEC` with arguments: the transaction ends here too, so that the client knows where it is.
+/// Refuses `EXEC` with arguments. The transaction still ends, so that the client knows its state.
 pub(super) fn misused_exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     call.session.transaction.end();
     call.refuse(
@@ -35,7 +35,7 @@ pub(super) fn misused_exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     )
 }
 
-/// `DISCARD`: the commands that wait are forgotten.
+/// `DISCARD`: drops the queued commands.
 pub(super) fn discard<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     match call.session.transaction.end() {
         Transaction::Closed => call.refuse("ERR DISCARD without MULTI"),
@@ -43,8 +43,8 @@ pub(super) fn discard<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     }
 }
 
-/// `WATCH key...`: refused. A client that watches a key relies on `EXEC` to fail when the key changes, and the
-/// node cannot promise that: what is left of a limit changes with time, and on every node.
+/// `WATCH key...` is refused. A client that watches a key relies on `EXEC` to fail when the key
+/// changes. The node cannot promise that, because a level changes with time and on every node.
 pub(super) fn watch<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     if call.session.transaction.is_open() {
         return call.refuse("ERR WATCH inside MULTI is not allowed");
