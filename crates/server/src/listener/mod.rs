@@ -28,7 +28,6 @@ use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::net::{TcpListener, UdpSocket, UnixListener, UnixStream};
 
-use crate::labels::ListenerKind;
 use crate::node::Node;
 use crate::shutdown::Shutdown;
 
@@ -65,18 +64,6 @@ pub enum Listener {
 }
 
 impl Listener {
-    /// The door that its questions are counted at.
-    pub fn listener(&self) -> ListenerKind {
-        match self {
-            Self::Udp { .. } => ListenerKind::Udp,
-            Self::Stream(_) => ListenerKind::Stream,
-            Self::Seqpacket(_) => ListenerKind::Seqpacket,
-            Self::Http(_) | Self::HttpUnix(_) => ListenerKind::Http,
-            Self::Redis(_) | Self::RedisUnix(_) => ListenerKind::Redis,
-            Self::Envoy(_) | Self::EnvoyUnix(_) => ListenerKind::Envoy,
-        }
-    }
-
     /// Serves the socket until the shutdown closes it and all received requests are answered.
     pub async fn serve(self, node: Arc<Node>, shutdown: Shutdown) {
         match self {

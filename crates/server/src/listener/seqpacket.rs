@@ -157,7 +157,7 @@ impl Connection<'_> {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
             answer.clear();
-            let frame = message.get(..length).unwrap_or_default();
+            let frame = &message[..length];
             let now_ns = self.node.clock().now_ns();
             // The node has already counted any error and written its error frame to `answer`.
             if let Ok(Some(late)) = self.node.answer_frame(now_ns, frame, answer, CALLER) {

@@ -205,7 +205,7 @@ impl<'n> Connection<'n> {
             if self.late.len() >= HELD_FRAMES_MAX {
                 break Answered::WantsMore;
             }
-            let rest = self.input.get(taken..).unwrap_or_default();
+            let rest = &self.input[taken..];
             let length = match wire::frame_length(rest) {
                 Ok(Some(length)) if length <= rest.len() => length,
                 Ok(_) => break Answered::WantsMore,
@@ -215,7 +215,7 @@ impl<'n> Connection<'n> {
                     continue;
                 }
             };
-            let frame = rest.get(..length).unwrap_or_default();
+            let frame = &rest[..length];
             let now_ns = self.node.clock().now_ns();
             match self.node.answer_frame(now_ns, frame, &mut self.output, CALLER) {
                 Ok(late) => self.late.extend(late),

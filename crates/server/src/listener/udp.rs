@@ -96,7 +96,7 @@ impl Service<'_> {
                 Err(error) => return Err(error),
             };
             answer.clear();
-            let frame = datagram.get(..length).unwrap_or_default();
+            let frame = &datagram[..length];
             let now_ns = self.node.clock().now_ns();
             let may_hold = self.late.len() < LATE_FRAMES_MAX;
             let caller = Caller { may_hold, ..self.caller };

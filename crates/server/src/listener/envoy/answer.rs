@@ -43,10 +43,10 @@ fn status(told: &Told<'_>) -> DescriptorStatus {
     DescriptorStatus {
         code: code.into(),
         current_limit: verdict.limit.map(|limit| current_limit(verdict, limit)),
-        limit_remaining: verdict.remaining.map_or(0, to_u32),
+        limit_remaining: verdict.remaining.map_or(0, saturating_u32),
         // Round up to whole seconds, because Envoy truncates fractions.
         duration_until_reset: verdict.limit.and(verdict.reset_after.to_secs()).map(|seconds| {
-            Duration { seconds: i64::try_from(seconds).unwrap_or(i64::MAX), nanos: 0 }
+            Duration { seconds: i64::try_from(seconds).expect("a wait is below 2^64 ns"), nanos: 0 }
         }),
     }
 }
@@ -67,7 +67,7 @@ fn current_limit(verdict: &Verdict<'_>, limit: u64) -> RateLimit {
     };
     let unit = units.into_iter().find(is_window).map_or(Unit::Unknown, |(unit, _)| unit);
     RateLimit {
-        requests_per_unit: to_u32(limit),
+        requests_per_unit: saturating_u32(limit),
         unit: unit.into(),
         name: verdict.limit_name.to_owned(),
     }
@@ -98,6 +98,6 @@ fn body(verdict: &Verdict<'_>) -> String {
     .to_string()
 }
 
-fn to_u32(number: u64) -> u32 {
+fn saturating_u32(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

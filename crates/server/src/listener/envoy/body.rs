@@ -65,7 +65,7 @@ impl LongCalls {
                 return Err(Status::out_of_range(message));
             }
             if turn.is_none() && length > SHORT_BYTES_MAX as usize {
-                turn = self.0.acquire().await.ok();
+                turn = Some(self.0.acquire().await.expect("the semaphore is never closed"));
             }
         }
         // The client may have sent less than a prefix. The gRPC decoder rejects that later.

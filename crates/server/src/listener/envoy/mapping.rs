@@ -257,7 +257,8 @@ fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
     };
     // Add the most commonly used attributes first, so that many entries cannot crowd them out.
     if let Some(address) = address {
-        add("ip", address.value.split(|byte| *byte == b'/').next().unwrap_or_default());
+        let ip = address.value.split(|byte| *byte == b'/').next();
+        add("ip", ip.expect("`split` yields at least one piece"));
     }
     add("domain", domain.as_bytes());
     entries.iter().for_each(|entry| add(entry.name, entry.of_caller()));

@@ -120,6 +120,7 @@ async fn told<'n>(
         };
         told.extend(decision.map(|decision| Told { decision, may_deny: request.op == Op::Check }));
     }
+    debug_assert_eq!(told.len(), requests.len(), "every descriptor gets a decision");
     Ok(told)
 }
 

@@ -76,13 +76,10 @@ impl Values {
             // Only the ends must be compatible: a value can contain the middle pieces of one
             // pattern followed by those of the other.
             (Self::Like(own), Self::Like(theirs)) => {
-                let ends = |pieces: &[String]| pieces.first().cloned().zip(pieces.last().cloned());
-                let Some(((start, end), (their_start, their_end))) = ends(own).zip(ends(theirs))
-                else {
-                    return true;
-                };
-                (start.starts_with(&their_start) || their_start.starts_with(&start))
-                    && (end.ends_with(&their_end) || their_end.ends_with(&end))
+                let (start, _, end) = split_ends(own);
+                let (their_start, _, their_end) = split_ends(theirs);
+                (start.starts_with(their_start) || their_start.starts_with(start))
+                    && (end.ends_with(their_end) || their_end.ends_with(end))
             }
         }
     }
@@ -109,16 +106,22 @@ impl std::fmt::Display for Values {
     }
 }
 
+fn split_ends(pieces: &[String]) -> (&str, &[String], &str) {
+    let [first, middle @ .., last] = pieces else {
+        unreachable!("a wildcard splits a pattern into at least two pieces")
+    };
+    (first, middle, last)
+}
+
 fn is_like(pieces: &[String], value: &[u8]) -> bool {
-    let [first, middle @ .., last] = pieces else { return false };
+    let (first, middle, last) = split_ends(pieces);
     let Some(rest) = value.strip_prefix(first.as_bytes()) else { return false };
     let Some(mut rest) = rest.strip_suffix(last.as_bytes()) else { return false };
     // The leftmost match of each piece leaves the most input for the later pieces.
     for piece in middle.iter().filter(|piece| !piece.is_empty()) {
         let mut places = rest.windows(piece.len());
         let Some(at) = places.position(|place| place == piece.as_bytes()) else { return false };
-        let Some(after) = rest.get(at + piece.len()..) else { return false };
-        rest = after;
+        rest = &rest[at + piece.len()..];
     }
     true
 }

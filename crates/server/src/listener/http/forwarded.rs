@@ -203,7 +203,7 @@ fn with_header_attributes(
         if attributes.iter().any(|(known, _)| known == name.as_bytes()) {
             return Err(given_twice("an attribute", header.as_str()));
         }
-        let value = once(headers, header.as_str())?.unwrap_or_default();
+        let value = once(headers, header.as_str())?.expect("a listed header has a value");
         attributes.push((name.as_bytes().to_vec(), value));
     }
     Ok(attributes)

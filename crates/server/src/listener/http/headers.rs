@@ -140,9 +140,8 @@ fn string(text: &str) -> String {
 
 fn insert_list(headers: &mut HeaderMap, name: HeaderName, items: impl Iterator<Item = String>) {
     let list = items.collect::<Vec<_>>().join(", ");
-    if !list.is_empty()
-        && let Ok(value) = HeaderValue::from_str(&list)
-    {
+    if !list.is_empty() {
+        let value = HeaderValue::from_str(&list).expect("the items are printable ASCII");
         headers.insert(name, value);
     }
 }

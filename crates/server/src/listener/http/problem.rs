@@ -41,7 +41,7 @@ impl<'d> Problem<'d> {
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self {
             kind: ABOUT_BLANK,
-            title: status.canonical_reason().unwrap_or("error"),
+            title: status.canonical_reason().expect("the routes use only standard status codes"),
             status,
             detail: detail.into(),
             denial: None,

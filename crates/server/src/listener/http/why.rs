@@ -223,8 +223,8 @@ impl ClusterWhy {
 }
 
 fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
-    let rules = limit.rules.iter().filter_map(|rule| {
-        let of_plan = plan.rules().get(usize::from(rule.index))?;
+    let rules = limit.rules.iter().map(|rule| {
+        let of_plan = &plan.rules()[usize::from(rule.index)];
         let (fit, lacks) = match &rule.fit {
             Fit::Decides => ("decides", &[][..]),
             Fit::LessSpecific => ("less_specific", &[][..]),
@@ -232,15 +232,14 @@ fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
         };
         let in_words = |lack| lack_in_words(plan, of_plan, lack);
         let lacks = lacks.iter().map(in_words).collect();
-        Some(RuleWhy { name: of_plan.name().to_owned(), fit: fit.to_owned(), lacks })
+        RuleWhy { name: of_plan.name().to_owned(), fit: fit.to_owned(), lacks }
     });
     let rules: Vec<_> = rules.collect();
     LimitOfWhy {
-        // The limit itself is the last of its rules.
-        name: rules.last().map(|rule| rule.name.clone()).unwrap_or_default(),
+        name: rules.last().expect("the limit itself is the last of its rules").name.clone(),
         rules,
         left_out: limit.left_out as u64,
-        applied: limit.applied.as_ref().and_then(|applied| applied_of(node, plan, applied)),
+        applied: limit.applied.as_ref().map(|applied| applied_of(node, plan, applied)),
     }
 }
 
@@ -258,6 +257,7 @@ fn lack_in_words(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
     match lack {
         Lack::Endpoint => {
             let wanted = selectors.find_map(|selector| selector.endpoint.as_deref());
+            debug_assert!(wanted.is_some(), "an unmet condition comes from a selector");
             format!("the endpoint is not `{}`", wanted.unwrap_or_default().escape_debug())
         }
         Lack::Attribute(name) => {
@@ -272,8 +272,8 @@ fn lack_in_words(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
     }
 }
 
-fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> Option<AppliedWhy> {
-    let rule = plan.rules().get(usize::from(applied.index))?;
+fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
+    let rule = &plan.rules()[usize::from(applied.index)];
     // The rule for per-request limits has no entry among the configured limits.
     let limit = plan.limits().get(rule.at().limit);
     let verdict = applied.verdict.as_ref();
@@ -285,7 +285,7 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> Option<Applied
         Counted::MissingAttribute => ("missing_attribute", None, None),
     };
     let held = bucket.map_or(0, |bucket| node.waiting().count(bucket));
-    Some(AppliedWhy {
+    AppliedWhy {
         limit_name: rule.name().to_owned(),
         key: limit.map(|limit| limit.key.clone()).unwrap_or_default(),
         unit: limit.map(|limit| limit.unit.clone()).unwrap_or_default(),
@@ -300,7 +300,7 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> Option<Applied
         counted: counted.to_owned(),
         hash: bucket.map(|bucket| format!("{:016x}", bucket.hash)),
         bucket: state.map(|state| bucket_of(&state, held)),
-    })
+    }
 }
 
 fn bucket_of(state: &BucketState, held: usize) -> BucketWhy {

@@ -202,7 +202,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
             if self.ready_bytes() >= WRITE_BYTES || self.later.len() >= LATER_MAX {
                 break false;
             }
-            let rest = input.get(taken..).unwrap_or_default();
+            let rest = &input[taken..];
             let (arguments, length) = match parse(rest) {
                 Ok(Parsed::Command(arguments, length)) => (arguments, length),
                 Ok(Parsed::Incomplete) => break true,
@@ -217,7 +217,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
                 self.refuse_protocol(protocol);
                 continue;
             }
-            let bytes = rest.get(..length).unwrap_or_default();
+            let bytes = &rest[..length];
             let out = self.behind.back_mut().unwrap_or(&mut self.output);
             let reply = command::carry_out(self.node, &mut self.session, &arguments, bytes, out);
             drop(arguments);
@@ -300,7 +300,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     async fn take_replies(&mut self) {
         while let Some(reply) = self.later.next().await {
             self.output.extend_from_slice(&reply);
-            self.output.extend_from_slice(&self.behind.pop_front().unwrap_or_default());
+            let behind = self.behind.pop_front().expect("each pending reply has a buffer");
+            self.output.extend_from_slice(&behind);
         }
     }
 

@@ -47,7 +47,7 @@ pub(super) fn repaired(fields: &[u8]) -> Option<Vec<u8>> {
         let value_at = fields.len() - reader.rest.len();
         let value = reader.text()?;
         if is_authority && let Some(name) = valid_name(value.decoded()?) {
-            changed.extend_from_slice(fields.get(copied..value_at)?);
+            changed.extend_from_slice(&fields[copied..value_at]);
             push_text(&mut changed, &name);
             copied = fields.len() - reader.rest.len();
         }
@@ -55,7 +55,7 @@ pub(super) fn repaired(fields: &[u8]) -> Option<Vec<u8>> {
     if copied == 0 {
         return None;
     }
-    changed.extend_from_slice(fields.get(copied..)?);
+    changed.extend_from_slice(&fields[copied..]);
     Some(changed)
 }
 
@@ -127,17 +127,18 @@ impl<'f> Reader<'f> {
 /// Appends `text` as a string literal without Huffman coding.
 fn push_text(fields: &mut Vec<u8>, text: &[u8]) {
     const FULL: usize = 0x7f;
+    let byte = |value: usize| u8::try_from(value).expect("the value has at most eight bits");
     let length = text.len();
     if length < FULL {
-        fields.extend(u8::try_from(length));
+        fields.push(byte(length));
     } else {
-        fields.extend(u8::try_from(FULL));
+        fields.push(byte(FULL));
         let mut rest = length - FULL;
         while rest >= 0x80 {
-            fields.extend(u8::try_from(rest & 0x7f | 0x80));
+            fields.push(byte(rest & 0x7f | 0x80));
             rest >>= 7;
         }
-        fields.extend(u8::try_from(rest));
+        fields.push(byte(rest));
     }
     fields.extend_from_slice(text);
 }

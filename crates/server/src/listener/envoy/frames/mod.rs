@@ -58,7 +58,7 @@ impl<S> Frames<S> {
 
     /// Copies filtered bytes into `buffer`, and returns whether it copied any.
     fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
-        let rest = self.passed.get(self.read..).unwrap_or_default();
+        let rest = &self.passed[self.read..];
         let (given, left) = rest.split_at(rest.len().min(buffer.remaining()));
         buffer.put_slice(given);
         self.read += given.len();
@@ -122,7 +122,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Frames<S> {
                 return self.wait(cx);
             };
             read?;
-            let bytes = buffer.filled().get(before..).unwrap_or_default();
+            let bytes = &buffer.filled()[before..];
             if bytes.is_empty() {
                 return Poll::Ready(Ok(()));
             }
@@ -141,7 +141,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Frames<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
-        self.look(bytes.get(..written).unwrap_or(bytes));
+        self.look(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 
@@ -154,7 +154,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Frames<S> {
         let mut left = written;
         for slice in slices {
             let length = left.min(slice.len());
-            self.look(slice.get(..length).unwrap_or_default());
+            self.look(&slice[..length]);
             left -= length;
         }
         Poll::Ready(Ok(written))

@@ -107,7 +107,7 @@ impl Received {
     fn take(&mut self, taken: &[u8], passed: &mut Vec<u8>) -> Result<(), NoPreface> {
         match &mut self.stage {
             Stage::Preface { seen } => {
-                if !PREFACE.get(*seen..).is_some_and(|rest| rest.starts_with(taken)) {
+                if !PREFACE[*seen..].starts_with(taken) {
                     return Err(NoPreface);
                 }
                 *seen += taken.len();
@@ -118,7 +118,7 @@ impl Received {
             }
             Stage::Head => {
                 self.held.extend_from_slice(taken);
-                if let Some(head) = self.held.get(self.frame_at..).and_then(Head::parse) {
+                if let Some(head) = Head::parse(&self.held[self.frame_at..]) {
                     self.begin_frame(&head, passed);
                 }
             }
@@ -187,7 +187,7 @@ fn repaired(frames: &[u8]) -> Option<Vec<u8>> {
     let fields = fields::repaired(&fields)?;
     // The name is longer without Huffman coding, so the block may need more frames.
     let in_first = fields.len().min(PAYLOAD_BYTES_MAX - priority.len());
-    let (in_first, rest) = fields.split_at_checked(in_first)?;
+    let (in_first, rest) = fields.split_at(in_first);
     let mut chunks = rest.chunks(PAYLOAD_BYTES_MAX).peekable();
     let mut frames = Vec::with_capacity(fields.len() + 2 * HEAD_BYTES);
     let end = |is_last: bool| if is_last { head::END_HEADERS } else { 0 };

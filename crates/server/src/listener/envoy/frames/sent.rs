@@ -35,7 +35,7 @@ impl Sent {
             self.beginning.extend_from_slice(taken);
             if self.missing() == 0 {
                 refused(&self.beginning).into_iter().for_each(&mut note);
-                let length = Head::parse(&self.beginning).map_or(0, |head| head.length);
+                let length = Head::parse(&self.beginning).expect("the header is complete").length;
                 self.left = length.saturating_sub(self.beginning.len() - HEAD_BYTES);
                 self.beginning.clear();
             }

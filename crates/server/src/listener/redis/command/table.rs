@@ -87,7 +87,7 @@ impl Command {
     /// The arity as Redis reports it, including the name. `-n` means at least `n`.
     pub(super) fn arity(&self) -> i64 {
         let (fewest, most) = self.arguments;
-        let words = i64::try_from(fewest).unwrap_or(i64::MAX).saturating_add(1);
+        let words = i64::try_from(fewest + 1).expect("a command requires only a few arguments");
         if fewest == most { words } else { -words }
     }
 
