@@ -119,7 +119,12 @@ async fn finish(mut connections: JoinSet<()>, listener: ListenerKind) {
         }
     };
     if timeout(FINISH, ended).await.is_err() {
-        tracing::warn!(target: LOG_TARGET, door = listener.as_str(), open = connections.len(), "connections cut at stop");
+        tracing::warn!(
+            target: LOG_TARGET,
+            door = listener.as_str(),
+            open = connections.len(),
+            "aborting connections that did not finish before the shutdown deadline"
+        );
         connections.shutdown().await;
     }
 }
@@ -149,7 +154,7 @@ fn warn_of_limit(listener: ListenerKind, node: &Node, throttle: &Throttle) {
             door = listener.as_str(),
             connections_max = CONNECTIONS_MAX,
             held_back,
-            "connection closed: the door has as many as it takes"
+            "connection refused: the listener's limit of {CONNECTIONS_MAX} connections is reached"
         );
     }
 }
@@ -158,7 +163,12 @@ fn log_panic(listener: ListenerKind, ended: Result<(), tokio::task::JoinError>) 
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(target: LOG_TARGET, door = listener.as_str(), %error, "a connection's task failed");
+        tracing::error!(
+            target: LOG_TARGET,
+            door = listener.as_str(),
+            %error,
+            "a connection's task failed"
+        );
     }
 }
 
@@ -268,7 +278,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_that_does_not_finish_is_cut() {
+    async fn shutdown_aborts_a_connection_that_does_not_finish() {
         let node = Node::with_burst(1);
         let (stop, shutdown) = Stop::new();
         let socket = Scripted { accepted: Arc::default(), result: |i| (i == 0).then_some(Ok(())) };

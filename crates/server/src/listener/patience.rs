@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_that_ends_gives_the_next_its_own_time() {
+    async fn each_frame_gets_its_own_deadline() {
         let mut patience = Patience::new(0);
         patience.note(S, true);
         patience.note_frame();

@@ -206,13 +206,13 @@ mod tests {
 
     async fn send(client: &UnixStream, message: &[u8]) {
         client.writable().await.expect("a socket");
-        client.try_write(message).expect("room");
+        client.try_write(message).expect("buffer space");
     }
 
     fn frame(id: u64) -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, id);
-        writer.check(&Request::check(b"GET /", b"alice"), None).expect("room");
+        writer.check(&Request::check(b"GET /", b"alice"), None).expect("buffer space");
         writer.finish();
         frame
     }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_that_is_no_frame_has_no_answer_and_the_next_one_has() {
+    async fn a_malformed_message_is_dropped_and_the_next_is_answered() {
         let (client, node, _stop, _task) = serve_pair(10);
         send(&client, b"GET / HTTP/1.1").await;
         send(&client, &frame(9)).await;
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_answers_what_was_received_and_closes() {
+    async fn shutdown_answers_received_frames_and_closes() {
         let (client, _node, stop, task) = serve_pair(10);
         send(&client, &frame(1)).await;
         send(&client, &frame(2)).await;
@@ -289,7 +289,7 @@ mod tests {
                     tokio::task::yield_now().await;
                 }
             }
-            assert!(sent < 1_000_000, "the node takes everything");
+            assert!(sent < 1_000_000, "the node applies no backpressure");
         }
         for id in 0..sent {
             assert_eq!(id_of(receive(&client).await), id);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_that_is_held_is_overtaken_and_answered_when_peers_know() {
+    async fn a_deferred_message_is_overtaken_and_answered_once_peers_acknowledge() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, _stop, _task) = serve_node(node);
         send(&client, &six(1)).await;
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_answers_what_is_held() {
+    async fn shutdown_answers_deferred_checks() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, stop, task) = serve_node(node);
         send(&client, &six(1)).await;
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_spent_for_a_client_that_has_gone() {
+    async fn a_deferred_check_costs_nothing_after_a_disconnect() {
         let (node, _peer) = Scripted::node(10);
         let (client, node, _stop, task) = serve_node(node);
         send(&client, &six(1)).await;

@@ -301,7 +301,7 @@ mod tests {
     fn frame(id: u64) -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, id);
-        writer.check(&Request::check(b"GET /", b"alice"), None).expect("room");
+        writer.check(&Request::check(b"GET /", b"alice"), None).expect("buffer space");
         writer.finish();
         frame
     }
@@ -330,7 +330,7 @@ mod tests {
     async fn frames_written_at_once_are_answered_in_order() {
         let mut served = serve_pair(FRAMES);
         let all: Vec<u8> = (0..FRAMES).flat_map(frame).collect();
-        served.client.write_all(&all).await.expect("room");
+        served.client.write_all(&all).await.expect("buffer space");
         for id in 0..FRAMES {
             assert_eq!(told(&read_frame(&mut served.client).await), (id, FRAMES - 1 - id));
         }
@@ -341,7 +341,7 @@ mod tests {
         let mut served = serve_pair(2);
         for id in [7, 8] {
             for byte in frame(id) {
-                served.client.write_all(&[byte]).await.expect("room");
+                served.client.write_all(&[byte]).await.expect("buffer space");
                 tokio::task::yield_now().await;
             }
             assert_eq!(told(&read_frame(&mut served.client).await).0, id);
@@ -355,7 +355,7 @@ mod tests {
         let mut broken = frame(2);
         broken[wire::HEADER_BYTES] = 0xff;
         let all = [frame(1), broken, frame(3)].concat();
-        served.client.write_all(&all).await.expect("room");
+        served.client.write_all(&all).await.expect("buffer space");
         assert_eq!(told(&read_frame(&mut served.client).await), (1, 9));
         assert!(matches!(
             decode_reply(&read_frame(&mut served.client).await),
@@ -365,13 +365,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_frame_is_told_so_and_closed() {
+    async fn broken_framing_gets_an_error_and_closes_the_connection() {
         let mut served = serve_pair(10);
         served
             .client
             .write_all(&[frame(1), b"GET / HTTP/1.1".to_vec()].concat())
             .await
-            .expect("room");
+            .expect("buffer space");
         assert_eq!(told(&read_frame(&mut served.client).await), (1, 9));
         assert!(matches!(
             decode_reply(&read_frame(&mut served.client).await),
@@ -386,19 +386,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_goes_in_the_middle_of_a_frame_costs_nothing() {
+    async fn a_disconnect_inside_a_frame_costs_nothing() {
         let mut served = serve_pair(10);
         let half = frame(1);
-        served.client.write_all(&half[..half.len() - 1]).await.expect("room");
+        served.client.write_all(&half[..half.len() - 1]).await.expect("buffer space");
         drop(served.client);
         served.task.await.expect("no panic");
         assert_eq!(served.node.limiter().counts().rules[0].units, 0);
     }
 
     #[tokio::test]
-    async fn a_stop_answers_what_was_received_and_closes() {
+    async fn shutdown_answers_received_frames_and_closes() {
         let mut served = serve_pair(10);
-        served.client.write_all(&[frame(1), frame(2)].concat()).await.expect("room");
+        served.client.write_all(&[frame(1), frame(2)].concat()).await.expect("buffer space");
         served.stop.advance(Phase::Closing);
         assert_eq!(told(&read_frame(&mut served.client).await), (1, 9));
         assert_eq!(told(&read_frame(&mut served.client).await), (2, 8));
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_does_not_read_bounds_what_the_node_holds() {
+    async fn a_client_that_does_not_read_meets_backpressure() {
         let mut served = serve_pair(1_000_000);
         let chunk: Vec<u8> = (0..FRAMES).flat_map(frame).collect();
         // Write until the buffers of both sides are full. The node must then stop reading.
@@ -428,7 +428,7 @@ mod tests {
                     }
                 }
             }
-            assert!(written < 64 << 20, "the node takes everything");
+            assert!(written < 64 << 20, "the node applies no backpressure");
         }
         let whole = u64::try_from(written / frame(0).len()).expect("a number");
         for _ in 0..whole {
@@ -447,23 +447,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_that_is_held_is_overtaken_and_answered_when_peers_know() {
+    async fn a_deferred_frame_is_overtaken_and_answered_once_peers_acknowledge() {
         let (node, peer) = Scripted::node(10);
         let mut served = serve_node(node);
-        served.client.write_all(&[six(1), frame(2), frame(3)].concat()).await.expect("room");
+        served
+            .client
+            .write_all(&[six(1), frame(2), frame(3)].concat())
+            .await
+            .expect("buffer space");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
         assert_eq!(id_of(&read_frame(&mut served.client).await), 3);
         peer.acknowledge();
         assert_eq!(id_of(&read_frame(&mut served.client).await), 1);
-        served.client.write_all(&frame(4)).await.expect("room");
+        served.client.write_all(&frame(4)).await.expect("buffer space");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 4);
     }
 
     #[tokio::test]
-    async fn a_client_that_sends_no_more_gets_what_is_held() {
+    async fn a_half_closed_client_gets_its_deferred_replies() {
         let (node, peer) = Scripted::node(10);
         let mut served = serve_node(node);
-        served.client.write_all(&[six(1), frame(2)].concat()).await.expect("room");
+        served.client.write_all(&[six(1), frame(2)].concat()).await.expect("buffer space");
         served.client.shutdown().await.expect("a socket");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
         peer.acknowledge();
@@ -472,10 +476,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_spent_for_a_client_that_has_gone() {
+    async fn a_deferred_check_costs_nothing_after_a_disconnect() {
         let (node, _peer) = Scripted::node(10);
         let mut served = serve_node(Arc::clone(&node));
-        served.client.write_all(&[six(1), frame(2)].concat()).await.expect("room");
+        served.client.write_all(&[six(1), frame(2)].concat()).await.expect("buffer space");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
         drop(served.client);
         served.task.await.expect("no panic");
@@ -490,8 +494,8 @@ mod tests {
         let held = HELD_FRAMES_MAX + 6;
         let all: Vec<u8> =
             std::iter::once(six(1)).chain((0..held).map(|_| one())).flatten().collect();
-        served.client.write_all(&all).await.expect("room");
-        served.client.write_all(&frame(9)).await.expect("room");
+        served.client.write_all(&all).await.expect("buffer space");
+        served.client.write_all(&frame(9)).await.expect("buffer space");
         // However much the node has read, it passes no more frames than the bound to the limiter.
         for _ in 0..1_000 {
             tokio::task::yield_now().await;
@@ -511,7 +515,7 @@ mod tests {
     fn one() -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, 5);
-        writer.check(&Request::check(b"GET /", b"bob"), Some(1_000_000)).expect("room");
+        writer.check(&Request::check(b"GET /", b"bob"), Some(1_000_000)).expect("buffer space");
         writer.finish();
         frame
     }

@@ -160,7 +160,7 @@ mod tests {
     fn frame(id: u64) -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, id);
-        writer.check(&Request::check(b"GET /", b"alice"), None).expect("room");
+        writer.check(&Request::check(b"GET /", b"alice"), None).expect("buffer space");
         writer.finish();
         frame
     }
@@ -175,12 +175,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn datagrams_that_are_no_frame_have_no_answer_and_the_next_one_has() {
+    async fn malformed_datagrams_are_dropped_and_the_next_is_answered() {
         let (client, node, _stop, _task) = serve_loopback().await;
         for bad in [&b""[..], b"R", b"RL", b"GET / HTTP/1.1", &[0; 1_000]] {
-            client.send(bad).await.expect("room");
+            client.send(bad).await.expect("buffer space");
         }
-        client.send(&frame(3)).await.expect("room");
+        client.send(&frame(3)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 3);
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Malformed), 5);
     }
@@ -191,17 +191,17 @@ mod tests {
         let at = client.peer_addr().expect("an address");
         for id in 0..100 {
             let gone = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
-            gone.send_to(&frame(id), at).await.expect("room");
+            gone.send_to(&frame(id), at).await.expect("buffer space");
         }
-        client.send(&frame(7)).await.expect("room");
+        client.send(&frame(7)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 7);
     }
 
     #[tokio::test]
-    async fn a_stop_answers_what_was_received_and_closes() {
+    async fn shutdown_answers_received_frames_and_closes() {
         let (client, _node, stop, task) = serve_loopback().await;
-        client.send(&frame(1)).await.expect("room");
-        client.send(&frame(2)).await.expect("room");
+        client.send(&frame(1)).await.expect("buffer space");
+        client.send(&frame(2)).await.expect("buffer space");
         stop.advance(Phase::Closing);
         assert_eq!(id_of_next(&client).await, 1);
         assert_eq!(id_of_next(&client).await, 2);
@@ -214,11 +214,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_frame_that_is_held_is_overtaken_and_answered_when_peers_know() {
+    async fn a_deferred_frame_is_overtaken_and_answered_once_peers_acknowledge() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, _stop, _task) = serve_node(node).await;
-        client.send(&six(1)).await.expect("room");
-        client.send(&frame(2)).await.expect("room");
+        client.send(&six(1)).await.expect("buffer space");
+        client.send(&frame(2)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 2);
         peer.acknowledge();
         assert_eq!(id_of_next(&client).await, 1);
@@ -233,14 +233,14 @@ mod tests {
     async fn a_socket_has_a_bounded_number_of_frames_that_wait() {
         let (node, peer) = Scripted::node(10);
         let (client, node, _stop, _task) = serve_node(node).await;
-        client.send(&six(1)).await.expect("room");
+        client.send(&six(1)).await.expect("buffer space");
         for id in 0..LATE_FRAMES_MAX as u64 - 1 {
-            client.send(&seventh(1_000 + id)).await.expect("room");
+            client.send(&seventh(1_000 + id)).await.expect("buffer space");
             tokio::task::yield_now().await;
         }
         // Deferred frames have no reply yet. Frames above the bound are denied at once.
         for id in 2..12 {
-            client.send(&seventh(id)).await.expect("room");
+            client.send(&seventh(id)).await.expect("buffer space");
             assert_eq!(id_of_next(&client).await, id);
         }
         let counters = node.counters();
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
         assert_eq!(node.limiter().counts().rules[0].units, 10);
         // The socket is below the bound again, so the sixth check is deferred and then allowed.
-        client.send(&patient_frame(7, "carol", 6)).await.expect("room");
+        client.send(&patient_frame(7, "carol", 6)).await.expect("buffer space");
         while counters.checks(ListenerKind::Udp, CheckOutcome::Allowed) < 16 {
             peer.acknowledge();
             tokio::task::yield_now().await;
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_late_reply_that_is_there_is_sent_in_one_turn() {
+    async fn all_ready_deferred_replies_are_sent_at_once() {
         let (socket, client) = (UdpSocket::bind("127.0.0.1:0"), UdpSocket::bind("127.0.0.1:0"));
         let (socket, client) = (socket.await.expect("a port"), client.await.expect("a port"));
         let to = client.local_addr().expect("an address");
@@ -291,11 +291,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_answers_what_is_held() {
+    async fn shutdown_answers_deferred_checks() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, stop, task) = serve_node(node).await;
-        client.send(&six(1)).await.expect("room");
-        client.send(&frame(2)).await.expect("room");
+        client.send(&six(1)).await.expect("buffer space");
+        client.send(&frame(2)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 2);
         stop.advance(Phase::Closing);
         tokio::time::sleep(2 * LAST_LOOK).await;

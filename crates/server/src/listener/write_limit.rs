@@ -95,15 +95,15 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_nothing_is_given_up() {
+    async fn a_client_that_never_reads_times_out() {
         let (node, _client) = duplex(16);
         let mut node = WriteLimit::new(node);
-        let error = node.write_all(&[0; 64]).await.expect_err("nobody reads");
+        let error = node.write_all(&[0; 64]).await.expect_err("the client does not read");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_a_little_in_time_is_served() {
+    async fn a_slow_reader_does_not_time_out() {
         let (node, mut client) = duplex(16);
         let mut node = WriteLimit::new(node);
         let reader = tokio::spawn(async move {

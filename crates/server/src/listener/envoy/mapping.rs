@@ -315,7 +315,7 @@ mod tests {
         let key = |pairs: &[(&str, &str)]| mapped.meaning(Paths::Normal, "d", &entries(pairs)).key;
         assert_eq!(key(&[("a", "1"), ("b", "2")]), b"21");
         assert_eq!(key(&[("b", "2"), ("a", "1")]), b"21");
-        assert_eq!(key(&[("a", "1")]), b"1", "the rule for all others");
+        assert_eq!(key(&[("a", "1")]), b"1", "the default mapping");
         assert_eq!(key(&[("a", "1"), ("b", "2"), ("c", "3")]), b"3");
     }
 
@@ -343,13 +343,13 @@ mod tests {
             b"first"
         );
         let turned = mapping(None, &[("b", None), ("a", Some("1"))], "turned");
-        assert!(second.ties_with(&turned), "which of them is the first?");
+        assert!(second.ties_with(&turned), "their entries are in a different order");
         let apart = mapping(None, &[("b", Some("3")), ("a", None)], "apart");
         assert!(!second.ties_with(&apart), "none matches both");
     }
 
     #[test]
-    fn stars_come_after_whole_values_and_before_any() {
+    fn wildcards_rank_between_exact_values_and_any() {
         let like = |values| mapping(None, &[("path", values)], values.unwrap_or("any"));
         let all = [None, Some("/a/*"), Some("/a/b/*"), Some("/a/b/c"), Some("*.png")].map(like);
         let mapped = Mappings(all.to_vec());
@@ -364,22 +364,22 @@ mod tests {
             assert_eq!(key(path), decides.as_bytes(), "{path}");
         }
         let other = like(Some("/b/*"));
-        assert!(!other.ties_with(&all[1]), "no path begins as both");
+        assert!(!other.ties_with(&all[1]), "no path has both prefixes");
         assert!(like(Some("*.jpg")).ties_with(&like(Some("/pic*"))), "`/pic.jpg`");
     }
 
     #[test]
-    fn entries_of_one_name_are_told_apart_by_their_place() {
+    fn repeated_names_match_in_order() {
         let twice = mapping(None, &[("generic_key", Some("a")), ("generic_key", Some("b"))], "ab");
         let mapped = Mappings(vec![twice]);
         let key = |pairs: &[(&str, &str)]| mapped.meaning(Paths::Normal, "d", &entries(pairs)).key;
         assert_eq!(key(&[("generic_key", "a"), ("generic_key", "b")]), b"ab");
-        assert_eq!(key(&[("generic_key", "b"), ("generic_key", "a")]), b"a", "the usual rule");
+        assert_eq!(key(&[("generic_key", "b"), ("generic_key", "a")]), b"a", "the default mapping");
     }
 
     /// An empty or oversized value must not fail the call, because Envoy would fail open.
     #[test]
-    fn what_callers_send_always_makes_a_request() {
+    fn every_descriptor_maps_to_a_valid_request() {
         let mut mapped = mapping(None, &[("user", None)], "{user}");
         mapped.endpoint = Template::parse("{user}").expect("a template");
         mapped.attributes = vec![("user".into(), mapped.key.clone())];
@@ -398,7 +398,7 @@ mod tests {
         assert_eq!(
             (meant.key.len(), meant.attributes[1].1.len()),
             (5_000, 5_000),
-            "nothing is cut"
+            "nothing is truncated"
         );
         assert_eq!(
             Mappings::default().meaning(Paths::Normal, "d", &entries(&[("user", "")])).key,
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_mapping_names_is_read_by_the_usual_names() {
+    fn the_default_mapping_uses_conventional_entry_names() {
         let meant = |pairs: &[(&str, &str)]| {
             Mappings::default().meaning(Paths::Normal, "edge", &entries(pairs))
         };
@@ -438,7 +438,7 @@ mod tests {
     /// A caller's name is not normalised even if it looks like a path: each spelling is a different
     /// caller.
     #[test]
-    fn keys_and_attributes_hold_what_was_sent_unless_it_is_a_path() {
+    fn keys_and_attributes_stay_raw_except_for_paths() {
         let names = ["/O=Example Inc/CN=alice", "/t?a", "/t?b", "/a//b"];
         let mut mapped = mapping(None, &[("user", None), ("route", None)], "{user}");
         mapped.endpoint = Template::parse("{route}").expect("a template");
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_stay_apart() {
+    fn values_with_invalid_utf8_stay_distinct() {
         let mut mapped = mapping(None, &[("user", Some("a*"))], "{user}");
         mapped.endpoint = Template::parse("{user}").expect("a template");
         for mappings in [Mappings(vec![mapped]), Mappings::default()] {
@@ -472,7 +472,7 @@ mod tests {
 
     /// All spellings of `/login` are equal wherever a path can appear.
     #[test]
-    fn one_path_is_one_whatever_its_entry_is_called() {
+    fn paths_are_normalised_under_any_entry_name() {
         let mut mapped =
             mapping(None, &[("route", Some("/login")), ("user", None)], "{user} {route}");
         mapped.endpoint = Template::parse("POST {route}").expect("a template");

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_of_other_code_is_read() {
+    fn decodes_a_request_from_the_reference_encoder() {
         let descriptor = |entries, hits: Option<u64>| Descriptor {
             entries,
             hits_addend: hits.map(|value| UInt64Value { value }),
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_what_other_code_writes() {
+    fn encodes_a_response_like_the_reference_encoder() {
         let status = |code: Code| DescriptorStatus { code: code.into(), ..Default::default() };
         let limit =
             RateLimit { requests_per_unit: 5, unit: Unit::Hour.into(), name: "per-address".into() };

@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_that_a_caller_waits_is_read() {
+    fn parses_the_grpc_timeout() {
         let timeout = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert("grpc-timeout", text.parse().expect("a header"));

@@ -75,7 +75,7 @@ fn questions(node: &Node, call: &RateLimitRequest) -> Result<Vec<Question>, Stat
         return Err(Status::invalid_argument("the domain is empty; name one in Envoy's filter"));
     }
     if call.descriptors.is_empty() {
-        return Err(Status::invalid_argument("there is no descriptor; nothing is asked"));
+        return Err(Status::invalid_argument("there is no descriptor; send at least one"));
     }
     if call.descriptors.len() > DESCRIPTORS_MAX {
         let message = format!(

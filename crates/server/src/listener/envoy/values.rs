@@ -180,7 +180,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_are_taken_as_by_the_letter(text in pattern(), value in "[ab]{0,6}") {
+        fn matching_agrees_with_the_model(text in pattern(), value in "[ab]{0,6}") {
             prop_assert_eq!(
                 Values::parse(&text).take(value.as_bytes()),
                 model(text.as_bytes(), value.as_bytes())
@@ -188,7 +188,7 @@ mod tests {
         }
 
         #[test]
-        fn what_meets_and_covers_is_seen(one in pattern(), other in pattern(), value in "[ab]{0,6}") {
+        fn overlaps_and_covers_are_sound(one in pattern(), other in pattern(), value in "[ab]{0,6}") {
             let (first, second) = (Values::parse(&one), Values::parse(&other));
             let (by_first, by_second) = (first.take(value.as_bytes()), second.take(value.as_bytes()));
             prop_assert!(!(by_first && by_second) || first.meet(&second));

@@ -177,10 +177,10 @@ pub(super) fn key_of(
     match (text, base64) {
         (Some(key), None) => Ok(key),
         (None, Some(base64)) => from_base64(base64)
-            .ok_or_else(|| QuestionError::new("`key_b64` is not base64; send the key's bytes so")),
+            .ok_or_else(|| QuestionError::new("`key_b64` is not base64; encode the key's bytes")),
         (None, None) => Err(QuestionError::new("there is no key; send `key`, or `key_b64`")),
         (Some(_), Some(_)) => {
-            Err(QuestionError::new("`key` and `key_b64` are both there; send one of them"))
+            Err(QuestionError::new("`key` and `key_b64` are both present; send one of them"))
         }
     }
 }
@@ -290,14 +290,14 @@ impl Written {
             None => self.check().map(Box::new).map(Questions::One),
             Some(checks) if self == Self::default() => check_all(checks).map(Questions::Many),
             Some(_) => Err(QuestionError::new(
-                "`checks` stands beside fields of a single check; put them into its elements",
+                "`checks` is mixed with fields of a single check; move them into its elements",
             )),
         }
     }
 
     fn check(self) -> Result<Question, QuestionError> {
         if self.checks.is_some() {
-            return Err(QuestionError::new("`checks` stands inside `checks`; send one list"));
+            return Err(QuestionError::new("`checks` is nested inside `checks`; send one list"));
         }
         let key = key_of(self.key.map(String::into_bytes), self.key_b64.as_deref())?;
         let question = Question::of(self.endpoint, key, self.attributes)?;
@@ -309,7 +309,7 @@ impl Written {
             }
             (Some(_), Some(_)) => {
                 return Err(QuestionError::new(
-                    "`cost` and `costs` are both there; name the unit `requests` in `costs`",
+                    "`cost` and `costs` are both present; name the unit `requests` in `costs`",
                 ));
             }
         };
@@ -383,7 +383,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Pairs<T> {
                 let mut pairs: Vec<(String, T)> = Vec::new();
                 while let Some((name, value)) = map.next_entry::<String, T>()? {
                     if pairs.iter().any(|(known, _)| *known == name) {
-                        return Err(A::Error::custom(format!("`{name}` is there twice")));
+                        return Err(A::Error::custom(format!("`{name}` appears twice")));
                     }
                     if pairs.len() > PAIRS_MAX {
                         let expected = format!("{PAIRS_MAX} members at most");
@@ -413,7 +413,7 @@ mod tests {
     fn refusal(body: &str) -> String {
         match parse_body(body.as_bytes()) {
             Err(error) => error.message,
-            Ok(questions) => panic!("{body} was taken: {questions:?}"),
+            Ok(questions) => panic!("{body} was accepted: {questions:?}"),
         }
     }
 
@@ -474,10 +474,10 @@ mod tests {
     #[test]
     fn a_key_is_given_once() {
         assert!(refusal("{}").contains("there is no key"));
-        assert!(refusal(r#"{"key":"a","key_b64":"YQ"}"#).contains("both there"));
+        assert!(refusal(r#"{"key":"a","key_b64":"YQ"}"#).contains("both present"));
         assert!(refusal(r#"{"key_b64":"!"}"#).contains("not base64"));
         assert!(refusal(r#"{"key":"a","key":"b"}"#).contains("duplicate field `key`"));
-        assert!(refusal(r#"{"key":"a","cost":1,"costs":{}}"#).contains("both there"));
+        assert!(refusal(r#"{"key":"a","cost":1,"costs":{}}"#).contains("both present"));
     }
 
     #[test]
@@ -514,17 +514,17 @@ mod tests {
     #[test]
     fn a_name_that_comes_twice_is_refused() {
         let message = refusal(r#"{"key":"k","attributes":{"a":"1","a":"2"}}"#);
-        assert!(message.contains("`a` is there twice"), "{message}");
+        assert!(message.contains("`a` appears twice"), "{message}");
     }
 
     #[test]
     fn a_batch_does_not_mix_with_a_single_check() {
-        assert!(refusal(r#"{"checks":[{"key":"a"}],"key":"b"}"#).contains("beside fields"));
+        assert!(refusal(r#"{"checks":[{"key":"a"}],"key":"b"}"#).contains("mixed with fields"));
         assert!(refusal(r#"{"checks":[{"checks":[]}]}"#).contains("inside `checks`"));
     }
 
     #[test]
-    fn what_is_not_one_json_object_is_refused() {
+    fn the_body_must_be_one_json_object() {
         for body in ["", "null", "[]", "{", r#"{"key":"a"} x"#, r#""key""#] {
             refusal(body);
         }
@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_is_one_of_the_words() {
+    fn op_must_be_a_known_string() {
         for op in [r#"{"debit":null}"#, r#"["debit"]"#, "2", r#""reset""#, r#""Check""#] {
             let message = refusal(&format!(r#"{{"key":"a","op":{op}}}"#));
             assert!(message.starts_with("`op`: "), "{message}");

@@ -194,22 +194,23 @@ fn advice(status: &cluster::Status, forget_after_ms: u64) -> Option<String> {
     let first = missing.first()?;
     let named = |peer: &cluster::PeerStatus| match &peer.name {
         Some(name) => format!("`{name}`"),
-        None => "a member that was never met".to_owned(),
+        None => "a member that never connected".to_owned(),
     };
     let names = missing.iter().map(|peer| named(peer)).collect::<Vec<_>>().join(", ");
     let forget = first.name.as_deref().unwrap_or("NAME");
     let (reached, members) = (status.reached, status.members);
     if status.isolated {
         return Some(format!(
-            "isolated: it stays on {reached}/{members} of every limit until it reaches {names}; for \
-             one that is gone for good say here `rlnode node forget {forget}`"
+            "isolated: this node stays at {reached}/{members} of every limit until it reaches \
+             {names}; for a member that will not return, run on this node: \
+             `rlnode node forget {forget}`"
         ));
     }
     let missing_ms = missing.iter().filter_map(|peer| peer.missing_ms).max().unwrap_or(0);
     let left_s = forget_after_ms.saturating_sub(missing_ms).div_ceil(1_000);
     Some(format!(
-        "{reached}/{members} of every limit without {names}; forgotten by itself in {left_s} s, or \
-         now by `rlnode node forget {forget}`"
+        "{reached}/{members} of every limit without {names}; removed automatically in \
+         {left_s} s, or now by `rlnode node forget {forget}`"
     ))
 }
 
@@ -230,31 +231,31 @@ mod tests {
         assert_eq!(
             status.advice.as_deref(),
             Some(
-                "2/3 of every limit without `c`; forgotten by itself in 40 s, or now by `rlnode \
-                 node forget c`"
+                "2/3 of every limit without `c`; removed automatically in 40 s, or now by \
+                 `rlnode node forget c`"
             )
         );
     }
 
     #[test]
-    fn the_isolated_side_is_told_whom_to_forget() {
+    fn the_advice_of_an_isolated_node_names_the_member_to_remove() {
         let mut sample = sample().cluster;
         sample.isolated = true;
         sample.peers = vec![peer(Some("a"), PeerState::Missing)];
         (sample.members, sample.reached) = (2, 1);
-        let advice = status_of(&sample).advice.expect("something is missing");
-        let want = "isolated: it stays on 1/2 of every limit until it reaches `a`;";
+        let advice = status_of(&sample).advice.expect("a member is missing");
+        let want = "isolated: this node stays at 1/2 of every limit until it reaches `a`;";
         assert!(advice.starts_with(want), "{advice}");
         assert!(advice.ends_with("`rlnode node forget a`"), "{advice}");
         sample.peers = vec![peer(None, PeerState::Unmet)];
-        let advice = status_of(&sample).advice.expect("something is missing");
-        assert!(advice.contains("a member that was never met"), "{advice}");
+        let advice = status_of(&sample).advice.expect("a member is missing");
+        assert!(advice.contains("a member that never connected"), "{advice}");
         sample.peers = vec![peer(Some("a"), PeerState::Counted)];
         assert_eq!(status_of(&sample).advice, None);
     }
 
     #[test]
-    fn what_is_written_can_be_read_back() {
+    fn the_json_round_trips() {
         let status = status_of(&sample().cluster);
         let text = serde_json::to_string(&status).expect("JSON");
         assert_eq!(serde_json::from_str::<ClusterStatus>(&text).expect("the same"), status);

@@ -97,7 +97,7 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, Qu
 pub(super) fn parse_why(query: &str) -> Result<Question, QuestionError> {
     let written = Written::from_query(query)?;
     if written.denied.is_some() || written.max_wait_ms.is_some() {
-        let why = "`deny` and `max_wait_ms` are of a question that is decided; leave them out";
+        let why = "`deny` and `max_wait_ms` do not apply to `/v1/why`; leave them out";
         return Err(QuestionError::new(why));
     }
     Ok(parse_forwarded(query, &HeaderMap::new())?.question)
@@ -147,14 +147,14 @@ impl Written {
                         push_new(&mut self.costs, unit, parse_cost(&value)?)
                     } else {
                         return Err(QuestionError::new(format!(
-                            "unknown parameter `{shown}`; there are endpoint, key, key_b64, cost, \
+                            "unknown parameter `{shown}`; expected endpoint, key, key_b64, cost, \
                              cost.UNIT, attr.NAME, max_wait_ms and deny"
                         )));
                     }
                 }
             };
             if !is_new {
-                return Err(QuestionError::new(format!("`{shown}` is there twice; send it once")));
+                return Err(QuestionError::new(format!("`{shown}` appears twice; send it once")));
             }
         }
         Ok(())
@@ -171,7 +171,8 @@ fn push_new<T>(pairs: &mut Vec<(Vec<u8>, T)>, name: &[u8], value: T) -> bool {
 /// The error for a value that is in both the query and a header.
 fn given_twice(what: &str, header: &str) -> QuestionError {
     QuestionError::new(format!(
-        "{what} is in the query and in the header `{header}`; leave one out, and let no client's query through"
+        "{what} is in the query and in the header `{header}`; leave one out, and do not \
+         forward the client's query"
     ))
 }
 
@@ -189,7 +190,7 @@ fn once(headers: &HeaderMap, name: &str) -> Result<Option<Vec<u8>>, QuestionErro
     match values.next() {
         None => Ok(first),
         Some(_) => Err(QuestionError::new(format!(
-            "the header `{name}` is there twice; set it in place of what the client sends"
+            "the header `{name}` appears twice; make the gateway replace the client's header"
         ))),
     }
 }
@@ -336,7 +337,7 @@ mod tests {
 
     /// A gateway's client must not escape its limits by omitting its token.
     #[test]
-    fn a_gateway_without_a_key_to_give_asks_for_all_such_callers() {
+    fn gateway_requests_without_a_key_share_one_key() {
         for (query, pairs) in [
             ("", &[(METHOD, &b"GET"[..]), (URI, b"/x")][..]),
             ("", &[(KEY, b"")]),
@@ -353,13 +354,13 @@ mod tests {
     }
 
     #[test]
-    fn a_query_without_a_path_is_of_the_root() {
+    fn an_empty_path_means_the_root() {
         let uri: Pairs<'_> = &[(METHOD, b"GET"), (URI, b"?x=1"), (KEY, b"k")];
         assert_eq!(parsed("", uri).question.endpoint, b"GET /");
     }
 
     #[test]
-    fn what_query_and_headers_both_say_is_refused() {
+    fn a_value_in_both_query_and_header_is_refused() {
         let pairs: Pairs<'_> = &[
             (KEY, b"header"),
             (ENDPOINT, b"login"),
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_there_twice_is_refused() {
+    fn a_duplicate_header_is_refused() {
         for name in [KEY, ENDPOINT, COST, METHOD, URI, "x-ratelimit-attribute-plan"] {
             let mut twice = headers(&[(KEY, b"k")]);
             twice.remove(name);
@@ -396,7 +397,7 @@ mod tests {
             twice.remove(if name == KEY { COST } else { KEY });
             let refused = parse_forwarded(query, &twice).expect_err(name).message;
             assert!(
-                refused.starts_with(&format!("the header `{name}` is there twice")),
+                refused.starts_with(&format!("the header `{name}` appears twice")),
                 "{refused}"
             );
         }
@@ -410,12 +411,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_their_cause() {
         assert!(refusal("").contains("there is no key"));
         assert!(refusal("key=k&kye=x").contains("unknown parameter `kye`"));
-        assert!(refusal("key=k&key=l").contains("`key` is there twice"));
-        assert!(refusal("key=k&attr.a=1&attr.a=2").contains("`attr.a` is there twice"));
-        assert!(refusal("key=k&key_b64=YQ").contains("both there"));
+        assert!(refusal("key=k&key=l").contains("`key` appears twice"));
+        assert!(refusal("key=k&attr.a=1&attr.a=2").contains("`attr.a` appears twice"));
+        assert!(refusal("key=k&key_b64=YQ").contains("both present"));
         for cost in ["-1", "1.5", "+1", "%2B1", "", "18446744073709551616", "x%0a"] {
             let message = refusal(&format!("key=k&cost={cost}"));
             assert!(message.contains("is not a whole number"), "{message}");
@@ -435,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_may_say_how_long_a_check_may_be_held() {
+    fn a_gateway_can_set_max_wait() {
         let wait = |query: &str| parse_forwarded(query, &HeaderMap::new());
         let held = |query: &str| wait(query).expect(query).question.max_wait_ms;
         assert_eq!(held("key=a"), None);

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn each_dialect_says_the_same_in_its_way() {
+    fn each_dialect_renders_the_same_decision() {
         let denied = Verdict {
             allowed: false,
             reason: Reason::Limit,
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_without_numbers_has_no_headers() {
+    fn a_limit_without_a_capacity_has_no_headers() {
         let unlimited = Verdict { limit: None, remaining: None, ..verdict("open", 0, 0) };
         assert_eq!(rendered(unlimited, Vec::new(), Some(1)), Vec::<String>::new());
     }

@@ -63,12 +63,12 @@ pub(super) async fn admit(
     if !node.has_admin_token() {
         return Problem::new(
             StatusCode::FORBIDDEN,
-            "operations are for the user of the node and root, at its unix socket; `[admin]` with \
-             a `token_file` lets whoever has the token act from elsewhere",
+            "operator commands are restricted to the node's user and root at its unix socket; \
+             `[admin]` with a `token_file` also admits clients that send the token",
         )
         .into_response();
     }
-    let detail = "operations need the token of the node: `Authorization: Bearer TOKEN`";
+    let detail = "operator commands need the admin token: `Authorization: Bearer TOKEN`";
     let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
     (challenge, Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
 }
@@ -149,9 +149,9 @@ impl Written {
         let mut useless =
             given.into_iter().filter(|(name, is_given)| *is_given && !act.members().contains(name));
         match useless.next() {
-            Some((name, _)) => {
-                Err(QuestionError::new(format!("`{name}` means nothing here; drop it")))
-            }
+            Some((name, _)) => Err(QuestionError::new(format!(
+                "`{name}` does not apply to this command; remove it"
+            ))),
             None => Ok(written),
         }
     }
@@ -162,7 +162,7 @@ impl Written {
             return key_of(key, self.key_b64.as_deref()).map(Subject::Key);
         };
         if self.key.is_some() || self.key_b64.is_some() {
-            return Err(QuestionError::new("a key and `ip` are both there; send one of them"));
+            return Err(QuestionError::new("a key and `ip` are both present; send one of them"));
         }
         ip.parse::<Network>().map(Subject::Network).map_err(QuestionError::new)
     }
@@ -181,7 +181,7 @@ impl Written {
     fn units(&self) -> Result<u64, QuestionError> {
         let units = self.units.map_or(0, |units| units.0);
         if units == 0 {
-            let message = "there are no `units`; send how many to give, at least 1";
+            let message = "`units` is missing or 0; grant at least 1";
             return Err(QuestionError::new(message));
         }
         Ok(units)
@@ -203,7 +203,7 @@ impl Written {
             ms.checked_mul(1_000_000).filter(|ns| (1..=limiter::OPERATION_NS_MAX).contains(ns));
         ns.map(Some).ok_or_else(|| {
             let most = limiter::OPERATION_NS_MAX / 1_000_000;
-            QuestionError::new(format!("`for_ms` is not 1 to {most}; leave it out for no end"))
+            QuestionError::new(format!("`for_ms` must be 1 to {most}; omit it for no expiry"))
         })
     }
 }
@@ -291,7 +291,7 @@ async fn ask(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Res
     let mut question = match parse_body(&body) {
         Ok(Questions::One(question)) if question.op == Op::Check => question,
         Ok(_) => {
-            let message = "neither `op` nor `checks` means anything here; send one question";
+            let message = "this route accepts neither `op` nor `checks`; send a single request";
             return routes::refuse_question(&node, QuestionError::new(message));
         }
         Err(error) => return routes::refuse_question(&node, error),

@@ -61,7 +61,7 @@ impl<'d> Problem<'d> {
         };
         let retry = match verdict.retry_after.to_ms() {
             Some(ms) => format!("it would pass in {ms} ms"),
-            None => "no wait helps".to_owned(),
+            None => "waiting will not help".to_owned(),
         };
         let detail = match verdict.limit_name {
             "" => format!("denied ({}); {retry}", verdict.reason.as_str()),

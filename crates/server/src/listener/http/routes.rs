@@ -95,8 +95,10 @@ pub(super) async fn require_host(
         return next.run(request).await;
     }
     node.counters().count_fault(ListenerKind::Http, ListenerFault::Malformed);
-    let problem =
-        Problem::new(StatusCode::BAD_REQUEST, "a request of HTTP/1.1 has the header `Host` once");
+    let problem = Problem::new(
+        StatusCode::BAD_REQUEST,
+        "an HTTP/1.1 request must have exactly one `Host` header",
+    );
     ([(header::CONNECTION, "close")], problem).into_response()
 }
 
@@ -251,7 +253,7 @@ async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Resp
 
     match node.engine().forget(&name).await {
         Ok(members) => {
-            tracing::warn!(target: LOG_TARGET, name, members, "a member was forgotten because somebody said so");
+            tracing::warn!(target: LOG_TARGET, name, members, "member removed by an operator");
             Json(Forgotten { forgotten: name, members }).into_response()
         }
         Err(error) => {
@@ -314,9 +316,9 @@ async fn show_metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Resp
 async fn refuse_path() -> Response {
     Problem::new(
         StatusCode::NOT_FOUND,
-        "there is POST /v1/check, GET /v1/auth, GET /v1/status, GET /v1/why, \
-         GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, POST /v1/nodes/NAME/forget and the \
-         operations below /v1/keys",
+        "unknown path; use POST /v1/check, GET /v1/auth, GET /v1/status, GET /v1/why, \
+         GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, \
+         POST /v1/nodes/NAME/forget or the operator commands below /v1/keys",
     )
     .into_response()
 }
@@ -348,7 +350,9 @@ pub(super) async fn read_body(
                 "the body is longer than 65536 bytes; send fewer checks at once",
             )
         }
-        Ok(Err(_)) => fail(ListenerFault::Malformed, StatusCode::BAD_REQUEST, "the body broke off"),
+        Ok(Err(_)) => {
+            fail(ListenerFault::Malformed, StatusCode::BAD_REQUEST, "the body is incomplete")
+        }
         Err(_) => fail(
             ListenerFault::Timeout,
             StatusCode::REQUEST_TIMEOUT,
@@ -363,7 +367,7 @@ pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
         tracing::warn!(
             target: LOG_TARGET,
             held_back,
-            "a question over HTTP was refused; a gateway that lets failures pass did not limit that request: \
+            "an HTTP request was refused; a gateway that fails open did not limit it: \
              {why}"
         );
     }
@@ -439,7 +443,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_question_is_answered_with_200_whichever_way_it_goes() {
+    async fn allowed_and_denied_checks_both_get_200() {
         let node = Node::with_burst(1);
         let body = r#"{"endpoint":"GET /","key":"alice"}"#;
         let allowed = ask(&node, Method::POST, "/v1/check", body).await;
@@ -475,7 +479,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn why_tells_what_a_check_would_be_told_and_changes_nothing() {
+    async fn why_predicts_the_decision_and_changes_nothing() {
         let node = Node::with_burst(2);
         node.set_readiness(Readiness::Ready);
         let check = async || ask(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
@@ -506,7 +510,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_question_of_why_is_read_as_a_gateways_and_refused_in_words() {
+    async fn why_parses_the_gateway_query_and_explains_errors() {
         let node = Node::with_burst(1);
         node.set_readiness(Readiness::Ready);
         for (query, want) in [
@@ -526,7 +530,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn why_tells_of_a_check_that_is_held_and_of_its_peers() {
+    async fn why_reports_deferred_checks_and_peers() {
         let (node, peer) = Scripted::node(10);
         let request = limiter::Request::check(b"GET /", b"alice");
         let now_ns = node.clock().now_ns();
@@ -534,7 +538,7 @@ mod tests {
             let _ = node.decide(now_ns, &request, ListenerKind::Udp);
         }
         let held = node.ask(now_ns, &request, ListenerKind::Udp, None);
-        let Ok(Asked::Held(held)) = held else { panic!("it is held") };
+        let Ok(Asked::Held(held)) = held else { panic!("the check must be deferred") };
         let told = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
         let bucket = &told["limits"][0]["applied"]["bucket"];
         let figures = ["held", "allowance", "in_flight", "remaining"].map(|name| &bucket[name]);
@@ -605,7 +609,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn methods_that_a_path_does_not_have_are_refused_with_those_it_has() {
+    async fn a_wrong_method_gets_405_with_the_allowed_methods() {
         let node = Node::with_burst(1);
         for (method, path, allow) in [
             (Method::GET, "/v1/check", "POST"),
@@ -637,7 +641,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn status_tells_what_was_decided_and_can_be_read_back() {
+    async fn status_counts_decisions_and_deserialises() {
         let node = Node::with_burst(1);
         get_of(&node, "/v1/auth?key=alice").await;
         get_of(&node, "/v1/auth?key=alice").await;
@@ -646,8 +650,11 @@ mod tests {
         assert_eq!(status.limits[0].name, "per-key");
         assert_eq!((status.limits[0].allowed, status.limits[0].denied), (1, 1));
         assert_eq!(status.store.entries, 1);
-        let http =
-            status.listeners.iter().find(|listener| listener.listener == "http").expect("the door");
+        let http = status
+            .listeners
+            .iter()
+            .find(|listener| listener.listener == "http")
+            .expect("the listener");
         assert_eq!((http.frames, http.checks["allowed"], http.checks["denied"]), (2, 1, 1));
     }
 
@@ -660,7 +667,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn held_checks_of_a_body_wait_together_and_others_overtake_them() {
+    async fn deferred_checks_of_a_body_wait_together_and_others_overtake_them() {
         let (node, peer) = Scripted::node(10);
         let many = vec![json!({"key": "bob", "max_wait_ms": 1_000}); 7];
         let body = json!({ "checks": many }).to_string();

@@ -94,16 +94,16 @@ async fn get(node: &Arc<Node>, path: &str) -> (HeaderMap, Value) {
 }
 
 #[test]
-fn every_field_of_a_question_is_documented_and_no_other() {
+fn every_field_of_a_request_is_documented_and_no_other() {
     let error = check::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
-    let (_, taken) = error.split_once("expected one of ").expect("the fields that there are");
+    let (_, taken) = error.split_once("expected one of ").expect("a list of fields");
     assert_eq!(documented("### The question"), quoted(taken));
 }
 
 #[test]
 fn every_parameter_of_a_gateway_is_documented_and_no_other() {
     let error = parse_forwarded("?=0", &HeaderMap::new()).expect_err("no parameter").to_string();
-    let (_, taken) = error.split_once("there are ").expect("the parameters that there are");
+    let (_, taken) = error.split_once("expected ").expect("a list of parameters");
     let taken = taken.replace(" and ", ", ").split(", ").map(ToOwned::to_owned).collect();
     assert_eq!(documented("### Parameters of the query"), taken);
 }
@@ -183,7 +183,7 @@ async fn every_field_of_why_is_documented_and_no_other() {
 }
 
 #[test]
-fn every_word_of_an_answer_is_documented() {
+fn every_enum_value_of_a_response_is_documented() {
     let words = limiter::Reason::ALL.map(limiter::Reason::as_str).into_iter();
     let words = words.chain(limiter::Freshness::ALL.map(limiter::Freshness::as_str));
     let words = words
@@ -195,7 +195,7 @@ fn every_word_of_an_answer_is_documented() {
 }
 
 #[test]
-fn every_kind_that_an_answer_is_counted_under_exists() {
+fn every_documented_error_kind_exists() {
     let (_, rest) = MANUAL.split_once("\n## Statuses\n").expect("its section");
     let kinds: BTreeSet<String> = rest
         .lines()

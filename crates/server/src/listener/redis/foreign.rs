@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_and_mistakes_of_people_are_no_other_protocol() {
+    fn commands_and_typos_are_not_taken_for_another_protocol() {
         for line in [
             "PING",
             "ECHO HTTP/1.1",

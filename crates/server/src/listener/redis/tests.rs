@@ -28,7 +28,7 @@ impl Served {
     }
 
     async fn send(&mut self, lines: &str) {
-        self.client.write_all(lines.as_bytes()).await.expect("room");
+        self.client.write_all(lines.as_bytes()).await.expect("buffer space");
     }
 
     /// Waits until the node has received `checks` checks.
@@ -58,7 +58,7 @@ fn places(replies: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_check_that_is_held_keeps_its_place_in_a_transaction() {
+async fn a_deferred_check_keeps_its_place_in_a_transaction() {
     let (node, peer) = Scripted::node(10);
     let mut served = Served::of(&node);
     served.send(&format!("MULTI\r\n{}PING\r\nEXEC\r\nECHO +x\r\n", CHECK.repeat(6))).await;
@@ -76,7 +76,7 @@ async fn a_check_that_is_held_keeps_its_place_in_a_transaction() {
 }
 
 #[tokio::test]
-async fn a_stop_loses_no_reply() {
+async fn shutdown_loses_no_reply() {
     let (node, peer) = Scripted::node(10);
     let mut served = Served::of(&node);
     served.send(&format!("{}PING\r\n", CHECK.repeat(6))).await;
@@ -90,7 +90,7 @@ async fn a_stop_loses_no_reply() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_has_begun_is_done_whole_without_its_client() {
+async fn exec_completes_after_the_client_disconnects() {
     const CHECKS: usize = 1_000;
     let node = Node::with_burst(1_000_000);
     let mut served = Served::of(&node);

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_wait_up_to_their_number() {
+    fn the_number_of_queued_commands_is_bounded() {
         let mut transaction = open();
         for _ in 0..COMMANDS_MAX {
             assert_eq!(transaction.queue(b"PING\n"), Ok(()));
@@ -91,12 +91,12 @@ mod tests {
     }
 
     #[test]
-    fn commands_wait_up_to_their_bytes() {
+    fn the_size_of_queued_commands_is_bounded() {
         let mut transaction = open();
         assert_eq!(transaction.queue(&[0; BYTES_MAX - 1]), Ok(()));
         assert_eq!(transaction.queue(&[0]), Ok(()));
         assert_eq!(transaction.queue(&[0]), Err(TooLong));
-        assert_eq!(transaction.queue(&[0]), Ok(()), "it is told once");
+        assert_eq!(transaction.queue(&[0]), Ok(()), "the error is reported once");
         assert!(matches!(transaction.end(), Transaction::Spoiled));
         assert!(!transaction.is_open());
     }

@@ -216,7 +216,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_the_library_takes_is_left_as_it_is() {
+    fn a_valid_authority_is_unchanged() {
         for name in ["rlnode", "a.b:80", "[::1]:7481", "user@host", ""] {
             for (form, is_huffman) in FORMS.into_iter().zip([true, false, true, false]) {
                 let fields = around(&authority(name.as_bytes(), form, is_huffman));
@@ -228,7 +228,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_list_that_ends_too_early_is_left_as_it_is() {
+    fn a_truncated_block_is_unchanged() {
         let fields = around(&authority(b"a|b", Form::Remembered, false));
         assert!(repaired(&fields).is_some());
         // The block ends inside its last string, or inside an integer.
@@ -239,21 +239,21 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn every_name_becomes_one_of_its_length_that_is_valid(name: Vec<u8>) {
+        fn every_substitute_is_valid_and_keeps_the_length(name: Vec<u8>) {
             let valid = valid_name(name.clone()).unwrap_or_else(|| name.clone());
             prop_assert_eq!(valid.len(), name.len());
             prop_assert!(name.is_empty() || Authority::try_from(valid.as_slice()).is_ok());
         }
 
         #[test]
-        fn a_repaired_list_needs_no_repair(name in ".{0,300}", is_huffman: bool) {
+        fn repair_is_idempotent(name in ".{0,300}", is_huffman: bool) {
             let fields = around(&authority(name.as_bytes(), Form::Remembered, is_huffman));
             let repaired_fields = repaired(&fields).unwrap_or(fields);
             prop_assert_eq!(repaired(&repaired_fields), None);
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             repaired(&bytes);
         }
     }

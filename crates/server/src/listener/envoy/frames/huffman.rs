@@ -145,7 +145,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_is_no_code_of_a_text_is_refused() {
+    fn invalid_encodings_are_refused() {
         let too_much_at_the_end = [encode(b"a"), vec![0xff]].concat();
         let zeros_at_the_end = b"\x18";
         let mark_for_the_end = b"\xff\xff\xff\xff";
@@ -156,12 +156,12 @@ pub(super) mod tests {
 
     proptest! {
         #[test]
-        fn every_text_comes_back(text: Vec<u8>) {
+        fn every_string_round_trips(text: Vec<u8>) {
             prop_assert_eq!(decode(&encode(&text)), Some(text));
         }
 
         #[test]
-        fn no_bytes_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             decode(&bytes);
         }
     }

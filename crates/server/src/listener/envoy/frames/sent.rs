@@ -90,7 +90,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn refusals_are_seen_however_the_frames_are_cut(cuts in prop::collection::vec(1..9_usize, 1..200)) {
+        fn refusals_are_found_across_writes(cuts in prop::collection::vec(1..9_usize, 1..200)) {
             let (mut sent, mut seen, mut rest) = (Sent::default(), Vec::new(), FRAMES);
             for cut in cuts.into_iter().chain([FRAMES.len()]) {
                 let (bytes, after) = rest.split_at(cut.min(rest.len()));

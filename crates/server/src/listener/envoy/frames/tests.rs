@@ -182,7 +182,7 @@ async fn calls_with_any_name_of_a_cluster_are_answered() {
 
 /// The dynamic tables of both sides evict the same fields, however long the names are.
 #[tokio::test]
-async fn remembered_fields_are_the_same_on_both_sides() {
+async fn dynamic_tables_stay_in_step() {
     let mut client = Client::greeted().await;
     // Two of these leave 10 of 4,096 bytes, counting their names and 32 bytes of overhead each.
     let long = |letter: &str| format!("{}|", letter.repeat(2_000));
@@ -192,7 +192,7 @@ async fn remembered_fields_are_the_same_on_both_sides() {
     assert!(client.ask(7, &authority(long("y").as_bytes(), Form::Remembered, true)).await);
     assert!(client.ask(9, b"\xbf").await, "the second is still there");
     client.send(&frame(head::HEADERS, head::END_HEADERS, 11, &fields(ASK, b"\xc0"))).await;
-    let (_, payload) = client.next(head::GOAWAY).await.expect("it is forgotten");
+    let (_, payload) = client.next(head::GOAWAY).await.expect("the first is evicted");
     assert_eq!(payload[4..8], [0, 0, 0, 1], "PROTOCOL_ERROR");
 }
 
@@ -207,7 +207,7 @@ async fn a_call_that_the_library_refuses_is_counted() {
     client.send(&list(5, &long)).await;
     let (head, _) = client.next(head::RST_STREAM).await.expect("the call is refused");
     assert_eq!((head.stream[3], client.faults(ListenerFault::Malformed)), (5, 3));
-    assert!(client.ask(7, &authority(b"a|b", Form::Remembered, true)).await, "it goes on");
+    assert!(client.ask(7, &authority(b"a|b", Form::Remembered, true)).await, "still open");
     // A malformed header block ends the connection.
     client.send(&frame(head::HEADERS, head::END_HEADERS, 9, b"\x80")).await;
     client.closed().await;
@@ -228,13 +228,13 @@ async fn a_call_with_a_long_header_is_answered() {
 }
 
 #[tokio::test]
-async fn a_list_of_fields_that_does_not_end_ends_the_connection() {
+async fn an_endless_header_block_closes_the_connection() {
     let mut client = Client::greeted().await;
     let endless = fields(ASK, &authority(&vec![b'a'; 220 * 1024], Form::Forgotten, true));
     let frames = list(1, &endless);
     assert!(frames.len() > 8 * 16 * 1024);
     client.send(&frames[..frames.len() - 1]).await;
-    client.next(head::GOAWAY).await.expect("a farewell");
+    client.next(head::GOAWAY).await.expect("a GOAWAY");
     client.closed().await;
     assert_eq!(client.faults(ListenerFault::Malformed), 1);
 }
@@ -266,7 +266,7 @@ async fn other_protocols_are_counted_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_finish_is_given_up() {
+async fn an_incomplete_frame_times_out() {
     let settings = frame(SETTINGS, 0, 0, b"");
     let greeting = [PREFACE, &settings].concat();
     let call = frame(head::HEADERS, head::END_HEADERS, 1, &fields(ASK, b""));
@@ -303,7 +303,7 @@ async fn single_bytes_do_not_prolong_a_frame() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_does_not_end_is_given_up() {
+async fn an_incomplete_message_times_out() {
     let mut client = Client::greeted().await;
     client.send(&frame(head::HEADERS, head::END_HEADERS, 1, &fields(ASK, b""))).await;
     client.send(&frame(DATA, 0, 1, &question()[..7])).await;
@@ -315,11 +315,11 @@ async fn a_message_that_does_not_end_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_is_closed_in_order() {
+async fn an_idle_connection_is_closed_gracefully() {
     let mut client = Client::greeted().await;
     assert!(client.ask(1, b"").await);
     let start = now();
-    let (_, payload) = client.next(head::GOAWAY).await.expect("a farewell");
+    let (_, payload) = client.next(head::GOAWAY).await.expect("a GOAWAY");
     assert_eq!(payload[4..8], [0; 4], "NO_ERROR");
     let idle = now() - start;
     assert!((600..=660).contains(&idle.as_secs()), "{idle:?}");
@@ -358,7 +358,7 @@ async fn bytes_of_calls(calls: Vec<(String, String)>) -> Vec<u8> {
         let request = http::Request::post(format!("http://{authority}{ASK}"));
         let request = request.header("x-value", value).body(()).expect("a request");
         let (answer, mut sending) = requests.send_request(request, false).expect("a stream");
-        sending.send_data(Bytes::from(question()), true).expect("room");
+        sending.send_data(Bytes::from(question()), true).expect("buffer space");
         open.push((answer, sending));
         tokio::task::yield_now().await;
     }
@@ -398,7 +398,7 @@ proptest! {
     }
 
     #[test]
-    fn names_are_repaired_however_the_bytes_are_cut(
+    fn names_are_repaired_across_reads(
         name in "[a-z|/]{1,200}",
         cuts in prop::collection::vec(1..50_usize, 0..50),
     ) {
@@ -439,7 +439,7 @@ proptest! {
 
 /// A name is longer without Huffman coding, so the block can overflow into a CONTINUATION frame.
 #[test]
-fn a_list_that_grows_is_divided() {
+fn a_header_block_that_grows_is_split() {
     let fields = fields(ASK, &authority(&vec![b'/'; 20_000], Form::Forgotten, true));
     assert!(fields.len() < 16 * 1024);
     let bytes = [PREFACE, &frame(head::HEADERS, head::END_HEADERS, 1, &fields)].concat();

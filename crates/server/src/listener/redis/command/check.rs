@@ -51,7 +51,8 @@ impl<'c> Question<'c> {
                 Ok(rest)
             }
             [wait, rest @ ..] if is_word(option, "MAXWAIT") => {
-                let ms = unsigned(wait).ok_or("ERR MAXWAIT is no whole number of milliseconds")?;
+                let ms =
+                    unsigned(wait).ok_or("ERR MAXWAIT must be a whole number of milliseconds")?;
                 self.max_wait = Some(Duration::from_millis(ms));
                 Ok(rest)
             }
@@ -63,7 +64,7 @@ impl<'c> Question<'c> {
     }
 
     fn add_cost(&mut self, unit: &'c [u8], cost: &[u8]) -> Result<(), Refusal> {
-        let cost = unsigned(cost).ok_or("ERR a cost is no whole number from 0 to 2^64 - 1")?;
+        let cost = unsigned(cost).ok_or("ERR a cost must be a whole number from 0 to 2^64 - 1")?;
         let added = self.request.costs.try_push((unit, cost));
         added.map_err(|_| format!("ERR there are more than {COSTS_MAX} costs"))
     }

@@ -83,8 +83,9 @@ impl<'n> Call<'_, 'n> {
     fn may_act(&mut self) -> bool {
         let may_act = self.session.is_operator || !self.command.is_operation();
         if !may_act {
-            const TEXT: &str = "NOPERM operations are for the user of the node and root, at its unix \
-                                socket, and after AUTH with the token of [admin]";
+            const TEXT: &str = "NOPERM operator commands are restricted to the node's user and \
+                                root at its unix socket; other clients must send AUTH with \
+                                the token of [admin]";
             refuse(self.node, self.session, self.out, ListenerFault::Forbidden, TEXT);
         }
         may_act

@@ -36,7 +36,7 @@ struct Options<'c> {
 }
 
 fn text(argument: &[u8]) -> Result<&str, Refusal> {
-    std::str::from_utf8(argument).map_err(|_| "ERR an argument is no text".to_owned())
+    std::str::from_utf8(argument).map_err(|_| "ERR an argument is not valid UTF-8".to_owned())
 }
 
 impl<'c> Options<'c> {
@@ -68,7 +68,8 @@ impl<'c> Options<'c> {
                     after
                 }
                 (Some("BURST"), [burst, after @ ..]) => {
-                    options.burst = Some(unsigned(burst).ok_or("ERR BURST is no whole number")?);
+                    options.burst =
+                        Some(unsigned(burst).ok_or("ERR BURST must be a whole number")?);
                     after
                 }
                 (Some("COUNT"), [count, after @ ..]) => {
@@ -151,7 +152,7 @@ pub(super) fn reset<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
 pub(super) fn grant<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     let [key, endpoint, units, rest @ ..] = call.arguments else { return call.misused() };
     let Some(units) = unsigned(units).filter(|units| *units > 0) else {
-        return call.refuse("ERR units is no whole number of at least 1");
+        return call.refuse("ERR units must be a whole number of at least 1");
     };
     let mut options = match Options::read(rest, &["ATTR", "LIMIT"]) {
         Ok(options) => options,
@@ -175,7 +176,7 @@ fn subject(kind: &[u8], who: &[u8]) -> Result<Subject, Refusal> {
         return Ok(Subject::Key(who.to_vec()));
     }
     if !is_word(kind, "IP") {
-        return Err("ERR say who is meant: KEY <key>, or IP <network>".to_owned());
+        return Err("ERR expected KEY <key> or IP <network>".to_owned());
     }
     text(who)?.parse::<Network>().map(Subject::Network).map_err(|error| format!("ERR {error}"))
 }

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_words_is_told_as_redis_tells_it() {
+    fn arity_follows_the_redis_convention() {
         let arity = |name: &[u8]| Command::of_name(name).expect("known").arity();
         assert_eq!((arity(b"exec"), arity(b"ping"), arity(b"watch")), (1, -1, -2));
     }
