@@ -32,7 +32,7 @@ pub(super) trait Accept: Send + Sync + 'static {
     fn accept(&self) -> impl Future<Output = io::Result<Self::Connection>> + Send;
 
     /// The user id of the client, if the system knows it.
-    fn user_of(connection: &Self::Connection) -> Option<u32>;
+    fn peer_uid(connection: &Self::Connection) -> Option<u32>;
 }
 
 impl Accept for UnixListener {
@@ -42,7 +42,7 @@ impl Accept for UnixListener {
         Self::accept(self).await.map(|(stream, _)| stream)
     }
 
-    fn user_of(connection: &UnixStream) -> Option<u32> {
+    fn peer_uid(connection: &UnixStream) -> Option<u32> {
         connection.peer_cred().ok().map(|cred| cred.uid())
     }
 }
@@ -57,7 +57,7 @@ impl Accept for TcpListener {
         Ok(stream)
     }
 
-    fn user_of(_: &TcpStream) -> Option<u32> {
+    fn peer_uid(_: &TcpStream) -> Option<u32> {
         None
     }
 }
@@ -66,7 +66,7 @@ impl Accept for TcpListener {
 /// Then waits at most [`FINISH`] for them to end.
 pub(super) async fn serve_connections<L, F>(
     socket: L,
-    listener: ListenerKind,
+    kind: ListenerKind,
     node: Arc<Node>,
     mut shutdown: Shutdown,
     serve: impl Fn(L::Connection, Arc<Node>, Shutdown) -> F,
@@ -79,14 +79,14 @@ pub(super) async fn serve_connections<L, F>(
     let own_shutdown = shutdown.clone();
     let open = |connections: &mut JoinSet<()>, connection| {
         if connections.len() >= CONNECTIONS_MAX {
-            node.counters().count_fault(listener, ListenerFault::ConnectionLimit);
-            warn_of_limit(listener, &node, &throttle);
+            node.counters().count_fault(kind, ListenerFault::ConnectionLimit);
+            warn_of_limit(kind, &node, &throttle);
             return;
         }
         let served = serve(connection, Arc::clone(&node), own_shutdown.clone());
         let node = Arc::clone(&node);
         connections.spawn(async move {
-            let _open = node.counters().open_connection(listener);
+            let _open = node.counters().open_connection(kind);
             served.await;
         });
     };
@@ -95,9 +95,9 @@ pub(super) async fn serve_connections<L, F>(
             () = shutdown.reached(Phase::Closing) => break,
             accepted = socket.accept() => match accepted {
                 Ok(connection) => open(&mut connections, connection),
-                Err(error) => recover(error, listener, &node, &throttle).await,
+                Err(error) => recover(error, kind, &node, &throttle).await,
             },
-            Some(ended) = connections.join_next() => log_panic(listener, ended),
+            Some(ended) = connections.join_next() => log_panic(kind, ended),
         }
     }
     // Clients in the accept queue are already connected. Closing the socket would reset them.
@@ -108,20 +108,20 @@ pub(super) async fn serve_connections<L, F>(
         }
     }
     drop(socket);
-    finish(connections, listener).await;
+    finish(connections, kind).await;
 }
 
 /// Waits for the connections to end, and aborts those that take too long.
-async fn finish(mut connections: JoinSet<()>, listener: ListenerKind) {
+async fn finish(mut connections: JoinSet<()>, kind: ListenerKind) {
     let ended = async {
         while let Some(ended) = connections.join_next().await {
-            log_panic(listener, ended);
+            log_panic(kind, ended);
         }
     };
     if timeout(FINISH, ended).await.is_err() {
         tracing::warn!(
             target: LOG_TARGET,
-            door = listener.as_str(),
+            door = kind.as_str(),
             open = connections.len(),
             "aborting connections that did not finish before the shutdown deadline"
         );
@@ -130,15 +130,15 @@ async fn finish(mut connections: JoinSet<()>, listener: ListenerKind) {
 }
 
 /// Counts a failed accept, and pauses unless the failure concerned only that attempt.
-async fn recover(error: io::Error, listener: ListenerKind, node: &Node, throttle: &Throttle) {
-    node.counters().count_fault(listener, ListenerFault::Accept);
+async fn recover(error: io::Error, kind: ListenerKind, node: &Node, throttle: &Throttle) {
+    node.counters().count_fault(kind, ListenerFault::Accept);
     if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::Interrupted) {
         return;
     }
     if let Some(held_back) = throttle.pass(node.clock().now_ns()) {
         tracing::warn!(
             target: LOG_TARGET,
-            door = listener.as_str(),
+            door = kind.as_str(),
             %error,
             held_back,
             "connections cannot be accepted; raise the limit of open files"
@@ -147,11 +147,11 @@ async fn recover(error: io::Error, listener: ListenerKind, node: &Node, throttle
     tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
 }
 
-fn warn_of_limit(listener: ListenerKind, node: &Node, throttle: &Throttle) {
+fn warn_of_limit(kind: ListenerKind, node: &Node, throttle: &Throttle) {
     if let Some(held_back) = throttle.pass(node.clock().now_ns()) {
         tracing::warn!(
             target: LOG_TARGET,
-            door = listener.as_str(),
+            door = kind.as_str(),
             connections_max = CONNECTIONS_MAX,
             held_back,
             "connection refused: the listener's limit of {CONNECTIONS_MAX} connections is reached"
@@ -159,13 +159,13 @@ fn warn_of_limit(listener: ListenerKind, node: &Node, throttle: &Throttle) {
     }
 }
 
-fn log_panic(listener: ListenerKind, ended: Result<(), tokio::task::JoinError>) {
+fn log_panic(kind: ListenerKind, ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
         tracing::error!(
             target: LOG_TARGET,
-            door = listener.as_str(),
+            door = kind.as_str(),
             %error,
             "a connection's task failed"
         );
@@ -201,7 +201,7 @@ mod tests {
             }
         }
 
-        fn user_of(_: &()) -> Option<u32> {
+        fn peer_uid(_: &()) -> Option<u32> {
             None
         }
     }

@@ -16,12 +16,12 @@
 mod accept;
 pub mod envoy;
 pub mod http;
-mod patience;
 pub mod redis;
 pub mod seqpacket;
 pub mod stream;
+mod timeouts;
 pub mod udp;
-mod write_limit;
+mod write_timeout;
 
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ impl Listener {
 ///
 /// A client that has disconnected must not be charged for its deferred checks. A client that has
 /// closed only its write half still waits for the replies.
-async fn has_gone(client: &UnixStream) -> bool {
+async fn has_disconnected(client: &UnixStream) -> bool {
     let ready = client.ready(Interest::READABLE | Interest::WRITABLE).await;
     ready.is_ok_and(|ready| ready.is_write_closed())
 }

@@ -15,8 +15,8 @@ use futures_util::stream::FuturesUnordered;
 use tokio::net::{UnixListener, UnixStream};
 
 use super::accept::serve_connections;
-use super::has_gone;
-use super::patience::Patience;
+use super::has_disconnected;
+use super::timeouts::ConnectionTimeouts;
 use crate::frame::{HELD_FRAMES_MAX, LateReply};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
@@ -36,12 +36,12 @@ pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
 }
 
 async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shutdown) {
-    let mut patience = Patience::new(node.clock().now_ns());
-    let mut connection = Connection {
+    let mut timeouts = ConnectionTimeouts::new(node.clock().now_ns());
+    let mut connection = SeqpacketConnection {
         socket: &socket,
         node: &node,
         unsent: VecDeque::new(),
-        late: FuturesUnordered::new(),
+        deferred: FuturesUnordered::new(),
     };
     loop {
         tokio::select! {
@@ -49,10 +49,10 @@ async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shu
                 if alive.is_err() {
                     return;
                 }
-                patience.note(node.clock().now_ns(), false);
+                timeouts.record_progress(node.clock().now_ns(), false);
             }
-            () = patience.patrol() => {
-                if patience.is_over(node.clock().now_ns()) {
+            () = timeouts.next_poll() => {
+                if timeouts.is_expired(node.clock().now_ns()) {
                     node.counters().count_fault(ListenerKind::Seqpacket, ListenerFault::Timeout);
                     return;
                 }
@@ -62,24 +62,24 @@ async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shu
     }
 }
 
-struct Connection<'n> {
+struct SeqpacketConnection<'n> {
     socket: &'n UnixStream,
     node: &'n Node,
     /// Replies that did not fit into the send buffer: at most one immediate reply, plus the
     /// deferred ones. The connection reads nothing until they are sent.
     unsent: VecDeque<Vec<u8>>,
     /// Replies that wait for a deferred check, at most [`HELD_FRAMES_MAX`].
-    late: FuturesUnordered<LateReply<'n>>,
+    deferred: FuturesUnordered<LateReply<'n>>,
 }
 
-impl Connection<'_> {
+impl SeqpacketConnection<'_> {
     /// Waits for the socket or for a deferred reply, then sends replies or answers a burst of
     /// messages. This method is cancel safe: replies stay in `unsent` until they are sent.
     async fn progress(&mut self) -> io::Result<()> {
-        let wants_more = self.unsent.is_empty() && self.late.len() < HELD_FRAMES_MAX;
+        let wants_more = self.unsent.is_empty() && self.deferred.len() < HELD_FRAMES_MAX;
         tokio::select! {
             biased;
-            Some(reply) = self.late.next(), if !self.late.is_empty() => {
+            Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
                 self.unsent.push_back(reply);
                 return self.send_unsent();
             }
@@ -91,11 +91,11 @@ impl Connection<'_> {
         }
         for _ in 0..BURST {
             match self.answer_message() {
-                Ok(()) if self.unsent.is_empty() && self.late.len() < HELD_FRAMES_MAX => {}
+                Ok(()) if self.unsent.is_empty() && self.deferred.len() < HELD_FRAMES_MAX => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
-                    if !has_gone(self.socket).await {
-                        self.finish_late().await?;
+                    if !has_disconnected(self.socket).await {
+                        self.finish_deferred().await?;
                     }
                     return Err(error);
                 }
@@ -108,16 +108,16 @@ impl Connection<'_> {
 
     /// Drains the socket at shutdown.
     async fn finish(&mut self) {
-        let last_look = async { while self.progress().await.is_ok() {} };
+        let drain = async { while self.progress().await.is_ok() {} };
         // The timeout is the normal exit: the socket is drained by then.
-        let _ = tokio::time::timeout(LAST_LOOK, last_look).await;
+        let _ = tokio::time::timeout(LAST_LOOK, drain).await;
         // An error means that the client has disconnected and needs no replies.
-        let _ = self.finish_late().await;
+        let _ = self.finish_deferred().await;
     }
 
     /// Waits for all deferred replies, then sends every unsent reply.
-    async fn finish_late(&mut self) -> io::Result<()> {
-        while let Some(reply) = self.late.next().await {
+    async fn finish_deferred(&mut self) -> io::Result<()> {
+        while let Some(reply) = self.deferred.next().await {
             self.unsent.push_back(reply);
         }
         while !self.unsent.is_empty() {
@@ -160,8 +160,8 @@ impl Connection<'_> {
             let frame = &message[..length];
             let now_ns = self.node.clock().now_ns();
             // The node has already counted any error and written its error frame to `answer`.
-            if let Ok(Some(late)) = self.node.answer_frame(now_ns, frame, answer, CALLER) {
-                self.late.push(late);
+            if let Ok(Some(deferred)) = self.node.answer_frame(now_ns, frame, answer, CALLER) {
+                self.deferred.push(deferred);
             }
             if answer.is_empty() {
                 return Ok(());
@@ -298,7 +298,7 @@ mod tests {
     }
 
     /// Six checks of one key: the node's share covers five, and the sixth is deferred.
-    fn six(id: u64) -> Vec<u8> {
+    fn six_checks(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 6)
     }
 
@@ -306,7 +306,7 @@ mod tests {
     async fn a_deferred_message_is_overtaken_and_answered_once_peers_acknowledge() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, _stop, _task) = serve_node(node);
-        send(&client, &six(1)).await;
+        send(&client, &six_checks(1)).await;
         send(&client, &frame(2)).await;
         assert_eq!(id_of(receive(&client).await), 2);
         peer.acknowledge();
@@ -317,7 +317,7 @@ mod tests {
     async fn shutdown_answers_deferred_checks() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, stop, task) = serve_node(node);
-        send(&client, &six(1)).await;
+        send(&client, &six_checks(1)).await;
         send(&client, &frame(2)).await;
         assert_eq!(id_of(receive(&client).await), 2);
         stop.advance(Phase::Closing);
@@ -331,7 +331,7 @@ mod tests {
     async fn a_deferred_check_costs_nothing_after_a_disconnect() {
         let (node, _peer) = Scripted::node(10);
         let (client, node, _stop, task) = serve_node(node);
-        send(&client, &six(1)).await;
+        send(&client, &six_checks(1)).await;
         send(&client, &frame(2)).await;
         assert_eq!(id_of(receive(&client).await), 2);
         drop(client);

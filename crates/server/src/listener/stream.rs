@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::accept::serve_connections;
-use super::has_gone;
-use super::patience::Patience;
+use super::has_disconnected;
+use super::timeouts::ConnectionTimeouts;
 use crate::frame::{HELD_FRAMES_MAX, LateReply};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Caller, Node};
@@ -32,11 +32,11 @@ pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
 }
 
 async fn serve_connection(stream: UnixStream, node: Arc<Node>, shutdown: Shutdown) {
-    Connection::new(stream, &node).run(shutdown).await;
+    StreamConnection::new(stream, &node).run(shutdown).await;
 }
 
 /// Why a connection ends. None of these is an error of the node.
-enum End {
+enum StreamCloseReason {
     /// The client closed the connection, failed, or broke the framing.
     Client,
     /// The client took too long.
@@ -45,35 +45,35 @@ enum End {
     Stop,
 }
 
-impl From<io::Error> for End {
+impl From<io::Error> for StreamCloseReason {
     fn from(_: io::Error) -> Self {
         Self::Client
     }
 }
 
-struct Connection<'n> {
+struct StreamConnection<'n> {
     stream: UnixStream,
     node: &'n Node,
-    patience: Patience,
+    timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
     input: Vec<u8>,
     /// Replies that are not written yet.
     output: Vec<u8>,
     /// Replies that wait for a deferred check, at most [`HELD_FRAMES_MAX`].
-    late: FuturesUnordered<LateReply<'n>>,
+    deferred: FuturesUnordered<LateReply<'n>>,
     /// The client broke the framing, so the connection writes its pending replies and closes.
     is_closing: bool,
 }
 
-impl<'n> Connection<'n> {
+impl<'n> StreamConnection<'n> {
     fn new(stream: UnixStream, node: &'n Node) -> Self {
         Self {
             stream,
             node,
-            patience: Patience::new(node.clock().now_ns()),
+            timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input: Vec::new(),
             output: Vec::new(),
-            late: FuturesUnordered::new(),
+            deferred: FuturesUnordered::new(),
             is_closing: false,
         }
     }
@@ -83,13 +83,13 @@ impl<'n> Connection<'n> {
             ended = self.serve() => ended,
             () = shutdown.reached(Phase::Closing) => self.finish().await,
         };
-        if matches!(ended, End::Timeout) {
+        if matches!(ended, StreamCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Stream, ListenerFault::Timeout);
         }
     }
 
     /// Reads and answers frames until the connection ends. This method is cancel safe.
-    async fn serve(&mut self) -> End {
+    async fn serve(&mut self) -> StreamCloseReason {
         loop {
             if let Err(end) = self.answer().await {
                 return end;
@@ -101,24 +101,24 @@ impl<'n> Connection<'n> {
     }
 
     /// Drains the input buffer and the socket at shutdown.
-    async fn finish(&mut self) -> End {
+    async fn finish(&mut self) -> StreamCloseReason {
         if let Ok(end) = tokio::time::timeout(LAST_LOOK, self.serve()).await {
             return end;
         }
         match self.finish_frames().await {
-            Ok(()) => End::Stop,
+            Ok(()) => StreamCloseReason::Stop,
             Err(end) => end,
         }
     }
 
     /// Waits for input or for a deferred reply.
-    async fn progress(&mut self) -> Result<(), End> {
-        let wants_more = self.late.len() < HELD_FRAMES_MAX;
-        self.make_room();
+    async fn progress(&mut self) -> Result<(), StreamCloseReason> {
+        let wants_more = self.deferred.len() < HELD_FRAMES_MAX;
+        self.reserve_input();
         loop {
             tokio::select! {
                 biased;
-                Some(reply) = self.late.next(), if !self.late.is_empty() => {
+                Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
                     self.output.extend_from_slice(&reply);
                     return Ok(());
                 }
@@ -126,9 +126,9 @@ impl<'n> Connection<'n> {
                     0 => return self.end().await,
                     _ => return Ok(()),
                 },
-                () = self.patience.patrol() => {
-                    if self.patience.is_over(self.node.clock().now_ns()) {
-                        return Err(End::Timeout);
+                () = self.timeouts.next_poll() => {
+                    if self.timeouts.is_expired(self.node.clock().now_ns()) {
+                        return Err(StreamCloseReason::Timeout);
                     }
                 }
             }
@@ -137,34 +137,34 @@ impl<'n> Connection<'n> {
 
     /// Handles the end of the input. A half-closed client still gets its replies. The deferred
     /// checks of a disconnected client are dropped and cost nothing.
-    async fn end(&mut self) -> Result<(), End> {
-        if !has_gone(&self.stream).await {
+    async fn end(&mut self) -> Result<(), StreamCloseReason> {
+        if !has_disconnected(&self.stream).await {
             self.finish_frames().await?;
         }
-        Err(End::Client)
+        Err(StreamCloseReason::Client)
     }
 
     /// Answers every complete frame, including those with deferred checks.
-    async fn finish_frames(&mut self) -> Result<(), End> {
+    async fn finish_frames(&mut self) -> Result<(), StreamCloseReason> {
         loop {
             self.answer().await?;
-            if self.late.is_empty() {
+            if self.deferred.is_empty() {
                 return Ok(());
             }
-            self.finish_late().await?;
+            self.finish_deferred().await?;
         }
     }
 
     /// Waits for all deferred replies and writes them.
-    async fn finish_late(&mut self) -> Result<(), End> {
-        while let Some(reply) = self.late.next().await {
+    async fn finish_deferred(&mut self) -> Result<(), StreamCloseReason> {
+        while let Some(reply) = self.deferred.next().await {
             self.output.extend_from_slice(&reply);
         }
         self.write().await
     }
 
     /// Reserves space for one read, and releases the memory that a long frame needed.
-    fn make_room(&mut self) {
+    fn reserve_input(&mut self) {
         if self.input.is_empty() {
             self.input.shrink_to(2 * READ_BYTES);
         }
@@ -173,42 +173,42 @@ impl<'n> Connection<'n> {
 
     /// Answers every complete frame in the input. Answered frames leave the buffer before any
     /// await, so a cancellation at shutdown cannot decide a frame twice.
-    async fn answer(&mut self) -> Result<(), End> {
+    async fn answer(&mut self) -> Result<(), StreamCloseReason> {
         loop {
             let answered = self.answer_until_full();
             self.write().await?;
             match answered {
-                Answered::WantsMore => break,
-                Answered::Full => {}
-                Answered::Closes => {
-                    self.finish_late().await?;
-                    return Err(End::Client);
+                InputOutcome::WantsMore => break,
+                InputOutcome::OutputFull => {}
+                InputOutcome::BrokenFraming => {
+                    self.finish_deferred().await?;
+                    return Err(StreamCloseReason::Client);
                 }
             }
         }
         // The frame timeout starts after the write, so a slow reader does not count as a slow
         // sender.
-        self.patience.note(self.node.clock().now_ns(), !self.input.is_empty());
+        self.timeouts.record_progress(self.node.clock().now_ns(), !self.input.is_empty());
         Ok(())
     }
 
     /// Answers complete frames until the output buffer is full.
-    fn answer_until_full(&mut self) -> Answered {
+    fn answer_until_full(&mut self) -> InputOutcome {
         let mut taken = 0;
         let answered = loop {
             if self.is_closing {
-                break Answered::Closes;
+                break InputOutcome::BrokenFraming;
             }
             if self.output.len() >= WRITE_BYTES {
-                break Answered::Full;
+                break InputOutcome::OutputFull;
             }
-            if self.late.len() >= HELD_FRAMES_MAX {
-                break Answered::WantsMore;
+            if self.deferred.len() >= HELD_FRAMES_MAX {
+                break InputOutcome::WantsMore;
             }
             let rest = &self.input[taken..];
             let length = match wire::frame_length(rest) {
                 Ok(Some(length)) if length <= rest.len() => length,
-                Ok(_) => break Answered::WantsMore,
+                Ok(_) => break InputOutcome::WantsMore,
                 Err(error) => {
                     self.node.refuse_frame(error, rest, &mut self.output, CALLER);
                     self.is_closing = true;
@@ -218,37 +218,37 @@ impl<'n> Connection<'n> {
             let frame = &rest[..length];
             let now_ns = self.node.clock().now_ns();
             match self.node.answer_frame(now_ns, frame, &mut self.output, CALLER) {
-                Ok(late) => self.late.extend(late),
+                Ok(deferred) => self.deferred.extend(deferred),
                 Err(error) => self.is_closing = error.closes_stream(),
             }
-            self.patience.note_frame();
+            self.timeouts.record_frame_end();
             taken += length;
         };
         self.input.drain(..taken);
         answered
     }
 
-    async fn write(&mut self) -> Result<(), End> {
+    async fn write(&mut self) -> Result<(), StreamCloseReason> {
         while !self.output.is_empty() {
             tokio::select! {
                 biased;
                 // Keep polling deferred checks, so that a slow reader cannot extend their wait.
-                Some(reply) = self.late.next(), if !self.late.is_empty() => {
+                Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
                     self.output.extend_from_slice(&reply);
                 }
                 written = self.stream.write(&self.output) => {
                     let written = written?;
                     if written == 0 {
-                        return Err(End::Client);
+                        return Err(StreamCloseReason::Client);
                     }
                     self.output.drain(..written);
                     if !self.output.is_empty() {
-                        self.patience.note(self.node.clock().now_ns(), false);
+                        self.timeouts.record_progress(self.node.clock().now_ns(), false);
                     }
                 }
-                () = self.patience.patrol() => {
-                    if self.patience.is_over(self.node.clock().now_ns()) {
-                        return Err(End::Timeout);
+                () = self.timeouts.next_poll() => {
+                    if self.timeouts.is_expired(self.node.clock().now_ns()) {
+                        return Err(StreamCloseReason::Timeout);
                     }
                 }
             }
@@ -259,13 +259,13 @@ impl<'n> Connection<'n> {
 }
 
 /// Why the connection stopped answering frames from its input.
-enum Answered {
+enum InputOutcome {
     /// Every complete frame is answered, or the maximum number of frames is deferred.
     WantsMore,
     /// The replies must be written first.
-    Full,
+    OutputFull,
     /// The start of the next frame cannot be found.
-    Closes,
+    BrokenFraming,
 }
 
 #[cfg(test)]
@@ -316,7 +316,7 @@ mod tests {
     }
 
     /// The id of a reply and the remaining units after its only check.
-    fn told(frame: &[u8]) -> (u64, u64) {
+    fn id_and_remaining(frame: &[u8]) -> (u64, u64) {
         match decode_reply(frame) {
             Ok(ServerFrame::Reply(reply)) => {
                 let answer = reply.answers().next().expect("an answer").expect("a decision");
@@ -332,7 +332,10 @@ mod tests {
         let all: Vec<u8> = (0..FRAMES).flat_map(frame).collect();
         served.client.write_all(&all).await.expect("buffer space");
         for id in 0..FRAMES {
-            assert_eq!(told(&read_frame(&mut served.client).await), (id, FRAMES - 1 - id));
+            assert_eq!(
+                id_and_remaining(&read_frame(&mut served.client).await),
+                (id, FRAMES - 1 - id)
+            );
         }
     }
 
@@ -344,7 +347,7 @@ mod tests {
                 served.client.write_all(&[byte]).await.expect("buffer space");
                 tokio::task::yield_now().await;
             }
-            assert_eq!(told(&read_frame(&mut served.client).await).0, id);
+            assert_eq!(id_and_remaining(&read_frame(&mut served.client).await).0, id);
         }
         assert_eq!(served.node.counters().frames(ListenerKind::Stream), 2);
     }
@@ -356,12 +359,12 @@ mod tests {
         broken[wire::HEADER_BYTES] = 0xff;
         let all = [frame(1), broken, frame(3)].concat();
         served.client.write_all(&all).await.expect("buffer space");
-        assert_eq!(told(&read_frame(&mut served.client).await), (1, 9));
+        assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (1, 9));
         assert!(matches!(
             decode_reply(&read_frame(&mut served.client).await),
             Ok(ServerFrame::Error { id: 2, code: ErrorCode::Malformed, .. })
         ));
-        assert_eq!(told(&read_frame(&mut served.client).await), (3, 8));
+        assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (3, 8));
     }
 
     #[tokio::test]
@@ -372,7 +375,7 @@ mod tests {
             .write_all(&[frame(1), b"GET / HTTP/1.1".to_vec()].concat())
             .await
             .expect("buffer space");
-        assert_eq!(told(&read_frame(&mut served.client).await), (1, 9));
+        assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (1, 9));
         assert!(matches!(
             decode_reply(&read_frame(&mut served.client).await),
             Ok(ServerFrame::Error { id: 0, code: ErrorCode::Malformed, .. })
@@ -400,8 +403,8 @@ mod tests {
         let mut served = serve_pair(10);
         served.client.write_all(&[frame(1), frame(2)].concat()).await.expect("buffer space");
         served.stop.advance(Phase::Closing);
-        assert_eq!(told(&read_frame(&mut served.client).await), (1, 9));
-        assert_eq!(told(&read_frame(&mut served.client).await), (2, 8));
+        assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (1, 9));
+        assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (2, 8));
         assert_eq!(served.client.read(&mut [0]).await.ok(), Some(0));
         served.task.await.expect("no panic");
     }
@@ -432,13 +435,13 @@ mod tests {
         }
         let whole = u64::try_from(written / frame(0).len()).expect("a number");
         for _ in 0..whole {
-            told(&read_frame(&mut served.client).await);
+            id_and_remaining(&read_frame(&mut served.client).await);
         }
         assert_eq!(served.node.counters().frames(ListenerKind::Stream), whole);
     }
 
     /// Six checks of one key: the node's share covers five, and the sixth is deferred.
-    fn six(id: u64) -> Vec<u8> {
+    fn six_checks(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 6)
     }
 
@@ -452,7 +455,7 @@ mod tests {
         let mut served = serve_node(node);
         served
             .client
-            .write_all(&[six(1), frame(2), frame(3)].concat())
+            .write_all(&[six_checks(1), frame(2), frame(3)].concat())
             .await
             .expect("buffer space");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
@@ -467,7 +470,7 @@ mod tests {
     async fn a_half_closed_client_gets_its_deferred_replies() {
         let (node, peer) = Scripted::node(10);
         let mut served = serve_node(node);
-        served.client.write_all(&[six(1), frame(2)].concat()).await.expect("buffer space");
+        served.client.write_all(&[six_checks(1), frame(2)].concat()).await.expect("buffer space");
         served.client.shutdown().await.expect("a socket");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
         peer.acknowledge();
@@ -479,7 +482,7 @@ mod tests {
     async fn a_deferred_check_costs_nothing_after_a_disconnect() {
         let (node, _peer) = Scripted::node(10);
         let mut served = serve_node(Arc::clone(&node));
-        served.client.write_all(&[six(1), frame(2)].concat()).await.expect("buffer space");
+        served.client.write_all(&[six_checks(1), frame(2)].concat()).await.expect("buffer space");
         assert_eq!(id_of(&read_frame(&mut served.client).await), 2);
         drop(served.client);
         served.task.await.expect("no panic");
@@ -491,9 +494,11 @@ mod tests {
     async fn a_connection_has_a_bounded_number_of_frames_that_wait() {
         let (node, peer) = Scripted::node(10);
         let mut served = serve_node(Arc::clone(&node));
-        let held = HELD_FRAMES_MAX + 6;
-        let all: Vec<u8> =
-            std::iter::once(six(1)).chain((0..held).map(|_| one())).flatten().collect();
+        let waiting = HELD_FRAMES_MAX + 6;
+        let all: Vec<u8> = std::iter::once(six_checks(1))
+            .chain((0..waiting).map(|_| seventh()))
+            .flatten()
+            .collect();
         served.client.write_all(&all).await.expect("buffer space");
         served.client.write_all(&frame(9)).await.expect("buffer space");
         // However much the node has read, it passes no more frames than the bound to the limiter.
@@ -504,15 +509,15 @@ mod tests {
         assert_eq!(taken, HELD_FRAMES_MAX);
         peer.acknowledge();
         let mut ids = Vec::new();
-        while ids.len() < held + 2 {
+        while ids.len() < waiting + 2 {
             ids.push(id_of(&read_frame(&mut served.client).await));
             peer.acknowledge();
         }
         assert!(ids.contains(&9), "{ids:?}");
     }
 
-    /// A check that is deferred behind [`six`].
-    fn one() -> Vec<u8> {
+    /// A check that is deferred behind [`six_checks`].
+    fn seventh() -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, 5);
         writer.check(&Request::check(b"GET /", b"bob"), Some(1_000_000)).expect("buffer space");

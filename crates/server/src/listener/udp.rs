@@ -25,7 +25,7 @@ const DATAGRAM_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
 /// The maximum number of frames per socket that wait for a deferred check. The checks of further
 /// frames are decided at once, because UDP has no backpressure to bound the node's memory. With one
 /// check per frame, this is a quarter of all checks that the node may defer.
-const LATE_FRAMES_MAX: usize = 256;
+const DEFERRED_DATAGRAMS_MAX: usize = 256;
 /// The pause after a receive error, so that a persistent error does not monopolise the thread.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 
@@ -36,31 +36,31 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 /// so no reply is longer than its request.
 pub async fn serve(socket: UdpSocket, is_exposed: bool, node: Arc<Node>, mut shutdown: Shutdown) {
     let caller = Caller { is_forgeable: is_exposed, ..Caller::known(ListenerKind::Udp) };
-    let late = FuturesUnordered::new();
-    let mut service = Service { socket: &socket, node: &node, caller, late };
+    let deferred = FuturesUnordered::new();
+    let mut service = UdpService { socket: &socket, node: &node, caller, deferred };
     tokio::select! {
         never = service.answer_all() => match never {},
         () = shutdown.reached(Phase::Closing) => {}
     }
     // The timeout is the normal exit: the socket is drained by then.
     let _ = tokio::time::timeout(LAST_LOOK, service.answer_all()).await;
-    while let Some((answer, sender)) = service.late.next().await {
+    while let Some((answer, sender)) = service.deferred.next().await {
         service.send(&answer, sender);
     }
 }
 
 /// A deferred reply and its destination.
-type Late<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddr)> + Send + 'n>>;
+type DeferredDatagram<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddr)> + Send + 'n>>;
 
-struct Service<'n> {
+struct UdpService<'n> {
     socket: &'n UdpSocket,
     node: &'n Node,
     caller: Caller,
-    /// Replies that wait for a deferred check, at most [`LATE_FRAMES_MAX`].
-    late: FuturesUnordered<Late<'n>>,
+    /// Replies that wait for a deferred check, at most [`DEFERRED_DATAGRAMS_MAX`].
+    deferred: FuturesUnordered<DeferredDatagram<'n>>,
 }
 
-impl Service<'_> {
+impl UdpService<'_> {
     /// Answers datagrams forever. This method is cancel safe.
     async fn answer_all(&mut self) -> Infallible {
         let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
@@ -70,15 +70,15 @@ impl Service<'_> {
                 ready = self.socket.readable() => {
                     ready.and_then(|()| self.answer_burst(&mut datagram, &mut answer))
                 }
-                Some((answer, sender)) = self.late.next(), if !self.late.is_empty() => {
+                Some((answer, sender)) = self.deferred.next(), if !self.deferred.is_empty() => {
                     self.send(&answer, sender);
-                    Ok(Left::Nothing)
+                    Ok(ReceiveQueue::Empty)
                 }
             };
             self.send_ready();
             match received {
-                Ok(Left::Nothing) => {}
-                Ok(Left::Maybe) => tokio::task::yield_now().await,
+                Ok(ReceiveQueue::Empty) => {}
+                Ok(ReceiveQueue::MaybeMore) => tokio::task::yield_now().await,
                 Err(_) => {
                     self.node.counters().count_fault(ListenerKind::Udp, ListenerFault::Receive);
                     tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
@@ -88,33 +88,39 @@ impl Service<'_> {
     }
 
     /// Answers up to [`BURST`] datagrams.
-    fn answer_burst(&mut self, datagram: &mut [u8], answer: &mut Vec<u8>) -> io::Result<Left> {
+    fn answer_burst(
+        &mut self,
+        datagram: &mut [u8],
+        answer: &mut Vec<u8>,
+    ) -> io::Result<ReceiveQueue> {
         for _ in 0..BURST {
             let (length, sender) = match self.socket.try_recv_from(datagram) {
                 Ok(received) => received,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Left::Nothing),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Ok(ReceiveQueue::Empty);
+                }
                 Err(error) => return Err(error),
             };
             answer.clear();
             let frame = &datagram[..length];
             let now_ns = self.node.clock().now_ns();
-            let may_hold = self.late.len() < LATE_FRAMES_MAX;
+            let may_hold = self.deferred.len() < DEFERRED_DATAGRAMS_MAX;
             let caller = Caller { may_hold, ..self.caller };
             // The node counts any error and writes its error frame to `answer`.
-            let late = self.node.answer_frame(now_ns, frame, answer, caller);
-            if let Ok(Some(late)) = late {
-                self.late.push(Box::pin(async move { (late.await, sender) }));
+            let deferred = self.node.answer_frame(now_ns, frame, answer, caller);
+            if let Ok(Some(deferred)) = deferred {
+                self.deferred.push(Box::pin(async move { (deferred.await, sender) }));
             } else if !answer.is_empty() {
                 self.send(answer, sender);
             }
         }
-        Ok(Left::Maybe)
+        Ok(ReceiveQueue::MaybeMore)
     }
 
     /// Sends every deferred reply that is ready. One reply per loop iteration would fall behind,
     /// because an iteration can defer a whole burst of datagrams.
     fn send_ready(&mut self) {
-        while let Some(Some((answer, sender))) = self.late.next().now_or_never() {
+        while let Some(Some((answer, sender))) = self.deferred.next().now_or_never() {
             self.send(&answer, sender);
         }
     }
@@ -128,9 +134,9 @@ impl Service<'_> {
 }
 
 /// The state of the socket after a burst.
-enum Left {
-    Nothing,
-    Maybe,
+enum ReceiveQueue {
+    Empty,
+    MaybeMore,
 }
 
 #[cfg(test)]
@@ -209,7 +215,7 @@ mod tests {
     }
 
     /// Six checks of one key: the node's share covers five, and the sixth is deferred.
-    fn six(id: u64) -> Vec<u8> {
+    fn six_checks(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 6)
     }
 
@@ -217,14 +223,14 @@ mod tests {
     async fn a_deferred_frame_is_overtaken_and_answered_once_peers_acknowledge() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, _stop, _task) = serve_node(node).await;
-        client.send(&six(1)).await.expect("buffer space");
+        client.send(&six_checks(1)).await.expect("buffer space");
         client.send(&frame(2)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 2);
         peer.acknowledge();
         assert_eq!(id_of_next(&client).await, 1);
     }
 
-    /// One check that is deferred behind [`six`].
+    /// One check that is deferred behind [`six_checks`].
     fn seventh(id: u64) -> Vec<u8> {
         patient_frame(id, "bob", 1)
     }
@@ -233,8 +239,8 @@ mod tests {
     async fn a_socket_has_a_bounded_number_of_frames_that_wait() {
         let (node, peer) = Scripted::node(10);
         let (client, node, _stop, _task) = serve_node(node).await;
-        client.send(&six(1)).await.expect("buffer space");
-        for id in 0..LATE_FRAMES_MAX as u64 - 1 {
+        client.send(&six_checks(1)).await.expect("buffer space");
+        for id in 0..DEFERRED_DATAGRAMS_MAX as u64 - 1 {
             client.send(&seventh(1_000 + id)).await.expect("buffer space");
             tokio::task::yield_now().await;
         }
@@ -246,7 +252,7 @@ mod tests {
         let counters = node.counters();
         assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
         assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 10);
-        let all = 6 + LATE_FRAMES_MAX as u64 - 1 + 10;
+        let all = 6 + DEFERRED_DATAGRAMS_MAX as u64 - 1 + 10;
         let decided = || {
             let [allowed, denied] = [CheckOutcome::Allowed, CheckOutcome::Denied]
                 .map(|it| counters.checks(ListenerKind::Udp, it));
@@ -273,16 +279,16 @@ mod tests {
         let (socket, client) = (socket.await.expect("a port"), client.await.expect("a port"));
         let to = client.local_addr().expect("an address");
         let node = Node::with_burst(1);
-        let late: FuturesUnordered<Late<'_>> = FuturesUnordered::new();
+        let deferred: FuturesUnordered<DeferredDatagram<'_>> = FuturesUnordered::new();
         for id in 0..BURST {
-            late.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to) }));
+            deferred.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to) }));
         }
-        late.push(Box::pin(std::future::pending()));
+        deferred.push(Box::pin(std::future::pending()));
         let caller = Caller::known(ListenerKind::Udp);
-        let mut service = Service { socket: &socket, node: &node, caller, late };
+        let mut service = UdpService { socket: &socket, node: &node, caller, deferred };
         socket.writable().await.expect("a socket");
         service.send_ready();
-        assert_eq!(service.late.len(), 1);
+        assert_eq!(service.deferred.len(), 1);
         let mut datagram = [0; 8];
         for _ in 0..BURST {
             client.recv(&mut datagram).await.expect("a reply");
@@ -294,7 +300,7 @@ mod tests {
     async fn shutdown_answers_deferred_checks() {
         let (node, peer) = Scripted::node(10);
         let (client, _node, stop, task) = serve_node(node).await;
-        client.send(&six(1)).await.expect("buffer space");
+        client.send(&six_checks(1)).await.expect("buffer space");
         client.send(&frame(2)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 2);
         stop.advance(Phase::Closing);

@@ -27,7 +27,7 @@ const LONG_CALLS_MAX: usize = 4;
 /// occupies fifty once it is decoded.
 const LONG_FIELDS_MAX: usize = 64 * DESCRIPTORS_MAX;
 /// The size of the gRPC message prefix: a compression flag and the length.
-const HEAD_BYTES: usize = 5;
+const PREFIX_BYTES: usize = 5;
 
 /// The flow control window of one call, in bytes.
 pub(super) const CALL_WINDOW_BYTES: u32 = SHORT_BYTES_MAX;
@@ -37,15 +37,15 @@ pub(super) const CONNECTION_WINDOW_BYTES: u32 = STREAMS_MAX * CALL_WINDOW_BYTES;
 
 /// The permits for long messages on one connection.
 #[derive(Debug)]
-pub(super) struct LongCalls(Semaphore);
+pub(super) struct LongMessagePermits(Semaphore);
 
-impl Default for LongCalls {
+impl Default for LongMessagePermits {
     fn default() -> Self {
         Self(Semaphore::new(LONG_CALLS_MAX))
     }
 }
 
-impl LongCalls {
+impl LongMessagePermits {
     /// Reads the message of a call, including its prefix. A long message comes with its permit.
     ///
     /// # Errors
@@ -54,45 +54,45 @@ impl LongCalls {
         &self,
         mut body: Incoming,
     ) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Status> {
-        let (mut read, mut turn) = (Vec::new(), None);
+        let (mut read, mut permit) = (Vec::new(), None);
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
             let frame = frame.map_err(|error| Status::from_error(error.into()))?;
             let Ok(data) = frame.into_data() else { continue };
             read.extend_from_slice(&data);
-            let length = announced(&read).max(read.len().saturating_sub(HEAD_BYTES));
+            let length = declared_length(&read).max(read.len().saturating_sub(PREFIX_BYTES));
             if length > MESSAGE_BYTES_MAX {
                 let message = format!("the message is longer than {MESSAGE_BYTES_MAX} bytes");
                 return Err(Status::out_of_range(message));
             }
-            if turn.is_none() && length > SHORT_BYTES_MAX as usize {
-                turn = Some(self.0.acquire().await.expect("the semaphore is never closed"));
+            if permit.is_none() && length > SHORT_BYTES_MAX as usize {
+                permit = Some(self.0.acquire().await.expect("the semaphore is never closed"));
             }
         }
         // The client may have sent less than a prefix. The gRPC decoder rejects that later.
-        let message = read.get(HEAD_BYTES..).unwrap_or_default();
-        if turn.is_some() && fields(message).is_none_or(|fields| fields > LONG_FIELDS_MAX) {
+        let message = read.get(PREFIX_BYTES..).unwrap_or_default();
+        if permit.is_some() && count_fields(message).is_none_or(|fields| fields > LONG_FIELDS_MAX) {
             let message = format!("the message is long and has more than {LONG_FIELDS_MAX} fields");
             return Err(Status::invalid_argument(message));
         }
-        Ok((read, turn))
+        Ok((read, permit))
     }
 }
 
 /// The message length that the prefix declares, or 0 while the prefix is incomplete.
-fn announced(read: &[u8]) -> usize {
-    let length = read.get(1..HEAD_BYTES).and_then(|length| length.try_into().ok());
+fn declared_length(read: &[u8]) -> usize {
+    let length = read.get(1..PREFIX_BYTES).and_then(|length| length.try_into().ok());
     length.map_or(0, |length| u32::from_be_bytes(length) as usize)
 }
 
 /// Counts the fields of `message` and of its descriptors. `None` means that it is malformed.
-fn fields(mut message: &[u8]) -> Option<usize> {
+fn count_fields(mut message: &[u8]) -> Option<usize> {
     const DESCRIPTORS: usize = 2;
     let mut count = 0;
     while !message.is_empty() {
-        let (number, mut held) = next_field(&mut message)?;
+        let (number, mut payload) = next_field(&mut message)?;
         count += 1;
-        while number == DESCRIPTORS && !held.is_empty() {
-            next_field(&mut held)?;
+        while number == DESCRIPTORS && !payload.is_empty() {
+            next_field(&mut payload)?;
             count += 1;
         }
     }
@@ -110,9 +110,9 @@ fn next_field<'m>(message: &mut &'m [u8]) -> Option<(usize, &'m [u8])> {
         5 => 4,
         _ => return None,
     };
-    let (held, rest) = message.split_at_checked(length)?;
+    let (payload, rest) = message.split_at_checked(length)?;
     *message = rest;
-    Some((key >> 3, held))
+    Some((key >> 3, payload))
 }
 
 #[cfg(test)]
@@ -136,14 +136,14 @@ mod tests {
             hits_addend: 7,
         };
         let bytes = call.encode_to_vec();
-        assert_eq!(fields(&bytes), Some(1 + 2 * (1 + 3 + 2) + 1));
-        assert_eq!(fields(&bytes[..bytes.len() - 1]), None);
-        assert_eq!(fields(b"\x0b\x0c"), None, "a group could hide others");
+        assert_eq!(count_fields(&bytes), Some(1 + 2 * (1 + 3 + 2) + 1));
+        assert_eq!(count_fields(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(count_fields(b"\x0b\x0c"), None, "a group could hide others");
     }
 
     #[test]
     fn the_length_of_a_message_is_known_from_its_fifth_byte() {
-        assert_eq!(announced(&[0, 0, 1, 0]), 0);
-        assert_eq!(announced(&[0, 0, 1, 0, 2, 9, 9]), 65_538);
+        assert_eq!(declared_length(&[0, 0, 1, 0]), 0);
+        assert_eq!(declared_length(&[0, 0, 1, 0, 2, 9, 9]), 65_538);
     }
 }

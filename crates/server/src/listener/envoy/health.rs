@@ -9,24 +9,24 @@ use tonic::Status;
 
 use super::RATE_LIMIT_SERVICE;
 use super::calls::OpenCall;
-use super::messages::{HealthCheckRequest, HealthCheckResponse, Serving};
+use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use crate::node::{Node, Readiness};
 use crate::shutdown::{Phase, Shutdown};
 
 /// How often a `Watch` call polls the node's readiness.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) type Watched =
+pub(super) type HealthStream =
     Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static>>;
 
 fn is_known(service: &str) -> bool {
     service.is_empty() || service == RATE_LIMIT_SERVICE
 }
 
-fn serving(node: &Node) -> Serving {
+fn serving(node: &Node) -> ServingStatus {
     match node.readiness() {
-        Readiness::Ready => Serving::Serving,
-        Readiness::Starting | Readiness::Stopping => Serving::NotServing,
+        Readiness::Ready => ServingStatus::Serving,
+        Readiness::Starting | Readiness::Stopping => ServingStatus::NotServing,
     }
 }
 
@@ -48,19 +48,19 @@ pub(super) fn watch(
     request: &HealthCheckRequest,
     shutdown: Shutdown,
     open: Option<OpenCall>,
-) -> Watched {
+) -> HealthStream {
     let is_known = is_known(&request.service);
-    let told: Option<Serving> = None;
-    Box::pin(unfold((node, shutdown, open, told), move |it| async move {
-        let (node, mut shutdown, open, told) = it;
+    let last_sent: Option<ServingStatus> = None;
+    Box::pin(unfold((node, shutdown, open, last_sent), move |it| async move {
+        let (node, mut shutdown, open, last_sent) = it;
         loop {
-            let now = if is_known { serving(&node) } else { Serving::ServiceUnknown };
-            if told != Some(now) {
+            let now = if is_known { serving(&node) } else { ServingStatus::ServiceUnknown };
+            if last_sent != Some(now) {
                 let response = HealthCheckResponse { status: now.into() };
                 return Some((Ok(response), (node, shutdown, open, Some(now))));
             }
             tokio::select! {
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = shutdown.reached(Phase::Closing) => return None,
             }
         }

@@ -23,10 +23,10 @@ pub const EMPTY_KEY: &[u8] = b"-";
 
 /// Text in which `{name}` stands for the value of an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Template(Vec<Piece>);
+pub struct Template(Vec<TemplatePiece>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum TemplatePiece {
     Text(String),
     Entry(String),
 }
@@ -44,18 +44,18 @@ impl Template {
         while let Some(at) = rest.find(['{', '}']) {
             let (before, from) = rest.split_at(at);
             if !before.is_empty() {
-                pieces.push(Piece::Text(before.to_owned()));
+                pieces.push(TemplatePiece::Text(before.to_owned()));
             }
             let inner = from.strip_prefix('{').ok_or_else(refuse)?;
             let (name, after) = inner.split_once('}').ok_or_else(refuse)?;
             if name.is_empty() || name.contains('{') {
                 return Err(refuse());
             }
-            pieces.push(Piece::Entry(name.to_owned()));
+            pieces.push(TemplatePiece::Entry(name.to_owned()));
             rest = after;
         }
         if !rest.is_empty() {
-            pieces.push(Piece::Text(rest.to_owned()));
+            pieces.push(TemplatePiece::Text(rest.to_owned()));
         }
         Ok(Self(pieces))
     }
@@ -63,8 +63,8 @@ impl Template {
     /// The names of the entries that the template uses.
     pub fn entries(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|piece| match piece {
-            Piece::Entry(name) => Some(name.as_str()),
-            Piece::Text(_) => None,
+            TemplatePiece::Entry(name) => Some(name.as_str()),
+            TemplatePiece::Text(_) => None,
         })
     }
 
@@ -73,8 +73,8 @@ impl Template {
         let mut filled = Vec::new();
         for piece in &self.0 {
             filled.extend_from_slice(match piece {
-                Piece::Text(text) => text.as_bytes(),
-                Piece::Entry(name) => value_of(name).unwrap_or_default(),
+                TemplatePiece::Text(text) => text.as_bytes(),
+                TemplatePiece::Entry(name) => value_of(name).unwrap_or_default(),
             });
         }
         filled
@@ -103,30 +103,30 @@ pub struct Mapping {
 }
 
 impl Mapping {
-    fn matches(&self, domain: &str, entries: &[Sent<'_>]) -> bool {
+    fn matches(&self, domain: &str, entries: &[NormalisedEntry<'_>]) -> bool {
         self.domain.as_ref().is_none_or(|own| own == domain)
             && self.descriptor.len() == entries.len()
             && self.numbered().all(|(name, nth, values)| {
                 let mut named = entries.iter().filter(|entry| entry.name == name);
-                named.nth(nth).is_some_and(|entry| values.take(&entry.in_form))
+                named.nth(nth).is_some_and(|entry| values.take(&entry.normalised))
             })
     }
 
     /// Builds the request for `entries`, which must match this mapping.
-    fn meant(&self, entries: &[Sent<'_>]) -> Meant {
-        let of_endpoint = |name: &str| find(entries, name).map(|entry| &*entry.in_form);
-        let of_caller = |name: &str| {
+    fn apply(&self, entries: &[NormalisedEntry<'_>]) -> MappedRequest {
+        let endpoint_value = |name: &str| find(entries, name).map(|entry| &*entry.normalised);
+        let key_value = |name: &str| {
             let is_path = self.endpoint.entries().any(|named| named == name);
             let entry = find(entries, name)?;
-            Some(if is_path { &*entry.in_form } else { entry.of_caller() })
+            Some(if is_path { &*entry.normalised } else { entry.key_value() })
         };
         let attributes = self
             .attributes
             .iter()
-            .map(|(name, value)| (name.clone().into_bytes(), attribute(value.fill(of_caller))));
-        Meant {
-            endpoint: cut(self.endpoint.fill(of_endpoint), ENDPOINT_BYTES_MAX),
-            key: key(self.key.fill(of_caller)),
+            .map(|(name, value)| (name.clone().into_bytes(), attribute(value.fill(key_value))));
+        MappedRequest {
+            endpoint: truncate(self.endpoint.fill(endpoint_value), ENDPOINT_BYTES_MAX),
+            key: key(self.key.fill(key_value)),
             attributes: attributes.collect(),
             debit: self.debit,
             unit: self.unit.clone(),
@@ -149,7 +149,7 @@ impl Mapping {
 
     /// Whether some descriptor would match both mappings, and neither is more specific.
     pub fn ties_with(&self, other: &Self) -> bool {
-        let is_met = |(name, nth, values): (&str, usize, &Values)| {
+        let overlaps = |(name, nth, values): (&str, usize, &Values)| {
             let theirs = other.numbered().find(|(own, at, _)| (*own, *at) == (name, nth));
             theirs.is_some_and(|(_, _, theirs)| values.meet(theirs))
         };
@@ -158,7 +158,7 @@ impl Mapping {
         };
         self.domain == other.domain
             && self.descriptor.len() == other.descriptor.len()
-            && self.numbered().all(is_met)
+            && self.numbered().all(overlaps)
             // Ranks compare by position, so they cannot order mappings that list their entries
             // differently.
             && (names(self) != names(other) || self.rank() == other.rank())
@@ -167,7 +167,7 @@ impl Mapping {
 
 /// The request that a descriptor maps to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Meant {
+pub struct MappedRequest {
     /// The endpoint that the caller calls.
     pub endpoint: Vec<u8>,
     /// The identity of the caller.
@@ -187,66 +187,67 @@ pub struct Mappings(pub Vec<Mapping>);
 impl Mappings {
     /// Maps a descriptor to a request with the most specific matching mapping, or with the default
     /// mapping if none matches.
-    pub fn meaning(&self, paths: Paths, domain: &str, entries: &[Entry]) -> Meant {
-        let entries: Vec<_> = entries.iter().map(|entry| Sent::new(paths, entry)).collect();
+    pub fn meaning(&self, paths: Paths, domain: &str, entries: &[Entry]) -> MappedRequest {
+        let entries: Vec<_> =
+            entries.iter().map(|entry| NormalisedEntry::new(paths, entry)).collect();
         let matching = self.0.iter().filter(|mapping| mapping.matches(domain, &entries));
         match matching.max_by_key(|mapping| mapping.rank()) {
-            Some(mapping) => mapping.meant(&entries),
+            Some(mapping) => mapping.apply(&entries),
             None => unmapped(domain, &entries),
         }
     }
 }
 
 /// A descriptor entry with both its raw and its normalised value.
-struct Sent<'e> {
+struct NormalisedEntry<'e> {
     name: &'e str,
     value: &'e [u8],
     /// The value for matching and for endpoints. Any value that begins with `/` is treated as a
     /// path, because Envoy sends paths with their query and under any configured name.
-    in_form: Cow<'e, [u8]>,
+    normalised: Cow<'e, [u8]>,
 }
 
-impl<'e> Sent<'e> {
+impl<'e> NormalisedEntry<'e> {
     fn new(paths: Paths, entry: &'e Entry) -> Self {
         let value = entry.value.as_slice();
         let is_path = value.starts_with(b"/");
-        let in_form = if is_path { paths.endpoint(value) } else { Cow::Borrowed(value) };
-        Self { name: &entry.key, value, in_form }
+        let normalised = if is_path { paths.endpoint(value) } else { Cow::Borrowed(value) };
+        Self { name: &entry.key, value, normalised }
     }
 
     /// The value for keys and attributes. It stays raw unless the entry is a known path, because
     /// different spellings of a name such as `/O=Example/CN=alice` are different callers.
-    fn of_caller(&self) -> &[u8] {
-        if PATHS.contains(&self.name) { &self.in_form } else { self.value }
+    fn key_value(&self) -> &[u8] {
+        if PATHS.contains(&self.name) { &self.normalised } else { self.value }
     }
 }
 
 /// Truncates instead of refusing, because Envoy may fail open on a refusal. A single value of a
 /// call always fits into a request. Only a template that combines or repeats values can exceed the
 /// bound.
-fn cut(mut value: Vec<u8>, bytes_max: usize) -> Vec<u8> {
+fn truncate(mut value: Vec<u8>, bytes_max: usize) -> Vec<u8> {
     value.truncate(bytes_max);
     value
 }
 
 fn key(value: Vec<u8>) -> Vec<u8> {
-    if value.is_empty() { EMPTY_KEY.to_vec() } else { cut(value, KEY_BYTES_MAX) }
+    if value.is_empty() { EMPTY_KEY.to_vec() } else { truncate(value, KEY_BYTES_MAX) }
 }
 
 fn attribute(value: Vec<u8>) -> Vec<u8> {
-    cut(value, ATTRIBUTE_VALUE_BYTES_MAX)
+    truncate(value, ATTRIBUTE_VALUE_BYTES_MAX)
 }
 
 /// The default mapping, for descriptors that no configured mapping matches.
-fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
-    let in_form = |name| find(entries, name).map(|entry| &*entry.in_form);
-    let endpoint = match (in_form("method"), in_form("path"), in_form("generic_key")) {
+fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedRequest {
+    let normalised = |name| find(entries, name).map(|entry| &*entry.normalised);
+    let endpoint = match (normalised("method"), normalised("path"), normalised("generic_key")) {
         (Some(method), Some(path), _) => [method, b" ", path].concat(),
         (None, Some(path), _) => path.to_owned(),
         (_, None, generic) => generic.unwrap_or_default().to_owned(),
     };
     let address = ADDRESSES.into_iter().find_map(|name| find(entries, name));
-    let caller = address.or(entries.last()).map(Sent::of_caller).unwrap_or_default();
+    let caller = address.or(entries.last()).map(NormalisedEntry::key_value).unwrap_or_default();
     let mut attributes: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
     let mut add = |name: &str, value: &[u8]| {
         let is_short = (1..=ATTRIBUTE_NAME_BYTES_MAX).contains(&name.len());
@@ -261,9 +262,9 @@ fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
         add("ip", ip.expect("`split` yields at least one piece"));
     }
     add("domain", domain.as_bytes());
-    entries.iter().for_each(|entry| add(entry.name, entry.of_caller()));
-    Meant {
-        endpoint: cut(endpoint, ENDPOINT_BYTES_MAX),
+    entries.iter().for_each(|entry| add(entry.name, entry.key_value()));
+    MappedRequest {
+        endpoint: truncate(endpoint, ENDPOINT_BYTES_MAX),
         key: key(caller.into()),
         attributes,
         debit: false,
@@ -271,7 +272,7 @@ fn unmapped(domain: &str, entries: &[Sent<'_>]) -> Meant {
     }
 }
 
-fn find<'s, 'e>(entries: &'s [Sent<'e>], name: &str) -> Option<&'s Sent<'e>> {
+fn find<'s, 'e>(entries: &'s [NormalisedEntry<'e>], name: &str) -> Option<&'s NormalisedEntry<'e>> {
     entries.iter().find(|entry| entry.name == name)
 }
 
@@ -386,17 +387,17 @@ mod tests {
         let long = "x".repeat(5_000);
         for mappings in [Mappings(vec![mapped]), Mappings::default()] {
             for pairs in [vec![("user", "")], vec![("user", &*long), ("path", &long)], Vec::new()] {
-                let meant = mappings.meaning(Paths::Normal, "d", &entries(&pairs));
-                let mut request = limiter::Request::check(&meant.endpoint, &meant.key);
-                for (name, value) in &meant.attributes {
+                let result = mappings.meaning(Paths::Normal, "d", &entries(&pairs));
+                let mut request = limiter::Request::check(&result.endpoint, &result.key);
+                for (name, value) in &result.attributes {
                     request = request.with_attribute(name, value);
                 }
                 assert_eq!(request.validate(), Ok(()), "{pairs:?}");
             }
         }
-        let meant = Mappings::default().meaning(Paths::Normal, "d", &entries(&[("user", &long)]));
+        let result = Mappings::default().meaning(Paths::Normal, "d", &entries(&[("user", &long)]));
         assert_eq!(
-            (meant.key.len(), meant.attributes[1].1.len()),
+            (result.key.len(), result.attributes[1].1.len()),
             (5_000, 5_000),
             "nothing is truncated"
         );
@@ -408,11 +409,11 @@ mod tests {
 
     #[test]
     fn the_default_mapping_uses_conventional_entry_names() {
-        let meant = |pairs: &[(&str, &str)]| {
+        let result = |pairs: &[(&str, &str)]| {
             Mappings::default().meaning(Paths::Normal, "edge", &entries(pairs))
         };
         let by_address =
-            meant(&[("remote_address", "192.0.2.7"), ("path", "/x"), ("method", "GET")]);
+            result(&[("remote_address", "192.0.2.7"), ("path", "/x"), ("method", "GET")]);
         assert_eq!(
             (by_address.endpoint, by_address.key),
             (b"GET /x".to_vec(), b"192.0.2.7".to_vec())
@@ -428,9 +429,9 @@ mod tests {
                 pair("method", "GET"),
             ]
         );
-        let generic = meant(&[("generic_key", "slow"), ("user", "alice")]);
+        let generic = result(&[("generic_key", "slow"), ("user", "alice")]);
         assert_eq!((generic.endpoint, generic.key), (b"slow".to_vec(), b"alice".to_vec()));
-        let masked = meant(&[("masked_remote_address", "10.1.0.0/16")]);
+        let masked = result(&[("masked_remote_address", "10.1.0.0/16")]);
         assert_eq!(masked.key, b"10.1.0.0/16");
         assert_eq!(masked.attributes[0], pair("ip", "10.1.0.0"));
     }
@@ -447,9 +448,9 @@ mod tests {
         for name in names {
             let sent = entries(&[("route", "/x?y"), ("user", name)]);
             for mappings in [&mapped, &Mappings::default()] {
-                let meant = mappings.meaning(Paths::Normal, "d", &sent);
-                assert_eq!(meant.key, name.as_bytes());
-                let user = meant.attributes.iter().find(|(named, _)| named == b"user");
+                let result = mappings.meaning(Paths::Normal, "d", &sent);
+                assert_eq!(result.key, name.as_bytes());
+                let user = result.attributes.iter().find(|(named, _)| named == b"user");
                 assert_eq!(user.expect("an attribute").1, name.as_bytes());
             }
         }
@@ -481,13 +482,16 @@ mod tests {
         let pair = |name: &str, value: &str| (name.as_bytes().to_vec(), value.as_bytes().to_vec());
         for path in ["/login", "/login?x=1", "//login", "/%6cogin", "/a/../login"] {
             let sent = entries(&[("route", path), ("user", "https://a/b?c")]);
-            let meant = mappings.meaning(Paths::Normal, "d", &sent);
-            assert_eq!(meant.endpoint, b"POST /login", "{path}");
-            assert_eq!(meant.key, b"https://a/b?c /login", "{path}");
-            assert_eq!(meant.attributes, [pair("path", "/login")], "{path}");
+            let result = mappings.meaning(Paths::Normal, "d", &sent);
+            assert_eq!(result.endpoint, b"POST /login", "{path}");
+            assert_eq!(result.key, b"https://a/b?c /login", "{path}");
+            assert_eq!(result.attributes, [pair("path", "/login")], "{path}");
             let sent = entries(&[("method", "POST"), ("path", path)]);
-            let meant = Mappings::default().meaning(Paths::Normal, "d", &sent);
-            assert_eq!((meant.endpoint, meant.key), (b"POST /login".to_vec(), b"/login".to_vec()));
+            let result = Mappings::default().meaning(Paths::Normal, "d", &sent);
+            assert_eq!(
+                (result.endpoint, result.key),
+                (b"POST /login".to_vec(), b"/login".to_vec())
+            );
             let as_sent = Mappings::default().meaning(Paths::AsSent, "d", &sent);
             assert_eq!(as_sent.endpoint, format!("POST {path}").into_bytes());
         }

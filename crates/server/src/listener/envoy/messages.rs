@@ -99,7 +99,7 @@ pub struct DescriptorStatus {
     pub code: i32,
     /// The deciding limit, if any applies.
     #[prost(message, optional, tag = "2")]
-    pub current_limit: Option<RateLimit>,
+    pub current_limit: Option<CurrentLimit>,
     /// Whole units left.
     #[prost(uint32, tag = "3")]
     pub limit_remaining: u32,
@@ -110,7 +110,7 @@ pub struct DescriptorStatus {
 
 /// `RateLimitResponse.RateLimit`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct RateLimit {
+pub struct CurrentLimit {
     /// Units per unit of time.
     #[prost(uint32, tag = "1")]
     pub requests_per_unit: u32,
@@ -167,14 +167,14 @@ pub struct HealthCheckRequest {
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct HealthCheckResponse {
     /// The health of the service.
-    #[prost(enumeration = "Serving", tag = "1")]
+    #[prost(enumeration = "ServingStatus", tag = "1")]
     pub status: i32,
 }
 
 /// `grpc.health.v1.HealthCheckResponse.ServingStatus`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
-pub enum Serving {
+pub enum ServingStatus {
     /// Never sent.
     Unknown = 0,
     /// The node is ready for checks.
@@ -194,11 +194,14 @@ mod tests {
     /// A call encoded by the Python package `xds-protos` 1.85.0: `RateLimitRequest(domain="edge",
     /// hits_addend=7, descriptors=[...]).SerializeToString()`. The first descriptor has its own
     /// `limit`, and the others have `hits_addend` 300 and 0.
-    const CALL: &[u8] = b"\x0a\x04edge\x12\x1e\x0a\x0a\x0a\x04path\x12\x02/x\x0a\x0a\x0a\x04user\x12\x02\xc3\xa9\
-        \x12\x04\x08\x09\x10\x02\x12\x0a\x0a\x03\x0a\x01a\x1a\x03\x08\xac\x02\x12\x0a\x0a\x06\x0a\x01b\x12\x01c\x1a\x00\
+    const CALL: &[u8] = b"\x0a\x04edge\x12\x1e\x0a\x0a\x0a\x04path\x12\x02/x\
+        \x0a\x0a\x0a\x04user\x12\x02\xc3\xa9\
+        \x12\x04\x08\x09\x10\x02\x12\x0a\x0a\x03\x0a\x01a\x1a\x03\x08\xac\x02\
+        \x12\x0a\x0a\x06\x0a\x01b\x12\x01c\x1a\x00\
         \x18\x07";
     /// `RateLimitResponse(overall_code=OVER_LIMIT, statuses=[...], ...)` of the same package.
-    const ANSWER: &[u8] = b"\x08\x02\x12\x02\x08\x01\x12 \x08\x02\x12\x11\x08\x05\x10\x03\x1a\x0bper-address\x18\xff\xff\
+    const ANSWER: &[u8] = b"\x08\x02\x12\x02\x08\x01\x12 \x08\x02\x12\x11\x08\x05\x10\x03\
+        \x1a\x0bper-address\x18\xff\xff\
         \xff\xff\x0f\"\x03\x08\xd0\x05\x1a\x12\x0a\x0bretry-after\x12\x03720*\x02{}";
 
     fn entry(key: &str, value: &str) -> Entry {
@@ -230,8 +233,11 @@ mod tests {
     #[test]
     fn encodes_a_response_like_the_reference_encoder() {
         let status = |code: Code| DescriptorStatus { code: code.into(), ..Default::default() };
-        let limit =
-            RateLimit { requests_per_unit: 5, unit: Unit::Hour.into(), name: "per-address".into() };
+        let limit = CurrentLimit {
+            requests_per_unit: 5,
+            unit: Unit::Hour.into(),
+            name: "per-address".into(),
+        };
         let answer = RateLimitResponse {
             overall_code: Code::OverLimit.into(),
             statuses: vec![

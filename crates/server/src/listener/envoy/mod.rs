@@ -5,7 +5,6 @@
 //! frame and message, and idle time. [`mapping`] turns descriptors into requests, `service.rs`
 //! decides them, and `response.rs` builds the response with its headers.
 
-mod answer;
 mod body;
 mod calls;
 pub mod frames;
@@ -13,6 +12,7 @@ mod health;
 pub mod mapping;
 pub mod messages;
 mod refusals;
+mod response;
 mod service;
 pub mod values;
 
@@ -35,15 +35,15 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::accept::{Accept, serve_connections};
-use super::write_limit::{WriteLimit, is_stalled};
+use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
-use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongCalls};
-use calls::{Calls, OpenCall};
-use frames::Frames;
+use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongMessagePermits};
+use calls::{CallTracker, OpenCall};
+use frames::Http2Filter;
 use messages::{HealthCheckRequest, HealthCheckResponse, RateLimitRequest, RateLimitResponse};
-use refusals::Refusals;
+use refusals::RefusalReporter;
 
 const RATE_LIMIT_SERVICE: &str = "envoy.service.ratelimit.v3.RateLimitService";
 /// The maximum number of concurrent calls per connection. Further calls wait at the client.
@@ -56,11 +56,11 @@ const RESETS_MAX: usize = 16_384;
 /// its whole limit of 60 KiB.
 const HEADER_BYTES_MAX: u32 = 80 * 1024;
 /// The message of a call must be complete this long after its header.
-const MESSAGE_TIME: Duration = Duration::from_secs(30);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The node pings a connection that has been silent for this long, and closes it unless the client
-/// responds within [`ALIVE_TIME`].
-const SILENCE_TIME: Duration = Duration::from_secs(60);
-const ALIVE_TIME: Duration = Duration::from_secs(20);
+/// responds within [`KEEP_ALIVE_TIMEOUT`].
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Serves connections until the shutdown closes them and all received calls are answered.
 pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
@@ -68,7 +68,7 @@ where
     L: Accept,
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
-    let refusals = Refusals::new(Arc::clone(&node));
+    let refusals = RefusalReporter::new(Arc::clone(&node));
     serve_connections(socket, ListenerKind::Envoy, node, shutdown, |io, node, shutdown| {
         serve_connection(io, node, refusals.clone(), shutdown)
     })
@@ -78,18 +78,19 @@ where
 async fn serve_connection(
     io: impl AsyncRead + AsyncWrite + Unpin,
     node: Arc<Node>,
-    refusals: Refusals,
+    refusals: RefusalReporter,
     mut shutdown: Shutdown,
 ) {
-    let io = Frames::new(WriteLimit::new(io), refusals.clone());
-    let (calls, long_calls) = (Arc::new(Calls::default()), Arc::new(LongCalls::default()));
-    let (of_calls, of_streams, begun) = (Arc::clone(&node), shutdown.clone(), Arc::clone(&calls));
+    let io = Http2Filter::new(WriteTimeout::new(io), refusals.clone());
+    let (calls, permits) =
+        (Arc::new(CallTracker::default()), Arc::new(LongMessagePermits::default()));
+    let (call_node, call_shutdown, tracker) =
+        (Arc::clone(&node), shutdown.clone(), Arc::clone(&calls));
     let service = service_fn(move |call: Request<Incoming>| {
-        let (node, shutdown) = (Arc::clone(&of_calls), of_streams.clone());
-        let (open, refusals, long_calls) =
-            (begun.begin(), refusals.clone(), Arc::clone(&long_calls));
+        let (node, shutdown) = (Arc::clone(&call_node), call_shutdown.clone());
+        let (open, refusals, permits) = (tracker.begin(), refusals.clone(), Arc::clone(&permits));
         async move {
-            let answer = answer(node, call, &long_calls, open, shutdown, &refusals);
+            let answer = answer(node, call, &permits, open, shutdown, &refusals);
             Ok::<_, Infallible>(answer.await)
         }
     });
@@ -101,8 +102,8 @@ async fn serve_connection(
         .max_header_list_size(HEADER_BYTES_MAX)
         .initial_stream_window_size(CALL_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .keep_alive_interval(SILENCE_TIME)
-        .keep_alive_timeout(ALIVE_TIME)
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .serve_connection(TokioIo::new(io), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
@@ -125,8 +126,8 @@ async fn serve_connection(
             }
         }
     };
-    // `Frames` counts the refusals of `h2`. Any other error but a timeout means that the client
-    // disconnected, which is not a fault.
+    // `Http2Filter` counts the refusals of `h2`. Any other error but a timeout means that the
+    // client disconnected, which is not a fault.
     if ended.is_err_and(|error| error.is_timeout() || is_stalled(&error)) {
         node.counters().count_fault(ListenerKind::Envoy, ListenerFault::Timeout);
     }
@@ -135,43 +136,49 @@ async fn serve_connection(
 async fn answer(
     node: Arc<Node>,
     call: Request<Incoming>,
-    long_calls: &LongCalls,
+    permits: &LongMessagePermits,
     open: OpenCall,
     shutdown: Shutdown,
-    refusals: &Refusals,
+    refusals: &RefusalReporter,
 ) -> Response<Body> {
     let method = match call.uri().path() {
-        "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => Method::ShouldRateLimit,
-        "/grpc.health.v1.Health/Check" => Method::Check,
-        "/grpc.health.v1.Health/Watch" => Method::Watch,
+        "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => {
+            GrpcMethod::ShouldRateLimit
+        }
+        "/grpc.health.v1.Health/Check" => GrpcMethod::Check,
+        "/grpc.health.v1.Health/Watch" => GrpcMethod::Watch,
         _ => {
-            refusals.note(
+            refusals.report(
                 ListenerFault::Malformed,
                 "there is no such method; only version 3 is served",
             );
             return Status::new(Code::Unimplemented, "there is no such method").into_http();
         }
     };
-    let patience = timeout_of(call.headers());
+    let client_timeout = timeout_of(call.headers());
     let answered = async {
         let (head, body) = call.into_parts();
-        let (message, _turn) = match long_calls.read(body).await {
+        let (message, _permit) = match permits.read(body).await {
             Ok(read) => read,
             Err(status) => return status.into_http(),
         };
         let call = Request::from_parts(head, axum::body::Body::from(message));
         match method {
-            Method::ShouldRateLimit => grpc().unary(RateLimit { node, patience }, call).await,
-            Method::Check => grpc().unary(Check(node), call).await,
-            Method::Watch => grpc().server_streaming(Watch(node, shutdown, Some(open)), call).await,
+            GrpcMethod::ShouldRateLimit => {
+                grpc().unary(RateLimitHandler { node, client_timeout }, call).await
+            }
+            GrpcMethod::Check => grpc().unary(HealthCheckHandler(node), call).await,
+            GrpcMethod::Watch => {
+                grpc().server_streaming(HealthWatchHandler(node, shutdown, Some(open)), call).await
+            }
         }
     };
-    let Ok(response) = tokio::time::timeout(MESSAGE_TIME, answered).await else {
-        refusals.note(ListenerFault::Timeout, "the message was not complete in time");
+    let Ok(response) = tokio::time::timeout(MESSAGE_TIMEOUT, answered).await else {
+        refusals.report(ListenerFault::Timeout, "the message was not complete in time");
         return Status::deadline_exceeded("the message was not complete in time").into_http();
     };
     if let Some(status) = Status::from_header_map(response.headers()).filter(is_refusal) {
-        refusals.note(ListenerFault::Malformed, status.message());
+        refusals.report(ListenerFault::Malformed, status.message());
     }
     response
 }
@@ -188,16 +195,16 @@ fn is_refusal(status: &Status) -> bool {
     .contains(&status.code())
 }
 
-enum Method {
+enum GrpcMethod {
     ShouldRateLimit,
     Check,
     Watch,
 }
 
-fn grpc<Answer, Question>() -> Grpc<ProstCodec<Answer, Question>>
+fn grpc<Out, In>() -> Grpc<ProstCodec<Out, In>>
 where
-    Answer: prost::Message + 'static,
-    Question: prost::Message + Default + 'static,
+    Out: prost::Message + 'static,
+    In: prost::Message + Default + 'static,
 {
     Grpc::new(ProstCodec::default()).max_decoding_message_size(body::MESSAGE_BYTES_MAX)
 }
@@ -218,29 +225,30 @@ fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
     }
 }
 
-type Answering<T> = Pin<Box<dyn Future<Output = Result<tonic::Response<T>, Status>> + Send>>;
+type GrpcFuture<T> = Pin<Box<dyn Future<Output = Result<tonic::Response<T>, Status>> + Send>>;
 
-struct RateLimit {
+struct RateLimitHandler {
     node: Arc<Node>,
-    patience: Option<Duration>,
+    client_timeout: Option<Duration>,
 }
 
-impl UnaryService<RateLimitRequest> for RateLimit {
+impl UnaryService<RateLimitRequest> for RateLimitHandler {
     type Response = RateLimitResponse;
-    type Future = Answering<RateLimitResponse>;
+    type Future = GrpcFuture<RateLimitResponse>;
 
     fn call(&mut self, call: tonic::Request<RateLimitRequest>) -> Self::Future {
-        let (node, patience) = (Arc::clone(&self.node), self.patience);
+        let (node, client_timeout) = (Arc::clone(&self.node), self.client_timeout);
         Box::pin(async move {
-            let answer = service::should_rate_limit(node, call.into_inner(), patience).await?;
+            let answer =
+                service::should_rate_limit(node, call.into_inner(), client_timeout).await?;
             Ok(tonic::Response::new(answer))
         })
     }
 }
 
-struct Check(Arc<Node>);
+struct HealthCheckHandler(Arc<Node>);
 
-impl UnaryService<HealthCheckRequest> for Check {
+impl UnaryService<HealthCheckRequest> for HealthCheckHandler {
     type Response = HealthCheckResponse;
     type Future = Ready<Result<tonic::Response<HealthCheckResponse>, Status>>;
 
@@ -249,12 +257,12 @@ impl UnaryService<HealthCheckRequest> for Check {
     }
 }
 
-struct Watch(Arc<Node>, Shutdown, Option<OpenCall>);
+struct HealthWatchHandler(Arc<Node>, Shutdown, Option<OpenCall>);
 
-impl ServerStreamingService<HealthCheckRequest> for Watch {
+impl ServerStreamingService<HealthCheckRequest> for HealthWatchHandler {
     type Response = HealthCheckResponse;
-    type ResponseStream = health::Watched;
-    type Future = Ready<Result<tonic::Response<health::Watched>, Status>>;
+    type ResponseStream = health::HealthStream;
+    type Future = Ready<Result<tonic::Response<health::HealthStream>, Status>>;
 
     fn call(&mut self, call: tonic::Request<HealthCheckRequest>) -> Self::Future {
         let watched =

@@ -11,18 +11,18 @@ const LOG_TARGET: &str = "rlnode::endpoint::envoy::refusals";
 
 /// The reporter that all connections of one socket share.
 #[derive(Clone)]
-pub(super) struct Refusals {
+pub(super) struct RefusalReporter {
     node: Arc<Node>,
     throttle: Arc<Throttle>,
 }
 
-impl Refusals {
+impl RefusalReporter {
     pub(super) fn new(node: Arc<Node>) -> Self {
         Self { node, throttle: Arc::default() }
     }
 
     /// Counts a refusal, and logs at most one per minute.
-    pub(super) fn note(&self, fault: ListenerFault, reason: &str) {
+    pub(super) fn report(&self, fault: ListenerFault, reason: &str) {
         self.node.counters().count_fault(ListenerKind::Envoy, fault);
         if let Some(held_back) = self.throttle.pass(self.node.clock().now_ns()) {
             tracing::warn!(

@@ -6,63 +6,64 @@ use std::time::Duration;
 use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Op, Request};
 use tonic::Status;
 
-use super::answer::{Told, response};
-use super::mapping::Meant;
+use super::mapping::MappedRequest;
 use super::messages::{Descriptor, RateLimitRequest, RateLimitResponse};
+use super::response::{DescriptorDecision, response};
 use crate::labels::ListenerKind;
 use crate::node::{Asked, DEFAULT_MAX_WAIT, Node, Undecided};
 
 /// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
 pub(super) const DESCRIPTORS_MAX: usize = 64;
 
-struct Question {
-    meant: Meant,
+struct DescriptorRequest {
+    mapped: MappedRequest,
     op: Op,
     cost: u64,
 }
 
-impl Question {
+impl DescriptorRequest {
     /// `addend` is the cost of a descriptor that has none of its own.
     fn new(node: &Node, domain: &str, descriptor: &Descriptor, addend: u64) -> Self {
-        let meant = node.mappings().meaning(node.paths(), domain, &descriptor.entries);
-        let op = match (descriptor.is_negative_hits, meant.debit) {
+        let mapped = node.mappings().meaning(node.paths(), domain, &descriptor.entries);
+        let op = match (descriptor.is_negative_hits, mapped.debit) {
             (true, _) => Op::Refund,
             (false, true) => Op::Debit,
             (false, false) => Op::Check,
         };
         let cost = descriptor.hits_addend.map_or(addend, |addend| addend.value);
-        Self { meant, op, cost }
+        Self { mapped, op, cost }
     }
 
     fn request(&self) -> Request<'_> {
-        let unit = self.meant.unit.as_deref().unwrap_or(DEFAULT_UNIT);
-        let mut request = Request::check(&self.meant.endpoint, &self.meant.key)
+        let unit = self.mapped.unit.as_deref().unwrap_or(DEFAULT_UNIT);
+        let mut request = Request::check(&self.mapped.endpoint, &self.mapped.key)
             .with_op(self.op)
             .with_unit_cost(unit.as_bytes(), self.cost);
         if unit != DEFAULT_UNIT {
             // A descriptor with another unit must not also count as one request.
             request = request.with_cost(0);
         }
-        for (name, value) in self.meant.attributes.iter().take(ATTRIBUTES_MAX) {
+        for (name, value) in self.mapped.attributes.iter().take(ATTRIBUTES_MAX) {
             request = request.with_attribute(name, value);
         }
         request
     }
 }
 
-/// Answers one call. `patience` is the client's timeout, if it sent one.
+/// Answers one call. `client_timeout` is the client's timeout, if it sent one.
 pub(super) async fn should_rate_limit(
     node: Arc<Node>,
     call: RateLimitRequest,
-    patience: Option<Duration>,
+    client_timeout: Option<Duration>,
 ) -> Result<RateLimitResponse, Status> {
     let is_sampled = node.counters().count_frame(ListenerKind::Envoy);
     let started_ns = node.clock().now_ns();
-    let questions = questions(&node, &call)?;
+    let descriptors = map_descriptors(&node, &call)?;
     // Defer for at most half of the client's timeout, so that the response arrives in time.
-    let max_wait = patience.map_or(DEFAULT_MAX_WAIT, |patience| DEFAULT_MAX_WAIT.min(patience / 2));
-    let told = told(&node, &questions, max_wait).await.map_err(refusal)?;
-    let response = response(&told);
+    let max_wait =
+        client_timeout.map_or(DEFAULT_MAX_WAIT, |timeout| DEFAULT_MAX_WAIT.min(timeout / 2));
+    let decisions = decide_all(&node, &descriptors, max_wait).await.map_err(refusal)?;
+    let response = response(&decisions);
     if is_sampled {
         let took_ns = node.clock().now_ns().saturating_sub(started_ns);
         node.counters().record_duration(ListenerKind::Envoy, took_ns);
@@ -70,7 +71,7 @@ pub(super) async fn should_rate_limit(
     Ok(response)
 }
 
-fn questions(node: &Node, call: &RateLimitRequest) -> Result<Vec<Question>, Status> {
+fn map_descriptors(node: &Node, call: &RateLimitRequest) -> Result<Vec<DescriptorRequest>, Status> {
     if call.domain.is_empty() {
         return Err(Status::invalid_argument("the domain is empty; name one in Envoy's filter"));
     }
@@ -86,17 +87,17 @@ fn questions(node: &Node, call: &RateLimitRequest) -> Result<Vec<Question>, Stat
     }
     let addend = u64::from(call.hits_addend.max(1));
     let descriptors = call.descriptors.iter();
-    Ok(descriptors.map(|it| Question::new(node, &call.domain, it, addend)).collect())
+    Ok(descriptors.map(|it| DescriptorRequest::new(node, &call.domain, it, addend)).collect())
 }
 
-/// Returns the decisions in the order of `questions`. The checks are decided first, all or nothing.
-/// Debits and refunds follow, whatever the result of the checks.
-async fn told<'n>(
+/// Returns the decisions in the order of `descriptors`. The checks are decided first, all or
+/// nothing. Debits and refunds follow, whatever the result of the checks.
+async fn decide_all<'n>(
     node: &'n Node,
-    questions: &[Question],
+    descriptors: &[DescriptorRequest],
     max_wait: Duration,
-) -> Result<Vec<Told<'n>>, Undecided> {
-    let requests: Vec<Request<'_>> = questions.iter().map(Question::request).collect();
+) -> Result<Vec<DescriptorDecision<'n>>, Undecided> {
+    let requests: Vec<Request<'_>> = descriptors.iter().map(DescriptorRequest::request).collect();
     let is_check = |request: &&Request<'_>| request.op == Op::Check;
     let checks: Vec<Request<'_>> = requests.iter().filter(is_check).cloned().collect();
     let now_ns = node.clock().now_ns();
@@ -104,24 +105,27 @@ async fn told<'n>(
         // Only a single check can be deferred.
         [check] => match node.ask(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
             Asked::Decided(decision) => vec![decision],
-            Asked::Held(held) => vec![held.await],
+            Asked::Held(deferred) => vec![deferred.await],
         },
         checks => node.ask_together(now_ns, checks, ListenerKind::Envoy)?,
     }
     .into_iter();
-    let mut told = Vec::with_capacity(requests.len());
+    let mut decisions = Vec::with_capacity(requests.len());
     for request in &requests {
         let decision = match request.op {
             Op::Check => decided.next(),
             _ => match node.ask(now_ns, request, ListenerKind::Envoy, Some(Duration::ZERO))? {
                 Asked::Decided(decision) => Some(decision),
-                Asked::Held(held) => Some(held.await),
+                Asked::Held(deferred) => Some(deferred.await),
             },
         };
-        told.extend(decision.map(|decision| Told { decision, may_deny: request.op == Op::Check }));
+        decisions.extend(
+            decision
+                .map(|decision| DescriptorDecision { decision, may_deny: request.op == Op::Check }),
+        );
     }
-    debug_assert_eq!(told.len(), requests.len(), "every descriptor gets a decision");
-    Ok(told)
+    debug_assert_eq!(decisions.len(), requests.len(), "every descriptor gets a decision");
+    Ok(decisions)
 }
 
 /// A starting node reports `UNAVAILABLE`, so Envoy applies the same failure mode as for a node that

@@ -34,7 +34,7 @@ impl Values {
         match self {
             Self::Any => true,
             Self::Exactly(own) => own.as_bytes() == value,
-            Self::Like(pieces) => is_like(pieces, value),
+            Self::Like(pieces) => matches_wildcard(pieces, value),
         }
     }
 
@@ -113,7 +113,7 @@ fn split_ends(pieces: &[String]) -> (&str, &[String], &str) {
     (first, middle, last)
 }
 
-fn is_like(pieces: &[String], value: &[u8]) -> bool {
+fn matches_wildcard(pieces: &[String], value: &[u8]) -> bool {
     let (first, middle, last) = split_ends(pieces);
     let Some(rest) = value.strip_prefix(first.as_bytes()) else { return false };
     let Some(mut rest) = rest.strip_suffix(last.as_bytes()) else { return false };
@@ -188,9 +188,10 @@ mod tests {
         }
 
         #[test]
-        fn overlaps_and_covers_are_sound(one in pattern(), other in pattern(), value in "[ab]{0,6}") {
+        fn overlap_and_cover_are_sound(one in pattern(), other in pattern(), value in "[ab]{0,6}") {
             let (first, second) = (Values::parse(&one), Values::parse(&other));
-            let (by_first, by_second) = (first.take(value.as_bytes()), second.take(value.as_bytes()));
+            let (by_first, by_second) =
+                (first.take(value.as_bytes()), second.take(value.as_bytes()));
             prop_assert!(!(by_first && by_second) || first.meet(&second));
             prop_assert!(!first.cover(&second) || !by_second || by_first);
             prop_assert_eq!(first.meet(&second), second.meet(&first));

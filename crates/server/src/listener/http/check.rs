@@ -22,7 +22,7 @@ pub const MAX_WAIT_MS_MAX: u64 = 60_000;
 
 /// A parsed request that owns its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct ParsedCheck {
     /// The operation.
     pub op: Op,
     /// The endpoint, which may be empty.
@@ -40,24 +40,24 @@ pub struct Question {
     pub details: bool,
 }
 
-impl Question {
+impl ParsedCheck {
     /// A check that costs one request.
-    pub(super) fn of(
+    pub(super) fn new(
         endpoint: Option<String>,
         key: Vec<u8>,
         attributes: Option<Pairs<String>>,
-    ) -> Result<Self, QuestionError> {
+    ) -> Result<Self, InvalidHttpRequest> {
         let attributes = attributes.map_or_else(Vec::new, |pairs| pairs.0);
         if attributes.len() > ATTRIBUTES_MAX {
             return Err(too_many("attributes", attributes.len(), ATTRIBUTES_MAX));
         }
         let bytes = |(name, value): (String, String)| (name.into_bytes(), value.into_bytes());
         let attributes = attributes.into_iter().map(bytes).collect();
-        Ok(Self::of_bytes(endpoint.unwrap_or_default().as_bytes(), &key, attributes))
+        Ok(Self::from_bytes(endpoint.unwrap_or_default().as_bytes(), &key, attributes))
     }
 
     /// A check that costs one request, from bytes.
-    pub(crate) fn of_bytes(
+    pub(crate) fn from_bytes(
         endpoint: &[u8],
         key: &[u8],
         attributes: Vec<(Vec<u8>, Vec<u8>)>,
@@ -103,53 +103,53 @@ impl Question {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Questions {
     /// One check, answered by one decision.
-    One(Box<Question>),
+    One(Box<ParsedCheck>),
     /// `{"checks": [...]}`: 1 to [`CHECKS_MAX`], answered by a list.
-    Many(Vec<Question>),
+    Many(Vec<ParsedCheck>),
 }
 
 /// An invalid request, with a message for the client. Nothing was charged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QuestionError {
+pub struct InvalidHttpRequest {
     pub(super) message: String,
     pub(super) is_too_many: bool,
 }
 
-impl QuestionError {
+impl InvalidHttpRequest {
     pub(super) fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), is_too_many: false }
     }
 }
 
-impl fmt::Display for QuestionError {
+impl fmt::Display for InvalidHttpRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for QuestionError {}
+impl std::error::Error for InvalidHttpRequest {}
 
 /// Parses the body of `POST /v1/check`.
 ///
 /// # Errors
 /// The body is not JSON of the documented form, has an unknown field, or exceeds a bound.
-pub fn parse_body(body: &[u8]) -> Result<Questions, QuestionError> {
-    let Object::<Written>(written) = parse_json(body)?;
-    written.check_body()
+pub fn parse_body(body: &[u8]) -> Result<Questions, InvalidHttpRequest> {
+    let JsonObject::<RawCheckBody>(raw) = parse_json(body)?;
+    raw.validate_body()
 }
 
 /// Parses `body` as exactly one JSON value. An error names the path of the offending field.
-pub(super) fn parse_json<'b, T: Deserialize<'b>>(body: &'b [u8]) -> Result<T, QuestionError> {
+pub(super) fn parse_json<'b, T: Deserialize<'b>>(body: &'b [u8]) -> Result<T, InvalidHttpRequest> {
     let mut json = serde_json::Deserializer::from_slice(body);
     let value = serde_path_to_error::deserialize(&mut json).map_err(|error| {
         let path = error.path().to_string();
         let inner = error.into_inner();
         match path.as_str() {
-            "." | "?" => QuestionError::new(inner.to_string()),
-            path => QuestionError::new(format!("`{path}`: {inner}")),
+            "." | "?" => InvalidHttpRequest::new(inner.to_string()),
+            path => InvalidHttpRequest::new(format!("`{path}`: {inner}")),
         }
     })?;
-    json.end().map_err(|error| QuestionError::new(error.to_string()))?;
+    json.end().map_err(|error| InvalidHttpRequest::new(error.to_string()))?;
     Ok(value)
 }
 
@@ -173,14 +173,15 @@ pub(super) fn to_base64(bytes: &[u8]) -> String {
 pub(super) fn key_of(
     text: Option<Vec<u8>>,
     base64: Option<&str>,
-) -> Result<Vec<u8>, QuestionError> {
+) -> Result<Vec<u8>, InvalidHttpRequest> {
     match (text, base64) {
         (Some(key), None) => Ok(key),
-        (None, Some(base64)) => from_base64(base64)
-            .ok_or_else(|| QuestionError::new("`key_b64` is not base64; encode the key's bytes")),
-        (None, None) => Err(QuestionError::new("there is no key; send `key`, or `key_b64`")),
+        (None, Some(base64)) => from_base64(base64).ok_or_else(|| {
+            InvalidHttpRequest::new("`key_b64` is not base64; encode the key's bytes")
+        }),
+        (None, None) => Err(InvalidHttpRequest::new("there is no key; send `key`, or `key_b64`")),
         (Some(_), Some(_)) => {
-            Err(QuestionError::new("`key` and `key_b64` are both present; send one of them"))
+            Err(InvalidHttpRequest::new("`key` and `key_b64` are both present; send one of them"))
         }
     }
 }
@@ -188,24 +189,24 @@ pub(super) fn key_of(
 /// The body, or one of its `checks`, before validation.
 #[derive(Default, PartialEq, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Written {
-    checks: Option<Vec<Object<Written>>>,
-    op: Option<WrittenOp>,
+struct RawCheckBody {
+    checks: Option<Vec<JsonObject<RawCheckBody>>>,
+    op: Option<JsonOp>,
     endpoint: Option<String>,
     key: Option<String>,
     key_b64: Option<String>,
     attributes: Option<Pairs<String>>,
-    cost: Option<Whole>,
-    costs: Option<Pairs<Whole>>,
-    max_wait_ms: Option<Whole>,
+    cost: Option<JsonU64>,
+    costs: Option<Pairs<JsonU64>>,
+    max_wait_ms: Option<JsonU64>,
     details: Option<bool>,
 }
 
 /// An operation that deserialises only from a string.
 #[derive(PartialEq)]
-struct WrittenOp(Op);
+struct JsonOp(Op);
 
-impl WrittenOp {
+impl JsonOp {
     const WORDS: &[&str] = &["check", "peek", "debit", "refund"];
 
     fn from_word(word: &str) -> Option<Op> {
@@ -219,20 +220,20 @@ impl WrittenOp {
     }
 }
 
-impl<'de> Deserialize<'de> for WrittenOp {
+impl<'de> Deserialize<'de> for JsonOp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct OpVisitor;
 
         impl Visitor<'_> for OpVisitor {
-            type Value = WrittenOp;
+            type Value = JsonOp;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "one of `{}`", WrittenOp::WORDS.join("`, `"))
+                write!(f, "one of `{}`", JsonOp::WORDS.join("`, `"))
             }
 
-            fn visit_str<E: serde::de::Error>(self, word: &str) -> Result<WrittenOp, E> {
-                let op = WrittenOp::from_word(word);
-                op.map(WrittenOp).ok_or_else(|| E::unknown_variant(word, WrittenOp::WORDS))
+            fn visit_str<E: serde::de::Error>(self, word: &str) -> Result<JsonOp, E> {
+                let op = JsonOp::from_word(word);
+                op.map(JsonOp).ok_or_else(|| E::unknown_variant(word, JsonOp::WORDS))
             }
         }
 
@@ -243,21 +244,21 @@ impl<'de> Deserialize<'de> for WrittenOp {
 /// A `T` that must be a JSON object. A derived `Deserialize` would also accept an array of the
 /// fields in order.
 #[derive(PartialEq)]
-pub(super) struct Object<T>(pub(super) T);
+pub(super) struct JsonObject<T>(pub(super) T);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for JsonObject<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct ObjectVisitor<T>(PhantomData<T>);
 
         impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
-            type Value = Object<T>;
+            type Value = JsonObject<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "an object")
             }
 
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Object<T>, A::Error> {
-                T::deserialize(MapAccessDeserializer::new(map)).map(Object)
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<JsonObject<T>, A::Error> {
+                T::deserialize(MapAccessDeserializer::new(map)).map(JsonObject)
             }
         }
 
@@ -265,42 +266,46 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-fn check_all(checks: Vec<Object<Written>>) -> Result<Vec<Question>, QuestionError> {
+fn validate_all(
+    checks: Vec<JsonObject<RawCheckBody>>,
+) -> Result<Vec<ParsedCheck>, InvalidHttpRequest> {
     if checks.is_empty() {
-        return Err(QuestionError::new("`checks` is empty; send at least one"));
+        return Err(InvalidHttpRequest::new("`checks` is empty; send at least one"));
     }
     if checks.len() > CHECKS_MAX {
         let message = format!("`checks` has {} elements; send {CHECKS_MAX} at most", checks.len());
-        return Err(QuestionError { message, is_too_many: true });
+        return Err(InvalidHttpRequest { message, is_too_many: true });
     }
     checks
         .into_iter()
         .enumerate()
-        .map(|(i, Object(check))| {
-            check
-                .check()
-                .map_err(|error| QuestionError::new(format!("`checks[{i}]`: {}", error.message)))
+        .map(|(i, JsonObject(check))| {
+            check.validate().map_err(|error| {
+                InvalidHttpRequest::new(format!("`checks[{i}]`: {}", error.message))
+            })
         })
         .collect()
 }
 
-impl Written {
-    fn check_body(mut self) -> Result<Questions, QuestionError> {
+impl RawCheckBody {
+    fn validate_body(mut self) -> Result<Questions, InvalidHttpRequest> {
         match self.checks.take() {
-            None => self.check().map(Box::new).map(Questions::One),
-            Some(checks) if self == Self::default() => check_all(checks).map(Questions::Many),
-            Some(_) => Err(QuestionError::new(
+            None => self.validate().map(Box::new).map(Questions::One),
+            Some(checks) if self == Self::default() => validate_all(checks).map(Questions::Many),
+            Some(_) => Err(InvalidHttpRequest::new(
                 "`checks` is mixed with fields of a single check; move them into its elements",
             )),
         }
     }
 
-    fn check(self) -> Result<Question, QuestionError> {
+    fn validate(self) -> Result<ParsedCheck, InvalidHttpRequest> {
         if self.checks.is_some() {
-            return Err(QuestionError::new("`checks` is nested inside `checks`; send one list"));
+            return Err(InvalidHttpRequest::new(
+                "`checks` is nested inside `checks`; send one list",
+            ));
         }
         let key = key_of(self.key.map(String::into_bytes), self.key_b64.as_deref())?;
-        let question = Question::of(self.endpoint, key, self.attributes)?;
+        let question = ParsedCheck::new(self.endpoint, key, self.attributes)?;
         let costs = match (self.cost, self.costs) {
             (None, None) => Vec::new(),
             (Some(cost), None) => vec![(DEFAULT_UNIT.as_bytes().to_vec(), cost.0)],
@@ -308,7 +313,7 @@ impl Written {
                 costs.0.into_iter().map(|(unit, cost)| (unit.into_bytes(), cost.0)).collect()
             }
             (Some(_), Some(_)) => {
-                return Err(QuestionError::new(
+                return Err(InvalidHttpRequest::new(
                     "`cost` and `costs` are both present; name the unit `requests` in `costs`",
                 ));
             }
@@ -318,11 +323,11 @@ impl Written {
         }
         let max_wait_ms = self.max_wait_ms.map(|wait| wait.0);
         if max_wait_ms.is_some_and(|wait| wait > MAX_WAIT_MS_MAX) {
-            return Err(QuestionError::new(format!(
+            return Err(InvalidHttpRequest::new(format!(
                 "`max_wait_ms` is above {MAX_WAIT_MS_MAX}; send less, or leave it out"
             )));
         }
-        Ok(Question {
+        Ok(ParsedCheck {
             op: self.op.map_or(Op::Check, |op| op.0),
             costs,
             max_wait_ms,
@@ -332,32 +337,32 @@ impl Written {
     }
 }
 
-pub(super) fn too_many(what: &str, count: usize, max: usize) -> QuestionError {
-    QuestionError::new(format!("there are {count} {what}; send {max} at most"))
+pub(super) fn too_many(what: &str, count: usize, max: usize) -> InvalidHttpRequest {
+    InvalidHttpRequest::new(format!("there are {count} {what}; send {max} at most"))
 }
 
 /// An integer from 0 to 2^64 - 1. Negative, fractional and larger numbers are refused, not
 /// truncated.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct Whole(pub(super) u64);
+pub(super) struct JsonU64(pub(super) u64);
 
-impl<'de> Deserialize<'de> for Whole {
+impl<'de> Deserialize<'de> for JsonU64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct WholeVisitor;
+        struct U64Visitor;
 
-        impl Visitor<'_> for WholeVisitor {
-            type Value = Whole;
+        impl Visitor<'_> for U64Visitor {
+            type Value = JsonU64;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 write!(f, "a whole number from 0 to {}", u64::MAX)
             }
 
-            fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<Whole, E> {
-                Ok(Whole(number))
+            fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<JsonU64, E> {
+                Ok(JsonU64(number))
             }
         }
 
-        deserializer.deserialize_u64(WholeVisitor)
+        deserializer.deserialize_u64(U64Visitor)
     }
 }
 
@@ -403,7 +408,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Pairs<T> {
 mod tests {
     use super::*;
 
-    fn one(body: &str) -> Question {
+    fn one(body: &str) -> ParsedCheck {
         match parse_body(body.as_bytes()) {
             Ok(Questions::One(question)) => *question,
             other => panic!("{body}: {other:?}"),
@@ -413,7 +418,7 @@ mod tests {
     fn refusal(body: &str) -> String {
         match parse_body(body.as_bytes()) {
             Err(error) => error.message,
-            Ok(questions) => panic!("{body} was accepted: {questions:?}"),
+            Ok(checks) => panic!("{body} was accepted: {checks:?}"),
         }
     }
 
@@ -505,7 +510,7 @@ mod tests {
         assert!(refusal(&checks(0)).contains("is empty"));
         assert!(matches!(
             parse_body(checks(CHECKS_MAX).as_bytes()),
-            Ok(Questions::Many(questions)) if questions.len() == CHECKS_MAX
+            Ok(Questions::Many(checks)) if checks.len() == CHECKS_MAX
         ));
         assert!(refusal(&checks(CHECKS_MAX + 1)).contains("256 at most"));
         assert!(refusal(r#"{"key":"k","max_wait_ms":60001}"#).contains("above 60000"));

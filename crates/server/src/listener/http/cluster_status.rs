@@ -156,8 +156,8 @@ impl ClusterStatus {
                 debt_permille: shares.debt_permille,
                 unknown_limits: counts.unknown_limits,
             },
-            refused: happened(refusals.ours()),
-            refused_by_peers: happened(refusals.by_peers()),
+            refused: non_zero(refusals.ours()),
+            refused_by_peers: non_zero(refusals.by_peers()),
         }
     }
 }
@@ -183,7 +183,7 @@ impl PeerStatus {
     }
 }
 
-fn happened(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'static, str>, u64> {
+fn non_zero(counts: impl Iterator<Item = (&'static str, u64)>) -> BTreeMap<Cow<'static, str>, u64> {
     counts.filter(|(_, n)| *n > 0).map(|(reason, n)| (reason.into(), n)).collect()
 }
 

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use axum::http::{HeaderMap, StatusCode};
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Op};
 
-use super::check::{MAX_WAIT_MS_MAX, Question, QuestionError, key_of, too_many};
+use super::check::{InvalidHttpRequest, MAX_WAIT_MS_MAX, ParsedCheck, key_of, too_many};
 use crate::listener::envoy::mapping::EMPTY_KEY;
 
 const METHOD: &str = "x-forwarded-method";
@@ -23,7 +23,7 @@ const ATTRIBUTE_PREFIX: &str = "x-ratelimit-attribute-";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
     /// The check. It always requests details, because the response headers list every limit.
-    pub question: Question,
+    pub question: ParsedCheck,
     /// The status of a denial: 429, or 403 for gateways that support no other.
     pub denied: StatusCode,
 }
@@ -41,52 +41,52 @@ pub struct Forwarded {
 /// # Errors
 /// The request has neither a key nor a gateway header, a parameter is unknown or repeated, a number
 /// is invalid, or a bound is exceeded.
-pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, QuestionError> {
-    let written = Written::from_query(query)?;
-    let header = |name| once(headers, name);
-    let has_key = written.key.is_some() || written.key_b64.is_some();
+pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, InvalidHttpRequest> {
+    let raw = RawAuthQuery::from_query(query)?;
+    let header = |name| single_header(headers, name);
+    let has_key = raw.key.is_some() || raw.key_b64.is_some();
     if has_key && headers.contains_key(KEY) {
         return Err(given_twice("the key", KEY));
     }
-    let key = written.key.or(header(KEY)?);
+    let key = raw.key.or(header(KEY)?);
     // nginx omits empty headers, so any of the other headers also identifies a gateway.
-    let is_of_gateway = headers.keys().any(|name| is_of_gateways(name.as_str()));
-    let key = match key_of(key, written.key_b64.as_deref()) {
-        Ok(key) if key.is_empty() && is_of_gateway => EMPTY_KEY.to_vec(),
-        Err(_) if !has_key && is_of_gateway => EMPTY_KEY.to_vec(),
+    let is_from_gateway = headers.keys().any(|name| is_gateway_header(name.as_str()));
+    let key = match key_of(key, raw.key_b64.as_deref()) {
+        Ok(key) if key.is_empty() && is_from_gateway => EMPTY_KEY.to_vec(),
+        Err(_) if !has_key && is_from_gateway => EMPTY_KEY.to_vec(),
         key => key?,
     };
-    let endpoint = match (written.endpoint, header(ENDPOINT)?) {
+    let endpoint = match (raw.endpoint, header(ENDPOINT)?) {
         (Some(_), Some(_)) => return Err(given_twice("the endpoint", ENDPOINT)),
         (Some(endpoint), None) | (None, Some(endpoint)) => endpoint,
         (None, None) => forwarded_endpoint(header(METHOD)?, header(URI)?),
     };
-    let cost = match (written.cost, header(COST)?) {
+    let cost = match (raw.cost, header(COST)?) {
         (Some(_), Some(_)) => return Err(given_twice("the cost", COST)),
         (cost, other) => cost.or(other),
     };
     let cost = cost.map(|text| parse_cost(&text)).transpose()?;
-    let mut costs = written.costs;
+    let mut costs = raw.costs;
     if let Some(cost) = cost {
         costs.push((DEFAULT_UNIT.as_bytes().to_vec(), cost));
     }
     if costs.len() > COSTS_MAX {
         return Err(too_many("costs", costs.len(), COSTS_MAX));
     }
-    let attributes = with_header_attributes(written.attributes, headers)?;
+    let attributes = with_header_attributes(raw.attributes, headers)?;
     if attributes.len() > ATTRIBUTES_MAX {
         return Err(too_many("attributes", attributes.len(), ATTRIBUTES_MAX));
     }
-    let question = Question {
+    let question = ParsedCheck {
         op: Op::Check,
         endpoint,
         key,
         attributes,
         costs,
-        max_wait_ms: written.max_wait_ms,
+        max_wait_ms: raw.max_wait_ms,
         details: true,
     };
-    Ok(Forwarded { question, denied: written.denied.unwrap_or(StatusCode::TOO_MANY_REQUESTS) })
+    Ok(Forwarded { question, denied: raw.denied.unwrap_or(StatusCode::TOO_MANY_REQUESTS) })
 }
 
 /// Parses the query of `GET /v1/why`, without its `?`. It has the parameters of `GET /v1/auth`, and
@@ -94,18 +94,18 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, Qu
 ///
 /// # Errors
 /// The same as for [`parse_forwarded`]. `deny` and `max_wait_ms` are refused too.
-pub(super) fn parse_why(query: &str) -> Result<Question, QuestionError> {
-    let written = Written::from_query(query)?;
-    if written.denied.is_some() || written.max_wait_ms.is_some() {
+pub(super) fn parse_why(query: &str) -> Result<ParsedCheck, InvalidHttpRequest> {
+    let raw = RawAuthQuery::from_query(query)?;
+    if raw.denied.is_some() || raw.max_wait_ms.is_some() {
         let why = "`deny` and `max_wait_ms` do not apply to `/v1/why`; leave them out";
-        return Err(QuestionError::new(why));
+        return Err(InvalidHttpRequest::new(why));
     }
     Ok(parse_forwarded(query, &HeaderMap::new())?.question)
 }
 
 /// The parameters of the query, before they are merged with the headers.
 #[derive(Default)]
-struct Written {
+struct RawAuthQuery {
     endpoint: Option<Vec<u8>>,
     key: Option<Vec<u8>>,
     key_b64: Option<String>,
@@ -116,25 +116,25 @@ struct Written {
     denied: Option<StatusCode>,
 }
 
-impl Written {
-    fn from_query(query: &str) -> Result<Self, QuestionError> {
-        let mut written = Self::default();
-        written.read_query(query)?;
-        Ok(written)
+impl RawAuthQuery {
+    fn from_query(query: &str) -> Result<Self, InvalidHttpRequest> {
+        let mut raw = Self::default();
+        raw.read_query(query)?;
+        Ok(raw)
     }
 
-    fn read_query(&mut self, query: &str) -> Result<(), QuestionError> {
+    fn read_query(&mut self, query: &str) -> Result<(), InvalidHttpRequest> {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let name = decoded(name);
-            let value = decoded(value).into_owned();
+            let name = percent_decoded(name);
+            let value = percent_decoded(value).into_owned();
             let shown = String::from_utf8_lossy(&name).escape_debug().to_string();
             let is_new = match &*name {
                 b"endpoint" => self.endpoint.replace(value).is_none(),
                 b"key" => self.key.replace(value).is_none(),
                 b"key_b64" => {
                     let text = String::from_utf8(value)
-                        .map_err(|_| QuestionError::new("`key_b64` is not base64"))?;
+                        .map_err(|_| InvalidHttpRequest::new("`key_b64` is not base64"))?;
                     self.key_b64.replace(text).is_none()
                 }
                 b"cost" => self.cost.replace(value).is_none(),
@@ -146,7 +146,7 @@ impl Written {
                     } else if let Some(unit) = other.strip_prefix(b"cost.") {
                         push_new(&mut self.costs, unit, parse_cost(&value)?)
                     } else {
-                        return Err(QuestionError::new(format!(
+                        return Err(InvalidHttpRequest::new(format!(
                             "unknown parameter `{shown}`; expected endpoint, key, key_b64, cost, \
                              cost.UNIT, attr.NAME, max_wait_ms and deny"
                         )));
@@ -154,7 +154,9 @@ impl Written {
                 }
             };
             if !is_new {
-                return Err(QuestionError::new(format!("`{shown}` appears twice; send it once")));
+                return Err(InvalidHttpRequest::new(format!(
+                    "`{shown}` appears twice; send it once"
+                )));
             }
         }
         Ok(())
@@ -169,42 +171,42 @@ fn push_new<T>(pairs: &mut Vec<(Vec<u8>, T)>, name: &[u8], value: T) -> bool {
 }
 
 /// The error for a value that is in both the query and a header.
-fn given_twice(what: &str, header: &str) -> QuestionError {
-    QuestionError::new(format!(
+fn given_twice(what: &str, header: &str) -> InvalidHttpRequest {
+    InvalidHttpRequest::new(format!(
         "{what} is in the query and in the header `{header}`; leave one out, and do not \
          forward the client's query"
     ))
 }
 
-fn is_of_gateways(name: &str) -> bool {
+fn is_gateway_header(name: &str) -> bool {
     [KEY, ENDPOINT, COST, METHOD, URI].contains(&name) || name.starts_with(ATTRIBUTE_PREFIX)
 }
 
-type Named = Vec<(Vec<u8>, Vec<u8>)>;
+type AttributePairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Returns the value of a header, and refuses duplicates: one of them may come from the gateway's
 /// client.
-fn once(headers: &HeaderMap, name: &str) -> Result<Option<Vec<u8>>, QuestionError> {
+fn single_header(headers: &HeaderMap, name: &str) -> Result<Option<Vec<u8>>, InvalidHttpRequest> {
     let mut values = headers.get_all(name).iter();
     let first = values.next().map(|value| value.as_bytes().to_vec());
     match values.next() {
         None => Ok(first),
-        Some(_) => Err(QuestionError::new(format!(
+        Some(_) => Err(InvalidHttpRequest::new(format!(
             "the header `{name}` appears twice; make the gateway replace the client's header"
         ))),
     }
 }
 
 fn with_header_attributes(
-    mut attributes: Named,
+    mut attributes: AttributePairs,
     headers: &HeaderMap,
-) -> Result<Named, QuestionError> {
+) -> Result<AttributePairs, InvalidHttpRequest> {
     for header in headers.keys() {
         let Some(name) = header.as_str().strip_prefix(ATTRIBUTE_PREFIX) else { continue };
         if attributes.iter().any(|(known, _)| known == name.as_bytes()) {
             return Err(given_twice("an attribute", header.as_str()));
         }
-        let value = once(headers, header.as_str())?.expect("a listed header has a value");
+        let value = single_header(headers, header.as_str())?.expect("a listed header has a value");
         attributes.push((name.as_bytes().to_vec(), value));
     }
     Ok(attributes)
@@ -228,40 +230,40 @@ fn forwarded_endpoint(method: Option<Vec<u8>>, uri: Option<Vec<u8>>) -> Vec<u8> 
     }
 }
 
-fn parse_cost(text: &[u8]) -> Result<u64, QuestionError> {
+fn parse_cost(text: &[u8]) -> Result<u64, InvalidHttpRequest> {
     parse_whole(text, "the cost", u64::MAX)
 }
 
-fn parse_max_wait(text: &[u8]) -> Result<u64, QuestionError> {
+fn parse_max_wait(text: &[u8]) -> Result<u64, InvalidHttpRequest> {
     parse_whole(text, "`max_wait_ms`", MAX_WAIT_MS_MAX)
 }
 
-fn parse_whole(text: &[u8], what: &str, max: u64) -> Result<u64, QuestionError> {
+fn parse_whole(text: &[u8], what: &str, max: u64) -> Result<u64, InvalidHttpRequest> {
     let is_whole = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     let digits = std::str::from_utf8(text).ok().filter(|_| is_whole);
     let number = digits.and_then(|digits| digits.parse().ok()).filter(|number| *number <= max);
     number.ok_or_else(|| {
         let shown = String::from_utf8_lossy(text);
         let shown = shown.escape_debug();
-        QuestionError::new(format!("{what} `{shown}` is not a whole number from 0 to {max}"))
+        InvalidHttpRequest::new(format!("{what} `{shown}` is not a whole number from 0 to {max}"))
     })
 }
 
-fn parse_denied(text: &[u8]) -> Result<StatusCode, QuestionError> {
+fn parse_denied(text: &[u8]) -> Result<StatusCode, InvalidHttpRequest> {
     match text {
         b"429" => Ok(StatusCode::TOO_MANY_REQUESTS),
         b"403" => Ok(StatusCode::FORBIDDEN),
-        _ => Err(QuestionError::new("`deny` is the status of a denial: 429 or 403")),
+        _ => Err(InvalidHttpRequest::new("`deny` is the status of a denial: 429 or 403")),
     }
 }
 
 /// Percent-decodes once. A `%` that is not followed by two hexadecimal digits stands for itself.
-fn decoded(text: &str) -> Cow<'_, [u8]> {
+fn percent_decoded(text: &str) -> Cow<'_, [u8]> {
     let bytes = text.as_bytes();
     if !bytes.iter().any(|byte| matches!(byte, b'%' | b'+')) {
         return Cow::Borrowed(bytes);
     }
-    let mut decoded = Vec::with_capacity(bytes.len());
+    let mut percent_decoded = Vec::with_capacity(bytes.len());
     let mut rest = bytes;
     while let [byte, tail @ ..] = rest {
         let (byte, tail) = match (byte, tail) {
@@ -272,10 +274,10 @@ fn decoded(text: &str) -> Cow<'_, [u8]> {
             (b'+', tail) => (b' ', tail),
             (byte, tail) => (*byte, tail),
         };
-        decoded.push(byte);
+        percent_decoded.push(byte);
         rest = tail;
     }
-    Cow::Owned(decoded)
+    Cow::Owned(percent_decoded)
 }
 
 fn hex(digit: u8) -> Option<u8> {
@@ -438,10 +440,10 @@ mod tests {
     #[test]
     fn a_gateway_can_set_max_wait() {
         let wait = |query: &str| parse_forwarded(query, &HeaderMap::new());
-        let held = |query: &str| wait(query).expect(query).question.max_wait_ms;
-        assert_eq!(held("key=a"), None);
-        assert_eq!(held("key=a&max_wait_ms=0"), Some(0));
-        assert_eq!(held("key=a&max_wait_ms=60000"), Some(MAX_WAIT_MS_MAX));
+        let max_wait = |query: &str| wait(query).expect(query).question.max_wait_ms;
+        assert_eq!(max_wait("key=a"), None);
+        assert_eq!(max_wait("key=a&max_wait_ms=0"), Some(0));
+        assert_eq!(max_wait("key=a&max_wait_ms=60000"), Some(MAX_WAIT_MS_MAX));
         for query in ["max_wait_ms=60001", "max_wait_ms=", "max_wait_ms=1&max_wait_ms=1"] {
             assert!(wait(&format!("key=a&{query}")).is_err(), "{query}");
         }

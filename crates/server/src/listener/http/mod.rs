@@ -4,14 +4,14 @@
 //! This file serves connections and bounds the size and duration of request headers. `routes.rs`
 //! has the handlers and bounds the body. `response_headers.rs` builds the rate limit headers.
 
-mod answer;
 pub mod check;
 pub mod cluster_status;
+mod decision_json;
 mod dialect;
 mod forwarded;
-mod headers;
 mod operations;
 mod problem;
+mod response_headers;
 mod routes;
 pub mod status;
 pub mod why;
@@ -29,15 +29,15 @@ pub use dialect::{Dialect, Dialects, Spoken};
 pub use forwarded::{Forwarded, parse_forwarded};
 
 use super::accept::{Accept, serve_connections};
-use super::write_limit::{WriteLimit, is_stalled};
+use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
-use routes::Caller;
+use routes::ClientRole;
 
 /// The request headers must be complete this long after the connection opened or the last response
 /// was sent. This is therefore also the idle timeout.
-const HEADER_TIME: Duration = Duration::from_secs(30);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The buffer size for the request line and headers. It fits 16 attributes and a key of maximum
 /// length, plus the headers that a gateway adds. Hyper stops growing its buffer here, and responds
 /// with 431 if the headers are still incomplete after its last read.
@@ -50,24 +50,27 @@ where
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     // A client's role is known when it connects, so one router per role saves work on each request.
-    let [for_operators, for_anybody] = [Caller::Operator, Caller::Anybody].map(|caller| {
-        let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
-        routes::router(Arc::clone(&node), caller).layer(require_host)
-    });
+    let [for_operators, for_others] =
+        [ClientRole::Operator, ClientRole::Unprivileged].map(|role| {
+            let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
+            routes::router(Arc::clone(&node), role).layer(require_host)
+        });
     serve_connections(socket, ListenerKind::Http, node, shutdown, |io, node, shutdown| {
-        let router = match caller_of::<L>(&io) {
-            Caller::Operator => &for_operators,
-            Caller::Anybody => &for_anybody,
+        let router = match role_of::<L>(&io) {
+            ClientRole::Operator => &for_operators,
+            ClientRole::Unprivileged => &for_others,
         };
         serve_connection(io, TowerToHyperService::new(router.clone()), node, shutdown)
     })
     .await;
 }
 
-fn caller_of<L: Accept>(connection: &L::Connection) -> Caller {
-    match L::user_of(connection) {
-        Some(user) if user == 0 || user == rustix::process::geteuid().as_raw() => Caller::Operator,
-        _ => Caller::Anybody,
+fn role_of<L: Accept>(connection: &L::Connection) -> ClientRole {
+    match L::peer_uid(connection) {
+        Some(user) if user == 0 || user == rustix::process::geteuid().as_raw() => {
+            ClientRole::Operator
+        }
+        _ => ClientRole::Unprivileged,
     }
 }
 
@@ -79,9 +82,9 @@ async fn serve_connection(
 ) {
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_TIME)
+        .header_read_timeout(HEADER_TIMEOUT)
         .max_buf_size(HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(WriteLimit::new(io)), service);
+        .serve_connection(TokioIo::new(WriteTimeout::new(io)), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,

@@ -12,13 +12,13 @@ use axum::{Json, Router};
 use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridden, Subject};
 use serde::Serialize;
 
-use super::answer::DecisionJson;
 use super::check::{
-    Object, Pairs, Question, QuestionError, Questions, Whole, key_of, parse_body, parse_json,
-    to_base64,
+    InvalidHttpRequest, JsonObject, JsonU64, Pairs, ParsedCheck, Questions, key_of, parse_body,
+    parse_json, to_base64,
 };
-use super::problem::Problem;
-use super::routes::{self, Caller};
+use super::decision_json::DecisionJson;
+use super::problem::ProblemDetails;
+use super::routes::{self, ClientRole};
 use crate::config::{Exception, exception_in_words};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
@@ -26,32 +26,35 @@ use crate::node::Node;
 /// The prefix of the admin token in the `Authorization` header.
 const BEARER: &[u8] = b"Bearer ";
 
-/// The routes of the operator commands, guarded by [`admit`].
-pub(super) fn router(node: &Arc<Node>, caller: Caller) -> Router<Arc<Node>> {
-    let asks = |op| post(move |node: State<Arc<Node>>, body: HttpRequest| ask(node, op, body));
-    let acts = |act| post(move |node: State<Arc<Node>>, body: HttpRequest| act_on(node, act, body));
+/// The routes of the operator commands, guarded by [`require_operator`].
+pub(super) fn router(node: &Arc<Node>, role: ClientRole) -> Router<Arc<Node>> {
+    let check_route =
+        |op| post(move |node: State<Arc<Node>>, body: HttpRequest| peek_or_refund(node, op, body));
+    let command_route = |route| {
+        post(move |node: State<Arc<Node>>, body: HttpRequest| run_command(node, route, body))
+    };
     Router::new()
-        .route("/v1/keys/peek", asks(Op::Peek))
-        .route("/v1/keys/refund", asks(Op::Refund))
-        .route("/v1/keys/reset", acts(Act::Reset))
-        .route("/v1/keys/grant", acts(Act::Grant))
-        .route("/v1/keys/ban", acts(Act::Ban))
-        .route("/v1/keys/unban", acts(Act::Unban))
-        .route("/v1/keys/override", acts(Act::Override))
-        .route("/v1/keys/end-override", acts(Act::EndOverride))
+        .route("/v1/keys/peek", check_route(Op::Peek))
+        .route("/v1/keys/refund", check_route(Op::Refund))
+        .route("/v1/keys/reset", command_route(KeyRoute::Reset))
+        .route("/v1/keys/grant", command_route(KeyRoute::Grant))
+        .route("/v1/keys/ban", command_route(KeyRoute::Ban))
+        .route("/v1/keys/unban", command_route(KeyRoute::Unban))
+        .route("/v1/keys/override", command_route(KeyRoute::Override))
+        .route("/v1/keys/end-override", command_route(KeyRoute::EndOverride))
         .route("/v1/keys/bans", get(bans))
         .route("/v1/keys/overrides", get(overrides))
-        .route_layer(from_fn_with_state((Arc::clone(node), caller), admit))
+        .route_layer(from_fn_with_state((Arc::clone(node), role), require_operator))
 }
 
 /// Admits only operators: the node's user or root on the unix socket, and any client with the admin
 /// token.
-pub(super) async fn admit(
-    State((node, caller)): State<(Arc<Node>, Caller)>,
+pub(super) async fn require_operator(
+    State((node, role)): State<(Arc<Node>, ClientRole)>,
     request: HttpRequest,
     next: Next,
 ) -> Response {
-    if caller == Caller::Operator {
+    if role == ClientRole::Operator {
         return next.run(request).await;
     }
     let shown = request.headers().get(header::AUTHORIZATION);
@@ -61,7 +64,7 @@ pub(super) async fn admit(
     }
     node.counters().count_fault(ListenerKind::Http, ListenerFault::Forbidden);
     if !node.has_admin_token() {
-        return Problem::new(
+        return ProblemDetails::new(
             StatusCode::FORBIDDEN,
             "operator commands are restricted to the node's user and root at its unix socket; \
              `[admin]` with a `token_file` also admits clients that send the token",
@@ -70,11 +73,11 @@ pub(super) async fn admit(
     }
     let detail = "operator commands need the admin token: `Authorization: Bearer TOKEN`";
     let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
-    (challenge, Problem::new(StatusCode::UNAUTHORIZED, detail)).into_response()
+    (challenge, ProblemDetails::new(StatusCode::UNAUTHORIZED, detail)).into_response()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Act {
+enum KeyRoute {
     Reset,
     Grant,
     Ban,
@@ -83,9 +86,9 @@ enum Act {
     EndOverride,
 }
 
-impl Act {
+impl KeyRoute {
     /// The body fields that this command accepts.
-    fn members(self) -> &'static [&'static str] {
+    fn fields(self) -> &'static [&'static str] {
         match self {
             Self::Reset => &["endpoint", "key", "key_b64", "attributes", "limit_name"],
             Self::Grant => &["endpoint", "key", "key_b64", "attributes", "limit_name", "units"],
@@ -112,77 +115,80 @@ impl Act {
 /// The body of an operator command, before validation.
 #[derive(Default, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Written {
+struct RawKeyCommand {
     endpoint: Option<String>,
     key: Option<String>,
     key_b64: Option<String>,
     attributes: Option<Pairs<String>>,
     ip: Option<String>,
     limit_name: Option<String>,
-    units: Option<Whole>,
+    units: Option<JsonU64>,
     rate: Option<String>,
-    burst: Option<Whole>,
+    burst: Option<JsonU64>,
     limit: Option<String>,
     deny: Option<bool>,
     unlimited: Option<bool>,
-    for_ms: Option<Whole>,
+    for_ms: Option<JsonU64>,
 }
 
-impl Written {
-    fn read(body: &[u8], act: Act) -> Result<Self, QuestionError> {
-        let Object::<Self>(written) = parse_json(body)?;
+impl RawKeyCommand {
+    fn read(body: &[u8], route: KeyRoute) -> Result<Self, InvalidHttpRequest> {
+        let JsonObject::<Self>(raw) = parse_json(body)?;
         let given = [
-            ("endpoint", written.endpoint.is_some()),
-            ("key", written.key.is_some()),
-            ("key_b64", written.key_b64.is_some()),
-            ("attributes", written.attributes.is_some()),
-            ("ip", written.ip.is_some()),
-            ("limit_name", written.limit_name.is_some()),
-            ("units", written.units.is_some()),
-            ("rate", written.rate.is_some()),
-            ("burst", written.burst.is_some()),
-            ("limit", written.limit.is_some()),
-            ("deny", written.deny.is_some()),
-            ("unlimited", written.unlimited.is_some()),
-            ("for_ms", written.for_ms.is_some()),
+            ("endpoint", raw.endpoint.is_some()),
+            ("key", raw.key.is_some()),
+            ("key_b64", raw.key_b64.is_some()),
+            ("attributes", raw.attributes.is_some()),
+            ("ip", raw.ip.is_some()),
+            ("limit_name", raw.limit_name.is_some()),
+            ("units", raw.units.is_some()),
+            ("rate", raw.rate.is_some()),
+            ("burst", raw.burst.is_some()),
+            ("limit", raw.limit.is_some()),
+            ("deny", raw.deny.is_some()),
+            ("unlimited", raw.unlimited.is_some()),
+            ("for_ms", raw.for_ms.is_some()),
         ];
-        let mut useless =
-            given.into_iter().filter(|(name, is_given)| *is_given && !act.members().contains(name));
-        match useless.next() {
-            Some((name, _)) => Err(QuestionError::new(format!(
+        let mut unexpected = given
+            .into_iter()
+            .filter(|(name, is_given)| *is_given && !route.fields().contains(name));
+        match unexpected.next() {
+            Some((name, _)) => Err(InvalidHttpRequest::new(format!(
                 "`{name}` does not apply to this command; remove it"
             ))),
-            None => Ok(written),
+            None => Ok(raw),
         }
     }
 
-    fn subject(&mut self) -> Result<Subject, QuestionError> {
+    fn subject(&mut self) -> Result<Subject, InvalidHttpRequest> {
         let Some(ip) = self.ip.take() else {
             let key = self.key.take().map(String::into_bytes);
             return key_of(key, self.key_b64.as_deref()).map(Subject::Key);
         };
         if self.key.is_some() || self.key_b64.is_some() {
-            return Err(QuestionError::new("a key and `ip` are both present; send one of them"));
+            return Err(InvalidHttpRequest::new(
+                "a key and `ip` are both present; send one of them",
+            ));
         }
-        ip.parse::<Network>().map(Subject::Network).map_err(QuestionError::new)
+        ip.parse::<Network>().map(Subject::Network).map_err(InvalidHttpRequest::new)
     }
 
     /// The request that selects the buckets.
-    fn question(&mut self) -> Result<Question, QuestionError> {
+    fn target(&mut self) -> Result<ParsedCheck, InvalidHttpRequest> {
         let key = key_of(self.key.take().map(String::into_bytes), self.key_b64.as_deref())?;
-        Question::of(self.endpoint.take(), key, self.attributes.take())
+        ParsedCheck::new(self.endpoint.take(), key, self.attributes.take())
     }
 
-    fn limit_name(&self) -> Result<&str, QuestionError> {
+    fn limit_name(&self) -> Result<&str, InvalidHttpRequest> {
         let name = self.limit_name.as_deref();
-        name.ok_or_else(|| QuestionError::new("there is no `limit_name`; name the limit"))
+        name.ok_or_else(|| InvalidHttpRequest::new("there is no `limit_name`; name the limit"))
     }
 
-    fn units(&self) -> Result<u64, QuestionError> {
+    fn units(&self) -> Result<u64, InvalidHttpRequest> {
         let units = self.units.map_or(0, |units| units.0);
         if units == 0 {
             let message = "`units` is missing or 0; grant at least 1";
-            return Err(QuestionError::new(message));
+            return Err(InvalidHttpRequest::new(message));
         }
         Ok(units)
     }
@@ -197,35 +203,39 @@ impl Written {
         }
     }
 
-    fn for_ns(&self) -> Result<Option<u64>, QuestionError> {
-        let Some(Whole(ms)) = self.for_ms else { return Ok(None) };
+    fn for_ns(&self) -> Result<Option<u64>, InvalidHttpRequest> {
+        let Some(JsonU64(ms)) = self.for_ms else { return Ok(None) };
         let ns =
             ms.checked_mul(1_000_000).filter(|ns| (1..=limiter::OPERATION_NS_MAX).contains(ns));
         ns.map(Some).ok_or_else(|| {
             let most = limiter::OPERATION_NS_MAX / 1_000_000;
-            QuestionError::new(format!("`for_ms` must be 1 to {most}; omit it for no expiry"))
+            InvalidHttpRequest::new(format!("`for_ms` must be 1 to {most}; omit it for no expiry"))
         })
     }
 }
 
-enum Refused {
-    Question(QuestionError),
+enum KeyRouteError {
+    Invalid(InvalidHttpRequest),
     Operation(OperationError),
 }
 
-impl From<QuestionError> for Refused {
-    fn from(error: QuestionError) -> Self {
-        Self::Question(error)
+impl From<InvalidHttpRequest> for KeyRouteError {
+    fn from(error: InvalidHttpRequest) -> Self {
+        Self::Invalid(error)
     }
 }
 
-impl From<OperationError> for Refused {
+impl From<OperationError> for KeyRouteError {
     fn from(error: OperationError) -> Self {
         Self::Operation(error)
     }
 }
 
-async fn act_on(State(node): State<Arc<Node>>, act: Act, request: HttpRequest) -> Response {
+async fn run_command(
+    State(node): State<Arc<Node>>,
+    route: KeyRoute,
+    request: HttpRequest,
+) -> Response {
     #[derive(Serialize)]
     struct Done {
         changed: usize,
@@ -236,46 +246,46 @@ async fn act_on(State(node): State<Arc<Node>>, act: Act, request: HttpRequest) -
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
     };
-    match carry_out(&node, act, &body).await {
+    match execute(&node, route, &body).await {
         Ok(Operated { changed, units }) => Json(Done { changed, units }).into_response(),
-        Err(Refused::Question(error)) => routes::refuse_question(&node, error),
-        Err(Refused::Operation(error)) => {
+        Err(KeyRouteError::Invalid(error)) => routes::refuse_invalid(&node, error),
+        Err(KeyRouteError::Operation(error)) => {
             let status = match &error {
                 OperationError::Request(_) | OperationError::Quota(_) => StatusCode::BAD_REQUEST,
                 OperationError::NoLimit => StatusCode::NOT_FOUND,
                 OperationError::Full | OperationError::NoRoom => StatusCode::CONFLICT,
                 OperationError::Starting => StatusCode::SERVICE_UNAVAILABLE,
             };
-            Problem::new(status, error.to_string()).into_response()
+            ProblemDetails::new(status, error.to_string()).into_response()
         }
     }
 }
 
-async fn carry_out(node: &Node, act: Act, body: &Bytes) -> Result<Operated, Refused> {
-    let mut written = Written::read(body, act)?;
+async fn execute(node: &Node, route: KeyRoute, body: &Bytes) -> Result<Operated, KeyRouteError> {
+    let mut raw = RawKeyCommand::read(body, route)?;
     let question;
-    let operation = match act {
-        Act::Ban => Operation::Ban { subject: written.subject()?, for_ns: written.for_ns()? },
-        Act::Unban => Operation::Unban { subject: written.subject()? },
-        Act::Reset => {
-            question = written.question()?;
-            let limit = written.limit_name.as_deref();
+    let operation = match route {
+        KeyRoute::Ban => Operation::Ban { subject: raw.subject()?, for_ns: raw.for_ns()? },
+        KeyRoute::Unban => Operation::Unban { subject: raw.subject()? },
+        KeyRoute::Reset => {
+            question = raw.target()?;
+            let limit = raw.limit_name.as_deref();
             Operation::Reset { request: question.to_request(), limit }
         }
-        Act::Grant => {
-            question = written.question()?;
-            let (units, limit) = (written.units()?, written.limit_name.as_deref());
+        KeyRoute::Grant => {
+            question = raw.target()?;
+            let (units, limit) = (raw.units()?, raw.limit_name.as_deref());
             Operation::Grant { request: question.to_request(), limit, units }
         }
-        Act::Override => {
-            question = written.question()?;
-            let (limit, for_ns) = (written.limit_name()?, written.for_ns()?);
-            let quota = node.exception(limit, &written.exception())?;
+        KeyRoute::Override => {
+            question = raw.target()?;
+            let (limit, for_ns) = (raw.limit_name()?, raw.for_ns()?);
+            let quota = node.exception(limit, &raw.exception())?;
             Operation::Override { request: question.to_request(), limit, quota, for_ns }
         }
-        Act::EndOverride => {
-            question = written.question()?;
-            let limit = written.limit_name()?;
+        KeyRoute::EndOverride => {
+            question = raw.target()?;
+            let limit = raw.limit_name()?;
             Operation::EndOverride { request: question.to_request(), limit }
         }
     };
@@ -283,7 +293,7 @@ async fn carry_out(node: &Node, act: Act, body: &Bytes) -> Result<Operated, Refu
 }
 
 /// Runs a peek or a refund, and responds like `POST /v1/check` with details.
-async fn ask(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Response {
+async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Response {
     let body = match routes::read_body(&node, request).await {
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
@@ -292,14 +302,14 @@ async fn ask(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Res
         Ok(Questions::One(question)) if question.op == Op::Check => question,
         Ok(_) => {
             let message = "this route accepts neither `op` nor `checks`; send a single request";
-            return routes::refuse_question(&node, QuestionError::new(message));
+            return routes::refuse_invalid(&node, InvalidHttpRequest::new(message));
         }
-        Err(error) => return routes::refuse_question(&node, error),
+        Err(error) => return routes::refuse_invalid(&node, error),
     };
     question.op = op;
     question.details = true;
-    let asked = routes::ask(&node, node.clock().now_ns(), &question);
-    match routes::decided(&node, asked).await {
+    let submitted = routes::submit(&node, node.clock().now_ns(), &question);
+    match routes::await_decision(&node, submitted).await {
         (at_ns, Ok(decision)) => {
             Json(DecisionJson::new(&decision, true, node.clock(), at_ns)).into_response()
         }
@@ -310,13 +320,13 @@ async fn ask(State(node): State<Arc<Node>>, op: Op, request: HttpRequest) -> Res
 /// The subject of a listed ban or override, with the field names that the commands accept.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Who {
+enum SubjectJson {
     Key(String),
     KeyB64(String),
     Ip(String),
 }
 
-impl Who {
+impl SubjectJson {
     fn of_key(key: Vec<u8>) -> Self {
         match String::from_utf8(key) {
             Ok(key) => Self::Key(key),
@@ -333,7 +343,7 @@ async fn bans(State(node): State<Arc<Node>>) -> Response {
     #[derive(Serialize)]
     struct Row {
         #[serde(flatten)]
-        who: Who,
+        subject: SubjectJson,
         remaining_ms: Option<u64>,
     }
     #[derive(Serialize)]
@@ -342,9 +352,9 @@ async fn bans(State(node): State<Arc<Node>>) -> Response {
     }
 
     let row = |ban: Banned| Row {
-        who: match ban.subject {
-            Subject::Key(key) => Who::of_key(key),
-            Subject::Network(network) => Who::Ip(network.to_string()),
+        subject: match ban.subject {
+            Subject::Key(key) => SubjectJson::of_key(key),
+            Subject::Network(network) => SubjectJson::Ip(network.to_string()),
         },
         remaining_ms: ban.for_ns.map(to_ms),
     };
@@ -356,7 +366,7 @@ async fn overrides(State(node): State<Arc<Node>>) -> Response {
     #[derive(Serialize)]
     struct Row {
         #[serde(flatten)]
-        who: Who,
+        subject: SubjectJson,
         limit_name: String,
         quota: String,
         remaining_ms: Option<u64>,
@@ -367,7 +377,7 @@ async fn overrides(State(node): State<Arc<Node>>) -> Response {
     }
 
     let row = |it: Overridden| Row {
-        who: Who::of_key(it.key),
+        subject: SubjectJson::of_key(it.key),
         limit_name: it.limit,
         quota: exception_in_words(&it.quota),
         remaining_ms: it.for_ns.map(to_ms),

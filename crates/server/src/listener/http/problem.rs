@@ -13,7 +13,7 @@ const ABOUT_BLANK: &str = "about:blank";
 
 /// The body of an error response or a denial.
 #[derive(Debug, Serialize)]
-pub(super) struct Problem<'d> {
+pub(super) struct ProblemDetails<'d> {
     #[serde(rename = "type")]
     kind: &'static str,
     title: &'static str,
@@ -36,7 +36,7 @@ struct Denial<'d> {
     reason: &'static str,
 }
 
-impl<'d> Problem<'d> {
+impl<'d> ProblemDetails<'d> {
     /// A generic problem for `status`. `detail` should say how to fix it.
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl<'d> Problem<'d> {
         };
         let retry = match verdict.retry_after.to_ms() {
             Some(ms) => format!("it would pass in {ms} ms"),
-            None => "waiting will not help".to_owned(),
+            None => "no wait helps".to_owned(),
         };
         let detail = match verdict.limit_name {
             "" => format!("denied ({}); {retry}", verdict.reason.as_str()),
@@ -81,7 +81,7 @@ impl<'d> Problem<'d> {
     }
 }
 
-impl IntoResponse for Problem<'_> {
+impl IntoResponse for ProblemDetails<'_> {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(&self)).into_response();
         let kind = HeaderValue::from_static("application/problem+json");

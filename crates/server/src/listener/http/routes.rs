@@ -17,12 +17,12 @@ use limiter::{Decision, Replaced};
 use member::ForgetFailure;
 use serde::Serialize;
 
-use super::answer::DecisionJson;
-use super::check::{CHECKS_MAX, Question, QuestionError, Questions, parse_body};
+use super::check::{CHECKS_MAX, InvalidHttpRequest, ParsedCheck, Questions, parse_body};
+use super::decision_json::DecisionJson;
 use super::forwarded::{Forwarded, parse_forwarded, parse_why};
-use super::headers::rate_limit_headers;
 use super::operations;
-use super::problem::Problem;
+use super::problem::ProblemDetails;
+use super::response_headers::rate_limit_headers;
 use super::status::Status;
 use super::why::Why;
 use crate::engine::ForgetError;
@@ -37,25 +37,26 @@ const LOG_TARGET: &str = "rlnode::endpoint::http::routes";
 /// The longest body, in bytes: the size of the longest frame, rounded up.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 /// A body must be complete this long after its header.
-const BODY_TIME: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const _: () = assert!(CHECKS_MAX <= BODY_BYTES_MAX / r#"{"key":"k"},"#.len());
 
 /// The privilege that a client has by its connection alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Caller {
+pub(super) enum ClientRole {
     /// The node's user or root, on the unix socket.
     Operator,
     /// Any other client. It needs the admin token for operator commands.
-    Anybody,
+    Unprivileged,
 }
 
-pub(super) fn router(node: Arc<Node>, caller: Caller) -> Router {
-    let admit = from_fn_with_state((Arc::clone(&node), caller), operations::admit);
+pub(super) fn router(node: Arc<Node>, role: ClientRole) -> Router {
+    let require_operator =
+        from_fn_with_state((Arc::clone(&node), role), operations::require_operator);
     Router::new()
-        .route("/v1/nodes/{name}/forget", post(forget).route_layer(admit.clone()))
-        .route("/v1/reload", post(reload).route_layer(admit))
-        .merge(operations::router(&node, caller))
+        .route("/v1/nodes/{name}/forget", post(forget).route_layer(require_operator.clone()))
+        .route("/v1/reload", post(reload).route_layer(require_operator))
+        .merge(operations::router(&node, role))
         .route("/v1/check", post(check))
         // Refuse HEAD, because axum would handle it as a GET and charge the check.
         .route("/v1/auth", get(auth).head(refuse_all_but_get).fallback(refuse_all_but_get))
@@ -68,12 +69,16 @@ pub(super) fn router(node: Arc<Node>, caller: Caller) -> Router {
         .fallback(refuse_path)
         .method_not_allowed_fallback(refuse_method)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(from_fn_with_state(Arc::clone(&node), finish))
+        .layer(from_fn_with_state(Arc::clone(&node), add_common_headers))
         .with_state(node)
 }
 
 /// Forbids caching of every response, and closes the connection while the node stops.
-async fn finish(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+async fn add_common_headers(
+    State(node): State<Arc<Node>>,
+    request: Request,
+    next: Next,
+) -> Response {
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -95,7 +100,7 @@ pub(super) async fn require_host(
         return next.run(request).await;
     }
     node.counters().count_fault(ListenerKind::Http, ListenerFault::Malformed);
-    let problem = Problem::new(
+    let problem = ProblemDetails::new(
         StatusCode::BAD_REQUEST,
         "an HTTP/1.1 request must have exactly one `Host` header",
     );
@@ -104,7 +109,7 @@ pub(super) async fn require_host(
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Element<'d> {
+enum BatchElementJson<'d> {
     Decision(DecisionJson<'d>),
     Error { error: String },
 }
@@ -116,14 +121,14 @@ async fn check(State(node): State<Arc<Node>>, request: Request) -> Response {
     };
     measured(&node, async |now_ns| match parse_body(&body) {
         Ok(Questions::One(question)) => answer_one(&node, now_ns, &question).await,
-        Ok(Questions::Many(questions)) => answer_many(&node, now_ns, &questions).await,
-        Err(error) => refuse_question(&node, error),
+        Ok(Questions::Many(checks)) => answer_many(&node, now_ns, &checks).await,
+        Err(error) => refuse_invalid(&node, error),
     })
     .await
 }
 
-async fn answer_one(node: &Node, now_ns: u64, question: &Question) -> Response {
-    match decided(node, ask(node, now_ns, question)).await {
+async fn answer_one(node: &Node, now_ns: u64, question: &ParsedCheck) -> Response {
+    match await_decision(node, submit(node, now_ns, question)).await {
         (at_ns, Ok(decision)) => {
             Json(DecisionJson::new(&decision, question.details, node.clock(), at_ns))
                 .into_response()
@@ -132,23 +137,27 @@ async fn answer_one(node: &Node, now_ns: u64, question: &Question) -> Response {
     }
 }
 
-async fn answer_many(node: &Node, now_ns: u64, questions: &[Question]) -> Response {
+async fn answer_many(node: &Node, now_ns: u64, checks: &[ParsedCheck]) -> Response {
     #[derive(Serialize)]
     struct Batch<'d> {
-        decisions: Vec<Element<'d>>,
+        decisions: Vec<BatchElementJson<'d>>,
     }
 
     // Submit all checks before awaiting any, so that their waits overlap.
-    let asked: Vec<_> = questions.iter().map(|question| ask(node, now_ns, question)).collect();
-    let decided = join_all(asked.into_iter().map(|asked| decided(node, asked))).await;
+    let submitted: Vec<_> = checks.iter().map(|question| submit(node, now_ns, question)).collect();
+    let decided =
+        join_all(submitted.into_iter().map(|submitted| await_decision(node, submitted))).await;
     if let [(_, Err(Undecided::Starting)), ..] = decided[..] {
         return refuse_undecided(Undecided::Starting);
     }
-    let elements = questions.iter().zip(&decided).map(|(question, decided)| match decided {
-        (at_ns, Ok(decision)) => {
-            Element::Decision(DecisionJson::new(decision, question.details, node.clock(), *at_ns))
-        }
-        (_, Err(undecided)) => Element::Error { error: undecided.to_string() },
+    let elements = checks.iter().zip(&decided).map(|(question, decided)| match decided {
+        (at_ns, Ok(decision)) => BatchElementJson::Decision(DecisionJson::new(
+            decision,
+            question.details,
+            node.clock(),
+            *at_ns,
+        )),
+        (_, Err(undecided)) => BatchElementJson::Error { error: undecided.to_string() },
     });
     Json(Batch { decisions: elements.collect() }).into_response()
 }
@@ -163,7 +172,7 @@ async fn auth(
             Ok(forwarded) => answer_forwarded(&node, now_ns, forwarded).await,
             Err(error) => {
                 warn_of_refusal(&node, &error);
-                refuse_question(&node, error)
+                refuse_invalid(&node, error)
             }
         }
     })
@@ -172,7 +181,7 @@ async fn auth(
 
 async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Response {
     let question = forwarded.question.with_paths(node.paths());
-    let (at_ns, decision) = match decided(node, ask(node, now_ns, &question)).await {
+    let (at_ns, decision) = match await_decision(node, submit(node, now_ns, &question)).await {
         (at_ns, Ok(decision)) => (at_ns, decision),
         (_, Err(undecided)) => {
             if let Undecided::Request(error) = undecided {
@@ -190,31 +199,31 @@ async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Res
         // them close the connection.
         (StatusCode::FORBIDDEN, headers).into_response()
     } else {
-        let mut response = Problem::denial(forwarded.denied, &decision).into_response();
+        let mut response = ProblemDetails::denial(forwarded.denied, &decision).into_response();
         response.headers_mut().extend(headers);
         response
     }
 }
 
-pub(super) type AskedAt<'n> = (u64, Result<Asked<'n>, Undecided>);
+pub(super) type SubmittedAt<'n> = (u64, Result<Asked<'n>, Undecided>);
 
-pub(super) fn ask<'n>(node: &'n Node, now_ns: u64, question: &Question) -> AskedAt<'n> {
+pub(super) fn submit<'n>(node: &'n Node, now_ns: u64, question: &ParsedCheck) -> SubmittedAt<'n> {
     let max_wait = question.max_wait_ms.map(Duration::from_millis);
     (now_ns, node.ask(now_ns, &question.to_request(), ListenerKind::Http, max_wait))
 }
 
 /// Waits for the decision if it is deferred, and returns it with the time at which it was made.
-pub(super) async fn decided<'n>(
+pub(super) async fn await_decision<'n>(
     node: &'n Node,
-    (asked_ns, asked): AskedAt<'n>,
+    (submitted_ns, submitted): SubmittedAt<'n>,
 ) -> (u64, Result<Decision<'n>, Undecided>) {
-    match asked {
-        Ok(Asked::Decided(decision)) => (asked_ns, Ok(decision)),
-        Ok(Asked::Held(held)) => {
-            let decision = held.await;
+    match submitted {
+        Ok(Asked::Decided(decision)) => (submitted_ns, Ok(decision)),
+        Ok(Asked::Held(deferred)) => {
+            let decision = deferred.await;
             (node.clock().now_ns(), Ok(decision))
         }
-        Err(undecided) => (asked_ns, Err(undecided)),
+        Err(undecided) => (submitted_ns, Err(undecided)),
     }
 }
 
@@ -232,7 +241,7 @@ async fn openapi() -> Response {
 async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Response {
     let question = match parse_why(query.as_deref().unwrap_or_default()) {
         Ok(question) => question.with_paths(node.paths()),
-        Err(error) => return refuse_question(&node, error),
+        Err(error) => return refuse_invalid(&node, error),
     };
     match Why::of(&node, &question.to_request()).await {
         Ok(why) => Json(why).into_response(),
@@ -263,7 +272,8 @@ async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Resp
                 }
                 ForgetError::Alone | ForgetError::Refused(_) => StatusCode::CONFLICT,
             };
-            Problem::new(status, format!("`{}`: {error}", name.escape_debug())).into_response()
+            ProblemDetails::new(status, format!("`{}`: {error}", name.escape_debug()))
+                .into_response()
         }
     }
 }
@@ -288,7 +298,7 @@ async fn reload(State(node): State<Arc<Node>>) -> Response {
             Json(Done { kept, changed, added, removed, also_changed, needs_restart })
                 .into_response()
         }
-        Err(error) => Problem::new(StatusCode::CONFLICT, error.to_string()).into_response(),
+        Err(error) => ProblemDetails::new(StatusCode::CONFLICT, error.to_string()).into_response(),
     }
 }
 
@@ -314,7 +324,7 @@ async fn show_metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Resp
 }
 
 async fn refuse_path() -> Response {
-    Problem::new(
+    ProblemDetails::new(
         StatusCode::NOT_FOUND,
         "unknown path; use POST /v1/check, GET /v1/auth, GET /v1/status, GET /v1/why, \
          GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, \
@@ -324,24 +334,27 @@ async fn refuse_path() -> Response {
 }
 
 async fn refuse_method() -> Response {
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "the header `Allow` names the method to use")
-        .into_response()
+    ProblemDetails::new(
+        StatusCode::METHOD_NOT_ALLOWED,
+        "the header `Allow` names the method to use",
+    )
+    .into_response()
 }
 
 async fn refuse_all_but_get() -> Response {
     ([(header::ALLOW, "GET")], refuse_method().await).into_response()
 }
 
-/// Reads the whole body, within [`BODY_BYTES_MAX`] and [`BODY_TIME`].
+/// Reads the whole body, within [`BODY_BYTES_MAX`] and [`BODY_TIMEOUT`].
 pub(super) async fn read_body(
     node: &Node,
     request: Request,
-) -> Result<Bytes, Box<Problem<'static>>> {
+) -> Result<Bytes, Box<ProblemDetails<'static>>> {
     let fail = |fault, status, detail: &str| {
         node.counters().count_fault(ListenerKind::Http, fault);
-        Err(Box::new(Problem::new(status, detail)))
+        Err(Box::new(ProblemDetails::new(status, detail)))
     };
-    match tokio::time::timeout(BODY_TIME, Bytes::from_request(request, &())).await {
+    match tokio::time::timeout(BODY_TIMEOUT, Bytes::from_request(request, &())).await {
         Ok(Ok(body)) => Ok(body),
         Ok(Err(BytesRejection::FailedToBufferBody(FailedToBufferBody::LengthLimitError(_)))) => {
             fail(
@@ -373,11 +386,11 @@ pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
     }
 }
 
-pub(super) fn refuse_question(node: &Node, error: QuestionError) -> Response {
+pub(super) fn refuse_invalid(node: &Node, error: InvalidHttpRequest) -> Response {
     let fault =
         if error.is_too_many { ListenerFault::TooManyChecks } else { ListenerFault::Malformed };
     node.counters().count_fault(ListenerKind::Http, fault);
-    Problem::new(StatusCode::BAD_REQUEST, error.message).into_response()
+    ProblemDetails::new(StatusCode::BAD_REQUEST, error.message).into_response()
 }
 
 /// A starting node responds with 503, so that clients treat it like a node that is down.
@@ -386,7 +399,7 @@ pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
         Undecided::Request(_) => StatusCode::BAD_REQUEST,
         Undecided::Starting => StatusCode::SERVICE_UNAVAILABLE,
     };
-    Problem::new(status, undecided.to_string()).into_response()
+    ProblemDetails::new(status, undecided.to_string()).into_response()
 }
 
 /// Counts a request and runs `answer` with the current time. Records the duration for a sample of
@@ -428,9 +441,9 @@ mod tests {
         }
     }
 
-    async fn ask(node: &Arc<Node>, method: Method, path: &str, body: impl Into<Body>) -> Answer {
+    async fn send(node: &Arc<Node>, method: Method, path: &str, body: impl Into<Body>) -> Answer {
         let request = HttpRequest::builder().method(method).uri(path).body(body.into());
-        let router = router(Arc::clone(node), Caller::Anybody);
+        let router = router(Arc::clone(node), ClientRole::Unprivileged);
         let response = router.oneshot(request.expect("a request")).await;
         let (parts, body) = response.expect("an answer").into_parts();
         let bytes = to_bytes(body, usize::MAX).await.expect("a body");
@@ -439,19 +452,19 @@ mod tests {
     }
 
     async fn get_of(node: &Arc<Node>, path: &str) -> Answer {
-        ask(node, Method::GET, path, Body::empty()).await
+        send(node, Method::GET, path, Body::empty()).await
     }
 
     #[tokio::test]
     async fn allowed_and_denied_checks_both_get_200() {
         let node = Node::with_burst(1);
         let body = r#"{"endpoint":"GET /","key":"alice"}"#;
-        let allowed = ask(&node, Method::POST, "/v1/check", body).await;
+        let allowed = send(&node, Method::POST, "/v1/check", body).await;
         assert_eq!(
             (allowed.status, allowed.json()["allowed"].as_bool()),
             (StatusCode::OK, Some(true))
         );
-        let denied = ask(&node, Method::POST, "/v1/check", body).await;
+        let denied = send(&node, Method::POST, "/v1/check", body).await;
         assert_eq!(denied.status, StatusCode::OK);
         let json = denied.json();
         assert_eq!(json["allowed"], false);
@@ -469,7 +482,7 @@ mod tests {
     async fn a_batch_is_answered_in_order_and_one_bad_check_stops_no_other() {
         let node = Node::with_burst(1);
         let body = r#"{"checks":[{"key":"a"},{"key":""},{"key":"a","details":true}]}"#;
-        let answer = ask(&node, Method::POST, "/v1/check", body).await;
+        let answer = send(&node, Method::POST, "/v1/check", body).await;
         let decisions = answer.json()["decisions"].clone();
         assert_eq!(decisions[0]["allowed"], true);
         assert!(decisions[1]["error"].as_str().is_some_and(|error| error.contains("empty")));
@@ -482,31 +495,32 @@ mod tests {
     async fn why_predicts_the_decision_and_changes_nothing() {
         let node = Node::with_burst(2);
         node.set_readiness(Readiness::Ready);
-        let check = async || ask(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
+        let check = async || send(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
         check().await;
         let before = (node.limiter().counts(), node.limiter().usage());
         let metrics = get_of(&node, "/metrics").await.body;
         for key in ["alice", "bob"] {
-            let told = get_of(&node, &format!("/v1/why?endpoint=GET%20/&key={key}")).await;
-            assert_eq!(told.status, StatusCode::OK, "{}", told.body);
-            let applied = &told.json()["limits"][0]["applied"];
+            let explained = get_of(&node, &format!("/v1/why?endpoint=GET%20/&key={key}")).await;
+            assert_eq!(explained.status, StatusCode::OK, "{}", explained.body);
+            let applied = &explained.json()["limits"][0]["applied"];
             let level = if key == "alice" { 1 } else { 2 };
             assert_eq!(applied["bucket"]["level"], level, "{applied}");
             assert_eq!(applied["bucket"]["has_entry"], key == "alice");
-            assert_eq!(told.json()["next"]["allowed"], true);
+            assert_eq!(explained.json()["next"]["allowed"], true);
         }
         assert_eq!((node.limiter().counts(), node.limiter().usage()), before);
         assert_eq!(get_of(&node, "/metrics").await.body, metrics);
         check().await;
-        let told = get_of(&node, "/v1/why?key=alice").await.json();
+        let explained = get_of(&node, "/v1/why?key=alice").await.json();
         assert_eq!(
-            (&told["next"]["allowed"], &told["next"]["reason"]),
+            (&explained["next"]["allowed"], &explained["next"]["reason"]),
             (&json!(false), &json!("limit"))
         );
         // The check comes a moment later, so its wait cannot exceed the predicted one.
         let waits_ms = |json: &Value| json["retry_after_ms"].as_u64().expect("a wait");
-        let (asked, told) = (waits_ms(&check().await.json()), waits_ms(&told["next"]));
-        assert!(asked > 0 && asked <= told, "{asked} and {told}");
+        let (submitted, explained) =
+            (waits_ms(&check().await.json()), waits_ms(&explained["next"]));
+        assert!(submitted > 0 && submitted <= explained, "{submitted} and {explained}");
     }
 
     #[tokio::test]
@@ -537,30 +551,33 @@ mod tests {
         for _ in 0..5 {
             let _ = node.decide(now_ns, &request, ListenerKind::Udp);
         }
-        let held = node.ask(now_ns, &request, ListenerKind::Udp, None);
-        let Ok(Asked::Held(held)) = held else { panic!("the check must be deferred") };
-        let told = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
-        let bucket = &told["limits"][0]["applied"]["bucket"];
+        let deferred = node.ask(now_ns, &request, ListenerKind::Udp, None);
+        let Ok(Asked::Held(deferred)) = deferred else { panic!("the check must be deferred") };
+        let explained = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
+        let bucket = &explained["limits"][0]["applied"]["bucket"];
         let figures = ["held", "allowance", "in_flight", "remaining"].map(|name| &bucket[name]);
         assert_eq!(figures, [&json!(1), &json!(5), &json!(5), &json!(5)], "{bucket}");
         assert_eq!(
-            (&told["next"]["reason"], &told["next"]["may_wait"]),
+            (&explained["next"]["reason"], &explained["next"]["may_wait"]),
             (&json!("share"), &json!(true))
         );
-        assert_eq!(told["cluster"]["peers"][0]["unacknowledged"], 1);
-        drop(held);
-        let told = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
-        assert_eq!(told["limits"][0]["applied"]["bucket"]["held"], 0);
+        assert_eq!(explained["cluster"]["peers"][0]["unacknowledged"], 1);
+        drop(deferred);
+        let explained = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
+        assert_eq!(explained["limits"][0]["applied"]["bucket"]["held"], 0);
         peer.set_ready(false);
-        let told = get_of(&node, "/v1/why?key=alice").await.json();
-        assert_eq!((&told["next"], &told["readiness"]), (&Value::Null, &json!("starting")));
+        let explained = get_of(&node, "/v1/why?key=alice").await.json();
+        assert_eq!(
+            (&explained["next"], &explained["readiness"]),
+            (&Value::Null, &json!("starting"))
+        );
     }
 
     #[tokio::test]
     async fn a_bad_body_is_answered_with_a_problem_and_charges_nothing() {
         let node = Node::with_burst(1);
         for body in ["", "{", r#"{"key":"a","cost":-1}"#, r#"{"key":""}"#] {
-            let answer = ask(&node, Method::POST, "/v1/check", body).await;
+            let answer = send(&node, Method::POST, "/v1/check", body).await;
             assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{body}");
             assert_eq!(answer.header("content-type"), Some("application/problem+json"));
             assert_eq!(answer.json()["status"], 400);
@@ -573,7 +590,7 @@ mod tests {
     async fn a_body_that_is_too_long_is_refused() {
         let node = Node::with_burst(1);
         let body = format!(r#"{{"key":"a"{}}}"#, " ".repeat(BODY_BYTES_MAX));
-        let answer = ask(&node, Method::POST, "/v1/check", body).await;
+        let answer = send(&node, Method::POST, "/v1/check", body).await;
         assert_eq!(answer.status, StatusCode::PAYLOAD_TOO_LARGE);
         assert_eq!(node.counters().faults(ListenerKind::Http, ListenerFault::TooLarge), 1);
     }
@@ -617,7 +634,7 @@ mod tests {
             (Method::HEAD, "/v1/auth?key=a", "GET"),
             (Method::DELETE, "/v1/status", "GET,HEAD"),
         ] {
-            let answer = ask(&node, method.clone(), path, Body::empty()).await;
+            let answer = send(&node, method.clone(), path, Body::empty()).await;
             assert_eq!(answer.status, StatusCode::METHOD_NOT_ALLOWED, "{method} {path}");
             assert_eq!(answer.header("allow"), Some(allow), "{method} {path}");
         }
@@ -650,11 +667,8 @@ mod tests {
         assert_eq!(status.limits[0].name, "per-key");
         assert_eq!((status.limits[0].allowed, status.limits[0].denied), (1, 1));
         assert_eq!(status.store.entries, 1);
-        let http = status
-            .listeners
-            .iter()
-            .find(|listener| listener.listener == "http")
-            .expect("the listener");
+        let http =
+            status.listeners.iter().find(|status| status.listener == "http").expect("the listener");
         assert_eq!((http.frames, http.checks["allowed"], http.checks["denied"]), (2, 1, 1));
     }
 
@@ -671,18 +685,18 @@ mod tests {
         let (node, peer) = Scripted::node(10);
         let many = vec![json!({"key": "bob", "max_wait_ms": 1_000}); 7];
         let body = json!({ "checks": many }).to_string();
-        let asked = tokio::spawn({
+        let submitted = tokio::spawn({
             let node = Arc::clone(&node);
-            async move { ask(&node, Method::POST, "/v1/check", body).await }
+            async move { send(&node, Method::POST, "/v1/check", body).await }
         });
         tokio::task::yield_now().await;
-        let other = ask(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
+        let other = send(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
         assert_eq!(other.json()["allowed"], true);
-        while !asked.is_finished() {
+        while !submitted.is_finished() {
             peer.acknowledge();
             tokio::task::yield_now().await;
         }
-        let decisions = asked.await.expect("no panic").json()["decisions"].clone();
+        let decisions = submitted.await.expect("no panic").json()["decisions"].clone();
         let left: Vec<_> = (0..7).map(|i| decisions[i]["remaining"].as_u64()).collect();
         assert_eq!(left, (3..10).rev().map(Some).collect::<Vec<_>>(), "{decisions}");
         assert_eq!(decisions[0]["freshness"], other.json()["freshness"]);
@@ -692,7 +706,7 @@ mod tests {
     async fn a_wait_of_0_is_denied_at_once_with_the_reason_share() {
         let (node, _peer) = Scripted::node(10);
         let body = r#"{"key":"bob","cost":6,"max_wait_ms":0}"#;
-        let denied = ask(&node, Method::POST, "/v1/check", body).await;
+        let denied = send(&node, Method::POST, "/v1/check", body).await;
         assert_eq!(denied.json()["reason"], "share");
         assert_eq!(denied.json()["remaining"], 10);
     }
@@ -702,8 +716,8 @@ mod tests {
         let (node, peer) = Scripted::node(10);
         peer.set_ready(false);
         let answers = [
-            ask(&node, Method::POST, "/v1/check", r#"{"key":"a"}"#).await,
-            ask(&node, Method::POST, "/v1/check", r#"{"checks":[{"key":"a"},{"key":""}]}"#).await,
+            send(&node, Method::POST, "/v1/check", r#"{"key":"a"}"#).await,
+            send(&node, Method::POST, "/v1/check", r#"{"checks":[{"key":"a"},{"key":""}]}"#).await,
             get_of(&node, "/v1/auth?key=a").await,
             get_of(&node, "/readyz").await,
         ];
@@ -720,13 +734,13 @@ mod tests {
     async fn only_an_operator_may_forget_and_only_in_a_cluster() {
         let node = Node::with_burst(1);
         let path = "/v1/nodes/edge-3/forget";
-        let refused = ask(&node, Method::POST, path, Body::empty()).await;
+        let refused = send(&node, Method::POST, path, Body::empty()).await;
         assert_eq!(refused.status, StatusCode::FORBIDDEN);
         assert!(refused.body.contains("at its unix socket"), "{}", refused.body);
         assert_eq!(get_of(&node, path).await.status, StatusCode::METHOD_NOT_ALLOWED);
 
         let request = HttpRequest::post(path).body(Body::empty()).expect("a request");
-        let response = router(Arc::clone(&node), Caller::Operator).oneshot(request).await;
+        let response = router(Arc::clone(&node), ClientRole::Operator).oneshot(request).await;
         let response = response.expect("an answer");
         assert_eq!(response.status(), StatusCode::CONFLICT);
         let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");

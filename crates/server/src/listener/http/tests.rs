@@ -42,8 +42,9 @@ fn members(value: &Value, prefix: &str, has_paths: bool, into: &mut BTreeSet<Str
     }
 }
 
-async fn ask(node: &Arc<Node>, request: Request<Body>) -> (HeaderMap, Value) {
-    let answered = routes::router(Arc::clone(node), routes::Caller::Anybody).oneshot(request).await;
+async fn send(node: &Arc<Node>, request: Request<Body>) -> (HeaderMap, Value) {
+    let answered =
+        routes::router(Arc::clone(node), routes::ClientRole::Unprivileged).oneshot(request).await;
     let (parts, body) = answered.expect("an answer").into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("a body");
     (parts.headers, serde_json::from_slice(&body).unwrap_or_default())
@@ -69,7 +70,7 @@ async fn the_contract_has_every_path_and_method_and_no_other() {
         let methods = methods.as_object().expect("methods");
         let described: Vec<_> = methods.keys().map(|it| it.to_uppercase()).collect();
         let uri = path.replace("{name}", "x");
-        let router = routes::router(Arc::clone(&node), routes::Caller::Operator);
+        let router = routes::router(Arc::clone(&node), routes::ClientRole::Operator);
         let request = Request::builder().method("DELETE").uri(uri).body(Body::empty());
         let response = router.oneshot(request.expect("a request")).await.expect("an answer");
         assert_eq!(response.status(), 405, "{path}");
@@ -90,7 +91,7 @@ async fn the_contract_is_served() {
 }
 
 async fn get(node: &Arc<Node>, path: &str) -> (HeaderMap, Value) {
-    ask(node, Request::get(path).body(Body::empty()).expect("a request")).await
+    send(node, Request::get(path).body(Body::empty()).expect("a request")).await
 }
 
 #[test]
@@ -112,7 +113,8 @@ fn every_parameter_of_a_gateway_is_documented_and_no_other() {
 async fn every_field_of_an_answer_is_documented_and_no_other() {
     let node = Node::with_burst(1);
     let body = r#"{"checks":[{"key":"a","details":true},{"key":""}]}"#;
-    let (_, answer) = ask(&node, Request::post("/v1/check").body(body.into()).expect("text")).await;
+    let (_, answer) =
+        send(&node, Request::post("/v1/check").body(body.into()).expect("text")).await;
     let mut given = BTreeSet::new();
     members(&answer, "", false, &mut given);
     assert_eq!(documented("### The answer"), given);

@@ -224,15 +224,15 @@ impl ClusterWhy {
 
 fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
     let rules = limit.rules.iter().map(|rule| {
-        let of_plan = &plan.rules()[usize::from(rule.index)];
+        let compiled = &plan.rules()[usize::from(rule.index)];
         let (fit, lacks) = match &rule.fit {
             Fit::Decides => ("decides", &[][..]),
             Fit::LessSpecific => ("less_specific", &[][..]),
             Fit::Lacks(lacks) => ("lacks", lacks.as_slice()),
         };
-        let in_words = |lack| lack_in_words(plan, of_plan, lack);
-        let lacks = lacks.iter().map(in_words).collect();
-        RuleWhy { name: of_plan.name().to_owned(), fit: fit.to_owned(), lacks }
+        let describe = |lack| describe_mismatch(plan, compiled, lack);
+        let lacks = lacks.iter().map(describe).collect();
+        RuleWhy { name: compiled.name().to_owned(), fit: fit.to_owned(), lacks }
     });
     let rules: Vec<_> = rules.collect();
     LimitOfWhy {
@@ -244,7 +244,7 @@ fn limit_of(node: &Node, plan: &Plan, limit: &LimitWhy<'_>) -> LimitOfWhy {
 }
 
 /// Describes a condition of `rule` that the request does not meet.
-fn lack_in_words(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
+fn describe_mismatch(plan: &Plan, rule: &limiter::Rule, lack: &Lack) -> String {
     let at = rule.at();
     let limit = plan.limits().get(at.limit);
     let own = at
@@ -305,11 +305,11 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
 
 fn bucket_of(state: &BucketState, held: usize) -> BucketWhy {
     let per_unit = i128::from(state.per_unit.max(1));
-    let whole =
+    let saturate =
         |units: i128| i64::try_from(units).unwrap_or(if units < 0 { i64::MIN } else { i64::MAX });
     BucketWhy {
         has_entry: state.has_entry,
-        level: whole(state.level.div_euclid(per_unit)),
+        level: saturate(state.level.div_euclid(per_unit)),
         part: state.part,
         remaining: state.remaining,
         allowance: state.allowance,
@@ -318,7 +318,7 @@ fn bucket_of(state: &BucketState, held: usize) -> BucketWhy {
         unacknowledged: state.in_flight,
         reserved: state.reserved,
         open_batches: state.open_batches,
-        charge: whole(-(-i128::from(state.charge)).div_euclid(per_unit)),
+        charge: saturate(-(-i128::from(state.charge)).div_euclid(per_unit)),
         demand: state.demand,
         demand_of_peers: state.demand_of_peers,
         held: held as u64,

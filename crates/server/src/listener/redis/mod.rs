@@ -4,7 +4,7 @@
 //! order in one write. `command/` implements the commands.
 
 mod command;
-mod foreign;
+mod cross_protocol;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -20,14 +20,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use wire::resp::{Parsed, RespError, RespWriter, parse};
 
 use super::accept::{Accept, serve_connections};
-use super::patience::Patience;
-use super::write_limit::WriteLimit;
+use super::timeouts::ConnectionTimeouts;
+use super::write_timeout::WriteTimeout;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
 use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
-use command::{After, Reply};
-use session::Session;
+use command::{AfterReply, Execution};
+use session::RedisSession;
 
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::redis";
@@ -37,7 +37,7 @@ const READ_BYTES: usize = 16 * 1024;
 /// The connection flushes once this many bytes of replies are ready, before it runs more commands.
 const WRITE_BYTES: usize = 64 * 1024;
 /// The maximum number of pending replies per connection. Further commands wait for them.
-const LATER_MAX: usize = 64;
+const PENDING_REPLIES_MAX: usize = 64;
 
 /// Serves connections until the shutdown closes them and all received commands are answered.
 pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
@@ -47,37 +47,37 @@ where
 {
     let warnings = Arc::new(Throttle::default());
     serve_connections(socket, ListenerKind::Redis, node, shutdown, |io, node, shutdown| {
-        let user = L::user_of(&io);
+        let user = L::peer_uid(&io);
         let own = rustix::process::geteuid().as_raw();
         let is_operator = user.is_some_and(|user| user == 0 || user == own);
         let warnings = Arc::clone(&warnings);
         async move {
-            let io = WriteLimit::new(io);
-            Connection::new(io, &node, is_operator, &warnings).run(shutdown).await;
+            let io = WriteTimeout::new(io);
+            RedisConnection::new(io, &node, is_operator, &warnings).run(shutdown).await;
         }
     })
     .await;
 }
 
 /// Why a connection ends. None of these is an error of the node.
-enum End {
+enum RedisCloseReason {
     /// The client closed the connection, failed, sent `QUIT`, or violated the protocol.
     Client,
     /// The client took too long.
     Timeout,
 }
 
-impl From<io::Error> for End {
+impl From<io::Error> for RedisCloseReason {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::TimedOut { Self::Timeout } else { Self::Client }
     }
 }
 
-struct Connection<'n, S> {
+struct RedisConnection<'n, S> {
     io: S,
     node: &'n Node,
-    session: Session,
-    patience: Patience,
+    session: RedisSession,
+    timeouts: ConnectionTimeouts,
     /// Received bytes that are not parsed yet.
     input: Vec<u8>,
     /// How many bytes at the beginning of the input are commands that `EXEC` released.
@@ -85,27 +85,27 @@ struct Connection<'n, S> {
     /// Replies that are not written yet.
     output: Vec<u8>,
     /// Pending replies, which follow `output` in order.
-    later: FuturesOrdered<command::Later<'n>>,
-    /// One buffer per element of `later`, with the finished replies that must follow it.
-    behind: VecDeque<Vec<u8>>,
+    pending: FuturesOrdered<command::PendingRespReply<'n>>,
+    /// One buffer per element of `pending`, with the finished replies that must follow it.
+    after_pending: VecDeque<Vec<u8>>,
     /// The connection writes its remaining replies and closes.
     is_closing: bool,
     /// Throttles the warnings about other protocols.
     warnings: &'n Throttle,
 }
 
-impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
+impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     fn new(io: S, node: &'n Node, is_operator: bool, warnings: &'n Throttle) -> Self {
         Self {
             io,
             node,
-            session: Session::new(is_operator),
-            patience: Patience::new(node.clock().now_ns()),
+            session: RedisSession::new(is_operator),
+            timeouts: ConnectionTimeouts::new(node.clock().now_ns()),
             input: Vec::new(),
             released: 0,
             output: Vec::new(),
-            later: FuturesOrdered::new(),
-            behind: VecDeque::new(),
+            pending: FuturesOrdered::new(),
+            after_pending: VecDeque::new(),
             is_closing: false,
             warnings,
         }
@@ -116,14 +116,14 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
             ended = self.serve() => ended,
             () = shutdown.reached(Phase::Closing) => self.finish().await,
         };
-        if matches!(ended, End::Timeout) {
+        if matches!(ended, RedisCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Timeout);
         }
         self.finish_transaction().await;
     }
 
     /// Reads and answers commands until the connection ends. This method is cancel safe.
-    async fn serve(&mut self) -> End {
+    async fn serve(&mut self) -> RedisCloseReason {
         loop {
             if let Err(end) = self.step().await {
                 return end;
@@ -132,10 +132,10 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     }
 
     /// Drains the input buffer and the socket at shutdown.
-    async fn finish(&mut self) -> End {
+    async fn finish(&mut self) -> RedisCloseReason {
         match tokio::time::timeout(LAST_LOOK, self.serve()).await {
             Ok(end) => end,
-            Err(_) => self.answer().await.err().unwrap_or(End::Client),
+            Err(_) => self.answer().await.err().unwrap_or(RedisCloseReason::Client),
         }
     }
 
@@ -145,12 +145,12 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         self.input.truncate(self.released);
         while self.released > 0 && !self.is_closing {
             self.output.clear();
-            self.carry_out();
+            self.execute();
             self.take_replies().await;
         }
     }
 
-    async fn step(&mut self) -> Result<(), End> {
+    async fn step(&mut self) -> Result<(), RedisCloseReason> {
         self.answer().await?;
         if self.input.is_empty() {
             self.input.shrink_to(2 * READ_BYTES);
@@ -159,12 +159,12 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         loop {
             tokio::select! {
                 read = self.io.read_buf(&mut self.input) => match read? {
-                    0 => return Err(End::Client),
+                    0 => return Err(RedisCloseReason::Client),
                     _ => return Ok(()),
                 },
-                () = self.patience.patrol() => {
-                    if self.patience.is_over(self.node.clock().now_ns()) {
-                        return Err(End::Timeout);
+                () = self.timeouts.next_poll() => {
+                    if self.timeouts.is_expired(self.node.clock().now_ns()) {
+                        return Err(RedisCloseReason::Timeout);
                     }
                 }
             }
@@ -172,14 +172,14 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     }
 
     /// Answers every complete command in the input.
-    async fn answer(&mut self) -> Result<(), End> {
+    async fn answer(&mut self) -> Result<(), RedisCloseReason> {
         // The shutdown may have cancelled this method between a command and its reply.
         self.write().await?;
         loop {
-            let is_done = self.carry_out();
+            let is_done = self.execute();
             self.write().await?;
             if self.is_closing {
-                return Err(End::Client);
+                return Err(RedisCloseReason::Client);
             }
             if is_done {
                 break;
@@ -187,19 +187,19 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         }
         // The frame timeout starts after the write, so a slow reader does not count as a slow
         // sender.
-        self.patience.note(self.node.clock().now_ns(), !self.input.is_empty());
+        self.timeouts.record_progress(self.node.clock().now_ns(), !self.input.is_empty());
         Ok(())
     }
 
     /// Runs commands until replies must be flushed or awaited. Returns whether no complete command
     /// is left to run.
-    fn carry_out(&mut self) -> bool {
+    fn execute(&mut self) -> bool {
         let (mut input, mut taken) = (std::mem::take(&mut self.input), 0);
         let is_done = loop {
             if self.is_closing {
                 break true;
             }
-            if self.ready_bytes() >= WRITE_BYTES || self.later.len() >= LATER_MAX {
+            if self.ready_bytes() >= WRITE_BYTES || self.pending.len() >= PENDING_REPLIES_MAX {
                 break false;
             }
             let rest = &input[taken..];
@@ -212,27 +212,27 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
                 }
             };
             if rest.first() != Some(&b'*')
-                && let Some(protocol) = foreign::protocol_of(&arguments)
+                && let Some(protocol) = cross_protocol::protocol_of(&arguments)
             {
                 self.refuse_protocol(protocol);
                 continue;
             }
             let bytes = &rest[..length];
-            let out = self.behind.back_mut().unwrap_or(&mut self.output);
-            let reply = command::carry_out(self.node, &mut self.session, &arguments, bytes, out);
+            let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
+            let reply = command::execute(self.node, &mut self.session, &arguments, bytes, out);
             drop(arguments);
             taken += length;
             self.released = self.released.saturating_sub(length);
-            self.patience.note_frame();
+            self.timeouts.record_frame_end();
             match reply {
-                Reply::Done(After::Go) => {}
-                Reply::Done(After::Close) => self.is_closing = true,
-                Reply::Later(reply) => self.push_later(reply),
-                Reply::First(reply) => {
-                    self.push_later(reply);
+                Execution::Done(AfterReply::Continue) => {}
+                Execution::Done(AfterReply::Close) => self.is_closing = true,
+                Execution::Pending(reply) => self.push_pending(reply),
+                Execution::Barrier(reply) => {
+                    self.push_pending(reply);
                     break false;
                 }
-                Reply::Release(commands) => {
+                Execution::Release(commands) => {
                     self.released = commands.len();
                     input.splice(..taken, commands);
                     taken = 0;
@@ -244,14 +244,14 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
         is_done
     }
 
-    fn push_later(&mut self, reply: command::Later<'n>) {
-        self.later.push_back(reply);
-        self.behind.push_back(Vec::new());
+    fn push_pending(&mut self, reply: command::PendingRespReply<'n>) {
+        self.pending.push_back(reply);
+        self.after_pending.push_back(Vec::new());
     }
 
     /// The total size of the finished replies.
     fn ready_bytes(&self) -> usize {
-        self.output.len() + self.behind.iter().map(Vec::len).sum::<usize>()
+        self.output.len() + self.after_pending.iter().map(Vec::len).sum::<usize>()
     }
 
     /// Closes the connection after a parse error, because the next command cannot be found.
@@ -279,7 +279,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
     /// Queues a protocol error after the outstanding replies, and marks the connection as closing.
     fn close(&mut self, fault: ListenerFault, why: &str) {
         self.node.counters().count_fault(ListenerKind::Redis, fault);
-        let out = self.behind.back_mut().unwrap_or(&mut self.output);
+        let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
         RespWriter::new(out, self.session.version).error(&format!("ERR Protocol error: {why}"));
         self.is_closing = true;
     }
@@ -298,15 +298,16 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
 
     /// Awaits all pending replies and moves them to the output, in order.
     async fn take_replies(&mut self) {
-        while let Some(reply) = self.later.next().await {
+        while let Some(reply) = self.pending.next().await {
             self.output.extend_from_slice(&reply);
-            let behind = self.behind.pop_front().expect("each pending reply has a buffer");
-            self.output.extend_from_slice(&behind);
+            let after_pending =
+                self.after_pending.pop_front().expect("each pending reply has a buffer");
+            self.output.extend_from_slice(&after_pending);
         }
     }
 
     /// Awaits all pending replies, then writes the output.
-    async fn write(&mut self) -> Result<(), End> {
+    async fn write(&mut self) -> Result<(), RedisCloseReason> {
         self.take_replies().await;
         if self.output.is_empty() {
             return Ok(());
@@ -316,7 +317,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> Connection<'n, S> {
             // writes.
             let written = self.io.write(&self.output).await?;
             if written == 0 {
-                return Err(End::Client);
+                return Err(RedisCloseReason::Client);
             }
             self.output.drain(..written);
         }

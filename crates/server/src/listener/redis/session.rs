@@ -12,7 +12,7 @@ pub(super) const NAME_BYTES_MAX: usize = 64;
 static LAST_ID: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct RedisSession {
     pub(super) id: u64,
     pub(super) version: RespVersion,
     pub(super) name: Vec<u8>,
@@ -23,7 +23,7 @@ pub(super) struct Session {
     pub(super) transaction: Transaction,
 }
 
-impl Session {
+impl RedisSession {
     pub(super) fn new(is_operator: bool) -> Self {
         Self {
             id: LAST_ID.fetch_add(1, Ordering::Relaxed) + 1,

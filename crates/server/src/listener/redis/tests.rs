@@ -22,7 +22,7 @@ impl Served {
         let served = Arc::clone(node);
         let task = tokio::spawn(async move {
             let warnings = Throttle::default();
-            Connection::new(server, &served, true, &warnings).run(shutdown).await;
+            RedisConnection::new(server, &served, true, &warnings).run(shutdown).await;
         });
         Self { client, node: Arc::clone(node), stop, task }
     }
@@ -32,7 +32,7 @@ impl Served {
     }
 
     /// Waits until the node has received `checks` checks.
-    async fn asked(&self, checks: u64) {
+    async fn wait_for_checks(&self, checks: u64) {
         while self.node.counters().frames(ListenerKind::Redis) < checks {
             tokio::task::yield_now().await;
         }
@@ -52,9 +52,9 @@ const CHECK: &str = "RL.CHECK bob / MAXWAIT 1000\r\n";
 
 /// Reduces replies to the lines that show their order: simple strings, array headers, and `allowed`
 /// for each decision.
-fn places(replies: &str) -> Vec<&str> {
-    let is_place = |line: &&str| line.starts_with(['+', '*']) || *line == "allowed";
-    replies.split("\r\n").filter(is_place).collect()
+fn outline(replies: &str) -> Vec<&str> {
+    let is_marker = |line: &&str| line.starts_with(['+', '*']) || *line == "allowed";
+    replies.split("\r\n").filter(is_marker).collect()
 }
 
 #[tokio::test]
@@ -62,7 +62,7 @@ async fn a_deferred_check_keeps_its_place_in_a_transaction() {
     let (node, peer) = Scripted::node(10);
     let mut served = Served::of(&node);
     served.send(&format!("MULTI\r\n{}PING\r\nEXEC\r\nECHO +x\r\n", CHECK.repeat(6))).await;
-    served.asked(6).await;
+    served.wait_for_checks(6).await;
     peer.acknowledge();
     served.client.shutdown().await.expect("a socket");
     let replies = served.rest().await;
@@ -71,7 +71,7 @@ async fn a_deferred_check_keeps_its_place_in_a_transaction() {
     expected.push("*7");
     expected.extend(["*22", "allowed"].repeat(6));
     expected.extend(["+PONG", "+x"]);
-    assert_eq!(places(&replies), expected);
+    assert_eq!(outline(&replies), expected);
     assert_eq!(replies.matches("allowed\r\n:1").count(), 6, "{replies}");
 }
 
@@ -80,7 +80,7 @@ async fn shutdown_loses_no_reply() {
     let (node, peer) = Scripted::node(10);
     let mut served = Served::of(&node);
     served.send(&format!("{}PING\r\n", CHECK.repeat(6))).await;
-    served.asked(6).await;
+    served.wait_for_checks(6).await;
     served.stop.advance(Phase::Closing);
     tokio::time::sleep(2 * LAST_LOOK).await;
     peer.acknowledge();

@@ -14,13 +14,13 @@ pub(super) enum Transaction {
     #[default]
     Closed,
     /// Commands are queued.
-    Open(Queue),
+    Open(QueuedCommands),
     /// A command was refused. `EXEC` will fail, so no commands are kept.
-    Spoiled,
+    Aborted,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct QueuedCommands {
     pub(super) count: usize,
     /// The raw commands, concatenated.
     pub(super) bytes: Vec<u8>,
@@ -28,14 +28,14 @@ pub(super) struct Queue {
 
 /// The transaction would exceed [`COMMANDS_MAX`] or [`BYTES_MAX`].
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct TooLong;
+pub(super) struct TransactionTooLong;
 
-impl fmt::Display for TooLong {
+impl fmt::Display for TransactionTooLong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the transaction is too long: send at most {COMMANDS_MAX} commands of {BYTES_MAX} bytes \
-             together, or send them without MULTI"
+            "the transaction is too long: send at most {COMMANDS_MAX} commands of {BYTES_MAX} \
+             bytes together, or send them without MULTI"
         )
     }
 }
@@ -47,18 +47,18 @@ impl Transaction {
     }
 
     /// Makes the next `EXEC` fail. Does nothing outside a transaction.
-    pub(super) fn spoil(&mut self) {
+    pub(super) fn abort(&mut self) {
         if self.is_open() {
-            *self = Self::Spoiled;
+            *self = Self::Aborted;
         }
     }
 
     /// Queues `command`. A command that does not fit aborts the transaction.
-    pub(super) fn queue(&mut self, command: &[u8]) -> Result<(), TooLong> {
+    pub(super) fn queue(&mut self, command: &[u8]) -> Result<(), TransactionTooLong> {
         let Self::Open(queue) = self else { return Ok(()) };
         if queue.count >= COMMANDS_MAX || queue.bytes.len() + command.len() > BYTES_MAX {
-            *self = Self::Spoiled;
-            return Err(TooLong);
+            *self = Self::Aborted;
+            return Err(TransactionTooLong);
         }
         queue.count += 1;
         queue.bytes.extend_from_slice(command);
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     fn open() -> Transaction {
-        Transaction::Open(Queue::default())
+        Transaction::Open(QueuedCommands::default())
     }
 
     #[test]
@@ -86,8 +86,8 @@ mod tests {
             assert_eq!(transaction.queue(b"PING\n"), Ok(()));
         }
         assert!(matches!(&transaction, Transaction::Open(queue) if queue.count == COMMANDS_MAX));
-        assert_eq!(transaction.queue(b"PING\n"), Err(TooLong));
-        assert!(matches!(transaction, Transaction::Spoiled));
+        assert_eq!(transaction.queue(b"PING\n"), Err(TransactionTooLong));
+        assert!(matches!(transaction, Transaction::Aborted));
     }
 
     #[test]
@@ -95,16 +95,16 @@ mod tests {
         let mut transaction = open();
         assert_eq!(transaction.queue(&[0; BYTES_MAX - 1]), Ok(()));
         assert_eq!(transaction.queue(&[0]), Ok(()));
-        assert_eq!(transaction.queue(&[0]), Err(TooLong));
+        assert_eq!(transaction.queue(&[0]), Err(TransactionTooLong));
         assert_eq!(transaction.queue(&[0]), Ok(()), "the error is reported once");
-        assert!(matches!(transaction.end(), Transaction::Spoiled));
+        assert!(matches!(transaction.end(), Transaction::Aborted));
         assert!(!transaction.is_open());
     }
 
     #[test]
     fn a_refusal_outside_a_transaction_begins_none() {
         let mut transaction = Transaction::Closed;
-        transaction.spoil();
+        transaction.abort();
         assert!(!transaction.is_open());
     }
 }

@@ -17,7 +17,7 @@ const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct Http2Header {
     /// The length of the payload, in bytes.
     pub(super) length: usize,
     pub(super) kind: u8,
@@ -25,7 +25,7 @@ pub(super) struct Head {
     pub(super) stream: [u8; 4],
 }
 
-impl Head {
+impl Http2Header {
     /// Parses the header at the start of `bytes`. `None` means that it is incomplete.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let [high, middle, low, kind, flags, stream @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
@@ -55,8 +55,8 @@ impl Head {
 }
 
 /// Returns the header and payload of the first frame, and the remaining bytes.
-pub(super) fn split_frame(frames: &[u8]) -> Option<(Head, &[u8], &[u8])> {
-    let head = Head::parse(frames)?;
+pub(super) fn split_frame(frames: &[u8]) -> Option<(Http2Header, &[u8], &[u8])> {
+    let head = Http2Header::parse(frames)?;
     let (payload, rest) = frames.get(HEAD_BYTES..)?.split_at_checked(head.length)?;
     Some((head, payload, rest))
 }

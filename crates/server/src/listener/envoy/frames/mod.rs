@@ -4,8 +4,8 @@
 //! filter repairs invalid `:authority` values, and counts and logs the remaining refusals. It also
 //! disconnects a client that leaves a frame incomplete.
 
-mod fields;
 mod head;
+mod hpack;
 mod huffman;
 pub mod received;
 mod sent;
@@ -21,43 +21,43 @@ use h2::Reason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use super::refusals::Refusals;
+use super::refusals::RefusalReporter;
 use crate::labels::ListenerFault;
-use received::Received;
-use sent::{Refused, Sent};
+use received::InboundFrames;
+use sent::{Http2Refusal, OutboundFrames};
 
 /// The preface and the first frame must be complete this long after the connection opens. Each
 /// later frame must be complete this long after its first byte.
-const FRAME_TIME: Duration = Duration::from_secs(30);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Wraps the stream of a client, and inspects the frames in both directions.
-pub(super) struct Frames<S> {
+pub(super) struct Http2Filter<S> {
     io: S,
-    refusals: Refusals,
-    received: Received,
-    sent: Sent,
+    refusals: RefusalReporter,
+    received: InboundFrames,
+    sent: OutboundFrames,
     /// Filtered bytes for `h2`, which has consumed the first `read` of them.
     passed: Vec<u8>,
     read: usize,
     /// Runs while a frame is incomplete.
-    late: Option<Pin<Box<Sleep>>>,
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Frames<S> {
-    pub(super) fn new(io: S, refusals: Refusals) -> Self {
+impl<S> Http2Filter<S> {
+    pub(super) fn new(io: S, refusals: RefusalReporter) -> Self {
         Self {
             io,
             refusals,
-            received: Received::default(),
-            sent: Sent::default(),
+            received: InboundFrames::default(),
+            sent: OutboundFrames::default(),
             passed: Vec::new(),
             read: 0,
-            late: None,
+            deadline: None,
         }
     }
 
     /// Copies filtered bytes into `buffer`, and returns whether it copied any.
-    fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
+    fn copy_filtered(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
         let rest = &self.passed[self.read..];
         let (given, left) = rest.split_at(rest.len().min(buffer.remaining()));
         buffer.put_slice(given);
@@ -70,53 +70,54 @@ impl<S> Frames<S> {
         was_any
     }
 
-    fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
+    fn filter(&mut self, bytes: &[u8]) -> io::Result<()> {
         let frames = self.received.frames();
         self.passed.reserve(bytes.len());
-        if self.received.follow(bytes, &mut self.passed).is_err() {
-            self.refusals.note(ListenerFault::Malformed, "the client does not speak HTTP/2");
+        if self.received.feed(bytes, &mut self.passed).is_err() {
+            self.refusals.report(ListenerFault::Malformed, "the client does not speak HTTP/2");
             return Err(io::ErrorKind::InvalidData.into());
         }
         if self.received.frames() > frames {
-            self.late = None;
+            self.deadline = None;
         }
         Ok(())
     }
 
-    /// Waits for the rest of a frame, for [`FRAME_TIME`] at most.
+    /// Waits for the rest of a frame, for [`FRAME_TIMEOUT`] at most.
     fn wait(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.received.is_whole() {
-            self.late = None;
+        if self.received.is_at_boundary() {
+            self.deadline = None;
             return Poll::Pending;
         }
-        let late = self.late.get_or_insert_with(|| Box::pin(sleep(FRAME_TIME)));
-        late.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(FRAME_TIMEOUT)));
+        deadline.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// Reports the refusals among the bytes that `h2` wrote.
-    fn look(&mut self, bytes: &[u8]) {
-        self.sent.follow(bytes, |refused| match refused {
-            Refused::Call(Reason::REFUSED_STREAM) => {
-                self.refusals.note(ListenerFault::TooManyChecks, "too many calls at a time");
+    fn inspect_written(&mut self, bytes: &[u8]) {
+        self.sent.feed(bytes, |refused| match refused {
+            Http2Refusal::Call(Reason::REFUSED_STREAM) => {
+                self.refusals.report(ListenerFault::TooManyChecks, "too many calls at a time");
             }
-            Refused::Call(reason) => {
-                self.refusals.note(ListenerFault::Malformed, &format!("call refused: {reason:?}"));
-            }
-            Refused::Connection(reason) => {
+            Http2Refusal::Call(reason) => {
                 self.refusals
-                    .note(ListenerFault::Malformed, &format!("connection ended: {reason:?}"));
+                    .report(ListenerFault::Malformed, &format!("call refused: {reason:?}"));
+            }
+            Http2Refusal::Connection(reason) => {
+                self.refusals
+                    .report(ListenerFault::Malformed, &format!("connection ended: {reason:?}"));
             }
         });
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Frames<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Http2Filter<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while !self.give(buffer) {
+        while !self.copy_filtered(buffer) {
             let before = buffer.filled().len();
             let Poll::Ready(read) = Pin::new(&mut self.io).poll_read(cx, buffer) else {
                 return self.wait(cx);
@@ -126,7 +127,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Frames<S> {
             if bytes.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            self.take(bytes)?;
+            self.filter(bytes)?;
             // `buffer` served only as scratch space: `h2` must see the filtered bytes instead.
             buffer.set_filled(before);
         }
@@ -134,14 +135,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for Frames<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Frames<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Http2Filter<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
-        self.look(&bytes[..written]);
+        self.inspect_written(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 
@@ -154,7 +155,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Frames<S> {
         let mut left = written;
         for slice in slices {
             let length = left.min(slice.len());
-            self.look(&slice[..length]);
+            self.inspect_written(&slice[..length]);
             left -= length;
         }
         Poll::Ready(Ok(written))

@@ -9,9 +9,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::fields::tests::{Form, authority};
-use super::head::{self, Head};
-use super::received::{NoPreface, PREFACE, Received};
+use super::head::{self, Http2Header};
+use super::hpack::tests::{Form, authority};
+use super::received::{InboundFrames, NoPreface, PREFACE};
 use super::*;
 use crate::labels::ListenerKind;
 use crate::listener::envoy::messages::{Descriptor, Entry, HealthCheckRequest, RateLimitRequest};
@@ -19,7 +19,7 @@ use crate::listener::envoy::serve_connection;
 use crate::node::Node;
 use crate::shutdown::Stop;
 
-const ASK: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
+const RATE_LIMIT: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 const WATCH: &str = "/grpc.health.v1.Health/Watch";
 const SETTINGS: u8 = 0x4;
 const ACK: u8 = 0x1;
@@ -31,7 +31,7 @@ const HOURS: Duration = Duration::from_secs(10 * 3_600);
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
-    Head { length: payload.len(), kind, flags, stream: [0, 0, 0, stream] }.write(&mut frame);
+    Http2Header { length: payload.len(), kind, flags, stream: [0, 0, 0, stream] }.write(&mut frame);
     frame.extend_from_slice(payload);
     frame
 }
@@ -63,7 +63,7 @@ fn message(message: &impl Message) -> Vec<u8> {
     [&[0][..], &u32::try_from(bytes.len()).expect("short").to_be_bytes(), &bytes].concat()
 }
 
-fn question() -> Vec<u8> {
+fn request_body() -> Vec<u8> {
     let entry = Entry { key: "user".into(), value: "alice".into() };
     message(&RateLimitRequest {
         domain: "edge".into(),
@@ -85,7 +85,7 @@ impl Client {
     fn silent() -> Self {
         let (io, other) = duplex(256 * 1024);
         let (node, (stop, shutdown)) = (Node::with_burst(100), Stop::new());
-        let refusals = Refusals::new(Arc::clone(&node));
+        let refusals = RefusalReporter::new(Arc::clone(&node));
         let served = tokio::spawn(serve_connection(other, Arc::clone(&node), refusals, shutdown));
         Self { io, node, served, _stop: stop }
     }
@@ -103,10 +103,10 @@ impl Client {
 
     /// Reads the next frame, and acknowledges pings. `None` means that the listener closed the
     /// connection.
-    async fn frame(&mut self) -> Option<(Head, Vec<u8>)> {
+    async fn frame(&mut self) -> Option<(Http2Header, Vec<u8>)> {
         let mut bytes = [0; head::HEAD_BYTES];
         self.io.read_exact(&mut bytes).await.ok()?;
-        let head = Head::parse(&bytes).expect("a whole head");
+        let head = Http2Header::parse(&bytes).expect("a whole head");
         let mut payload = vec![0; head.length];
         self.io.read_exact(&mut payload).await.ok()?;
         if head.kind == PING && !head.has(ACK) {
@@ -118,7 +118,7 @@ impl Client {
     }
 
     /// Skips to the next frame of type `kind`.
-    async fn next(&mut self, kind: u8) -> Option<(Head, Vec<u8>)> {
+    async fn next(&mut self, kind: u8) -> Option<(Http2Header, Vec<u8>)> {
         loop {
             let (head, payload) = self.frame().await?;
             if head.kind == kind {
@@ -128,14 +128,16 @@ impl Client {
     }
 
     /// Makes a call on `stream`, and returns whether the response has a message.
-    async fn ask(&mut self, stream: u8, authority: &[u8]) -> bool {
-        self.ask_with(stream, &fields(ASK, authority)).await
+    async fn call(&mut self, stream: u8, authority: &[u8]) -> bool {
+        self.call_with(stream, &fields(RATE_LIMIT, authority)).await
     }
 
-    /// Like `ask`, with a complete header block.
-    async fn ask_with(&mut self, stream: u8, fields: &[u8]) -> bool {
-        self.send(&[list(stream, fields), frame(DATA, END_STREAM, stream, &question())].concat())
-            .await;
+    /// Like `call`, with a complete header block.
+    async fn call_with(&mut self, stream: u8, fields: &[u8]) -> bool {
+        self.send(
+            &[list(stream, fields), frame(DATA, END_STREAM, stream, &request_body())].concat(),
+        )
+        .await;
         loop {
             let (head, _) = self.frame().await.expect("an answer");
             if head.stream[3] == stream && [DATA, head::RST_STREAM].contains(&head.kind) {
@@ -170,11 +172,11 @@ async fn calls_with_any_name_of_a_cluster_are_answered() {
         for is_huffman in [false, true] {
             let mut client = Client::greeted().await;
             let name = name.as_bytes();
-            assert!(client.ask(1, &authority(name, Form::Remembered, is_huffman)).await);
+            assert!(client.call(1, &authority(name, Form::Indexed, is_huffman)).await);
             // Refer to the field that is now in the dynamic table.
-            assert!(client.ask(3, b"\xbe").await);
-            assert!(client.ask(5, &authority(name, Form::Secret, is_huffman)).await);
-            assert!(client.ask(7, &authority(name, Form::Spelled, is_huffman)).await);
+            assert!(client.call(3, b"\xbe").await);
+            assert!(client.call(5, &authority(name, Form::NeverIndexed, is_huffman)).await);
+            assert!(client.call(7, &authority(name, Form::LiteralName, is_huffman)).await);
             assert_eq!(client.faults(ListenerFault::Malformed), 0);
         }
     }
@@ -186,12 +188,12 @@ async fn dynamic_tables_stay_in_step() {
     let mut client = Client::greeted().await;
     // Two of these leave 10 of 4,096 bytes, counting their names and 32 bytes of overhead each.
     let long = |letter: &str| format!("{}|", letter.repeat(2_000));
-    assert!(client.ask(1, &authority(b"a|b", Form::Remembered, true)).await);
-    assert!(client.ask(3, &authority(long("x").as_bytes(), Form::Remembered, true)).await);
-    assert!(client.ask(5, b"\xbf").await, "the first is still there");
-    assert!(client.ask(7, &authority(long("y").as_bytes(), Form::Remembered, true)).await);
-    assert!(client.ask(9, b"\xbf").await, "the second is still there");
-    client.send(&frame(head::HEADERS, head::END_HEADERS, 11, &fields(ASK, b"\xc0"))).await;
+    assert!(client.call(1, &authority(b"a|b", Form::Indexed, true)).await);
+    assert!(client.call(3, &authority(long("x").as_bytes(), Form::Indexed, true)).await);
+    assert!(client.call(5, b"\xbf").await, "the first is still there");
+    assert!(client.call(7, &authority(long("y").as_bytes(), Form::Indexed, true)).await);
+    assert!(client.call(9, b"\xbf").await, "the second is still there");
+    client.send(&frame(head::HEADERS, head::END_HEADERS, 11, &fields(RATE_LIMIT, b"\xc0"))).await;
     let (_, payload) = client.next(head::GOAWAY).await.expect("the first is evicted");
     assert_eq!(payload[4..8], [0, 0, 0, 1], "PROTOCOL_ERROR");
 }
@@ -200,14 +202,14 @@ async fn dynamic_tables_stay_in_step() {
 async fn a_call_that_the_library_refuses_is_counted() {
     let mut client = Client::greeted().await;
     // An empty name, then a header that HTTP/2 forbids, then headers that are too long.
-    assert!(!client.ask(1, b"\x01\x00").await);
-    assert!(!client.ask(3, b"\x00\x0aconnection\x01x").await);
+    assert!(!client.call(1, b"\x01\x00").await);
+    assert!(!client.call(3, b"\x00\x0aconnection\x01x").await);
     assert_eq!(client.faults(ListenerFault::Malformed), 2);
-    let long = fields(ASK, &authority(&vec![b'a'; 80 * 1024], Form::Forgotten, true));
+    let long = fields(RATE_LIMIT, &authority(&vec![b'a'; 80 * 1024], Form::Unindexed, true));
     client.send(&list(5, &long)).await;
     let (head, _) = client.next(head::RST_STREAM).await.expect("the call is refused");
     assert_eq!((head.stream[3], client.faults(ListenerFault::Malformed)), (5, 3));
-    assert!(client.ask(7, &authority(b"a|b", Form::Remembered, true)).await, "still open");
+    assert!(client.call(7, &authority(b"a|b", Form::Indexed, true)).await, "still open");
     // A malformed header block ends the connection.
     client.send(&frame(head::HEADERS, head::END_HEADERS, 9, b"\x80")).await;
     client.closed().await;
@@ -220,9 +222,9 @@ async fn a_call_that_the_library_refuses_is_counted() {
 async fn a_call_with_a_long_header_is_answered() {
     let mut client = Client::greeted().await;
     for (stream, is_huffman) in [(1, false), (3, true)] {
-        let value = &authority(&vec![b'~'; 60 * 1024], Form::Forgotten, is_huffman)[1..];
-        let header = [&fields(ASK, b"")[..], b"\x00\x0atracestate", value].concat();
-        assert!(client.ask_with(stream, &header).await, "Huffman: {is_huffman}");
+        let value = &authority(&vec![b'~'; 60 * 1024], Form::Unindexed, is_huffman)[1..];
+        let header = [&fields(RATE_LIMIT, b"")[..], b"\x00\x0atracestate", value].concat();
+        assert!(client.call_with(stream, &header).await, "Huffman: {is_huffman}");
     }
     assert_eq!(client.faults(ListenerFault::Malformed), 0);
 }
@@ -230,7 +232,7 @@ async fn a_call_with_a_long_header_is_answered() {
 #[tokio::test]
 async fn an_endless_header_block_closes_the_connection() {
     let mut client = Client::greeted().await;
-    let endless = fields(ASK, &authority(&vec![b'a'; 220 * 1024], Form::Forgotten, true));
+    let endless = fields(RATE_LIMIT, &authority(&vec![b'a'; 220 * 1024], Form::Unindexed, true));
     let frames = list(1, &endless);
     assert!(frames.len() > 8 * 16 * 1024);
     client.send(&frames[..frames.len() - 1]).await;
@@ -243,7 +245,7 @@ async fn an_endless_header_block_closes_the_connection() {
 async fn more_calls_at_a_time_than_allowed_are_counted() {
     let mut client = Client::greeted().await;
     for stream in 0..=super::super::STREAMS_MAX {
-        let mut call = frame(head::HEADERS, head::END_HEADERS, 0, &fields(ASK, b""));
+        let mut call = frame(head::HEADERS, head::END_HEADERS, 0, &fields(RATE_LIMIT, b""));
         call[5..9].copy_from_slice(&(2 * stream + 1).to_be_bytes());
         client.send(&call).await;
     }
@@ -269,9 +271,9 @@ async fn other_protocols_are_counted_once() {
 async fn an_incomplete_frame_times_out() {
     let settings = frame(SETTINGS, 0, 0, b"");
     let greeting = [PREFACE, &settings].concat();
-    let call = frame(head::HEADERS, head::END_HEADERS, 1, &fields(ASK, b""));
-    let list = frame(head::HEADERS, 0, 1, &fields(ASK, b""));
-    let data = frame(DATA, 0, 1, &question());
+    let call = frame(head::HEADERS, head::END_HEADERS, 1, &fields(RATE_LIMIT, b""));
+    let list = frame(head::HEADERS, 0, 1, &fields(RATE_LIMIT, b""));
+    let data = frame(DATA, 0, 1, &request_body());
     for sent in [
         &b""[..],
         &PREFACE[..10],
@@ -283,7 +285,7 @@ async fn an_incomplete_frame_times_out() {
     ] {
         let mut client = Client::silent();
         client.send(sent).await;
-        assert_eq!(client.closed().await.as_secs(), FRAME_TIME.as_secs(), "{sent:02x?}");
+        assert_eq!(client.closed().await.as_secs(), FRAME_TIMEOUT.as_secs(), "{sent:02x?}");
         // The message of a call has the same timeout, so both may fire.
         assert!((1..=2).contains(&client.faults(ListenerFault::Timeout)), "{sent:02x?}");
     }
@@ -292,39 +294,39 @@ async fn an_incomplete_frame_times_out() {
 #[tokio::test(start_paused = true)]
 async fn single_bytes_do_not_prolong_a_frame() {
     let mut client = Client::greeted().await;
-    let list = frame(head::HEADERS, 0, 1, &fields(ASK, b""));
+    let list = frame(head::HEADERS, 0, 1, &fields(RATE_LIMIT, b""));
     client.send(&list).await;
     let start = now();
     while client.io.write_all(&frame(head::CONTINUATION, 0, 1, b"")).await.is_ok() {
         sleep(Duration::from_secs(1)).await;
     }
-    assert!(now() - start <= FRAME_TIME + Duration::from_secs(1));
+    assert!(now() - start <= FRAME_TIMEOUT + Duration::from_secs(1));
     assert_eq!(client.faults(ListenerFault::Timeout), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_message_times_out() {
     let mut client = Client::greeted().await;
-    client.send(&frame(head::HEADERS, head::END_HEADERS, 1, &fields(ASK, b""))).await;
-    client.send(&frame(DATA, 0, 1, &question()[..7])).await;
+    client.send(&frame(head::HEADERS, head::END_HEADERS, 1, &fields(RATE_LIMIT, b""))).await;
+    client.send(&frame(DATA, 0, 1, &request_body()[..7])).await;
     let start = now();
     client.next(head::HEADERS).await.expect("a refusal");
     assert_eq!((now() - start).as_secs(), 30);
     assert_eq!(client.faults(ListenerFault::Timeout), 1);
-    assert!(client.ask(3, b"").await, "the connection goes on");
+    assert!(client.call(3, b"").await, "the connection goes on");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_is_closed_gracefully() {
     let mut client = Client::greeted().await;
-    assert!(client.ask(1, b"").await);
+    assert!(client.call(1, b"").await);
     let start = now();
     let (_, payload) = client.next(head::GOAWAY).await.expect("a GOAWAY");
     assert_eq!(payload[4..8], [0; 4], "NO_ERROR");
     let idle = now() - start;
     assert!((600..=660).contains(&idle.as_secs()), "{idle:?}");
     // A call that crosses the GOAWAY is still answered.
-    assert!(client.ask(3, b"").await);
+    assert!(client.call(3, b"").await);
     client.closed().await;
     assert_eq!(
         (client.faults(ListenerFault::Timeout), client.faults(ListenerFault::Malformed)),
@@ -337,7 +339,7 @@ async fn a_call_now_and_then_and_an_open_watch_keep_a_connection() {
     let mut client = Client::greeted().await;
     for stream in 0..10 {
         assert!(timeout(Duration::from_secs(590), client.next(head::GOAWAY)).await.is_err());
-        assert!(client.ask(2 * stream + 1, b"").await);
+        assert!(client.call(2 * stream + 1, b"").await);
     }
     client.send(&frame(head::HEADERS, head::END_HEADERS, 101, &fields(WATCH, b""))).await;
     let health = message(&HealthCheckRequest::default());
@@ -355,10 +357,10 @@ async fn bytes_of_calls(calls: Vec<(String, String)>) -> Vec<u8> {
     let connection = tokio::spawn(connection);
     let mut open = Vec::new();
     for (authority, value) in calls {
-        let request = http::Request::post(format!("http://{authority}{ASK}"));
+        let request = http::Request::post(format!("http://{authority}{RATE_LIMIT}"));
         let request = request.header("x-value", value).body(()).expect("a request");
         let (answer, mut sending) = requests.send_request(request, false).expect("a stream");
-        sending.send_data(Bytes::from(question()), true).expect("buffer space");
+        sending.send_data(Bytes::from(request_body()), true).expect("buffer space");
         open.push((answer, sending));
         tokio::task::yield_now().await;
     }
@@ -372,11 +374,11 @@ async fn bytes_of_calls(calls: Vec<(String, String)>) -> Vec<u8> {
     bytes
 }
 
-fn follow(bytes: &[u8], cuts: &[usize]) -> Result<Vec<u8>, NoPreface> {
-    let (mut received, mut passed, mut rest) = (Received::default(), Vec::new(), bytes);
-    for cut in cuts.iter().copied().chain([bytes.len()]) {
-        let (piece, after) = rest.split_at(cut.min(rest.len()));
-        received.follow(piece, &mut passed)?;
+fn feed(bytes: &[u8], sizes: &[usize]) -> Result<Vec<u8>, NoPreface> {
+    let (mut received, mut passed, mut rest) = (InboundFrames::default(), Vec::new(), bytes);
+    for size in sizes.iter().copied().chain([bytes.len()]) {
+        let (piece, after) = rest.split_at(size.min(rest.len()));
+        received.feed(piece, &mut passed)?;
         rest = after;
     }
     Ok(passed)
@@ -388,34 +390,40 @@ proptest! {
     #[test]
     fn valid_calls_pass_as_they_are(
         calls in prop::collection::vec(("[a-z]{1,30}(:[1-9][0-9]{0,3})?", "[ -~]{0,2000}"), 1..20),
-        cuts in prop::collection::vec(1..3_000_usize, 0..50),
+        sizes in prop::collection::vec(1..3_000_usize, 0..50),
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         let count = calls.len();
         let bytes = runtime.block_on(bytes_of_calls(calls));
-        prop_assert!(bytes.windows(question().len()).filter(|it| *it == question()).count() == count);
-        prop_assert_eq!(follow(&bytes, &cuts), Ok(bytes));
+        let body = request_body();
+        prop_assert!(bytes.windows(body.len()).filter(|it| *it == body).count() == count);
+        prop_assert_eq!(feed(&bytes, &sizes), Ok(bytes));
     }
 
     #[test]
     fn names_are_repaired_across_reads(
         name in "[a-z|/]{1,200}",
-        cuts in prop::collection::vec(1..50_usize, 0..50),
+        sizes in prop::collection::vec(1..50_usize, 0..50),
     ) {
-        let fields = fields(ASK, &authority(name.as_bytes(), Form::Remembered, true));
+        let fields = fields(RATE_LIMIT, &authority(name.as_bytes(), Form::Indexed, true));
         let (first, last) = fields.split_at(fields.len() / 2);
         let bytes = [
             PREFACE.to_vec(),
             frame(SETTINGS, 0, 0, b""),
             // Four bytes of padding, and a priority.
-            frame(head::HEADERS, head::PADDED | 0x20, 1, &[b"\x04\0\0\0\0\x10", first, &[0; 4]].concat()),
+            frame(
+                head::HEADERS,
+                head::PADDED | 0x20,
+                1,
+                &[b"\x04\0\0\0\0\x10", first, &[0; 4]].concat(),
+            ),
             frame(head::CONTINUATION, head::END_HEADERS, 1, last),
-            frame(DATA, END_STREAM, 1, &question()),
+            frame(DATA, END_STREAM, 1, &request_body()),
         ]
         .concat();
-        let passed = follow(&bytes, &cuts).expect("a preface");
-        prop_assert_eq!(&passed, &follow(&bytes, &[]).expect("a preface"));
-        let repaired = fields::repaired(&fields);
+        let passed = feed(&bytes, &sizes).expect("a preface");
+        prop_assert_eq!(&passed, &feed(&bytes, &[]).expect("a preface"));
+        let repaired = hpack::repaired(&fields);
         prop_assert_eq!(repaired.is_some(), name.contains(['|', '/']));
         if let Some(fields) = repaired {
             let fields = [b"\0\0\0\0\x10", &fields[..]].concat();
@@ -423,16 +431,19 @@ proptest! {
                 PREFACE.to_vec(),
                 frame(SETTINGS, 0, 0, b""),
                 frame(head::HEADERS, head::END_HEADERS | 0x20, 1, &fields),
-                frame(DATA, END_STREAM, 1, &question()),
+                frame(DATA, END_STREAM, 1, &request_body()),
             ];
             prop_assert_eq!(passed, want.concat());
         }
     }
 
     #[test]
-    fn no_bytes_panic_or_get_lost(bytes: Vec<u8>, cuts in prop::collection::vec(1..9_usize, 0..50)) {
+    fn arbitrary_bytes_pass_unchanged(
+        bytes: Vec<u8>,
+        sizes in prop::collection::vec(1..9_usize, 0..50),
+    ) {
         let bytes = [PREFACE, &bytes].concat();
-        let passed = follow(&bytes, &cuts).expect("a preface");
+        let passed = feed(&bytes, &sizes).expect("a preface");
         prop_assert!(bytes.starts_with(&passed));
     }
 }
@@ -440,10 +451,10 @@ proptest! {
 /// A name is longer without Huffman coding, so the block can overflow into a CONTINUATION frame.
 #[test]
 fn a_header_block_that_grows_is_split() {
-    let fields = fields(ASK, &authority(&vec![b'/'; 20_000], Form::Forgotten, true));
+    let fields = fields(RATE_LIMIT, &authority(&vec![b'/'; 20_000], Form::Unindexed, true));
     assert!(fields.len() < 16 * 1024);
     let bytes = [PREFACE, &frame(head::HEADERS, head::END_HEADERS, 1, &fields)].concat();
-    let passed = follow(&bytes, &[]).expect("a preface");
+    let passed = feed(&bytes, &[]).expect("a preface");
     let (first, first_part, rest) = head::split_frame(&passed[PREFACE.len()..]).expect("a frame");
     let (last, last_part, rest) = head::split_frame(rest).expect("a frame");
     assert_eq!((first.kind, first.length, first.flags), (head::HEADERS, 16 * 1024, 0));
@@ -453,5 +464,5 @@ fn a_header_block_that_grows_is_split() {
     );
     assert!(rest.is_empty());
     let all = [first_part, last_part].concat();
-    assert_eq!(Some(all), fields::repaired(&fields));
+    assert_eq!(Some(all), hpack::repaired(&fields));
 }

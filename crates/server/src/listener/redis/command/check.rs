@@ -5,36 +5,40 @@ use std::time::Duration;
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Decision, Op, Request};
 use wire::resp::RespWriter;
 
-use super::{Call, Refusal, Reply, is_word, unsigned};
+use super::{CommandContext, Execution, RedisErrorText, is_word, unsigned};
 use crate::node::Node;
 
 /// The arguments of all four commands.
 pub(super) const USAGE: &str = "<key> <endpoint> [COST <n>] [UNIT <name> <n>]... [ATTR <name> \
                                 <value>]... [MAXWAIT <ms>]";
 
-struct Question<'c> {
+struct RedisCheck<'c> {
     request: Request<'c>,
     max_wait: Option<Duration>,
 }
 
-impl<'c> Question<'c> {
+impl<'c> RedisCheck<'c> {
     /// Reads `[COST n] [UNIT name n]... [ATTR name value]... [MAXWAIT ms]`.
-    fn read(
+    fn parse(
         key: &'c [u8],
         endpoint: &'c [u8],
         mut options: &'c [&'c [u8]],
         op: Op,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, RedisErrorText> {
         let request = Request::check(endpoint, key).with_op(op);
-        let mut question = Self { request, max_wait: None };
+        let mut parsed = Self { request, max_wait: None };
         while let [option, rest @ ..] = options {
-            options = question.take(option, rest)?;
+            options = parsed.take_option(option, rest)?;
         }
-        Ok(question)
+        Ok(parsed)
     }
 
     /// Consumes one option and returns the remaining arguments.
-    fn take(&mut self, option: &[u8], rest: &'c [&'c [u8]]) -> Result<&'c [&'c [u8]], Refusal> {
+    fn take_option(
+        &mut self,
+        option: &[u8],
+        rest: &'c [&'c [u8]],
+    ) -> Result<&'c [&'c [u8]], RedisErrorText> {
         match rest {
             [cost, rest @ ..] if is_word(option, "COST") => {
                 self.add_cost(DEFAULT_UNIT.as_bytes(), cost)?;
@@ -63,7 +67,7 @@ impl<'c> Question<'c> {
         }
     }
 
-    fn add_cost(&mut self, unit: &'c [u8], cost: &[u8]) -> Result<(), Refusal> {
+    fn add_cost(&mut self, unit: &'c [u8], cost: &[u8]) -> Result<(), RedisErrorText> {
         let cost = unsigned(cost).ok_or("ERR a cost must be a whole number from 0 to 2^64 - 1")?;
         let added = self.request.costs.try_push((unit, cost));
         added.map_err(|_| format!("ERR there are more than {COSTS_MAX} costs"))
@@ -71,35 +75,35 @@ impl<'c> Question<'c> {
 }
 
 /// `RL.CHECK`: charges the cost if the limits allow it.
-pub(super) fn check<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    ask(call, Op::Check)
+pub(super) fn check<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    run(call, Op::Check)
 }
 
 /// `RL.PEEK`: changes nothing.
-pub(super) fn peek<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    ask(call, Op::Peek)
+pub(super) fn peek<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    run(call, Op::Peek)
 }
 
 /// `RL.DEBIT`: charges the cost unconditionally.
-pub(super) fn debit<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    ask(call, Op::Debit)
+pub(super) fn debit<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    run(call, Op::Debit)
 }
 
 /// `RL.REFUND`: gives the cost back.
-pub(super) fn refund<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    ask(call, Op::Refund)
+pub(super) fn refund<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    run(call, Op::Refund)
 }
 
 /// Decides the request, and replies with a map that has the same field names as the HTTP response.
-fn ask<'n>(call: &mut Call<'_, 'n>, op: Op) -> Reply<'n> {
-    let [key, endpoint, options @ ..] = call.arguments else { return call.misused() };
-    match Question::read(key, endpoint, options, op) {
-        Ok(question) => call.ask(&question.request, question.max_wait, write),
+fn run<'n>(call: &mut CommandContext<'_, 'n>, op: Op) -> Execution<'n> {
+    let [key, endpoint, options @ ..] = call.arguments else { return call.wrong_arity() };
+    match RedisCheck::parse(key, endpoint, options, op) {
+        Ok(parsed) => call.submit(&parsed.request, parsed.max_wait, write_decision),
         Err(refusal) => call.refuse(&refusal),
     }
 }
 
-fn write(reply: &mut RespWriter<'_>, node: &Node, now_ns: u64, decision: &Decision<'_>) {
+fn write_decision(reply: &mut RespWriter<'_>, node: &Node, now_ns: u64, decision: &Decision<'_>) {
     let verdict = &decision.verdict;
     let number = |reply: &mut RespWriter<'_>, name: &str, number: Option<u64>| {
         reply.bulk(name.as_bytes());

@@ -1,7 +1,7 @@
 //! Connection commands: `PING`, `ECHO`, `SELECT`, `RESET`, `QUIT`, `AUTH`, `HELLO` and `CLIENT`.
 
 use super::super::session::NAME_BYTES_MAX;
-use super::{After, Call, Reply, is_v3, is_word};
+use super::{AfterReply, CommandContext, Execution, is_v3, is_word};
 use crate::labels::{ListenerFault, ListenerKind};
 use wire::resp::RespVersion;
 
@@ -9,65 +9,65 @@ use wire::resp::RespVersion;
 pub(super) const VERSION: &str = "7.4.0";
 
 /// `PING [message]`.
-pub(super) fn ping<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn ping<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     match call.arguments {
         [] => call.reply().word("PONG"),
         [message] => {
             let message = message.to_vec();
             call.reply().bulk(&message);
         }
-        _ => return call.misused(),
+        _ => return call.wrong_arity(),
     }
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
 /// `ECHO message`.
-pub(super) fn echo<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn echo<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let [message] = call.arguments else {
-        return call.misused();
+        return call.wrong_arity();
     };
     let message = message.to_vec();
     call.reply().bulk(&message);
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
 /// `SELECT 0`: there is only one database.
-pub(super) fn select<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn select<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     match call.arguments {
         [b"0"] => call.ok(),
         [_] => call.refuse("ERR DB index is out of range"),
-        _ => call.misused(),
+        _ => call.wrong_arity(),
     }
 }
 
 /// `RESET`: restores the initial state of the connection.
-pub(super) fn reset<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn reset<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     call.session.reset();
     call.reply().word("RESET");
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
 /// `QUIT`: closes the connection.
-pub(super) fn quit<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn quit<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     call.reply().word("OK");
-    Reply::Done(After::Close)
+    Execution::Done(AfterReply::Close)
 }
 
 /// `AUTH [user] token`: authorises the client to send operator commands.
-pub(super) fn auth<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn auth<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let ([token] | [_, token]) = call.arguments else {
-        return call.misused();
+        return call.wrong_arity();
     };
     match authenticate(call, token) {
         Ok(()) => call.ok(),
         Err(error) => {
             call.reply().error(error);
-            Reply::Done(After::Go)
+            Execution::Done(AfterReply::Continue)
         }
     }
 }
 
-fn authenticate(call: &mut Call<'_, '_>, token: &[u8]) -> Result<(), &'static str> {
+fn authenticate(call: &mut CommandContext<'_, '_>, token: &[u8]) -> Result<(), &'static str> {
     if !call.node.has_admin_token() {
         return Err(
             "ERR AUTH called without any password configured: the node's file has no [admin]",
@@ -81,7 +81,7 @@ fn authenticate(call: &mut Call<'_, '_>, token: &[u8]) -> Result<(), &'static st
     Ok(())
 }
 
-fn set_name(call: &mut Call<'_, '_>, name: &[u8]) -> Result<(), &'static str> {
+fn set_name(call: &mut CommandContext<'_, '_>, name: &[u8]) -> Result<(), &'static str> {
     let is_plain = name.iter().all(|byte| byte.is_ascii_graphic());
     if name.len() > NAME_BYTES_MAX || !is_plain {
         return Err("ERR Client names are at most 64 printable characters without spaces");
@@ -91,7 +91,7 @@ fn set_name(call: &mut Call<'_, '_>, name: &[u8]) -> Result<(), &'static str> {
 }
 
 /// `HELLO [2|3 [AUTH user token] [SETNAME name]]`.
-pub(super) fn hello<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn hello<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let (version, mut rest) = match call.arguments {
         [] => (call.session.version, call.arguments),
         [b"2", rest @ ..] => (RespVersion::V2, rest),
@@ -106,7 +106,7 @@ pub(super) fn hello<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
         };
         if let Err(error) = outcome {
             call.reply().error(error);
-            return Reply::Done(After::Go);
+            return Execution::Done(AfterReply::Continue);
         }
         rest = after;
     }
@@ -128,13 +128,13 @@ pub(super) fn hello<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
     }
     reply.bulk(b"modules");
     reply.array(0);
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
 /// `CLIENT ...`: only the subcommands that client libraries send when they connect.
-pub(super) fn client<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn client<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let [what, rest @ ..] = call.arguments else {
-        return call.misused();
+        return call.wrong_arity();
     };
     let is = |word: &str| is_word(what, word);
     if is("SETNAME") && rest.len() == 1 {
@@ -149,18 +149,18 @@ pub(super) fn client<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
             b"" => call.reply().null(),
             name => call.reply().bulk(name),
         }
-        return Reply::Done(After::Go);
+        return Execution::Done(AfterReply::Continue);
     }
     if is("ID") {
         let id = call.session.id;
         call.reply().unsigned(id);
-        return Reply::Done(After::Go);
+        return Execution::Done(AfterReply::Continue);
     }
     if is("INFO") {
         let (id, resp) = (call.session.id, if is_v3(call.session.version) { 3 } else { 2 });
         let name = String::from_utf8_lossy(&call.session.name).into_owned();
         call.reply().bulk(format!("id={id} name={name} db=0 resp={resp}\n").as_bytes());
-        return Reply::Done(After::Go);
+        return Execution::Done(AfterReply::Continue);
     }
     let is_harmless = ["SETINFO", "NO-EVICT", "NO-TOUCH", "MAINT_NOTIFICATIONS", "TRACKING"];
     if is_harmless.into_iter().any(is) {

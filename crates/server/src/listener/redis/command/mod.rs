@@ -15,92 +15,92 @@ use std::pin::Pin;
 use limiter::{Decision, Request};
 use wire::resp::{Arguments, RespVersion, RespWriter};
 
-use super::session::Session;
+use super::session::RedisSession;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Asked, Node, Undecided};
-use table::{Command, Kind};
+use table::{RedisCommand, RedisCommandKind};
 
 /// A reply that is not ready yet. Dropping it cancels a deferred check, which then costs nothing.
-pub(super) type Later<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
+pub(super) type PendingRespReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
 
-pub(super) enum Reply<'n> {
+pub(super) enum Execution<'n> {
     /// The reply is in the output buffer.
-    Done(After),
+    Done(AfterReply),
     /// The reply is pending. Later commands may run in the meantime.
-    Later(Later<'n>),
+    Pending(PendingRespReply<'n>),
     /// The reply is pending, and later commands must wait for it.
-    First(Later<'n>),
+    Barrier(PendingRespReply<'n>),
     /// `EXEC` released these queued commands, which run next. The header of their reply array is in
     /// the output buffer.
     Release(Vec<u8>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum After {
-    Go,
+pub(super) enum AfterReply {
+    Continue,
     /// Close the connection once its replies are written.
     Close,
 }
 
 /// The context of one command.
-struct Call<'c, 'n> {
+struct CommandContext<'c, 'n> {
     node: &'n Node,
-    session: &'c mut Session,
-    command: &'static Command,
+    session: &'c mut RedisSession,
+    command: &'static RedisCommand,
     /// The arguments after the command name.
     arguments: &'c [&'c [u8]],
     out: &'c mut Vec<u8>,
 }
 
 /// The text of an error reply, including its prefix such as `ERR`.
-type Refusal = String;
+type RedisErrorText = String;
 
-impl<'n> Call<'_, 'n> {
+impl<'n> CommandContext<'_, 'n> {
     fn reply(&mut self) -> RespWriter<'_> {
         RespWriter::new(self.out, self.session.version)
     }
 
-    fn ok(&mut self) -> Reply<'n> {
+    fn ok(&mut self) -> Execution<'n> {
         self.reply().word("OK");
-        Reply::Done(After::Go)
+        Execution::Done(AfterReply::Continue)
     }
 
     /// Refuses the command as malformed.
-    fn refuse(&mut self, text: &str) -> Reply<'n> {
+    fn refuse(&mut self, text: &str) -> Execution<'n> {
         refuse(self.node, self.session, self.out, ListenerFault::Malformed, text)
     }
 
     /// Refuses the command because it has the wrong number of arguments.
-    fn misused(&mut self) -> Reply<'n> {
+    fn wrong_arity(&mut self) -> Execution<'n> {
         if self.command.name == "exec" {
-            return transaction::misused_exec(self);
+            return transaction::exec_wrong_arity(self);
         }
-        self.session.transaction.spoil();
-        self.refuse(&self.command.misuse())
+        self.session.transaction.abort();
+        self.refuse(&self.command.arity_error())
     }
 
     /// Returns whether the client may send this command, and writes the error reply if not.
-    fn may_act(&mut self) -> bool {
-        let may_act = self.session.is_operator || !self.command.is_operation();
-        if !may_act {
+    fn authorise(&mut self) -> bool {
+        let is_authorised = self.session.is_operator || !self.command.is_operator_only();
+        if !is_authorised {
             const TEXT: &str = "NOPERM operator commands are restricted to the node's user and \
                                 root at its unix socket; other clients must send AUTH with \
                                 the token of [admin]";
             refuse(self.node, self.session, self.out, ListenerFault::Forbidden, TEXT);
         }
-        may_act
+        is_authorised
     }
 
     /// Queues the command until `EXEC`. `bytes` is the raw command.
-    fn queue(&mut self, bytes: &[u8]) -> Reply<'n> {
-        if !self.may_act() {
-            self.session.transaction.spoil();
-            return Reply::Done(After::Go);
+    fn queue(&mut self, bytes: &[u8]) -> Execution<'n> {
+        if !self.authorise() {
+            self.session.transaction.abort();
+            return Execution::Done(AfterReply::Continue);
         }
         match self.session.transaction.queue(bytes) {
             Ok(()) => {
                 self.reply().word("QUEUED");
-                Reply::Done(After::Go)
+                Execution::Done(AfterReply::Continue)
             }
             Err(error) => {
                 let text = format!("ERR {error}");
@@ -110,12 +110,12 @@ impl<'n> Call<'_, 'n> {
     }
 
     /// Decides `request`, and encodes the decision with `write`.
-    fn ask(
+    fn submit(
         &mut self,
         request: &Request<'_>,
         max_wait: Option<std::time::Duration>,
         write: impl FnOnce(&mut RespWriter<'_>, &Node, u64, &Decision<'_>) + Send + 'n,
-    ) -> Reply<'n> {
+    ) -> Execution<'n> {
         let (node, version) = (self.node, self.session.version);
         let is_sampled = node.counters().count_frame(ListenerKind::Redis);
         let now_ns = node.clock().now_ns();
@@ -126,9 +126,9 @@ impl<'n> Call<'_, 'n> {
                     let took_ns = node.clock().now_ns().saturating_sub(now_ns);
                     node.counters().record_duration(ListenerKind::Redis, took_ns);
                 }
-                Reply::Done(After::Go)
+                Execution::Done(AfterReply::Continue)
             }
-            Ok(Asked::Held(held)) => Reply::Later(Box::pin(async move {
+            Ok(Asked::Held(held)) => Execution::Pending(Box::pin(async move {
                 let decision = held.await;
                 let mut out = Vec::new();
                 let at_ns = node.clock().now_ns();
@@ -137,7 +137,7 @@ impl<'n> Call<'_, 'n> {
             })),
             Err(undecided) => {
                 self.reply().error(&undecided_text(undecided));
-                Reply::Done(After::Go)
+                Execution::Done(AfterReply::Continue)
             }
         }
     }
@@ -154,44 +154,46 @@ fn undecided_text(undecided: Undecided) -> String {
 /// Replies with an error and counts it.
 fn refuse<'n>(
     node: &Node,
-    session: &Session,
+    session: &RedisSession,
     out: &mut Vec<u8>,
     fault: ListenerFault,
     text: &str,
-) -> Reply<'n> {
+) -> Execution<'n> {
     node.counters().count_fault(ListenerKind::Redis, fault);
     RespWriter::new(out, session.version).error(text);
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
 /// Executes one command, or queues it if a transaction is open. An immediate reply is appended to
 /// `out`. `bytes` is the raw command.
-pub(super) fn carry_out<'n>(
+pub(super) fn execute<'n>(
     node: &'n Node,
-    session: &mut Session,
+    session: &mut RedisSession,
     arguments: &Arguments<'_>,
     bytes: &[u8],
     out: &mut Vec<u8>,
-) -> Reply<'n> {
-    let Some((name, arguments)) = arguments.split_first() else { return Reply::Done(After::Go) };
-    let Some(command) = Command::of_name(name) else {
-        session.transaction.spoil();
+) -> Execution<'n> {
+    let Some((name, arguments)) = arguments.split_first() else {
+        return Execution::Done(AfterReply::Continue);
+    };
+    let Some(command) = RedisCommand::from_name(name) else {
+        session.transaction.abort();
         let shown: String = name.escape_ascii().to_string().chars().take(64).collect();
         let text = format!("ERR unknown command '{shown}'");
         return refuse(node, session, out, ListenerFault::Malformed, &text);
     };
-    let mut call = Call { node, session, command, arguments, out };
+    let mut call = CommandContext { node, session, command, arguments, out };
     if !command.takes(arguments.len()) {
-        return call.misused();
+        return call.wrong_arity();
     }
-    if call.session.transaction.is_open() && command.kind != Kind::Control {
+    if call.session.transaction.is_open() && command.kind != RedisCommandKind::Control {
         return call.queue(bytes);
     }
     (command.run)(&mut call)
 }
 
 pub(super) fn is_known(name: &[u8]) -> bool {
-    Command::of_name(name).is_some()
+    RedisCommand::from_name(name).is_some()
 }
 
 /// Parses decimal digits. Unlike `str::parse`, this rejects a leading `+`.

@@ -4,9 +4,9 @@
 use limiter::{Network, Operated, Operation, OperationError, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
-use super::{Call, Refusal, Reply, is_word, unsigned};
+use super::{CommandContext, Execution, RedisErrorText, is_word, unsigned};
 use crate::config::{Exception, parse_time};
-use crate::listener::http::check::Question;
+use crate::listener::http::check::ParsedCheck;
 
 /// The arguments of `RL.RESET`.
 pub(super) const RESET_USAGE: &str = "<key> <endpoint> [ATTR <name> <value>]... [LIMIT <name>]";
@@ -24,7 +24,7 @@ pub(super) const OVERRIDE_USAGE: &str = "<key> <endpoint> <limit> RATE <rate> [B
 /// The arguments of `RL.ENDOVERRIDE`.
 pub(super) const END_OVERRIDE_USAGE: &str = "<key> <endpoint> <limit> [ATTR <name> <value>]...";
 
-struct Options<'c> {
+struct OperatorOptions<'c> {
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
     limit: Option<&'c str>,
     rate: Option<&'c str>,
@@ -35,13 +35,13 @@ struct Options<'c> {
     unlimited: bool,
 }
 
-fn text(argument: &[u8]) -> Result<&str, Refusal> {
+fn text(argument: &[u8]) -> Result<&str, RedisErrorText> {
     std::str::from_utf8(argument).map_err(|_| "ERR an argument is not valid UTF-8".to_owned())
 }
 
-impl<'c> Options<'c> {
+impl<'c> OperatorOptions<'c> {
     /// Parses the options, and refuses any that are not in `known`.
-    fn read(mut rest: &'c [&'c [u8]], known: &[&str]) -> Result<Self, Refusal> {
+    fn read(mut rest: &'c [&'c [u8]], known: &[&str]) -> Result<Self, RedisErrorText> {
         let mut options = Self {
             attributes: Vec::new(),
             limit: None,
@@ -100,22 +100,22 @@ impl<'c> Options<'c> {
     }
 
     /// The request that selects the buckets.
-    fn question(&mut self, key: &[u8], endpoint: &[u8]) -> Question {
-        Question::of_bytes(endpoint, key, std::mem::take(&mut self.attributes))
+    fn target(&mut self, key: &[u8], endpoint: &[u8]) -> ParsedCheck {
+        ParsedCheck::from_bytes(endpoint, key, std::mem::take(&mut self.attributes))
     }
 }
 
 /// Awaits `operation`, and replies with two numbers: the changed buckets, bans or overrides, and
 /// the units.
-fn act<'n>(
-    call: &Call<'_, 'n>,
+fn run<'n>(
+    call: &CommandContext<'_, 'n>,
     operation: impl Future<Output = Result<Operated, OperationError>> + Send + 'n,
-) -> Reply<'n> {
+) -> Execution<'n> {
     let version = call.session.version;
-    Reply::First(Box::pin(async move { written(version, operation.await) }))
+    Execution::Barrier(Box::pin(async move { encode_outcome(version, operation.await) }))
 }
 
-fn written(version: RespVersion, outcome: Result<Operated, OperationError>) -> Vec<u8> {
+fn encode_outcome(version: RespVersion, outcome: Result<Operated, OperationError>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut reply = RespWriter::new(&mut out, version);
     match outcome {
@@ -130,99 +130,99 @@ fn written(version: RespVersion, outcome: Result<Operated, OperationError>) -> V
 }
 
 /// `RL.RESET key endpoint [ATTR name value]... [LIMIT name]`.
-pub(super) fn reset<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let [key, endpoint, rest @ ..] = call.arguments else { return call.misused() };
-    let mut options = match Options::read(rest, &["ATTR", "LIMIT"]) {
+pub(super) fn reset<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let [key, endpoint, rest @ ..] = call.arguments else { return call.wrong_arity() };
+    let mut options = match OperatorOptions::read(rest, &["ATTR", "LIMIT"]) {
         Ok(options) => options,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if !call.may_act() {
-        return Reply::Done(super::After::Go);
+    if !call.authorise() {
+        return Execution::Done(super::AfterReply::Continue);
     }
-    let question = options.question(key, endpoint);
+    let target = options.target(key, endpoint);
     let limit = options.limit.map(str::to_owned);
     let node = call.node;
-    act(call, async move {
-        let request = question.to_request();
+    run(call, async move {
+        let request = target.to_request();
         node.operate(&Operation::Reset { request, limit: limit.as_deref() }).await
     })
 }
 
 /// `RL.GRANT key endpoint units [ATTR name value]... [LIMIT name]`.
-pub(super) fn grant<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let [key, endpoint, units, rest @ ..] = call.arguments else { return call.misused() };
+pub(super) fn grant<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let [key, endpoint, units, rest @ ..] = call.arguments else { return call.wrong_arity() };
     let Some(units) = unsigned(units).filter(|units| *units > 0) else {
         return call.refuse("ERR units must be a whole number of at least 1");
     };
-    let mut options = match Options::read(rest, &["ATTR", "LIMIT"]) {
+    let mut options = match OperatorOptions::read(rest, &["ATTR", "LIMIT"]) {
         Ok(options) => options,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if !call.may_act() {
-        return Reply::Done(super::After::Go);
+    if !call.authorise() {
+        return Execution::Done(super::AfterReply::Continue);
     }
-    let question = options.question(key, endpoint);
+    let target = options.target(key, endpoint);
     let limit = options.limit.map(str::to_owned);
     let node = call.node;
-    act(call, async move {
-        let request = question.to_request();
+    run(call, async move {
+        let request = target.to_request();
         node.operate(&Operation::Grant { request, limit: limit.as_deref(), units }).await
     })
 }
 
 /// Parses `KEY key` or `IP network`.
-fn subject(kind: &[u8], who: &[u8]) -> Result<Subject, Refusal> {
+fn subject(kind: &[u8], value: &[u8]) -> Result<Subject, RedisErrorText> {
     if is_word(kind, "KEY") {
-        return Ok(Subject::Key(who.to_vec()));
+        return Ok(Subject::Key(value.to_vec()));
     }
     if !is_word(kind, "IP") {
         return Err("ERR expected KEY <key> or IP <network>".to_owned());
     }
-    text(who)?.parse::<Network>().map(Subject::Network).map_err(|error| format!("ERR {error}"))
+    text(value)?.parse::<Network>().map(Subject::Network).map_err(|error| format!("ERR {error}"))
 }
 
 /// `RL.BAN KEY key [FOR time]`, `RL.BAN IP network [FOR time]`.
-pub(super) fn ban<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let [kind, who, rest @ ..] = call.arguments else { return call.misused() };
-    let read = subject(kind, who)
-        .and_then(|subject| Options::read(rest, &["FOR"]).map(|it| (subject, it.for_ns)));
+pub(super) fn ban<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let [kind, value, rest @ ..] = call.arguments else { return call.wrong_arity() };
+    let read = subject(kind, value)
+        .and_then(|subject| OperatorOptions::read(rest, &["FOR"]).map(|it| (subject, it.for_ns)));
     let (subject, for_ns) = match read {
         Ok(read) => read,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if !call.may_act() {
-        return Reply::Done(super::After::Go);
+    if !call.authorise() {
+        return Execution::Done(super::AfterReply::Continue);
     }
     let node = call.node;
-    act(call, async move { node.operate(&Operation::Ban { subject, for_ns }).await })
+    run(call, async move { node.operate(&Operation::Ban { subject, for_ns }).await })
 }
 
 /// `RL.UNBAN KEY key`, `RL.UNBAN IP network`.
-pub(super) fn unban<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let [kind, who] = call.arguments else { return call.misused() };
-    let subject = match subject(kind, who) {
+pub(super) fn unban<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let [kind, value] = call.arguments else { return call.wrong_arity() };
+    let subject = match subject(kind, value) {
         Ok(subject) => subject,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if !call.may_act() {
-        return Reply::Done(super::After::Go);
+    if !call.authorise() {
+        return Execution::Done(super::AfterReply::Continue);
     }
     let node = call.node;
-    act(call, async move { node.operate(&Operation::Unban { subject }).await })
+    run(call, async move { node.operate(&Operation::Unban { subject }).await })
 }
 
 /// `RL.OVERRIDE key endpoint limit RATE rate [BURST n] | COUNT count | DENY | UNLIMITED [FOR time]
 /// [ATTR name value]...`.
-pub(super) fn override_key<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn override_key<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     const KNOWN: [&str; 7] = ["ATTR", "RATE", "BURST", "COUNT", "DENY", "UNLIMITED", "FOR"];
-    let [key, endpoint, limit, rest @ ..] = call.arguments else { return call.misused() };
-    let read = Options::read(rest, &KNOWN).and_then(|options| Ok((options, text(limit)?)));
+    let [key, endpoint, limit, rest @ ..] = call.arguments else { return call.wrong_arity() };
+    let read = OperatorOptions::read(rest, &KNOWN).and_then(|options| Ok((options, text(limit)?)));
     let (mut options, limit) = match read {
         Ok(read) => read,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if !call.may_act() {
-        return Reply::Done(super::After::Go);
+    if !call.authorise() {
+        return Execution::Done(super::AfterReply::Continue);
     }
     let exception = Exception {
         rate: options.rate,
@@ -235,30 +235,31 @@ pub(super) fn override_key<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
         Ok(quota) => quota,
         Err(error) => return call.refuse(&format!("ERR {error}")),
     };
-    let question = options.question(key, endpoint);
+    let target = options.target(key, endpoint);
     let (limit, for_ns) = (limit.to_owned(), options.for_ns);
     let node = call.node;
-    act(call, async move {
-        let request = question.to_request();
+    run(call, async move {
+        let request = target.to_request();
         node.operate(&Operation::Override { request, limit: &limit, quota, for_ns }).await
     })
 }
 
 /// `RL.ENDOVERRIDE key endpoint limit [ATTR name value]...`.
-pub(super) fn end_override<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let [key, endpoint, limit, rest @ ..] = call.arguments else { return call.misused() };
-    let read = Options::read(rest, &["ATTR"]).and_then(|options| Ok((options, text(limit)?)));
+pub(super) fn end_override<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let [key, endpoint, limit, rest @ ..] = call.arguments else { return call.wrong_arity() };
+    let read =
+        OperatorOptions::read(rest, &["ATTR"]).and_then(|options| Ok((options, text(limit)?)));
     let (mut options, limit) = match read {
         Ok(read) => read,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if !call.may_act() {
-        return Reply::Done(super::After::Go);
+    if !call.authorise() {
+        return Execution::Done(super::AfterReply::Continue);
     }
-    let (question, limit) = (options.question(key, endpoint), limit.to_owned());
+    let (target, limit) = (options.target(key, endpoint), limit.to_owned());
     let node = call.node;
-    act(call, async move {
-        let request = question.to_request();
+    run(call, async move {
+        let request = target.to_request();
         node.operate(&Operation::EndOverride { request, limit: &limit }).await
     })
 }

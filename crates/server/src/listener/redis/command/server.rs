@@ -3,12 +3,12 @@
 use wire::resp::RespWriter;
 
 use super::connection::VERSION;
-use super::table::{COMMANDS, Command};
-use super::{After, Call, Reply, is_word};
+use super::table::{COMMANDS, RedisCommand};
+use super::{AfterReply, CommandContext, Execution, is_word};
 use crate::node::Readiness;
 
 /// `INFO [section]`: just enough for the readiness checks of client libraries.
-pub(super) fn info<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn info<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let node = call.node;
     let is_loading = node.readiness() == Readiness::Starting;
     let text = format!(
@@ -21,12 +21,12 @@ pub(super) fn info<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
         u8::from(is_loading),
     );
     call.reply().bulk(text.as_bytes());
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
 /// `COMMAND [COUNT | LIST | DOCS | INFO [name]...]`: reports names and key positions, but no
 /// documentation.
-pub(super) fn command<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn command<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let arguments = call.arguments;
     let mut reply = call.reply();
     match arguments {
@@ -38,7 +38,7 @@ pub(super) fn command<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
         [what, names @ ..] if is_word(what, "INFO") && !names.is_empty() => {
             reply.array(names.len());
             for name in names {
-                match Command::of_name(name) {
+                match RedisCommand::from_name(name) {
                     Some(command) => describe(&mut reply, command),
                     None => reply.null(),
                 }
@@ -51,16 +51,16 @@ pub(super) fn command<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
             COMMANDS.iter().for_each(|command| describe(&mut reply, command));
         }
     }
-    Reply::Done(After::Go)
+    Execution::Done(AfterReply::Continue)
 }
 
-fn write_name(reply: &mut RespWriter<'_>, command: &Command) {
+fn write_name(reply: &mut RespWriter<'_>, command: &RedisCommand) {
     reply.bulk(command.name.to_ascii_lowercase().as_bytes());
 }
 
 /// Writes the ten fields that Redis reports for a command: name, arity, flags, first key, last key,
 /// key step, and four lists that are empty here.
-fn describe(reply: &mut RespWriter<'_>, command: &Command) {
+fn describe(reply: &mut RespWriter<'_>, command: &RedisCommand) {
     reply.array(10);
     write_name(reply, command);
     reply.integer(command.arity());

@@ -2,22 +2,22 @@
 
 use wire::resp::ARGUMENTS_MAX;
 
-use super::{Call, Reply, check, connection, operate, server, throttle, transaction};
+use super::{CommandContext, Execution, check, connection, operate, server, throttle, transaction};
 
 /// A command that clients may send.
-pub(super) struct Command {
+pub(super) struct RedisCommand {
     /// The spelling for error messages. Lookup ignores case.
     pub(super) name: &'static str,
     /// The minimum and maximum number of arguments.
     arguments: (usize, usize),
     /// The synopsis for arity errors. It is empty for standard Redis commands.
     usage: &'static str,
-    pub(super) kind: Kind,
-    pub(super) run: for<'c, 'n> fn(&mut Call<'c, 'n>) -> Reply<'n>,
+    pub(super) kind: RedisCommandKind,
+    pub(super) run: for<'c, 'n> fn(&mut CommandContext<'c, 'n>) -> Execution<'n>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RedisCommandKind {
     /// Concerns the connection or the node.
     Connection,
     /// Controls the connection, and runs at once even inside a transaction.
@@ -32,41 +32,41 @@ pub(super) enum Kind {
 
 /// All commands, sorted by name.
 #[rustfmt::skip]
-pub(super) static COMMANDS: [Command; 27] = [
-    Command { name: "auth", arguments: (1, 2), usage: "", kind: Kind::Connection, run: connection::auth },
-    Command { name: "cl.throttle", arguments: (4, 5), usage: throttle::USAGE, kind: Kind::Key, run: throttle::cl_throttle },
-    Command { name: "client", arguments: (1, ANY), usage: "", kind: Kind::Connection, run: connection::client },
-    Command { name: "command", arguments: (0, ANY), usage: "", kind: Kind::Connection, run: server::command },
-    Command { name: "discard", arguments: (0, 0), usage: "", kind: Kind::Control, run: transaction::discard },
-    Command { name: "echo", arguments: (1, 1), usage: "", kind: Kind::Connection, run: connection::echo },
-    Command { name: "exec", arguments: (0, 0), usage: "", kind: Kind::Control, run: transaction::exec },
-    Command { name: "hello", arguments: (0, ANY), usage: "", kind: Kind::Connection, run: connection::hello },
-    Command { name: "info", arguments: (0, ANY), usage: "", kind: Kind::Connection, run: server::info },
-    Command { name: "multi", arguments: (0, 0), usage: "", kind: Kind::Control, run: transaction::multi },
-    Command { name: "ping", arguments: (0, 1), usage: "", kind: Kind::Connection, run: connection::ping },
-    Command { name: "quit", arguments: (0, ANY), usage: "", kind: Kind::Control, run: connection::quit },
-    Command { name: "reset", arguments: (0, ANY), usage: "", kind: Kind::Control, run: connection::reset },
-    Command { name: "RL.BAN", arguments: (2, ANY), usage: operate::BAN_USAGE, kind: Kind::Ban, run: operate::ban },
-    Command { name: "RL.CHECK", arguments: (2, ANY), usage: check::USAGE, kind: Kind::Key, run: check::check },
-    Command { name: "RL.DEBIT", arguments: (2, ANY), usage: check::USAGE, kind: Kind::Key, run: check::debit },
-    Command { name: "RL.ENDOVERRIDE", arguments: (3, ANY), usage: operate::END_OVERRIDE_USAGE, kind: Kind::KeyOperation, run: operate::end_override },
-    Command { name: "RL.GRANT", arguments: (3, ANY), usage: operate::GRANT_USAGE, kind: Kind::KeyOperation, run: operate::grant },
-    Command { name: "RL.OVERRIDE", arguments: (3, ANY), usage: operate::OVERRIDE_USAGE, kind: Kind::KeyOperation, run: operate::override_key },
-    Command { name: "RL.PEEK", arguments: (2, ANY), usage: check::USAGE, kind: Kind::Key, run: check::peek },
-    Command { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: Kind::Key, run: check::refund },
-    Command { name: "RL.RESET", arguments: (2, ANY), usage: operate::RESET_USAGE, kind: Kind::KeyOperation, run: operate::reset },
-    Command { name: "RL.UNBAN", arguments: (2, 2), usage: operate::UNBAN_USAGE, kind: Kind::Ban, run: operate::unban },
-    Command { name: "select", arguments: (1, 1), usage: "", kind: Kind::Connection, run: connection::select },
-    Command { name: "throttle", arguments: (4, 5), usage: throttle::USAGE, kind: Kind::Key, run: throttle::throttle },
-    Command { name: "unwatch", arguments: (0, 0), usage: "", kind: Kind::Connection, run: transaction::unwatch },
-    Command { name: "watch", arguments: (1, ANY), usage: "", kind: Kind::Control, run: transaction::watch },
+pub(super) static COMMANDS: [RedisCommand; 27] = [
+    RedisCommand { name: "auth", arguments: (1, 2), usage: "", kind: RedisCommandKind::Connection, run: connection::auth },
+    RedisCommand { name: "cl.throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, run: throttle::cl_throttle },
+    RedisCommand { name: "client", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Connection, run: connection::client },
+    RedisCommand { name: "command", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, run: server::command },
+    RedisCommand { name: "discard", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, run: transaction::discard },
+    RedisCommand { name: "echo", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, run: connection::echo },
+    RedisCommand { name: "exec", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, run: transaction::exec },
+    RedisCommand { name: "hello", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, run: connection::hello },
+    RedisCommand { name: "info", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, run: server::info },
+    RedisCommand { name: "multi", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, run: transaction::multi },
+    RedisCommand { name: "ping", arguments: (0, 1), usage: "", kind: RedisCommandKind::Connection, run: connection::ping },
+    RedisCommand { name: "quit", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, run: connection::quit },
+    RedisCommand { name: "reset", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, run: connection::reset },
+    RedisCommand { name: "RL.BAN", arguments: (2, ANY), usage: operate::BAN_USAGE, kind: RedisCommandKind::Ban, run: operate::ban },
+    RedisCommand { name: "RL.CHECK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::check },
+    RedisCommand { name: "RL.DEBIT", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::debit },
+    RedisCommand { name: "RL.ENDOVERRIDE", arguments: (3, ANY), usage: operate::END_OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::end_override },
+    RedisCommand { name: "RL.GRANT", arguments: (3, ANY), usage: operate::GRANT_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::grant },
+    RedisCommand { name: "RL.OVERRIDE", arguments: (3, ANY), usage: operate::OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::override_key },
+    RedisCommand { name: "RL.PEEK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::peek },
+    RedisCommand { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::refund },
+    RedisCommand { name: "RL.RESET", arguments: (2, ANY), usage: operate::RESET_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::reset },
+    RedisCommand { name: "RL.UNBAN", arguments: (2, 2), usage: operate::UNBAN_USAGE, kind: RedisCommandKind::Ban, run: operate::unban },
+    RedisCommand { name: "select", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, run: connection::select },
+    RedisCommand { name: "throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, run: throttle::throttle },
+    RedisCommand { name: "unwatch", arguments: (0, 0), usage: "", kind: RedisCommandKind::Connection, run: transaction::unwatch },
+    RedisCommand { name: "watch", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Control, run: transaction::watch },
 ];
 
 /// No bound other than that of the parser.
 const ANY: usize = ARGUMENTS_MAX;
 
-impl Command {
-    pub(super) fn of_name(name: &[u8]) -> Option<&'static Self> {
+impl RedisCommand {
+    pub(super) fn from_name(name: &[u8]) -> Option<&'static Self> {
         COMMANDS.iter().find(|command| command.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
@@ -77,7 +77,7 @@ impl Command {
     }
 
     /// The error for a wrong number of arguments.
-    pub(super) fn misuse(&self) -> String {
+    pub(super) fn arity_error(&self) -> String {
         match self.usage {
             "" => format!("ERR wrong number of arguments for '{}' command", self.name),
             usage => format!("ERR Usage: {} {usage}", self.name),
@@ -93,11 +93,11 @@ impl Command {
 
     /// Whether the first argument is a key.
     pub(super) fn has_key(&self) -> bool {
-        matches!(self.kind, Kind::Key | Kind::KeyOperation)
+        matches!(self.kind, RedisCommandKind::Key | RedisCommandKind::KeyOperation)
     }
 
-    pub(super) fn is_operation(&self) -> bool {
-        matches!(self.kind, Kind::KeyOperation | Kind::Ban)
+    pub(super) fn is_operator_only(&self) -> bool {
+        matches!(self.kind, RedisCommandKind::KeyOperation | RedisCommandKind::Ban)
     }
 }
 
@@ -109,13 +109,13 @@ mod tests {
     fn commands_are_listed_once_and_by_name() {
         let names: Vec<String> = COMMANDS.iter().map(|it| it.name.to_ascii_lowercase()).collect();
         assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
-        assert_eq!(Command::of_name(b"cL.tHrottle").map(|it| it.name), Some("cl.throttle"));
-        assert!(Command::of_name(b"cl.throttl").is_none());
+        assert_eq!(RedisCommand::from_name(b"cL.tHrottle").map(|it| it.name), Some("cl.throttle"));
+        assert!(RedisCommand::from_name(b"cl.throttl").is_none());
     }
 
     #[test]
     fn arity_follows_the_redis_convention() {
-        let arity = |name: &[u8]| Command::of_name(name).expect("known").arity();
+        let arity = |name: &[u8]| RedisCommand::from_name(name).expect("known").arity();
         assert_eq!((arity(b"exec"), arity(b"ping"), arity(b"watch")), (1, -1, -2));
     }
 }

@@ -6,36 +6,38 @@
 use limiter::{Decision, Rate, Request, Terms, Wait};
 use wire::resp::RespWriter;
 
-use super::{Call, Refusal, Reply, unsigned};
+use super::{CommandContext, Execution, RedisErrorText, unsigned};
 use crate::node::Node;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// The arguments of both commands.
 pub(super) const USAGE: &str = "<key> <max_burst> <count per period> <period> [<quantity>]";
 
-struct Numbers {
+struct ThrottleArguments {
     max_burst: u64,
     rate: Rate,
     quantity: u64,
 }
 
 /// Parses the key and the numeric arguments.
-fn read<'c>(call: &Call<'c, '_>) -> Result<(&'c [u8], Numbers), Refusal> {
+fn read<'c>(
+    call: &CommandContext<'c, '_>,
+) -> Result<(&'c [u8], ThrottleArguments), RedisErrorText> {
     let [key, max_burst, count, period, quantity @ ..] = call.arguments else {
-        return Err(call.command.misuse());
+        return Err(call.command.arity_error());
     };
     let period_ns = number("period", period, 1)?.checked_mul(SECOND_NS);
     let period_ns = period_ns.ok_or("ERR period is too long")?;
-    let numbers = Numbers {
+    let arguments = ThrottleArguments {
         max_burst: number("max_burst", max_burst, 0)?,
         rate: Rate { count: number("count per period", count, 1)?, period_ns },
         quantity: quantity.first().map_or(Ok(1), |quantity| number("quantity", quantity, 0))?,
     };
-    Ok((key, numbers))
+    Ok((key, arguments))
 }
 
 /// Parses an integer from `least` to `i64::MAX`, the largest that a reply can contain.
-fn number(name: &str, argument: &[u8], least: u64) -> Result<u64, Refusal> {
+fn number(name: &str, argument: &[u8], least: u64) -> Result<u64, RedisErrorText> {
     let number = unsigned(argument).filter(|number| *number >= least);
     number.filter(|number| i64::try_from(*number).is_ok()).ok_or_else(|| {
         let shown: String = argument.escape_ascii().to_string().chars().take(32).collect();
@@ -46,15 +48,15 @@ fn number(name: &str, argument: &[u8], least: u64) -> Result<u64, Refusal> {
 /// `CL.THROTTLE key max_burst count period [quantity]`.
 ///
 /// The reply is: limited, limit, remaining, retry after, reset after.
-pub(super) fn cl_throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let (key, numbers) = match read(call) {
+pub(super) fn cl_throttle<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let (key, arguments) = match read(call) {
         Ok(read) => read,
         Err(refusal) => return call.refuse(&refusal),
     };
     // In redis-cell, `max_burst` does not include the first request.
-    let terms = Terms { rate: numbers.rate, burst: numbers.max_burst.saturating_add(1) };
-    let request = Request::check(b"", key).with_cost(numbers.quantity).with_terms(terms);
-    call.ask(&request, None, |reply, _: &Node, _, decision| {
+    let terms = Terms { rate: arguments.rate, burst: arguments.max_burst.saturating_add(1) };
+    let request = Request::check(b"", key).with_cost(arguments.quantity).with_terms(terms);
+    call.submit(&request, None, |reply, _: &Node, _, decision| {
         let verdict = &decision.verdict;
         reply.array(5);
         reply.integer(i64::from(!verdict.allowed));
@@ -68,17 +70,17 @@ pub(super) fn cl_throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
 /// `THROTTLE key max_burst count period [quantity]`.
 ///
 /// The reply is: allowed, limit, remaining, reset after, retry after.
-pub(super) fn throttle<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
-    let (key, numbers) = match read(call) {
+pub(super) fn throttle<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
+    let (key, arguments) = match read(call) {
         Ok(read) => read,
         Err(refusal) => return call.refuse(&refusal),
     };
-    if numbers.max_burst == 0 {
+    if arguments.max_burst == 0 {
         return call.refuse("ERR max_burst is '0' and must be a whole number of at least 1");
     }
-    let terms = Terms { rate: numbers.rate, burst: numbers.max_burst };
-    let request = Request::check(b"", key).with_cost(numbers.quantity).with_terms(terms);
-    call.ask(&request, None, |reply, _: &Node, _, decision| {
+    let terms = Terms { rate: arguments.rate, burst: arguments.max_burst };
+    let request = Request::check(b"", key).with_cost(arguments.quantity).with_terms(terms);
+    call.submit(&request, None, |reply, _: &Node, _, decision| {
         let verdict = &decision.verdict;
         reply.array(5);
         reply.integer(i64::from(verdict.allowed));

@@ -1,10 +1,10 @@
 //! Transaction commands: `MULTI`, `EXEC` and `DISCARD`. `WATCH` is not supported.
 
 use super::super::transaction::Transaction;
-use super::{After, Call, Reply};
+use super::{AfterReply, CommandContext, Execution};
 
 /// `MULTI`: starts queueing commands.
-pub(super) fn multi<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn multi<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     if call.session.transaction.is_open() {
         return call.refuse("ERR MULTI calls can not be nested");
     }
@@ -13,22 +13,22 @@ pub(super) fn multi<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
 }
 
 /// `EXEC`: runs the queued commands in order, and returns their replies as one array.
-pub(super) fn exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn exec<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     match call.session.transaction.end() {
         Transaction::Closed => call.refuse("ERR EXEC without MULTI"),
-        Transaction::Spoiled => {
+        Transaction::Aborted => {
             call.reply().error("EXECABORT Transaction discarded because of previous errors.");
-            Reply::Done(After::Go)
+            Execution::Done(AfterReply::Continue)
         }
         Transaction::Open(queue) => {
             call.reply().array(queue.count);
-            Reply::Release(queue.bytes)
+            Execution::Release(queue.bytes)
         }
     }
 }
 
 /// Refuses `EXEC` with arguments. The transaction still ends, so that the client knows its state.
-pub(super) fn misused_exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn exec_wrong_arity<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     call.session.transaction.end();
     call.refuse(
         "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
@@ -36,16 +36,16 @@ pub(super) fn misused_exec<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
 }
 
 /// `DISCARD`: drops the queued commands.
-pub(super) fn discard<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn discard<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     match call.session.transaction.end() {
         Transaction::Closed => call.refuse("ERR DISCARD without MULTI"),
-        Transaction::Spoiled | Transaction::Open(_) => call.ok(),
+        Transaction::Aborted | Transaction::Open(_) => call.ok(),
     }
 }
 
 /// `WATCH key...` is refused. A client that watches a key relies on `EXEC` to fail when the key
 /// changes. The node cannot promise that, because a level changes with time and on every node.
-pub(super) fn watch<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn watch<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     if call.session.transaction.is_open() {
         return call.refuse("ERR WATCH inside MULTI is not allowed");
     }
@@ -55,6 +55,6 @@ pub(super) fn watch<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
 }
 
 /// `UNWATCH`: no key is watched. Some clients send it whenever a transaction ends.
-pub(super) fn unwatch<'n>(call: &mut Call<'_, 'n>) -> Reply<'n> {
+pub(super) fn unwatch<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     call.ok()
 }

@@ -42,7 +42,7 @@ pub(super) fn rate_limit_headers(
         };
         match dialect {
             Dialect::XRateLimit | Dialect::XRateLimitDelta => {
-                insert_numbers(&mut headers, [LIMIT, REMAINING, RESET], verdict, reset);
+                insert_quota(&mut headers, [LIMIT, REMAINING, RESET], verdict, reset);
             }
             Dialect::RateLimit => {
                 insert_list(&mut headers, RATE_LIMIT, counted().filter_map(quota_left));
@@ -50,7 +50,7 @@ pub(super) fn rate_limit_headers(
             }
             Dialect::RateLimit06 => {
                 let names = [LIMIT_06, REMAINING_06, RESET_06];
-                insert_numbers(&mut headers, names, verdict, reset);
+                insert_quota(&mut headers, names, verdict, reset);
                 insert_list(&mut headers, RATE_LIMIT_POLICY, counted().filter_map(policy_06));
             }
         }
@@ -77,7 +77,7 @@ fn counted_verdicts<'d>(decision: &'d Decision<'_>) -> impl Iterator<Item = &'d 
 /// Otherwise it is the time until the bucket is full.
 fn quota_left(verdict: &Verdict<'_>) -> Option<String> {
     let remaining = verdict.remaining?.min(INTEGER_MAX);
-    let mut item = format!("{};r={remaining}", string(verdict.limit_name));
+    let mut item = format!("{};r={remaining}", quote(verdict.limit_name));
     let wait = if verdict.allowed { verdict.reset_after } else { verdict.retry_after };
     if let Some(seconds) = wait.to_secs() {
         item.push_str(&format!(";t={}", seconds.min(INTEGER_MAX)));
@@ -88,7 +88,7 @@ fn quota_left(verdict: &Verdict<'_>) -> Option<String> {
 /// `"name";q=100;w=3600`.
 fn policy(verdict: &Verdict<'_>) -> Option<String> {
     let limit = verdict.limit?.min(INTEGER_MAX);
-    let mut item = format!("{};q={limit}", string(verdict.limit_name));
+    let mut item = format!("{};q={limit}", quote(verdict.limit_name));
     if verdict.window != Wait::ZERO
         && let Some(seconds) = verdict.window.to_secs()
     {
@@ -109,7 +109,7 @@ fn policy_06(verdict: &Verdict<'_>) -> Option<String> {
 
 /// Inserts the capacity, the remaining units and `reset`, if the limit has a capacity. A `reset` of
 /// `None` means never, and is omitted.
-fn insert_numbers(
+fn insert_quota(
     headers: &mut HeaderMap,
     [limit_name, remaining_name, reset_name]: [HeaderName; 3],
     verdict: &Verdict<'_>,
@@ -124,7 +124,7 @@ fn insert_numbers(
 }
 
 /// Quotes `text` as a structured field string. Characters other than printable ASCII become `?`.
-fn string(text: &str) -> String {
+fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
     for character in text.chars() {
@@ -215,20 +215,20 @@ mod tests {
         let details = vec![verdict("b", 10, 9)];
         let decision =
             Decision { verdict: denied, freshness: Freshness::Alone, stale_ms: 0, details };
-        let said =
+        let render =
             |dialect| rendered_in(Dialects::NONE.with(dialect), &decision, Some(1_700_000_000_001));
         let x = ["x-ratelimit-limit: 5", "x-ratelimit-remaining: 0"];
         let wait = "retry-after: 7";
         assert_eq!(
-            said(Dialect::XRateLimit),
+            render(Dialect::XRateLimit),
             [&x[..], &["x-ratelimit-reset: 1700000001", wait]].concat()
         );
         assert_eq!(
-            said(Dialect::XRateLimitDelta),
+            render(Dialect::XRateLimitDelta),
             [&x[..], &["x-ratelimit-reset: 30", wait]].concat()
         );
         assert_eq!(
-            said(Dialect::RateLimit),
+            render(Dialect::RateLimit),
             [
                 "ratelimit: \"a\";r=0;t=7, \"b\";r=9;t=30",
                 "ratelimit-policy: \"a\";q=5;w=3600, \"b\";q=10;w=3600",
@@ -236,7 +236,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            said(Dialect::RateLimit06),
+            render(Dialect::RateLimit06),
             [
                 "ratelimit-limit: 5",
                 "ratelimit-remaining: 0",
@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn names_and_numbers_stay_within_structured_fields() {
-        assert_eq!(string("a\"b\\c\n\u{e9}~"), r#""a\"b\\c??~""#);
+        assert_eq!(quote("a\"b\\c\n\u{e9}~"), r#""a\"b\\c??~""#);
         let headers = rendered(verdict("big", u64::MAX, u64::MAX), Vec::new(), None);
         assert!(headers.contains(&"ratelimit: \"big\";r=999999999999999;t=30".to_owned()));
         assert!(headers.contains(&"x-ratelimit-limit: 18446744073709551615".to_owned()));

@@ -13,7 +13,7 @@ pub(super) struct DecisionJson<'d> {
     freshness: &'static str,
     stale_ms: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    details: Option<Vec<DetailJson<'d>>>,
+    details: Option<Vec<VerdictDetailJson<'d>>>,
 }
 
 impl<'d> DecisionJson<'d> {
@@ -24,7 +24,7 @@ impl<'d> DecisionJson<'d> {
         clock: &Clock,
         now_ns: u64,
     ) -> Self {
-        let detail = |verdict: &'d Verdict<'_>| DetailJson {
+        let detail = |verdict: &'d Verdict<'_>| VerdictDetailJson {
             verdict: VerdictJson::new(verdict, clock, now_ns),
             shadow: verdict.shadow,
         };
@@ -67,7 +67,7 @@ impl<'d> VerdictJson<'d> {
 }
 
 #[derive(Debug, Serialize)]
-struct DetailJson<'d> {
+struct VerdictDetailJson<'d> {
     #[serde(flatten)]
     verdict: VerdictJson<'d>,
     shadow: bool,

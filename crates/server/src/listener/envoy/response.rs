@@ -5,25 +5,25 @@ use limiter::{Decision, Verdict, Wait};
 use serde_json::json;
 
 use super::messages::{
-    Code, DescriptorStatus, Duration, HeaderValue, RateLimit, RateLimitResponse, Unit,
+    Code, CurrentLimit, DescriptorStatus, Duration, HeaderValue, RateLimitResponse, Unit,
 };
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-pub(super) struct Told<'d> {
+pub(super) struct DescriptorDecision<'d> {
     pub(super) decision: Decision<'d>,
     /// False for debits and refunds, which always succeed.
     pub(super) may_deny: bool,
 }
 
 /// Builds the response to a call from the decisions of its descriptors.
-pub(super) fn response(told: &[Told<'_>]) -> RateLimitResponse {
-    let denied = told.iter().filter(|it| it.may_deny && !it.decision.verdict.allowed);
+pub(super) fn response(decided: &[DescriptorDecision<'_>]) -> RateLimitResponse {
+    let denied = decided.iter().filter(|it| it.may_deny && !it.decision.verdict.allowed);
     // Report the denial with the longest wait, because an earlier retry would fail again.
     let worst = denied.map(|it| &it.decision.verdict).max_by_key(|it| it.retry_after);
     let mut response = RateLimitResponse {
         overall_code: Code::Ok.into(),
-        statuses: told.iter().map(status).collect(),
+        statuses: decided.iter().map(status).collect(),
         response_headers_to_add: Vec::new(),
         raw_body: Vec::new(),
     };
@@ -37,9 +37,9 @@ pub(super) fn response(told: &[Told<'_>]) -> RateLimitResponse {
     response
 }
 
-fn status(told: &Told<'_>) -> DescriptorStatus {
-    let verdict = &told.decision.verdict;
-    let code = if told.may_deny && !verdict.allowed { Code::OverLimit } else { Code::Ok };
+fn status(decided: &DescriptorDecision<'_>) -> DescriptorStatus {
+    let verdict = &decided.decision.verdict;
+    let code = if decided.may_deny && !verdict.allowed { Code::OverLimit } else { Code::Ok };
     DescriptorStatus {
         code: code.into(),
         current_limit: verdict.limit.map(|limit| current_limit(verdict, limit)),
@@ -52,7 +52,7 @@ fn status(told: &Told<'_>) -> DescriptorStatus {
 }
 
 /// The capacity per window. The unit is `Unknown` unless the window equals one of Envoy's units.
-fn current_limit(verdict: &Verdict<'_>, limit: u64) -> RateLimit {
+fn current_limit(verdict: &Verdict<'_>, limit: u64) -> CurrentLimit {
     let units = [
         (Unit::Second, 1),
         (Unit::Minute, 60),
@@ -66,7 +66,7 @@ fn current_limit(verdict: &Verdict<'_>, limit: u64) -> RateLimit {
         verdict.window == Wait::from_ns(seconds.saturating_mul(SECOND_NS))
     };
     let unit = units.into_iter().find(is_window).map_or(Unit::Unknown, |(unit, _)| unit);
-    RateLimit {
+    CurrentLimit {
         requests_per_unit: saturating_u32(limit),
         unit: unit.into(),
         name: verdict.limit_name.to_owned(),

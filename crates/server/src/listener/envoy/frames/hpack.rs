@@ -15,16 +15,16 @@ const AUTHORITY: &[u8] = b":authority";
 /// The index of `:authority` in the static table. A client could also refer to the name through the
 /// dynamic table, but no known client does that for a static name. `h2` would then refuse the call,
 /// and the refusal is counted.
-const AUTHORITY_NUMBER: usize = 1;
+const AUTHORITY_INDEX: usize = 1;
 
 /// Returns `fields` with an `:authority` that `h2` accepts. `None` means that no change is needed,
 /// or that the block is malformed, which `h2` detects too.
 pub(super) fn repaired(fields: &[u8]) -> Option<Vec<u8>> {
-    let mut reader = Reader { rest: fields };
+    let mut reader = HpackReader { rest: fields };
     let mut changed = Vec::new();
     let mut copied = 0;
     while let Some(first) = reader.rest.first() {
-        let bits_of_number = match first {
+        let prefix_bits = match first {
             // An indexed field.
             0x80.. => {
                 reader.integer(7)?;
@@ -40,9 +40,9 @@ pub(super) fn repaired(fields: &[u8]) -> Option<Vec<u8>> {
             // A literal field without indexing, or never indexed.
             _ => 4,
         };
-        let is_authority = match reader.integer(bits_of_number)? {
+        let is_authority = match reader.integer(prefix_bits)? {
             0 => reader.text()?.decoded()? == AUTHORITY,
-            number => number == AUTHORITY_NUMBER,
+            number => number == AUTHORITY_INDEX,
         };
         let value_at = fields.len() - reader.rest.len();
         let value = reader.text()?;
@@ -74,23 +74,23 @@ fn valid_name(mut name: Vec<u8>) -> Option<Vec<u8>> {
 }
 
 /// A cursor over a header block. Its methods return `None` if the block is malformed or truncated.
-struct Reader<'f> {
+struct HpackReader<'f> {
     rest: &'f [u8],
 }
 
 /// A string literal, still encoded.
-struct Text<'f> {
+struct HpackString<'f> {
     bytes: &'f [u8],
     is_huffman: bool,
 }
 
-impl Text<'_> {
+impl HpackString<'_> {
     fn decoded(&self) -> Option<Vec<u8>> {
         if self.is_huffman { huffman::decode(self.bytes) } else { Some(self.bytes.to_vec()) }
     }
 }
 
-impl<'f> Reader<'f> {
+impl<'f> HpackReader<'f> {
     fn byte(&mut self) -> Option<u8> {
         let (first, rest) = self.rest.split_first()?;
         self.rest = rest;
@@ -115,12 +115,12 @@ impl<'f> Reader<'f> {
         None
     }
 
-    fn text(&mut self) -> Option<Text<'f>> {
+    fn text(&mut self) -> Option<HpackString<'f>> {
         let is_huffman = *self.rest.first()? >= 0x80;
         let length = self.integer(7)?;
         let (bytes, rest) = self.rest.split_at_checked(length)?;
         self.rest = rest;
-        Some(Text { bytes, is_huffman })
+        Some(HpackString { bytes, is_huffman })
     }
 }
 
@@ -154,24 +154,25 @@ pub(super) mod tests {
     #[derive(Clone, Copy, Debug)]
     pub(in super::super) enum Form {
         /// An indexed name, with incremental indexing.
-        Remembered,
+        Indexed,
         /// An indexed name, without indexing.
-        Forgotten,
+        Unindexed,
         /// An indexed name, never indexed.
-        Secret,
+        NeverIndexed,
         /// A literal name, with incremental indexing.
-        Spelled,
+        LiteralName,
     }
 
-    const FORMS: [Form; 4] = [Form::Remembered, Form::Forgotten, Form::Secret, Form::Spelled];
+    const FORMS: [Form; 4] =
+        [Form::Indexed, Form::Unindexed, Form::NeverIndexed, Form::LiteralName];
 
     /// The field `:authority`.
     pub(in super::super) fn authority(name: &[u8], form: Form, is_huffman: bool) -> Vec<u8> {
         let mut field = match form {
-            Form::Remembered => vec![0x41],
-            Form::Forgotten => vec![0x01],
-            Form::Secret => vec![0x11],
-            Form::Spelled => [&[0x40][..], &text(AUTHORITY, is_huffman)].concat(),
+            Form::Indexed => vec![0x41],
+            Form::Unindexed => vec![0x01],
+            Form::NeverIndexed => vec![0x11],
+            Form::LiteralName => [&[0x40][..], &text(AUTHORITY, is_huffman)].concat(),
         };
         field.extend(text(name, is_huffman));
         field
@@ -229,7 +230,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_truncated_block_is_unchanged() {
-        let fields = around(&authority(b"a|b", Form::Remembered, false));
+        let fields = around(&authority(b"a|b", Form::Indexed, false));
         assert!(repaired(&fields).is_some());
         // The block ends inside its last string, or inside an integer.
         assert_eq!(repaired(&fields[..fields.len() - 1]), None);
@@ -247,7 +248,7 @@ pub(super) mod tests {
 
         #[test]
         fn repair_is_idempotent(name in ".{0,300}", is_huffman: bool) {
-            let fields = around(&authority(name.as_bytes(), Form::Remembered, is_huffman));
+            let fields = around(&authority(name.as_bytes(), Form::Indexed, is_huffman));
             let repaired_fields = repaired(&fields).unwrap_or(fields);
             prop_assert_eq!(repaired(&repaired_fields), None);
         }

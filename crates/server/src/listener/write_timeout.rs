@@ -9,24 +9,24 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 /// The longest time that a write may block without progress.
-const STALL_TIME: Duration = Duration::from_secs(30);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Wraps a stream so that a write fails with [`io::ErrorKind::TimedOut`] after [`STALL_TIME`]
+/// Wraps a stream so that a write fails with [`io::ErrorKind::TimedOut`] after [`WRITE_TIMEOUT`]
 /// without progress.
 #[derive(Debug)]
-pub(super) struct WriteLimit<S> {
+pub(super) struct WriteTimeout<S> {
     io: S,
     /// Runs while a write waits.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> WriteLimit<S> {
+impl<S> WriteTimeout<S> {
     pub(super) fn new(io: S) -> Self {
         Self { io, stalled: None }
     }
 
     /// Returns `polled`, or an error if the write has been pending for too long.
-    fn limited<T>(
+    fn with_timeout<T>(
         &mut self,
         cx: &mut Context<'_>,
         polled: Poll<io::Result<T>>,
@@ -35,7 +35,7 @@ impl<S> WriteLimit<S> {
             self.stalled = None;
             return polled;
         }
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(STALL_TIME)));
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(WRITE_TIMEOUT)));
         stalled.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -46,7 +46,7 @@ pub(super) fn is_stalled(error: &hyper::Error) -> bool {
     source.is_some_and(|error| error.kind() == io::ErrorKind::TimedOut)
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for WriteLimit<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -56,14 +56,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteLimit<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for WriteLimit<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.io).poll_write(cx, bytes);
-        self.limited(cx, polled)
+        self.with_timeout(cx, polled)
     }
 
     fn poll_write_vectored(
@@ -72,7 +72,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteLimit<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
-        self.limited(cx, polled)
+        self.with_timeout(cx, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -97,7 +97,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_never_reads_times_out() {
         let (node, _client) = duplex(16);
-        let mut node = WriteLimit::new(node);
+        let mut node = WriteTimeout::new(node);
         let error = node.write_all(&[0; 64]).await.expect_err("the client does not read");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
@@ -105,11 +105,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_does_not_time_out() {
         let (node, mut client) = duplex(16);
-        let mut node = WriteLimit::new(node);
+        let mut node = WriteTimeout::new(node);
         let reader = tokio::spawn(async move {
             let mut taken = 0;
             while taken < 64 {
-                sleep(STALL_TIME - Duration::from_secs(1)).await;
+                sleep(WRITE_TIMEOUT - Duration::from_secs(1)).await;
                 taken += client.read(&mut [0; 8]).await.expect("the node writes");
             }
         });

@@ -8,32 +8,32 @@ use tokio::time::Sleep;
 /// A connection that transfers no byte for this long is closed. The timeout is long because a
 /// connection that a client keeps for its next burst costs little.
 const IDLE_NS_MAX: u64 = 600 * 1_000_000_000;
-/// A frame must be complete this long after its first byte. With the delay of [`PATROL`], the node
-/// keeps an incomplete frame for at most 30 seconds.
+/// A frame must be complete this long after its first byte. With the delay of [`POLL_INTERVAL`],
+/// the node keeps an incomplete frame for at most 30 seconds.
 const INCOMPLETE_NS_MAX: u64 = 20 * 1_000_000_000;
 /// How often a connection tests its timeouts. It uses one periodic timer because setting a timer
 /// for each read would cost more than the check itself.
-const PATROL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The timeouts of one connection. The caller passes in times from the daemon's clock.
 #[derive(Debug)]
-pub(super) struct Patience {
-    patrol: Pin<Box<Sleep>>,
+pub(super) struct ConnectionTimeouts {
+    timer: Pin<Box<Sleep>>,
     last_progress_ns: u64,
     incomplete_since_ns: Option<u64>,
 }
 
-impl Patience {
+impl ConnectionTimeouts {
     pub(super) fn new(now_ns: u64) -> Self {
         Self {
-            patrol: Box::pin(tokio::time::sleep(PATROL)),
+            timer: Box::pin(tokio::time::sleep(POLL_INTERVAL)),
             last_progress_ns: now_ns,
             incomplete_since_ns: None,
         }
     }
 
     /// Records a transfer. `is_incomplete` means that a frame has begun but not ended.
-    pub(super) fn note(&mut self, now_ns: u64, is_incomplete: bool) {
+    pub(super) fn record_progress(&mut self, now_ns: u64, is_incomplete: bool) {
         self.last_progress_ns = now_ns;
         self.incomplete_since_ns = match (is_incomplete, self.incomplete_since_ns) {
             (true, Some(since_ns)) => Some(since_ns),
@@ -43,17 +43,17 @@ impl Patience {
     }
 
     /// Records the end of a frame, so that the next frame gets its own deadline.
-    pub(super) fn note_frame(&mut self) {
+    pub(super) fn record_frame_end(&mut self) {
         self.incomplete_since_ns = None;
     }
 
-    /// Waits until it is time to call [`Patience::is_over`] again.
-    pub(super) async fn patrol(&mut self) {
-        self.patrol.as_mut().await;
-        self.patrol.set(tokio::time::sleep(PATROL));
+    /// Waits until it is time to call [`ConnectionTimeouts::is_expired`] again.
+    pub(super) async fn next_poll(&mut self) {
+        self.timer.as_mut().await;
+        self.timer.set(tokio::time::sleep(POLL_INTERVAL));
     }
 
-    pub(super) fn is_over(&self, now_ns: u64) -> bool {
+    pub(super) fn is_expired(&self, now_ns: u64) -> bool {
         let has_passed = |since_ns: u64, max_ns: u64| now_ns.saturating_sub(since_ns) >= max_ns;
         has_passed(self.last_progress_ns, IDLE_NS_MAX)
             || self.incomplete_since_ns.is_some_and(|at_ns| has_passed(at_ns, INCOMPLETE_NS_MAX))
@@ -68,36 +68,36 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_connection_is_kept_for_ten_minutes() {
-        let mut patience = Patience::new(5 * S);
-        patience.note(10 * S, false);
-        assert!(!patience.is_over(10 * S + IDLE_NS_MAX - 1));
-        assert!(patience.is_over(10 * S + IDLE_NS_MAX));
+        let mut timeouts = ConnectionTimeouts::new(5 * S);
+        timeouts.record_progress(10 * S, false);
+        assert!(!timeouts.is_expired(10 * S + IDLE_NS_MAX - 1));
+        assert!(timeouts.is_expired(10 * S + IDLE_NS_MAX));
     }
 
     #[tokio::test]
     async fn bytes_do_not_prolong_a_frame_that_does_not_end() {
-        let mut patience = Patience::new(0);
+        let mut timeouts = ConnectionTimeouts::new(0);
         for second in 1..20 {
-            patience.note(second * S, true);
+            timeouts.record_progress(second * S, true);
         }
-        assert!(!patience.is_over(S + INCOMPLETE_NS_MAX - 1));
-        assert!(patience.is_over(S + INCOMPLETE_NS_MAX));
+        assert!(!timeouts.is_expired(S + INCOMPLETE_NS_MAX - 1));
+        assert!(timeouts.is_expired(S + INCOMPLETE_NS_MAX));
     }
 
     #[tokio::test]
     async fn each_frame_gets_its_own_deadline() {
-        let mut patience = Patience::new(0);
-        patience.note(S, true);
-        patience.note_frame();
-        patience.note(15 * S, true);
-        assert!(!patience.is_over(S + INCOMPLETE_NS_MAX));
-        assert!(patience.is_over(15 * S + INCOMPLETE_NS_MAX));
+        let mut timeouts = ConnectionTimeouts::new(0);
+        timeouts.record_progress(S, true);
+        timeouts.record_frame_end();
+        timeouts.record_progress(15 * S, true);
+        assert!(!timeouts.is_expired(S + INCOMPLETE_NS_MAX));
+        assert!(timeouts.is_expired(15 * S + INCOMPLETE_NS_MAX));
     }
 
     #[tokio::test]
     async fn a_clock_that_goes_back_closes_nothing() {
-        let mut patience = Patience::new(100 * S);
-        patience.note(100 * S, true);
-        assert!(!patience.is_over(S));
+        let mut timeouts = ConnectionTimeouts::new(100 * S);
+        timeouts.record_progress(100 * S, true);
+        assert!(!timeouts.is_expired(S));
     }
 }
