@@ -38,9 +38,9 @@ use routes::ClientRole;
 /// The request headers must be complete this long after the connection opened or the last response
 /// was sent. This is therefore also the idle timeout.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The buffer size for the request line and headers. It fits 16 attributes and a key of maximum
-/// length, plus the headers that a gateway adds. Hyper stops growing its buffer here, and responds
-/// with 431 if the headers are still incomplete after its last read.
+/// The buffer size for the request line and headers, which contain the key, up to 16 attributes,
+/// and the headers that a gateway adds. Hyper stops growing its buffer here, and responds with 431
+/// if the headers are still incomplete after its last read.
 const HEADER_BYTES_MAX: usize = 64 * 1024;
 
 /// Serves connections until the shutdown closes them and all received requests are answered.
