@@ -1,12 +1,12 @@
-//! Sends 100 calls at 50 a second to a third party that allows no more.
+//! Paces 100 calls to a third party that allows 50 per second.
 //!
 //! ```text
 //! cargo run -p rlnode-client --example pacer
 //! cargo run -p rlnode-client --example pacer -- --addr 127.0.0.1:7400
 //! ```
 //!
-//! The first paces this process. The second asks the node there before each call, so that any number of
-//! these processes are paced together; its file has the limit of `docs/pacing.md`.
+//! The first command paces this process alone. The second checks with a node before each call, so
+//! that any number of processes share the rate. The node needs the limit from `docs/pacing.md`.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -16,12 +16,12 @@ use client::{Address, Client, Options, Pacer, Rate};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, sleep};
 
-/// What the third party allows.
+/// The rate that the third party allows.
 const ALLOWED: Rate = Rate { count: 50, period_ns: 1_000_000_000 };
-/// A tenth of it, for ten processes that no node answers.
+/// The rate of each of ten processes while no node answers.
 const ALONE: Rate = Rate { count: 5, period_ns: 1_000_000_000 };
 const CALLS: u32 = 100;
-/// Calls that may wait. One beyond is refused at once, with the time to come back.
+/// The number of calls that may wait. Further calls fail at once, with a time to retry.
 const QUEUE_MAX: usize = 1_000;
 
 #[tokio::main(flavor = "current_thread")]
@@ -48,13 +48,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Stands for the call. It takes longer than the pace, which does not matter: the pace is of beginnings.
+/// Simulates the call. It may outlast the interval, because the pacer only spaces the starts.
 async fn send(call: u32, at: Duration) {
     println!("{:>5} ms  call {call}", at.as_millis());
     sleep(Duration::from_millis(30)).await;
 }
 
-/// The address behind `--addr`, if it is given.
+/// Returns the value of `--addr`, if any.
 fn address() -> Result<Option<Address>, Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     match (arguments.next().as_deref(), arguments.next()) {

@@ -1,6 +1,6 @@
-//! Where a node listens: addresses as text, and the sockets that are tried when nobody names one.
+//! Parses node addresses and finds the default sockets.
 //!
-//! The environment is an argument; this module reads none. It opens no socket.
+//! The caller passes in the environment. This module reads no variables and opens no sockets.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -10,13 +10,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// The port of the local frame over UDP.
+/// The default UDP port of a node.
 pub const DEFAULT_UDP_PORT: u16 = 7400;
-/// File name of the stream socket in its folder.
+/// The default file name of the stream socket.
 pub const SOCKET_FILE_NAME: &str = "rlnode.sock";
-/// What the seqpacket socket's name has more than the stream socket's.
+/// The extension of the seqpacket socket, which replaces that of the stream socket.
 pub const SEQPACKET_SUFFIX: &str = ".seq";
-/// Longest path of a unix socket, in bytes: what Linux's `sun_path` holds with its closing zero.
+/// The maximum length of a unix socket's path: Linux's `sun_path` without the terminating zero.
 pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 
 /// Where a node listens.
@@ -24,9 +24,10 @@ pub const SOCKET_PATH_BYTES_MAX: usize = 107;
 pub enum Address {
     /// A UDP port. One frame is one datagram.
     Udp {
-        /// Name or IP address, IPv6 without brackets. A name is looked up when the socket is opened.
+        /// A host name or IP address, IPv6 without brackets. The client resolves a name when it
+        /// opens the socket.
         host: String,
-        /// 1 to 65,535.
+        /// The port: 1 to 65,535.
         port: u16,
     },
     /// A unix stream socket.
@@ -36,8 +37,8 @@ pub enum Address {
 }
 
 impl Address {
-    /// The addresses where a node listens when its file names none, in the order in which they are
-    /// tried: the unix socket of each folder of [`socket_folders`], then UDP on loopback.
+    /// Returns the default addresses of a node in order of preference: the unix socket in each of
+    /// [`socket_folders`], then UDP on loopback.
     pub fn defaults(environment: &Environment) -> Vec<Self> {
         let mut addresses: Vec<Self> = socket_folders(environment)
             .into_iter()
@@ -47,14 +48,14 @@ impl Address {
         addresses
     }
 
-    /// The address to ask: `explicit` (a command line's), else the environment's, else the first of
-    /// [`Address::defaults`] whose socket file exists, else the UDP one.
+    /// Chooses the node's address: `explicit` (from a command line), else the environment's, else
+    /// the first of [`Address::defaults`] whose socket file exists, else UDP on loopback.
     ///
-    /// A socket in the folder under the temporary directory is used only if the folder is private to
-    /// the user, since anybody may have made it.
+    /// Any user can create a folder in the temporary directory, so a socket there counts only if
+    /// its folder is private to this user.
     ///
     /// # Errors
-    /// If the text of the address that was chosen cannot be read.
+    /// Fails if the chosen text is not a valid address.
     pub fn choose(explicit: Option<&str>, environment: &Environment) -> Result<Self, AddressError> {
         if let Some(text) = explicit.or(environment.address.as_deref()) {
             return text.parse();
@@ -72,8 +73,8 @@ impl Address {
         Ok(found.unwrap_or(Self::Udp { host: "127.0.0.1".into(), port: DEFAULT_UDP_PORT }))
     }
 
-    /// Whether requests are padded to the length of their reply, which a node asks of every sender
-    /// that its UDP listener cannot know to be on its own host.
+    /// Whether to pad requests to the size of their reply. Nodes require that on UDP beyond
+    /// loopback.
     pub(crate) fn pads_requests(&self) -> bool {
         match self {
             Self::Udp { host, .. } => match host.parse::<IpAddr>() {
@@ -84,7 +85,7 @@ impl Address {
         }
     }
 
-    /// Whether frames follow each other without bounds of their own.
+    /// Whether the transport has no message boundaries.
     pub(crate) fn is_stream(&self) -> bool {
         matches!(self, Self::Stream(_))
     }
@@ -104,8 +105,9 @@ impl fmt::Display for Address {
 impl FromStr for Address {
     type Err = AddressError;
 
-    /// Reads `127.0.0.1:7400`, `[::1]:7400`, `udp://HOST:PORT`, `unix://PATH`, `seqpacket://PATH`,
-    /// or a path that starts with `/`, `./` or `../`: seqpacket if it ends in `.seq`, else stream.
+    /// Parses `127.0.0.1:7400`, `[::1]:7400`, `udp://HOST:PORT`, `unix://PATH`, `seqpacket://PATH`,
+    /// or a path that starts with `/`, `./` or `../`. Such a path names a seqpacket socket if it
+    /// ends in `.seq`, and a stream socket otherwise.
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let fail = |fault| AddressError { text: text.to_owned(), fault };
         if let Some((scheme, rest)) = text.split_once("://") {
@@ -126,7 +128,7 @@ impl FromStr for Address {
     }
 }
 
-/// Reads `HOST:PORT`.
+/// Parses `HOST:PORT`.
 fn parse_udp(text: &str) -> Result<Address, Fault> {
     let (host, port) = text.rsplit_once(':').ok_or(Fault::Port)?;
     let port = match port.parse::<u16>() {
@@ -141,7 +143,7 @@ fn parse_udp(text: &str) -> Result<Address, Fault> {
         }
         None => host,
     };
-    // A bare IPv6 address could end in a port or in its last group: only brackets tell.
+    // IPv6 needs brackets, because its last group could be mistaken for the port.
     let is_bracketed = text.starts_with('[');
     let is_bare =
         !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
@@ -151,7 +153,6 @@ fn parse_udp(text: &str) -> Result<Address, Fault> {
     Ok(Address::Udp { host: host.to_owned(), port })
 }
 
-/// Reads the path of a socket file.
 fn socket_path(text: &str) -> Result<PathBuf, Fault> {
     if text.is_empty() || text.ends_with('/') || text.contains('\0') {
         return Err(Fault::Path);
@@ -162,34 +163,33 @@ fn socket_path(text: &str) -> Result<PathBuf, Fault> {
     Ok(PathBuf::from(text))
 }
 
-/// What of the environment decides where the default sockets are. The caller reads it.
+/// The parts of the environment that locate the default sockets. The caller reads them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environment {
     /// `RLNODE_ADDR`.
     pub address: Option<String>,
-    /// `RUNTIME_DIRECTORY`, set by systemd for a service: absolute paths, separated by colons, of
-    /// which the first counts.
+    /// `RUNTIME_DIRECTORY`, which systemd sets to absolute paths separated by colons. Only the
+    /// first path is used.
     pub runtime_directory: Option<OsString>,
     /// `XDG_RUNTIME_DIR`, set for a user who is logged in: an absolute path.
     pub xdg_runtime_dir: Option<OsString>,
     /// The folder for temporary files.
     pub temporary_directory: PathBuf,
-    /// Effective user id of this process.
+    /// The effective user id of this process.
     pub user_id: u32,
 }
 
-/// Where the node of this environment puts its stream socket when its file names none: the first of
-/// [`socket_folders`]. The seqpacket socket stands beside it, the same name with
-/// [`SEQPACKET_SUFFIX`] for its extension.
+/// Returns the default path of a node's stream socket, in the first of [`socket_folders`]. The
+/// seqpacket socket has the same path with the extension [`SEQPACKET_SUFFIX`].
 pub fn default_socket_path(environment: &Environment) -> PathBuf {
     let folders = socket_folders(environment);
     let first = folders.into_iter().next();
     first.unwrap_or_else(|| private_folder(environment)).join(SOCKET_FILE_NAME)
 }
 
-/// The folders where the sockets of a node may be, first choice first: `$RUNTIME_DIRECTORY`,
-/// `$XDG_RUNTIME_DIR/rlnode`, [`private_folder`]. A variable that is unset, empty or not an absolute
-/// path gives none.
+/// Returns the candidate folders for a node's sockets in order of preference: `$RUNTIME_DIRECTORY`,
+/// `$XDG_RUNTIME_DIR/rlnode` and [`private_folder`]. Skips variables that are unset, empty or not
+/// absolute.
 pub fn socket_folders(environment: &Environment) -> Vec<PathBuf> {
     let user = environment
         .xdg_runtime_dir
@@ -204,29 +204,29 @@ pub fn socket_folders(environment: &Environment) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The folder that the system has made for the service: the first of `$RUNTIME_DIRECTORY`.
+/// Returns the folder that systemd created for the service: the first path in `$RUNTIME_DIRECTORY`.
 pub fn service_folder(environment: &Environment) -> Option<PathBuf> {
     let directories = environment.runtime_directory.as_ref()?;
     std::env::split_paths(directories).next().filter(|folder| folder.is_absolute())
 }
 
-/// The folder of this user under the temporary directory: `rlnode-UID`. Whoever makes it gives it
-/// mode 0700; whoever uses it asks [`is_private_folder`] first.
+/// Returns this user's folder in the temporary directory: `rlnode-UID`. Create it with mode 0700,
+/// and check it with [`is_private_folder`] before using it.
 pub fn private_folder(environment: &Environment) -> PathBuf {
     environment.temporary_directory.join(format!("rlnode-{}", environment.user_id))
 }
 
-/// Whether `folder` is a folder (not a link to one) that belongs to the user and that nobody else may
-/// enter.
+/// Whether `folder` is a directory, not a symbolic link, that the user owns and no other user can
+/// access.
 ///
 /// # Errors
-/// If it does not exist or cannot be looked at.
+/// Fails if it does not exist or its metadata cannot be read.
 pub fn is_private_folder(folder: &Path, user_id: u32) -> io::Result<bool> {
     let metadata = std::fs::symlink_metadata(folder)?;
     Ok(metadata.is_dir() && metadata.uid() == user_id && metadata.mode() & 0o077 == 0)
 }
 
-/// Why a text is no address.
+/// Why an address could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressError {
     text: String,

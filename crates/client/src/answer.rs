@@ -1,4 +1,4 @@
-//! The answer to one check, owned, and who gave it.
+//! The owned answer to a check, and its source.
 
 use std::fmt;
 use std::io;
@@ -6,45 +6,51 @@ use std::time::{Duration, SystemTime};
 
 use limiter::{Freshness, Reason, Verdict, Wait};
 
-/// The answer to one check. All numbers are those of the limit that decided.
+/// The answer to one check. All values belong to the deciding limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Who answers: the node, or this client because the node did not.
+    /// Whether the node or the client's fallback answered.
     pub source: Source,
-    /// The request may go on.
+    /// Whether the request may proceed.
     pub allowed: bool,
-    /// The limit that decided, `name` or `name/override`: on a denial, of those that deny, the one
-    /// with the longest wait; when allowed, the one with the smallest remaining / limit. Empty when
-    /// no limit matched or none was asked.
+    /// The deciding limit, as `name` or `name/override`.
+    ///
+    /// For a denial, it is the denying limit with the longest wait. Otherwise it is the limit with
+    /// the smallest ratio of `remaining` to `limit`. Empty if no limit matched or none was
+    /// consulted.
     pub limit_name: String,
-    /// Capacity, in units; none where there is no number.
+    /// The capacity in units. `None` means that the limit is unlimited or that no limit decided.
     pub limit: Option<u64>,
-    /// Whole units left after this call; none where there is no number.
+    /// The whole units left after this call. `None` as for `limit`.
     pub remaining: Option<u64>,
-    /// Time until the bucket is as if untouched; none for never.
+    /// The time until the bucket is idle. `None` means never.
     pub reset_after: Option<Duration>,
-    /// The same as a date; none for never, and where no limit was asked.
+    /// When the bucket becomes idle. `None` means never, or that no limit was consulted.
     pub reset_at: Option<SystemTime>,
-    /// Zero when allowed, else the smallest wait after which the same call would pass if nobody
-    /// else called; none for never. Where [`OnSilence::Closed`](crate::OnSilence::Closed) denied,
-    /// the longest time until the client tries the node again.
+    /// The shortest wait after which the same call would pass, given no other calls. Zero if
+    /// allowed. `None` means never.
+    ///
+    /// If [`OnSilence::Closed`](crate::OnSilence::Closed) denied the call, this is the longest time
+    /// until the client tries the node again.
     pub retry_after: Option<Duration>,
-    /// How long the caller must wait before it acts, although allowed; none for never.
+    /// How long the caller of an allowed request must wait before it proceeds. `None` means
+    /// forever.
     pub delay: Option<Duration>,
-    /// Why; none where no limit was asked, and where the node's reason is newer than this client.
+    /// The reason for the decision. `None` means that no limit was consulted, or that this client
+    /// does not know the node's value.
     pub reason: Option<Reason>,
-    /// How well the fleet's counts were known; none as for `reason`.
+    /// How current the node's view of the cluster was. `None` as for `reason`.
     pub freshness: Option<Freshness>,
-    /// Age of the oldest news from a reachable peer, in whole milliseconds.
+    /// The longest time since the node heard from a reachable peer, in whole milliseconds.
     pub stale: Duration,
-    /// Every limit that applied, in the order of the file; empty unless asked for.
+    /// Every limit that applied, in configuration order. Empty unless the check requested details.
     pub details: Vec<Detail>,
-    /// The node left out some details, so that its reply fits in a frame.
+    /// Whether the node omitted details to make its reply fit in a frame.
     pub details_cut: bool,
 }
 
 impl Answer {
-    /// An answer without a limit behind it.
+    /// Builds the answer of the open or closed fallback.
     pub(crate) fn without_limit(
         silence: Silence,
         allowed: bool,
@@ -68,7 +74,7 @@ impl Answer {
         }
     }
 
-    /// What a local limiter said at `wall`.
+    /// Converts a decision that the local fallback limiter made at the time `wall`.
     pub(crate) fn from_local(
         silence: Silence,
         decision: &limiter::Decision<'_>,
@@ -94,7 +100,6 @@ impl Answer {
         }
     }
 
-    /// What the node said.
     pub(crate) fn from_wire(answer: wire::Answer<'_>) -> Self {
         let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
         Self {
@@ -116,16 +121,16 @@ impl Answer {
     }
 }
 
-/// What one limit said to a check. The numbers are its own.
+/// One limit's verdict on a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detail {
     /// `name`, or `name/override`.
     pub limit_name: String,
-    /// The request may go on, as far as this limit is concerned.
+    /// Whether this limit allows the request.
     pub allowed: bool,
-    /// Why; none where the node's reason is newer than this client.
+    /// The reason for the verdict. `None` means that this client does not know the node's value.
     pub reason: Option<Reason>,
-    /// The limit is counted and reported, but decides nothing.
+    /// Whether the limit only counts and reports, without affecting the decision.
     pub shadow: bool,
     /// As [`Answer::limit`].
     pub limit: Option<u64>,
@@ -173,39 +178,38 @@ fn to_duration(wait: Wait) -> Option<Duration> {
     (wait != Wait::NEVER).then(|| Duration::from_nanos(wait.to_ns()))
 }
 
-/// Who gave an answer.
+/// The origin of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The node.
     Node,
-    /// This client, by its [`OnSilence`](crate::OnSilence), because the node gave no answer.
+    /// The client's [`OnSilence`](crate::OnSilence) policy, because the node did not answer.
     Fallback(Silence),
 }
 
 /// Why the node gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Silence {
-    /// No connection could be opened, or none may be tried before the wait after a failed attempt is
-    /// over. The check was not sent.
+    /// The client could not connect, or is backing off after a failed attempt. The check was not
+    /// sent.
     Unreachable(io::ErrorKind),
-    /// The time-out passed.
+    /// The time-out expired.
     TimedOut,
-    /// The connection broke after the check was handed to it; over UDP, the host said that nobody
-    /// listens.
+    /// The connection broke after it accepted the check. Over UDP, the host reported a closed port.
     Lost(io::ErrorKind),
-    /// The reply could not be read.
+    /// The reply was malformed.
     Garbled,
-    /// The node is starting and does not know the fleet's counts yet. It decided nothing.
+    /// The node is starting and has not loaded the cluster's usage yet. It decided nothing.
     Starting,
-    /// The node has too much to do. It decided nothing.
+    /// The node is overloaded. It decided nothing.
     Overloaded,
     /// An earlier frame of the same batch got no answer, so this check was not sent.
     NotAsked,
 }
 
 impl Silence {
-    /// Whether the node may have spent the check's cost all the same. Such a check is never sent
-    /// again by this client, and should not be by its caller.
+    /// Whether the node may have spent the check's cost anyway. The client never resends such a
+    /// check, and neither should the caller.
     pub fn may_have_been_spent(self) -> bool {
         match self {
             Self::TimedOut | Self::Lost(_) | Self::Garbled => true,
@@ -213,7 +217,7 @@ impl Silence {
         }
     }
 
-    /// The word for logs and metrics.
+    /// Returns the label for logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unreachable(_) => "unreachable",

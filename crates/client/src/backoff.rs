@@ -1,14 +1,15 @@
-//! How long to wait before the next attempt: exponential, with jitter, from a seed.
+//! Exponential backoff with seeded jitter.
 //!
-//! Seed and attempt go in, a duration comes out; it waits for nothing and reads no clock.
+//! A delay is a pure function of the seed and the attempt. This module neither sleeps nor reads a
+//! clock.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Waits that double from attempt to attempt and are spread at random ("full jitter"), so that
-/// callers that failed together do not come back together.
+/// Random delays from a range that doubles with each attempt ("full jitter"), so that callers that
+/// failed together do not retry together.
 ///
-/// The same seed gives the same waits.
+/// The same seed gives the same delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     min: Duration,
@@ -17,31 +18,31 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Waits between `min` and `max` (`min`, if that is longer), spread by a seed of the process's
-    /// randomness.
+    /// Creates delays between `min` and `max` with a random seed. A smaller `max` is raised to
+    /// `min`.
     pub fn new(min: Duration, max: Duration) -> Self {
         Self::with_seed(min, max, RandomState::new().hash_one(0_u64))
     }
 
-    /// Waits between `min` and `max` (`min`, if that is longer), spread by `seed`.
+    /// Creates delays between `min` and `max` from `seed`. A smaller `max` is raised to `min`.
     pub fn with_seed(min: Duration, max: Duration, seed: u64) -> Self {
         Self { min, max: max.max(min), seed }
     }
 
-    /// The longest wait that [`Backoff::delay`] gives.
+    /// Returns the upper bound of [`Backoff::delay`].
     pub fn max(&self) -> Duration {
         self.max
     }
 
-    /// Wait before attempt `attempt`, counted from 0: between the lower bound and
-    /// min(upper bound, lower bound * 2^(attempt + 1)).
+    /// Returns the delay before `attempt`, counted from 0. It lies between `min` and `min *
+    /// 2^(attempt + 1)`, and never exceeds `max`.
     pub fn delay(&self, attempt: u32) -> Duration {
         let spread = self.ceiling(attempt) - self.min;
         self.min + self.random_up_to(spread, attempt)
     }
 
-    /// Wait after a denial that said `retry_after`: as long as that, and up to the upper end of
-    /// [`Backoff::delay`]'s range longer. Never shorter: the call could not pass.
+    /// Returns the delay after a denial: `retry_after` plus jitter, up to the upper end of
+    /// [`Backoff::delay`]'s range. Jitter only adds, because an earlier retry could not pass.
     pub fn delay_after(&self, attempt: u32, retry_after: Duration) -> Duration {
         let jitter = self.random_up_to(self.ceiling(attempt), attempt);
         retry_after.saturating_add(jitter)
@@ -52,18 +53,15 @@ impl Backoff {
         doubled.and_then(|factor| self.min.checked_mul(factor)).unwrap_or(self.max).min(self.max)
     }
 
-    /// A duration from zero to `bound`, both included, the same for the same attempt.
+    /// Draws a duration from zero to `bound` inclusive. The same attempt gives the same draw.
     fn random_up_to(&self, bound: Duration, attempt: u32) -> Duration {
         let bound_ns = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
         let random = split_mix(self.seed.wrapping_add(u64::from(attempt)));
-        // The high half of the product scales the random number to the range without a division.
         let scaled = (u128::from(random) * (u128::from(bound_ns) + 1)) >> 64;
         Duration::from_nanos(u64::try_from(scaled).unwrap_or(bound_ns))
     }
 }
 
-/// The output function of SplitMix64 (Steele, Lea, Flood, OOPSLA 2014): neighbouring seeds give
-/// unrelated numbers.
 fn split_mix(seed: u64) -> u64 {
     let mut z = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! The blocking client: one socket, one thread, one frame at a time, no runtime.
+//! The blocking client. It sends one frame at a time on one socket and needs no runtime.
 
 use std::io;
 use std::net::ToSocketAddrs;
@@ -19,13 +19,13 @@ use crate::{Address, Backoff, Counts, Error, Options, OptionsError};
 
 pub use crate::pacer::blocking::Pacer;
 
-/// Shortest wait that is set on a socket: zero would mean for ever.
+/// The shortest socket time-out. Zero would disable the time-out.
 const WAIT_MIN: Duration = Duration::from_micros(100);
 
-/// A client that blocks its thread until the node answers or the time-out has passed.
+/// A client that blocks its thread until the node answers or the time-out expires.
 ///
-/// A host name is looked up by the system's resolver when a connection is opened, which may take
-/// longer than the time-out; an IP address or a socket file never does.
+/// Connecting to a host name calls the system's resolver, which may outlast the time-out. IP
+/// addresses and socket paths need no lookup.
 #[derive(Debug)]
 pub struct Client {
     address: Address,
@@ -41,11 +41,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the node at `address`. It connects when it is first asked, and again after the
-    /// connection was lost, so it can be made before the node is there.
+    /// Creates a client for the node at `address`. It connects on first use and reconnects after a
+    /// failure, so the node need not be running yet.
     ///
     /// # Errors
-    /// If the options contradict each other.
+    /// Fails if the options are out of range or inconsistent.
     pub fn new(address: Address, options: Options) -> Result<Self, OptionsError> {
         let style =
             Style { max_wait_us: options.max_wait_us()?, is_padded: address.pads_requests() };
@@ -63,15 +63,15 @@ impl Client {
         })
     }
 
-    /// Asks whether `request` may go on, and spends its cost if so. It is sent once.
+    /// Checks whether `request` may proceed, and spends its cost if so. The check is sent once.
     ///
     /// # Errors
-    /// See [`Error`]; nothing was spent. A silent node is no error: the answer says so.
+    /// See [`Error`]; nothing was spent. A silent node causes a fallback answer, not an error.
     pub fn check(&mut self, request: &Request<'_>) -> Result<Answer, Error> {
         self.ask_as(Op::Check, request)
     }
 
-    /// Asks whether `request` could go on, and changes nothing.
+    /// Checks whether `request` could proceed, without spending anything.
     ///
     /// # Errors
     /// See [`Error`].
@@ -79,7 +79,8 @@ impl Client {
         self.ask_as(Op::Peek, request)
     }
 
-    /// Spends the cost of `request`, whatever is left: for costs known only afterwards.
+    /// Spends the cost of `request` regardless of the level, for costs that are known only
+    /// afterwards.
     ///
     /// # Errors
     /// See [`Error`]; nothing was spent.
@@ -87,19 +88,20 @@ impl Client {
         self.ask_as(Op::Debit, request)
     }
 
-    /// Gives back the cost of `request`.
+    /// Refunds the cost of `request`.
     ///
     /// # Errors
-    /// See [`Error`]; nothing was given back.
+    /// See [`Error`]; nothing was refunded.
     pub fn refund(&mut self, request: &Request<'_>) -> Result<Answer, Error> {
         self.ask_as(Op::Refund, request)
     }
 
-    /// Asks `requests`, each by its own [`Request::op`], in as few frames as they fit into (256
-    /// checks or 64 KiB each), one frame after another. The answers are in the same order. Each
-    /// request stands alone: one that fails stops no other.
+    /// Sends `requests`, each with its own [`Request::op`], and returns the answers in order. One
+    /// failing request does not affect the others.
     ///
-    /// The batch ends at the first frame without an answer; the checks behind it are not sent.
+    /// The client packs up to 256 checks or 64 KiB into a frame, and sends one frame at a time.
+    /// After a frame without an answer, the fallback answers the remaining checks and they are not
+    /// sent.
     pub fn check_batch(&mut self, requests: &[Request<'_>]) -> Vec<Result<Answer, Error>> {
         let mut answers = Vec::with_capacity(requests.len());
         while let Some(rest) = requests.get(answers.len()..).filter(|rest| !rest.is_empty()) {
@@ -113,12 +115,12 @@ impl Client {
         answers
     }
 
-    /// What was dropped, lost or answered by the fallback since the client was made.
+    /// Returns the failure counters since the client was created.
     pub fn counts(&self) -> Counts {
         Counts { fallback_answers: self.fallback.answers(), ..self.counts }
     }
 
-    /// The jitter on a denial's wait.
+    /// Returns the jitter for retries after a denial.
     pub(crate) fn retry(&self) -> &Backoff {
         &self.retry
     }
@@ -129,8 +131,8 @@ impl Client {
         answers.pop().expect("a batch has an answer for each request")
     }
 
-    /// Asks as many of `requests` as one frame takes. A frame that a node would answer only if it
-    /// were padded is asked again with padding: it decided nothing.
+    /// Sends as many of `requests` as fit in one frame. If the node demands padding, resends the
+    /// frame padded. That is safe because the node decided nothing.
     fn exchange(&mut self, requests: &[Request<'_>]) -> (Question, Outcome) {
         let (question, outcome) = self.exchange_once(requests);
         if !self.style.is_padded && outcome.asks_for_padding() {
@@ -171,8 +173,8 @@ impl Client {
         }
     }
 
-    /// Sends the frame. A connection that turns out to be dead before it took a single byte is
-    /// replaced once: the node cannot have the frame.
+    /// Sends the frame. If the connection fails before it accepts any byte, the node cannot have
+    /// the frame, so this retries once on a new connection.
     fn send(&mut self) -> Result<(), Silence> {
         if let Some(connection) = &mut self.connection {
             match connection.send(&self.frame) {
@@ -199,7 +201,7 @@ impl Client {
         }
     }
 
-    /// The frame was sent in part or not at all. A stream cut within a frame is of no more use.
+    /// Handles an incomplete send. A partial frame makes a stream unusable.
     fn fail_to_send(&mut self, bytes: usize, error: &io::Error) -> Silence {
         let is_timeout = is_timeout(error);
         if bytes > 0 || !is_timeout {
@@ -208,7 +210,7 @@ impl Client {
         if is_timeout { Silence::TimedOut } else { Silence::Lost(error.kind()) }
     }
 
-    /// Receives once, or waits for `wait`.
+    /// Reads from the socket once, waiting for at most `wait`.
     fn receive(&mut self, wait: Duration) -> Result<(), Silence> {
         let Some(connection) = &mut self.connection else {
             return Err(Silence::Lost(io::ErrorKind::NotConnected));
@@ -223,7 +225,7 @@ impl Client {
         }
     }
 
-    /// Reads frames until one answers the frame `id`. The others are late, or not ours.
+    /// Looks for the reply to `id` among the received frames. Drops late and unknown replies.
     fn read_reply(&mut self, id: u64) -> Result<Option<Outcome>, Silence> {
         let Some(connection) = &mut self.connection else { return Ok(None) };
         loop {
@@ -268,12 +270,12 @@ impl Client {
 struct Connection {
     socket: Socket,
     inbound: Inbound,
-    /// The wait that is set on the socket for receiving.
+    /// The socket's current read time-out, cached to save a system call.
     wait: Duration,
     is_udp: bool,
 }
 
-/// How far a frame was sent before an error.
+/// A send error, and the number of bytes sent before it.
 struct Unsent {
     bytes: usize,
     error: io::Error,
@@ -325,7 +327,6 @@ impl Connection {
     }
 }
 
-/// The socket's time-out has passed.
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

@@ -1,4 +1,4 @@
-//! The async client: what callers hold. The connection belongs to its task, in `driver`.
+//! The async client's handle. The task in `driver` owns the connection.
 
 use std::io;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::question::{Outcome, Question, Style, answer_unasked, request_as};
 use crate::window::{FRAMES_IN_FLIGHT_MAX, Window};
 use crate::{Address, Backoff, Counts, Error, Options, OptionsError};
 
-/// A client for tokio. Clones share one socket, and any number of tasks may ask at once, up to 1,024
-/// frames in flight.
+/// A client for tokio. Clones share one socket, and any number of tasks may call it concurrently,
+/// with up to 1,024 frames in flight.
 ///
-/// A call that is dropped before its answer is not sent if it was not yet, and its answer is ignored
-/// if it was: the node may have spent it. When the last clone is dropped the socket is closed.
+/// Dropping a call cancels it if it has not been sent. Otherwise the client ignores the answer, and
+/// the node may have spent the cost. Dropping the last clone closes the socket.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -32,7 +32,7 @@ pub struct Client {
 struct Inner {
     window: Arc<Mutex<Window>>,
     commands: mpsc::Sender<Command>,
-    /// Holds the one task. It ends with this set.
+    /// Owns the driver task, and aborts it on drop.
     driver: JoinSet<()>,
     fallback: Fallback,
     timeout: Duration,
@@ -42,14 +42,14 @@ struct Inner {
 }
 
 impl Client {
-    /// A client of the node at `address`. It connects when it is first asked, and again after the
-    /// connection was lost, so it can be made before the node is there.
+    /// Creates a client for the node at `address`. It connects on first use and reconnects after a
+    /// failure, so the node need not be running yet.
     ///
     /// # Errors
-    /// If the options contradict each other.
+    /// Fails if the options are out of range or inconsistent.
     ///
     /// # Panics
-    /// Outside of a tokio runtime with I/O and time.
+    /// Panics outside a tokio runtime with I/O and timers enabled.
     pub fn new(address: Address, options: Options) -> Result<Self, OptionsError> {
         let max_wait_us = options.max_wait_us()?;
         let window = Arc::new(Mutex::new(Window::new()));
@@ -69,15 +69,15 @@ impl Client {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Asks whether `request` may go on, and spends its cost if so. It is sent once.
+    /// Checks whether `request` may proceed, and spends its cost if so. The check is sent once.
     ///
     /// # Errors
-    /// See [`Error`]; nothing was spent. A silent node is no error: the answer says so.
+    /// See [`Error`]; nothing was spent. A silent node causes a fallback answer, not an error.
     pub async fn check(&self, request: &Request<'_>) -> Result<Answer, Error> {
         self.ask_as(Op::Check, request).await
     }
 
-    /// Asks whether `request` could go on, and changes nothing.
+    /// Checks whether `request` could proceed, without spending anything.
     ///
     /// # Errors
     /// See [`Error`].
@@ -85,7 +85,8 @@ impl Client {
         self.ask_as(Op::Peek, request).await
     }
 
-    /// Spends the cost of `request`, whatever is left: for costs known only afterwards.
+    /// Spends the cost of `request` regardless of the level, for costs that are known only
+    /// afterwards.
     ///
     /// # Errors
     /// See [`Error`]; nothing was spent.
@@ -93,19 +94,20 @@ impl Client {
         self.ask_as(Op::Debit, request).await
     }
 
-    /// Gives back the cost of `request`.
+    /// Refunds the cost of `request`.
     ///
     /// # Errors
-    /// See [`Error`]; nothing was given back.
+    /// See [`Error`]; nothing was refunded.
     pub async fn refund(&self, request: &Request<'_>) -> Result<Answer, Error> {
         self.ask_as(Op::Refund, request).await
     }
 
-    /// Asks `requests`, each by its own [`Request::op`], in as few frames as they fit into (256
-    /// checks or 64 KiB each), one frame after another. The answers are in the same order. Each
-    /// request stands alone: one that fails stops no other.
+    /// Sends `requests`, each with its own [`Request::op`], and returns the answers in order. One
+    /// failing request does not affect the others.
     ///
-    /// The batch ends at the first frame without an answer; the checks behind it are not sent.
+    /// The client packs up to 256 checks or 64 KiB into a frame, and sends one frame at a time.
+    /// After a frame without an answer, the fallback answers the remaining checks and they are not
+    /// sent.
     pub async fn check_batch(&self, requests: &[Request<'_>]) -> Vec<Result<Answer, Error>> {
         let mut answers = Vec::with_capacity(requests.len());
         while let Some(rest) = requests.get(answers.len()..).filter(|rest| !rest.is_empty()) {
@@ -119,11 +121,10 @@ impl Client {
         answers
     }
 
-    /// Asks until `request` is allowed: after each denial it waits `retry_after` and a jitter that
-    /// only lengthens. Gives the last denial when the wait would not end within `within`, when no
-    /// wait helps, and when the check may have been spent although the node did not answer.
+    /// Retries `request` until it is allowed, waiting `retry_after` plus jitter after each denial.
     ///
-    /// The last check may take the time-out longer than `within`.
+    /// Returns the last denial if the wait would outlast `within`, if no wait helps, or if a silent
+    /// node may have spent the cost. The last check may overrun `within` by the time-out.
     ///
     /// # Errors
     /// See [`Error`]; nothing was spent.
@@ -150,13 +151,13 @@ impl Client {
         }
     }
 
-    /// What was dropped, lost or answered by the fallback since the client was made.
+    /// Returns the failure counters since the client was created.
     pub fn counts(&self) -> Counts {
         let counts = self.inner.window.lock().counts();
         Counts { fallback_answers: self.inner.fallback.answers(), ..counts }
     }
 
-    /// The jitter on a denial's wait.
+    /// Returns the jitter for retries after a denial.
     pub(crate) fn retry(&self) -> &Backoff {
         &self.inner.retry
     }
@@ -165,7 +166,7 @@ impl Client {
     pub async fn close(self) {
         if let Some(Inner { commands, mut driver, .. }) = Arc::into_inner(self.inner) {
             drop(commands);
-            // It has no output; a panic of the task was reported by the runtime.
+            // The task returns nothing, and the runtime has already reported any panic.
             let _ = driver.join_next().await;
         }
     }
@@ -176,8 +177,8 @@ impl Client {
         answers.pop().expect("a batch has an answer for each request")
     }
 
-    /// Asks as many of `requests` as one frame takes. A frame that a node would answer only if it
-    /// were padded is asked again with padding: it decided nothing.
+    /// Sends as many of `requests` as fit in one frame. If the node demands padding, resends the
+    /// frame padded. That is safe because the node decided nothing.
     async fn exchange(&self, requests: &[Request<'_>]) -> (Question, Outcome) {
         let pads_requests = self.inner.pads_requests.load(Ordering::Relaxed);
         let (question, outcome) = self.exchange_once(requests, pads_requests).await;
@@ -196,6 +197,7 @@ impl Client {
         let style = Style { max_wait_us: self.inner.max_wait_us, is_padded };
         let mut frame = Vec::new();
         let Some(ticket) = Ticket::admit(&self.inner.window) else {
+            // The frame is never sent. Encoding it determines which requests fail as busy.
             let question = Question::write(&mut frame, 0, requests, style);
             return (question, Outcome::Failed(Error::Busy));
         };
@@ -210,7 +212,7 @@ impl Client {
     async fn round_trip(&self, mut ticket: Ticket<'_>, frame: Vec<u8>) -> Outcome {
         match self.inner.commands.try_send(Command { id: ticket.id, frame }) {
             Ok(()) => {}
-            // Frames whose callers have given up fill the queue: the node takes none.
+            // Abandoned frames have filled the queue, because the node is not reading.
             Err(mpsc::error::TrySendError::Full(_)) => {
                 return Outcome::Silent(Silence::Unreachable(io::ErrorKind::WouldBlock));
             }
@@ -224,7 +226,7 @@ impl Client {
     }
 }
 
-/// How long to wait before a denied check may be asked again; none if it should not be.
+/// Returns the wait before retrying a check, or `None` if it must not be retried.
 fn wait_before_retry(answer: &Answer) -> Option<Duration> {
     let is_unspent = match answer.source {
         Source::Node => true,
@@ -233,7 +235,7 @@ fn wait_before_retry(answer: &Answer) -> Option<Duration> {
     answer.retry_after.filter(|_| !answer.allowed && is_unspent)
 }
 
-/// A place in the window. It is given up when the call ends, however it ends.
+/// A frame's entry among the pending frames. Dropping it frees the entry, also on cancellation.
 #[derive(Debug)]
 struct Ticket<'c> {
     window: &'c Mutex<Window>,

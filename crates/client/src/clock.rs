@@ -1,8 +1,8 @@
-//! The one place of this crate that reads a clock, and where a thread without a runtime waits.
+//! The only module of this crate that reads clocks or puts a thread to sleep.
 
 use std::time::{Duration, SystemTime};
 
-/// Nanoseconds since the host started, time suspended included: the clock that the node itself uses.
+/// Returns the nanoseconds since boot, including suspension. The node uses the same clock.
 #[expect(
     clippy::disallowed_methods,
     reason = "this is the client's one reading of the host's clock"
@@ -13,19 +13,19 @@ pub(crate) fn now_ns() -> u64 {
     u64::try_from(since_start.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock, to say when a wait of the local limit ends. Decides nothing.
+/// Returns the wall clock. It only dates the local fallback's `reset_at` and affects no decision.
 #[expect(clippy::disallowed_methods, reason = "this is the client's one reading of the wall clock")]
 pub(crate) fn wall() -> SystemTime {
     SystemTime::now()
 }
 
-/// The runtime's clock, which tests can stop: what its timers are set against.
+/// Returns the clock of tokio's timers, which tests can pause.
 #[expect(clippy::disallowed_methods, reason = "this is the client's one reading of tokio's clock")]
 pub(crate) fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }
 
-/// Holds up the calling thread for `ns` nanoseconds or a little longer.
+/// Blocks the calling thread for at least `ns` nanoseconds.
 #[expect(
     clippy::disallowed_methods,
     reason = "a blocking pacer's caller asked to be held up, and nothing can end that earlier"

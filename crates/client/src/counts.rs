@@ -1,13 +1,13 @@
-//! What happened at the edges of a client, since it was made.
+//! A client's failure counters.
 
-/// What a client dropped, lost or answered itself, since it was made.
+/// Counts dropped replies, failed connections and fallback answers since the client was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Replies to a question that nobody waited for any more: late, or sent twice.
+    /// Late or duplicate replies, which no caller was waiting for.
     pub late_replies: u64,
     /// Replies with an id that this client never used.
     pub unknown_replies: u64,
-    /// Messages that are no reply.
+    /// Messages that were not valid replies.
     pub malformed_replies: u64,
     /// Connections that could not be opened, or broke.
     pub failed_connections: u64,
@@ -16,7 +16,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Counts a reply that nobody waits for. True if its id `was_issued` by this client.
+    /// Counts a reply that no caller is waiting for, and returns `was_issued`.
     pub(crate) fn count_stray(&mut self, was_issued: bool) -> bool {
         if was_issued {
             self.late_replies += 1;

@@ -1,5 +1,6 @@
-//! The task behind the async client: it owns the connection, sends what callers ask and hands them
-//! what the node answers. It sets no timer: callers give up by themselves.
+//! The async client's task, which owns the connection, sends requests and routes replies.
+//!
+//! It sets no timers for requests. Each caller enforces its own time-out.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::transport::Connection;
 use crate::window::Window;
 use crate::{Address, Backoff};
 
-/// Receives, or frames sent, in a row before the other has its turn, so that neither starves it.
+/// Bounds consecutive reads and consecutive sends, so that neither starves the other.
 const IN_A_ROW_MAX: usize = 64;
 
 /// A frame on its way to the driver.
@@ -25,7 +26,6 @@ pub(crate) struct Command {
     pub(crate) frame: Vec<u8>,
 }
 
-/// The task's state.
 #[derive(Debug)]
 pub(crate) struct Driver {
     address: Address,
@@ -44,7 +44,7 @@ impl Driver {
         Self { address, window, commands, reconnect: Reconnect::new(backoff) }
     }
 
-    /// Runs until every client is gone. A connection is opened when there is something to ask.
+    /// Runs until all clones of the client are dropped. Connects when there is a frame to send.
     pub(crate) async fn run(mut self) {
         while let Some(command) = self.commands.recv().await {
             let id = command.id;
@@ -73,7 +73,7 @@ impl Driver {
         self.reconnect.handle_failure(clock::now_ns(), error.kind());
     }
 
-    /// Serves one connection until it breaks (an error) or every client is gone.
+    /// Serves one connection until it fails or all clones of the client are dropped.
     async fn drive(&mut self, mut connection: Connection, first: Command) -> io::Result<()> {
         self.send(&mut connection, &first)?;
         loop {
@@ -92,7 +92,7 @@ impl Driver {
         }
     }
 
-    /// Sends the frames that wait already, so that those on a stream share one write.
+    /// Drains queued frames, so that they share one write on a stream.
     fn send_waiting(&mut self, connection: &mut Connection) -> io::Result<()> {
         for _ in 1..IN_A_ROW_MAX {
             if !connection.has_room() {
@@ -104,8 +104,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Hands a frame to the connection, unless its caller has given up meanwhile: nothing is spent
-    /// for a caller that has gone.
+    /// Passes a frame to the connection. Skips it if the caller has given up, so that it spends
+    /// nothing.
     fn send(&self, connection: &mut Connection, command: &Command) -> io::Result<()> {
         if self.window.lock().mark_sent(command.id) {
             connection.queue(&command.frame)?;

@@ -1,4 +1,4 @@
-//! What a call can fail with. A denial is an answer, and so is what stands in for a silent node.
+//! The errors of a call. Denials and fallback answers are not errors.
 
 use std::fmt;
 
@@ -10,24 +10,23 @@ use crate::window::FRAMES_IN_FLIGHT_MAX;
 /// Why a check has no answer. Nothing was spent for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The caller's fault: the request breaks a bound. It was not sent.
+    /// The caller's request is invalid. It was not sent.
     Request(RequestError),
-    /// The caller's fault: no frame can say it, such as an operation that is an operator's. It was
-    /// not sent.
+    /// The caller's request cannot be encoded, for example because it is an operator command. It
+    /// was not sent.
     Unwritable(WriteError),
-    /// The caller's fault: too much at once. Too many frames wait for an answer already; it was not
-    /// sent.
+    /// The caller has too many frames in flight. The request was not sent.
     Busy,
-    /// The task behind the client has ended, with its runtime. It was not sent.
+    /// The client's task ended with its runtime. The request was not sent.
     Closed,
-    /// The node did not take the frame: the two do not understand each other.
+    /// The node rejected the whole frame, so client and node are incompatible.
     Rejected {
-        /// What the node says is wrong.
+        /// The error that the node reported.
         code: ErrorCode,
-        /// The lowest and the highest version of the frame that the node speaks.
+        /// The lowest and the highest frame version that the node supports.
         versions: (u8, u8),
     },
-    /// The node took the frame but did not decide this check.
+    /// The node accepted the frame but did not decide this check.
     Refused(Status),
 }
 

@@ -1,4 +1,4 @@
-//! Answers in the place of a silent node.
+//! Answers checks when the node does not.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,15 +9,15 @@ use crate::answer::{Answer, Silence};
 use crate::clock;
 use crate::{Error, OnSilence};
 
-/// Buckets of the local limiter's table that are looked at after each of its decisions, so that it
-/// drops what has come to rest: more than the one that a decision can fill.
+/// The number of buckets to sweep after each local decision. It exceeds the one bucket that a
+/// decision adds, so that removing idle buckets keeps up.
 const SWEEP_BUCKETS: usize = 4;
 
-/// What [`OnSilence`] says, ready to answer.
+/// Applies an [`OnSilence`] policy.
 #[derive(Debug)]
 pub(crate) struct Fallback {
     on_silence: OnSilence,
-    /// A closed fallback's answer: the client has tried the node again by then.
+    /// The `retry_after` of the closed policy. The client's reconnect backoff has ended by then.
     closed_retry_after: Duration,
     answers: AtomicU64,
 }
@@ -27,12 +27,11 @@ impl Fallback {
         Self { on_silence, closed_retry_after, answers: AtomicU64::new(0) }
     }
 
-    /// Answers given so far.
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
 
-    /// Answers a request that is within its bounds.
+    /// Answers a request that the caller has validated.
     pub(crate) fn answer(&self, request: &Request<'_>, silence: Silence) -> Result<Answer, Error> {
         let answer = match &self.on_silence {
             OnSilence::Open => Answer::without_limit(silence, true, Some(Duration::ZERO)),

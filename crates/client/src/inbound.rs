@@ -1,16 +1,15 @@
-//! Bytes from a socket, cut into frames. It reads no socket and looks into no frame.
+//! Splits received bytes into frames, without doing I/O or decoding them.
 
 use wire::{FRAME_BYTES_MAX, FrameError};
 
-/// One byte more than the longest frame, so that a datagram cut off by the end of the buffer cannot
-/// pass for a whole one.
+/// One byte more than the longest frame, so that a truncated datagram cannot pass as complete.
 const BUFFER_BYTES: usize = FRAME_BYTES_MAX + 1;
 
-/// What was received and not yet read.
+/// A connection's receive buffer.
 #[derive(Debug)]
 pub(crate) struct Inbound {
     buffer: Box<[u8]>,
-    /// The bytes not yet read are those from `start` to `end`.
+    /// The unread bytes are `start..end`.
     start: usize,
     end: usize,
     is_stream: bool,
@@ -21,7 +20,7 @@ impl Inbound {
         Self { buffer: vec![0; BUFFER_BYTES].into(), start: 0, end: 0, is_stream }
     }
 
-    /// Where to receive to. Never empty once every whole frame was taken.
+    /// Returns the free part of the buffer. It is not empty once all complete frames are consumed.
     pub(crate) fn space(&mut self) -> &mut [u8] {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
@@ -29,15 +28,15 @@ impl Inbound {
         &mut self.buffer[self.end..]
     }
 
-    /// Notes that `len` bytes were received.
+    /// Records that `len` bytes were read into [`Self::space`].
     pub(crate) fn handle_received(&mut self, len: usize) {
         self.end = (self.end + len).min(self.buffer.len());
     }
 
-    /// The next frame: on a stream when it is whole, else whatever one message held.
+    /// Returns the next complete frame of a stream, or the whole message on other transports.
     ///
     /// # Errors
-    /// If no frame can start here. The stream cannot be read any further.
+    /// Fails on an invalid header, after which the stream is unusable.
     pub(crate) fn next_frame(&mut self) -> Result<Option<&[u8]>, FrameError> {
         let received = &self.buffer[self.start..self.end];
         if received.is_empty() {

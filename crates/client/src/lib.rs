@@ -1,9 +1,9 @@
-//! The client of rlnode: asks the node on this host whether a request may go on.
+//! The rlnode client, which checks requests against the limits of a node.
 //!
-//! [`Client`] is for tokio: cheap to clone, with many checks in flight on one socket.
-//! [`blocking::Client`] is for one thread and needs no runtime. Both speak the local frame over UDP,
-//! unix stream and unix seqpacket, and both answer within the time-out whether or not the node does.
-//! This crate decides nothing itself, except from the [`OnSilence::Local`] limiter it is given.
+//! [`Client`] runs on tokio, is cheap to clone, and multiplexes many checks on one socket.
+//! [`blocking::Client`] serves one thread and needs no runtime. Both use the local frame over UDP,
+//! unix stream or unix seqpacket sockets. Both return within the time-out, even if the node is
+//! silent. The crate evaluates no limits itself, except those of [`OnSilence::Local`].
 #![doc = include_str!("../README.md")]
 
 pub mod address;

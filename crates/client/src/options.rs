@@ -1,4 +1,4 @@
-//! How a client asks, and what it answers when the node does not.
+//! A client's time-outs, backoffs and fallback policy.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,43 +7,44 @@ use limiter::Limiter;
 
 use crate::Backoff;
 
-/// Time-out of a frame unless the options say otherwise.
+/// The default time-out of a frame.
 ///
-/// A node holds a check for [`NODE_MAX_WAIT`] at most, and takes some 50 us beyond that. The rest of
-/// the 20 ms is for a host so busy that node or caller are not scheduled for a few milliseconds, and
-/// is still short beside the request that waits for the answer.
+/// A node defers a check for at most [`NODE_MAX_WAIT`] and needs about 50 us more. The rest of the
+/// 20 ms covers scheduling delays on a busy host. The total is still short compared with the
+/// request that waits for the answer.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_millis(20);
-/// Longest time-out. Whoever would wait longer is better served by a fallback.
+/// The longest time-out. A fallback serves a caller better than a longer wait.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// How long a node holds a check unless the check says otherwise.
+/// How long a node may defer a check by default.
 pub const NODE_MAX_WAIT: Duration = Duration::from_millis(5);
 
-/// Bounds of the wait before the next attempt to connect, by default: at once for a node that
-/// restarts, and no more than one attempt a second for one that is gone.
+/// The default reconnect backoff. It finds a restarted node quickly, and slows to delays of up to a
+/// second for a node that stays down.
 const RECONNECT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
-/// Bounds of the jitter on a denial's `retry_after`, by default: enough to part callers that were
-/// denied together, little beside the usual wait.
+/// The default jitter on `retry_after`. It separates callers that were denied together, and is
+/// small compared with a typical wait.
 const RETRY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
 
-/// How a client asks. [`Options::default`] suits a node on the same host.
+/// A client's settings. [`Options::default`] suits a node on the same host.
 #[derive(Debug)]
 pub struct Options {
-    /// How long a frame may take from the call to its answer: above `max_wait`, at most
-    /// [`TIMEOUT_MAX`]. A batch of several frames ends at the first that takes longer. Shorter
-    /// gives more fallback answers, longer holds the caller up when the node is silent. Default
-    /// [`DEFAULT_TIMEOUT`].
+    /// How long to wait for the answer to a frame: above `max_wait`, and at most [`TIMEOUT_MAX`].
+    /// The default is [`DEFAULT_TIMEOUT`].
+    ///
+    /// A shorter time-out causes more fallback answers. A longer one delays callers while the node
+    /// is silent. A batch stops at the first frame that times out.
     pub timeout: Duration,
-    /// How long the node may hold a check that its peers could still allow; zero: not at all. None,
-    /// the default, is the node's own [`NODE_MAX_WAIT`], or half the time-out where that is less.
+    /// How long the node may defer a check while it waits for its peers. Zero disables deferring.
+    /// `None`, the default, means the node's [`NODE_MAX_WAIT`], or half the time-out if that is
+    /// less.
     pub max_wait: Option<Duration>,
-    /// What to answer when the node does not. Default [`OnSilence::Open`].
+    /// How to answer when the node does not. The default is [`OnSilence::Open`].
     pub on_silence: OnSilence,
-    /// Waits between attempts to connect, between 10 ms and 1 s by default. Meanwhile
-    /// checks are answered by `on_silence` at once.
+    /// The delays between connection attempts, 10 ms to 1 s by default. During a delay,
+    /// `on_silence` answers checks at once.
     pub reconnect: Backoff,
-    /// Jitter on `retry_after` in
-    /// [`Client::check_until_allowed`](crate::Client::check_until_allowed), from 1 ms growing to
-    /// 100 ms by default. It only lengthens.
+    /// The jitter that [`Client::check_until_allowed`](crate::Client::check_until_allowed) adds to
+    /// `retry_after`. By default it grows from 1 ms to 100 ms.
     pub retry: Backoff,
 }
 
@@ -60,10 +61,10 @@ impl Default for Options {
 }
 
 impl Options {
-    /// What to write into each check as its longest wait, in microseconds; none: the node's default.
+    /// Returns the `max_wait` field for each check. `None` means the node's default.
     ///
     /// # Errors
-    /// If the options contradict each other.
+    /// Fails if the options are out of range or inconsistent.
     pub(crate) fn max_wait_us(&self) -> Result<Option<u32>, OptionsError> {
         if self.timeout.is_zero() || self.timeout > TIMEOUT_MAX {
             return Err(OptionsError::Timeout(self.timeout));
@@ -76,21 +77,21 @@ impl Options {
             None if self.timeout / 2 >= NODE_MAX_WAIT => return Ok(None),
             None => self.timeout / 2,
         };
-        // It is below `TIMEOUT_MAX`, which 32 bits hold 71 times.
+        // 32 bits of microseconds cover 71 times `TIMEOUT_MAX`.
         Ok(u32::try_from(max_wait.as_micros()).ok())
     }
 }
 
-/// What to answer when the node does not. It goes for peeks, debits and refunds as for checks, and
-/// [`Answer::source`](crate::Answer::source) always says that the node did not answer.
+/// How to answer when the node does not. The policy also applies to peeks, debits and refunds.
+/// [`Answer::source`](crate::Answer::source) always identifies a fallback answer.
 #[derive(Debug)]
 pub enum OnSilence {
     /// Allow.
     Open,
     /// Deny.
     Closed,
-    /// Ask these limits instead. They count in this process alone, and only while the node is
-    /// silent; give them this process's part of the fleet's budget.
+    /// Decide with a local limiter. It counts only this process's requests, and only while the node
+    /// is silent. Configure it with this process's fraction of the cluster's limits.
     Local(Box<Limiter>),
 }
 
@@ -99,7 +100,7 @@ pub enum OnSilence {
 pub enum OptionsError {
     /// The time-out is zero or above [`TIMEOUT_MAX`].
     Timeout(Duration),
-    /// The node would still hold a check when the client has given up.
+    /// The node could still be deferring a check when the client times out.
     MaxWait {
         /// The wait that was given.
         max_wait: Duration,

@@ -1,6 +1,4 @@
-//! One frame's worth of a call: which requests it asks, and what their answers are.
-//!
-//! It writes and reads bytes; it sends nothing and waits for nothing.
+//! Packs requests into one frame and matches the reply to them. This module does no I/O.
 
 use std::borrow::Cow;
 
@@ -11,25 +9,24 @@ use crate::answer::{Answer, Silence};
 use crate::error::Error;
 use crate::fallback::Fallback;
 
-/// How frames are written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Style {
-    /// Longest wait of each check, in microseconds; none: the node's default.
+    /// How long the node may defer each check. `None` means the node's default.
     pub(crate) max_wait_us: Option<u32>,
-    /// Pad the frame to the length that its reply can have.
+    /// Whether to pad the frame to the size of its longest reply.
     pub(crate) is_padded: bool,
 }
 
-/// The requests that one frame took from the front of a call's.
+/// The prefix of a call's requests that one frame consumed.
 #[derive(Debug)]
 pub(crate) struct Question {
-    /// For each request that was taken, in order: whether the frame asks it, or why not.
+    /// One entry per consumed request: `Ok` if the frame contains it, or else its error.
     taken: Vec<Result<(), Error>>,
 }
 
 impl Question {
-    /// Writes as many of `requests` as one frame takes behind what `out` holds. Those that break a
-    /// bound are taken too, but not asked; if there are no others, nothing is written.
+    /// Appends a frame with as many of `requests` as fit. Invalid requests are consumed but not
+    /// encoded. If all are invalid, nothing is written.
     pub(crate) fn write(
         out: &mut Vec<u8>,
         id: u64,
@@ -57,13 +54,12 @@ impl Question {
         Self { taken }
     }
 
-    /// Whether the frame asks anything.
     pub(crate) fn is_asked(&self) -> bool {
         self.taken.iter().any(Result::is_ok)
     }
 
-    /// Appends the answers to the requests that were taken, which are the first of `requests`, to
-    /// `answers`. Gives the silence, if the whole frame met one.
+    /// Appends one answer per consumed request to `answers`. `requests` must start with those
+    /// requests. Returns the reason if the whole frame went unanswered.
     pub(crate) fn answer(
         self,
         requests: &[Request<'_>],
@@ -98,7 +94,7 @@ impl Question {
     }
 }
 
-/// Answers the rest of a batch whose earlier frame met a silence.
+/// Answers the rest of a batch from the fallback, after a frame went unanswered.
 pub(crate) fn answer_unasked(
     requests: &[Request<'_>],
     fallback: &Fallback,
@@ -110,27 +106,27 @@ pub(crate) fn answer_unasked(
     }));
 }
 
-/// The request with another operation, copied only if it is another.
+/// Returns `request` with the operation `op`, cloning it only if that differs.
 pub(crate) fn request_as<'r, 'a>(op: Op, request: &'r Request<'a>) -> Cow<'r, Request<'a>> {
     if request.op == op { Cow::Borrowed(request) } else { Cow::Owned(request.clone().with_op(op)) }
 }
 
-/// What became of one frame.
+/// The result of sending one frame.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The node replied: one answer, or the reason for none, for each check.
+    /// The node replied with an answer or a status for each check.
     Answered(Vec<Result<Answer, Status>>),
-    /// The node did not reply, or not with a decision.
+    /// The node gave no decision, so the fallback applies.
     Silent(Silence),
-    /// Nobody decided, and nobody should in the node's place.
+    /// The frame failed, and the fallback must not hide the error.
     Failed(Error),
 }
 
 impl Outcome {
-    /// Reads a frame from the node. [`wire::frame_id`] says which frame it answers.
+    /// Decodes a frame from the node. [`wire::frame_id`] identifies the request that it answers.
     ///
     /// # Errors
-    /// If it is no such frame.
+    /// Fails if it is not a valid reply or error frame.
     pub(crate) fn read(frame: &[u8]) -> Result<Self, FrameError> {
         Ok(match wire::decode_reply(frame)? {
             ServerFrame::Reply(reply) => {
@@ -144,7 +140,7 @@ impl Outcome {
         })
     }
 
-    /// The node decided nothing because the frame is shorter than its reply can be.
+    /// Whether the node rejected the frame because the reply could be longer.
     pub(crate) fn asks_for_padding(&self) -> bool {
         matches!(self, Self::Failed(Error::Rejected { code: ErrorCode::ReplyTooLong, .. }))
     }

@@ -1,13 +1,13 @@
-//! When a connection that failed may be tried again. It opens nothing and reads no clock.
+//! Decides when to reconnect. This module opens no sockets and reads no clock.
 
 use std::io;
 
 use crate::Backoff;
 
-/// Counts failed attempts and spaces the next ones.
+/// Counts failed connection attempts and applies the backoff.
 ///
-/// A connection that has given an answer is opened again at the next call; one that fails before its
-/// first answer is a failed attempt, and the next waits for the backoff.
+/// If a connection breaks after it delivered an answer, the next call reconnects at once. A failure
+/// before the first answer counts as a failed attempt.
 #[derive(Debug)]
 pub(crate) struct Reconnect {
     backoff: Backoff,
@@ -28,26 +28,25 @@ impl Reconnect {
         }
     }
 
-    /// Failed attempts since the last connection that answered.
+    /// Returns the number of failed attempts since the last answer.
     pub(crate) fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// Whether a connection may be opened at `now_ns`.
+    /// Checks whether the client may connect at `now_ns`.
     ///
     /// # Errors
-    /// How the last attempt failed, if the wait after it is not over.
+    /// Returns the last failure until its backoff has ended.
     pub(crate) fn may_try(&self, now_ns: u64) -> Result<(), io::ErrorKind> {
         if now_ns >= self.retry_at_ns { Ok(()) } else { Err(self.last_failure) }
     }
 
-    /// The connection gave an answer.
     pub(crate) fn handle_answer(&mut self) {
         self.attempts = 0;
         self.has_answered = true;
     }
 
-    /// The connection could not be opened, or broke.
+    /// Records that the connection broke or could not be opened.
     pub(crate) fn handle_failure(&mut self, now_ns: u64, failure: io::ErrorKind) {
         if std::mem::take(&mut self.has_answered) {
             return;

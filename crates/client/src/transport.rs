@@ -1,6 +1,6 @@
-//! Sockets to a node: opened, and for the async client sent to and received from without waiting.
+//! Opens sockets to a node, and does the async client's non-blocking I/O.
 //!
-//! It knows addresses and bytes, and of frames only where one ends.
+//! It finds frame boundaries but decodes no frames.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,33 +14,30 @@ use tokio::net::{UdpSocket, UnixStream};
 use crate::Address;
 use crate::inbound::Inbound;
 
-/// Bytes that wait for the socket of a stream before more frames are left in the queue: one long
-/// frame, or a few hundred checks in one write.
+/// A stream accepts no more frames once it has buffered this much. One write then carries one long
+/// frame or a few hundred checks.
 const OUTBOUND_BYTES_MAX: usize = 65_536;
 
-/// Longest lookup of a host name. Checks made meanwhile end by their own time-out; after it they are
-/// answered at once.
+/// Bounds a host name lookup. During the lookup, checks end by their own time-outs. After it fails,
+/// the fallback answers them at once.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How a socket waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Mode {
-    /// Not at all.
     NonBlocking,
-    /// For this long, to connect, to send and to receive.
+    /// Connecting, sending and receiving block for at most this long.
     Blocking(Duration),
 }
 
-/// Opens a socket to a node on a unix socket.
 pub(crate) fn open_unix(path: &Path, is_stream: bool, mode: Mode) -> io::Result<Socket> {
     let kind = if is_stream { Type::STREAM } else { Type::SEQPACKET };
     open(Domain::UNIX, kind, &SockAddr::unix(path)?, mode)
 }
 
-/// Opens a socket to a node on UDP: to one of `candidates`, the next one after each failed attempt.
+/// Connects a UDP socket to one of `candidates`, moving to the next after each failed attempt.
 ///
-/// IPv4 addresses come first, because that is what a node listens on unless told otherwise. A
-/// connected socket receives from the node alone, and hears at once when nobody listens there.
+/// IPv4 comes first, because nodes listen on it by default. A connected socket receives only from
+/// the node, and reports a closed port at once.
 pub(crate) fn open_udp(
     candidates: impl Iterator<Item = SocketAddr>,
     attempts: u32,
@@ -59,23 +56,23 @@ fn open(domain: Domain, kind: Type, address: &SockAddr, mode: Mode) -> io::Resul
         Mode::NonBlocking => socket.set_nonblocking(true)?,
         Mode::Blocking(timeout) => {
             socket.set_read_timeout(Some(timeout))?;
-            // Linux bounds the wait for room in a unix listener's queue by it, too.
+            // On Linux, this also bounds `connect` while a unix listener's accept queue is full.
             socket.set_write_timeout(Some(timeout))?;
         }
     }
-    // Neither UDP nor unix sockets connect in the background: it is done or it failed.
+    // UDP and unix sockets connect synchronously, even in non-blocking mode.
     socket.connect(address)?;
     Ok(socket)
 }
 
-/// An open socket that never waits, with what was received from it and what is to be sent.
+/// A non-blocking socket with its receive and send buffers.
 #[derive(Debug)]
 pub(crate) struct Connection {
     socket: AsyncSocket,
     inbound: Inbound,
-    /// On a stream any number of frames, else at most one.
+    /// Any number of frames on a stream, and at most one on other transports.
     outbound: Vec<u8>,
-    /// How much of `outbound` the socket has taken.
+    /// The number of bytes of `outbound` that the socket has accepted.
     sent: usize,
 }
 
@@ -83,8 +80,8 @@ pub(crate) struct Connection {
 enum AsyncSocket {
     Udp(UdpSocket),
     Stream(UnixStream),
-    /// Reading and writing once is receiving and sending one message here; only polling it like a
-    /// stream would be wrong, because a short read does not mean that there is no more.
+    /// Each read or write transfers one message. Do not poll it like a stream, because a short read
+    /// does not mean that the socket is drained.
     Seqpacket(UnixStream),
 }
 
@@ -92,8 +89,8 @@ impl AsyncSocket {
     /// Waits until the socket is ready.
     ///
     /// # Errors
-    /// Also what an earlier datagram met: that nobody listens is an error of the socket, which makes
-    /// it neither readable nor writable.
+    /// Also returns the error of an earlier datagram, such as a closed port. That error makes the
+    /// socket neither readable nor writable, so it needs its own interest.
     async fn ready(&self, interest: Interest) -> io::Result<()> {
         match self {
             Self::Udp(socket) => {
@@ -133,7 +130,7 @@ impl AsyncSocket {
 }
 
 impl Connection {
-    /// Opens a connection. Looking up a name is the only part that takes time.
+    /// Opens a connection. Only a host name lookup waits.
     pub(crate) async fn open(address: &Address, attempts: u32) -> io::Result<Self> {
         let mode = Mode::NonBlocking;
         let unix = |path, is_stream| UnixStream::from_std(open_unix(path, is_stream, mode)?.into());
@@ -159,8 +156,8 @@ impl Connection {
         }
     }
 
-    /// Queues a frame. On a stream it goes out with the next [`Connection::flush`], together with
-    /// its neighbours; elsewhere at once if the socket takes it.
+    /// Queues a frame. A stream sends all queued frames at the next [`Connection::flush`]. Other
+    /// transports try to send it at once.
     pub(crate) fn queue(&mut self, frame: &[u8]) -> io::Result<()> {
         self.outbound.extend_from_slice(frame);
         match self.socket {
@@ -169,7 +166,7 @@ impl Connection {
         }
     }
 
-    /// Sends what the socket takes of what is queued.
+    /// Sends as much of the buffer as the socket accepts.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         while let Some(rest) = self.outbound.get(self.sent..).filter(|rest| !rest.is_empty()) {
             match self.socket.try_send(rest) {
@@ -184,7 +181,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits until there is something to receive, or room for what is queued.
+    /// Waits until the socket is readable, or writable while bytes are queued.
     pub(crate) async fn ready(&self) -> io::Result<()> {
         let interest = if self.outbound.is_empty() {
             Interest::READABLE
@@ -194,10 +191,10 @@ impl Connection {
         self.socket.ready(interest).await
     }
 
-    /// Receives once. None if there is nothing; else what the frames are taken from.
+    /// Reads from the socket once. Returns the receive buffer, or `None` if the read would block.
     ///
     /// # Errors
-    /// If the connection is broken, which includes that the node has closed it.
+    /// Fails if the connection broke or the node closed it.
     pub(crate) fn receive(&mut self) -> io::Result<Option<&mut Inbound>> {
         match self.socket.try_receive(self.inbound.space()) {
             Ok(len) => {

@@ -1,6 +1,6 @@
-//! The frames that wait for an answer, and whose answer an incoming frame is.
+//! Tracks the frames that wait for an answer, and matches replies to them by id.
 //!
-//! It holds no socket and no timer: whoever waits forgets its frame when it gives up.
+//! It has no socket or timer. A caller that gives up removes its own frame.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -12,13 +12,12 @@ use crate::answer::Silence;
 use crate::counts::Counts;
 use crate::question::Outcome;
 
-/// Most frames of one client that wait for an answer. It bounds memory and how far one client can
-/// get ahead of its node; callers beyond it are better served by batches.
+/// The maximum number of unanswered frames per client. It bounds memory and how far a client can
+/// get ahead of its node. Use batches to send more checks.
 pub const FRAMES_IN_FLIGHT_MAX: usize = 1_024;
 
-/// The ids of one client's frames: consecutive from a random start, so that a reply to another
-/// client, or to an earlier life of this one, is known as such. 0 is left out: a node says it when it
-/// could not read the id.
+/// Issues consecutive frame ids. The random start makes replies to another client or an earlier
+/// process recognisable. 0 is skipped, because a node sends it when it cannot read the id.
 #[derive(Debug)]
 pub(crate) struct Ids {
     first: u64,
@@ -43,7 +42,6 @@ impl Ids {
         id
     }
 
-    /// Whether `id` was issued before.
     pub(crate) fn has_issued(&self, id: u64) -> bool {
         id != 0 && id.wrapping_sub(self.first) < self.next.wrapping_sub(self.first)
     }
@@ -60,7 +58,7 @@ pub(crate) struct Window {
 #[derive(Debug)]
 struct Waiting {
     outcome: oneshot::Sender<Outcome>,
-    /// The frame was handed to a connection, so that the node may have it.
+    /// Whether a connection accepted the frame, so that the node may have received it.
     is_sent: bool,
 }
 
@@ -69,7 +67,8 @@ impl Window {
         Self { ids: Ids::new(), waiting: HashMap::new(), counts: Counts::default() }
     }
 
-    /// Admits one frame: its id, and where its outcome will arrive. None if too many wait.
+    /// Registers a frame, and returns its id and a receiver for its outcome. Returns `None` if too
+    /// many frames are pending.
     pub(crate) fn admit(&mut self) -> Option<(u64, oneshot::Receiver<Outcome>)> {
         if self.waiting.len() >= FRAMES_IN_FLIGHT_MAX {
             return None;
@@ -80,12 +79,12 @@ impl Window {
         Some((id, receiver))
     }
 
-    /// Nobody waits for this frame any more.
+    /// Removes a frame whose caller has stopped waiting.
     pub(crate) fn forget(&mut self, id: u64) {
         self.waiting.remove(&id);
     }
 
-    /// Notes that the frame is about to be sent. False: nobody waits for it, so it must not be.
+    /// Marks a frame as sent. Returns false if its caller has given up, so it must not be sent.
     pub(crate) fn mark_sent(&mut self, id: u64) -> bool {
         match self.waiting.get_mut(&id) {
             Some(waiting) => {
@@ -96,13 +95,13 @@ impl Window {
         }
     }
 
-    /// Hands what an incoming message says to whoever waits for it; `id` is where a frame has its id.
-    /// True if it answers a frame of this client.
+    /// Passes a reply to the caller that waits for `id`. Returns whether it is a valid reply to a
+    /// frame of this client.
     pub(crate) fn handle_reply(&mut self, id: u64, outcome: Result<Outcome, FrameError>) -> bool {
         let waiting = self.waiting.remove(&id);
         match (outcome, waiting) {
             (Ok(outcome), Some(waiting)) => {
-                // It fails if the caller is gone, who then has no use for it.
+                // Sending fails only if the caller has given up.
                 let _ = waiting.outcome.send(outcome);
                 true
             }
@@ -117,14 +116,14 @@ impl Window {
         }
     }
 
-    /// Answers one waiting frame with a silence.
+    /// Completes one pending frame with `silence`.
     pub(crate) fn settle(&mut self, id: u64, silence: Silence) {
         if let Some(waiting) = self.waiting.remove(&id) {
             let _ = waiting.outcome.send(Outcome::Silent(silence));
         }
     }
 
-    /// The connection failed: every frame that was handed to it gets `silence`.
+    /// Completes every frame that was sent on the failed connection with `silence`.
     pub(crate) fn handle_failure(&mut self, silence: Silence) {
         self.counts.failed_connections += 1;
         for (_, waiting) in self.waiting.extract_if(|_, waiting| waiting.is_sent) {

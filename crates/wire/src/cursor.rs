@@ -1,6 +1,6 @@
-//! Reading little-endian fields off the front of a slice. It knows no format.
+//! Reads little-endian fields from the front of a slice, independent of any format.
 
-/// The bytes not read yet. A read that would pass their end gives nothing and takes nothing.
+/// The unread bytes. A read past their end returns `None` and consumes nothing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'a>(&'a [u8]);
 
@@ -9,13 +9,11 @@ impl<'a> Cursor<'a> {
         Self(bytes)
     }
 
-    /// How many bytes are not read yet.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// The next `len` bytes.
     #[inline]
     pub(crate) fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(len)?;
@@ -43,8 +41,8 @@ impl<'a> Cursor<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// What the next 16-bit length spans, that length included. The given cursor stands behind the
-    /// length.
+    /// Splits off a record whose 16-bit length prefix counts itself. The returned cursor starts
+    /// after the prefix.
     #[inline]
     pub(crate) fn sized(&mut self) -> Option<Self> {
         let length = u16::from_le_bytes(*self.0.first_chunk()?);

@@ -1,13 +1,12 @@
-//! Bytes to types and back, for everything that rlnode says to somebody else.
+//! Codecs for the protocols of rlnode.
 //!
-//! Every byte read here comes from outside and is trusted in nothing: decoding never panics, never
-//! allocates by a claim of the bytes and borrows from them instead of copying. The crate owns no
-//! socket, no clock and no buffer of its own; it decides nothing about a request.
+//! All input is untrusted. Decoders never panic, never allocate on the basis of an unchecked
+//! length, and borrow from their input where they can. The crate owns no sockets, clocks or
+//! buffers, and makes no decisions about requests.
 //!
-//! - [`frame`]: the local frame, which UDP and unix sockets carry. `docs/protocol.md` describes it
-//!   for whoever writes a client in another language.
+//! - [`frame`]: the local frame for UDP and unix sockets; see `docs/protocol.md`.
 //! - [`resp`]: the Redis serialization protocol; see `docs/redis.md`.
-//! - [`peer`]: what the nodes of a cluster say to each other; see `docs/peer-protocol.md`.
+//! - [`peer`]: the protocol between the nodes of a cluster; see `docs/peer-protocol.md`.
 
 mod cursor;
 pub mod frame;

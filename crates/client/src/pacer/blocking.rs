@@ -8,13 +8,13 @@ use super::line::{Entry, Line, Step};
 use super::{AcquireError, DENIED_MAX, PacerError, Patience, check_rate, hear, to_ns};
 use crate::{blocking, clock};
 
-/// Gives out turns that are evenly spaced, to one thread. See [`Pacer`](crate::Pacer), which is for many
-/// callers.
+/// Grants evenly spaced turns to one thread. For concurrent callers, use the async
+/// [`Pacer`](crate::Pacer).
 #[derive(Debug)]
 pub struct Pacer {
     line: Line,
     limit: Option<NamedLimit>,
-    /// When it was made, by the clock that counts suspended time too.
+    /// The creation time, on a clock that includes suspension.
     made_ns: u64,
     denied_max: Duration,
 }
@@ -27,20 +27,21 @@ struct NamedLimit {
 }
 
 impl Pacer {
-    /// A pacer of this thread: turns at `rate`, the first at once.
+    /// Creates a local pacer that grants turns at `rate`, the first one at once.
     ///
     /// # Errors
-    /// A rate of 0.
+    /// Fails if the rate's count or period is 0.
     pub fn new(rate: Rate) -> Result<Self, PacerError> {
         check_rate(rate)?;
         Ok(Self::build(Line::own(rate, 1), None))
     }
 
-    /// A pacer of everybody who names the limit that `endpoint` and `key` meet, and of this thread alone
-    /// at the rate `alone` while no node answers: see [`Pacer::of_limit`](crate::Pacer::of_limit).
+    /// Creates a pacer that shares the limit matching `endpoint` and `key` with other processes. It
+    /// uses the rate `alone` while no node answers. See
+    /// [`Pacer::of_limit`](crate::Pacer::of_limit).
     ///
     /// # Errors
-    /// A rate of 0; an endpoint or a key that breaks a bound.
+    /// Fails if the rate's count or period is 0, or if the endpoint or key is invalid.
     pub fn of_limit(
         client: blocking::Client,
         endpoint: &[u8],
@@ -57,24 +58,24 @@ impl Pacer {
         Self { line, limit, made_ns: clock::now_ns(), denied_max: DENIED_MAX }
     }
 
-    /// The same pacer, which stops waiting when a limit denies and a further wait would end later than
-    /// `denied_max` after the call began; [`DENIED_MAX`] otherwise.
+    /// Sets how long a call waits out denials. It fails if the next wait would end more than
+    /// `denied_max` after its start. The default is [`DENIED_MAX`].
     #[must_use]
     pub fn with_denied_max(mut self, denied_max: Duration) -> Self {
         self.denied_max = denied_max;
         self
     }
 
-    /// Holds the thread up until its turn.
+    /// Blocks the thread until its turn.
     ///
     /// # Errors
-    /// [`AcquireError::Denied`] and [`AcquireError::Client`], both of a limit alone; no turn was used.
+    /// Only a pacer of a limit fails, with [`AcquireError::Denied`] or [`AcquireError::Client`]. No
+    /// turn was used.
     pub fn acquire(&mut self) -> Result<(), AcquireError> {
         let came_ns = self.now_ns();
         match self.line.enter(came_ns) {
             Ok(Entry::Turn) => return Ok(()),
             Ok(Entry::Waits) => {}
-            // Nobody else is in the line of a thread's own pacer.
             Err(wait_ns) => {
                 return Err(AcquireError::Full { retry_after: Duration::from_nanos(wait_ns) });
             }
@@ -102,11 +103,10 @@ impl Pacer {
 
     fn ask(&mut self, give_up_ns: u64, attempt: u32) -> Result<(), AcquireError> {
         let asked_ns = self.now_ns();
-        // A line without a limit never asks.
         let Some(NamedLimit { client, endpoint, key }) = &mut self.limit else { return Ok(()) };
         let answer = client.check(&Request::check(endpoint, key)).map_err(AcquireError::Client)?;
         let now_ns = clock::now_ns().saturating_sub(self.made_ns);
-        // Nobody else asks in the line of a thread's own pacer.
+        // The only caller sent this check itself, so the answer has not aged.
         let left_ns = give_up_ns.saturating_sub(now_ns);
         let patience = Patience { attempt, left_ns, age_ns: 0 };
         let heard = hear(answer, client.retry(), patience)?;

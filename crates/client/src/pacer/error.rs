@@ -1,4 +1,4 @@
-//! Why a pacer cannot be made, and why a caller has no turn.
+//! Errors in creating a pacer and in acquiring a turn.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use limiter::{Rate, RequestError};
 
 use crate::Error;
 
-/// Why a pacer cannot be made.
+/// Why a pacer cannot be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacerError {
     /// The count or the period of the rate is 0.
     Rate(Rate),
-    /// Nobody may wait.
+    /// The queue's size is 0.
     Queue,
-    /// The endpoint or the key breaks a bound.
+    /// The endpoint or the key is invalid.
     Request(RequestError),
 }
 
@@ -35,27 +35,27 @@ impl fmt::Display for PacerError {
 
 impl std::error::Error for PacerError {}
 
-/// Why a caller has no turn. None was used.
+/// Why a caller got no turn. No turn was used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcquireError {
-    /// Too much at once: as many callers wait as may.
+    /// The queue of waiting callers is full.
     Full {
-        /// Until the first of them has gone; zero where that is not known.
+        /// The time until the first caller leaves the queue, or zero if unknown.
         retry_after: Duration,
     },
-    /// It is not the caller's turn and it would not wait.
+    /// No turn is available without waiting.
     NotYet {
-        /// Until it could be, if nobody else comes; zero where that is not known.
+        /// The time until a turn is available if no other caller arrives, or zero if unknown.
         retry_after: Duration,
     },
-    /// The limit denies, for longer than the caller would wait.
+    /// The limit denies for longer than the caller is willing to wait.
     Denied {
         /// The limit that denied.
         limit_name: String,
-        /// What it said; none where no wait helps.
+        /// The wait that the limit reported. `None` means that no wait helps.
         retry_after: Option<Duration>,
     },
-    /// The node did not take the question.
+    /// The check failed.
     Client(Error),
 }
 

@@ -1,45 +1,43 @@
-//! Who waits for a turn and when the first of them has it. Times go in, steps come out; it sleeps for
-//! nothing, asks nobody and reads no clock.
+//! The pacer's state machine, which counts waiting callers and schedules the first one's turn.
 //!
-//! Times are nanoseconds since the pacer was made.
+//! It does no I/O and reads no clock. Times are nanoseconds since the pacer was created.
 
 use limiter::Rate;
 
-/// How late a turn may be taken without moving those behind it: a timer that fires a little late costs
-/// no rate. What a turn is later than that is not made up for, so that turns missed in a stall do not
-/// follow each other at once.
+/// How late a turn may be without delaying later turns, so that timer slack does not lower the
+/// rate. Further lateness shifts the schedule, so that no burst follows a stall.
 pub(crate) const LATE_MAX_NS: u64 = 5_000_000;
 
-/// The callers of one pacer.
+/// The queue of a pacer. Its first caller is the *head*.
 #[derive(Debug)]
 pub(crate) struct Line {
     spacing: Spacing,
-    /// A limit says when turns come; the own spacing is for when nobody answers.
+    /// Whether a node's limit schedules the turns. `spacing` is then only the fallback.
     asks: bool,
     queue_max: usize,
     waiting: usize,
     next: Next,
-    /// When the first in line became the first.
+    /// When the current head reached the front.
     began_ns: u64,
 }
 
 impl Line {
-    /// Turns at `rate`, of which both parts are at least 1.
+    /// Schedules turns at `rate`, whose count and period must be positive.
     pub(crate) fn own(rate: Rate, queue_max: usize) -> Self {
         let spacing = Spacing::new(rate);
         Self { spacing, asks: false, queue_max, waiting: 0, next: Next::Unknown, began_ns: 0 }
     }
 
-    /// Turns as somebody who is asked says, and at `rate` while nobody answers.
+    /// Follows a node's limit, and falls back to `rate` while the node is silent.
     pub(crate) fn asking(rate: Rate, queue_max: usize) -> Self {
         Self { asks: true, ..Self::own(rate, queue_max) }
     }
 
-    /// A caller comes. It either has its turn, or waits until it is the first and then follows
-    /// [`Line::step`]; [`Line::leave`] is called when it goes, with or without its turn.
+    /// Grants an arriving caller a turn at once, or queues it. A queued caller follows
+    /// [`Line::step`] once it is the head, and must call [`Line::leave`] with or without a turn.
     ///
     /// # Errors
-    /// The line is full: how long until its first has gone, zero where that is not known.
+    /// If the queue is full, returns the time until the head leaves, or zero if unknown.
     pub(crate) fn enter(&mut self, now_ns: u64) -> Result<Entry, u64> {
         if self.is_due_at_once(now_ns) {
             self.spacing.take(now_ns);
@@ -52,15 +50,15 @@ impl Line {
         Ok(Entry::Waits)
     }
 
-    /// A caller that waited has gone.
+    /// Removes a queued caller.
     pub(crate) fn leave(&mut self) {
         self.waiting = self.waiting.saturating_sub(1);
     }
 
-    /// A turn for a caller that does not wait, where no limit is asked.
+    /// Takes a turn of a local pacer without queueing.
     ///
     /// # Errors
-    /// How long until it would have its turn in the line.
+    /// Returns how long the caller would have to wait in the queue.
     pub(crate) fn take_at_once(&mut self, now_ns: u64) -> Result<(), u64> {
         if self.is_due_at_once(now_ns) {
             self.spacing.take(now_ns);
@@ -73,13 +71,13 @@ impl Line {
         self.waiting == 0
     }
 
-    /// Time until the first in line may go on, as far as it is known.
+    /// Returns the time until the head may proceed, or zero if unknown.
     pub(crate) fn first_due_in_ns(&self, now_ns: u64) -> u64 {
         self.first_due_ns().saturating_sub(now_ns)
     }
 
-    /// Another caller is the first now. A turn that the one before it left is this one's, unless it
-    /// has passed: then it was nobody's, and to take it now would put two turns together.
+    /// Records that a new caller is the head. It inherits an unused turn unless that has expired.
+    /// Taking an expired turn would put two turns too close together.
     pub(crate) fn begin(&mut self, now_ns: u64) {
         self.began_ns = now_ns;
         if matches!(self.next, Next::At { ns, .. } if is_past(ns, now_ns)) {
@@ -87,7 +85,7 @@ impl Line {
         }
     }
 
-    /// What the first in line does now.
+    /// Returns the head's next action.
     pub(crate) fn step(&mut self, now_ns: u64) -> Step {
         let due_ns = match self.next {
             Next::Unknown if self.asks => return Step::Ask,
@@ -103,7 +101,7 @@ impl Line {
             return Step::Wait { until_ns: due_ns };
         }
         match self.next {
-            // The limit knows the fleet's turns; the own spacing begins anew behind each.
+            // Restart the fallback spacing after each turn that the limit grants.
             Next::At { is_own: false, .. } => self.spacing.begin_behind(now_ns),
             _ => self.spacing.take(now_ns.saturating_sub(LATE_MAX_NS)),
         }
@@ -111,14 +109,14 @@ impl Line {
         Step::Turn
     }
 
-    /// How long ago, at `now_ns`, a caller that has gone asked the question of `asked_ns`: nobody looked
-    /// for its answer meanwhile. Zero if who is the first now asked it.
+    /// Returns the age of a check that a cancelled caller sent at `asked_ns`, or zero if the
+    /// current head sent it. The answer to an abandoned check may have been unread for that long.
     pub(crate) fn age_ns(&self, asked_ns: u64, now_ns: u64) -> u64 {
         if asked_ns < self.began_ns { now_ns.saturating_sub(asked_ns) } else { 0 }
     }
 
-    /// Who was asked at `asked_ns` has answered. If the caller that asked has gone, its turn is still as
-    /// far from the question as the answer says, and may have passed before the next came.
+    /// Handles the answer to the check sent at `asked_ns`. If its caller was cancelled, the delay
+    /// counts from `asked_ns`, so the turn may have expired before the current head arrived.
     pub(crate) fn handle_answer(&mut self, asked_ns: u64, now_ns: u64, heard: Heard) {
         let told_ns = now_ns.saturating_sub(self.age_ns(asked_ns, now_ns));
         self.next = match heard {
@@ -154,48 +152,44 @@ fn is_past(due_ns: u64, now_ns: u64) -> bool {
     due_ns.saturating_add(LATE_MAX_NS) < now_ns
 }
 
-/// What becomes of a caller that comes.
+/// The outcome for an arriving caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// It has its turn.
+    /// The caller proceeds at once.
     Turn,
-    /// It stands in the line.
+    /// The caller is queued.
     Waits,
 }
 
-/// What the first in line does.
+/// The head's next action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// It has its turn.
+    /// Take the turn.
     Turn,
-    /// It waits, and steps again then.
-    Wait {
-        /// Until when.
-        until_ns: u64,
-    },
-    /// It asks, and hands the answer to [`Line::handle_answer`].
+    /// Sleep, then step again.
+    Wait { until_ns: u64 },
+    /// Send a check, and pass the answer to [`Line::handle_answer`].
     Ask,
 }
 
-/// What an answer says.
+/// A node's answer, reduced to its effect on the schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
-    /// The turn is so far ahead.
+    /// The limit granted a turn after this delay.
     Turn { delay_ns: u64 },
-    /// No turn; another may be asked for so much later.
+    /// The limit denied the turn. Check again after this wait.
     Denied { retry_after_ns: u64 },
-    /// Nobody knows.
+    /// No limit decided, so the local spacing applies.
     Nothing,
 }
 
-/// What is known of the turn of the first in line. It is the pacer's, not the caller's, so that who
-/// goes away leaves it to the next.
+/// The state of the next turn. The queue owns it, so that it outlives a cancelled caller.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     Unknown,
     At {
         ns: u64,
-        /// The own spacing gave it.
+        /// Whether the local spacing scheduled the turn.
         is_own: bool,
     },
     Denied {
@@ -203,7 +197,7 @@ enum Next {
     },
 }
 
-/// Turns that are spaced evenly: one each period / count, exactly, in ticks of 1/count ns.
+/// Spaces turns exactly `period_ns / count` apart. Ticks of `1 / count` ns avoid rounding drift.
 #[derive(Debug)]
 struct Spacing {
     count: u64,
@@ -217,12 +211,12 @@ impl Spacing {
         Self { count: rate.count.max(1), period_ns: rate.period_ns.max(1), next: 0 }
     }
 
-    /// When the next turn may be taken, rounded up.
+    /// Returns when the next turn is due, rounded up.
     fn due_ns(&self) -> u64 {
         self.due_after_ns(0)
     }
 
-    /// When the turn behind `turns` others may be taken.
+    /// Returns when the turn after `turns` others is due.
     fn due_after_ns(&self, turns: usize) -> u64 {
         let turns = u128::try_from(turns).unwrap_or(u128::MAX);
         let ahead = turns.saturating_mul(u128::from(self.period_ns));
@@ -230,14 +224,14 @@ impl Spacing {
         u64::try_from(due).unwrap_or(u64::MAX)
     }
 
-    /// Takes a turn. The next comes one spacing behind when this one was due, but no sooner than one
-    /// behind `since_ns`.
+    /// Takes a turn. The next is due one interval after this turn's due time or after `since_ns`,
+    /// whichever is later.
     fn take(&mut self, since_ns: u64) {
         let began = self.next.max(self.ticks(since_ns));
         self.next = began.saturating_add(u128::from(self.period_ns));
     }
 
-    /// Somebody else gave a turn at `now_ns`.
+    /// Schedules the next turn one interval after `now_ns`.
     fn begin_behind(&mut self, now_ns: u64) {
         self.next = self.ticks(now_ns).saturating_add(u128::from(self.period_ns));
     }
@@ -259,12 +253,12 @@ mod tests {
         Rate { count, period_ns }
     }
 
-    /// A line of 50 turns a second.
+    /// Returns a local queue of 50 turns per second.
     fn fifty(queue_max: usize) -> Line {
         Line::own(rate(50, SECOND), queue_max)
     }
 
-    /// A line that asks and has 5 turns a second of its own, with one caller in it.
+    /// Returns a queue with one caller that follows a limit and falls back to 5 turns per second.
     fn asking() -> Line {
         let mut line = Line::asking(rate(5, SECOND), 10);
         assert_eq!(line.enter(0), Ok(Entry::Waits));
@@ -273,7 +267,7 @@ mod tests {
         line
     }
 
-    /// The next caller's turn, taken on time by one that came at `now_ns`.
+    /// Lets a caller arrive at `now_ns` and take its turn punctually. Returns the turn's time.
     fn turn_on_time(line: &mut Line, now_ns: u64) -> u64 {
         match line.enter(now_ns) {
             Ok(Entry::Turn) => now_ns,
@@ -318,7 +312,7 @@ mod tests {
                 now_ns = turn_on_time(&mut line, now_ns);
                 let exact = u128::from(turn) * u128::from(rate.period_ns);
                 let due = u64::try_from(exact.div_ceil(u128::from(rate.count)));
-                // Beyond 584 years the clock itself ends.
+                // The clock saturates after 584 years.
                 assert_eq!(now_ns, due.unwrap_or(u64::MAX), "turn {turn} at {rate:?}");
                 if now_ns == u64::MAX {
                     break;
@@ -379,7 +373,7 @@ mod tests {
         assert_eq!(line.take_at_once(5 * MS), Err(15 * MS));
         assert_eq!([line.enter(5 * MS), line.enter(5 * MS)], [Ok(Entry::Waits); 2]);
         assert_eq!(line.take_at_once(5 * MS), Err(55 * MS));
-        // The first could go at 20 ms; nobody overtakes it.
+        // The head is due at 20 ms, and no caller may overtake it.
         assert_eq!(line.take_at_once(20 * MS), Err(40 * MS));
     }
 
@@ -471,7 +465,7 @@ mod tests {
             assert_eq!(line.step(now_ns + 20 * MS), Step::Wait { until_ns: turn * 200 * MS });
             assert_eq!(line.step(turn * 200 * MS), Step::Turn);
         }
-        // The fleet's turns may come faster than the own ones, and leave no debt behind.
+        // The limit may grant turns faster than the fallback rate. That leaves no debt.
         for turn in 1..=50 {
             let now_ns = 600 * MS + turn * 20 * MS;
             assert_eq!(line.step(now_ns), Step::Ask);
@@ -512,7 +506,7 @@ mod tests {
         }
     }
 
-    /// Nobody looked for the answer while nobody waited: the turn came no later for that.
+    /// An answer that stays unread while the queue is empty does not delay the turn.
     #[test]
     fn turn_of_who_has_gone_is_when_it_was_told() {
         let mut line = asking();
@@ -532,7 +526,7 @@ mod tests {
         assert_eq!(line.step(SECOND), Step::Turn);
     }
 
-    /// A limiter with one queue of 50 turns a second, of which `burst` may wait.
+    /// Returns a limiter that queues up to `burst` turns at 50 per second.
     fn queue(burst: u64) -> Limiter {
         let quota = Quota::LeakyBucket { rate: rate(50, SECOND), burst, queue: true };
         let plan = Plan::compile(vec![Limit::new("queue", quota)], Unmatched::Allow);
@@ -545,7 +539,6 @@ mod tests {
         Limiter::new(plan.expect("a sound limit"), store)
     }
 
-    /// What the limiter says to a pacer that asks it.
     fn ask(limiter: &Limiter, now_ns: u64) -> Heard {
         let decision = limiter.decide(now_ns, &Request::check(b"", b"partner"));
         let verdict = decision.expect("a valid request").verdict;
@@ -557,8 +550,8 @@ mod tests {
 
     #[test]
     fn pacers_of_one_limit_keep_its_pace_together_and_take_turns() {
-        // The queue has room for the turns that all ten have in hand and the one that leaves; or not,
-        // and then who finds it full is not in the rotation.
+        // A burst of 11 fits the pending turns of all ten pacers and the current turn. With a
+        // smaller burst, pacers that find the queue full drop out of the rotation.
         for (burst, least, most) in [(11, 99, 101), (4, 0, 1_000)] {
             let limiter = queue(burst);
             let mut lines: Vec<_> =
@@ -587,7 +580,7 @@ mod tests {
         let mut line = Line::own(rate(u64::MAX, u64::MAX), usize::MAX);
         assert_eq!(line.enter(u64::MAX), Ok(Entry::Turn));
         line.begin(u64::MAX);
-        // The clock ends here, and so does the spacing.
+        // The spacing saturates with the clock.
         assert_eq!(line.step(u64::MAX), Step::Turn);
         let mut line = asking();
         line.handle_answer(u64::MAX, u64::MAX, Heard::Turn { delay_ns: u64::MAX });

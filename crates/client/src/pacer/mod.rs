@@ -1,6 +1,7 @@
-//! Outgoing calls at an even pace: for a third party that allows so many a second.
+//! Spaces outgoing calls evenly, for a third party with a rate limit.
 //!
-//! [`Pacer`] and its blocking twin wait and ask; whose turn it is, and when, is decided in `line`.
+//! [`Pacer`] and its blocking variant sleep and send checks. The `queue` module schedules the
+//! turns.
 
 pub(crate) mod blocking;
 mod error;
@@ -20,18 +21,16 @@ use crate::{Backoff, Client, Error, clock};
 pub use error::{AcquireError, PacerError};
 use line::{Entry, Heard, Line, Step};
 
-/// How long a caller of a pacer lets a limit deny it, unless [`Pacer::with_denied_max`] says
-/// otherwise.
+/// How long a pacer's caller waits out denials by default; see [`Pacer::with_denied_max`].
 pub const DENIED_MAX: Duration = Duration::from_secs(10);
 
-/// Gives out turns that are evenly spaced, first come, first served.
+/// Grants evenly spaced turns, first come, first served.
 ///
-/// Made by [`Pacer::new`] it paces this process. Made by [`Pacer::of_limit`] it asks a node before each
-/// turn, so that all processes that name the same limit and key are paced together. Clones are one
-/// pacer.
+/// [`Pacer::new`] paces this process. [`Pacer::of_limit`] checks with a node before each turn, so
+/// that all processes with the same limit and key share one rate. Clones share their state.
 ///
-/// A turn belongs to the pacer until [`Pacer::acquire`] gives it: a call that is dropped meanwhile leaves
-/// its turn to the next in line. A pause earns nothing: what was not taken is not made up for.
+/// A call to [`Pacer::acquire`] that is dropped leaves its turn to the next caller. Unused turns do
+/// not accumulate.
 #[derive(Clone)]
 pub struct Pacer {
     inner: Arc<Inner>,
@@ -41,33 +40,35 @@ pub struct Pacer {
 struct Inner {
     made_at: Instant,
     line: Mutex<Line>,
-    /// The first in line holds it, the others wait for it, which tokio lets them in the order in which
-    /// they came. It holds the question that is on its way, which outlives who asked it.
+    /// The head of the queue holds this lock, and tokio grants it to the others in FIFO order. It
+    /// guards the check in flight, which outlives a cancelled caller.
     first: tokio::sync::Mutex<Option<Asking>>,
     limit: Option<NamedLimit>,
 }
 
 impl Pacer {
-    /// A pacer of this process: turns at `rate`, the first at once, and up to `queue_max` callers that
-    /// wait.
+    /// Creates a local pacer that grants turns at `rate`, the first one at once. Up to `queue_max`
+    /// callers may wait.
     ///
     /// # Errors
-    /// A rate or a queue of 0.
+    /// Fails if `queue_max` or the rate's count or period is 0.
     pub fn new(rate: Rate, queue_max: usize) -> Result<Self, PacerError> {
         check_rate(rate)?;
         check_queue(queue_max)?;
         Ok(Self::build(Line::own(rate, queue_max), None))
     }
 
-    /// A pacer of everybody who names the limit that `endpoint` and `key` meet: a `leaky-bucket` with
-    /// `queue = true`. The node that `client` asks says when each turn is. Up to `queue_max` callers wait.
+    /// Creates a pacer that shares the limit matching `endpoint` and `key` with other processes.
+    /// The limit should be a `leaky-bucket` with `queue = true`. The node schedules each turn, and
+    /// up to `queue_max` callers may wait.
     ///
-    /// While no node answers, turns come at the rate `alone`: this process's part of the whole, such as
-    /// the limit's rate over the number of processes. The same holds if no limit applies.
-    /// [`OnSilence`](crate::OnSilence) is not asked.
+    /// If the node is silent or no limit applies, the pacer uses the rate `alone` and ignores
+    /// [`OnSilence`](crate::OnSilence). A good value is the limit's rate divided by the number of
+    /// processes.
     ///
     /// # Errors
-    /// A rate or a queue of 0; an endpoint or a key that breaks a bound.
+    /// Fails if `queue_max` or the rate's count or period is 0, or if the endpoint or key is
+    /// invalid.
     pub fn of_limit(
         client: Client,
         endpoint: &[u8],
@@ -92,22 +93,22 @@ impl Pacer {
         Self { inner: Arc::new(inner), denied_max: DENIED_MAX }
     }
 
-    /// The same pacer, whose callers stop waiting when a limit denies them and a further wait would end
-    /// later than `denied_max` after they came; [`DENIED_MAX`] otherwise.
+    /// Sets how long a call waits out denials. It fails if the next wait would end more than
+    /// `denied_max` after its start. The default is [`DENIED_MAX`].
     #[must_use]
     pub fn with_denied_max(mut self, denied_max: Duration) -> Self {
         self.denied_max = denied_max;
         self
     }
 
-    /// Waits for the caller's turn. It stands in the line from when it is first polled, and may be
-    /// dropped at any time; wrap it in a time-out to wait no longer.
+    /// Waits for the caller's turn. The future joins the queue when it is first polled. It is
+    /// cancel safe, so a time-out can bound the wait.
     ///
     /// # Errors
     /// See [`AcquireError`]; no turn was used.
     ///
     /// # Panics
-    /// Outside of a tokio runtime with time.
+    /// Panics outside a tokio runtime with timers enabled.
     pub async fn acquire(&self) -> Result<(), AcquireError> {
         let came_ns = self.inner.now_ns();
         let entered = self.inner.line.lock().enter(came_ns);
@@ -138,18 +139,20 @@ impl Pacer {
         }
     }
 
-    /// Takes a turn if it is now and nobody waits. A limit is asked first; a turn that it gives for
-    /// later is left to whoever comes before it has passed.
+    /// Takes a turn if one is due and no caller is waiting.
+    ///
+    /// A pacer of a limit checks with the node first. If the node grants a later turn, the next
+    /// caller can use it until it expires.
     ///
     /// # Errors
-    /// [`AcquireError::NotYet`]; a limit may give others too, see [`AcquireError`].
+    /// Returns [`AcquireError::NotYet`], or another [`AcquireError`] from the limit.
     pub async fn try_acquire(&self) -> Result<(), AcquireError> {
         let not_yet = |ns| AcquireError::NotYet { retry_after: Duration::from_nanos(ns) };
         let now_ns = self.inner.now_ns();
         if self.inner.limit.is_none() {
             return self.inner.line.lock().take_at_once(now_ns).map_err(not_yet);
         }
-        // Who waits is before this call, and so is who is about to.
+        // Do not overtake queued callers, including those that have not reached the lock yet.
         let first = self.inner.first.try_lock().ok();
         let Some(mut asking) = first.filter(|_| self.inner.line.lock().is_empty()) else {
             return Err(not_yet(self.inner.line.lock().first_due_in_ns(now_ns)));
@@ -179,15 +182,13 @@ impl Inner {
         to_ns(clock::timer_now().saturating_duration_since(self.made_at))
     }
 
-    /// Asks the node, or goes on with the question of a caller that has gone, and tells the line what
-    /// it answers.
+    /// Sends a check, or resumes that of a cancelled caller, and passes the answer to the queue.
     async fn ask(
         &self,
         asking: &mut Option<Asking>,
         give_up_ns: u64,
         attempt: u32,
     ) -> Result<(), AcquireError> {
-        // A line without a limit never asks.
         let Some(limit) = &self.limit else { return Ok(()) };
         let question = asking.get_or_insert_with(|| limit.ask(self.now_ns()));
         let asked_ns = question.asked_ns;
@@ -219,29 +220,29 @@ impl NamedLimit {
     }
 }
 
-/// A question that is on its way to the node.
+/// A check in flight.
 struct Asking {
     asked_ns: u64,
     answer: Pin<Box<dyn Future<Output = Result<Answer, Error>> + Send>>,
 }
 
-/// How long a caller lets itself be denied.
+/// How much longer a caller waits out denials.
 struct Patience {
-    /// Questions before this one.
+    /// The number of earlier checks in this call.
     attempt: u32,
     left_ns: u64,
-    /// How long ago a caller that has gone asked: so much of a denial's wait is over.
+    /// The age of a cancelled caller's check. That much of a denial's wait has already passed.
     age_ns: u64,
 }
 
-/// What an answer says about a turn. A denial's wait is lengthened by the jitter of `retry`.
+/// Interprets an answer for the queue, and adds the jitter of `retry` to a denial's wait.
 ///
 /// # Errors
-/// It denies for longer than the caller has patience.
+/// Fails if the denial outlasts the caller's budget.
 fn hear(answer: Answer, retry: &Backoff, patience: Patience) -> Result<Heard, AcquireError> {
     match answer.source {
         Source::Fallback(_) => return Ok(Heard::Nothing),
-        // Nothing paces what no limit applies to.
+        // Without a matching limit, the node does not pace the calls.
         Source::Node if answer.allowed && answer.reason == Some(Reason::Unmatched) => {
             return Ok(Heard::Nothing);
         }
@@ -260,7 +261,7 @@ fn hear(answer: Answer, retry: &Backoff, patience: Patience) -> Result<Heard, Ac
     }
 }
 
-/// A place in the line. It is given up when the call ends, however it ends.
+/// A caller's place in the queue. Dropping it leaves the queue, also on cancellation.
 struct Place<'p> {
     line: &'p Mutex<Line>,
 }
@@ -284,7 +285,7 @@ fn to_ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The code of the manual's page compiles.
+/// Compiles the examples of `docs/pacing.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../../../docs/pacing.md")]
 struct Manual;

@@ -1,4 +1,4 @@
-//! The async client and a node that answers.
+//! Tests the async client against a node that answers.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +12,7 @@ use client::{
 use limiter::{Op, RequestError, Wait};
 use tokio::task::JoinSet;
 
-/// A client that waits as long as a test may, so that no answer of a node comes too late.
+/// Returns a client with a time-out so long that no answer is late.
 pub(crate) fn patient(address: Address, on_silence: OnSilence) -> Client {
     let options = Options {
         timeout: PATIENCE,
@@ -288,7 +288,7 @@ async fn slow_node_gets_every_frame_whole() {
                 assert_eq!(answers.iter().flatten().count(), 60);
             });
         }
-        // Far more than a socket takes is on its way before the node reads the first byte.
+        // Queue far more than the socket's buffer holds before the node starts reading.
         tokio::task::yield_now().await;
         release.send(()).expect("the node waits");
         calls.join_all().await;

@@ -1,4 +1,4 @@
-//! The blocking client.
+//! Tests the blocking client.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use client::{
 };
 use limiter::{Op, RequestError, Wait};
 
-/// A client that waits as long as a test may, so that no answer of a node comes too late.
+/// Returns a client with a time-out so long that no answer is late.
 fn patient(address: Address, on_silence: OnSilence) -> Client {
     client(address, on_silence, PATIENCE)
 }
@@ -89,7 +89,7 @@ fn batch_is_cut_into_frames_keeps_its_order_and_fails_only_where_it_is_faulty() 
 fn silent_node_is_answered_for_by_the_fallback() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let node = FakeNode::run(Kind::Seqpacket, move |_| {
-        // It ends when the test drops its end.
+        // This returns when the test drops the sender.
         let _ = held.recv();
     });
     let timeout = Duration::from_millis(5);
@@ -135,7 +135,7 @@ fn node_that_is_not_there_is_known_at_once() {
     let folder = Folder::new();
     let (door, udp) = Door::bind(Kind::Udp, &folder);
     drop(door);
-    // The client's patience is longer than the test's, so only an answer at once passes.
+    // The client must report the closed port without waiting for its time-out.
     let mut client = patient(udp, OnSilence::Open);
     for _ in 0..2 {
         let silence = fallback(client.check(&request("k")));
@@ -330,8 +330,8 @@ fn node_that_reads_nothing_ends_in_the_time_out_and_no_frame_is_cut_by_it() {
             assert_eq!(fallback(answer), Silence::TimedOut);
         }
     }
-    // A full socket took a part of a frame. The next frame on that connection would be read as the
-    // rest of it, which the node would notice below.
+    // The full socket accepted part of a frame, so the client must drop the connection. Otherwise
+    // the node would read the next frame as the rest of it, and fail below.
     assert!(client.counts().failed_connections > 0, "more was sent than a socket takes");
     release.send(()).expect("the node waits");
     drop(client);

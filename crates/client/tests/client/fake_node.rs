@@ -1,6 +1,6 @@
-//! A node for tests: a real socket and the real codec, driven by a script on a thread of its own.
+//! A fake node with a real socket and the real codec, driven by a script on its own thread.
 //!
-//! It decides nothing: the script says what is received, answered, kept back or broken.
+//! It has no limiter. The script decides which replies to send, withhold or corrupt.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -17,7 +17,7 @@ use limiter::{
 use socket2::{Domain, SockAddr, Socket, Type};
 use wire::{ErrorCode, FRAME_BYTES_MAX, ReplyWriter, RequestFrame, Status};
 
-/// How long a script or a client that must be answered waits before the test has failed.
+/// How long a script or client waits before the test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl FakeNode {
         self.address.clone()
     }
 
-    /// Waits for the end of the script, and fails if it failed.
+    /// Waits for the script to end, and propagates its panic.
     pub(crate) fn finish(self) {
         if let Err(panic) = self.script.join() {
             std::panic::resume_unwind(panic);
@@ -108,12 +108,12 @@ impl Door {
         (Self { socket, client: None, received: Vec::new() }, address)
     }
 
-    /// The next frame, from the client that is connected or the next one that connects.
+    /// Receives the next frame, accepting a connection first if necessary.
     pub(crate) fn receive(&mut self) -> Vec<u8> {
         self.try_receive().expect("a frame, not the end of the connection")
     }
 
-    /// The next frame; none at the end of the connection.
+    /// Receives the next frame. Returns `None` if the client closed the connection.
     pub(crate) fn try_receive(&mut self) -> Option<Vec<u8>> {
         let mut buffer = vec![0; FRAME_BYTES_MAX];
         let (listener, kind) = match &mut self.socket {
@@ -181,7 +181,6 @@ fn listen(kind: Kind, socket_type: Type, path: &Path) -> Listener {
     Listener::Unix(socket, kind)
 }
 
-/// The keys that a frame asks about.
 pub(crate) fn keys(frame: &[u8]) -> Vec<String> {
     let request = RequestFrame::decode(frame).expect("a sound frame");
     let key = |check: Result<wire::Check<'_>, _>| {
@@ -190,14 +189,13 @@ pub(crate) fn keys(frame: &[u8]) -> Vec<String> {
     request.checks().map(key).collect()
 }
 
-/// The operations of a frame.
 pub(crate) fn ops(frame: &[u8]) -> Vec<Op> {
     let request = RequestFrame::decode(frame).expect("a sound frame");
     request.checks().map(|check| check.expect("a sound check").request.op).collect()
 }
 
-/// A reply that allows every check of `frame`. What remains is the number that the key is, so that
-/// an answer can be told from its neighbours.
+/// Builds a reply that allows every check of `frame`. `remaining` repeats the numeric key, so that
+/// tests can distinguish the answers.
 pub(crate) fn allow(frame: &[u8]) -> Vec<u8> {
     answer(frame, |key| decision(true, key.parse().ok(), Wait::ZERO))
 }
@@ -235,7 +233,6 @@ pub(crate) fn reject(frame: &[u8], code: ErrorCode) -> Vec<u8> {
     out
 }
 
-/// `reply`, in answer to a frame with another id.
 pub(crate) fn with_id(mut reply: Vec<u8>, id: u64) -> Vec<u8> {
     reply[8..16].copy_from_slice(&id.to_le_bytes());
     reply
@@ -265,7 +262,7 @@ pub(crate) fn decision(
     }
 }
 
-/// A fallback limit of `burst` checks and then no more for a year.
+/// Returns a fallback limiter that admits `burst` checks, and then one per year.
 pub(crate) fn local_limit(burst: u64) -> Box<Limiter> {
     const YEAR_NS: u64 = 365 * 86_400 * 1_000_000_000;
     let rate = Rate { count: 1, period_ns: YEAR_NS };

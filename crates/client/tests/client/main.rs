@@ -1,4 +1,5 @@
-//! Both clients, and pacers, against a node that answers, is silent, lies or breaks off.
+//! Tests both clients and the pacers against a node that answers, stalls, sends garbage or
+//! disconnects.
 
 mod asynchronous;
 mod blocking;

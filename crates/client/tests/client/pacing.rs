@@ -1,4 +1,4 @@
-//! Pacers: of a process on the runtime's stopped clock, of a limit with a node that says when.
+//! Tests local pacers on tokio's paused clock, and pacers of a limit against a fake node.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn pacer(queue_max: usize) -> Pacer {
     Pacer::new(FIFTY, queue_max).expect("a pace")
 }
 
-/// A pacer of the limit that the key `partner` meets, and five a second of its own.
+/// Returns a pacer for the key `partner` that falls back to five turns per second.
 fn of_limit(address: Address) -> Pacer {
     of_limit_of(&patient(address, OnSilence::Open))
 }
@@ -30,13 +30,13 @@ fn of_limit_of(client: &Client) -> Pacer {
     Pacer::of_limit(client.clone(), b"POST /hook", b"partner", FIVE, 100).expect("a pace")
 }
 
-/// The clock that the runtime's timers go by. Most tests here stop it.
+/// Returns the clock of tokio's timers, which most tests here pause.
 #[expect(clippy::disallowed_methods, reason = "what is compared is the runtime's own clock")]
 fn now() -> Instant {
     Instant::now()
 }
 
-/// Puts `callers` into the line one after the other, and gives who had its turn when, in that order.
+/// Queues `callers` in order. Returns each caller's index and time, in the order of their turns.
 async fn turns(pacer: &Pacer, callers: usize) -> Vec<(usize, Duration)> {
     let began = now();
     let mut tasks = JoinSet::new();
@@ -54,13 +54,13 @@ async fn turns(pacer: &Pacer, callers: usize) -> Vec<(usize, Duration)> {
     turns
 }
 
-/// As many callers, each so much behind the one before.
+/// Returns the expected result of `turns` for the interval `apart`.
 fn spaced(callers: usize, apart: Duration) -> Vec<(usize, Duration)> {
     let times = (0_u32..).map(|behind| apart * behind);
     (0..callers).zip(times).collect()
 }
 
-/// What a queue says: the turn is in `delay`.
+/// Returns a queueing limit's decision that grants a turn after `delay`.
 fn turn(delay: Duration) -> Decision<'static> {
     let mut decision = decision(true, Some(0), Wait::ZERO);
     decision.verdict.delay = Wait::from_ns(delay.as_nanos().try_into().expect("a short delay"));
@@ -103,7 +103,7 @@ async fn turn_of_a_caller_that_goes_away_is_the_nexts() {
     let pacer = pacer(10);
     assert_eq!(pacer.acquire().await, Ok(()));
     let began = now();
-    // The first of these gives up while it waits for its turn, the second in the line behind it.
+    // The first caller gives up at the head of the queue, and the second behind it.
     let (first, second, third, fourth) = tokio::join!(
         timeout(MS * 19, pacer.acquire()),
         timeout(MS * 3, pacer.acquire()),
@@ -121,7 +121,7 @@ async fn no_turn_is_lost_or_used_twice_whoever_goes_away() {
     let mut tasks = JoinSet::new();
     for caller in 0..400_u32 {
         let pacer = pacer.clone();
-        // From 0 to 4 s, in no order; the last waits for ever.
+        // Scatter the time-outs between 0 and 4 s. The last caller does not give up.
         let patience = if caller == 399 { PATIENCE } else { MS * (caller * 7_919 % 4_001) };
         tasks.spawn(async move {
             timeout(patience, pacer.acquire()).await.ok().map(|turn| (turn, began.elapsed()))
@@ -173,7 +173,7 @@ async fn key_that_no_node_takes_is_refused() {
     assert_eq!(refused, Some(PacerError::Request(RequestError::KeyEmpty)));
 }
 
-/// The client is told to allow everything then, and is not asked.
+/// The pacer ignores the client's open fallback, which would allow everything.
 #[tokio::test(start_paused = true)]
 async fn own_pace_holds_where_no_node_is() {
     let folder = Folder::new();
@@ -260,7 +260,7 @@ async fn question_outlives_the_caller_that_asked_it() {
     node.finish();
 }
 
-/// A denial of long ago that nobody waited for is over.
+/// The wait of a denial also elapses while the queue is empty.
 #[tokio::test]
 async fn denial_of_who_has_gone_is_no_longer_than_it_was_told() {
     let (received, asked) = tokio::sync::oneshot::channel();
@@ -302,7 +302,7 @@ async fn trying_asks_the_limit_and_leaves_a_later_turn_to_the_next() {
     node.finish();
 }
 
-/// A limit that nobody wrote lets everything through at once; its pacer does not.
+/// A node without a matching limit allows everything at once, but the pacer must not.
 #[tokio::test]
 async fn own_pace_holds_where_no_limit_applies() {
     let node = FakeNode::run(Kind::Stream, |door: &mut Door| {

@@ -1,4 +1,4 @@
-//! The async client and a node that does not answer, or only later.
+//! Tests the async client against a node that answers late or not at all.
 
 use std::io::ErrorKind;
 use std::time::{Duration, SystemTime};
@@ -15,7 +15,7 @@ use client::{
 use limiter::{RequestError, Wait};
 use tokio::task::JoinSet;
 
-/// A client that gives up soon.
+/// Returns a client with a short time-out.
 fn hasty(address: Address, on_silence: OnSilence) -> Client {
     let options = Options { timeout: Duration::from_millis(20), on_silence, ..Options::default() };
     Client::new(address, options).expect("sound options")
@@ -43,7 +43,7 @@ async fn faults_of_the_caller_are_errors_also_where_no_node_is() {
 async fn silent_node_is_answered_for_by_the_fallback() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let node = FakeNode::run(Kind::Udp, move |_| {
-        // It ends when the test drops its end.
+        // This returns when the test drops the sender.
         let _ = held.recv();
     });
     let open = hasty(node.address(), OnSilence::Open).check(&request("k")).await;
@@ -128,7 +128,7 @@ async fn node_that_is_not_there_is_known_at_once() {
     let folder = Folder::new();
     let (door, udp) = Door::bind(Kind::Udp, &folder);
     drop(door);
-    // The client's patience is longer than the test's, so only an answer at once passes.
+    // The client must report the closed port without waiting for its time-out.
     let answer = patient(udp, OnSilence::Open).check(&request("k")).await;
     assert_eq!(fallback(answer), Silence::Lost(ErrorKind::ConnectionRefused));
     let path = folder.0.join("none.sock");
@@ -292,7 +292,7 @@ async fn node_that_takes_no_more_is_as_good_as_unreachable() {
             let endpoint = [b'e'; 1_000];
             client.check_batch(&vec![Request::check(&endpoint, b"k"); 60]).await
         });
-        // The frame goes into the socket until that is full, then into the connection's buffer.
+        // Frames fill the socket first, then the connection's buffer.
         tokio::task::yield_now().await;
     }
     let abandoned = request("k");

@@ -1,36 +1,38 @@
-//! What can be wrong with a frame, with a check in it, or with what shall be written into one.
+//! Errors of whole frames, of single checks and of the request writer.
 
 use std::fmt;
 
 use super::header::{Kind, header_bytes};
 use super::{CHECKS_MAX, ERROR_BYTES, FRAME_BYTES_MAX, HEADER_BYTES, VERSION};
 
-/// Why bytes are not a frame that can be read. Their sender is at fault, and nothing was charged.
+/// Why a frame cannot be decoded. The sender is at fault, and nothing was spent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
-    /// Fewer bytes than a header.
+    /// The input is shorter than a header.
     Short,
-    /// The bytes do not begin as a frame does.
+    /// The input does not start with the magic bytes.
     Magic,
-    /// A kind of frame that the reader does not take.
+    /// The reader does not accept this kind of frame.
     Kind(u8),
-    /// A version that the reader does not speak.
+    /// The reader does not support this version.
     Version(u8),
-    /// Flags that the reader does not know.
+    /// The header has unknown flags.
     Flags(u16),
-    /// A length below [`HEADER_BYTES`], or not that of the message.
+    /// The length is below [`HEADER_BYTES`] or differs from the size of the message.
     Length(u32),
-    /// A length above [`FRAME_BYTES_MAX`].
+    /// The length exceeds [`FRAME_BYTES_MAX`].
     TooLarge(u32),
-    /// No record, or more than [`CHECKS_MAX`].
+    /// The record count is 0 or exceeds [`CHECKS_MAX`].
     Count(u16),
-    /// The record at this index, or a part of it, does not fit where its lengths say.
+    /// The record at this index has inconsistent lengths or counts.
     Record(u16),
 }
 
 impl FrameError {
-    /// The code to answer with. None: a datagram with this fault gets no answer, because its sender
-    /// may be no client at all; a stream is told [`ErrorCode::Malformed`] before it is closed.
+    /// Returns the code for the error frame.
+    ///
+    /// `None` means that a datagram gets no answer, because its sender may not be a client at all.
+    /// On a stream, the node sends [`ErrorCode::Malformed`] and closes the connection.
     pub fn code(self) -> Option<ErrorCode> {
         match self {
             Self::Short | Self::Magic | Self::Kind(_) => None,
@@ -42,7 +44,7 @@ impl FrameError {
         }
     }
 
-    /// After this fault the start of the next frame on a stream is not known, or means nothing.
+    /// Whether the reader must close a stream, because it cannot find or trust the next frame.
     pub fn closes_stream(self) -> bool {
         match self {
             Self::Short
@@ -55,7 +57,7 @@ impl FrameError {
         }
     }
 
-    /// The word used in logs and metrics.
+    /// Returns the label for logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Short => "short",
@@ -99,12 +101,12 @@ impl fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// What an error frame says. It answers a whole frame, none of whose checks was decided.
+/// The code of an error frame. The node rejected the whole frame and decided none of its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCode {
     /// The frame's lengths and counts do not add up. Code 1.
     Malformed,
-    /// The node does not speak the frame's version. Code 2.
+    /// The node does not support the frame's version. Code 2.
     Version,
     /// The node does not know the frame's flags. Code 3.
     UnknownFlags,
@@ -112,16 +114,17 @@ pub enum ErrorCode {
     TooLarge,
     /// The frame has more than [`CHECKS_MAX`] checks. Code 5.
     TooManyChecks,
-    /// UDP beyond loopback: the request is shorter than its reply can be; pad it. Code 6.
+    /// The reply could be longer than the request, which UDP beyond loopback forbids. The client
+    /// must pad the request. Code 6.
     ReplyTooLong,
-    /// The node has too much to do. Code 7.
+    /// The node is overloaded. Code 7.
     Busy,
     /// A code newer than this program.
     Unknown(u16),
 }
 
 impl ErrorCode {
-    /// The code of this number.
+    /// Converts from the wire value.
     pub fn from_u16(code: u16) -> Self {
         match code {
             1 => Self::Malformed,
@@ -135,7 +138,7 @@ impl ErrorCode {
         }
     }
 
-    /// The number of this code.
+    /// Converts to the wire value.
     pub fn to_u16(self) -> u16 {
         match self {
             Self::Malformed => 1,
@@ -169,8 +172,8 @@ impl fmt::Display for ErrorCode {
 
 impl std::error::Error for ErrorCode {}
 
-/// Why one check of a frame has no decision; the others of its frame are decided. Nothing was
-/// charged for it.
+/// Why the node did not decide a check. The check spent nothing, and the other checks of its frame
+/// are not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
     /// The node has no such operation. Status 1.
@@ -187,16 +190,16 @@ pub enum Status {
     BadAttribute,
     /// [`limiter::RequestError::Cost`]. Status 7.
     BadCost,
-    /// The node does not know the fleet's counts yet; treat it as no node. Status 8.
+    /// The node has not loaded the cluster's usage yet. Treat it as unreachable. Status 8.
     Starting,
-    /// The door that the check came through does not do this. Status 9.
+    /// The listener that received the check does not allow the operation. Status 9.
     Forbidden,
     /// A status newer than this program; never 0.
     Unknown(u8),
 }
 
 impl Status {
-    /// The status of this number; none for 0, which says that a decision follows.
+    /// Converts from the wire value. Returns `None` for 0, which means that a decision follows.
     pub fn from_u8(status: u8) -> Option<Self> {
         Some(match status {
             0 => return None,
@@ -213,7 +216,7 @@ impl Status {
         })
     }
 
-    /// The number of this status.
+    /// Converts to the wire value.
     pub fn to_u8(self) -> u8 {
         match self {
             Self::UnsupportedOp => 1,
@@ -229,7 +232,7 @@ impl Status {
         }
     }
 
-    /// The word used in logs and metrics.
+    /// Returns the label for logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::UnsupportedOp => "unsupported_op",
@@ -254,7 +257,7 @@ impl From<limiter::RequestError> for Status {
             RequestError::KeyTooLong => Self::KeyTooLong,
             RequestError::EndpointTooLong => Self::EndpointTooLong,
             RequestError::Attribute => Self::BadAttribute,
-            // No frame carries terms.
+            // Frames cannot carry a per-request limit, so `Terms` needs no status of its own.
             RequestError::Cost | RequestError::Terms => Self::BadCost,
         }
     }
@@ -282,14 +285,14 @@ impl fmt::Display for Status {
 
 impl std::error::Error for Status {}
 
-/// Why a request was not written; the frame is as it was.
+/// Why a request was not written. The frame is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteError {
-    /// The frame has [`CHECKS_MAX`] checks or no room left: the next frame will take the request.
+    /// The frame has [`CHECKS_MAX`] checks or too little space. The request fits in a new frame.
     Full,
-    /// A part of the request is longer than a frame can say: no frame will take it.
+    /// The request or one of its fields is too long for any frame.
     TooLong,
-    /// The operation is an operator's, which no frame carries.
+    /// The operation is an operator command, which frames do not carry.
     Op,
 }
 
@@ -307,8 +310,8 @@ impl fmt::Display for WriteError {
 
 impl std::error::Error for WriteError {}
 
-/// Appends an error frame of [`ERROR_BYTES`] to `out`. `id` is [`frame_id`](super::frame_id) of the
-/// bytes that it answers.
+/// Appends an error frame of [`ERROR_BYTES`] to `out`. `id` is the [`frame_id`](super::frame_id) of
+/// the rejected input.
 pub fn write_error(out: &mut Vec<u8>, id: u64, code: ErrorCode) {
     let [low, high] = code.to_u16().to_le_bytes();
     out.extend_from_slice(&header_bytes(Kind::Error, ERROR_BYTES, id));

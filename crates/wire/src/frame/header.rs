@@ -1,12 +1,11 @@
-//! The header of a frame: what kind it is, how long, and whose. It reads no records.
+//! Reads and writes the header of a local frame.
 
 use super::{CHECKS_MAX, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, VERSION};
 use crate::cursor::Cursor;
 
-/// First bytes of every frame.
+/// The first bytes of every frame.
 const MAGIC: [u8; 2] = *b"RL";
 
-/// What a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
@@ -15,7 +14,7 @@ pub(super) enum Kind {
     Error = 3,
 }
 
-/// The fields of a header whose magic is right; the others are as the bytes say.
+/// A header with valid magic bytes. The other fields are not validated yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Header {
     pub(super) version: u8,
@@ -27,7 +26,6 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// Reads the fields and checks nothing but the magic.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, FrameError> {
         let header: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(FrameError::Short)?;
         if !header.starts_with(&MAGIC) {
@@ -47,7 +45,6 @@ impl Header {
         fields().ok_or(FrameError::Short)
     }
 
-    /// The kind, if it is one that this version knows.
     pub(super) fn known_kind(&self) -> Result<Kind, FrameError> {
         match self.kind {
             1 => Ok(Kind::Request),
@@ -61,7 +58,6 @@ impl Header {
         if self.version == VERSION { Ok(()) } else { Err(FrameError::Version(self.version)) }
     }
 
-    /// The length, if it is one that a frame can have.
     pub(super) fn bounded_length(&self) -> Result<usize, FrameError> {
         let length = usize::try_from(self.length).unwrap_or(usize::MAX);
         if length < HEADER_BYTES {
@@ -73,7 +69,7 @@ impl Header {
         }
     }
 
-    /// What follows the header in `bytes`, which must be this one whole frame.
+    /// Returns the bytes after the header. `bytes` must be exactly this frame.
     pub(super) fn body<'a>(&self, bytes: &'a [u8]) -> Result<&'a [u8], FrameError> {
         if self.bounded_length()? != bytes.len() {
             return Err(FrameError::Length(self.length));
@@ -85,7 +81,6 @@ impl Header {
         if self.flags == 0 { Ok(()) } else { Err(FrameError::Flags(self.flags)) }
     }
 
-    /// The number of records, if it is one that a request or reply can have.
     pub(super) fn bounded_count(&self) -> Result<usize, FrameError> {
         let count = usize::from(self.count);
         if (1..=CHECKS_MAX).contains(&count) {
@@ -96,35 +91,37 @@ impl Header {
     }
 }
 
-/// Length of the frame that begins at `bytes`, in bytes, header included; none while there are too
-/// few bytes to tell. At most [`FRAME_BYTES_MAX`]; the frame itself may not be there in full.
+/// Returns the length of the frame at the start of `bytes`, including its header, or `None` while
+/// the header is incomplete.
 ///
-/// For streams, on both sides. Bytes that cannot be the start of a frame are refused at once, not
-/// only when [`HEADER_BYTES`] of them have come.
+/// Clients and nodes use this to split a stream into frames. The length is at most
+/// [`FRAME_BYTES_MAX`] and may exceed `bytes.len()`. Wrong magic bytes fail at once, before all
+/// [`HEADER_BYTES`] have arrived.
 ///
 /// # Errors
-/// When the end of the frame cannot be known, and so neither the start of the next: the stream must
-/// be closed. Nothing else is checked here; decoding does that.
+/// Fails if the end of the frame cannot be determined. The caller must then close the stream. The
+/// decoders validate everything else.
 pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     if bytes.len() < HEADER_BYTES {
         let seen = bytes.len().min(MAGIC.len());
         return if bytes[..seen] == MAGIC[..seen] { Ok(None) } else { Err(FrameError::Magic) };
     }
     let header = Header::read(bytes)?;
-    // An error frame looks the same in every version, so that it can say which ones there are.
+    // Error frames have one layout in all versions, so that any client can read which versions the
+    // node supports.
     if header.known_kind()? != Kind::Error {
         header.check_version()?;
     }
     header.bounded_length().map(Some)
 }
 
-/// The id to put into an error frame that answers `bytes`: theirs, or 0 where they are no frame.
-/// It stands at the same place in every version.
+/// Returns the id of the frame in `bytes`, or 0 if they do not start with a header. The id has the
+/// same offset in every version.
 pub fn frame_id(bytes: &[u8]) -> u64 {
     Header::read(bytes).map_or(0, |header| header.id)
 }
 
-/// A frame being appended to a buffer: its header first, with length and count patched at the end.
+/// Appends a frame to a buffer, and patches the header's length and count at the end.
 #[derive(Debug)]
 pub(super) struct FrameWriter<'b> {
     out: &'b mut Vec<u8>,
@@ -139,17 +136,15 @@ impl<'b> FrameWriter<'b> {
         Self { out, start, count: 0 }
     }
 
-    /// Bytes of the frame so far.
     pub(super) fn len(&self) -> usize {
         self.out.len() - self.start
     }
 
-    /// Records so far.
     pub(super) fn count(&self) -> usize {
         usize::from(self.count)
     }
 
-    /// The buffer, to append one record to. [`FrameWriter::count_record`] follows.
+    /// Returns the buffer. Call [`FrameWriter::count_record`] after appending a record.
     pub(super) fn out(&mut self) -> &mut Vec<u8> {
         self.out
     }
@@ -159,26 +154,26 @@ impl<'b> FrameWriter<'b> {
         self.count += 1;
     }
 
-    /// Fills the frame up with zeros to `bytes` bytes, if it is shorter.
+    /// Pads a shorter frame with zeros to a length of `bytes`.
     pub(super) fn pad(&mut self, bytes: usize) {
         if self.len() < bytes {
             self.out.resize(self.start + bytes, 0);
         }
     }
 
-    /// Takes the frame so far out of the buffer, with the number of its records.
+    /// Removes the partial frame from the buffer and returns it with its record count.
     pub(super) fn pause(self) -> (Vec<u8>, u16) {
         (self.out.split_off(self.start), self.count)
     }
 
-    /// Goes on with what [`FrameWriter::pause`] gave, behind whatever `out` holds.
+    /// Continues a paused frame at the end of `out`.
     pub(super) fn resume(out: &'b mut Vec<u8>, (frame, count): (Vec<u8>, u16)) -> Self {
         let start = out.len();
         out.extend_from_slice(&frame);
         Self { out, start, count }
     }
 
-    /// Completes the header. A frame without records is taken back: there is no such frame.
+    /// Completes the header. A frame without records is invalid, so it is removed instead.
     pub(super) fn finish(self) {
         if self.count == 0 {
             self.out.truncate(self.start);
@@ -190,7 +185,7 @@ impl<'b> FrameWriter<'b> {
     }
 }
 
-/// A header without flags and records.
+/// Encodes a header whose flags and record count are 0.
 pub(super) fn header_bytes(kind: Kind, length: usize, id: u64) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..2].copy_from_slice(&MAGIC);
@@ -201,7 +196,6 @@ pub(super) fn header_bytes(kind: Kind, length: usize, id: u64) -> [u8; HEADER_BY
     header
 }
 
-/// A length that writers keep within [`FRAME_BYTES_MAX`].
 fn length_bytes(length: usize) -> [u8; 4] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }

@@ -1,4 +1,4 @@
-//! Reading what a node answers: a reply frame or an error frame.
+//! Decodes the frames that a node sends: replies and errors.
 
 use limiter::{Freshness, Reason, Wait};
 
@@ -13,22 +13,22 @@ use crate::cursor::Cursor;
 pub enum ServerFrame<'a> {
     /// The answers to the checks of one request.
     Reply(Reply<'a>),
-    /// One request was refused as a whole, and nothing was charged for it.
+    /// The node rejected a whole request, and nothing was spent.
     Error {
-        /// The request's id; 0 if the node could not read it.
+        /// The request's id, or 0 if the node could not read it.
         id: u64,
-        /// Why.
+        /// The reason for the rejection.
         code: ErrorCode,
-        /// The lowest and the highest version that the node speaks.
+        /// The lowest and the highest version that the node supports.
         versions: (u8, u8),
     },
 }
 
-/// Reads `bytes`, which must be one whole frame from a node and nothing else.
+/// Decodes `bytes`, which must be exactly one frame from a node.
 ///
 /// # Errors
-/// Whatever is wrong with the frame. An error frame is read in any version, because all versions
-/// share it.
+/// Fails if the frame is invalid. Error frames of any version are accepted, because all versions
+/// share their layout.
 pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
     let header = Header::read(bytes)?;
     match header.known_kind()? {
@@ -44,7 +44,7 @@ pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
     }
 }
 
-/// A reply frame whose structure is sound. It borrows from the bytes that it was read from.
+/// A validated reply frame that borrows from its input.
 #[derive(Clone, Copy, Debug)]
 pub struct Reply<'a> {
     /// The id of the request that it answers.
@@ -72,62 +72,63 @@ impl<'a> Reply<'a> {
         Ok(Self { id: header.id, count: header.count, records })
     }
 
-    /// Number of answers: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
+    /// Returns the number of answers: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
     #[expect(clippy::len_without_is_empty, reason = "a frame has at least one answer")]
     pub fn len(&self) -> usize {
         usize::from(self.count)
     }
 
-    /// The answers in the order of the request's checks. A check without a decision has a status,
-    /// which is an error also where this program does not know it.
+    /// Returns the answers in the order of the request's checks. A check without a decision yields
+    /// its status as an error, even if this version does not know the status.
     pub fn answers(&self) -> Answers<'a> {
         Answers { left: self.len(), cursor: Cursor::new(self.records) }
     }
 }
 
-/// A node's answer to one check: a [`limiter::Decision`] read back.
+/// A node's answer to one check: a decoded [`limiter::Decision`].
 #[derive(Clone, Debug)]
 pub struct Answer<'a> {
-    /// The request may go on.
+    /// Whether the request may proceed.
     pub allowed: bool,
-    /// The limit that decided, `name` or `name/override`; empty when no limit matched. The numbers
-    /// below are its own.
+    /// The deciding limit, as `name` or `name/override`. Empty if no limit matched. The values
+    /// below belong to this limit.
     pub limit_name: &'a str,
-    /// Why; none if the node gave a reason newer than this program.
+    /// The reason for the decision. `None` means that this version does not know the value.
     pub reason: Option<Reason>,
-    /// How well the node knows the fleet's counts; none if it gave a word newer than this program.
+    /// How current the node's view of the cluster is. `None` means that this version does not know
+    /// the value.
     pub freshness: Option<Freshness>,
-    /// Capacity, in units; none where there is no number.
+    /// The capacity in units. `None` means that the limit is unlimited or that no limit matched.
     pub limit: Option<u64>,
-    /// Whole units left after this call; none where there is no number.
+    /// The whole units left after this call. `None` as for `limit`.
     pub remaining: Option<u64>,
-    /// Time until the bucket is as if untouched.
+    /// The time until the bucket is idle.
     pub reset_after: Wait,
-    /// The same as a date, in milliseconds of Unix time; none for never.
+    /// When the bucket becomes idle, in milliseconds of Unix time. `None` means never.
     pub reset_at_ms: Option<u64>,
-    /// Zero when allowed, else the smallest wait after which the same call would pass if nobody
-    /// else called.
+    /// The shortest wait after which the same call would pass, given no other calls. Zero if
+    /// allowed.
     pub retry_after: Wait,
-    /// How long the caller must wait before it acts, although allowed.
+    /// How long the caller of an allowed request must wait before it proceeds.
     pub delay: Wait,
-    /// Age of the oldest news from a reachable peer, in milliseconds.
+    /// The longest time since the node heard from a reachable peer, in milliseconds.
     pub stale_ms: u32,
-    /// Some details were left out, so that the frame fits.
+    /// Whether the node omitted details to make the frame fit.
     pub details_cut: bool,
-    /// Every limit that applied, in the order of the file; empty unless asked for.
+    /// Every limit that applied, in configuration order. Empty unless the check requested details.
     pub details: Details<'a>,
 }
 
-/// What one limit said to a check.
+/// One limit's verdict on a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Detail<'a> {
     /// `name`, or `name/override`.
     pub limit_name: &'a str,
-    /// The request may go on, as far as this limit is concerned.
+    /// Whether this limit allows the request.
     pub allowed: bool,
-    /// Why; none if the node gave a reason newer than this program.
+    /// As [`Answer::reason`].
     pub reason: Option<Reason>,
-    /// The limit is counted and reported, but decides nothing.
+    /// Whether the limit only counts and reports, without affecting the decision.
     pub shadow: bool,
     /// As [`Answer::limit`].
     pub limit: Option<u64>,
@@ -185,7 +186,7 @@ impl<'a> Iterator for Details<'a> {
 
 impl ExactSizeIterator for Details<'_> {}
 
-/// Takes the next record off `cursor`. Its details are not read yet.
+/// Reads the next record, but leaves its details undecoded.
 fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<Result<Answer<'a>, Status>> {
     let mut fields = cursor.sized()?;
     let status = fields.u8()?;
@@ -201,6 +202,7 @@ fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<Result<Answer<'a>, Status>
     let retry_after = fields.u64()?;
     let delay = fields.u64()?;
     let stale_ms = fields.u32()?;
+    // Skip the unused field.
     fields.u32()?;
     let limit_name = std::str::from_utf8(fields.bytes(usize::from(name_len))?).ok()?;
     if let Some(status) = Status::from_u8(status) {
@@ -223,12 +225,12 @@ fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<Result<Answer<'a>, Status>
     }))
 }
 
-/// Takes the next detail off `cursor`.
 fn read_detail<'a>(cursor: &mut Cursor<'a>) -> Option<Detail<'a>> {
     let mut fields = cursor.sized()?;
     let flags = fields.u8()?;
     let reason = fields.u8()?;
     let name_len = fields.u8()?;
+    // Skip the unused field.
     fields.bytes(3)?;
     let limit = fields.u64()?;
     let remaining = fields.u64()?;
@@ -249,7 +251,6 @@ fn read_detail<'a>(cursor: &mut Cursor<'a>) -> Option<Detail<'a>> {
     })
 }
 
-/// The number that `value` stands for, if it stands for one.
 fn number(value: u64) -> Option<u64> {
     (value != NO_NUMBER).then_some(value)
 }

@@ -1,4 +1,4 @@
-//! Writing a reply frame.
+//! Encodes reply frames.
 
 use limiter::{Decision, Verdict};
 
@@ -9,9 +9,10 @@ use super::{
     Status,
 };
 
-/// A reply frame being appended to a buffer: one call of [`ReplyWriter::decision`] or
-/// [`ReplyWriter::status`] for each check, in their order. Until [`ReplyWriter::finish`] the
-/// buffer's tail is no frame.
+/// Appends a reply frame to a buffer.
+///
+/// Call [`ReplyWriter::decision`] or [`ReplyWriter::status`] once per check, in order. The frame is
+/// invalid until [`ReplyWriter::finish`].
 #[derive(Debug)]
 #[must_use = "the frame is not complete before `finish`"]
 pub struct ReplyWriter<'b> {
@@ -21,27 +22,27 @@ pub struct ReplyWriter<'b> {
 }
 
 impl<'b> ReplyWriter<'b> {
-    /// Begins a frame for up to [`CHECKS_MAX`] answers behind whatever `out` holds.
+    /// Starts a frame for up to [`CHECKS_MAX`] answers at the end of `out`.
     ///
-    /// Details get the room that this many answers would leave, 16,079 bytes at least.
+    /// Details may use the space that so many answers leave, which is at least 16,079 bytes.
     pub fn new(out: &'b mut Vec<u8>, id: u64) -> Self {
         Self::bounded(out, id, CHECKS_MAX, FRAME_BYTES_MAX)
     }
 
-    /// Begins a frame for `checks` answers behind whatever `out` holds, with details only as far as
-    /// the frame stays within `bytes_max` bytes.
+    /// Starts a frame for `checks` answers at the end of `out`. The writer omits details that would
+    /// make the frame exceed `bytes_max`, which it caps at [`FRAME_BYTES_MAX`].
     ///
-    /// `bytes_max` is the request's length on UDP beyond loopback, and [`FRAME_BYTES_MAX`]
-    /// elsewhere, which is also its upper bound. Answers without details are written even where it
-    /// is below [`reply_bytes_max`](super::reply_bytes_max) of `checks`; whoever must not exceed it
-    /// refuses such a request before deciding it.
+    /// Pass the request's length on UDP beyond loopback, and [`FRAME_BYTES_MAX`] elsewhere. The
+    /// answers themselves are always written. If the bound is strict and below
+    /// [`reply_bytes_max`](super::reply_bytes_max) of `checks`, the caller must reject the request
+    /// before deciding it.
     pub fn bounded(out: &'b mut Vec<u8>, id: u64, checks: usize, bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(FRAME_BYTES_MAX);
         Self { frame: FrameWriter::new(out, Kind::Reply, id), checks, bytes_max }
     }
 
-    /// Adds the answer to the next check. `reset_at_ms` is the date of the decision's `reset_after`
-    /// in milliseconds of Unix time; none for never.
+    /// Appends the decision of the next check. `reset_at_ms` is the end of its `reset_after`, in
+    /// milliseconds of Unix time. `None` means never.
     pub fn decision(&mut self, decision: &Decision<'_>, reset_at_ms: Option<u64>) {
         let verdict = &decision.verdict;
         let name = bounded_name(verdict.limit_name);
@@ -68,13 +69,13 @@ impl<'b> ReplyWriter<'b> {
             out[start + 3] |= ANSWER_DETAILS_CUT;
         }
         out[start + 7] = byte(written);
-        // `DETAILS_MAX` details of the longest names fit: asserted beside the constants.
+        // The parent module asserts at compile time that the longest record fits.
         let length = u16::try_from(out.len() - start).unwrap_or(u16::MAX);
         out[start..start + 2].copy_from_slice(&length.to_le_bytes());
         self.frame.count_record();
     }
 
-    /// Says of the next check that it was not decided, and why.
+    /// Appends a status for the next check, in place of a decision.
     pub fn status(&mut self, status: Status) {
         let mut record = [0; REPLY_RECORD_BYTES];
         record[0] = byte(REPLY_RECORD_BYTES);
@@ -83,19 +84,19 @@ impl<'b> ReplyWriter<'b> {
         self.frame.count_record();
     }
 
-    /// Takes what is written so far out of the buffer, for a node that does not know the next answer
-    /// yet. The buffer is as it was before the frame.
+    /// Moves the partial frame out of the buffer while a check is deferred. The buffer is left as
+    /// it was before the frame.
     pub fn pause(self) -> PausedReply {
         PausedReply { frame: self.frame.pause(), checks: self.checks, bytes_max: self.bytes_max }
     }
 
-    /// Completes the frame. One without answers is taken back from the buffer.
+    /// Completes the frame. A frame without answers is removed from the buffer.
     pub fn finish(self) {
         self.frame.finish();
     }
 
-    /// Where in the buffer the next record's details must end, so that each answer after it still
-    /// fits without details.
+    /// Returns the buffer offset by which the next record's details must end, so that all later
+    /// answers still fit without details.
     fn details_end(&mut self) -> usize {
         let answers_after = self.checks.saturating_sub(self.frame.count() + 1);
         let room = self.bytes_max.saturating_sub(answers_after * REPLY_RECORD_BYTES_MAX);
@@ -104,7 +105,7 @@ impl<'b> ReplyWriter<'b> {
     }
 }
 
-/// A reply frame whose next answer is not known yet.
+/// A partial reply frame that waits for its next answer.
 #[derive(Debug)]
 #[must_use = "the frame is not complete before it is resumed and finished"]
 pub struct PausedReply {
@@ -114,14 +115,14 @@ pub struct PausedReply {
 }
 
 impl PausedReply {
-    /// Goes on behind whatever `out` holds.
+    /// Continues the frame at the end of `out`.
     pub fn resume(self, out: &mut Vec<u8>) -> ReplyWriter<'_> {
         let Self { frame, checks, bytes_max } = self;
         ReplyWriter { frame: FrameWriter::resume(out, frame), checks, bytes_max }
     }
 }
 
-/// Appends as many of `details` as fit before `end`, and gives their number.
+/// Appends the details that fit before the offset `end`, and returns their count.
 fn append_details(out: &mut Vec<u8>, details: &[Verdict<'_>], end: usize) -> usize {
     for (index, verdict) in details.iter().enumerate() {
         let name = bounded_name(verdict.limit_name);
@@ -146,12 +147,11 @@ fn append_details(out: &mut Vec<u8>, details: &[Verdict<'_>], end: usize) -> usi
     details.len()
 }
 
-/// `name`, cut at [`LIMIT_NAME_BYTES_MAX`]. The names of a compiled plan are never longer.
+/// Truncates `name` to [`LIMIT_NAME_BYTES_MAX`]. Names from a compiled plan always fit.
 fn bounded_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(LIMIT_NAME_BYTES_MAX)]
 }
 
-/// `value`, which a bound of the format keeps within a byte.
 fn byte(value: usize) -> u8 {
     u8::try_from(value).unwrap_or(u8::MAX)
 }

@@ -1,4 +1,4 @@
-//! Reading a request frame. The structure of all records is proved once; iterating is then cheap.
+//! Decodes request frames. All records are validated up front, which keeps iteration cheap.
 
 use limiter::{Attributes, Costs, Op, Request};
 
@@ -6,11 +6,11 @@ use super::header::{Header, Kind};
 use super::{CHECK_DETAILS, FrameError, MAX_WAIT_OF_NODE, Status, reply_bytes_max};
 use crate::cursor::Cursor;
 
-/// A request frame whose structure is sound: every record, attribute and cost lies where the
-/// lengths say. It borrows from the bytes that it was read from.
+/// A request frame with consistent lengths in all records, attributes and costs. It borrows from
+/// its input.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestFrame<'a> {
-    /// Chosen by the client; the reply carries it back.
+    /// The id that the client chose. The reply repeats it.
     pub id: u64,
     count: u16,
     bytes_len: usize,
@@ -18,15 +18,15 @@ pub struct RequestFrame<'a> {
 }
 
 impl<'a> RequestFrame<'a> {
-    /// Reads `bytes`, which must be one whole frame and nothing else.
+    /// Decodes `bytes`, which must be exactly one frame.
     ///
     /// # Errors
-    /// Whatever is wrong with the frame as a whole. What is wrong with a single check is told by
-    /// [`RequestFrame::checks`], or by the limiter.
+    /// Fails if the frame as a whole is invalid. [`RequestFrame::checks`] and the limiter report
+    /// the errors of single checks.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, FrameError> {
         let header = Header::read(bytes)?;
-        // Before the version: a node that answered a reply or an error of another version could be
-        // made to talk for ever with one that does the same.
+        // Check the kind before the version. If nodes answered replies or errors of another
+        // version, one forged datagram could make two nodes answer each other forever.
         if header.known_kind()? != Kind::Request {
             return Err(FrameError::Kind(header.kind));
         }
@@ -42,26 +42,27 @@ impl<'a> RequestFrame<'a> {
         Ok(Self { id: header.id, count: header.count, bytes_len: bytes.len(), records })
     }
 
-    /// Number of checks: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
+    /// Returns the number of checks: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
     #[expect(clippy::len_without_is_empty, reason = "a frame has at least one check")]
     pub fn len(&self) -> usize {
         usize::from(self.count)
     }
 
-    /// Bytes of the frame, padding included.
+    /// Returns the size of the frame, including padding.
     pub fn bytes_len(&self) -> usize {
         self.bytes_len
     }
 
-    /// The frame is at least as long as its reply can be before details. A node that listens on UDP
-    /// beyond loopback answers any other with [`ErrorCode::ReplyTooLong`](super::ErrorCode).
+    /// Whether the frame is at least as long as its longest reply without details. On UDP beyond
+    /// loopback, a node answers shorter frames with [`ErrorCode::ReplyTooLong`](super::ErrorCode).
     pub fn covers_reply(&self) -> bool {
         self.bytes_len >= reply_bytes_max(self.len())
     }
 
-    /// The checks in the order of the frame, each with a status instead where the node cannot know
-    /// what is asked. Keys, endpoints, attributes and costs are as long and as odd as the client
-    /// made them: the limiter judges those, and [`Status`] takes its errors.
+    /// Returns the checks in order. A check with an unknown operation or flag yields a status.
+    ///
+    /// Keys, endpoints, attributes and costs are not validated here. The limiter validates them,
+    /// and its errors convert into a [`Status`].
     pub fn checks(&self) -> Checks<'a> {
         Checks { left: self.len(), cursor: Cursor::new(self.records) }
     }
@@ -70,9 +71,9 @@ impl<'a> RequestFrame<'a> {
 /// One check of a frame.
 #[derive(Clone, Debug)]
 pub struct Check<'a> {
-    /// What is asked.
+    /// The request for the limiter.
     pub request: Request<'a>,
-    /// Longest time that the check may be held, in microseconds; none: the node's default.
+    /// How long the node may defer the check, in microseconds. `None` means the node's default.
     pub max_wait_us: Option<u32>,
 }
 
@@ -100,7 +101,7 @@ impl<'a> Iterator for Checks<'a> {
 
 impl ExactSizeIterator for Checks<'_> {}
 
-/// A record split at its lengths. The lists are not read yet.
+/// A request record whose attributes and costs are still encoded.
 struct Record<'a> {
     op: u8,
     flags: u8,
@@ -109,12 +110,11 @@ struct Record<'a> {
     cost_count: u8,
     key: &'a [u8],
     endpoint: &'a [u8],
-    /// Attributes, costs, and whatever a later version put behind them.
+    /// The attributes, the costs, and any fields that a later version appends.
     lists: Cursor<'a>,
 }
 
 impl<'a> Record<'a> {
-    /// Takes the next record off `cursor`.
     #[inline]
     fn read(cursor: &mut Cursor<'a>) -> Option<Self> {
         let mut fields = cursor.sized()?;
@@ -131,7 +131,7 @@ impl<'a> Record<'a> {
         Some(Self { op, flags, max_wait_us, attribute_count, cost_count, key, endpoint, lists })
     }
 
-    /// None if a list has more than a request can hold, or does not fit into the record.
+    /// Returns `None` if a list has too many entries or overruns the record.
     fn check_lists(&self) -> Option<()> {
         if usize::from(self.attribute_count) > limiter::ATTRIBUTES_MAX
             || usize::from(self.cost_count) > limiter::COSTS_MAX
@@ -162,6 +162,7 @@ impl<'a> Record<'a> {
         }
         let mut lists = self.lists;
         let mut attributes = Attributes::new();
+        // `check_lists` has run, so every read succeeds and the arrays cannot overflow.
         for _ in 0..self.attribute_count {
             attributes.extend(read_attribute(&mut lists));
         }

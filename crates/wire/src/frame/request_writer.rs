@@ -1,4 +1,4 @@
-//! Writing a request frame.
+//! Encodes request frames.
 
 use limiter::{Op, Request};
 
@@ -8,8 +8,7 @@ use super::{
     REQUEST_RECORD_BYTES, WriteError, reply_bytes_max,
 };
 
-/// A request frame being appended to a buffer. Until [`RequestWriter::finish`] the buffer's tail is
-/// no frame.
+/// Appends a request frame to a buffer. The frame is invalid until [`RequestWriter::finish`].
 #[derive(Debug)]
 #[must_use = "the frame is not complete before `finish`"]
 pub struct RequestWriter<'b> {
@@ -17,21 +16,21 @@ pub struct RequestWriter<'b> {
 }
 
 impl<'b> RequestWriter<'b> {
-    /// Begins a frame behind whatever `out` holds.
+    /// Starts a frame at the end of `out`.
     pub fn new(out: &'b mut Vec<u8>, id: u64) -> Self {
         Self { frame: FrameWriter::new(out, Kind::Request, id) }
     }
 
-    /// Checks in the frame so far.
+    /// Returns the number of checks written so far.
     pub fn checks(&self) -> usize {
         self.frame.count()
     }
 
-    /// Adds a check that may be held for `max_wait_us` microseconds at most; none, like `u32::MAX`,
-    /// is the node's default. What the request says is not judged: the node does that.
+    /// Appends a check that the node may defer for up to `max_wait_us` microseconds. `None` and
+    /// `u32::MAX` select the node's default. The node, not the writer, validates the request.
     ///
     /// # Errors
-    /// See [`WriteError`]; the frame is as it was.
+    /// See [`WriteError`]. The frame is unchanged.
     pub fn check(
         &mut self,
         request: &Request<'_>,
@@ -61,27 +60,27 @@ impl<'b> RequestWriter<'b> {
         Ok(())
     }
 
-    /// Pads the frame to the length that its reply can have before details, for a node on UDP
-    /// beyond loopback. The last call before [`RequestWriter::finish`].
+    /// Pads the frame to the size of its longest reply without details, as nodes require on UDP
+    /// beyond loopback. Call it right before [`RequestWriter::finish`].
     pub fn pad_for_reply(mut self) -> Self {
         self.frame.pad(reply_bytes_max(self.checks()));
         self
     }
 
-    /// Completes the frame. One without checks is taken back from the buffer.
+    /// Completes the frame. A frame without checks is removed from the buffer.
     pub fn finish(self) {
         self.frame.finish();
     }
 }
 
-/// Bytes of the record of `request`.
 fn record_bytes(request: &Request<'_>) -> usize {
     let attributes: usize = request.attributes.iter().map(|(n, v)| 3 + n.len() + v.len()).sum();
     let costs: usize = request.costs.iter().map(|(unit, _)| 9 + unit.len()).sum();
     REQUEST_RECORD_BYTES + request.key.len() + request.endpoint.len() + attributes + costs
 }
 
-/// Appends a record of `length` bytes; none, with a part of it written, if a name is too long.
+/// Appends a record of `length` bytes. If a name is too long, returns `None` and leaves a partial
+/// record in `out`.
 fn append_record(
     out: &mut Vec<u8>,
     op: u8,

@@ -1,4 +1,4 @@
-//! What operators did to keys: bans, and numbers of single buckets.
+//! The frame that replicates operator commands: bans, and overrides of single buckets.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -11,7 +11,7 @@ use super::frame::{FrameType, FrameWriter, ended};
 use super::varint;
 use crate::cursor::Cursor;
 
-/// Bytes of the longest entry: a ban or an override with the longest key, and its numbers.
+/// An upper bound on the size of an entry: the longest key plus all other fields.
 const ACT_BYTES_MAX: usize = OPERATION_KEY_BYTES_MAX + 96;
 
 const BAN_KEY: u8 = 1;
@@ -26,15 +26,16 @@ const UNLIMITED: u8 = 1;
 const LEVEL: u8 = 2;
 const COUNT: u8 = 3;
 
-/// Appends a frame with as many of `acts` as fit to `out`; gives how many. Keys have at most
-/// [`OPERATION_KEY_BYTES_MAX`] bytes: a longer one has a name.
+/// Appends a frame with as many of `acts` as fit, and returns their count.
+///
+/// Keys must not exceed [`OPERATION_KEY_BYTES_MAX`] bytes. The limiter abbreviates longer keys.
 pub fn write_acts(out: &mut Vec<u8>, acts: &[Act]) -> usize {
     let mut frame = FrameWriter::new(out, FrameType::Acts);
     let count_at = frame.out().len();
     frame.out().extend_from_slice(&[0, 0]);
     let mut written: u16 = 0;
     for act in acts {
-        // The length takes two bytes.
+        // The entry's length prefix takes two more bytes.
         if frame.room() < ACT_BYTES_MAX + 2 || written == u16::MAX {
             break;
         }
@@ -96,8 +97,7 @@ fn append_key(out: &mut Vec<u8>, key: &[u8]) {
     out.extend_from_slice(key);
 }
 
-/// What the frame tells; entries of unknown kinds, and what stands behind the fields of known ones, are
-/// skipped.
+/// Decodes the commands. Skips entries of unknown kinds, and trailing fields of known ones.
 pub(super) fn read(payload: &[u8]) -> Result<Vec<Act>, Fault> {
     let mut cursor = Cursor::new(payload);
     let count = cursor.u16().ok_or(Fault::Malformed)?;

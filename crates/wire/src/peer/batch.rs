@@ -1,7 +1,6 @@
-//! A batch: what its sender let through in some buckets since it last said so of them.
+//! The batch frame, which carries the sender's new usage as deltas.
 //!
-//! It is made of sections, so that a later version can say more: a reader skips sections of types
-//! that it does not know.
+//! A batch consists of typed sections. Readers skip unknown types, so later versions can add some.
 
 use limiter::{Bucket, Delta, When};
 
@@ -11,29 +10,29 @@ use super::timed::{append_when, read_age, read_window, when_bytes};
 use super::{SHIFT_MAX, varint};
 use crate::cursor::Cursor;
 
-/// Bytes of a section before its body: type and length.
+/// The type and length of a section.
 const SECTION_HEADER_BYTES: usize = 5;
-/// Bytes of a delta at least: slot, hash, flags, and one for the units.
+/// Slot, hash, flags and one byte of usage.
 const DELTA_BYTES_MIN: usize = 12;
 
-/// Bit of a delta's flags: the sender's reservation changed.
+/// Delta flag: the sender's reservation changed.
 const RESERVED: u8 = 1 << 0;
-/// Bit of a delta's flags: a level follows.
+/// Delta flag: a level follows.
 const HAS_LEVEL: u8 = 1 << 1;
-/// Bit of a delta's flags: a demand and its shift follow.
+/// Delta flag: a demand and its shift follow.
 const HAS_DEMAND: u8 = 1 << 2;
-/// Bit of a delta's flags, only beside [`RESERVED`]: the reserved units follow. Version 0.1.0 refuses it.
+/// Delta flag, valid only with [`RESERVED`]: the reserved units follow. Version 0.1.0 rejects it.
 const HAS_RESERVED_UNITS: u8 = 1 << 3;
 
-/// A section that carries deltas: which are in it, and what each says of its time behind the rest.
+/// The type of a section, which determines the time field at the end of each delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Section {
-    /// Of levels. Nothing follows.
+    /// Buckets that are only a level. Their deltas have no time field.
     Spends = 1,
-    /// Of windows: the start and the length of each follow.
+    /// Windows. Each delta ends with the window's start and length.
     InWindows = 2,
-    /// Of logs: the age of each follows.
+    /// Logs. Each delta ends with the age of the usage.
     AtTimes = 3,
 }
 
@@ -44,7 +43,6 @@ impl Section {
         Self::ALL.into_iter().find(|known| *known as u8 == number)
     }
 
-    /// The section of a delta.
     fn of(when: When) -> Self {
         match when {
             When::Untimed => Self::Spends,
@@ -53,7 +51,7 @@ impl Section {
         }
     }
 
-    /// Bytes of a delta at least, beside what every delta has.
+    /// Returns the minimum size of the time field.
     fn when_bytes_min(self) -> usize {
         match self {
             Self::Spends => 0,
@@ -71,19 +69,19 @@ impl Section {
     }
 }
 
-/// A batch whose structure is sound. It borrows from the bytes that it was read from.
+/// A validated batch that borrows from its input.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchFrame<'b> {
-    /// Its number among the sender's batches and heals.
+    /// The sequence number. The sender's batches and resync frames share one sequence.
     pub seq: u64,
-    /// Sections of types that this version does not know. The reader counts them.
+    /// The number of skipped sections, whose types this version does not know.
     pub skipped: u32,
     deltas_len: usize,
     sections: Cursor<'b>,
 }
 
 impl<'b> BatchFrame<'b> {
-    /// Reads a payload to its end and proves that every section and delta is sound.
+    /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
         let mut cursor = Cursor::new(payload);
         let seq = cursor.u64().ok_or(Fault::Malformed)?;
@@ -100,7 +98,8 @@ impl<'b> BatchFrame<'b> {
         Ok(Self { seq, skipped, deltas_len, sections })
     }
 
-    /// The deltas in the order of the batch, read at `now_ns`. Their slots are the sender's.
+    /// Returns the deltas in order, with ages resolved against `now_ns`. The slots are the
+    /// sender's.
     pub fn deltas(&self, now_ns: u64) -> Deltas<'b> {
         Deltas {
             now_ns,
@@ -155,7 +154,7 @@ fn read_section<'b>(cursor: &mut Cursor<'b>) -> Option<(u8, Cursor<'b>)> {
     Some((section_type, Cursor::new(cursor.bytes(length)?)))
 }
 
-/// The number of deltas in the body of a section, each of which is sound.
+/// Validates the deltas of a section and returns their count.
 fn prove_spends(section: Section, mut body: Cursor<'_>) -> Result<usize, Fault> {
     let count = varint::read(&mut body).ok_or(Fault::Malformed)?;
     let bytes_min = DELTA_BYTES_MIN + section.when_bytes_min();
@@ -174,7 +173,7 @@ fn read_delta(cursor: &mut Cursor<'_>, section: Section, now_ns: u64) -> Option<
     }
     let spent = varint::read_signed(cursor)?;
     let (demand, shift) = if flags & HAS_DEMAND != 0 { read_demand(cursor)? } else { (0, 0) };
-    // A writer leaves out a demand of 0, and its shift with it.
+    // Normalise the shift, because writers omit it together with a demand of 0.
     let shift = if demand == 0 { 0 } else { shift };
     let level = if flags & HAS_LEVEL != 0 { Some(varint::read_signed(cursor)?) } else { None };
     let reserved = match flags & (RESERVED | HAS_RESERVED_UNITS) {
@@ -187,7 +186,7 @@ fn read_delta(cursor: &mut Cursor<'_>, section: Section, now_ns: u64) -> Option<
     Some(Delta { bucket, spent, demand, shift, reserved, level, when })
 }
 
-/// A demand and its shift, as deltas and standings end with.
+/// Reads a demand and its shift.
 #[inline]
 pub(super) fn read_demand(cursor: &mut Cursor<'_>) -> Option<(u32, u8)> {
     let demand = u32::try_from(varint::read(cursor)?).ok()?;
@@ -195,7 +194,7 @@ pub(super) fn read_demand(cursor: &mut Cursor<'_>) -> Option<(u32, u8)> {
     (shift <= SHIFT_MAX).then_some((demand, shift))
 }
 
-/// A batch being appended to a buffer. Until [`BatchWriter::finish`] the buffer's tail is no frame.
+/// Appends a batch to a buffer. The frame is invalid until [`BatchWriter::finish`].
 #[derive(Debug)]
 #[must_use = "the frame is not complete before `finish`"]
 pub struct BatchWriter<'b> {
@@ -204,21 +203,21 @@ pub struct BatchWriter<'b> {
 }
 
 impl<'b> BatchWriter<'b> {
-    /// Begins the batch `seq`, told at `now_ns`, behind whatever `out` holds.
+    /// Starts the batch `seq` at the end of `out`. Ages are relative to `now_ns`.
     pub fn new(out: &'b mut Vec<u8>, seq: u64, now_ns: u64) -> Self {
         let mut frame = FrameWriter::new(out, FrameType::Batch);
         frame.out().extend_from_slice(&seq.to_le_bytes());
         Self { frame, now_ns }
     }
 
-    /// Adds as many of `deltas` as fit, from the first on, and gives their number: whatever is left
-    /// goes into the next batch. A batch without deltas takes several thousand, so that a loop over
-    /// batches ends.
+    /// Appends the longest prefix of `deltas` that fits, and returns its length. The caller puts
+    /// the rest in the next batch. An empty batch fits several thousand deltas, so that loop ends.
     ///
-    /// Deltas of one kind, and so of one bucket, stay in their order; those of levels come before those
-    /// of windows, and these before those of logs. The shift of a delta without demand says nothing and
-    /// is read as 0.
+    /// The writer groups deltas by section: levels, then windows, then logs. It keeps the order
+    /// within a section, and thus within a bucket. A delta without demand decodes with a shift of
+    /// 0.
     pub fn spends(&mut self, deltas: &[Delta]) -> usize {
+        // A section starts with its length and count, so measure all sections before writing.
         let opening = SECTION_HEADER_BYTES + varint::len(deltas.len() as u64);
         let mut room = self.frame.room();
         let mut bodies = Section::ALL.map(|section| Body { section, count: 0, bytes: 0 });
@@ -240,9 +239,8 @@ impl<'b> BatchWriter<'b> {
         taken
     }
 
-    /// Adds a section with those of `deltas` that belong into it.
+    /// Appends one section with the deltas of its type.
     fn append(&mut self, body: &Body, deltas: &[Delta]) {
-        // A batch is at most `BATCH_BYTES_MAX` long.
         let length = u32::try_from(varint::len(body.count) + body.bytes).unwrap_or(u32::MAX);
         let out = self.frame.out();
         out.push(body.section as u8);
@@ -253,17 +251,17 @@ impl<'b> BatchWriter<'b> {
         }
     }
 
-    /// Completes the frame. A batch without deltas is a batch all the same.
+    /// Completes the frame. An empty batch is valid.
     pub fn finish(self) {
         self.frame.finish();
     }
 }
 
-/// What a section will hold.
+/// The measured size of a section that is about to be written.
 struct Body {
     section: Section,
     count: u64,
-    /// Bytes of its deltas.
+    /// The total size of the deltas.
     bytes: usize,
 }
 
@@ -310,13 +308,12 @@ fn append_delta(out: &mut Vec<u8>, delta: &Delta, now_ns: u64) {
     append_when(out, delta.when, now_ns);
 }
 
-/// Bytes of a demand and its shift.
+/// Returns the encoded size of a demand and its shift.
 #[inline]
 pub(super) fn demand_bytes(demand: u32) -> usize {
     varint::len(u64::from(demand)) + 1
 }
 
-/// Appends a demand and its shift.
 #[inline]
 pub(super) fn append_demand(out: &mut Vec<u8>, demand: u32, shift: u8) {
     debug_assert!(shift <= SHIFT_MAX, "no limit has a divisor of 2^{shift}");

@@ -1,10 +1,9 @@
-//! The one place that knows bincode: control messages as their bytes have them.
+//! The bincode encoding of control messages.
 //!
-//! bincode has no releases to come, so nothing outside of this file names it; byte vectors in the
-//! tests hold the format still for whatever takes its place. A struct here is the format of its
-//! message: fields in this order, integers as bincode's variable ones. Strings and lists are read
-//! where they lie and held against their bounds before anything is copied. Bytes behind the last
-//! field are skipped: a later version puts fields there.
+//! bincode is no longer maintained, so only this file uses it. The test vectors pin the format for
+//! any replacement. Each struct here defines a message's layout: its fields in order, with
+//! bincode's variable-length integers. Decoding borrows strings and checks all bounds before it
+//! copies them. It skips trailing bytes, where later versions may add fields.
 
 use bincode::config::{self, Config};
 use bincode::de::BorrowDecoder;
@@ -26,7 +25,7 @@ use super::{
     SNAPSHOT_STANDINGS_MAX,
 };
 
-/// Little-endian, variable integers, and no message that claims more than a frame can be.
+/// Little-endian, variable-length integers, limited to the size of the largest frame.
 fn configuration() -> impl Config {
     config::standard().with_limit::<PEER_FRAME_BYTES_MAX>()
 }
@@ -40,7 +39,7 @@ pub(super) fn read<'b, T: BorrowDecode<'b, ()>>(bytes: &'b [u8]) -> Result<T, Fa
     }
 }
 
-/// Appends a frame that is this one message.
+/// Appends a frame whose payload is `message`.
 pub(super) fn append(
     out: &mut Vec<u8>,
     frame_type: FrameType,
@@ -55,7 +54,7 @@ pub(super) fn append(
     written
 }
 
-/// Appends a message behind its length of four bytes. After an error a part of it is left behind.
+/// Appends a message with a four-byte length prefix. An error leaves a partial message in `out`.
 pub(super) fn append_sized(out: &mut Vec<u8>, message: impl Encode) -> Result<(), PeerWriteError> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -65,7 +64,7 @@ pub(super) fn append_sized(out: &mut Vec<u8>, message: impl Encode) -> Result<()
     Ok(())
 }
 
-/// Nothing below can fail to be encoded; if it ever does, no frame of a part of it is sent.
+/// Encoding these messages cannot fail. If it ever does, the callers discard the partial frame.
 fn encode(out: &mut Vec<u8>, message: impl Encode) -> Result<(), PeerWriteError> {
     match bincode::encode_into_std_write(message, out, configuration()) {
         Ok(_) => Ok(()),
@@ -73,7 +72,6 @@ fn encode(out: &mut Vec<u8>, message: impl Encode) -> Result<(), PeerWriteError>
     }
 }
 
-/// A hello.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct HelloBytes<'b> {
     protocol_min: u16,
@@ -114,7 +112,7 @@ impl<'b> HelloBytes<'b> {
         Ok(bytes)
     }
 
-    /// What holds of every hello, sent or received.
+    /// Checks the invariants that both the writer and the reader enforce.
     fn verify(&self) -> Result<(), PeerWriteError> {
         verify_text(self.cluster)?;
         verify_text(self.region)?;
@@ -145,7 +143,7 @@ impl<'b> HelloBytes<'b> {
     }
 }
 
-/// An answer. The hello stands last, so that fields can be appended to it.
+/// The hello comes last, so that later versions can append fields to it.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct AnswerBytes<'b> {
     cursor: CursorBytes,
@@ -162,7 +160,7 @@ impl<'b> AnswerBytes<'b> {
     }
 }
 
-/// A cursor, which is also the whole end of a handshake.
+/// Also the whole payload of a done frame.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct CursorBytes {
     life: u64,
@@ -179,7 +177,6 @@ impl CursorBytes {
     }
 }
 
-/// A limit of a hello.
 #[derive(Encode, BorrowDecode)]
 struct LimitBytes {
     id: u64,
@@ -200,7 +197,6 @@ impl LimitBytes {
     }
 }
 
-/// A refusal.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct RefusedBytes<'b> {
     refusal: u8,
@@ -220,7 +216,6 @@ impl<'b> RefusedBytes<'b> {
     }
 }
 
-/// The name of a member that is gone.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct ForgetBytes<'b> {
     name: &'b str,
@@ -238,7 +233,6 @@ impl<'b> ForgetBytes<'b> {
     }
 }
 
-/// A position.
 #[derive(Encode, BorrowDecode)]
 struct PositionBytes<'b> {
     name: &'b str,
@@ -252,7 +246,6 @@ impl<'b> PositionBytes<'b> {
     }
 }
 
-/// A request for a snapshot.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct SnapshotRequestBytes<'b> {
     positions: List<PositionBytes<'b>, MEMBERS_MAX>,
@@ -268,7 +261,6 @@ impl<'b> SnapshotRequestBytes<'b> {
     }
 }
 
-/// The head of a chunk of a snapshot.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct SnapshotHeadBytes<'b> {
     first: u64,
@@ -295,7 +287,7 @@ impl<'b> SnapshotHeadBytes<'b> {
         Ok(bytes)
     }
 
-    /// What holds of every head, sent or received.
+    /// Checks the invariants that both the writer and the reader enforce.
     fn verify(&self) -> Result<(), PeerWriteError> {
         verify_number(self.first <= self.last)?;
         verify_size(self.size)
@@ -315,12 +307,12 @@ impl<'b> SnapshotHeadBytes<'b> {
     }
 }
 
-/// A list of at most `MAX` entries. In bytes it is what bincode makes of a `Vec`.
+/// A list of at most `MAX` entries, encoded like a `Vec`.
 struct List<T, const MAX: usize>(Vec<T>);
 
-/// What a [`List`] can hold.
+/// An element of a [`List`].
 trait Entry {
-    /// Bytes that one takes at least.
+    /// The minimum encoded size.
     const BYTES_MIN: usize;
 }
 
@@ -346,7 +338,7 @@ impl<T, const MAX: usize> List<T, MAX> {
 }
 
 impl<'b, const MAX: usize> List<&'b str, MAX> {
-    /// Each name once, in ascending order: one set of names has one list.
+    /// Sorts and deduplicates the names, so that each set has one encoding.
     fn of_names(names: &'b [String]) -> Result<Self, PeerWriteError> {
         let mut list = Self::of(names.iter().map(String::as_str))?;
         list.0.sort_unstable();
@@ -398,7 +390,7 @@ where
         let count = u64::borrow_decode(decoder)?;
         let count = usize::try_from(count).ok().filter(|count| *count <= MAX);
         let count = count.ok_or(DecodeError::LimitExceeded)?;
-        // bincode's own list would take memory for as many as the bytes claim.
+        // bincode's `Vec` would allocate for the claimed count without checking the input's size.
         let bytes_min = count * T::BYTES_MIN;
         if decoder.reader().peek_read(bytes_min).is_none() {
             return Err(DecodeError::UnexpectedEnd { additional: bytes_min });
@@ -415,7 +407,6 @@ fn verify_text(text: &str) -> Result<(), PeerWriteError> {
     if text.len() <= PEER_NAME_BYTES_MAX { Ok(()) } else { Err(PeerWriteError::Name) }
 }
 
-/// The name of a node is not empty.
 fn verify_name(name: &str) -> Result<(), PeerWriteError> {
     if name.is_empty() { Err(PeerWriteError::Name) } else { verify_text(name) }
 }
@@ -428,30 +419,26 @@ fn verify_size(size: u32) -> Result<(), PeerWriteError> {
     verify_number(u64::from(size) <= MEMBERS_MAX as u64)
 }
 
-/// Most bytes of an integer.
 const INTEGER_BYTES_MAX: usize = 9;
-/// Most bytes of a name: three of them say how long it is.
+/// The length prefix of a name takes up to three bytes.
 const NAME_BYTES_MAX: usize = 3 + PEER_NAME_BYTES_MAX;
-/// Most bytes of a list of names.
 const NAMES_BYTES_MAX: usize = INTEGER_BYTES_MAX + MEMBERS_MAX * NAME_BYTES_MAX;
-/// Most bytes of a list of positions.
 const POSITIONS_BYTES_MAX: usize =
     INTEGER_BYTES_MAX + MEMBERS_MAX * (NAME_BYTES_MAX + 2 * INTEGER_BYTES_MAX);
-/// Most bytes of an answer, which is longer than a hello.
+/// Also bounds a hello, which is part of an answer.
 const ANSWER_BYTES_MAX: usize = PEER_HEADER_BYTES
     + 12 * INTEGER_BYTES_MAX
     + 3 * NAME_BYTES_MAX
     + NAMES_BYTES_MAX
     + LIMITS_MAX * 4 * INTEGER_BYTES_MAX
     + 16;
-/// Most bytes of a chunk of a snapshot.
 const SNAPSHOT_CHUNK_BYTES_MAX: usize = PEER_HEADER_BYTES
     + 7 * INTEGER_BYTES_MAX
     + POSITIONS_BYTES_MAX
     + NAMES_BYTES_MAX
     + SNAPSHOT_STANDINGS_MAX * STANDING_BYTES_MAX;
 
-// Whatever the bounds let through fits into its frame.
+// Every message within the bounds fits in its frame.
 const _: () = assert!(ANSWER_BYTES_MAX <= PEER_FRAME_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_CHUNK_BYTES_MAX <= PEER_FRAME_BYTES_MAX);
 const _: () = assert!(PEER_HEADER_BYTES + POSITIONS_BYTES_MAX <= SNAPSHOT_REQUEST_BYTES_MAX);

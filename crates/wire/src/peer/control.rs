@@ -1,118 +1,118 @@
-//! Control messages: the handshake and the request for a snapshot. `codec.rs` turns them into bytes.
+//! Control messages: the handshake and the snapshot request. `codec.rs` encodes them.
 
 use super::codec;
 use super::error::PeerWriteError;
 use super::frame::FrameType;
 use super::{PEER_VERSION_MAX, PEER_VERSION_MIN, REFUSED_TEXT_BYTES_MAX};
 
-/// Who a node is and what it counts: the first message of whoever dialled.
+/// A node's identity, members and limits: the dialler's first message.
 ///
-/// Every version of the protocol can read the hello of every other: fields are only ever appended.
+/// Versions only append fields, so every version can read the hello of every other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Lowest protocol version that the node speaks.
+    /// The lowest protocol version that the node supports.
     pub protocol_min: u16,
-    /// Highest protocol version that the node speaks, not below the lowest.
+    /// The highest protocol version that the node supports, at least `protocol_min`.
     pub protocol_max: u16,
-    /// What the node can do beyond its version, one bit each; none is assigned yet. Unknown bits are
-    /// ignored.
+    /// The capability bits that `docs/peer-protocol.md` lists. Readers ignore unknown bits.
     pub capabilities: u64,
-    /// Name of the cluster, at most [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
+    /// The cluster's name, at most [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
     pub cluster: String,
-    /// Name of the region, as long as that; empty: none.
+    /// The region's name, with the same bound. Empty if the node has no region.
     pub region: String,
-    /// Name of the node, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
+    /// The node's name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
     pub node: String,
-    /// Random number of this start of the process, never 0.
+    /// The incarnation: a non-zero random number that the process draws at startup.
     pub life: u64,
-    /// The node knows the counts; a node that does not asks for a snapshot.
+    /// Whether the node has the cluster's usage. If not, it requests a snapshot.
     pub synced: bool,
-    /// Names of the members that the node counts and knows by name, at most
-    /// [`limiter::MEMBERS_MAX`]. Read: strictly ascending by bytes. Written: in any order; doubles go.
+    /// The members that the node counts and knows by name, at most [`limiter::MEMBERS_MAX`]. The
+    /// writer sorts them bytewise and removes duplicates.
     pub members: Vec<String>,
-    /// Version of that list, chosen by the node: it grows with each change.
+    /// The version of `members`, which the node increases with each change.
     pub members_version: u64,
     /// The node's limits by slot, at most [`LIMITS_MAX`](super::LIMITS_MAX).
     pub limits: Vec<LimitNumbers>,
-    /// Digest, keyed with the cluster's secret, that proves that the node has the same secret.
+    /// A digest keyed with the cluster's secret. It proves that both nodes have the same secret.
     pub digest: [u8; 16],
-    /// The node's wall clock in milliseconds of Unix time: shown as skew, decides nothing.
+    /// The node's wall clock in milliseconds of Unix time. Peers use it only to report skew.
     pub unix_ms: u64,
-    /// Members that the node expects or counts, itself included, at most [`limiter::MEMBERS_MAX`].
+    /// The number of members that the node expects or counts, including itself. At most
+    /// [`limiter::MEMBERS_MAX`].
     pub size: u32,
 }
 
 impl Hello {
-    /// The highest protocol version that the node and this program speak; none: they cannot talk, and
-    /// the hello is refused with [`Refusal::Protocol`].
+    /// Returns the highest protocol version that both sides support, if any. Without one, the
+    /// receiver refuses the hello with [`Refusal::Protocol`].
     pub fn common_protocol(&self) -> Option<u16> {
         let highest = self.protocol_max.min(PEER_VERSION_MAX);
         (highest >= self.protocol_min.max(PEER_VERSION_MIN)).then_some(highest)
     }
 }
 
-/// What a limit is called and what it counts in, on the node that says so.
+/// The identity and parameters of one of the sender's limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LimitNumbers {
     /// The limit's identity, the same on every node that has it.
     pub id: u64,
-    /// Capacity in units; 0, like the two others, for a limit that counts nothing.
+    /// The capacity in units. This and the next two fields are 0 for a limit that counts nothing.
     pub burst: u64,
-    /// Ticks in a nanosecond.
+    /// Ticks per nanosecond.
     pub per_ns: u64,
-    /// Ticks in a unit.
+    /// Ticks per unit.
     pub per_unit: u64,
 }
 
-/// What a node has received of the one that it tells this.
+/// How far a node has received a peer's batches and resync frames.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
-    /// The life of the other node that this counts in; 0: nothing was ever received.
+    /// The peer's incarnation that `next` refers to. 0 means that nothing was ever received.
     pub life: u64,
-    /// Number of the next batch or heal that is expected: all below were received.
+    /// The next expected sequence number. The node has received all earlier frames.
     pub next: u64,
 }
 
-/// The answer to a hello, by whoever was dialled.
+/// The acceptor's answer to a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Who answers.
+    /// The acceptor's own hello.
     pub hello: Hello,
-    /// What it has received of the dialler.
+    /// How far the acceptor has received the dialler's frames.
     pub cursor: Cursor,
 }
 
-/// The end of the handshake, by whoever dialled.
+/// The dialler's last message of the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// What it has received of the one it dialled.
+    /// How far the dialler has received the acceptor's frames.
     pub cursor: Cursor,
 }
 
-/// Why a node will not talk to another.
+/// Why a node refuses a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
-    /// The other belongs to another cluster. 1.
+    /// The peer belongs to another cluster. Code 1.
     Cluster,
-    /// The other has another secret. 2.
+    /// The peer has a different secret. Code 2.
     Secret,
-    /// There is no protocol version that both speak. 3.
+    /// The nodes have no protocol version in common. Code 3.
     Protocol,
-    /// The name is not the one that the certificate proves. 4.
+    /// The peer's name does not match its certificate. Code 4.
     Identity,
-    /// The other is this very process. 5.
+    /// The node dialled itself. Code 5.
     Itself,
-    /// Another process of that name is linked. 6.
+    /// Another process with the same name is linked. Code 6.
     DuplicateName,
-    /// The two are linked already, or are becoming so by another connection. 7.
+    /// The nodes are already linked, or are linking over another connection. Code 7.
     Busy,
-    /// The cluster has as many members as it can have. 8.
+    /// The cluster has the maximum number of members. Code 8.
     TooManyMembers,
-    /// What the other said could not be read, or came at the wrong time. 9.
+    /// The peer sent an invalid or unexpected frame. Code 9.
     Malformed,
-    /// This node is leaving. 10.
+    /// This node is leaving. Code 10.
     Leaving,
-    /// A reason newer than this program; never one of the numbers above.
+    /// A code that this version does not know.
     Unknown(u8),
 }
 
@@ -131,13 +131,13 @@ impl Refusal {
         Self::Leaving,
     ];
 
-    /// The refusal of this number.
+    /// Converts from the wire value.
     pub fn from_u8(number: u8) -> Self {
         let known = Self::ALL.into_iter().find(|refusal| refusal.to_u8() == number);
         known.unwrap_or(Self::Unknown(number))
     }
 
-    /// The number of this refusal.
+    /// Converts to the wire value.
     pub fn to_u8(self) -> u8 {
         match self {
             Self::Cluster => 1,
@@ -154,7 +154,7 @@ impl Refusal {
         }
     }
 
-    /// The word used in logs and metrics.
+    /// Returns the label for logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -172,39 +172,38 @@ impl Refusal {
     }
 }
 
-/// The last frame of a connection that a node will not keep.
+/// The last frame of a refused connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// Why.
+    /// The reason.
     pub refusal: Refusal,
-    /// The same for a person to read, with the values that differ, at most
+    /// An explanation for operators that names the differing values. At most
     /// [`REFUSED_TEXT_BYTES_MAX`] bytes.
     pub text: String,
 }
 
-/// How far a node had read another when it said so.
+/// How far the sender has received the frames of a named member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
-    /// Name of the node that was read, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX)
-    /// bytes.
+    /// The member's name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
     pub name: String,
-    /// Its life.
+    /// The member's incarnation.
     pub life: u64,
-    /// Number of its next batch or heal: all below were read.
+    /// The member's next sequence number. The sender has received all earlier frames.
     pub next: u64,
 }
 
-/// Asks for a snapshot that contains everything before these positions.
+/// Requests a snapshot that contains all usage before these positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotRequest {
-    /// One for each node that the asker is linked to, at most [`limiter::MEMBERS_MAX`].
+    /// One position per linked peer of the requester, at most [`limiter::MEMBERS_MAX`].
     pub positions: Vec<Position>,
 }
 
 /// Appends a hello to `out`.
 ///
 /// # Errors
-/// When a name, list or number is not what its field can have; see [`PeerWriteError`].
+/// Fails if a name, list or number is out of range; see [`PeerWriteError`].
 pub fn write_hello(out: &mut Vec<u8>, hello: &Hello) -> Result<(), PeerWriteError> {
     codec::append(out, FrameType::Hello, codec::HelloBytes::of(hello)?)
 }
@@ -217,24 +216,23 @@ pub fn write_answer(out: &mut Vec<u8>, answer: &Answer) -> Result<(), PeerWriteE
     codec::append(out, FrameType::Answer, codec::AnswerBytes::of(answer)?)
 }
 
-/// Appends the end of a handshake to `out`.
+/// Appends a done frame to `out`.
 pub fn write_done(out: &mut Vec<u8>, done: Done) {
-    // Two numbers: nothing of them can be refused.
     let written = codec::append(out, FrameType::Done, codec::CursorBytes::of(done.cursor));
     debug_assert!(written.is_ok(), "a cursor is always written");
 }
 
-/// Appends a refusal to `out`. A text above [`REFUSED_TEXT_BYTES_MAX`] bytes is cut.
+/// Appends a refusal to `out`, truncating `text` to [`REFUSED_TEXT_BYTES_MAX`] bytes.
 pub fn write_refused(out: &mut Vec<u8>, refusal: Refusal, text: &str) {
     let text = &text[..text.floor_char_boundary(REFUSED_TEXT_BYTES_MAX)];
     let written = codec::append(out, FrameType::Refused, codec::RefusedBytes::of(refusal, text));
     debug_assert!(written.is_ok(), "a bounded text is always written");
 }
 
-/// Appends a request for a snapshot to `out`.
+/// Appends a snapshot request to `out`.
 ///
 /// # Errors
-/// When there are too many positions, or one has no proper name.
+/// Fails if there are too many positions, or if a name is empty or too long.
 pub fn write_snapshot_request(
     out: &mut Vec<u8>,
     request: &SnapshotRequest,

@@ -1,10 +1,12 @@
-//! What operators gave back: which buckets of the next batch, heal or chunk of a snapshot it is, and of which
-//! members' spends the sender knew.
+//! The credits frame, which marks the buckets where an operator returned units.
 //!
-//! A reset travels as what a node spends does, as a number below nothing. Where a receiver lacks some of the spends
-//! that it is for, it must not lose the rest: this frame says up to where each member's spends were known. It
-//! belongs to the next frame of its number on the same stream. It is below the mark: a version that skips it takes
-//! the spends, and what arrives late counts there.
+//! A reset is replicated as negative usage. A receiver may still lack some of the usage that the
+//! reset cancels, and must keep the remainder as credit for it. This frame therefore lists how far
+//! the sender had received each member's usage.
+//!
+//! The frame belongs to the next batch, resync frame or snapshot chunk with its number on the same
+//! stream. Its type is skippable. A version that skips it still applies the reset, but counts usage
+//! that arrives late.
 
 use limiter::{Bucket, MEMBERS_MAX};
 
@@ -14,37 +16,36 @@ use super::frame::{FrameType, FrameWriter, ended, proved_list};
 use super::{PEER_NAME_BYTES_MAX, varint};
 use crate::cursor::Cursor;
 
-/// Most buckets in one frame: 20 bytes each at the most.
+/// The maximum number of buckets per credits frame. Each takes up to 20 bytes.
 pub const CREDITS_MAX: usize = 10_000;
 
-/// Bytes of a credit at least: slot, hash, and one for the units.
+/// Slot, hash and one byte of units.
 const CREDIT_BYTES_MIN: usize = 11;
-/// Bytes of a position at least: a name of one byte with its length, a life, and one for the number.
+/// A one-byte name with its length, an incarnation and a one-byte sequence number.
 const POSITION_BYTES_MIN: usize = 11;
 
 /// The frame that credits belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CreditsOf {
-    /// The batch or heal of this number.
+    /// The batch or resync frame with this sequence number.
     Spends(u64),
-    /// The chunk of a snapshot whose range begins with this hash.
+    /// The snapshot chunk whose range starts at this hash.
     Chunk(u64),
 }
 
-/// Which buckets operators gave something back of. Its structure is sound, and it borrows from the bytes that it
-/// was read from.
+/// A validated credits frame that borrows from its input.
 #[derive(Clone, Debug)]
 pub struct CreditsFrame<'b> {
-    /// The frame that it belongs to.
+    /// The frame that these credits belong to.
     pub of: CreditsOf,
-    /// Of each member, the number before which all was known of it when that was done.
+    /// How far each member's usage was known at the time of the operator command.
     pub positions: Vec<Position>,
     credits_len: usize,
     credits: Cursor<'b>,
 }
 
 impl<'b> CreditsFrame<'b> {
-    /// Reads a payload to its end and proves that everything in it is sound.
+    /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
         let mut cursor = Cursor::new(payload);
         let of = read_of(&mut cursor).ok_or(Fault::Malformed)?;
@@ -67,18 +68,18 @@ impl<'b> CreditsFrame<'b> {
         Ok(Self { of, positions, credits_len, credits })
     }
 
-    /// How many buckets there are.
+    /// Returns the number of buckets.
     pub fn len(&self) -> usize {
         self.credits_len
     }
 
-    /// Whether there are none.
+    /// Whether the frame lists no buckets.
     pub fn is_empty(&self) -> bool {
         self.credits_len == 0
     }
 
-    /// The buckets in their order, each with the units that still wait for late spends: of a chunk; 0
-    /// otherwise. Their slots are the sender's.
+    /// Returns the buckets in order, with the sender's slots. For a chunk, each comes with the
+    /// units of credit that remain for late usage. Otherwise the units are 0.
     pub fn credits(&self) -> impl Iterator<Item = (Bucket, u64)> + use<'b> {
         let mut cursor = self.credits;
         (0..self.credits_len).map_while(move |_| read_credit(&mut cursor))
@@ -104,11 +105,10 @@ fn read_credit(cursor: &mut Cursor<'_>) -> Option<(Bucket, u64)> {
     Some((bucket, varint::read(cursor)?))
 }
 
-/// Appends as many of `credits` as fit in one frame, from the first on, and gives their number, at least one where
-/// there are any: what is left goes into the next. They belong to the frame `of`, which follows on the same
-/// stream.
+/// Appends a frame with up to [`CREDITS_MAX`] of `credits`, and returns their count. The caller
+/// puts the rest in further frames, and then sends the frame `of` on the same stream.
 ///
-/// A position whose name is empty or too long, and what comes after [`MEMBERS_MAX`] of them, is left out.
+/// Omits positions whose name is empty or too long, and all after the first [`MEMBERS_MAX`].
 pub fn write_credits(
     out: &mut Vec<u8>,
     of: CreditsOf,
@@ -143,7 +143,7 @@ pub fn write_credits(
     count
 }
 
-// All positions and credits fit into the longest frame that older versions skip.
+// The largest credits frame is small enough for older versions to skip.
 const _: () = assert!(
     super::PEER_HEADER_BYTES
         + 9

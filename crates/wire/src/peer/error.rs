@@ -1,4 +1,4 @@
-//! What can be wrong with a peer's frame, or with what shall be written into one.
+//! Errors in decoding and encoding peer frames.
 
 use std::fmt;
 
@@ -7,36 +7,35 @@ use super::{
     SNAPSHOT_STANDINGS_MAX,
 };
 
-/// Why bytes are not a frame that can be read. The peer is at fault, nothing of the frame was
-/// applied, and the connection must be closed: what the peer meant to say is lost.
+/// Why a peer's frame cannot be decoded. The peer is at fault, and nothing of the frame was
+/// applied. The receiver must close the connection, because the frame's content is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerFrameError {
-    /// Fewer bytes than a header.
+    /// The input is shorter than a header.
     Short,
-    /// A type that this version does not know, and that says of itself that it must be understood.
+    /// The type is unknown and not skippable.
     Type(u8),
-    /// Flags; there are none in this version.
+    /// The header has flags, but this version defines none.
     Flags(u8),
     /// The reserved field is not 0.
     Reserved(u16),
-    /// A length below that of the header, or not that of the bytes given.
+    /// The length is below the header's size or differs from the input's size.
     Length(u32),
-    /// A length above what a frame of this type may have.
+    /// The length exceeds the maximum for the frame's type.
     TooLarge {
         /// The frame's type.
         frame_type: u8,
-        /// Its length.
+        /// The length that the header claims.
         length: u32,
     },
-    /// The payload of a frame of this type ends too early or too late, or holds a value that its
-    /// field cannot have.
+    /// The payload of a frame of this type is too short, too long, or has an invalid value.
     Malformed(u8),
-    /// A name, a list or a count in a frame of this type is above its bound.
+    /// A name, list or count in a frame of this type exceeds its bound.
     Bound(u8),
 }
 
 impl PeerFrameError {
-    /// The word used in logs and metrics.
+    /// Returns the label for logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Short => "short",
@@ -85,16 +84,16 @@ impl fmt::Display for PeerFrameError {
 
 impl std::error::Error for PeerFrameError {}
 
-/// Why a frame was not written; the buffer is as it was. The caller is at fault: a node checks what
-/// it is configured with before it speaks.
+/// Why a frame was not written. The buffer is unchanged. The caller is at fault, because a node
+/// validates its configuration before it connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerWriteError {
     /// A name is longer than [`PEER_NAME_BYTES_MAX`], or the name of a node is empty.
     Name,
     /// A list has more entries than a frame can carry.
     TooMany,
-    /// A number is outside of what its field can have: a life of 0, a range that ends before it
-    /// begins, more members than [`limiter::MEMBERS_MAX`].
+    /// A number is out of range: an incarnation of 0, a range that ends before it starts, or more
+    /// members than [`limiter::MEMBERS_MAX`].
     Number,
 }
 
@@ -115,7 +114,7 @@ impl fmt::Display for PeerWriteError {
 
 impl std::error::Error for PeerWriteError {}
 
-/// What is wrong with a payload, whatever its type.
+/// Why a payload is invalid. `decode_peer` adds the frame's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// See [`PeerFrameError::Malformed`].

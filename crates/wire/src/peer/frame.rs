@@ -1,4 +1,4 @@
-//! The header of a peer's frame, and what a frame can be.
+//! The header and the types of peer frames.
 
 use limiter::Act;
 
@@ -19,11 +19,10 @@ use super::{
 };
 use crate::cursor::Cursor;
 
-/// Types from here on must be understood: whoever does not know one refuses the connection. Those
-/// below may be skipped.
+/// A node refuses the connection on an unknown type from this value up, and skips one below it.
 const MUST_UNDERSTAND: u8 = 0x80;
 
-/// What a frame is; the number is the first byte of its header.
+/// The first byte of a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum FrameType {
@@ -77,11 +76,11 @@ impl FrameType {
         Self::ALL.into_iter().find(|known| *known as u8 == number)
     }
 
-    /// Longest frame of this type, with its header.
+    /// Returns the maximum size of a frame, including its header.
     fn bytes_max(self) -> usize {
         match self {
             Self::Hello | Self::Answer | Self::SnapshotChunk => PEER_FRAME_BYTES_MAX,
-            // Older versions skip some of them, and skip nothing longer.
+            // Older versions skip some of these types, but only up to this size.
             Self::Batch
             | Self::Heal
             | Self::TimedSums
@@ -103,11 +102,10 @@ impl FrameType {
     }
 }
 
-/// A frame that this version knows. Those that carry many buckets borrow from the bytes that they
-/// were read from.
+/// A decoded frame of a known type. Frames with many buckets borrow from their input.
 #[derive(Clone, Debug)]
 pub enum PeerFrame<'b> {
-    /// Begins a handshake; whoever dialled sends it at once.
+    /// Starts a handshake. The dialler sends it at once.
     Hello(Hello),
     /// Answers a hello that was accepted.
     Answer(Answer),
@@ -115,64 +113,64 @@ pub enum PeerFrame<'b> {
     Done(Done),
     /// Ends a connection.
     Refused(Refused),
-    /// What the sender let through in some buckets since it last said so of them.
+    /// The sender's new usage.
     Batch(BatchFrame<'b>),
-    /// Everything below `next`, batches and heals, was received and applied.
+    /// Acknowledges that all batches and resync frames before `next` were applied.
     Ack {
-        /// Number of the batch or heal that is expected next.
+        /// The next expected sequence number.
         next: u64,
     },
-    /// What the sender owes the receiver: spends made while the two were not linked.
+    /// A resync frame: the sender's backlog from the time when the nodes were not linked.
     Heal(HealFrame<'b>),
-    /// The heal of this number was received and applied.
+    /// Acknowledges that a resync frame was applied.
     HealAck {
-        /// Its number.
+        /// The sequence number of the resync frame.
         seq: u64,
     },
-    /// Asks for a snapshot.
+    /// Requests a snapshot.
     SnapshotRequest(SnapshotRequest),
     /// A part of a snapshot.
     SnapshotChunk(SnapshotChunk<'b>),
-    /// The sender stops: it is a member no more.
+    /// The sender is stopping and leaves the cluster.
     Leave,
-    /// An operator said that this member is gone for good.
+    /// An operator removed a member permanently.
     Forget {
-        /// Its name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
+        /// The member's name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
         name: &'b str,
     },
     /// The sender is alive.
     Ping,
-    /// A part of the next heal on the stream: sums that belong to windows or times.
+    /// Sums of windows and logs, which belong to the next resync frame on the stream.
     TimedSums(TimedSums<'b>),
-    /// A part of the next chunk of a snapshot on the stream: standings that belong to windows or times.
+    /// States of windows and logs, which belong to the next snapshot chunk on the stream.
     TimedStandings(TimedStandings<'b>),
-    /// A part of the next batch, heal or chunk on the stream: of which buckets operators gave something back.
+    /// The buckets of the next batch, resync frame or chunk where an operator returned units.
     Credits(CreditsFrame<'b>),
-    /// What the sender's wall clock says. It is shown and decides nothing.
+    /// The sender's wall clock. The receiver uses it only to report skew.
     Clock {
         /// Milliseconds of Unix time.
         unix_ms: u64,
     },
-    /// Bans and numbers of single keys that the receiver may not know.
+    /// Operator commands (bans and overrides) that the receiver may lack.
     Acts(Vec<Act>),
-    /// A part of the sender's limits, which changed.
+    /// A part of the sender's table of limits, after a reload.
     Limits(LimitsFrame),
-    /// Numbers of carried buckets.
+    /// The parameters of buckets of the per-request limit.
     Terms(TermsFrame),
 }
 
-/// What bytes were read as.
+/// The result of decoding a frame.
 #[derive(Clone, Debug)]
 pub enum PeerDecoded<'b> {
     /// A frame that this version knows.
     Frame(PeerFrame<'b>),
-    /// A frame of this unknown type that may be skipped. The reader counts it.
+    /// A skippable frame of this unknown type. The caller counts it.
     Skipped(u8),
 }
 
-/// A header, checked.
+/// A header whose type, flags and reserved field are valid.
 struct Header {
-    /// None: an unknown type that may be skipped.
+    /// `None` means an unknown, skippable type.
     frame_type: Option<FrameType>,
     number: u8,
     length: u32,
@@ -196,7 +194,6 @@ impl Header {
         Ok(Self { frame_type, number, length })
     }
 
-    /// The length, if it is one that a frame of this type can have.
     fn bounded_length(&self) -> Result<usize, PeerFrameError> {
         let length = usize::try_from(self.length).unwrap_or(usize::MAX);
         let bytes_max = self.frame_type.map_or(BATCH_BYTES_MAX, FrameType::bytes_max);
@@ -210,22 +207,21 @@ impl Header {
     }
 }
 
-/// Length of the frame with this header, in bytes, the header included: what a transport reads
-/// before it hands the frame to [`decode_peer`]. At most [`PEER_FRAME_BYTES_MAX`].
+/// Returns the length of a frame, including `header`: at most [`PEER_FRAME_BYTES_MAX`]. A transport
+/// collects that many bytes and passes them to [`decode_peer`].
 ///
 /// # Errors
-/// When the frame will be refused whatever follows, or its end cannot be known. The connection must
-/// be closed.
+/// Fails if the header is invalid. The caller must close the connection.
 pub fn peer_frame_length(header: &[u8; PEER_HEADER_BYTES]) -> Result<usize, PeerFrameError> {
     Header::read(header)?.bounded_length()
 }
 
-/// Reads `bytes`, which must be one whole frame and nothing else.
+/// Decodes `bytes`, which must be exactly one frame.
 ///
-/// Whatever the bytes say, memory is taken only for what is there, and only by control messages.
+/// Allocations are proportional to the size of the input, regardless of the counts that it claims.
 ///
 /// # Errors
-/// Whatever is wrong with the frame. The connection must be closed; nothing was applied.
+/// Fails if the frame is invalid. Nothing was applied, and the caller must close the connection.
 pub fn decode_peer(bytes: &[u8]) -> Result<PeerDecoded<'_>, PeerFrameError> {
     let (header, payload) =
         bytes.split_first_chunk::<PEER_HEADER_BYTES>().ok_or(PeerFrameError::Short)?;
@@ -280,7 +276,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
     })
 }
 
-/// A frame being appended to a buffer: its header first, with the length patched at the end.
+/// Appends a frame to a buffer, and patches the header's length at the end.
 #[derive(Debug)]
 pub(super) struct FrameWriter<'b> {
     out: &'b mut Vec<u8>,
@@ -295,12 +291,11 @@ impl<'b> FrameWriter<'b> {
         Self { out, start, bytes_max: frame_type.bytes_max() }
     }
 
-    /// The buffer, to append the payload to.
     pub(super) fn out(&mut self) -> &mut Vec<u8> {
         self.out
     }
 
-    /// Bytes that the payload may still take.
+    /// Returns how many more bytes fit in the frame.
     pub(super) fn room(&self) -> usize {
         (self.start + self.bytes_max).saturating_sub(self.out.len())
     }
@@ -313,16 +308,16 @@ impl<'b> FrameWriter<'b> {
         self.out[self.start + 4..][..4].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// Takes the frame back.
+    /// Removes the partial frame from the buffer.
     pub(super) fn abandon(self) {
         self.out.truncate(self.start);
     }
 }
 
-/// Reads a list of `count` entries of at least `entry_bytes_min` bytes each, and proves with `read`
-/// that each is sound. Gives the bytes of all of them.
+/// Validates `count` entries with `read`. Returns the count and a cursor at the first entry.
 ///
-/// The count is held against the bytes that are there first, so that no loop is longer than they are.
+/// Rejects a count that cannot fit at `entry_bytes_min` bytes per entry, so the input's size bounds
+/// the loop.
 pub(super) fn proved_list<'b, T>(
     cursor: &mut Cursor<'b>,
     count: u64,
@@ -340,7 +335,7 @@ pub(super) fn proved_list<'b, T>(
     Ok((count, list))
 }
 
-/// Everything was read.
+/// Fails if unread bytes remain.
 pub(super) fn ended(cursor: &Cursor<'_>) -> Result<(), Fault> {
     if cursor.len() == 0 { Ok(()) } else { Err(Fault::Malformed) }
 }

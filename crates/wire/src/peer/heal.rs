@@ -1,4 +1,4 @@
-//! A heal: what its sender owes the receiver, as one sum for each bucket.
+//! The resync frame, which carries the sender's backlog for the receiver as one sum per bucket.
 
 use limiter::{Bucket, Sum, When};
 
@@ -8,28 +8,29 @@ use super::frame::{FrameType, FrameWriter, ended, proved_list};
 use super::varint;
 use crate::cursor::Cursor;
 
-/// Bytes of a sum at least: slot, hash, and one for the ticks.
+/// Slot, hash and one byte of ticks.
 const SUM_BYTES_MIN: usize = 11;
-/// Bit of a heal's flags: no further heal follows for the same link.
+/// Flag: this is the last resync frame on the link.
 const LAST: u8 = 1 << 0;
 
-/// A heal whose structure is sound. It borrows from the bytes that it was read from.
+/// A validated resync frame that borrows from its input.
 ///
-/// What is owed may take several heals, each with a number of its own.
+/// A backlog may span several frames, each with its own sequence number.
 #[derive(Clone, Copy, Debug)]
 pub struct HealFrame<'b> {
-    /// Its number among the sender's batches and heals.
+    /// The sequence number. The sender's batches and resync frames share one sequence.
     pub seq: u64,
-    /// Number after the sender's last batch: whoever joins reads the sender from here on.
+    /// The sequence number after the sender's last batch. A joining node follows the sender from
+    /// here.
     pub upto: u64,
-    /// No further heal follows on this link.
+    /// Whether this is the last resync frame on the link.
     pub last: bool,
     sums_len: usize,
     sums: Cursor<'b>,
 }
 
 impl<'b> HealFrame<'b> {
-    /// Reads a payload to its end and proves that every sum is sound.
+    /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
         let mut cursor = Cursor::new(payload);
         let (seq, upto, flags, count) = read_head(&mut cursor).ok_or(Fault::Malformed)?;
@@ -41,13 +42,13 @@ impl<'b> HealFrame<'b> {
         Ok(Self { seq, upto, last: flags & LAST != 0, sums_len, sums })
     }
 
-    /// The sums in the order of the heal. Their slots and ticks are the sender's.
+    /// Returns the sums in order. Their slots and ticks are the sender's.
     pub fn sums(&self) -> Sums<'b> {
         Sums { left: self.sums_len, cursor: self.sums }
     }
 }
 
-/// The sums of a heal; see [`HealFrame::sums`].
+/// The sums of a resync frame; see [`HealFrame::sums`].
 #[derive(Clone, Debug)]
 pub struct Sums<'b> {
     left: usize,
@@ -80,12 +81,13 @@ fn read_sum(cursor: &mut Cursor<'_>) -> Option<Sum> {
     Some(Sum { bucket, ticks: varint::read_signed(cursor)?, when: When::Untimed })
 }
 
-/// Appends the heal `seq` to `out` with the first [`HEAL_SUMS_MAX`] of `sums`, which are of levels, and
-/// gives their number: whatever is left goes into the next. It is the last heal if `is_last` and there
-/// are no more. Sums of windows and logs go before it: see [`super::write_timed_sums`].
+/// Appends the resync frame `seq` with up to [`HEAL_SUMS_MAX`] of `sums`, and returns their count.
+/// The caller puts the rest in the next frame. The frame is marked as the last if `is_last` is set
+/// and all sums fit.
 ///
-/// `upto` is the number after this node's last batch. A heal without sums is sent too: it says that
-/// nothing is owed.
+/// `sums` must be untimed. Write those of windows and logs first, with [`super::write_timed_sums`].
+/// `upto` is the sequence number after this node's last batch. A frame without sums reports an
+/// empty backlog.
 pub fn write_heal(
     out: &mut Vec<u8>,
     (seq, upto): (u64, u64),

@@ -1,5 +1,5 @@
-//! What changes of the limits while nodes are linked: the table of a node whose file was reloaded, and the
-//! numbers of carried buckets, which calls bring.
+//! Frames that update limits on an open link: a node's table of limits after a reload, and the
+//! bucket parameters of the per-request limit.
 
 use limiter::{Rate, Terms};
 
@@ -10,36 +10,35 @@ use super::frame::{FrameType, FrameWriter, ended, proved_list};
 use super::varint::{self, VARINT_BYTES_MAX};
 use crate::cursor::Cursor;
 
-/// Most limits in one frame.
+/// The maximum number of limits per frame.
 pub const LIMITS_PART_MAX: usize = 4_096;
-/// Most and fewest bytes of an entry of either frame: an identity, and three numbers.
 const ENTRY_BYTES_MAX: usize = 8 + 3 * VARINT_BYTES_MAX;
 const ENTRY_BYTES_MIN: usize = 8 + 3;
 
-/// An identity, and three numbers.
+/// An entry of either frame: a limit's identity or a bucket's hash, and three parameters.
 type Entry = (u64, [u64; 3]);
 
-/// A part of the limits of a node, by slot, that take the place of those in its hello.
+/// A part of a node's table of limits. The complete table replaces the one in its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitsFrame {
-    /// Slot of the first.
+    /// The slot of the first limit.
     pub first: u16,
-    /// No part follows: the table is complete.
+    /// Whether this part completes the table.
     pub is_last: bool,
-    /// The limits from there on.
+    /// The limits of consecutive slots, starting at `first`.
     pub limits: Vec<LimitNumbers>,
 }
 
-/// Numbers of carried buckets, by [`limiter::Bucket::hash`]: those by which the next batch, heal or chunk on
-/// the stream counts.
+/// Bucket parameters of the per-request limit. They apply to the next batch, resync frame or chunk
+/// on the stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TermsFrame {
-    /// Each bucket with its numbers.
+    /// Each [`limiter::Bucket::hash`] with its parameters.
     pub terms: Vec<(u64, Terms)>,
 }
 
-/// Appends a frame with the first [`LIMITS_PART_MAX`] of `limits`, that stand from the slot `first` on, to
-/// `out`. `is_last`: these are all that are left.
+/// Appends a frame with up to [`LIMITS_PART_MAX`] of `limits`, which start at the slot `first`.
+/// `is_last` means that they complete the table.
 pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[LimitNumbers]) {
     let mut frame = FrameWriter::new(out, FrameType::Limits);
     let part = &limits[..limits.len().min(LIMITS_PART_MAX)];
@@ -52,7 +51,7 @@ pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[Limi
     frame.finish();
 }
 
-/// Appends a frame with as many of `terms` as fit to `out`; gives how many.
+/// Appends a frame with as many of `terms` as fit, and returns their count.
 pub fn write_terms(out: &mut Vec<u8>, terms: &[(u64, Terms)]) -> usize {
     let mut frame = FrameWriter::new(out, FrameType::Terms);
     let most = (frame.room() - 2) / ENTRY_BYTES_MAX;

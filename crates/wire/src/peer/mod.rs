@@ -1,12 +1,12 @@
-//! What nodes of one cluster say to each other, protocol versions [`PEER_VERSION_MIN`] to
+//! The protocol between the nodes of a cluster, versions [`PEER_VERSION_MIN`] to
 //! [`PEER_VERSION_MAX`].
 //!
-//! A frame is a header of [`PEER_HEADER_BYTES`] and a payload. A transport reads the header, asks
-//! [`peer_frame_length`] how much follows, and hands whole frames to [`decode_peer`]. Control messages
-//! (the handshake, snapshot requests) are encoded with bincode; batches, heals, acknowledgements and
-//! snapshots, which carry many buckets, are laid out by hand and read without allocating. The byte
-//! tables stand in `docs/peer-protocol.md`. Nothing here decides, waits or sends, and nothing is known
-//! about the order in which frames may come.
+//! A frame is a header of [`PEER_HEADER_BYTES`] and a payload. A transport finds its length with
+//! [`peer_frame_length`] and passes the whole frame to [`decode_peer`]. Control messages (the
+//! handshake and snapshot requests) use bincode. Batches, resync frames, acknowledgements and
+//! snapshots have custom layouts, so that their buckets can be read without allocating.
+//!
+//! `docs/peer-protocol.md` specifies the format. This module does not check the order of frames.
 
 mod acts;
 mod batch;
@@ -37,37 +37,38 @@ pub use signal::{write_ack, write_clock, write_forget, write_heal_ack, write_lea
 pub use snapshot::{SnapshotChunk, SnapshotHead, Standings, write_snapshot_chunk};
 pub use timed::{TimedStandings, TimedSums, write_timed_standings, write_timed_sums};
 
-/// Lowest protocol version that this crate reads and writes.
+/// The lowest protocol version that this crate supports.
 pub const PEER_VERSION_MIN: u16 = 1;
-/// Highest protocol version that this crate reads and writes.
+/// The highest protocol version that this crate supports.
 pub const PEER_VERSION_MAX: u16 = 1;
 
-/// Bytes of the header that every frame begins with.
+/// The size of a frame's header.
 pub const PEER_HEADER_BYTES: usize = 8;
-/// Longest frame with its header: a hello with as many limits as a plan can have, or a chunk of a
-/// snapshot.
+/// The maximum size of any frame, including its header. It fits a snapshot chunk, or a hello with
+/// the most limits that a plan can have.
 pub const PEER_FRAME_BYTES_MAX: usize = 4 << 20;
-/// Longest batch or heal with its header, and longest frame of an unknown type: short enough that
-/// an urgent batch behind it need not wait, on a link of 100 Mbit/s, for more than about 20 ms.
+/// The maximum size of a batch, a resync frame or a frame of unknown type, including its header. At
+/// 100 Mbit/s, such a frame delays an urgent batch by about 20 ms at most.
 pub const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Deltas that fit into one batch whatever they say: the longest has 67 bytes.
+/// The number of deltas that always fit in one batch. The longest delta has 67 bytes.
 pub const BATCH_DELTAS_MAX: usize = 3_900;
-/// Longest snapshot request with its header.
+/// The maximum size of a snapshot request, including its header.
 pub const SNAPSHOT_REQUEST_BYTES_MAX: usize = 64 << 10;
-/// Longest frame, with its header, of any other type.
+/// The maximum size of a frame of any other type, including its header.
 pub const SMALL_FRAME_BYTES_MAX: usize = 1 << 10;
 
-/// Longest name of a node, a cluster or a region, in bytes.
+/// The maximum length of the name of a node, cluster or region.
 pub const PEER_NAME_BYTES_MAX: usize = 255;
-/// Most limits in a hello: each has a 16-bit slot.
+/// The maximum number of limits in a hello. Each has a 16-bit slot.
 pub const LIMITS_MAX: usize = limiter::RULES_MAX;
-/// Longest text of a refusal, in bytes.
+/// The maximum length of a refusal's text.
 pub const REFUSED_TEXT_BYTES_MAX: usize = 256;
-/// Most sums in one heal, those of the timed frames before it included: 240 kB in one frame at the most.
+/// The maximum number of sums per resync frame, including the timed sums before it. They take at
+/// most 240 kB of the frame.
 pub const HEAL_SUMS_MAX: usize = 12_288;
-/// Most standings in one chunk of a snapshot, and in one timed frame. So many always fit in a chunk,
-/// whatever its head says.
+/// The maximum number of bucket states per snapshot chunk or timed frame. This many fit in a chunk
+/// even with the largest head.
 pub const SNAPSHOT_STANDINGS_MAX: usize = 65_536;
-/// Largest `shift` of a demand: what a second of any limit refills, up to 2^64 units, is then counted
-/// in 16 bits.
+/// The largest `shift` of a demand. It scales one second of any limit's refill, up to 2^64 units,
+/// to 16 bits.
 pub const SHIFT_MAX: u8 = 48;

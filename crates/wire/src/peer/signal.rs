@@ -1,39 +1,39 @@
-//! Frames of a number, a name or nothing: acknowledgements, the end of a membership, pings, clocks.
+//! Frames with at most one field: acknowledgements, leave, forget, ping and clock.
 
 use super::codec;
 use super::error::{Fault, PeerWriteError};
 use super::frame::{FrameType, FrameWriter, ended};
 use crate::cursor::Cursor;
 
-/// Appends an acknowledgement to `out`: everything below `next` was received and applied.
+/// Appends an acknowledgement of all sequence numbers below `next`.
 pub fn write_ack(out: &mut Vec<u8>, next: u64) {
     write_number(out, FrameType::Ack, next);
 }
 
-/// Appends the acknowledgement of the heal `seq` to `out`.
+/// Appends an acknowledgement of the resync frame `seq`.
 pub fn write_heal_ack(out: &mut Vec<u8>, seq: u64) {
     write_number(out, FrameType::HealAck, seq);
 }
 
-/// Appends to `out` that this node stops being a member.
+/// Appends a leave frame, which ends this node's membership.
 pub fn write_leave(out: &mut Vec<u8>) {
     FrameWriter::new(out, FrameType::Leave).finish();
 }
 
-/// Appends a sign of life to `out`.
+/// Appends a ping.
 pub fn write_ping(out: &mut Vec<u8>) {
     FrameWriter::new(out, FrameType::Ping).finish();
 }
 
-/// Appends to `out` what this node's wall clock says, in milliseconds of Unix time.
+/// Appends this node's wall clock, in milliseconds of Unix time.
 pub fn write_clock(out: &mut Vec<u8>, unix_ms: u64) {
     write_number(out, FrameType::Clock, unix_ms);
 }
 
-/// Appends to `out` that the member `name` is gone for good.
+/// Appends a forget frame, which removes the member `name` permanently.
 ///
 /// # Errors
-/// When the name is empty or too long.
+/// Fails if the name is empty or too long.
 pub fn write_forget(out: &mut Vec<u8>, name: &str) -> Result<(), PeerWriteError> {
     codec::append(out, FrameType::Forget, codec::ForgetBytes::of(name)?)
 }

@@ -1,5 +1,5 @@
-//! A chunk of a snapshot: the buckets of a range of hashes as the sender knows them, and what it
-//! had received when it said so.
+//! The snapshot chunk: the sender's bucket states for a range of hashes, and the sequence numbers
+//! that they include.
 
 use limiter::{Bucket, Standing, When};
 
@@ -11,43 +11,43 @@ use super::frame::{FrameType, FrameWriter, ended, proved_list};
 use super::{SNAPSHOT_STANDINGS_MAX, varint};
 use crate::cursor::Cursor;
 
-/// Bytes of a standing at least: slot, hash, one for each of missing, charge and others, shift.
+/// Slot, hash, and one byte each for `missing`, `charge`, `others` and `shift`.
 const STANDING_BYTES_MIN: usize = 14;
-/// Bytes of a standing at most.
 pub(super) const STANDING_BYTES_MAX: usize = 10 + 3 * varint::VARINT_BYTES_MAX + 1;
 
-/// What a chunk says before its buckets.
+/// The metadata that precedes the buckets of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotHead {
-    /// First hash of the range, which is over `hash.rotate_left(32)`.
+    /// The start of the range, which applies to `hash.rotate_left(32)`.
     pub first: u64,
-    /// Last hash of the range, inclusive and not below the first.
+    /// The inclusive end of the range, at least `first`.
     pub last: u64,
-    /// No further chunk follows.
+    /// Whether this is the last chunk.
     pub end: bool,
-    /// Number of the sender's own next batch or heal: its spends in all before are contained.
+    /// The sender's next sequence number. The chunk includes the usage of all its earlier frames.
     pub own_next: u64,
-    /// What the sender had read of the other members: all before is contained. At most
-    /// [`limiter::MEMBERS_MAX`].
+    /// How far the chunk includes the usage of other members. At most [`limiter::MEMBERS_MAX`]
+    /// entries.
     pub cursors: Vec<Position>,
-    /// Members that the sender counts, itself included, at most [`limiter::MEMBERS_MAX`].
+    /// The number of members that the sender counts, including itself. At most
+    /// [`limiter::MEMBERS_MAX`].
     pub size: u32,
-    /// Names of those that it knows by name. Read: strictly ascending by bytes. Written: in any
-    /// order; doubles go.
+    /// The members that the sender knows by name. The writer sorts them bytewise and removes
+    /// duplicates.
     pub members: Vec<String>,
 }
 
-/// A chunk whose structure is sound. Its standings borrow from the bytes that it was read from.
+/// A validated snapshot chunk. Its bucket states borrow from the input.
 #[derive(Clone, Debug)]
 pub struct SnapshotChunk<'b> {
-    /// What it says before its standings.
+    /// The chunk's metadata.
     pub head: SnapshotHead,
     standings_len: usize,
     standings: Cursor<'b>,
 }
 
 impl<'b> SnapshotChunk<'b> {
-    /// Reads a payload to its end and proves that every standing is sound.
+    /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
         let mut cursor = Cursor::new(payload);
         let head = read_head(&mut cursor).ok_or(Fault::Malformed)?;
@@ -62,13 +62,13 @@ impl<'b> SnapshotChunk<'b> {
         Ok(Self { head, standings_len, standings })
     }
 
-    /// The standings in the order of the chunk. Their slots and ticks are the sender's.
+    /// Returns the bucket states in order. Their slots and ticks are the sender's.
     pub fn standings(&self) -> Standings<'b> {
         Standings { left: self.standings_len, cursor: self.standings }
     }
 }
 
-/// The standings of a chunk; see [`SnapshotChunk::standings`].
+/// The bucket states of a chunk; see [`SnapshotChunk::standings`].
 #[derive(Clone, Debug)]
 pub struct Standings<'b> {
     left: usize,
@@ -91,7 +91,7 @@ impl Iterator for Standings<'_> {
 
 impl ExactSizeIterator for Standings<'_> {}
 
-/// The bytes of the head, which its length precedes: a later version appends fields to it.
+/// Splits off the head. It has a length prefix so that later versions can append fields.
 fn read_head<'b>(cursor: &mut Cursor<'b>) -> Option<&'b [u8]> {
     let length = usize::try_from(cursor.u32()?).ok()?;
     cursor.bytes(length)
@@ -106,12 +106,12 @@ fn read_standing(cursor: &mut Cursor<'_>) -> Option<Standing> {
     Some(Standing { bucket, missing, charge, others, shift, when: When::Untimed })
 }
 
-/// Appends a chunk to `out`. Its `standings` are of levels; those of windows and logs go before it: see
-/// [`super::write_timed_standings`].
+/// Appends a chunk to `out`. `standings` must be untimed. Write those of windows and logs first,
+/// with [`super::write_timed_standings`].
 ///
 /// # Errors
-/// When there are more than [`SNAPSHOT_STANDINGS_MAX`] standings, or a name, list or number of the
-/// head is not what its field can have.
+/// Fails if there are more than [`SNAPSHOT_STANDINGS_MAX`] states, or if a name, list or number in
+/// the head is out of range.
 pub fn write_snapshot_chunk(
     out: &mut Vec<u8>,
     head: &SnapshotHead,

@@ -1,12 +1,11 @@
-//! What belongs to a window or to a time: spends of buckets that are more than a level.
+//! Encodes the usage of windows and logs, which depends on time.
 //!
-//! A window is told as it is: its start and length in milliseconds name it on every node. A time is the
-//! node's own, and is told as an age in whole milliseconds, rounded down: whoever reads it takes the
-//! spend for rather too young than too old. So a writer and a reader are told the time.
+//! A window's start and length in milliseconds identify it on every node. A log's timestamps are
+//! local to the node, so they travel as ages, and writers and readers need the current time. Ages
+//! round down to whole milliseconds, so that usage never expires early at the receiver.
 //!
-//! Sums and standings of such buckets have frames of their own, which belong to the next frame of the
-//! usual kind on the same stream. They are below the mark, and older versions skip them: they have no
-//! limit that these buckets could belong to.
+//! The sums and states of these buckets have their own frames, which belong to the next resync
+//! frame or snapshot chunk on the stream. Older versions skip them, and have no such limits anyway.
 
 use limiter::{Bucket, Standing, Sum, When};
 
@@ -16,39 +15,39 @@ use super::frame::{FrameType, FrameWriter, ended, proved_list};
 use super::{HEAL_SUMS_MAX, SNAPSHOT_STANDINGS_MAX, varint};
 use crate::cursor::Cursor;
 
-/// Nanoseconds in a millisecond, in which ages are told.
+/// Nanoseconds per millisecond, the unit of ages.
 const MS: u64 = 1_000_000;
 
-/// Bit of an entry's flags: it belongs to a window, whose start and length follow.
+/// Entry flag: a window's start and length follow.
 const IN_WINDOW: u8 = 1 << 0;
-/// Bit of an entry's flags: it belongs to a time, and its age follows.
+/// Entry flag: an age follows.
 const AT_TIME: u8 = 1 << 1;
-/// Bit of an entry's flags: of the bucket of the entry before, whose slot and hash are left out.
+/// Entry flag: the bucket is that of the previous entry, so slot and hash are omitted.
 const SAME_BUCKET: u8 = 1 << 2;
-/// Bit of a standing's flags: a demand and its shift follow.
+/// Bucket state flag: a demand and its shift follow.
 const HAS_DEMAND: u8 = 1 << 3;
 
-/// Bytes of a sum at least: flags, ticks.
+/// Flags and ticks.
 const SUM_BYTES_MIN: usize = 2;
-/// Bytes of a standing at least: flags, missing, charge.
+/// Flags, `missing` and `charge`.
 const STANDING_BYTES_MIN: usize = 3;
-/// Bytes of slot and hash.
+/// Slot and hash.
 const BUCKET_BYTES: usize = 10;
-/// Most bytes of the count of a list.
+/// The size of the largest entry count as a varint.
 const COUNT_BYTES_MAX: usize = 3;
 
-/// Sums with the times that they belong to: a part of the next heal on the same stream. Its structure
-/// is sound, and it borrows from the bytes that it was read from.
+/// Validated sums of windows and logs, borrowed from the input. They belong to the next resync
+/// frame on the stream.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedSums<'b> {
-    /// Number of the heal that they are a part of.
+    /// The sequence number of that resync frame.
     pub seq: u64,
     sums_len: usize,
     sums: Cursor<'b>,
 }
 
 impl<'b> TimedSums<'b> {
-    /// Reads a payload to its end and proves that every sum is sound.
+    /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
         let mut cursor = Cursor::new(payload);
         let seq = cursor.u64().ok_or(Fault::Malformed)?;
@@ -58,35 +57,36 @@ impl<'b> TimedSums<'b> {
         Ok(Self { seq, sums_len, sums })
     }
 
-    /// How many sums there are.
+    /// Returns the number of sums.
     pub fn len(&self) -> usize {
         self.sums_len
     }
 
-    /// Whether there are none.
+    /// Whether the frame has no sums.
     pub fn is_empty(&self) -> bool {
         self.sums_len == 0
     }
 
-    /// The sums in their order, read at `now_ns`. Their slots and ticks are the sender's.
+    /// Returns the sums in order, with ages resolved against `now_ns`. Their slots and ticks are
+    /// the sender's.
     pub fn sums(&self, now_ns: u64) -> impl Iterator<Item = Sum> + use<'b> {
         let (mut cursor, mut reader) = (self.sums, Entries::new(now_ns));
         (0..self.sums_len).map_while(move |_| reader.sum(&mut cursor))
     }
 }
 
-/// Standings with the times that they belong to: a part of the next chunk of a snapshot on the same
-/// stream. Its structure is sound, and it borrows from the bytes that it was read from.
+/// Validated states of windows and logs, borrowed from the input. They belong to the next snapshot
+/// chunk on the stream.
 #[derive(Clone, Copy, Debug)]
 pub struct TimedStandings<'b> {
-    /// First hash of the chunk's range.
+    /// The start of that chunk's hash range.
     pub first: u64,
     standings_len: usize,
     standings: Cursor<'b>,
 }
 
 impl<'b> TimedStandings<'b> {
-    /// Reads a payload to its end and proves that every standing is sound.
+    /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
         let mut cursor = Cursor::new(payload);
         let first = cursor.u64().ok_or(Fault::Malformed)?;
@@ -98,24 +98,25 @@ impl<'b> TimedStandings<'b> {
         Ok(Self { first, standings_len, standings })
     }
 
-    /// How many standings there are.
+    /// Returns the number of states.
     pub fn len(&self) -> usize {
         self.standings_len
     }
 
-    /// Whether there are none.
+    /// Whether the frame has no states.
     pub fn is_empty(&self) -> bool {
         self.standings_len == 0
     }
 
-    /// The standings in their order, read at `now_ns`. Their slots and ticks are the sender's.
+    /// Returns the states in order, with ages resolved against `now_ns`. Their slots and ticks are
+    /// the sender's.
     pub fn standings(&self, now_ns: u64) -> impl Iterator<Item = Standing> + use<'b> {
         let (mut cursor, mut reader) = (self.standings, Entries::new(now_ns));
         (0..self.standings_len).map_while(move |_| reader.standing(&mut cursor))
     }
 }
 
-/// A count, held against `count_max`, and as many entries, which end the payload.
+/// Validates a counted list of up to `count_max` entries, which must end the payload.
 fn read_list<'b, T>(
     cursor: &mut Cursor<'b>,
     count_max: usize,
@@ -131,7 +132,7 @@ fn read_list<'b, T>(
     Ok(list)
 }
 
-/// Reads entries one after the other: one may be of the bucket of the one before.
+/// Reads consecutive entries, and remembers the last bucket for [`SAME_BUCKET`].
 struct Entries {
     now_ns: u64,
     bucket: Option<Bucket>,
@@ -180,20 +181,18 @@ impl Entries {
     }
 }
 
-/// A window: its start and its length.
 #[inline]
 pub(super) fn read_window(cursor: &mut Cursor<'_>) -> Option<When> {
     Some(When::Window { start_ms: varint::read(cursor)?, length_ms: varint::read(cursor)? })
 }
 
-/// A time, told as an age at `now_ns`. What is older than the clock is as old as it.
+/// Converts an age to a time on the reader's clock, saturating at the clock's start.
 #[inline]
 pub(super) fn read_age(cursor: &mut Cursor<'_>, now_ns: u64) -> Option<When> {
     let age_ns = varint::read(cursor)?.saturating_mul(MS);
     Some(When::At { ns: now_ns.saturating_sub(age_ns) })
 }
 
-/// Bytes of a window or a time.
 #[inline]
 pub(super) fn when_bytes(when: When, now_ns: u64) -> usize {
     match when {
@@ -203,7 +202,6 @@ pub(super) fn when_bytes(when: When, now_ns: u64) -> usize {
     }
 }
 
-/// Appends a window or a time.
 #[inline]
 pub(super) fn append_when(out: &mut Vec<u8>, when: When, now_ns: u64) {
     match when {
@@ -216,7 +214,7 @@ pub(super) fn append_when(out: &mut Vec<u8>, when: When, now_ns: u64) {
     }
 }
 
-/// What lies ahead of `now_ns`, by a clock that was read meanwhile, is of now.
+/// `ns` may come from a later clock reading than `now_ns`. Its age is then 0.
 fn age_ms(ns: u64, now_ns: u64) -> u64 {
     now_ns.saturating_sub(ns) / MS
 }
@@ -229,9 +227,11 @@ fn when_flags(when: When) -> u8 {
     }
 }
 
-/// Appends as many of `sums` as fit in one frame, from the first on, told at `now_ns`, and gives their
-/// number, at least one where there are any: what is left goes into the next. They are a part of the
-/// heal `seq`, which follows on the same stream.
+/// Appends a frame with the longest prefix of `sums` that fits, and returns its length. One sum
+/// always fits. Ages are relative to `now_ns`.
+///
+/// The caller puts the rest in further frames, and then sends the resync frame `seq` on the same
+/// stream.
 pub fn write_timed_sums(out: &mut Vec<u8>, seq: u64, now_ns: u64, sums: &[Sum]) -> usize {
     let sums = &sums[..sums.len().min(HEAL_SUMS_MAX)];
     let bytes = |sum: &Sum| when_bytes(sum.when, now_ns) + varint::signed_len(sum.ticks);
@@ -243,9 +243,11 @@ pub fn write_timed_sums(out: &mut Vec<u8>, seq: u64, now_ns: u64, sums: &[Sum]) 
     })
 }
 
-/// Appends as many of `standings` as fit in one frame, from the first on, told at `now_ns`, and gives
-/// their number, at least one where there are any: what is left goes into the next. They are a part of
-/// the chunk whose range begins at `first`, which follows on the same stream.
+/// Appends a frame with the longest prefix of `standings` that fits, and returns its length. One
+/// state always fits. Ages are relative to `now_ns`.
+///
+/// The caller puts the rest in further frames, and then sends the chunk whose range starts at
+/// `first` on the same stream.
 pub fn write_timed_standings(
     out: &mut Vec<u8>,
     first: u64,
@@ -275,8 +277,9 @@ pub fn write_timed_standings(
     })
 }
 
-/// Appends a frame of a number and as many of `entries` as fit. `bytes` gives what an entry takes
-/// beside flags and bucket, and `append` is told whether the entry before is of the same bucket.
+/// Appends a frame with `number` and as many of `entries` as fit. `bytes` returns an entry's size
+/// without flags and bucket. The last argument of `append` is whether the previous entry has the
+/// same bucket.
 fn write_list<T>(
     out: &mut Vec<u8>,
     frame_type: FrameType,

@@ -1,21 +1,20 @@
-//! Integers of one to ten bytes: seven bits in each, the lowest first, the top bit set in all but
-//! the last (LEB128). Signed integers are folded first, so that small ones are short on both sides
-//! of 0.
+//! LEB128 integers of one to ten bytes.
+//!
+//! Each byte carries seven bits, lowest first, and all but the last byte have the top bit set.
+//! Signed integers are zigzag-encoded first, so that small negative values are short too.
 
 use crate::cursor::Cursor;
 
-/// Most bytes of an integer of 64 bits.
 pub(super) const VARINT_BYTES_MAX: usize = 10;
 
-/// Bytes that `value` takes.
+/// Returns the encoded size of `value`.
 #[inline]
 pub(super) fn len(value: u64) -> usize {
     let bits = u64::BITS - (value | 1).leading_zeros();
-    // At most 64 bits, and so at most ten bytes.
     bits.div_ceil(7) as usize
 }
 
-/// Appends `value` in as few bytes as it takes.
+/// Appends the shortest encoding of `value`.
 #[inline]
 pub(super) fn append(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -25,14 +24,14 @@ pub(super) fn append(out: &mut Vec<u8>, mut value: u64) {
     out.push(low_bits(value));
 }
 
-/// Reads an integer. It may be written longer than it needs to be, but in ten bytes and 64 bits.
+/// Reads an integer. Accepts overlong encodings of up to ten bytes and 64 bits.
 #[inline]
 pub(super) fn read(cursor: &mut Cursor<'_>) -> Option<u64> {
     let mut value = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = cursor.u8()?;
         let bits = u64::from(byte & 0x7f);
-        // The tenth byte has room for one bit only.
+        // Only one bit of the tenth byte fits in a `u64`.
         if shift + 7 > u64::BITS && bits > 1 {
             return None;
         }
@@ -44,31 +43,27 @@ pub(super) fn read(cursor: &mut Cursor<'_>) -> Option<u64> {
     None
 }
 
-/// `value` folded: 0, -1, 1, -2 become 0, 1, 2, 3.
+/// Maps 0, -1, 1, -2 to 0, 1, 2, 3.
 #[inline]
 pub(super) fn folded(value: i64) -> u64 {
     (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned()
 }
 
-/// The value that was folded.
 #[inline]
 pub(super) fn unfolded(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 
-/// Appends a signed `value`.
 #[inline]
 pub(super) fn append_signed(out: &mut Vec<u8>, value: i64) {
     append(out, folded(value));
 }
 
-/// Bytes that a signed `value` takes.
 #[inline]
 pub(super) fn signed_len(value: i64) -> usize {
     len(folded(value))
 }
 
-/// Reads a signed integer.
 #[inline]
 pub(super) fn read_signed(cursor: &mut Cursor<'_>) -> Option<i64> {
     read(cursor).map(unfolded)

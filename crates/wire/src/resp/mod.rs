@@ -1,7 +1,7 @@
-//! The Redis serialization protocol: commands from a client, replies to it, in versions 2 and 3.
+//! The server side of the Redis serialization protocol, versions 2 and 3.
 //!
-//! A command borrows from the bytes that it was read from, and every length is bounded before it is
-//! believed.
+//! Commands borrow from their input. The parser checks every length against a bound before using
+//! it.
 
 mod parser;
 mod writer;

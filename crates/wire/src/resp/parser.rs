@@ -1,49 +1,50 @@
-//! From bytes to commands.
+//! Parses Redis commands.
 
 use std::fmt;
 
 use arrayvec::ArrayVec;
 
-/// Most arguments of a command, its name included.
+/// The maximum number of arguments, including the command's name.
 pub const ARGUMENTS_MAX: usize = 64;
-/// Longest command, in bytes: a reader that has so many and no whole command is refused.
+/// The maximum size of a command. The parser fails if this many bytes contain no complete command.
 pub const COMMAND_BYTES_MAX: usize = 64 * 1024;
-/// Longest argument, in bytes: a key may be as long as its command.
+/// The maximum size of an argument. A key may fill its whole command.
 pub const ARGUMENT_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// Longest line that gives a number, in bytes, its end included: a kind, twenty digits, two bytes.
+/// Bounds a line with a count or length. A type byte, twenty digits and CRLF fit.
 const NUMBER_LINE_BYTES_MAX: usize = 32;
 
-/// A command: its name and what follows it.
+/// A command's name and arguments.
 pub type Arguments<'a> = ArrayVec<&'a [u8], ARGUMENTS_MAX>;
 
-/// What the first bytes are.
+/// The result of parsing the start of the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
     reason = "it lives on the stack of one call, and a box is slower"
 )]
 pub enum Parsed<'a> {
-    /// The beginning of a command.
+    /// The command needs more bytes.
     Incomplete,
-    /// A command, and how many bytes it took. Without arguments it asks nothing and gets no reply.
+    /// A command and its size in bytes. A command without arguments gets no reply.
     Command(Arguments<'a>, usize),
 }
 
-/// What no command begins with. The connection cannot go on: nobody knows where the next one begins.
+/// A protocol error. The connection must close, because the start of the next command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RespError {
-    /// The number of arguments is none, or above [`ARGUMENTS_MAX`].
+    /// The argument count is invalid or exceeds [`ARGUMENTS_MAX`].
     Count,
     /// An argument does not begin with `$`.
     Kind(u8),
-    /// The length of an argument is none, or above [`ARGUMENT_BYTES_MAX`].
+    /// An argument's length is invalid or exceeds [`ARGUMENT_BYTES_MAX`].
     Length,
-    /// An argument is longer than it says.
+    /// An argument is not followed by CRLF at its declared length.
     End,
     /// The command is longer than [`COMMAND_BYTES_MAX`].
     TooLong,
-    /// The first word of a line has this control character, as in binary protocols: it is no name.
+    /// The name of an inline command contains this control character, which suggests a binary
+    /// protocol.
     Control(u8),
 }
 
@@ -64,7 +65,7 @@ impl fmt::Display for RespError {
 
 impl std::error::Error for RespError {}
 
-/// Reads the command that `bytes` begin with: an array of bulk strings, or a line of words.
+/// Parses the first command in `bytes`: an array of bulk strings, or an inline command.
 ///
 /// # Errors
 /// See [`RespError`].
@@ -86,7 +87,7 @@ fn array(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
     let Some(count) = number(bytes, &mut at, RespError::Count)? else {
         return Ok(Parsed::Incomplete);
     };
-    // An empty array and the array that is none ask nothing.
+    // A null array has a negative count. Treat it as an empty command.
     let count = usize::try_from(count.max(0)).map_err(|_| RespError::Count)?;
     if count > ARGUMENTS_MAX {
         return Err(RespError::Count);
@@ -115,7 +116,8 @@ fn array(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
     Ok(Parsed::Command(arguments, at))
 }
 
-/// The whole number up to the end of the line, which `at` is moved past; none: the line has no end yet.
+/// Parses the integer from `at` to the end of the line, and advances `at` past the line. Returns
+/// `None` if the line is incomplete.
 fn number(bytes: &[u8], at: &mut usize, error: RespError) -> Result<Option<i64>, RespError> {
     let rest = bytes.get(*at..).unwrap_or_default();
     let Some(end) = rest.iter().take(NUMBER_LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
@@ -134,7 +136,7 @@ fn inline(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
     let end = bytes.iter().position(|byte| *byte == b'\n');
     let line = bytes.get(..end.unwrap_or(bytes.len())).unwrap_or_default();
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).peekable();
-    // Looked for before the line is whole: in a binary protocol it may never end.
+    // Check before the line is complete, because a binary protocol may never send a newline.
     let mut name = words.peek().copied().unwrap_or_default().iter();
     if let Some(byte) = name.find(|byte| byte.is_ascii_control()) {
         return Err(RespError::Control(*byte));

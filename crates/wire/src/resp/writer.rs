@@ -1,9 +1,9 @@
-//! From replies to bytes.
+//! Encodes Redis replies.
 
 /// Which version of the protocol a client understands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RespVersion {
-    /// RESP2, as every client begins.
+    /// RESP2, which every connection starts with.
     #[default]
     V2,
     /// RESP3.
@@ -18,14 +18,14 @@ pub struct RespWriter<'o> {
 }
 
 impl<'o> RespWriter<'o> {
-    /// A writer that appends to `out` what a client of `version` understands.
+    /// Creates a writer that appends replies in `version` to `out`.
     pub fn new(out: &'o mut Vec<u8>, version: RespVersion) -> Self {
         Self { out, version }
     }
 
     fn line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
-        // A line cannot hold its own end: what a client sent may come back in it.
+        // The text may quote client input, where a line break would inject a reply.
         self.out.extend(text.iter().map(|byte| if b"\r\n".contains(byte) { b' ' } else { *byte }));
         self.out.extend_from_slice(b"\r\n");
     }
@@ -34,34 +34,34 @@ impl<'o> RespWriter<'o> {
         self.line(kind, number.to_string().as_bytes());
     }
 
-    /// A short word, such as `OK`.
+    /// Writes a simple string, such as `OK`.
     pub fn word(&mut self, word: &str) {
         self.line(b'+', word.as_bytes());
     }
 
-    /// An error: its kind in capitals, a space, and what to do.
+    /// Writes an error. `text` is a code in capitals, a space and a message.
     pub fn error(&mut self, text: &str) {
         self.line(b'-', text.as_bytes());
     }
 
-    /// A whole number.
+    /// Writes an integer.
     pub fn integer(&mut self, number: i64) {
         self.number_line(b':', number);
     }
 
-    /// A whole number, cut to what the protocol holds.
+    /// Writes an integer, saturating at `i64::MAX`.
     pub fn unsigned(&mut self, number: u64) {
         self.integer(i64::try_from(number).unwrap_or(i64::MAX));
     }
 
-    /// Bytes.
+    /// Writes a bulk string.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.number_line(b'$', i64::try_from(bytes.len()).unwrap_or(i64::MAX));
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// Nothing.
+    /// Writes a null.
     pub fn null(&mut self) {
         match self.version {
             RespVersion::V2 => self.out.extend_from_slice(b"$-1\r\n"),
@@ -69,7 +69,7 @@ impl<'o> RespWriter<'o> {
         }
     }
 
-    /// Yes or no; in RESP2 1 or 0.
+    /// Writes a boolean, which is 1 or 0 in RESP2.
     pub fn boolean(&mut self, is: bool) {
         match self.version {
             RespVersion::V2 => self.integer(i64::from(is)),
@@ -77,12 +77,12 @@ impl<'o> RespWriter<'o> {
         }
     }
 
-    /// The beginning of a list of `count`.
+    /// Starts an array of `count` elements.
     pub fn array(&mut self, count: usize) {
         self.number_line(b'*', i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// The beginning of a map of `count` pairs; in RESP2 a list of names and values.
+    /// Starts a map of `count` pairs, which is a flat array of keys and values in RESP2.
     pub fn map(&mut self, count: usize) {
         let (kind, count) = match self.version {
             RespVersion::V2 => (b'*', count.saturating_mul(2)),

@@ -1,4 +1,4 @@
-//! Each bound of the frame, met exactly and exceeded by one.
+//! Tests each bound of the frame at its value and one above.
 
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Op, Request};
 use wire::{
@@ -67,7 +67,7 @@ fn a_frame_is_65507_bytes_long_and_not_one_more() {
 
 #[test]
 fn a_writer_fills_a_frame_to_its_last_byte() {
-    // Two records of 32,743 and 32,744 bytes behind the header make 65,507.
+    // The header and two records of 32,743 and 32,744 bytes add up to 65,507.
     let key = vec![b'k'; 32_744 - 14];
     let mut bytes = Vec::new();
     let mut writer = RequestWriter::new(&mut bytes, 1);
@@ -177,7 +177,7 @@ fn details_that_leave_no_room_for_later_answers_are_cut_and_said_to_be() {
     let answers: Vec<_> = reply.answers().map(Result::unwrap).collect();
     assert_eq!(answers.len(), CHECKS_MAX);
     assert!(answers.iter().all(|answer| answer.details_cut));
-    // 16,079 bytes hold 90 details of 177.
+    // 90 details of 177 bytes fit in 16,079 bytes.
     assert_eq!(answers.iter().map(|answer| answer.details.len()).sum::<usize>(), 90);
     assert_eq!(answers[0].details.len(), 90);
 }
@@ -187,7 +187,7 @@ fn details_fill_a_bounded_reply_to_the_last_byte() {
     let details = vec![verdict("abcd"); 3];
     let answer_bytes = 64 + 4;
     let detail_bytes = 48 + 4;
-    // The second answer's room stays reserved for the longest name.
+    // The writer reserves space for a second answer with the longest name.
     let exact = HEADER_BYTES + answer_bytes + 3 * detail_bytes + REPLY_RECORD_BYTES_MAX;
     for (bytes_max, expected) in [(exact, 3), (exact - 1, 2), (reply_bytes_max(2), 2), (0, 0)] {
         let mut bytes = b"before".to_vec();

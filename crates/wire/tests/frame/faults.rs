@@ -1,4 +1,4 @@
-//! Bytes that are not what they should be: the whole frame refused, or one check of it.
+//! Invalid input fails either the whole frame or a single check.
 
 use limiter::RequestError;
 use wire::{
@@ -58,7 +58,7 @@ fn every_value_of_every_byte_is_read_without_panic() {
                 let mut bytes = whole.clone();
                 bytes[at] = value;
                 exhaust(&bytes);
-                // A stream that a flipped byte desynchronises ends here; it must not panic either.
+                // A corrupt stream reaches this function first, so it must not panic either.
                 let _ = frame_length(&bytes);
             }
         }
@@ -172,7 +172,7 @@ fn keys_of_every_length_that_fits_are_read_as_they_are() {
     let frame = RequestFrame::decode(&bytes).unwrap();
     let requests: Vec<_> = frame.checks().map(|check| check.unwrap().request).collect();
     assert_eq!(requests[1].key.len(), most);
-    // The limiter judges them: it takes all that a frame can say, and no empty key.
+    // The limiter accepts every key that fits in a frame, except the empty one.
     let judged = [requests[0].validate(), requests[1].validate()];
     assert_eq!(judged, [Err(RequestError::KeyEmpty), Ok(())]);
 }

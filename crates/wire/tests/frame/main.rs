@@ -1,4 +1,4 @@
-//! The local frame through the public interface: byte vectors, bounds, faults, properties.
+//! Tests the local frame through the public API: vectors, bounds, invalid input and properties.
 
 mod bounds;
 mod faults;
@@ -8,7 +8,7 @@ mod vectors;
 use limiter::{Decision, Freshness, Reason, Verdict, Wait};
 use wire::{Reply, RequestFrame, RequestWriter, ServerFrame};
 
-/// A check's fields in a shape that can be compared.
+/// A check's fields as a comparable tuple.
 type CheckParts<'a> = (limiter::Op, &'a [u8], &'a [u8], Pairs<'a>, Costs<'a>, bool, Option<u32>);
 type Pairs<'a> = Vec<(&'a [u8], &'a [u8])>;
 type Costs<'a> = Vec<(&'a [u8], u64)>;
@@ -25,7 +25,7 @@ fn parts<'a>(request: &limiter::Request<'a>, max_wait_us: Option<u32>) -> CheckP
     )
 }
 
-/// A request frame of `id` with these requests, each at the node's default wait.
+/// Encodes a request frame whose checks use the node's default wait.
 fn request_frame(id: u64, requests: &[limiter::Request<'_>]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut writer = RequestWriter::new(&mut bytes, id);
@@ -43,7 +43,7 @@ fn reply(bytes: &[u8]) -> Reply<'_> {
     }
 }
 
-/// A verdict of the limit `name` that allows, with numbers that differ from each other.
+/// Returns an allowing verdict with distinct values, so that swapped fields show up.
 fn verdict(name: &str) -> Verdict<'_> {
     Verdict {
         limit_name: name,
@@ -63,7 +63,7 @@ fn decision<'p>(name: &'p str, details: Vec<Verdict<'p>>) -> Decision<'p> {
     Decision { verdict: verdict(name), freshness: Freshness::Alone, stale_ms: 0, details }
 }
 
-/// Bytes after the header of a request frame, as a frame of `count` records with a right length.
+/// Prefixes `records` with a request header that has the correct length and the given `count`.
 fn framed(count: u16, records: &[u8]) -> Vec<u8> {
     let mut bytes = b"RL\x01\x01".to_vec();
     let length = u32::try_from(wire::HEADER_BYTES + records.len()).expect("a small frame");
@@ -75,7 +75,7 @@ fn framed(count: u16, records: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Decodes and reads everything that there is to read.
+/// Decodes `bytes` and drains every iterator.
 fn exhaust(bytes: &[u8]) {
     if let Ok(frame) = RequestFrame::decode(bytes) {
         assert_eq!(frame.checks().count(), frame.len());

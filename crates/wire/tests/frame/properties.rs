@@ -1,4 +1,4 @@
-//! Whatever is written is read back, and whatever is read does not panic.
+//! Property tests: frames round-trip, and no input makes a decoder panic.
 
 use limiter::{Decision, Freshness, Op, Reason, Request, Verdict, Wait};
 use proptest::collection::vec;
@@ -56,7 +56,7 @@ fn owned() -> impl Strategy<Value = Owned> {
     )
 }
 
-/// A number as a verdict has it: all ones is none.
+/// Excludes `u64::MAX`, which encodes `None`.
 fn number() -> impl Strategy<Value = Option<u64>> {
     proptest::option::of(0..u64::MAX)
 }

@@ -1,5 +1,5 @@
-//! Every byte of some frames, written by hand. They may be added to, never changed: clients in
-//! other languages are tested against them.
+//! Annotated test vectors. Add new ones, but never change their bytes: clients in other languages
+//! test against them.
 
 use limiter::{Decision, Freshness, Op, Reason, Request, Verdict, Wait};
 use wire::{
@@ -9,7 +9,7 @@ use wire::{
 
 use crate::{decision, parts, reply, request_frame, verdict};
 
-/// The bytes of a vector: hexadecimal, `#` begins a comment.
+/// Parses a vector: hexadecimal bytes, with comments after `#`.
 pub(crate) fn bytes(text: &str) -> Vec<u8> {
     text.lines()
         .flat_map(|line| line.split('#').next().unwrap_or_default().split_whitespace())
@@ -24,7 +24,6 @@ pub(crate) const REPLY_ALLOWED: &str = include_str!("vectors/reply_allowed.hex")
 pub(crate) const REPLY_DENIED_NEVER: &str = include_str!("vectors/reply_denied_never.hex");
 pub(crate) const ERROR_VERSION: &str = include_str!("vectors/error_version.hex");
 
-/// All of them.
 pub(crate) const ALL: [&str; 6] =
     [REQUEST_CHECK, REQUEST_FULL, REQUEST_PADDED, REPLY_ALLOWED, REPLY_DENIED_NEVER, ERROR_VERSION];
 
@@ -182,7 +181,7 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
     }
 }
 
-/// What a detail of `verdict` reads as.
+/// Returns the detail that `verdict` must decode to.
 pub(crate) fn detail_of<'a>(verdict: &Verdict<'a>) -> Detail<'a> {
     Detail {
         limit_name: verdict.limit_name,

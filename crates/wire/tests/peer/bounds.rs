@@ -1,4 +1,4 @@
-//! Every bound, met and passed.
+//! Tests each bound of the peer frames at its value and above.
 
 use limiter::{Delta, MEMBERS_MAX, Standing, Sum, When};
 use wire::peer::{
@@ -28,7 +28,7 @@ fn longest_positions(count: usize) -> Vec<Position> {
     (0..count).map(|index| position(&longest_name(index), u64::MAX, u64::MAX)).collect()
 }
 
-/// A delta of as many bytes as one without reserved units can have.
+/// Returns the longest untimed delta without reserved units.
 fn longest_delta() -> Delta {
     Delta {
         demand: u32::MAX,
@@ -39,7 +39,7 @@ fn longest_delta() -> Delta {
     }
 }
 
-/// A string as control messages have it, of 256 bytes.
+/// Encodes a 256-byte string for a control message.
 fn too_long_text() -> Vec<u8> {
     [&[0xfb, 0, 1][..], &[b'a'; 256]].concat()
 }
@@ -140,7 +140,7 @@ fn what_is_above_a_bound_of_a_control_message_is_not_read() {
         bytes.extend_from_slice(&text);
         bytes.resize(bytes.len() + 40, 1);
         let mut whole = framed(0x80, &bytes);
-        // Whatever is behind the name, the fields that follow it must be sound.
+        // Make the fields after the name valid, so that only the name can fail.
         whole.truncate(8 + 3 + names_before + text.len());
         for _ in names_before..2 {
             whole.extend_from_slice(&[1, b'a']);
@@ -195,7 +195,7 @@ fn a_name_of_a_member_that_is_gone_has_its_bounds() {
     assert_eq!(out, b"");
 }
 
-/// The deltas of a batch as they go into frames, and the length of each frame.
+/// Splits `deltas` into batches, and returns the delta count and size of each.
 fn batches(deltas: &[Delta]) -> Vec<(usize, usize)> {
     let mut frames = Vec::new();
     let mut rest = deltas;
@@ -215,7 +215,7 @@ fn batches(deltas: &[Delta]) -> Vec<(usize, usize)> {
 
 #[test]
 fn a_batch_takes_as_many_deltas_as_fit_and_the_next_the_others() {
-    // 37 bytes each; 24 for header, number, section and a count of two or three bytes.
+    // A delta takes 37 bytes. The header, sequence number, section header and count take up to 24.
     let most = (BATCH_BYTES_MAX - 24) / 37;
     let frames = batches(&vec![longest_delta(); 2 * most + 5]);
     let taken: Vec<_> = frames.iter().map(|(taken, _)| *taken).collect();
@@ -229,7 +229,7 @@ fn a_batch_takes_as_many_deltas_as_fit_and_the_next_the_others() {
     assert_eq!(shortest.iter().map(|(taken, _)| taken).sum::<usize>(), 50_000);
 }
 
-/// The window whose start and length take as many bytes as they can.
+/// The window with the longest encoding.
 const LONGEST_WINDOW: When = When::Window { start_ms: u64::MAX, length_ms: u64::MAX };
 
 #[test]
@@ -256,7 +256,7 @@ fn a_batch_of_every_kind_takes_as_many_deltas_as_fit_and_no_delta_is_left_out() 
         rest = &rest[taken..];
     }
     let (last, full) = frames.split_last().unwrap();
-    // 57 bytes are the longest delta; three sections reserve 8 bytes each.
+    // The longest delta has 57 bytes, and the three sections reserve 8 bytes each.
     assert!(full.iter().all(|bytes| (BATCH_BYTES_MAX - 57 - 6..=BATCH_BYTES_MAX).contains(bytes)));
     assert!(full.len() > 2 && *last <= BATCH_BYTES_MAX, "{frames:?}");
 }
@@ -266,7 +266,7 @@ fn a_batch_has_room_for_its_most_deltas_whatever_they_say() {
     let longest = Delta { reserved: Some(u64::MAX), when: LONGEST_WINDOW, ..longest_delta() };
     let mut out = Vec::new();
     let mut writer = BatchWriter::new(&mut out, 1, NOW_NS);
-    // One more, for the heads of two other sections.
+    // The space of one more delta covers the headers of the two other sections.
     assert!(writer.spends(&vec![longest; 2 * BATCH_DELTAS_MAX]) > BATCH_DELTAS_MAX);
     writer.finish();
 }
@@ -286,7 +286,7 @@ fn timed_sums_take_as_many_frames_as_they_need() {
         taken.push(fit);
         rest = &rest[fit..];
     }
-    // 41 bytes each, behind 19 of header, number and count.
+    // A sum takes 41 bytes. The header, sequence number and count take 19.
     let most = (BATCH_BYTES_MAX - 19) / 41;
     assert_eq!(taken, [most, most, most, 20_000 - 3 * most]);
 
@@ -308,13 +308,13 @@ fn timed_standings_take_as_many_frames_as_they_need() {
     let standings: Vec<Standing> = (0..5_000).map(longest).collect();
     let mut out = Vec::new();
     let taken = write_timed_standings(&mut out, 9, NOW_NS, &standings);
-    // 57 bytes each, behind 19 of header, number and count.
+    // A state takes 57 bytes. The header, first hash and count take 19.
     assert_eq!(taken, (BATCH_BYTES_MAX - 19) / 57);
     assert!(out.len() <= BATCH_BYTES_MAX);
     let PeerFrame::TimedStandings(read) = frame(&out) else { panic!("no timed standings") };
     assert!(read.standings(NOW_NS).eq(standings[..taken].iter().copied()));
 
-    // The entries of a log leave slot and hash out: the longest log goes in one frame.
+    // A log's entries share their slot and hash, so the longest log fits in one frame.
     let log: Vec<Standing> = (0..limiter::LOG_MAX)
         .map(|age| Standing { when: ago(900_000 - age), ..standing(1, 2, 1, 0) })
         .collect();

@@ -1,4 +1,4 @@
-//! Bytes that are not what they should be: the frame is refused, and said to be why.
+//! The decoder rejects invalid frames with the right error.
 
 use wire::peer::{
     BatchFrame, PeerDecoded, PeerFrame, PeerFrameError, Refusal, decode_peer, peer_frame_length,
@@ -28,7 +28,7 @@ fn every_prefix_with_a_mended_length_is_malformed() {
         let whole = bytes(vector);
         for cut in 8..whole.len() {
             let prefix = mended(whole[..cut].to_vec());
-            // What is left of a batch cut before a section is a batch of the sections before.
+            // A batch that is truncated at a section boundary is still valid.
             let deltas = match (vector, cut) {
                 (vectors::BATCH | vectors::BATCH_TIMED, 16) => Some(0),
                 (vectors::BATCH_TIMED, 34) => Some(1),
@@ -58,7 +58,7 @@ fn every_value_of_every_byte_is_read_without_panic() {
                 let mut bytes = whole.clone();
                 bytes[at] = value;
                 exhaust(&bytes);
-                // What can be read can be written, and reads the same.
+                // Every frame that decodes must also round-trip.
                 if let Ok(PeerDecoded::Frame(read)) = decode_peer(&bytes) {
                     let again = rewritten(&read);
                     assert_eq!(rewritten(&frame(&again)), again);
@@ -143,7 +143,7 @@ fn a_count_above_the_bytes_that_follow_is_malformed_before_memory_is_taken() {
     let positions = framed(0x88, &[64, 0, 0]);
     assert_eq!(fault(&positions), PeerFrameError::Malformed(0x88));
 
-    // Lists of frames that are laid out by hand.
+    // Lists in frames with custom layouts.
     let count = [0xff, 0xff, 3];
     let batch = [&[0; 8][..], &[1, 4, 0, 0, 0], &count, &[0]].concat();
     assert_eq!(fault(&framed(0x84, &batch)), PeerFrameError::Malformed(0x84));
@@ -151,7 +151,7 @@ fn a_count_above_the_bytes_that_follow_is_malformed_before_memory_is_taken() {
     assert_eq!(fault(&framed(0x86, &heal)), PeerFrameError::Malformed(0x86));
     let chunk = [&[7, 0, 0, 0], &[0; 7][..], &count].concat();
     assert_eq!(fault(&framed(0x89, &chunk)), PeerFrameError::Malformed(0x89));
-    // Each section has a least of its own: 12, 14 and 13 bytes.
+    // Each section type has its own minimum delta size.
     for (section, bytes_min) in [(1, 12), (2, 14), (3, 13)] {
         let length = u8::try_from(1 + 2 * bytes_min - 1).unwrap();
         let deltas = vec![0; 2 * bytes_min - 1];

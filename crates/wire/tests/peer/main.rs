@@ -1,4 +1,4 @@
-//! The frames of peers through the public interface: byte vectors, bounds, faults, properties.
+//! Tests peer frames through the public API: vectors, bounds, invalid input and properties.
 
 #![expect(clippy::unwrap_used, reason = "a test fails where it unwraps nothing")]
 
@@ -17,10 +17,11 @@ use wire::peer::{
     write_timed_standings, write_timed_sums,
 };
 
-/// When frames are written and read: in whole milliseconds, so that an age above it is one, too.
+/// The current time for writers and readers. It is a whole number of milliseconds, so that ages
+/// which saturate at it still round-trip.
 const NOW_NS: u64 = 1_000_000_000_000_000_000;
 
-/// The frame that `bytes` are.
+/// Decodes a frame that must be valid.
 #[track_caller]
 fn frame(bytes: &[u8]) -> PeerFrame<'_> {
     match decode_peer(bytes) {
@@ -29,7 +30,7 @@ fn frame(bytes: &[u8]) -> PeerFrame<'_> {
     }
 }
 
-/// The fault of bytes that are no frame.
+/// Decodes a frame that must be invalid.
 #[track_caller]
 fn fault(bytes: &[u8]) -> PeerFrameError {
     match decode_peer(bytes) {
@@ -38,7 +39,7 @@ fn fault(bytes: &[u8]) -> PeerFrameError {
     }
 }
 
-/// The frame as this version writes it.
+/// Encodes a decoded frame again.
 fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     match frame {
@@ -90,7 +91,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
     out
 }
 
-/// Decodes and reads everything that there is to read.
+/// Decodes `bytes` and drains every iterator.
 fn exhaust(bytes: &[u8]) {
     match decode_peer(bytes) {
         Ok(PeerDecoded::Frame(PeerFrame::Batch(batch))) => {
@@ -112,20 +113,20 @@ fn exhaust(bytes: &[u8]) {
     }
 }
 
-/// A payload behind a sound header of `frame_type`.
+/// Prefixes `payload` with a valid header.
 fn framed(frame_type: u8, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(8 + payload.len()).unwrap().to_le_bytes();
     [&[frame_type, 0, 0, 0], &length[..], payload].concat()
 }
 
-/// `bytes` with a length in the header that is theirs.
+/// Sets the header's length to the size of `bytes`.
 fn mended(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap().to_le_bytes();
     bytes[4..8].copy_from_slice(&length);
     bytes
 }
 
-/// The start of the window of the vectors, in milliseconds of Unix time, and its length.
+/// The window that the vectors use.
 const MINUTE: When = When::Window { start_ms: 1_700_000_040_000, length_ms: 60_000 };
 /// The window before it.
 const MINUTE_BEFORE: When = When::Window { start_ms: 1_699_999_980_000, length_ms: 60_000 };
@@ -171,7 +172,7 @@ fn position(name: &str, life: u64, next: u64) -> Position {
     Position { name: name.to_owned(), life, next }
 }
 
-/// The hello of the vector.
+/// Returns the message of `hello.hex`.
 fn hello() -> Hello {
     Hello {
         protocol_min: 1,
@@ -194,7 +195,7 @@ fn hello() -> Hello {
     }
 }
 
-/// The head of the vector of a chunk.
+/// Returns the head of `snapshot_chunk.hex`.
 fn head() -> SnapshotHead {
     SnapshotHead {
         first: 0,

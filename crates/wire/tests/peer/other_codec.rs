@@ -1,5 +1,4 @@
-//! The control messages can be read and written without bincode: by wincode, whose format is meant
-//! to be the same. It is what would take bincode's place, and this test says whether it could.
+//! Shows that wincode could replace bincode: it reads and writes the same control messages.
 
 use wincode::config::{Configuration, deserialize, serialize};
 use wire::peer::Hello;
@@ -7,12 +6,12 @@ use wire::peer::Hello;
 use crate::vectors::{self, answer, bytes};
 use crate::{head, hello};
 
-/// A hello as its fields follow each other.
+/// The fields of a hello in wire order.
 type HelloFields = (
     (u16, u16, u64, String, String, String, u64, bool),
     (Vec<String>, u64, Vec<(u64, u64, u64, u64)>, [u8; 16], u64, u32),
 );
-/// Name, life and next of each position.
+/// The name, incarnation and next sequence number of each position.
 type Positions = Vec<(String, u64, u64)>;
 
 fn fields(hello: Hello) -> HelloFields {
@@ -32,7 +31,7 @@ fn fields(hello: Hello) -> HelloFields {
     )
 }
 
-/// What wincode makes of `bytes`, of which it must make the same bytes again.
+/// Decodes `bytes` with wincode, and asserts that it encodes the result to the same bytes.
 macro_rules! read {
     ($fields:ty, $bytes:expr) => {{
         let bytes: Vec<u8> = $bytes;

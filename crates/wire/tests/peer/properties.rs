@@ -1,4 +1,4 @@
-//! Whatever is written is read back, and whatever is read does not panic.
+//! Property tests: frames round-trip, and no input makes a decoder panic.
 
 use limiter::{Bucket, Delta, MEMBERS_MAX, Standing, Sum, When};
 use proptest::collection::{btree_set, vec};
@@ -12,7 +12,7 @@ use wire::peer::{
 
 use crate::{NOW_NS, ago, exhaust, frame, framed};
 
-/// Numbers of every length, not only the long ones.
+/// Generates numbers of every encoded size. Uniform ones would almost all be long.
 fn number() -> impl Strategy<Value = u64> {
     (any::<u64>(), 0u32..64).prop_map(|(number, shift)| number >> shift)
 }
@@ -73,7 +73,7 @@ fn when() -> impl Strategy<Value = When> {
     prop_oneof![Just(When::Untimed), window, (0..NOW_NS / 1_000_000).prop_map(ago)]
 }
 
-/// Few buckets, so that some stand next to each other.
+/// Draws from few buckets, so that adjacent entries often share one.
 fn one_of_few() -> impl Strategy<Value = Bucket> {
     (0u16..2, 0u64..2).prop_map(|(slot, hash)| Bucket { slot, hash })
 }
@@ -141,7 +141,7 @@ fn head() -> impl Strategy<Value = SnapshotHead> {
     )
 }
 
-/// What `write` appends, whose header must say how long it is.
+/// Returns the frame that `write` appends, after checking the length in its header.
 fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::new();
     write(&mut out);

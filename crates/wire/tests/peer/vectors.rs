@@ -1,4 +1,4 @@
-//! Frozen bytes of every frame. A change of one of these is a change of the protocol.
+//! Test vectors for every frame type. Changing their bytes changes the protocol.
 
 use limiter::{About, Act, Bucket, Delta, Given, Holds, Rate, Standing, Subject, Sum, Terms, When};
 use wire::peer::{
@@ -37,7 +37,7 @@ pub(crate) const TERMS: &str = include_str!("vectors/terms.hex");
 pub(crate) const ACTS: &str = include_str!("vectors/acts.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
-/// One of each type at least, as this version writes them.
+/// The vectors that this version encodes byte for byte, at least one per type.
 pub(crate) const WRITTEN: [&str; 21] = [
     HELLO,
     ANSWER,
@@ -62,7 +62,7 @@ pub(crate) const WRITTEN: [&str; 21] = [
     CREDITS,
 ];
 
-/// The bytes of a vector: hexadecimal, `#` begins a comment.
+/// Parses a vector: hexadecimal bytes, with comments after `#`.
 pub(crate) fn bytes(vector: &str) -> Vec<u8> {
     vector
         .lines()
@@ -71,14 +71,13 @@ pub(crate) fn bytes(vector: &str) -> Vec<u8> {
         .collect()
 }
 
-/// What `write` appends.
 fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::new();
     write(&mut out);
     out
 }
 
-/// The answer of the vector.
+/// Returns the message of `answer.hex`.
 pub(crate) fn answer() -> Answer {
     let hello = Hello {
         protocol_min: 1,
@@ -99,7 +98,7 @@ pub(crate) fn answer() -> Answer {
     Answer { hello, cursor: Cursor { life: LIFE, next: 42 } }
 }
 
-/// The deltas of the vector of a batch.
+/// Returns the deltas of `batch.hex`.
 fn deltas() -> [Delta; 3] {
     [
         Delta { demand: 512, ..delta(0, HASH, 3) },
@@ -171,7 +170,7 @@ fn a_batch_of_windows_and_logs_has_the_bytes_of_its_vector() {
     let vector = bytes(BATCH_TIMED);
     let timed = |when: When, delta: Delta| Delta { when, ..delta };
     let later = When::Window { start_ms: 1_700_000_100_000, length_ms: 60_000 };
-    // In any order: the deltas of one kind keep theirs.
+    // The writer groups mixed deltas by section and keeps the order within each.
     let [level, old, new, log_old, log_new] = [
         delta(0, HASH, 2),
         timed(MINUTE, Delta { demand: 256, ..delta(1, 2, 3) }),
@@ -204,12 +203,12 @@ fn a_time_is_told_as_whole_milliseconds_of_age_and_read_by_the_readers_clock() {
         let PeerFrame::Batch(read) = frame(bytes) else { panic!("no batch") };
         read.deltas(now_ns).next().unwrap().when
     };
-    // Rather too young than too old: 2,999,999 ns are 2 ms.
+    // Ages round down: 2,999,999 ns become 2 ms.
     let aged = written_at(NOW_NS - 2_999_999);
     assert_eq!(read_at(&aged, 7_000_000), When::At { ns: 5_000_000 });
     assert_eq!(read_at(&aged, 2_000_001), When::At { ns: 1 });
     assert_eq!(read_at(&aged, 1_000_000), When::At { ns: 0 }, "older than the reader's clock");
-    // A time ahead of the clock is now.
+    // A time in the future has the age 0.
     assert_eq!(read_at(&written_at(NOW_NS + 1), 7), When::At { ns: 7 });
     let oldest = written_at(0);
     assert_eq!(read_at(&oldest, NOW_NS), When::At { ns: 0 });
@@ -400,7 +399,7 @@ fn acts_are_written_and_read() {
     assert_eq!(written(|out| assert_eq!(write_acts(out, &acts), 3)), bytes(ACTS));
     let PeerFrame::Acts(read) = frame(&bytes(ACTS)) else { panic!("other than acts") };
     assert_eq!(read, acts);
-    // A kind of a later version is skipped, and so is what a later version appends to a known one.
+    // The reader skips entries of unknown kinds, and trailing fields of known ones.
     let mut later = bytes(ACTS);
     later.extend([3, 0, 9]);
     later[8] = 4;
