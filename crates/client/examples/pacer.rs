@@ -8,7 +8,7 @@
 //! The first command paces this process alone. The second checks with a node before each call, so
 //! that any number of processes share the rate. The node needs the limit from `docs/pacing.md`.
 
-#![expect(clippy::print_stdout, reason = "an example shows what it does")]
+#![expect(clippy::print_stdout, reason = "the example prints its progress")]
 
 use std::error::Error;
 
@@ -60,11 +60,11 @@ fn address() -> Result<Option<Address>, Box<dyn Error>> {
     match (arguments.next().as_deref(), arguments.next()) {
         (None, _) => Ok(None),
         (Some("--addr"), Some(address)) => Ok(Some(address.parse()?)),
-        _ => Err("give nothing, or `--addr ADDRESS`".into()),
+        _ => Err("usage: pacer [--addr ADDRESS]".into()),
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "it is only shown")]
+#[expect(clippy::disallowed_methods, reason = "the time is only printed")]
 fn now() -> Instant {
     Instant::now()
 }

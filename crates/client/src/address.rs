@@ -70,7 +70,7 @@ impl Address {
             }
         };
         let found = Self::defaults(environment).into_iter().find(usable);
-        Ok(found.unwrap_or(Self::Udp { host: "127.0.0.1".into(), port: DEFAULT_UDP_PORT }))
+        Ok(found.expect("the defaults end with UDP, which is always usable"))
     }
 
     /// Whether to pad requests to the size of their reply. Nodes require that on UDP beyond
@@ -184,7 +184,7 @@ pub struct Environment {
 pub fn default_socket_path(environment: &Environment) -> PathBuf {
     let folders = socket_folders(environment);
     let first = folders.into_iter().next();
-    first.unwrap_or_else(|| private_folder(environment)).join(SOCKET_FILE_NAME)
+    first.expect("the private folder is always a candidate").join(SOCKET_FILE_NAME)
 }
 
 /// Returns the candidate folders for a node's sockets in order of preference: `$RUNTIME_DIRECTORY`,
@@ -244,7 +244,7 @@ enum Fault {
 
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is no address of a node: ", self.text)?;
+        write!(f, "`{}` is not a valid node address: ", self.text)?;
         match self.fault {
             Fault::Scheme => write!(f, "the scheme is one of udp://, unix://, seqpacket://"),
             Fault::Host => write!(

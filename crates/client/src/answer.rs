@@ -239,7 +239,7 @@ impl fmt::Display for Silence {
             Self::Lost(kind) => write!(f, "the connection to the node was lost: {kind}"),
             Self::Garbled => write!(f, "the node's reply cannot be read"),
             Self::Starting => write!(f, "the node is starting"),
-            Self::Overloaded => write!(f, "the node has too much to do"),
+            Self::Overloaded => write!(f, "the node is overloaded"),
             Self::NotAsked => write!(f, "the node did not answer the checks before this one"),
         }
     }

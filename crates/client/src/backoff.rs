@@ -6,6 +6,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use rng::Rng;
+
+use crate::clock;
+
 /// Random delays from a range that doubles with each attempt ("full jitter"), so that callers that
 /// failed together do not retry together.
 ///
@@ -55,18 +59,10 @@ impl Backoff {
 
     /// Draws a duration from zero to `bound` inclusive. The same attempt gives the same draw.
     fn random_up_to(&self, bound: Duration, attempt: u32) -> Duration {
-        let bound_ns = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
-        let random = split_mix(self.seed.wrapping_add(u64::from(attempt)));
-        let scaled = (u128::from(random) * (u128::from(bound_ns) + 1)) >> 64;
-        Duration::from_nanos(u64::try_from(scaled).unwrap_or(bound_ns))
+        // The seed is an offset into one fixed stream. Users may rely on the delays of a seed.
+        let draw = Rng::new(0).at(self.seed.wrapping_add(u64::from(attempt)));
+        Duration::from_nanos(rng::scale(draw, clock::to_ns(bound)))
     }
-}
-
-fn split_mix(seed: u64) -> u64 {
-    let mut z = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x9e37_79b9_7f4a_7c15);
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]
@@ -115,6 +111,14 @@ mod tests {
         let first: Vec<_> = delays(1);
         assert_eq!(first, delays(1));
         assert_ne!(first, delays(2));
+    }
+
+    #[test]
+    fn delays_of_a_seed_are_stable() {
+        let delays_ns =
+            |seed| [0, 1, 2].map(|n| Backoff::with_seed(MIN, MAX, seed).delay(n).as_nanos());
+        assert_eq!(delays_ns(7), [17_715_466, 17_370_668, 76_642_149]);
+        assert_eq!(delays_ns(u64::MAX), [10_000_000, 36_499_325, 40_206_960]);
     }
 
     #[test]

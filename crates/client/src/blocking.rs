@@ -104,11 +104,12 @@ impl Client {
     /// sent.
     pub fn check_batch(&mut self, requests: &[Request<'_>]) -> Vec<Result<Answer, Error>> {
         let mut answers = Vec::with_capacity(requests.len());
-        while let Some(rest) = requests.get(answers.len()..).filter(|rest| !rest.is_empty()) {
+        while answers.len() < requests.len() {
+            let rest = &requests[answers.len()..];
             let (question, outcome) = self.exchange(rest);
             let silence = question.answer(rest, outcome, &self.fallback, &mut answers);
             if silence.is_some() {
-                let unasked = requests.get(answers.len()..).unwrap_or_default();
+                let unasked = &requests[answers.len()..];
                 answer_unasked(unasked, &self.fallback, &mut answers);
             }
         }
@@ -154,7 +155,7 @@ impl Client {
     }
 
     fn round_trip(&mut self, id: u64) -> Result<Outcome, Silence> {
-        let deadline_ns = clock::now_ns().saturating_add(to_ns(self.timeout));
+        let deadline_ns = clock::now_ns().saturating_add(clock::to_ns(self.timeout));
         self.send()?;
         let mut wait = self.timeout;
         loop {
@@ -212,9 +213,7 @@ impl Client {
 
     /// Reads from the socket once, waiting for at most `wait`.
     fn receive(&mut self, wait: Duration) -> Result<(), Silence> {
-        let Some(connection) = &mut self.connection else {
-            return Err(Silence::Lost(io::ErrorKind::NotConnected));
-        };
+        let connection = self.connection.as_mut().expect("`send` opened the connection");
         match connection.receive(wait) {
             Ok(()) => Ok(()),
             Err(error) if is_timeout(&error) => Ok(()),
@@ -227,7 +226,7 @@ impl Client {
 
     /// Looks for the reply to `id` among the received frames. Drops late and unknown replies.
     fn read_reply(&mut self, id: u64) -> Result<Option<Outcome>, Silence> {
-        let Some(connection) = &mut self.connection else { return Ok(None) };
+        let connection = self.connection.as_mut().expect("`send` opened the connection");
         loop {
             let frame = match connection.inbound.next_frame() {
                 Ok(Some(frame)) => frame,
@@ -329,8 +328,4 @@ impl Connection {
 
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
-}
-
-fn to_ns(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -110,11 +110,12 @@ impl Client {
     /// sent.
     pub async fn check_batch(&self, requests: &[Request<'_>]) -> Vec<Result<Answer, Error>> {
         let mut answers = Vec::with_capacity(requests.len());
-        while let Some(rest) = requests.get(answers.len()..).filter(|rest| !rest.is_empty()) {
+        while answers.len() < requests.len() {
+            let rest = &requests[answers.len()..];
             let (question, outcome) = self.exchange(rest).await;
             let silence = question.answer(rest, outcome, &self.inner.fallback, &mut answers);
             if silence.is_some() {
-                let unasked = requests.get(answers.len()..).unwrap_or_default();
+                let unasked = &requests[answers.len()..];
                 answer_unasked(unasked, &self.inner.fallback, &mut answers);
             }
         }

@@ -3,24 +3,20 @@
 use std::time::{Duration, SystemTime};
 
 /// Returns the nanoseconds since boot, including suspension. The node uses the same clock.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "this is the client's one reading of the host's clock"
-)]
+#[expect(clippy::disallowed_methods, reason = "the client's only read of the host's clock")]
 pub(crate) fn now_ns() -> u64 {
     let reading = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let since_start = Duration::try_from(reading).unwrap_or_default();
-    u64::try_from(since_start.as_nanos()).unwrap_or(u64::MAX)
+    to_ns(Duration::try_from(reading).unwrap_or_default())
 }
 
 /// Returns the wall clock. It only dates the local fallback's `reset_at` and affects no decision.
-#[expect(clippy::disallowed_methods, reason = "this is the client's one reading of the wall clock")]
+#[expect(clippy::disallowed_methods, reason = "the client's only read of the wall clock")]
 pub(crate) fn wall() -> SystemTime {
     SystemTime::now()
 }
 
 /// Returns the clock of tokio's timers, which tests can pause.
-#[expect(clippy::disallowed_methods, reason = "this is the client's one reading of tokio's clock")]
+#[expect(clippy::disallowed_methods, reason = "the client's only read of tokio's clock")]
 pub(crate) fn timer_now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }
@@ -28,8 +24,13 @@ pub(crate) fn timer_now() -> tokio::time::Instant {
 /// Blocks the calling thread for at least `ns` nanoseconds.
 #[expect(
     clippy::disallowed_methods,
-    reason = "a blocking pacer's caller asked to be held up, and nothing can end that earlier"
+    reason = "the blocking pacer must wait, and no event can end the wait early"
 )]
 pub(crate) fn sleep(ns: u64) {
     std::thread::sleep(Duration::from_nanos(ns));
+}
+
+/// Converts to nanoseconds, saturating at about 584 years.
+pub(crate) fn to_ns(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -37,11 +37,11 @@ impl fmt::Display for Error {
             Self::Unwritable(error) => error.fmt(f),
             Self::Busy => write!(
                 f,
-                "{FRAMES_IN_FLIGHT_MAX} frames wait for an answer already; ask in batches, or slower"
+                "{FRAMES_IN_FLIGHT_MAX} frames are already in flight; use batches or slow down"
             ),
             Self::Closed => write!(f, "the client's runtime has ended; make a new client"),
             Self::Rejected { code, versions: (min, max) } => {
-                write!(f, "{code}; it speaks the versions {min} to {max} of the frame")
+                write!(f, "{code}; it supports frame versions {min} to {max}")
             }
             Self::Refused(status) => status.fmt(f),
         }

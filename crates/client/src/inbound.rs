@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn stream_holds_the_longest_frame_and_has_room_until_it_is_whole() {
         let mut longest = frame(7, 9);
-        let length = u32::try_from(FRAME_BYTES_MAX).expect("16 bits and a little");
+        let length = u32::try_from(FRAME_BYTES_MAX).expect("a length of 16 bits");
         longest[4..8].copy_from_slice(&length.to_le_bytes());
         longest.resize(FRAME_BYTES_MAX, 0);
         let mut inbound = Inbound::new(true);

@@ -78,7 +78,7 @@ impl Options {
             None => self.timeout / 2,
         };
         // 32 bits of microseconds cover 71 times `TIMEOUT_MAX`.
-        Ok(u32::try_from(max_wait.as_micros()).ok())
+        Ok(Some(u32::try_from(max_wait.as_micros()).expect("the wait is below `TIMEOUT_MAX`")))
     }
 }
 

@@ -80,11 +80,10 @@ impl Question {
         };
         for (taken, request) in self.taken.into_iter().zip(requests) {
             answers.push(taken.and_then(|()| match &mut answered {
-                Ok(list) => match list.next() {
-                    Some(Ok(answer)) => Ok(answer),
-                    Some(Err(Status::Starting)) => fallback.answer(request, Silence::Starting),
-                    Some(Err(status)) => Err(Error::Refused(status)),
-                    None => fallback.answer(request, Silence::Garbled),
+                Ok(list) => match list.next().expect("the reply has one answer per check") {
+                    Ok(answer) => Ok(answer),
+                    Err(Status::Starting) => fallback.answer(request, Silence::Starting),
+                    Err(status) => Err(Error::Refused(status)),
                 },
                 Err(Ok(silence)) => fallback.answer(request, *silence),
                 Err(Err(error)) => Err(*error),

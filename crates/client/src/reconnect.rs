@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::Backoff;
+use crate::{Backoff, clock};
 
 /// Counts failed connection attempts and applies the backoff.
 ///
@@ -52,8 +52,7 @@ impl Reconnect {
             return;
         }
         let delay = self.backoff.delay(self.attempts);
-        let delay_ns = u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX);
-        self.retry_at_ns = now_ns.saturating_add(delay_ns);
+        self.retry_at_ns = now_ns.saturating_add(clock::to_ns(delay));
         self.attempts = self.attempts.saturating_add(1);
         self.last_failure = failure;
     }

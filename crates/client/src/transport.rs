@@ -45,7 +45,7 @@ pub(crate) fn open_udp(
 ) -> io::Result<Socket> {
     let mut candidates: Vec<_> = candidates.collect();
     candidates.sort_by_key(SocketAddr::is_ipv6);
-    let turn = usize::try_from(attempts).unwrap_or_default().checked_rem(candidates.len());
+    let turn = (attempts as usize).checked_rem(candidates.len());
     let address = turn.and_then(|turn| candidates.get(turn)).ok_or(io::ErrorKind::NotFound)?;
     open(Domain::for_address(*address), Type::DGRAM, &SockAddr::from(*address), mode)
 }

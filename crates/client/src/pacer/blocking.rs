@@ -5,7 +5,7 @@ use std::time::Duration;
 use limiter::{Rate, Request};
 
 use super::line::{Entry, Line, Step};
-use super::{AcquireError, DENIED_MAX, PacerError, Patience, check_rate, hear, to_ns};
+use super::{AcquireError, DENIED_MAX, PacerError, Patience, check_rate, hear};
 use crate::{blocking, clock};
 
 /// Grants evenly spaced turns to one thread. For concurrent callers, use the async
@@ -73,14 +73,11 @@ impl Pacer {
     /// turn was used.
     pub fn acquire(&mut self) -> Result<(), AcquireError> {
         let came_ns = self.now_ns();
-        match self.line.enter(came_ns) {
-            Ok(Entry::Turn) => return Ok(()),
-            Ok(Entry::Waits) => {}
-            Err(wait_ns) => {
-                return Err(AcquireError::Full { retry_after: Duration::from_nanos(wait_ns) });
-            }
+        let arrival = self.line.enter(came_ns).expect("the only caller finds the queue empty");
+        if arrival == Entry::Turn {
+            return Ok(());
         }
-        let turn = self.wait(came_ns.saturating_add(to_ns(self.denied_max)));
+        let turn = self.wait(came_ns.saturating_add(clock::to_ns(self.denied_max)));
         self.line.leave();
         turn
     }
@@ -103,7 +100,8 @@ impl Pacer {
 
     fn ask(&mut self, give_up_ns: u64, attempt: u32) -> Result<(), AcquireError> {
         let asked_ns = self.now_ns();
-        let Some(NamedLimit { client, endpoint, key }) = &mut self.limit else { return Ok(()) };
+        let NamedLimit { client, endpoint, key } =
+            self.limit.as_mut().expect("only a pacer of a limit sends checks");
         let answer = client.check(&Request::check(endpoint, key)).map_err(AcquireError::Client)?;
         let now_ns = clock::now_ns().saturating_sub(self.made_ns);
         // The only caller sent this check itself, so the answer has not aged.

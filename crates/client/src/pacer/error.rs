@@ -23,10 +23,10 @@ impl fmt::Display for PacerError {
         match self {
             Self::Rate(Rate { count, period_ns }) => write!(
                 f,
-                "a pace of `{count}` turns in `{period_ns}` ns is none; give at least 1 of both"
+                "invalid rate of `{count}` turns per `{period_ns}` ns; both must be at least 1"
             ),
             Self::Queue => {
-                write!(f, "a queue of `0` lets nobody wait; give the most callers that may")
+                write!(f, "invalid queue size `0`; allow at least 1 waiting caller")
             }
             Self::Request(error) => error.fmt(f),
         }
@@ -64,11 +64,10 @@ impl fmt::Display for AcquireError {
         match self {
             Self::Full { retry_after } => write!(
                 f,
-                "as many callers wait for their turn as may; come back in {retry_after:?}, or \
-                 lengthen the queue"
+                "the pacer's queue is full; retry in {retry_after:?}, or lengthen the queue"
             ),
             Self::NotYet { retry_after } => {
-                write!(f, "it is not this call's turn; come back in {retry_after:?}")
+                write!(f, "no turn is available yet; retry in {retry_after:?}")
             }
             Self::Denied { limit_name, retry_after: Some(wait) } => {
                 write!(
@@ -77,7 +76,7 @@ impl fmt::Display for AcquireError {
                 )
             }
             Self::Denied { limit_name, retry_after: None } => {
-                write!(f, "`{limit_name}` denies, and no wait helps; look at the limit")
+                write!(f, "`{limit_name}` denies, and no wait helps; check its configuration")
             }
             Self::Client(error) => error.fmt(f),
         }

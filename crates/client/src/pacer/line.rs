@@ -52,7 +52,7 @@ impl Line {
 
     /// Removes a queued caller.
     pub(crate) fn leave(&mut self) {
-        self.waiting = self.waiting.saturating_sub(1);
+        self.waiting = self.waiting.checked_sub(1).expect("only a queued caller leaves");
     }
 
     /// Takes a turn of a local pacer without queueing.
@@ -208,7 +208,8 @@ struct Spacing {
 
 impl Spacing {
     fn new(rate: Rate) -> Self {
-        Self { count: rate.count.max(1), period_ns: rate.period_ns.max(1), next: 0 }
+        debug_assert!(rate.count > 0 && rate.period_ns > 0, "the pacer validated the rate");
+        Self { count: rate.count, period_ns: rate.period_ns, next: 0 }
     }
 
     /// Returns when the next turn is due, rounded up.
@@ -218,7 +219,7 @@ impl Spacing {
 
     /// Returns when the turn after `turns` others is due.
     fn due_after_ns(&self, turns: usize) -> u64 {
-        let turns = u128::try_from(turns).unwrap_or(u128::MAX);
+        let turns = turns as u128;
         let ahead = turns.saturating_mul(u128::from(self.period_ns));
         let due = self.next.saturating_add(ahead).div_ceil(u128::from(self.count));
         u64::try_from(due).unwrap_or(u64::MAX)
@@ -393,24 +394,20 @@ mod tests {
 
     #[test]
     fn turns_of_any_callers_are_spaced_but_for_one_lateness() {
-        let mut state = 1_u64;
-        let mut random = move |bound: u64| {
-            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            (state >> 33) % bound
-        };
+        let mut rng = rng::Rng::new(1);
         for (count, period_ns) in [(50, SECOND), (3, SECOND), (7, 10 * MS), (5_000, SECOND)] {
             let mut line = Line::own(rate(count, period_ns), 8);
             let (mut now_ns, mut turns, mut waiting) = (0, Vec::new(), 0);
             while turns.len() < 3_000 {
-                let most = if random(50) == 0 { 40 } else { 2 };
-                now_ns += random(most * period_ns / count);
-                match random(4) {
+                let most = if rng.below(50) == 0 { 40 } else { 2 };
+                now_ns += rng.below(most * period_ns / count);
+                match rng.below(4) {
                     0 | 1 => match line.enter(now_ns) {
                         Ok(Entry::Turn) => turns.push(now_ns),
                         Ok(Entry::Waits) => waiting += 1,
                         Err(_) => assert_eq!(waiting, 8),
                     },
-                    2 if waiting > 0 && random(8) == 0 => {
+                    2 if waiting > 0 && rng.below(8) == 0 => {
                         line.leave();
                         waiting -= 1;
                     }
@@ -527,7 +524,7 @@ mod tests {
     }
 
     /// Returns a limiter that queues up to `burst` turns at 50 per second.
-    fn queue(burst: u64) -> Limiter {
+    fn queueing_limiter(burst: u64) -> Limiter {
         let quota = Quota::LeakyBucket { rate: rate(50, SECOND), burst, queue: true };
         let plan = Plan::compile(vec![Limit::new("queue", quota)], Unmatched::Allow);
         let store = StoreConfig {
@@ -553,7 +550,7 @@ mod tests {
         // A burst of 11 fits the pending turns of all ten pacers and the current turn. With a
         // smaller burst, pacers that find the queue full drop out of the rotation.
         for (burst, least, most) in [(11, 99, 101), (4, 0, 1_000)] {
-            let limiter = queue(burst);
+            let limiter = queueing_limiter(burst);
             let mut lines: Vec<_> =
                 (0..10).map(|_| Line::asking(rate(5, SECOND), 1)).map(|line| (0, line)).collect();
             let (mut turns, mut counts) = (Vec::new(), [0; 10]);

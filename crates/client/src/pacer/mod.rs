@@ -17,7 +17,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::answer::{Answer, Source};
-use crate::{Backoff, Client, Error, clock};
+use crate::clock::{self, to_ns};
+use crate::{Backoff, Client, Error};
 pub use error::{AcquireError, PacerError};
 use line::{Entry, Heard, Line, Step};
 
@@ -173,7 +174,7 @@ impl Pacer {
 
 impl std::fmt::Debug for Pacer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pacer").field("line", &self.inner.line).finish_non_exhaustive()
+        f.debug_struct("Pacer").field("queue", &self.inner.line).finish_non_exhaustive()
     }
 }
 
@@ -189,7 +190,7 @@ impl Inner {
         give_up_ns: u64,
         attempt: u32,
     ) -> Result<(), AcquireError> {
-        let Some(limit) = &self.limit else { return Ok(()) };
+        let limit = self.limit.as_ref().expect("only a pacer of a limit sends checks");
         let question = asking.get_or_insert_with(|| limit.ask(self.now_ns()));
         let asked_ns = question.asked_ns;
         let answer = question.answer.as_mut().await;
@@ -279,10 +280,6 @@ fn check_rate(rate: Rate) -> Result<(), PacerError> {
 
 fn check_queue(queue_max: usize) -> Result<(), PacerError> {
     (queue_max > 0).then_some(()).ok_or(PacerError::Queue)
-}
-
-fn to_ns(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Compiles the examples of `docs/pacing.md` as doctests.

@@ -76,15 +76,15 @@ impl FrameError {
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Short => write!(f, "fewer bytes than the {HEADER_BYTES} of a frame's header"),
+            Self::Short => write!(f, "the frame is shorter than its {HEADER_BYTES}-byte header"),
             Self::Magic => write!(f, "not a frame: it does not begin with `RL`"),
-            Self::Kind(kind) => write!(f, "a frame of kind `{kind}` is not taken here"),
+            Self::Kind(kind) => write!(f, "unexpected frame kind `{kind}`"),
             Self::Version(version) => {
-                write!(f, "frame version `{version}` is not spoken here; speak {VERSION}")
+                write!(f, "unsupported frame version `{version}`; use version {VERSION}")
             }
-            Self::Flags(flags) => write!(f, "frame flags `{flags:#06x}` are not known here"),
+            Self::Flags(flags) => write!(f, "unknown frame flags `{flags:#06x}`"),
             Self::Length(length) => {
-                write!(f, "the frame's length `{length}` is not that of the message")
+                write!(f, "the frame's length `{length}` does not match the message's size")
             }
             Self::TooLarge(length) => {
                 write!(f, "the frame's length `{length}` is above {FRAME_BYTES_MAX}")
@@ -93,7 +93,7 @@ impl fmt::Display for FrameError {
                 write!(f, "the frame has `{count}` records; send 1 to {CHECKS_MAX}")
             }
             Self::Record(index) => {
-                write!(f, "record `{index}` does not fit where its lengths say")
+                write!(f, "record `{index}` has inconsistent lengths or counts")
             }
         }
     }
@@ -157,14 +157,14 @@ impl fmt::Display for ErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed => write!(f, "the node found the frame malformed"),
-            Self::Version => write!(f, "the node does not speak version {VERSION} of the frame"),
+            Self::Version => write!(f, "the node does not support frame version {VERSION}"),
             Self::UnknownFlags => write!(f, "the node does not know the frame's flags"),
             Self::TooLarge => write!(f, "the frame is longer than {FRAME_BYTES_MAX} bytes"),
             Self::TooManyChecks => write!(f, "the frame has more than {CHECKS_MAX} checks"),
             Self::ReplyTooLong => {
                 write!(f, "the reply would be longer than the request; pad the request")
             }
-            Self::Busy => write!(f, "the node is busy; ask again later"),
+            Self::Busy => write!(f, "the node is busy; retry later"),
             Self::Unknown(code) => write!(f, "the node answered with the unknown error `{code}`"),
         }
     }
@@ -274,8 +274,8 @@ impl fmt::Display for Status {
             Self::EndpointTooLong => RequestError::EndpointTooLong.fmt(f),
             Self::BadAttribute => RequestError::Attribute.fmt(f),
             Self::BadCost => RequestError::Cost.fmt(f),
-            Self::Starting => write!(f, "the node is starting; ask again, or another node"),
-            Self::Forbidden => write!(f, "the operation is not allowed on this door"),
+            Self::Starting => write!(f, "the node is starting; retry, or use another node"),
+            Self::Forbidden => write!(f, "the operation is not allowed on this listener"),
             Self::Unknown(status) => {
                 write!(f, "the node answered with the unknown status `{status}`")
             }

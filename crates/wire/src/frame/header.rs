@@ -59,7 +59,7 @@ impl Header {
     }
 
     pub(super) fn bounded_length(&self) -> Result<usize, FrameError> {
-        let length = usize::try_from(self.length).unwrap_or(usize::MAX);
+        let length = self.length as usize;
         if length < HEADER_BYTES {
             Err(FrameError::Length(self.length))
         } else if length > FRAME_BYTES_MAX {
@@ -197,5 +197,5 @@ pub(super) fn header_bytes(kind: Kind, length: usize, id: u64) -> [u8; HEADER_BY
 }
 
 fn length_bytes(length: usize) -> [u8; 4] {
-    u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
+    u32::try_from(length).expect("writers stay within `FRAME_BYTES_MAX`").to_le_bytes()
 }

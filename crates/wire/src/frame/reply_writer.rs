@@ -70,7 +70,7 @@ impl<'b> ReplyWriter<'b> {
         }
         out[start + 7] = byte(written);
         // The parent module asserts at compile time that the longest record fits.
-        let length = u16::try_from(out.len() - start).unwrap_or(u16::MAX);
+        let length = u16::try_from(out.len() - start).expect("a record's length fits in 16 bits");
         out[start..start + 2].copy_from_slice(&length.to_le_bytes());
         self.frame.count_record();
     }
@@ -153,7 +153,7 @@ fn bounded_name(name: &str) -> &str {
 }
 
 fn byte(value: usize) -> u8 {
-    u8::try_from(value).unwrap_or(u8::MAX)
+    u8::try_from(value).expect("the format bounds the value to one byte")
 }
 
 fn put(record: &mut [u8], at: usize, value: u64) {

@@ -42,7 +42,8 @@ pub fn write_acts(out: &mut Vec<u8>, acts: &[Act]) -> usize {
         let start = frame.out().len();
         frame.out().extend_from_slice(&[0, 0]);
         append(frame.out(), act);
-        let length = u16::try_from(frame.out().len() - start).unwrap_or(u16::MAX);
+        let length =
+            u16::try_from(frame.out().len() - start).expect("the limiter abbreviates long keys");
         frame.out()[start..][..2].copy_from_slice(&length.to_le_bytes());
         written += 1;
     }

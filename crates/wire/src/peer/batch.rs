@@ -224,7 +224,8 @@ impl<'b> BatchWriter<'b> {
         let mut taken = 0;
         for delta in deltas {
             let section = Section::of(delta.when);
-            let Some(body) = bodies.iter_mut().find(|body| body.section == section) else { break };
+            let body = bodies.iter_mut().find(|body| body.section == section);
+            let body = body.expect("every section type has an entry");
             let bytes = delta_bytes(delta, self.now_ns);
             let opening = if body.count == 0 { opening } else { 0 };
             let Some(left) = room.checked_sub(opening + bytes) else { break };
@@ -241,7 +242,8 @@ impl<'b> BatchWriter<'b> {
 
     /// Appends one section with the deltas of its type.
     fn append(&mut self, body: &Body, deltas: &[Delta]) {
-        let length = u32::try_from(varint::len(body.count) + body.bytes).unwrap_or(u32::MAX);
+        let length = u32::try_from(varint::len(body.count) + body.bytes)
+            .expect("a section is shorter than `BATCH_BYTES_MAX`");
         let out = self.frame.out();
         out.push(body.section as u8);
         out.extend_from_slice(&length.to_le_bytes());

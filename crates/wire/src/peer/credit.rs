@@ -127,7 +127,7 @@ pub fn write_credits(
     let positions: Vec<_> = positions.iter().filter(is_sound).take(MEMBERS_MAX).collect();
     varint::append(out, positions.len() as u64);
     for position in positions {
-        out.push(u8::try_from(position.name.len()).unwrap_or(u8::MAX));
+        out.push(u8::try_from(position.name.len()).expect("longer names were filtered out"));
         out.extend_from_slice(position.name.as_bytes());
         out.extend_from_slice(&position.life.to_le_bytes());
         varint::append(out, position.next);

@@ -54,20 +54,23 @@ impl fmt::Display for PeerFrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Short => {
-                write!(f, "fewer bytes than the {PEER_HEADER_BYTES} of a peer frame's header")
+                write!(f, "the peer frame is shorter than its {PEER_HEADER_BYTES}-byte header")
             }
             Self::Type(frame_type) => {
-                write!(f, "a peer frame of the unknown type `{frame_type:#04x}`; run one version")
+                write!(
+                    f,
+                    "unknown peer frame type `{frame_type:#04x}`; run the same version on all nodes"
+                )
             }
-            Self::Flags(flags) => write!(f, "peer frame flags `{flags:#04x}` are not known here"),
+            Self::Flags(flags) => write!(f, "unknown peer frame flags `{flags:#04x}`"),
             Self::Reserved(reserved) => {
                 write!(f, "the reserved field of a peer frame is `{reserved:#06x}`, not 0")
             }
             Self::Length(length) => {
-                write!(f, "the peer frame's length `{length}` is not that of its bytes")
+                write!(f, "the peer frame's length `{length}` does not match its size")
             }
             Self::TooLarge { frame_type, length } => {
-                write!(f, "a peer frame of type `{frame_type:#04x}` has `{length}` bytes, too many")
+                write!(f, "a peer frame of type `{frame_type:#04x}` is too long: `{length}` bytes")
             }
             Self::Malformed(frame_type) => {
                 write!(f, "the payload of a peer frame of type `{frame_type:#04x}` is malformed")
@@ -104,10 +107,10 @@ impl fmt::Display for PeerWriteError {
             Self::TooMany => write!(
                 f,
                 "a frame carries at most {} members, {LIMITS_MAX} limits, {SNAPSHOT_STANDINGS_MAX} \
-                 standings, and {PEER_FRAME_BYTES_MAX} bytes",
+                 bucket states, and {PEER_FRAME_BYTES_MAX} bytes",
                 limiter::MEMBERS_MAX
             ),
-            Self::Number => write!(f, "a number is outside of what its field can have"),
+            Self::Number => write!(f, "a number is out of range for its field"),
         }
     }
 }

@@ -195,7 +195,7 @@ impl Header {
     }
 
     fn bounded_length(&self) -> Result<usize, PeerFrameError> {
-        let length = usize::try_from(self.length).unwrap_or(usize::MAX);
+        let length = self.length as usize;
         let bytes_max = self.frame_type.map_or(BATCH_BYTES_MAX, FrameType::bytes_max);
         if length < PEER_HEADER_BYTES {
             Err(PeerFrameError::Length(self.length))
@@ -304,7 +304,7 @@ impl<'b> FrameWriter<'b> {
     pub(super) fn finish(self) {
         let length = self.out.len() - self.start;
         debug_assert!(length <= self.bytes_max, "writers keep within the bound of their type");
-        let length = u32::try_from(length).unwrap_or(u32::MAX);
+        let length = u32::try_from(length).expect("frames are far shorter than 4 GiB");
         self.out[self.start + 4..][..4].copy_from_slice(&length.to_le_bytes());
     }
 

@@ -44,7 +44,7 @@ pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[Limi
     let part = &limits[..limits.len().min(LIMITS_PART_MAX)];
     frame.out().extend_from_slice(&first.to_le_bytes());
     frame.out().push(u8::from(is_last));
-    frame.out().extend_from_slice(&u16::try_from(part.len()).unwrap_or(u16::MAX).to_le_bytes());
+    append_count(frame.out(), part.len());
     for numbers in part {
         append(frame.out(), numbers.id, [numbers.burst, numbers.per_ns, numbers.per_unit]);
     }
@@ -56,12 +56,17 @@ pub fn write_terms(out: &mut Vec<u8>, terms: &[(u64, Terms)]) -> usize {
     let mut frame = FrameWriter::new(out, FrameType::Terms);
     let most = (frame.room() - 2) / ENTRY_BYTES_MAX;
     let part = &terms[..terms.len().min(most)];
-    frame.out().extend_from_slice(&u16::try_from(part.len()).unwrap_or(u16::MAX).to_le_bytes());
+    append_count(frame.out(), part.len());
     for (hash, Terms { rate, burst }) in part {
         append(frame.out(), *hash, [*burst, rate.count, rate.period_ns]);
     }
     frame.finish();
     part.len()
+}
+
+fn append_count(out: &mut Vec<u8>, count: usize) {
+    let count = u16::try_from(count).expect("a frame has fewer than 65,536 entries");
+    out.extend_from_slice(&count.to_le_bytes());
 }
 
 fn append(out: &mut Vec<u8>, id: u64, numbers: [u64; 3]) {
@@ -78,7 +83,7 @@ fn read_entries(cursor: &mut Cursor<'_>) -> Result<Vec<Entry>, Fault> {
     let count = cursor.u16().ok_or(Fault::Malformed)?;
     let (count, mut list) = proved_list(cursor, count.into(), ENTRY_BYTES_MIN, read_entry)?;
     ended(cursor)?;
-    Ok((0..count).filter_map(|_| read_entry(&mut list)).collect())
+    Ok((0..count).map(|_| read_entry(&mut list).expect("the list was validated")).collect())
 }
 
 pub(super) fn read_limits(payload: &[u8]) -> Result<LimitsFrame, Fault> {

@@ -21,7 +21,7 @@ pub type Arguments<'a> = ArrayVec<&'a [u8], ARGUMENTS_MAX>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "it lives on the stack of one call, and a box is slower"
+    reason = "the value stays on the stack for one call, and boxing is slower"
 )]
 pub enum Parsed<'a> {
     /// The command needs more bytes.
@@ -108,7 +108,7 @@ fn array(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
         let end = at + length;
         match bytes.get(end..end + 2) {
             None => return Ok(Parsed::Incomplete),
-            Some(b"\r\n") => arguments.push(bytes.get(at..end).unwrap_or_default()),
+            Some(b"\r\n") => arguments.push(&bytes[at..end]),
             Some(_) => return Err(RespError::End),
         }
         at = end + 2;
@@ -119,11 +119,11 @@ fn array(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
 /// Parses the integer from `at` to the end of the line, and advances `at` past the line. Returns
 /// `None` if the line is incomplete.
 fn number(bytes: &[u8], at: &mut usize, error: RespError) -> Result<Option<i64>, RespError> {
-    let rest = bytes.get(*at..).unwrap_or_default();
+    let rest = &bytes[*at..];
     let Some(end) = rest.iter().take(NUMBER_LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
         return if rest.len() >= NUMBER_LINE_BYTES_MAX { Err(error) } else { Ok(None) };
     };
-    let line = rest.get(..end).unwrap_or_default();
+    let line = &rest[..end];
     let digits = line.strip_suffix(b"\r").ok_or(error)?;
     let is_plain = digits.first().is_some_and(|byte| byte.is_ascii_digit() || *byte == b'-');
     let text = std::str::from_utf8(digits).ok().filter(|_| is_plain);
@@ -134,7 +134,7 @@ fn number(bytes: &[u8], at: &mut usize, error: RespError) -> Result<Option<i64>,
 
 fn inline(bytes: &[u8]) -> Result<Parsed<'_>, RespError> {
     let end = bytes.iter().position(|byte| *byte == b'\n');
-    let line = bytes.get(..end.unwrap_or(bytes.len())).unwrap_or_default();
+    let line = &bytes[..end.unwrap_or(bytes.len())];
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).peekable();
     // Check before the line is complete, because a binary protocol may never send a newline.
     let mut name = words.peek().copied().unwrap_or_default().iter();

@@ -30,8 +30,8 @@ impl<'o> RespWriter<'o> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    fn number_line(&mut self, kind: u8, number: i64) {
-        self.line(kind, number.to_string().as_bytes());
+    fn length_line(&mut self, kind: u8, length: usize) {
+        self.line(kind, length.to_string().as_bytes());
     }
 
     /// Writes a simple string, such as `OK`.
@@ -46,7 +46,7 @@ impl<'o> RespWriter<'o> {
 
     /// Writes an integer.
     pub fn integer(&mut self, number: i64) {
-        self.number_line(b':', number);
+        self.line(b':', number.to_string().as_bytes());
     }
 
     /// Writes an integer, saturating at `i64::MAX`.
@@ -56,7 +56,7 @@ impl<'o> RespWriter<'o> {
 
     /// Writes a bulk string.
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.number_line(b'$', i64::try_from(bytes.len()).unwrap_or(i64::MAX));
+        self.length_line(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
@@ -70,16 +70,16 @@ impl<'o> RespWriter<'o> {
     }
 
     /// Writes a boolean, which is 1 or 0 in RESP2.
-    pub fn boolean(&mut self, is: bool) {
+    pub fn boolean(&mut self, value: bool) {
         match self.version {
-            RespVersion::V2 => self.integer(i64::from(is)),
-            RespVersion::V3 => self.line(b'#', if is { b"t" } else { b"f" }),
+            RespVersion::V2 => self.integer(i64::from(value)),
+            RespVersion::V3 => self.line(b'#', if value { b"t" } else { b"f" }),
         }
     }
 
     /// Starts an array of `count` elements.
     pub fn array(&mut self, count: usize) {
-        self.number_line(b'*', i64::try_from(count).unwrap_or(i64::MAX));
+        self.length_line(b'*', count);
     }
 
     /// Starts a map of `count` pairs, which is a flat array of keys and values in RESP2.
@@ -88,7 +88,7 @@ impl<'o> RespWriter<'o> {
             RespVersion::V2 => (b'*', count.saturating_mul(2)),
             RespVersion::V3 => (b'%', count),
         };
-        self.number_line(kind, i64::try_from(count).unwrap_or(i64::MAX));
+        self.length_line(kind, count);
     }
 }
 

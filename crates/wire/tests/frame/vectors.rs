@@ -12,7 +12,7 @@ use crate::{decision, parts, reply, request_frame, verdict};
 /// Parses a vector: hexadecimal bytes, with comments after `#`.
 pub(crate) fn bytes(text: &str) -> Vec<u8> {
     text.lines()
-        .flat_map(|line| line.split('#').next().unwrap_or_default().split_whitespace())
+        .flat_map(|line| line.split('#').next().expect("a first part").split_whitespace())
         .map(|byte| u8::from_str_radix(byte, 16).expect("two hexadecimal digits"))
         .collect()
 }

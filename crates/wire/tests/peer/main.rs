@@ -1,6 +1,6 @@
 //! Tests peer frames through the public API: vectors, bounds, invalid input and properties.
 
-#![expect(clippy::unwrap_used, reason = "a test fails where it unwraps nothing")]
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
 mod bounds;
 mod faults;

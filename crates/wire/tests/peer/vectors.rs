@@ -66,7 +66,7 @@ pub(crate) const WRITTEN: [&str; 21] = [
 pub(crate) fn bytes(vector: &str) -> Vec<u8> {
     vector
         .lines()
-        .flat_map(|line| line.split('#').next().unwrap_or("").split_whitespace())
+        .flat_map(|line| line.split('#').next().unwrap().split_whitespace())
         .map(|byte| u8::from_str_radix(byte, 16).unwrap())
         .collect()
 }
