@@ -109,13 +109,13 @@ impl FromStr for Address {
     /// or a path that starts with `/`, `./` or `../`. Such a path names a seqpacket socket if it
     /// ends in `.seq`, and a stream socket otherwise.
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let fail = |fault| AddressError { text: text.to_owned(), fault };
+        let fail = |kind| AddressError { text: text.to_owned(), kind };
         if let Some((scheme, rest)) = text.split_once("://") {
             return match scheme {
                 "udp" => parse_udp(rest),
                 "unix" => socket_path(rest).map(Self::Stream),
                 "seqpacket" => socket_path(rest).map(Self::Seqpacket),
-                _ => Err(Fault::Scheme),
+                _ => Err(AddressErrorKind::Scheme),
             }
             .map_err(fail);
         }
@@ -129,16 +129,16 @@ impl FromStr for Address {
 }
 
 /// Parses `HOST:PORT`.
-fn parse_udp(text: &str) -> Result<Address, Fault> {
-    let (host, port) = text.rsplit_once(':').ok_or(Fault::Port)?;
+fn parse_udp(text: &str) -> Result<Address, AddressErrorKind> {
+    let (host, port) = text.rsplit_once(':').ok_or(AddressErrorKind::Port)?;
     let port = match port.parse::<u16>() {
         Ok(port) if port > 0 => port,
-        _ => return Err(Fault::Port),
+        _ => return Err(AddressErrorKind::Port),
     };
     let host = match host.strip_prefix('[') {
         Some(rest) => {
-            let inner = rest.strip_suffix(']').ok_or(Fault::Host)?;
-            inner.parse::<Ipv6Addr>().map_err(|_| Fault::Host)?;
+            let inner = rest.strip_suffix(']').ok_or(AddressErrorKind::Host)?;
+            inner.parse::<Ipv6Addr>().map_err(|_| AddressErrorKind::Host)?;
             inner
         }
         None => host,
@@ -148,17 +148,17 @@ fn parse_udp(text: &str) -> Result<Address, Fault> {
     let is_bare =
         !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
     if !is_bracketed && !is_bare {
-        return Err(Fault::Host);
+        return Err(AddressErrorKind::Host);
     }
     Ok(Address::Udp { host: host.to_owned(), port })
 }
 
-fn socket_path(text: &str) -> Result<PathBuf, Fault> {
+fn socket_path(text: &str) -> Result<PathBuf, AddressErrorKind> {
     if text.is_empty() || text.ends_with('/') || text.contains('\0') {
-        return Err(Fault::Path);
+        return Err(AddressErrorKind::Path);
     }
     if text.len() > SOCKET_PATH_BYTES_MAX {
-        return Err(Fault::PathTooLong);
+        return Err(AddressErrorKind::PathTooLong);
     }
     Ok(PathBuf::from(text))
 }
@@ -230,11 +230,11 @@ pub fn is_private_folder(folder: &Path, user_id: u32) -> io::Result<bool> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressError {
     text: String,
-    fault: Fault,
+    kind: AddressErrorKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+enum AddressErrorKind {
     Scheme,
     Host,
     Port,
@@ -245,20 +245,22 @@ enum Fault {
 impl fmt::Display for AddressError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}` is not a valid node address: ", self.text)?;
-        match self.fault {
-            Fault::Scheme => write!(f, "the scheme is one of udp://, unix://, seqpacket://"),
-            Fault::Host => write!(
+        match self.kind {
+            AddressErrorKind::Scheme => {
+                write!(f, "the scheme is one of udp://, unix://, seqpacket://")
+            }
+            AddressErrorKind::Host => write!(
                 f,
                 "the host is a name, an IPv4 address or an IPv6 address in brackets, as in \
                  `[::1]:{DEFAULT_UDP_PORT}`"
             ),
-            Fault::Port => write!(
+            AddressErrorKind::Port => write!(
                 f,
                 "write HOST:PORT with a port from 1 to 65535, as in \
                  `127.0.0.1:{DEFAULT_UDP_PORT}`, or a path that starts with `/` or `./`"
             ),
-            Fault::Path => write!(f, "give the path of a socket file"),
-            Fault::PathTooLong => {
+            AddressErrorKind::Path => write!(f, "give the path of a socket file"),
+            AddressErrorKind::PathTooLong => {
                 write!(f, "the path is longer than {SOCKET_PATH_BYTES_MAX} bytes; move the socket")
             }
         }
@@ -308,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_address_and_says_what_to_write() {
+    fn rejects_invalid_addresses_with_a_hint() {
         let long = format!("/{}", "x".repeat(SOCKET_PATH_BYTES_MAX));
         let cases = [
             ("", "write HOST:PORT"),

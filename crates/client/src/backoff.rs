@@ -38,8 +38,8 @@ impl Backoff {
         self.max
     }
 
-    /// Returns the delay before `attempt`, counted from 0. It lies between `min` and `min *
-    /// 2^(attempt + 1)`, and never exceeds `max`.
+    /// Returns the delay before `attempt`, counted from 0. It lies between `min` and
+    /// `min * 2^(attempt + 1)`, and never exceeds `max`.
     pub fn delay(&self, attempt: u32) -> Duration {
         let spread = self.ceiling(attempt) - self.min;
         self.min + self.random_up_to(spread, attempt)

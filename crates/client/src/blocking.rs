@@ -11,10 +11,10 @@ use crate::answer::{Answer, Silence};
 use crate::clock;
 use crate::fallback::Fallback;
 use crate::inbound::Inbound;
-use crate::question::{Outcome, Question, Style, answer_unasked, request_as};
+use crate::packing::{FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as};
+use crate::pending::FrameIds;
 use crate::reconnect::Reconnect;
-use crate::transport::{Mode, open_udp, open_unix};
-use crate::window::Ids;
+use crate::transport::{SocketMode, open_udp, open_unix};
 use crate::{Address, Backoff, Counts, Error, Options, OptionsError};
 
 pub use crate::pacer::blocking::Pacer;
@@ -29,13 +29,13 @@ const WAIT_MIN: Duration = Duration::from_micros(100);
 #[derive(Debug)]
 pub struct Client {
     address: Address,
-    connection: Option<Connection>,
+    connection: Option<BlockingConnection>,
     reconnect: Reconnect,
     fallback: Fallback,
-    ids: Ids,
+    ids: FrameIds,
     counts: Counts,
     timeout: Duration,
-    style: Style,
+    style: FrameStyle,
     retry: Backoff,
     frame: Vec<u8>,
 }
@@ -48,13 +48,13 @@ impl Client {
     /// Fails if the options are out of range or inconsistent.
     pub fn new(address: Address, options: Options) -> Result<Self, OptionsError> {
         let style =
-            Style { max_wait_us: options.max_wait_us()?, is_padded: address.pads_requests() };
+            FrameStyle { max_wait_us: options.max_wait_us()?, is_padded: address.pads_requests() };
         Ok(Self {
             address,
             connection: None,
             reconnect: Reconnect::new(options.reconnect),
             fallback: Fallback::new(options.on_silence, options.reconnect.max()),
-            ids: Ids::new(),
+            ids: FrameIds::new(),
             counts: Counts::default(),
             timeout: options.timeout,
             style,
@@ -68,7 +68,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was spent. A silent node causes a fallback answer, not an error.
     pub fn check(&mut self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Check, request)
+        self.call(Op::Check, request)
     }
 
     /// Checks whether `request` could proceed, without spending anything.
@@ -76,7 +76,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub fn peek(&mut self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Peek, request)
+        self.call(Op::Peek, request)
     }
 
     /// Spends the cost of `request` regardless of the level, for costs that are known only
@@ -85,7 +85,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was spent.
     pub fn debit(&mut self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Debit, request)
+        self.call(Op::Debit, request)
     }
 
     /// Refunds the cost of `request`.
@@ -93,7 +93,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was refunded.
     pub fn refund(&mut self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Refund, request)
+        self.call(Op::Refund, request)
     }
 
     /// Sends `requests`, each with its own [`Request::op`], and returns the answers in order. One
@@ -106,11 +106,11 @@ impl Client {
         let mut answers = Vec::with_capacity(requests.len());
         while answers.len() < requests.len() {
             let rest = &requests[answers.len()..];
-            let (question, outcome) = self.exchange(rest);
-            let silence = question.answer(rest, outcome, &self.fallback, &mut answers);
+            let (packed, outcome) = self.exchange(rest);
+            let silence = packed.answer(rest, outcome, &self.fallback, &mut answers);
             if silence.is_some() {
-                let unasked = &requests[answers.len()..];
-                answer_unasked(unasked, &self.fallback, &mut answers);
+                let unsent = &requests[answers.len()..];
+                answer_unsent(unsent, &self.fallback, &mut answers);
             }
         }
         answers
@@ -126,7 +126,7 @@ impl Client {
         &self.retry
     }
 
-    fn ask_as(&mut self, op: Op, request: &Request<'_>) -> Result<Answer, Error> {
+    fn call(&mut self, op: Op, request: &Request<'_>) -> Result<Answer, Error> {
         let request = request_as(op, request);
         let mut answers = self.check_batch(std::slice::from_ref(&*request));
         answers.pop().expect("a batch has an answer for each request")
@@ -134,27 +134,27 @@ impl Client {
 
     /// Sends as many of `requests` as fit in one frame. If the node demands padding, resends the
     /// frame padded. That is safe because the node decided nothing.
-    fn exchange(&mut self, requests: &[Request<'_>]) -> (Question, Outcome) {
-        let (question, outcome) = self.exchange_once(requests);
-        if !self.style.is_padded && outcome.asks_for_padding() {
+    fn exchange(&mut self, requests: &[Request<'_>]) -> (PackedRequests, FrameOutcome) {
+        let (packed, outcome) = self.exchange_once(requests);
+        if !self.style.is_padded && outcome.needs_padding() {
             self.style.is_padded = true;
             return self.exchange_once(requests);
         }
-        (question, outcome)
+        (packed, outcome)
     }
 
-    fn exchange_once(&mut self, requests: &[Request<'_>]) -> (Question, Outcome) {
+    fn exchange_once(&mut self, requests: &[Request<'_>]) -> (PackedRequests, FrameOutcome) {
         let id = self.ids.issue();
         self.frame.clear();
-        let question = Question::write(&mut self.frame, id, requests, self.style);
-        if !question.is_asked() {
-            return (question, Outcome::Answered(Vec::new()));
+        let packed = PackedRequests::write(&mut self.frame, id, requests, self.style);
+        if !packed.has_checks() {
+            return (packed, FrameOutcome::Answered(Vec::new()));
         }
-        let outcome = self.round_trip(id).unwrap_or_else(Outcome::Silent);
-        (question, outcome)
+        let outcome = self.round_trip(id).unwrap_or_else(FrameOutcome::Silent);
+        (packed, outcome)
     }
 
-    fn round_trip(&mut self, id: u64) -> Result<Outcome, Silence> {
+    fn round_trip(&mut self, id: u64) -> Result<FrameOutcome, Silence> {
         let deadline_ns = clock::now_ns().saturating_add(clock::to_ns(self.timeout));
         self.send()?;
         let mut wait = self.timeout;
@@ -180,20 +180,20 @@ impl Client {
         if let Some(connection) = &mut self.connection {
             match connection.send(&self.frame) {
                 Ok(()) => return Ok(()),
-                Err(Unsent { bytes: 0, error }) if !is_timeout(&error) => {
+                Err(PartialSend { bytes: 0, error }) if !is_timeout(&error) => {
                     self.handle_failure(&error);
                 }
-                Err(Unsent { bytes, error }) => return Err(self.fail_to_send(bytes, &error)),
+                Err(PartialSend { bytes, error }) => return Err(self.fail_to_send(bytes, &error)),
             }
         }
         let now_ns = clock::now_ns();
         self.reconnect.may_try(now_ns).map_err(Silence::Unreachable)?;
-        match Connection::open(&self.address, self.reconnect.attempts(), self.timeout) {
+        match BlockingConnection::open(&self.address, self.reconnect.attempts(), self.timeout) {
             Ok(connection) => {
                 let connection = self.connection.insert(connection);
                 connection
                     .send(&self.frame)
-                    .map_err(|Unsent { bytes, error }| self.fail_to_send(bytes, &error))
+                    .map_err(|PartialSend { bytes, error }| self.fail_to_send(bytes, &error))
             }
             Err(error) => {
                 self.handle_failure(&error);
@@ -225,7 +225,7 @@ impl Client {
     }
 
     /// Looks for the reply to `id` among the received frames. Drops late and unknown replies.
-    fn read_reply(&mut self, id: u64) -> Result<Option<Outcome>, Silence> {
+    fn read_reply(&mut self, id: u64) -> Result<Option<FrameOutcome>, Silence> {
         let connection = self.connection.as_mut().expect("`send` opened the connection");
         loop {
             let frame = match connection.inbound.next_frame() {
@@ -237,7 +237,7 @@ impl Client {
                 }
             };
             let is_ours = wire::frame_id(frame) == id;
-            match Outcome::read(frame) {
+            match FrameOutcome::read(frame) {
                 Ok(outcome) if is_ours => {
                     self.reconnect.handle_answer();
                     return Ok(Some(outcome));
@@ -266,7 +266,7 @@ impl Client {
 
 /// An open socket whose calls block until their time-out.
 #[derive(Debug)]
-struct Connection {
+struct BlockingConnection {
     socket: Socket,
     inbound: Inbound,
     /// The socket's current read time-out, cached to save a system call.
@@ -275,15 +275,15 @@ struct Connection {
 }
 
 /// A send error, and the number of bytes sent before it.
-struct Unsent {
+struct PartialSend {
     bytes: usize,
     error: io::Error,
 }
 
-impl Connection {
+impl BlockingConnection {
     fn open(address: &Address, attempts: u32, timeout: Duration) -> io::Result<Self> {
         let timeout = timeout.max(WAIT_MIN);
-        let mode = Mode::Blocking(timeout);
+        let mode = SocketMode::Blocking(timeout);
         let socket = match address {
             Address::Udp { host, port } => {
                 open_udp((host.as_str(), *port).to_socket_addrs()?, attempts, mode)?
@@ -296,13 +296,13 @@ impl Connection {
         Ok(Self { socket, inbound, wait: timeout, is_udp })
     }
 
-    fn send(&self, frame: &[u8]) -> Result<(), Unsent> {
+    fn send(&self, frame: &[u8]) -> Result<(), PartialSend> {
         let mut bytes = 0;
         while let Some(rest) = frame.get(bytes..).filter(|rest| !rest.is_empty()) {
             match self.socket.send(rest) {
                 Ok(len) => bytes += len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(Unsent { bytes, error }),
+                Err(error) => return Err(PartialSend { bytes, error }),
             }
         }
         Ok(())

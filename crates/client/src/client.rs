@@ -12,10 +12,10 @@ use tokio::task::JoinSet;
 
 use crate::answer::{Answer, Silence, Source};
 use crate::clock;
-use crate::driver::{Command, Driver};
+use crate::driver::{ClientDriver, QueuedFrame};
 use crate::fallback::Fallback;
-use crate::question::{Outcome, Question, Style, answer_unasked, request_as};
-use crate::window::{FRAMES_IN_FLIGHT_MAX, Window};
+use crate::packing::{FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as};
+use crate::pending::{FRAMES_IN_FLIGHT_MAX, PendingFrames};
 use crate::{Address, Backoff, Counts, Error, Options, OptionsError};
 
 /// A client for tokio. Clones share one socket, and any number of tasks may call it concurrently,
@@ -25,13 +25,13 @@ use crate::{Address, Backoff, Counts, Error, Options, OptionsError};
 /// the node may have spent the cost. Dropping the last clone closes the socket.
 #[derive(Clone, Debug)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<ClientShared>,
 }
 
 #[derive(Debug)]
-struct Inner {
-    window: Arc<Mutex<Window>>,
-    commands: mpsc::Sender<Command>,
+struct ClientShared {
+    pending: Arc<Mutex<PendingFrames>>,
+    commands: mpsc::Sender<QueuedFrame>,
     /// Owns the driver task, and aborts it on drop.
     driver: JoinSet<()>,
     fallback: Fallback,
@@ -52,12 +52,12 @@ impl Client {
     /// Panics outside a tokio runtime with I/O and timers enabled.
     pub fn new(address: Address, options: Options) -> Result<Self, OptionsError> {
         let max_wait_us = options.max_wait_us()?;
-        let window = Arc::new(Mutex::new(Window::new()));
+        let pending = Arc::new(Mutex::new(PendingFrames::new()));
         let (commands, receiver) = mpsc::channel(FRAMES_IN_FLIGHT_MAX);
         let pads_requests = AtomicBool::new(address.pads_requests());
-        let driver = Driver::new(address, Arc::clone(&window), receiver, options.reconnect);
-        let inner = Inner {
-            window,
+        let driver = ClientDriver::new(address, Arc::clone(&pending), receiver, options.reconnect);
+        let inner = ClientShared {
+            pending,
             commands,
             driver: JoinSet::from_iter([driver.run()]),
             fallback: Fallback::new(options.on_silence, options.reconnect.max()),
@@ -74,7 +74,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was spent. A silent node causes a fallback answer, not an error.
     pub async fn check(&self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Check, request).await
+        self.call(Op::Check, request).await
     }
 
     /// Checks whether `request` could proceed, without spending anything.
@@ -82,7 +82,7 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn peek(&self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Peek, request).await
+        self.call(Op::Peek, request).await
     }
 
     /// Spends the cost of `request` regardless of the level, for costs that are known only
@@ -91,7 +91,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was spent.
     pub async fn debit(&self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Debit, request).await
+        self.call(Op::Debit, request).await
     }
 
     /// Refunds the cost of `request`.
@@ -99,7 +99,7 @@ impl Client {
     /// # Errors
     /// See [`Error`]; nothing was refunded.
     pub async fn refund(&self, request: &Request<'_>) -> Result<Answer, Error> {
-        self.ask_as(Op::Refund, request).await
+        self.call(Op::Refund, request).await
     }
 
     /// Sends `requests`, each with its own [`Request::op`], and returns the answers in order. One
@@ -112,11 +112,11 @@ impl Client {
         let mut answers = Vec::with_capacity(requests.len());
         while answers.len() < requests.len() {
             let rest = &requests[answers.len()..];
-            let (question, outcome) = self.exchange(rest).await;
-            let silence = question.answer(rest, outcome, &self.inner.fallback, &mut answers);
+            let (packed, outcome) = self.exchange(rest).await;
+            let silence = packed.answer(rest, outcome, &self.inner.fallback, &mut answers);
             if silence.is_some() {
-                let unasked = &requests[answers.len()..];
-                answer_unasked(unasked, &self.inner.fallback, &mut answers);
+                let unsent = &requests[answers.len()..];
+                answer_unsent(unsent, &self.inner.fallback, &mut answers);
             }
         }
         answers
@@ -154,7 +154,7 @@ impl Client {
 
     /// Returns the failure counters since the client was created.
     pub fn counts(&self) -> Counts {
-        let counts = self.inner.window.lock().counts();
+        let counts = self.inner.pending.lock().counts();
         Counts { fallback_answers: self.inner.fallback.answers(), ..counts }
     }
 
@@ -165,14 +165,14 @@ impl Client {
 
     /// Drops this clone; if it is the last one, waits until the socket is closed.
     pub async fn close(self) {
-        if let Some(Inner { commands, mut driver, .. }) = Arc::into_inner(self.inner) {
+        if let Some(ClientShared { commands, mut driver, .. }) = Arc::into_inner(self.inner) {
             drop(commands);
             // The task returns nothing, and the runtime has already reported any panic.
             let _ = driver.join_next().await;
         }
     }
 
-    async fn ask_as(&self, op: Op, request: &Request<'_>) -> Result<Answer, Error> {
+    async fn call(&self, op: Op, request: &Request<'_>) -> Result<Answer, Error> {
         let request = request_as(op, request);
         let mut answers = self.check_batch(std::slice::from_ref(&*request)).await;
         answers.pop().expect("a batch has an answer for each request")
@@ -180,49 +180,51 @@ impl Client {
 
     /// Sends as many of `requests` as fit in one frame. If the node demands padding, resends the
     /// frame padded. That is safe because the node decided nothing.
-    async fn exchange(&self, requests: &[Request<'_>]) -> (Question, Outcome) {
+    async fn exchange(&self, requests: &[Request<'_>]) -> (PackedRequests, FrameOutcome) {
         let pads_requests = self.inner.pads_requests.load(Ordering::Relaxed);
-        let (question, outcome) = self.exchange_once(requests, pads_requests).await;
-        if !pads_requests && outcome.asks_for_padding() {
+        let (packed, outcome) = self.exchange_once(requests, pads_requests).await;
+        if !pads_requests && outcome.needs_padding() {
             self.inner.pads_requests.store(true, Ordering::Relaxed);
             return self.exchange_once(requests, true).await;
         }
-        (question, outcome)
+        (packed, outcome)
     }
 
     async fn exchange_once(
         &self,
         requests: &[Request<'_>],
         is_padded: bool,
-    ) -> (Question, Outcome) {
-        let style = Style { max_wait_us: self.inner.max_wait_us, is_padded };
+    ) -> (PackedRequests, FrameOutcome) {
+        let style = FrameStyle { max_wait_us: self.inner.max_wait_us, is_padded };
         let mut frame = Vec::new();
-        let Some(ticket) = Ticket::admit(&self.inner.window) else {
+        let Some(guard) = PendingGuard::admit(&self.inner.pending) else {
             // The frame is never sent. Encoding it determines which requests fail as busy.
-            let question = Question::write(&mut frame, 0, requests, style);
-            return (question, Outcome::Failed(Error::Busy));
+            let packed = PackedRequests::write(&mut frame, 0, requests, style);
+            return (packed, FrameOutcome::Failed(Error::Busy));
         };
-        let question = Question::write(&mut frame, ticket.id, requests, style);
-        if !question.is_asked() {
-            return (question, Outcome::Answered(Vec::new()));
+        let packed = PackedRequests::write(&mut frame, guard.id, requests, style);
+        if !packed.has_checks() {
+            return (packed, FrameOutcome::Answered(Vec::new()));
         }
-        let outcome = self.round_trip(ticket, frame).await;
-        (question, outcome)
+        let outcome = self.round_trip(guard, frame).await;
+        (packed, outcome)
     }
 
-    async fn round_trip(&self, mut ticket: Ticket<'_>, frame: Vec<u8>) -> Outcome {
-        match self.inner.commands.try_send(Command { id: ticket.id, frame }) {
+    async fn round_trip(&self, mut guard: PendingGuard<'_>, frame: Vec<u8>) -> FrameOutcome {
+        match self.inner.commands.try_send(QueuedFrame { id: guard.id, frame }) {
             Ok(()) => {}
             // Abandoned frames have filled the queue, because the node is not reading.
             Err(mpsc::error::TrySendError::Full(_)) => {
-                return Outcome::Silent(Silence::Unreachable(io::ErrorKind::WouldBlock));
+                return FrameOutcome::Silent(Silence::Unreachable(io::ErrorKind::WouldBlock));
             }
-            Err(mpsc::error::TrySendError::Closed(_)) => return Outcome::Failed(Error::Closed),
+            Err(mpsc::error::TrySendError::Closed(_)) => {
+                return FrameOutcome::Failed(Error::Closed);
+            }
         }
-        match tokio::time::timeout(self.inner.timeout, &mut ticket.outcome).await {
+        match tokio::time::timeout(self.inner.timeout, &mut guard.outcome).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Outcome::Silent(Silence::Lost(io::ErrorKind::BrokenPipe)),
-            Err(_) => Outcome::Silent(Silence::TimedOut),
+            Ok(Err(_)) => FrameOutcome::Silent(Silence::Lost(io::ErrorKind::BrokenPipe)),
+            Err(_) => FrameOutcome::Silent(Silence::TimedOut),
         }
     }
 }
@@ -238,21 +240,21 @@ fn wait_before_retry(answer: &Answer) -> Option<Duration> {
 
 /// A frame's entry among the pending frames. Dropping it frees the entry, also on cancellation.
 #[derive(Debug)]
-struct Ticket<'c> {
-    window: &'c Mutex<Window>,
+struct PendingGuard<'c> {
+    pending: &'c Mutex<PendingFrames>,
     id: u64,
-    outcome: oneshot::Receiver<Outcome>,
+    outcome: oneshot::Receiver<FrameOutcome>,
 }
 
-impl<'c> Ticket<'c> {
-    fn admit(window: &'c Mutex<Window>) -> Option<Self> {
-        let (id, outcome) = window.lock().admit()?;
-        Some(Self { window, id, outcome })
+impl<'c> PendingGuard<'c> {
+    fn admit(pending: &'c Mutex<PendingFrames>) -> Option<Self> {
+        let (id, outcome) = pending.lock().admit()?;
+        Some(Self { pending, id, outcome })
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        self.window.lock().forget(self.id);
+        self.pending.lock().forget(self.id);
     }
 }

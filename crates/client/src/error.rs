@@ -5,7 +5,7 @@ use std::fmt;
 use limiter::RequestError;
 use wire::{ErrorCode, Status, WriteError};
 
-use crate::window::FRAMES_IN_FLIGHT_MAX;
+use crate::pending::FRAMES_IN_FLIGHT_MAX;
 
 /// Why a check has no answer. Nothing was spent for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

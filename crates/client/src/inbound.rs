@@ -66,7 +66,7 @@ mod tests {
         let mut bytes = Vec::new();
         let key = vec![b'k'; key_bytes];
         let mut frame = RequestWriter::new(&mut bytes, id);
-        frame.check(&Request::check(b"", &key), None).expect("room for one");
+        frame.check(&Request::check(b"", &key), None).expect("one check fits");
         frame.finish();
         bytes
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_gives_the_same_frames_however_it_is_cut() {
+    fn stream_gives_the_same_frames_however_it_is_split() {
         let frames = [frame(1, 3), frame(2, 1_000), frame(3, 1)];
         let stream = frames.concat();
         for piece in [1, 7, 19, 20, 21, 500, stream.len()] {
@@ -85,7 +85,7 @@ mod tests {
             let mut read = Vec::new();
             for bytes in stream.chunks(piece) {
                 receive(&mut inbound, bytes);
-                while let Some(frame) = inbound.next_frame().expect("sound frames") {
+                while let Some(frame) = inbound.next_frame().expect("valid frames") {
                     read.push(frame.to_vec());
                 }
             }
@@ -94,14 +94,14 @@ mod tests {
     }
 
     #[test]
-    fn stream_holds_the_longest_frame_and_has_room_until_it_is_whole() {
+    fn stream_buffer_fits_the_longest_frame() {
         let mut longest = frame(7, 9);
         let length = u32::try_from(FRAME_BYTES_MAX).expect("a length of 16 bits");
         longest[4..8].copy_from_slice(&length.to_le_bytes());
         longest.resize(FRAME_BYTES_MAX, 0);
         let mut inbound = Inbound::new(true);
         receive(&mut inbound, &frame(6, 9));
-        assert!(inbound.next_frame().expect("a sound frame").is_some());
+        assert!(inbound.next_frame().expect("a valid frame").is_some());
         for bytes in longest.chunks(1_000) {
             assert_eq!(inbound.next_frame(), Ok(None));
             receive(&mut inbound, bytes);

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn node_is_told_to_hold_no_longer_than_half_of_a_short_time_out() {
+    fn short_time_out_limits_max_wait_to_half_of_it() {
         assert_eq!(max_wait_us(MS * 10, None), Ok(None));
         assert_eq!(max_wait_us(MS * 9, None), Ok(Some(4_500)));
         assert_eq!(max_wait_us(MS, None), Ok(Some(500)));

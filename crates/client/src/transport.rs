@@ -23,13 +23,13 @@ const OUTBOUND_BYTES_MAX: usize = 65_536;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Mode {
+pub(crate) enum SocketMode {
     NonBlocking,
     /// Connecting, sending and receiving block for at most this long.
     Blocking(Duration),
 }
 
-pub(crate) fn open_unix(path: &Path, is_stream: bool, mode: Mode) -> io::Result<Socket> {
+pub(crate) fn open_unix(path: &Path, is_stream: bool, mode: SocketMode) -> io::Result<Socket> {
     let kind = if is_stream { Type::STREAM } else { Type::SEQPACKET };
     open(Domain::UNIX, kind, &SockAddr::unix(path)?, mode)
 }
@@ -41,7 +41,7 @@ pub(crate) fn open_unix(path: &Path, is_stream: bool, mode: Mode) -> io::Result<
 pub(crate) fn open_udp(
     candidates: impl Iterator<Item = SocketAddr>,
     attempts: u32,
-    mode: Mode,
+    mode: SocketMode,
 ) -> io::Result<Socket> {
     let mut candidates: Vec<_> = candidates.collect();
     candidates.sort_by_key(SocketAddr::is_ipv6);
@@ -50,11 +50,11 @@ pub(crate) fn open_udp(
     open(Domain::for_address(*address), Type::DGRAM, &SockAddr::from(*address), mode)
 }
 
-fn open(domain: Domain, kind: Type, address: &SockAddr, mode: Mode) -> io::Result<Socket> {
+fn open(domain: Domain, kind: Type, address: &SockAddr, mode: SocketMode) -> io::Result<Socket> {
     let socket = Socket::new(domain, kind, None)?;
     match mode {
-        Mode::NonBlocking => socket.set_nonblocking(true)?,
-        Mode::Blocking(timeout) => {
+        SocketMode::NonBlocking => socket.set_nonblocking(true)?,
+        SocketMode::Blocking(timeout) => {
             socket.set_read_timeout(Some(timeout))?;
             // On Linux, this also bounds `connect` while a unix listener's accept queue is full.
             socket.set_write_timeout(Some(timeout))?;
@@ -67,7 +67,7 @@ fn open(domain: Domain, kind: Type, address: &SockAddr, mode: Mode) -> io::Resul
 
 /// A non-blocking socket with its receive and send buffers.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub(crate) struct AsyncConnection {
     socket: AsyncSocket,
     inbound: Inbound,
     /// Any number of frames on a stream, and at most one on other transports.
@@ -129,10 +129,10 @@ impl AsyncSocket {
     }
 }
 
-impl Connection {
+impl AsyncConnection {
     /// Opens a connection. Only a host name lookup waits.
     pub(crate) async fn open(address: &Address, attempts: u32) -> io::Result<Self> {
-        let mode = Mode::NonBlocking;
+        let mode = SocketMode::NonBlocking;
         let unix = |path, is_stream| UnixStream::from_std(open_unix(path, is_stream, mode)?.into());
         let socket = match address {
             Address::Udp { host, port } => {
@@ -149,14 +149,14 @@ impl Connection {
     }
 
     /// Whether another frame may be queued.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         match self.socket {
             AsyncSocket::Stream(_) => self.outbound.len() < OUTBOUND_BYTES_MAX,
             AsyncSocket::Udp(_) | AsyncSocket::Seqpacket(_) => self.outbound.is_empty(),
         }
     }
 
-    /// Queues a frame. A stream sends all queued frames at the next [`Connection::flush`]. Other
+    /// Queues a frame. A stream sends all queued frames at the next [`Self::flush`]. Other
     /// transports try to send it at once.
     pub(crate) fn queue(&mut self, frame: &[u8]) -> io::Result<()> {
         self.outbound.extend_from_slice(frame);
@@ -220,7 +220,7 @@ mod tests {
         let addresses = listeners.each_ref().map(|l| l.local_addr().expect("an address"));
         let with_ipv6 = || [SocketAddr::from(([0_u16; 8], 1)), addresses[0], addresses[1]];
         let peer = |attempts| {
-            let socket = open_udp(with_ipv6().into_iter(), attempts, Mode::NonBlocking);
+            let socket = open_udp(with_ipv6().into_iter(), attempts, SocketMode::NonBlocking);
             socket.and_then(|socket| socket.peer_addr()).ok().and_then(|peer| peer.as_socket())
         };
         assert_eq!(peer(0), Some(addresses[0]));
@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn name_without_an_address_is_not_found() {
-        let error = open_udp(std::iter::empty(), 0, Mode::NonBlocking).expect_err("no address");
+        let error =
+            open_udp(std::iter::empty(), 0, SocketMode::NonBlocking).expect_err("no address");
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
     }
 }

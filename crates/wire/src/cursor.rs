@@ -2,9 +2,9 @@
 
 /// The unread bytes. A read past their end returns `None` and consumes nothing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Cursor<'a>(&'a [u8]);
+pub(crate) struct ByteReader<'a>(&'a [u8]);
 
-impl<'a> Cursor<'a> {
+impl<'a> ByteReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn reads_fields_in_order_and_little_endian() {
         let mut cursor =
-            Cursor::new(&[1, 2, 0, 3, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0x80, b'a', b'b', b'c']);
+            ByteReader::new(&[1, 2, 0, 3, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0x80, b'a', b'b', b'c']);
         assert_eq!(cursor.u8(), Some(1));
         assert_eq!(cursor.u16(), Some(2));
         assert_eq!(cursor.u32(), Some(3));
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_sized_part_ends_where_its_length_says() {
-        let mut cursor = Cursor::new(&[4, 0, 8, 9, 2, 0, 7]);
+        let mut cursor = ByteReader::new(&[4, 0, 8, 9, 2, 0, 7]);
         let mut part = cursor.sized().unwrap();
         assert_eq!((part.u16(), part.u8()), (Some(0x0908), None));
         let mut empty = cursor.sized().unwrap();
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_size_below_its_own_length_or_past_the_end_takes_nothing() {
         for bytes in [[0, 0, 5], [1, 0, 5], [4, 0, 5]] {
-            let mut cursor = Cursor::new(&bytes);
+            let mut cursor = ByteReader::new(&bytes);
             assert!(cursor.sized().is_none());
             assert_eq!(cursor.bytes(3), Some(&bytes[..]));
         }
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_read_past_the_end_takes_nothing() {
-        let mut cursor = Cursor::new(&[7, 0, 9]);
+        let mut cursor = ByteReader::new(&[7, 0, 9]);
         assert_eq!(cursor.u32(), None);
         assert_eq!(cursor.bytes(usize::MAX), None);
         assert_eq!(cursor.u16(), Some(7));

@@ -5,7 +5,7 @@
 
 pub(crate) mod blocking;
 mod error;
-mod line;
+mod queue;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use crate::answer::{Answer, Source};
 use crate::clock::{self, to_ns};
 use crate::{Backoff, Client, Error};
 pub use error::{AcquireError, PacerError};
-use line::{Entry, Heard, Line, Step};
+use queue::{PacerArrival, PacerStep, TurnQueue, TurnReply};
 
 /// How long a pacer's caller waits out denials by default; see [`Pacer::with_denied_max`].
 pub const DENIED_MAX: Duration = Duration::from_secs(10);
@@ -34,17 +34,17 @@ pub const DENIED_MAX: Duration = Duration::from_secs(10);
 /// not accumulate.
 #[derive(Clone)]
 pub struct Pacer {
-    inner: Arc<Inner>,
+    inner: Arc<PacerShared>,
     denied_max: Duration,
 }
 
-struct Inner {
-    made_at: Instant,
-    line: Mutex<Line>,
+struct PacerShared {
+    created_at: Instant,
+    queue: Mutex<TurnQueue>,
     /// The head of the queue holds this lock, and tokio grants it to the others in FIFO order. It
     /// guards the check in flight, which outlives a cancelled caller.
-    first: tokio::sync::Mutex<Option<Asking>>,
-    limit: Option<NamedLimit>,
+    head: tokio::sync::Mutex<Option<PacerCheck>>,
+    limit: Option<PacerLimit>,
 }
 
 impl Pacer {
@@ -56,7 +56,7 @@ impl Pacer {
     pub fn new(rate: Rate, queue_max: usize) -> Result<Self, PacerError> {
         check_rate(rate)?;
         check_queue(queue_max)?;
-        Ok(Self::build(Line::own(rate, queue_max), None))
+        Ok(Self::build(TurnQueue::local(rate, queue_max), None))
     }
 
     /// Creates a pacer that shares the limit matching `endpoint` and `key` with other processes.
@@ -80,15 +80,15 @@ impl Pacer {
         check_rate(alone)?;
         check_queue(queue_max)?;
         Request::check(endpoint, key).validate().map_err(PacerError::Request)?;
-        let limit = NamedLimit { client, endpoint: endpoint.into(), key: key.into() };
-        Ok(Self::build(Line::asking(alone, queue_max), Some(limit)))
+        let limit = PacerLimit { client, endpoint: endpoint.into(), key: key.into() };
+        Ok(Self::build(TurnQueue::following_limit(alone, queue_max), Some(limit)))
     }
 
-    fn build(line: Line, limit: Option<NamedLimit>) -> Self {
-        let inner = Inner {
-            made_at: clock::timer_now(),
-            line: Mutex::new(line),
-            first: tokio::sync::Mutex::new(None),
+    fn build(queue: TurnQueue, limit: Option<PacerLimit>) -> Self {
+        let inner = PacerShared {
+            created_at: clock::timer_now(),
+            queue: Mutex::new(queue),
+            head: tokio::sync::Mutex::new(None),
             limit,
         };
         Self { inner: Arc::new(inner), denied_max: DENIED_MAX }
@@ -111,29 +111,29 @@ impl Pacer {
     /// # Panics
     /// Panics outside a tokio runtime with timers enabled.
     pub async fn acquire(&self) -> Result<(), AcquireError> {
-        let came_ns = self.inner.now_ns();
-        let entered = self.inner.line.lock().enter(came_ns);
-        let _place = match entered {
-            Ok(Entry::Turn) => return Ok(()),
-            Ok(Entry::Waits) => Place { line: &self.inner.line },
+        let arrived_ns = self.inner.now_ns();
+        let entered = self.inner.queue.lock().enter(arrived_ns);
+        let _guard = match entered {
+            Ok(PacerArrival::Turn) => return Ok(()),
+            Ok(PacerArrival::Queued) => QueueGuard { queue: &self.inner.queue },
             Err(wait_ns) => {
                 return Err(AcquireError::Full { retry_after: Duration::from_nanos(wait_ns) });
             }
         };
-        let give_up_ns = came_ns.saturating_add(to_ns(self.denied_max));
-        let mut asking = self.inner.first.lock().await;
-        self.inner.line.lock().begin(self.inner.now_ns());
+        let deadline_ns = arrived_ns.saturating_add(to_ns(self.denied_max));
+        let mut in_flight = self.inner.head.lock().await;
+        self.inner.queue.lock().begin(self.inner.now_ns());
         let mut attempt = 0;
         loop {
             let now_ns = self.inner.now_ns();
-            let step = self.inner.line.lock().step(now_ns);
+            let step = self.inner.queue.lock().step(now_ns);
             match step {
-                Step::Turn => return Ok(()),
-                Step::Wait { until_ns } => {
+                PacerStep::Turn => return Ok(()),
+                PacerStep::Wait { until_ns } => {
                     tokio::time::sleep(Duration::from_nanos(until_ns - now_ns)).await;
                 }
-                Step::Ask => {
-                    self.inner.ask(&mut asking, give_up_ns, attempt).await?;
+                PacerStep::Check => {
+                    self.inner.check(&mut in_flight, deadline_ns, attempt).await?;
                     attempt += 1;
                 }
             }
@@ -151,84 +151,86 @@ impl Pacer {
         let not_yet = |ns| AcquireError::NotYet { retry_after: Duration::from_nanos(ns) };
         let now_ns = self.inner.now_ns();
         if self.inner.limit.is_none() {
-            return self.inner.line.lock().take_at_once(now_ns).map_err(not_yet);
+            return self.inner.queue.lock().take_at_once(now_ns).map_err(not_yet);
         }
         // Do not overtake queued callers, including those that have not reached the lock yet.
-        let first = self.inner.first.try_lock().ok();
-        let Some(mut asking) = first.filter(|_| self.inner.line.lock().is_empty()) else {
-            return Err(not_yet(self.inner.line.lock().first_due_in_ns(now_ns)));
+        let head = self.inner.head.try_lock().ok();
+        let Some(mut in_flight) = head.filter(|_| self.inner.queue.lock().is_empty()) else {
+            return Err(not_yet(self.inner.queue.lock().head_due_in_ns(now_ns)));
         };
-        self.inner.line.lock().begin(now_ns);
-        let mut step = self.inner.line.lock().step(now_ns);
-        if step == Step::Ask {
-            self.inner.ask(&mut asking, u64::MAX, 0).await?;
-            step = self.inner.line.lock().step(self.inner.now_ns());
+        self.inner.queue.lock().begin(now_ns);
+        let mut step = self.inner.queue.lock().step(now_ns);
+        if step == PacerStep::Check {
+            self.inner.check(&mut in_flight, u64::MAX, 0).await?;
+            step = self.inner.queue.lock().step(self.inner.now_ns());
         }
         match step {
-            Step::Turn => Ok(()),
-            Step::Wait { until_ns } => Err(not_yet(until_ns.saturating_sub(self.inner.now_ns()))),
-            Step::Ask => Err(not_yet(0)),
+            PacerStep::Turn => Ok(()),
+            PacerStep::Wait { until_ns } => {
+                Err(not_yet(until_ns.saturating_sub(self.inner.now_ns())))
+            }
+            PacerStep::Check => Err(not_yet(0)),
         }
     }
 }
 
 impl std::fmt::Debug for Pacer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pacer").field("queue", &self.inner.line).finish_non_exhaustive()
+        f.debug_struct("Pacer").field("queue", &self.inner.queue).finish_non_exhaustive()
     }
 }
 
-impl Inner {
+impl PacerShared {
     fn now_ns(&self) -> u64 {
-        to_ns(clock::timer_now().saturating_duration_since(self.made_at))
+        to_ns(clock::timer_now().saturating_duration_since(self.created_at))
     }
 
     /// Sends a check, or resumes that of a cancelled caller, and passes the answer to the queue.
-    async fn ask(
+    async fn check(
         &self,
-        asking: &mut Option<Asking>,
-        give_up_ns: u64,
+        in_flight: &mut Option<PacerCheck>,
+        deadline_ns: u64,
         attempt: u32,
     ) -> Result<(), AcquireError> {
         let limit = self.limit.as_ref().expect("only a pacer of a limit sends checks");
-        let question = asking.get_or_insert_with(|| limit.ask(self.now_ns()));
-        let asked_ns = question.asked_ns;
-        let answer = question.answer.as_mut().await;
-        *asking = None;
+        let check = in_flight.get_or_insert_with(|| limit.check(self.now_ns()));
+        let sent_ns = check.sent_ns;
+        let answer = check.answer.as_mut().await;
+        *in_flight = None;
         let answer = answer.map_err(AcquireError::Client)?;
         let now_ns = self.now_ns();
-        let age_ns = self.line.lock().age_ns(asked_ns, now_ns);
-        let patience = Patience { attempt, left_ns: give_up_ns.saturating_sub(now_ns), age_ns };
-        let heard = hear(answer, limit.client.retry(), patience)?;
-        self.line.lock().handle_answer(asked_ns, now_ns, heard);
+        let age_ns = self.queue.lock().age_ns(sent_ns, now_ns);
+        let budget = DenialBudget { attempt, left_ns: deadline_ns.saturating_sub(now_ns), age_ns };
+        let reply = interpret(answer, limit.client.retry(), budget)?;
+        self.queue.lock().handle_answer(sent_ns, now_ns, reply);
         Ok(())
     }
 }
 
 /// The limit that a pacer follows.
-struct NamedLimit {
+struct PacerLimit {
     client: Client,
     endpoint: Box<[u8]>,
     key: Box<[u8]>,
 }
 
-impl NamedLimit {
-    fn ask(&self, now_ns: u64) -> Asking {
+impl PacerLimit {
+    fn check(&self, now_ns: u64) -> PacerCheck {
         let Self { client, endpoint, key } = self;
         let (client, endpoint, key) = (client.clone(), endpoint.clone(), key.clone());
         let answer = async move { client.check(&Request::check(&endpoint, &key)).await };
-        Asking { asked_ns: now_ns, answer: Box::pin(answer) }
+        PacerCheck { sent_ns: now_ns, answer: Box::pin(answer) }
     }
 }
 
 /// A check in flight.
-struct Asking {
-    asked_ns: u64,
+struct PacerCheck {
+    sent_ns: u64,
     answer: Pin<Box<dyn Future<Output = Result<Answer, Error>> + Send>>,
 }
 
 /// How much longer a caller waits out denials.
-struct Patience {
+struct DenialBudget {
     /// The number of earlier checks in this call.
     attempt: u32,
     left_ns: u64,
@@ -240,42 +242,46 @@ struct Patience {
 ///
 /// # Errors
 /// Fails if the denial outlasts the caller's budget.
-fn hear(answer: Answer, retry: &Backoff, patience: Patience) -> Result<Heard, AcquireError> {
+fn interpret(
+    answer: Answer,
+    retry: &Backoff,
+    budget: DenialBudget,
+) -> Result<TurnReply, AcquireError> {
     match answer.source {
-        Source::Fallback(_) => return Ok(Heard::Nothing),
+        Source::Fallback(_) => return Ok(TurnReply::Undecided),
         // Without a matching limit, the node does not pace the calls.
         Source::Node if answer.allowed && answer.reason == Some(Reason::Unmatched) => {
-            return Ok(Heard::Nothing);
+            return Ok(TurnReply::Undecided);
         }
         Source::Node => {}
     }
-    let age = Duration::from_nanos(patience.age_ns);
+    let age = Duration::from_nanos(budget.age_ns);
     let retry_after = answer.retry_after.map(|wait| wait.saturating_sub(age));
     let wait = if answer.allowed { answer.delay } else { retry_after };
     match wait {
-        Some(delay) if answer.allowed => Ok(Heard::Turn { delay_ns: to_ns(delay) }),
-        Some(retry_after) if to_ns(retry_after) <= patience.left_ns => {
-            let wait = retry.delay_after(patience.attempt, retry_after);
-            Ok(Heard::Denied { retry_after_ns: to_ns(wait) })
+        Some(delay) if answer.allowed => Ok(TurnReply::Turn { delay_ns: to_ns(delay) }),
+        Some(retry_after) if to_ns(retry_after) <= budget.left_ns => {
+            let wait = retry.delay_after(budget.attempt, retry_after);
+            Ok(TurnReply::Denied { retry_after_ns: to_ns(wait) })
         }
         wait => Err(AcquireError::Denied { limit_name: answer.limit_name, retry_after: wait }),
     }
 }
 
 /// A caller's place in the queue. Dropping it leaves the queue, also on cancellation.
-struct Place<'p> {
-    line: &'p Mutex<Line>,
+struct QueueGuard<'p> {
+    queue: &'p Mutex<TurnQueue>,
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
-        self.line.lock().leave();
+        self.queue.lock().leave();
     }
 }
 
 fn check_rate(rate: Rate) -> Result<(), PacerError> {
-    let is_pace = rate.count > 0 && rate.period_ns > 0;
-    is_pace.then_some(()).ok_or(PacerError::Rate(rate))
+    let is_valid = rate.count > 0 && rate.period_ns > 0;
+    is_valid.then_some(()).ok_or(PacerError::Rate(rate))
 }
 
 fn check_queue(queue_max: usize) -> Result<(), PacerError> {

@@ -3,7 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use crate::fake_node::{
-    Door, FakeNode, KINDS, Kind, PATIENCE, allow, answer, decision, keys, ops, refuse, reject,
+    FakeListener, FakeNode, KINDS, Kind, TEST_TIMEOUT, allow, answer, decision, keys, ops, refuse,
+    reject,
 };
 use client::{
     Address, Answer, Backoff, Client, Error, ErrorCode, FRAMES_IN_FLIGHT_MAX, Freshness, OnSilence,
@@ -15,12 +16,12 @@ use tokio::task::JoinSet;
 /// Returns a client with a time-out so long that no answer is late.
 pub(crate) fn patient(address: Address, on_silence: OnSilence) -> Client {
     let options = Options {
-        timeout: PATIENCE,
+        timeout: TEST_TIMEOUT,
         on_silence,
         reconnect: Backoff::with_seed(Duration::ZERO, Duration::ZERO, 1),
         ..Options::default()
     };
-    Client::new(address, options).expect("sound options")
+    Client::new(address, options).expect("valid options")
 }
 
 pub(crate) fn request(key: &str) -> Request<'_> {
@@ -35,9 +36,9 @@ pub(crate) fn fallback(answer: Result<Answer, Error>) -> Silence {
 }
 
 #[tokio::test]
-async fn answers_with_the_nodes_numbers_on_every_door() {
+async fn returns_the_nodes_answer_on_every_transport() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, Door::serve_one);
+        let node = FakeNode::run(kind, FakeListener::serve_one);
         let client = patient(node.address(), OnSilence::Closed);
         let answer = client.check(&request("41")).await.expect("an answer");
         let expected = Answer {
@@ -62,10 +63,10 @@ async fn answers_with_the_nodes_numbers_on_every_door() {
 }
 
 #[tokio::test]
-async fn details_are_asked_for_and_answered() {
-    let node = FakeNode::run(Kind::Seqpacket, |door| {
-        let frame = door.receive();
-        door.send(&answer(&frame, |_| {
+async fn requested_details_are_returned() {
+    let node = FakeNode::run(Kind::Seqpacket, |listener| {
+        let frame = listener.receive();
+        listener.send(&answer(&frame, |_| {
             let mut decision = decision(false, Some(3), Wait::NEVER);
             decision.details = vec![decision.verdict; 2];
             decision
@@ -83,12 +84,12 @@ async fn details_are_asked_for_and_answered() {
 }
 
 #[tokio::test]
-async fn each_call_asks_for_its_own_operation() {
-    let node = FakeNode::run(Kind::Stream, |door| {
+async fn each_call_sends_its_own_operation() {
+    let node = FakeNode::run(Kind::Stream, |listener| {
         for op in [Op::Check, Op::Peek, Op::Debit, Op::Refund] {
-            let frame = door.receive();
+            let frame = listener.receive();
             assert_eq!(ops(&frame), [op]);
-            door.send(&allow(&frame));
+            listener.send(&allow(&frame));
         }
     });
     let client = patient(node.address(), OnSilence::Closed);
@@ -101,13 +102,13 @@ async fn each_call_asks_for_its_own_operation() {
 }
 
 #[tokio::test]
-async fn answers_in_any_order_reach_whoever_asked() {
+async fn answers_in_any_order_reach_their_callers() {
     const CALLS: u64 = 100;
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
-            let frames: Vec<_> = (0..CALLS).map(|_| door.receive()).collect();
+        let node = FakeNode::run(kind, |listener| {
+            let frames: Vec<_> = (0..CALLS).map(|_| listener.receive()).collect();
             for frame in frames.iter().rev() {
-                door.send(&allow(frame));
+                listener.send(&allow(frame));
             }
         });
         let client = patient(node.address(), OnSilence::Closed);
@@ -125,13 +126,13 @@ async fn answers_in_any_order_reach_whoever_asked() {
 }
 
 #[tokio::test]
-async fn batch_is_cut_into_frames_and_keeps_its_order() {
+async fn batch_is_split_into_frames_and_keeps_its_order() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
+        let node = FakeNode::run(kind, |listener| {
             for checks in [256, 256, 88] {
-                let frame = door.receive();
+                let frame = listener.receive();
                 assert_eq!(keys(&frame).len(), checks);
-                door.send(&allow(&frame));
+                listener.send(&allow(&frame));
             }
         });
         let client = patient(node.address(), OnSilence::Closed);
@@ -146,12 +147,12 @@ async fn batch_is_cut_into_frames_and_keeps_its_order() {
 }
 
 #[tokio::test]
-async fn batch_of_long_checks_is_cut_where_a_frame_is_full() {
-    let node = FakeNode::run(Kind::Udp, |door| {
+async fn batch_of_long_checks_is_split_where_a_frame_is_full() {
+    let node = FakeNode::run(Kind::Udp, |listener| {
         for checks in [31, 31, 2] {
-            let frame = door.receive();
+            let frame = listener.receive();
             assert_eq!(keys(&frame).len(), checks);
-            door.send(&allow(&frame));
+            listener.send(&allow(&frame));
         }
     });
     let client = patient(node.address(), OnSilence::Closed);
@@ -164,10 +165,10 @@ async fn batch_of_long_checks_is_cut_where_a_frame_is_full() {
 
 #[tokio::test]
 async fn faulty_requests_fail_in_their_place_and_are_not_sent() {
-    let node = FakeNode::run(Kind::Seqpacket, |door| {
-        let frame = door.receive();
+    let node = FakeNode::run(Kind::Seqpacket, |listener| {
+        let frame = listener.receive();
         assert_eq!(keys(&frame), ["1", "2"]);
-        door.send(&allow(&frame));
+        listener.send(&allow(&frame));
     });
     let client = patient(node.address(), OnSilence::Closed);
     let long = "k".repeat(limiter::KEY_BYTES_MAX + 1);
@@ -183,12 +184,12 @@ async fn faulty_requests_fail_in_their_place_and_are_not_sent() {
 }
 
 #[tokio::test]
-async fn what_the_node_does_not_take_is_an_error_and_no_fallback() {
-    let node = FakeNode::run(Kind::Stream, |door| {
-        let frame = door.receive();
-        door.send(&refuse(&frame, Status::Forbidden));
-        let frame = door.receive();
-        door.send(&reject(&frame, ErrorCode::Version));
+async fn rejection_is_an_error_and_not_a_fallback() {
+    let node = FakeNode::run(Kind::Stream, |listener| {
+        let frame = listener.receive();
+        listener.send(&refuse(&frame, Status::Forbidden));
+        let frame = listener.receive();
+        listener.send(&reject(&frame, ErrorCode::Version));
     });
     let client = patient(node.address(), OnSilence::Open);
     assert_eq!(client.check(&request("k")).await, Err(Error::Refused(Status::Forbidden)));
@@ -200,14 +201,14 @@ async fn what_the_node_does_not_take_is_an_error_and_no_fallback() {
 
 #[tokio::test]
 async fn frame_is_padded_when_the_node_asks_for_it_and_from_then_on() {
-    let node = FakeNode::run(Kind::Udp, |door| {
-        let frame = door.receive();
+    let node = FakeNode::run(Kind::Udp, |listener| {
+        let frame = listener.receive();
         assert!(frame.len() < wire::reply_bytes_max(1));
-        door.send(&reject(&frame, ErrorCode::ReplyTooLong));
+        listener.send(&reject(&frame, ErrorCode::ReplyTooLong));
         for _ in 0..2 {
-            let frame = door.receive();
+            let frame = listener.receive();
             assert_eq!(frame.len(), wire::reply_bytes_max(1));
-            door.send(&allow(&frame));
+            listener.send(&allow(&frame));
         }
     });
     let client = patient(node.address(), OnSilence::Closed);
@@ -240,7 +241,7 @@ async fn more_frames_than_the_bound_are_refused() {
     let admitted = request("k");
     tokio::select! {
         biased;
-        answer = client.check(&admitted) => panic!("there is room again, but: {answer:?}"),
+        answer = client.check(&admitted) => panic!("the call should be pending: {answer:?}"),
         () = std::future::ready(()) => {}
     }
     drop(hold);
@@ -249,16 +250,16 @@ async fn more_frames_than_the_bound_are_refused() {
 
 #[tokio::test]
 async fn call_that_is_dropped_before_it_was_sent_is_not_sent() {
-    let node = FakeNode::run(Kind::Seqpacket, |door| {
-        let frame = door.receive();
+    let node = FakeNode::run(Kind::Seqpacket, |listener| {
+        let frame = listener.receive();
         assert_eq!(keys(&frame), ["2"]);
-        door.send(&allow(&frame));
+        listener.send(&allow(&frame));
     });
     let client = patient(node.address(), OnSilence::Closed);
     let dropped = request("1");
     tokio::select! {
         biased;
-        answer = client.check(&dropped) => panic!("nobody answered: {answer:?}"),
+        answer = client.check(&dropped) => panic!("unexpected answer: {answer:?}"),
         () = std::future::ready(()) => {}
     }
     assert_eq!(client.check(&request("2")).await.expect("an answer").remaining, Some(2));
@@ -270,10 +271,10 @@ async fn slow_node_gets_every_frame_whole() {
     const CALLS: usize = 60;
     for kind in [Kind::Stream, Kind::Seqpacket] {
         let (release, released) = std::sync::mpsc::channel::<()>();
-        let node = FakeNode::run(kind, move |door| {
+        let node = FakeNode::run(kind, move |listener| {
             released.recv().expect("the test says when");
             for _ in 0..CALLS {
-                door.serve_one();
+                listener.serve_one();
             }
         });
         let client = patient(node.address(), OnSilence::Closed);
@@ -298,9 +299,9 @@ async fn slow_node_gets_every_frame_whole() {
 
 #[tokio::test]
 async fn closing_the_last_client_closes_the_socket() {
-    let node = FakeNode::run(Kind::Stream, |door| {
-        door.serve_one();
-        assert_eq!(door.try_receive(), None);
+    let node = FakeNode::run(Kind::Stream, |listener| {
+        listener.serve_one();
+        assert_eq!(listener.try_receive(), None);
     });
     let client = patient(node.address(), OnSilence::Closed);
     let clone = client.clone();

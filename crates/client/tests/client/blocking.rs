@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use crate::fake_node::{
-    Door, FakeNode, Folder, KINDS, Kind, PATIENCE, allow, decision, keys, local_limit, ops, refuse,
-    reject, with_id,
+    FakeListener, FakeNode, Folder, KINDS, Kind, TEST_TIMEOUT, allow, decision, keys, local_limit,
+    ops, refuse, reject, with_id,
 };
 use client::blocking::Client;
 use client::{
@@ -16,13 +16,13 @@ use limiter::{Op, RequestError, Wait};
 
 /// Returns a client with a time-out so long that no answer is late.
 fn patient(address: Address, on_silence: OnSilence) -> Client {
-    client(address, on_silence, PATIENCE)
+    client(address, on_silence, TEST_TIMEOUT)
 }
 
 fn client(address: Address, on_silence: OnSilence, timeout: Duration) -> Client {
     let reconnect = Backoff::with_seed(Duration::ZERO, Duration::ZERO, 1);
     let options = Options { timeout, on_silence, reconnect, ..Options::default() };
-    Client::new(address, options).expect("sound options")
+    Client::new(address, options).expect("valid options")
 }
 
 fn request(key: &str) -> Request<'_> {
@@ -43,13 +43,13 @@ fn remaining(answer: Result<Answer, Error>) -> Option<u64> {
 }
 
 #[test]
-fn each_operation_is_answered_on_every_door() {
+fn each_operation_is_answered_on_every_transport() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
+        let node = FakeNode::run(kind, |listener| {
             for op in [Op::Check, Op::Peek, Op::Debit, Op::Refund] {
-                let frame = door.receive();
+                let frame = listener.receive();
                 assert_eq!(ops(&frame), [op]);
-                door.send(&allow(&frame));
+                listener.send(&allow(&frame));
             }
         });
         let mut client = patient(node.address(), OnSilence::Closed);
@@ -62,13 +62,13 @@ fn each_operation_is_answered_on_every_door() {
 }
 
 #[test]
-fn batch_is_cut_into_frames_keeps_its_order_and_fails_only_where_it_is_faulty() {
+fn batch_is_split_into_frames_keeps_its_order_and_fails_only_where_it_is_faulty() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
+        let node = FakeNode::run(kind, |listener| {
             for checks in [256, 256, 87] {
-                let frame = door.receive();
+                let frame = listener.receive();
                 assert_eq!(keys(&frame).len(), checks);
-                door.send(&allow(&frame));
+                listener.send(&allow(&frame));
             }
         });
         let mut client = patient(node.address(), OnSilence::Closed);
@@ -86,7 +86,7 @@ fn batch_is_cut_into_frames_keeps_its_order_and_fails_only_where_it_is_faulty() 
 }
 
 #[test]
-fn silent_node_is_answered_for_by_the_fallback() {
+fn fallback_answers_for_a_silent_node() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let node = FakeNode::run(Kind::Seqpacket, move |_| {
         // This returns when the test drops the sender.
@@ -112,13 +112,13 @@ fn silent_node_is_answered_for_by_the_fallback() {
 #[test]
 fn late_repeated_and_foreign_replies_are_dropped_and_counted() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
-            let abandoned = door.receive();
-            let frame = door.receive();
-            door.send(&allow(&abandoned));
-            door.send(&allow(&abandoned));
-            door.send(&with_id(allow(&abandoned), wire::frame_id(&frame).wrapping_add(9)));
-            door.send(&allow(&frame));
+        let node = FakeNode::run(kind, |listener| {
+            let abandoned = listener.receive();
+            let frame = listener.receive();
+            listener.send(&allow(&abandoned));
+            listener.send(&allow(&abandoned));
+            listener.send(&with_id(allow(&abandoned), wire::frame_id(&frame).wrapping_add(9)));
+            listener.send(&allow(&frame));
         });
         // Long enough for the second answer, which the node gives at once.
         let mut client = client(node.address(), OnSilence::Closed, Duration::from_millis(500));
@@ -131,10 +131,10 @@ fn late_repeated_and_foreign_replies_are_dropped_and_counted() {
 }
 
 #[test]
-fn node_that_is_not_there_is_known_at_once() {
+fn absent_node_is_detected_at_once() {
     let folder = Folder::new();
-    let (door, udp) = Door::bind(Kind::Udp, &folder);
-    drop(door);
+    let (listener, udp) = FakeListener::bind(Kind::Udp, &folder);
+    drop(listener);
     // The client must report the closed port without waiting for its time-out.
     let mut client = patient(udp, OnSilence::Open);
     for _ in 0..2 {
@@ -154,10 +154,10 @@ fn node_is_not_tried_again_before_the_backoff_is_over() {
     let address = Address::Seqpacket(folder.0.join("node.sock"));
     let hour = Duration::from_secs(3_600);
     let options = Options { reconnect: Backoff::with_seed(hour, hour, 1), ..Options::default() };
-    let mut client = Client::new(address, options).expect("sound options");
+    let mut client = Client::new(address, options).expect("valid options");
     let silence = Silence::Unreachable(ErrorKind::NotFound);
     assert_eq!(fallback(client.check(&request("1"))), silence);
-    let _door = Door::bind(Kind::Seqpacket, &folder);
+    let _listener = FakeListener::bind(Kind::Seqpacket, &folder);
     assert_eq!(fallback(client.check(&request("1"))), silence);
     assert_eq!(client.counts().failed_connections, 1);
 }
@@ -166,11 +166,11 @@ fn node_is_not_tried_again_before_the_backoff_is_over() {
 fn connection_closed_between_calls_is_replaced_without_a_fallback() {
     for kind in [Kind::Stream, Kind::Seqpacket] {
         let (closed, is_closed) = std::sync::mpsc::channel();
-        let node = FakeNode::run(kind, move |door| {
-            door.serve_one();
-            door.hang_up();
+        let node = FakeNode::run(kind, move |listener| {
+            listener.serve_one();
+            listener.hang_up();
             closed.send(()).expect("the test waits");
-            door.serve_one();
+            listener.serve_one();
         });
         let mut client = patient(node.address(), OnSilence::Closed);
         assert_eq!(remaining(client.check(&request("1"))), Some(1));
@@ -184,12 +184,12 @@ fn connection_closed_between_calls_is_replaced_without_a_fallback() {
 #[test]
 fn frame_is_not_sent_twice_when_the_connection_breaks_after_it() {
     for kind in [Kind::Stream, Kind::Seqpacket] {
-        let node = FakeNode::run(kind, |door| {
-            assert_eq!(keys(&door.receive()), ["1"]);
-            door.hang_up();
-            let frame = door.receive();
+        let node = FakeNode::run(kind, |listener| {
+            assert_eq!(keys(&listener.receive()), ["1"]);
+            listener.hang_up();
+            let frame = listener.receive();
             assert_eq!(keys(&frame), ["2"]);
-            door.send(&allow(&frame));
+            listener.send(&allow(&frame));
         });
         let mut client = patient(node.address(), OnSilence::Closed);
         let silence = fallback(client.check(&request("1")));
@@ -201,17 +201,17 @@ fn frame_is_not_sent_twice_when_the_connection_breaks_after_it() {
 
 #[test]
 fn half_a_frame_is_waited_for_and_lost_with_its_connection() {
-    let node = FakeNode::run(Kind::Stream, |door| {
+    let node = FakeNode::run(Kind::Stream, |listener| {
         for cut in [1, 19, 20, 21, 60] {
-            let reply = allow(&door.receive());
+            let reply = allow(&listener.receive());
             let (start, rest) = reply.split_at(cut);
-            door.send(start);
-            door.send(rest);
+            listener.send(start);
+            listener.send(rest);
         }
-        let reply = allow(&door.receive());
-        door.send(&reply[..reply.len() - 1]);
-        door.hang_up();
-        door.serve_one();
+        let reply = allow(&listener.receive());
+        listener.send(&reply[..reply.len() - 1]);
+        listener.hang_up();
+        listener.serve_one();
     });
     let mut client = patient(node.address(), OnSilence::Open);
     for key in ["1", "2", "3", "4", "5"] {
@@ -226,15 +226,15 @@ fn half_a_frame_is_waited_for_and_lost_with_its_connection() {
 #[test]
 fn garbage_breaks_a_stream_and_is_dropped_elsewhere() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, move |door| {
-            let frame = door.receive();
-            door.send(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+        let node = FakeNode::run(kind, move |listener| {
+            let frame = listener.receive();
+            listener.send(b"HTTP/1.1 400 Bad Request\r\n\r\n");
             if kind != Kind::Stream {
-                door.send(&allow(&frame));
+                listener.send(&allow(&frame));
             } else {
-                door.hang_up();
+                listener.hang_up();
             }
-            door.serve_one();
+            listener.serve_one();
         });
         let mut client = patient(node.address(), OnSilence::Open);
         let first = client.check(&request("1"));
@@ -250,19 +250,19 @@ fn garbage_breaks_a_stream_and_is_dropped_elsewhere() {
 }
 
 #[test]
-fn reply_that_cannot_be_read_or_answers_too_little_is_no_answer() {
+fn malformed_or_short_reply_causes_a_fallback() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
-            let mut broken = allow(&door.receive());
+        let node = FakeNode::run(kind, |listener| {
+            let mut broken = allow(&listener.receive());
             broken[20] = 0xff;
-            door.send(&broken);
-            let frame = door.receive();
+            listener.send(&broken);
+            let frame = listener.receive();
             let mut short = Vec::new();
             let mut reply = wire::ReplyWriter::new(&mut short, wire::frame_id(&frame));
             reply.decision(&decision(true, None, Wait::ZERO), None);
             reply.finish();
-            door.send(&short);
-            door.serve_one();
+            listener.send(&short);
+            listener.serve_one();
         });
         let mut client = patient(node.address(), OnSilence::Closed);
         assert_eq!(fallback(client.check(&request("1"))), Silence::Garbled, "{kind:?}");
@@ -275,16 +275,16 @@ fn reply_that_cannot_be_read_or_answers_too_little_is_no_answer() {
 }
 
 #[test]
-fn starting_is_a_silence_and_what_the_node_does_not_take_is_an_error() {
-    let node = FakeNode::run(Kind::Udp, |door| {
-        let frame = door.receive();
-        door.send(&refuse(&frame, Status::Starting));
-        let frame = door.receive();
-        door.send(&reject(&frame, ErrorCode::Busy));
-        let frame = door.receive();
-        door.send(&refuse(&frame, Status::Unknown(99)));
-        let frame = door.receive();
-        door.send(&reject(&frame, ErrorCode::Unknown(99)));
+fn starting_or_busy_node_causes_a_fallback_and_rejection_an_error() {
+    let node = FakeNode::run(Kind::Udp, |listener| {
+        let frame = listener.receive();
+        listener.send(&refuse(&frame, Status::Starting));
+        let frame = listener.receive();
+        listener.send(&reject(&frame, ErrorCode::Busy));
+        let frame = listener.receive();
+        listener.send(&refuse(&frame, Status::Unknown(99)));
+        let frame = listener.receive();
+        listener.send(&reject(&frame, ErrorCode::Unknown(99)));
     });
     let mut client = patient(node.address(), OnSilence::Closed);
     assert_eq!(fallback(client.check(&request("k"))), Silence::Starting);
@@ -297,14 +297,14 @@ fn starting_is_a_silence_and_what_the_node_does_not_take_is_an_error() {
 
 #[test]
 fn frame_is_padded_when_the_node_asks_for_it_and_from_then_on() {
-    let node = FakeNode::run(Kind::Udp, |door| {
-        let frame = door.receive();
+    let node = FakeNode::run(Kind::Udp, |listener| {
+        let frame = listener.receive();
         assert!(frame.len() < wire::reply_bytes_max(1));
-        door.send(&reject(&frame, ErrorCode::ReplyTooLong));
+        listener.send(&reject(&frame, ErrorCode::ReplyTooLong));
         for _ in 0..2 {
-            let frame = door.receive();
+            let frame = listener.receive();
             assert_eq!(frame.len(), wire::reply_bytes_max(1));
-            door.send(&allow(&frame));
+            listener.send(&allow(&frame));
         }
     });
     let mut client = patient(node.address(), OnSilence::Closed);
@@ -315,12 +315,12 @@ fn frame_is_padded_when_the_node_asks_for_it_and_from_then_on() {
 }
 
 #[test]
-fn node_that_reads_nothing_ends_in_the_time_out_and_no_frame_is_cut_by_it() {
+fn stalled_node_causes_time_outs_and_no_frame_follows_a_partial_one() {
     const CALLS: usize = 40;
     let (release, released) = std::sync::mpsc::channel::<()>();
-    let node = FakeNode::run(Kind::Stream, move |door| {
+    let node = FakeNode::run(Kind::Stream, move |listener| {
         released.recv().expect("the test says when");
-        while door.try_receive().is_some() {}
+        while listener.try_receive().is_some() {}
     });
     let mut client = client(node.address(), OnSilence::Closed, Duration::from_millis(5));
     let endpoint = [b'e'; 1_000];

@@ -18,7 +18,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use wire::{ErrorCode, FRAME_BYTES_MAX, ReplyWriter, RequestFrame, Status};
 
 /// How long a script or client waits before the test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -61,10 +61,10 @@ pub(crate) struct FakeNode {
 }
 
 impl FakeNode {
-    pub(crate) fn run(kind: Kind, script: impl FnOnce(&mut Door) + Send + 'static) -> Self {
+    pub(crate) fn run(kind: Kind, script: impl FnOnce(&mut FakeListener) + Send + 'static) -> Self {
         let folder = Folder::new();
-        let (mut door, address) = Door::bind(kind, &folder);
-        let script = std::thread::spawn(move || script(&mut door));
+        let (mut listener, address) = FakeListener::bind(kind, &folder);
+        let script = std::thread::spawn(move || script(&mut listener));
         Self { address, script, _folder: folder }
     }
 
@@ -81,26 +81,26 @@ impl FakeNode {
 }
 
 /// The node's side of a socket, with one client at a time.
-pub(crate) struct Door {
-    socket: Listener,
+pub(crate) struct FakeListener {
+    socket: BoundSocket,
     client: Option<Socket>,
     received: Vec<u8>,
 }
 
-enum Listener {
+enum BoundSocket {
     Udp(UdpSocket, Option<SocketAddr>),
     Unix(Socket, Kind),
 }
 
-impl Door {
+impl FakeListener {
     pub(crate) fn bind(kind: Kind, folder: &Folder) -> (Self, Address) {
         let path = folder.0.join("node.sock");
         let (socket, address) = match kind {
             Kind::Udp => {
                 let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-                socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+                socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a time-out");
                 let bound = socket.local_addr().expect("a port").to_string();
-                (Listener::Udp(socket, None), bound.parse().expect("an address"))
+                (BoundSocket::Udp(socket, None), bound.parse().expect("an address"))
             }
             Kind::Stream => (listen(kind, Type::STREAM, &path), Address::Stream(path)),
             Kind::Seqpacket => (listen(kind, Type::SEQPACKET, &path), Address::Seqpacket(path)),
@@ -117,17 +117,17 @@ impl Door {
     pub(crate) fn try_receive(&mut self) -> Option<Vec<u8>> {
         let mut buffer = vec![0; FRAME_BYTES_MAX];
         let (listener, kind) = match &mut self.socket {
-            Listener::Udp(socket, client) => {
+            BoundSocket::Udp(socket, client) => {
                 let (len, from) = socket.recv_from(&mut buffer).expect("a datagram");
                 *client = Some(from);
                 buffer.truncate(len);
                 return Some(buffer);
             }
-            Listener::Unix(listener, kind) => (listener, *kind),
+            BoundSocket::Unix(listener, kind) => (listener, *kind),
         };
         let client = self.client.get_or_insert_with(|| {
             let (client, _) = listener.accept().expect("a client");
-            client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+            client.set_read_timeout(Some(TEST_TIMEOUT)).expect("a time-out");
             client
         });
         loop {
@@ -149,12 +149,12 @@ impl Door {
 
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         match (&self.socket, &mut self.client) {
-            (Listener::Udp(socket, client), _) => {
-                let client = client.expect("a client that asked");
+            (BoundSocket::Udp(socket, client), _) => {
+                let client = client.expect("a connected client");
                 socket.send_to(bytes, client).expect("a datagram sent");
             }
-            (Listener::Unix(..), client) => {
-                let client = client.as_mut().expect("a client that asked");
+            (BoundSocket::Unix(..), client) => {
+                let client = client.as_mut().expect("a connected client");
                 client.write_all(bytes).expect("bytes sent");
             }
         }
@@ -173,25 +173,25 @@ impl Door {
     }
 }
 
-fn listen(kind: Kind, socket_type: Type, path: &Path) -> Listener {
+fn listen(kind: Kind, socket_type: Type, path: &Path) -> BoundSocket {
     let socket = Socket::new(Domain::UNIX, socket_type, None).expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).expect("a time-out");
     socket.bind(&SockAddr::unix(path).expect("a short path")).expect("a free path");
     socket.listen(16).expect("a listener");
-    Listener::Unix(socket, kind)
+    BoundSocket::Unix(socket, kind)
 }
 
 pub(crate) fn keys(frame: &[u8]) -> Vec<String> {
-    let request = RequestFrame::decode(frame).expect("a sound frame");
+    let request = RequestFrame::decode(frame).expect("a valid frame");
     let key = |check: Result<wire::Check<'_>, _>| {
-        String::from_utf8(check.expect("a sound check").request.key.to_vec()).expect("text")
+        String::from_utf8(check.expect("a valid check").request.key.to_vec()).expect("text")
     };
     request.checks().map(key).collect()
 }
 
 pub(crate) fn ops(frame: &[u8]) -> Vec<Op> {
-    let request = RequestFrame::decode(frame).expect("a sound frame");
-    request.checks().map(|check| check.expect("a sound check").request.op).collect()
+    let request = RequestFrame::decode(frame).expect("a valid frame");
+    request.checks().map(|check| check.expect("a valid check").request.op).collect()
 }
 
 /// Builds a reply that allows every check of `frame`. `remaining` repeats the numeric key, so that
@@ -267,7 +267,7 @@ pub(crate) fn local_limit(burst: u64) -> Box<Limiter> {
     const YEAR_NS: u64 = 365 * 86_400 * 1_000_000_000;
     let rate = Rate { count: 1, period_ns: YEAR_NS };
     let limit = Limit::new("local", Quota::TokenBucket { rate, burst });
-    let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a sound limit");
+    let plan = Plan::compile(vec![limit], Unmatched::Allow).expect("a valid limit");
     let store = StoreConfig {
         memory_bytes: 1 << 20,
         entries_max: None,

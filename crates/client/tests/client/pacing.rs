@@ -4,7 +4,9 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::asynchronous::patient;
-use crate::fake_node::{Door, FakeNode, Folder, Kind, PATIENCE, answer, decision, keys, refuse};
+use crate::fake_node::{
+    FakeListener, FakeNode, Folder, Kind, TEST_TIMEOUT, answer, decision, keys, refuse,
+};
 use client::{
     AcquireError, Address, Client, Error, OnSilence, Options, Pacer, PacerError, Rate, Status,
     blocking,
@@ -18,7 +20,7 @@ const FIFTY: Rate = Rate { count: 50, period_ns: 1_000_000_000 };
 const FIVE: Rate = Rate { count: 5, period_ns: 1_000_000_000 };
 
 fn pacer(queue_max: usize) -> Pacer {
-    Pacer::new(FIFTY, queue_max).expect("a pace")
+    Pacer::new(FIFTY, queue_max).expect("a valid rate")
 }
 
 /// Returns a pacer for the key `partner` that falls back to five turns per second.
@@ -27,11 +29,11 @@ fn of_limit(address: Address) -> Pacer {
 }
 
 fn of_limit_of(client: &Client) -> Pacer {
-    Pacer::of_limit(client.clone(), b"POST /hook", b"partner", FIVE, 100).expect("a pace")
+    Pacer::of_limit(client.clone(), b"POST /hook", b"partner", FIVE, 100).expect("a valid rate")
 }
 
 /// Returns the clock of tokio's timers, which most tests here pause.
-#[expect(clippy::disallowed_methods, reason = "what is compared is the runtime's own clock")]
+#[expect(clippy::disallowed_methods, reason = "the tests measure the clock of the timers")]
 fn now() -> Instant {
     Instant::now()
 }
@@ -74,7 +76,7 @@ async fn burst_leaves_evenly_spaced_in_the_order_in_which_it_came() {
 
 #[tokio::test(start_paused = true)]
 async fn timers_of_a_millisecond_cost_no_rate() {
-    let pacer = Pacer::new(Rate { count: 3, period_ns: 1_000_000_000 }, 1).expect("a pace");
+    let pacer = Pacer::new(Rate { count: 3, period_ns: 1_000_000_000 }, 1).expect("a valid rate");
     let began = now();
     for _ in 0..3_001 {
         pacer.acquire().await.expect("a turn");
@@ -84,7 +86,7 @@ async fn timers_of_a_millisecond_cost_no_rate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn caller_beyond_the_queue_is_told_when_there_is_room() {
+async fn full_queue_reports_when_to_retry() {
     let pacer = pacer(2);
     let mut tasks = JoinSet::new();
     for _ in 0..3 {
@@ -99,7 +101,7 @@ async fn caller_beyond_the_queue_is_told_when_there_is_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turn_of_a_caller_that_goes_away_is_the_nexts() {
+async fn cancelled_caller_leaves_its_turn_to_the_next() {
     let pacer = pacer(10);
     assert_eq!(pacer.acquire().await, Ok(()));
     let began = now();
@@ -115,16 +117,16 @@ async fn turn_of_a_caller_that_goes_away_is_the_nexts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_turn_is_lost_or_used_twice_whoever_goes_away() {
+async fn cancellation_neither_loses_nor_duplicates_a_turn() {
     let pacer = pacer(400);
     let began = now();
     let mut tasks = JoinSet::new();
     for caller in 0..400_u32 {
         let pacer = pacer.clone();
         // Scatter the time-outs between 0 and 4 s. The last caller does not give up.
-        let patience = if caller == 399 { PATIENCE } else { MS * (caller * 7_919 % 4_001) };
+        let wait_max = if caller == 399 { TEST_TIMEOUT } else { MS * (caller * 7_919 % 4_001) };
         tasks.spawn(async move {
-            timeout(patience, pacer.acquire()).await.ok().map(|turn| (turn, began.elapsed()))
+            timeout(wait_max, pacer.acquire()).await.ok().map(|turn| (turn, began.elapsed()))
         });
     }
     let mut turns: Vec<_> = tasks.join_all().await.into_iter().flatten().collect();
@@ -136,7 +138,7 @@ async fn no_turn_is_lost_or_used_twice_whoever_goes_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn room_in_the_queue_comes_back_with_each_caller_that_goes_away() {
+async fn cancelled_caller_frees_its_place_in_the_queue() {
     let pacer = pacer(1);
     assert_eq!(pacer.acquire().await, Ok(()));
     for _ in 0..100 {
@@ -146,7 +148,7 @@ async fn room_in_the_queue_comes_back_with_each_caller_that_goes_away() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trying_takes_a_turn_only_if_it_is_now() {
+async fn try_acquire_takes_only_a_turn_that_is_due() {
     let pacer = pacer(1);
     assert_eq!(pacer.try_acquire().await, Ok(()));
     let not_yet = |retry_after| Err(AcquireError::NotYet { retry_after });
@@ -158,7 +160,7 @@ async fn trying_takes_a_turn_only_if_it_is_now() {
 }
 
 #[test]
-fn what_paces_nothing_is_refused() {
+fn zero_rate_or_queue_is_rejected() {
     let rate = Rate { count: 0, period_ns: 1 };
     assert_eq!(Pacer::new(rate, 1).err(), Some(PacerError::Rate(rate)));
     let rate = Rate { count: 1, period_ns: 0 };
@@ -167,7 +169,7 @@ fn what_paces_nothing_is_refused() {
 }
 
 #[tokio::test]
-async fn key_that_no_node_takes_is_refused() {
+async fn invalid_key_is_rejected() {
     let client = patient("127.0.0.1:9".parse().expect("an address"), OnSilence::Open);
     let refused = Pacer::of_limit(client, b"", b"", FIFTY, 1).err();
     assert_eq!(refused, Some(PacerError::Request(RequestError::KeyEmpty)));
@@ -175,21 +177,21 @@ async fn key_that_no_node_takes_is_refused() {
 
 /// The pacer ignores the client's open fallback, which would allow everything.
 #[tokio::test(start_paused = true)]
-async fn own_pace_holds_where_no_node_is() {
+async fn local_rate_applies_without_a_node() {
     let folder = Folder::new();
     let pacer = of_limit(Address::Stream(folder.0.join("none.sock")));
     assert_eq!(turns(&pacer, 10).await, spaced(10, MS * 200));
 }
 
 #[tokio::test]
-async fn node_is_asked_for_each_turn_and_says_when_it_is() {
-    let node = FakeNode::run(Kind::Stream, |door| {
+async fn node_schedules_each_turn() {
+    let node = FakeNode::run(Kind::Stream, |listener| {
         for delay in [Duration::ZERO, MS * 30, MS * 30] {
-            let frame = door.receive();
+            let frame = listener.receive();
             assert_eq!(keys(&frame), ["partner"], "one turn at a time");
-            door.send(&answer(&frame, |_| turn(delay)));
+            listener.send(&answer(&frame, |_| turn(delay)));
         }
-        assert_eq!(door.try_receive(), None);
+        assert_eq!(listener.try_receive(), None);
     });
     let client = patient(node.address(), OnSilence::Open);
     let pacer = of_limit_of(&client);
@@ -203,14 +205,14 @@ async fn node_is_asked_for_each_turn_and_says_when_it_is() {
 }
 
 #[tokio::test]
-async fn denial_is_waited_for_and_then_asked_again() {
-    let node = FakeNode::run(Kind::Seqpacket, |door| {
+async fn denied_check_is_retried_after_its_wait() {
+    let node = FakeNode::run(Kind::Seqpacket, |listener| {
         for retry_after in [MS * 10, MS * 20] {
-            let frame = door.receive();
+            let frame = listener.receive();
             let wait = Wait::from_ns(retry_after.as_nanos().try_into().expect("a short wait"));
-            door.send(&answer(&frame, |_| decision(false, Some(0), wait)));
+            listener.send(&answer(&frame, |_| decision(false, Some(0), wait)));
         }
-        door.serve_one();
+        listener.serve_one();
     });
     let began = now();
     assert_eq!(of_limit(node.address()).acquire().await, Ok(()));
@@ -220,10 +222,10 @@ async fn denial_is_waited_for_and_then_asked_again() {
 
 #[tokio::test]
 async fn denial_that_lasts_too_long_is_an_error() {
-    let node = FakeNode::run(Kind::Udp, |door| {
+    let node = FakeNode::run(Kind::Udp, |listener| {
         for wait in [Wait::from_ns(10_000_000_001), Wait::NEVER, Wait::from_ns(1_000_000)] {
-            let frame = door.receive();
-            door.send(&answer(&frame, |_| decision(false, Some(0), wait)));
+            let frame = listener.receive();
+            listener.send(&answer(&frame, |_| decision(false, Some(0), wait)));
         }
     });
     let denied =
@@ -237,21 +239,21 @@ async fn denial_that_lasts_too_long_is_an_error() {
 }
 
 #[tokio::test]
-async fn question_outlives_the_caller_that_asked_it() {
-    let (received, asked) = tokio::sync::oneshot::channel();
+async fn check_outlives_a_cancelled_caller() {
+    let (received, sent) = tokio::sync::oneshot::channel();
     let (go, gone) = mpsc::channel();
-    let node = FakeNode::run(Kind::Stream, move |door| {
-        let frame = door.receive();
+    let node = FakeNode::run(Kind::Stream, move |listener| {
+        let frame = listener.receive();
         received.send(()).expect("the test waits");
         gone.recv().expect("the test goes on");
-        door.send(&answer(&frame, |_| turn(MS * 1_000)));
-        assert_eq!(door.try_receive(), None, "nothing was asked twice");
+        listener.send(&answer(&frame, |_| turn(MS * 1_000)));
+        assert_eq!(listener.try_receive(), None, "no check was sent twice");
     });
     let client = patient(node.address(), OnSilence::Open);
     let pacer = of_limit_of(&client);
     tokio::select! {
-        turn = pacer.acquire() => panic!("nobody answered: {turn:?}"),
-        asked = asked => asked.expect("the node received it"),
+        turn = pacer.acquire() => panic!("unexpected answer: {turn:?}"),
+        sent = sent => sent.expect("the node received it"),
     }
     go.send(()).expect("the node waits");
     assert_eq!(pacer.acquire().await, Ok(()));
@@ -262,18 +264,18 @@ async fn question_outlives_the_caller_that_asked_it() {
 
 /// The wait of a denial also elapses while the queue is empty.
 #[tokio::test]
-async fn denial_of_who_has_gone_is_no_longer_than_it_was_told() {
-    let (received, asked) = tokio::sync::oneshot::channel();
-    let node = FakeNode::run(Kind::Stream, move |door| {
-        let frame = door.receive();
+async fn denial_of_a_cancelled_caller_counts_from_its_check() {
+    let (received, sent) = tokio::sync::oneshot::channel();
+    let node = FakeNode::run(Kind::Stream, move |listener| {
+        let frame = listener.receive();
         received.send(()).expect("the test waits");
-        door.send(&answer(&frame, |_| decision(false, Some(0), Wait::from_ns(300_000_000))));
-        door.serve_one();
+        listener.send(&answer(&frame, |_| decision(false, Some(0), Wait::from_ns(300_000_000))));
+        listener.serve_one();
     });
     let pacer = of_limit(node.address()).with_denied_max(MS * 200);
     tokio::select! {
-        turn = pacer.acquire() => panic!("nobody answered: {turn:?}"),
-        asked = asked => asked.expect("the node received it"),
+        turn = pacer.acquire() => panic!("unexpected answer: {turn:?}"),
+        sent = sent => sent.expect("the node received it"),
     }
     tokio::time::sleep(MS * 400).await;
     assert_eq!(pacer.acquire().await, Ok(()));
@@ -281,13 +283,13 @@ async fn denial_of_who_has_gone_is_no_longer_than_it_was_told() {
 }
 
 #[tokio::test]
-async fn trying_asks_the_limit_and_leaves_a_later_turn_to_the_next() {
-    let node = FakeNode::run(Kind::Stream, |door| {
+async fn try_acquire_checks_the_limit_and_leaves_a_later_turn_to_the_next_caller() {
+    let node = FakeNode::run(Kind::Stream, |listener| {
         for delay in [Duration::ZERO, MS * 1_000] {
-            let frame = door.receive();
-            door.send(&answer(&frame, |_| turn(delay)));
+            let frame = listener.receive();
+            listener.send(&answer(&frame, |_| turn(delay)));
         }
-        assert_eq!(door.try_receive(), None, "the turn that was left was enough");
+        assert_eq!(listener.try_receive(), None, "the turn that was left was enough");
     });
     let client = patient(node.address(), OnSilence::Open);
     let pacer = of_limit_of(&client);
@@ -304,11 +306,11 @@ async fn trying_asks_the_limit_and_leaves_a_later_turn_to_the_next() {
 
 /// A node without a matching limit allows everything at once, but the pacer must not.
 #[tokio::test]
-async fn own_pace_holds_where_no_limit_applies() {
-    let node = FakeNode::run(Kind::Stream, |door: &mut Door| {
+async fn local_rate_applies_without_a_matching_limit() {
+    let node = FakeNode::run(Kind::Stream, |listener: &mut FakeListener| {
         for _ in 0..2 {
-            let frame = door.receive();
-            door.send(&answer(&frame, |_| {
+            let frame = listener.receive();
+            listener.send(&answer(&frame, |_| {
                 let mut decision = turn(Duration::ZERO);
                 decision.verdict.reason = Reason::Unmatched;
                 decision
@@ -321,10 +323,10 @@ async fn own_pace_holds_where_no_limit_applies() {
 }
 
 #[tokio::test]
-async fn what_the_node_refuses_to_decide_is_an_error() {
-    let node = FakeNode::run(Kind::Udp, |door| {
-        let frame = door.receive();
-        door.send(&refuse(&frame, Status::KeyTooLong));
+async fn refused_check_is_an_error() {
+    let node = FakeNode::run(Kind::Udp, |listener| {
+        let frame = listener.receive();
+        listener.send(&refuse(&frame, Status::KeyTooLong));
     });
     let refused = AcquireError::Client(Error::Refused(Status::KeyTooLong));
     assert_eq!(of_limit(node.address()).acquire().await, Err(refused));
@@ -332,14 +334,14 @@ async fn what_the_node_refuses_to_decide_is_an_error() {
 }
 
 fn blocking_of_limit(address: Address) -> blocking::Pacer {
-    let options = Options { timeout: PATIENCE, ..Options::default() };
-    let client = blocking::Client::new(address, options).expect("sound options");
-    blocking::Pacer::of_limit(client, b"POST /hook", b"partner", FIVE).expect("a pace")
+    let options = Options { timeout: TEST_TIMEOUT, ..Options::default() };
+    let client = blocking::Client::new(address, options).expect("valid options");
+    blocking::Pacer::of_limit(client, b"POST /hook", b"partner", FIVE).expect("a valid rate")
 }
 
 #[test]
-fn blocking_pacer_holds_its_thread_up_until_each_turn() {
-    let mut pacer = blocking::Pacer::new(FIFTY).expect("a pace");
+fn blocking_pacer_sleeps_until_each_turn() {
+    let mut pacer = blocking::Pacer::new(FIFTY).expect("a valid rate");
     let began = now();
     for _ in 0..4 {
         assert_eq!(pacer.acquire(), Ok(()));
@@ -348,15 +350,15 @@ fn blocking_pacer_holds_its_thread_up_until_each_turn() {
 }
 
 #[test]
-fn blocking_pacer_asks_its_node_for_each_turn() {
-    let node = FakeNode::run(Kind::Stream, |door| {
+fn blocking_pacer_checks_before_each_turn() {
+    let node = FakeNode::run(Kind::Stream, |listener| {
         for delay in [MS * 30, MS * 30] {
-            let frame = door.receive();
-            door.send(&answer(&frame, |_| turn(delay)));
+            let frame = listener.receive();
+            listener.send(&answer(&frame, |_| turn(delay)));
         }
-        let frame = door.receive();
-        door.send(&answer(&frame, |_| decision(false, Some(0), Wait::NEVER)));
-        assert_eq!(door.try_receive(), None);
+        let frame = listener.receive();
+        listener.send(&answer(&frame, |_| decision(false, Some(0), Wait::NEVER)));
+        assert_eq!(listener.try_receive(), None);
     });
     let mut pacer = blocking_of_limit(node.address());
     let began = now();
@@ -369,7 +371,7 @@ fn blocking_pacer_asks_its_node_for_each_turn() {
 }
 
 #[test]
-fn blocking_pacer_keeps_its_own_pace_where_no_node_is() {
+fn blocking_pacer_uses_its_local_rate_without_a_node() {
     let folder = Folder::new();
     let mut pacer = blocking_of_limit(Address::Stream(folder.0.join("none.sock")));
     let began = now();

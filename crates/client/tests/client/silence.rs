@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use crate::asynchronous::{fallback, patient, request};
 use crate::fake_node::{
-    Door, FakeNode, Folder, KINDS, Kind, PATIENCE, allow, decision, deny, keys, local_limit,
-    refuse, reject, with_id,
+    FakeListener, FakeNode, Folder, KINDS, Kind, TEST_TIMEOUT, allow, decision, deny, keys,
+    local_limit, refuse, reject, with_id,
 };
 use client::{
     Address, Backoff, Client, Error, ErrorCode, FRAMES_IN_FLIGHT_MAX, OnSilence, Options, Request,
@@ -18,11 +18,11 @@ use tokio::task::JoinSet;
 /// Returns a client with a short time-out.
 fn hasty(address: Address, on_silence: OnSilence) -> Client {
     let options = Options { timeout: Duration::from_millis(20), on_silence, ..Options::default() };
-    Client::new(address, options).expect("sound options")
+    Client::new(address, options).expect("valid options")
 }
 
 #[tokio::test]
-async fn faults_of_the_caller_are_errors_also_where_no_node_is() {
+async fn invalid_requests_are_errors_even_without_a_node() {
     let folder = Folder::new();
     let client = patient(Address::Stream(folder.0.join("none.sock")), OnSilence::Open);
     let cases = [
@@ -40,7 +40,7 @@ async fn faults_of_the_caller_are_errors_also_where_no_node_is() {
 }
 
 #[tokio::test]
-async fn silent_node_is_answered_for_by_the_fallback() {
+async fn fallback_answers_for_a_silent_node() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let node = FakeNode::run(Kind::Udp, move |_| {
         // This returns when the test drops the sender.
@@ -72,13 +72,13 @@ async fn silent_node_is_answered_for_by_the_fallback() {
 
 #[tokio::test]
 async fn batch_ends_at_the_first_frame_without_an_answer() {
-    let node = FakeNode::run(Kind::Seqpacket, |door| {
-        door.serve_one();
-        door.receive();
-        door.hang_up();
-        let frame = door.receive();
+    let node = FakeNode::run(Kind::Seqpacket, |listener| {
+        listener.serve_one();
+        listener.receive();
+        listener.hang_up();
+        let frame = listener.receive();
         assert_eq!(keys(&frame), ["2"], "the third frame was not sent");
-        door.send(&allow(&frame));
+        listener.send(&allow(&frame));
     });
     let client = patient(node.address(), OnSilence::Closed);
     let requests = vec![request("1"); 600];
@@ -96,20 +96,20 @@ async fn batch_ends_at_the_first_frame_without_an_answer() {
 async fn late_repeated_and_foreign_replies_are_dropped_and_counted() {
     for kind in KINDS {
         let (received, abandon) = tokio::sync::oneshot::channel();
-        let node = FakeNode::run(kind, move |door| {
-            let abandoned = door.receive();
+        let node = FakeNode::run(kind, move |listener| {
+            let abandoned = listener.receive();
             received.send(()).expect("the test waits");
-            let frame = door.receive();
-            door.send(&allow(&abandoned));
-            door.send(&with_id(allow(&abandoned), wire::frame_id(&frame).wrapping_add(9)));
-            door.send(&allow(&frame));
-            door.send(&allow(&frame));
-            door.serve_one();
+            let frame = listener.receive();
+            listener.send(&allow(&abandoned));
+            listener.send(&with_id(allow(&abandoned), wire::frame_id(&frame).wrapping_add(9)));
+            listener.send(&allow(&frame));
+            listener.send(&allow(&frame));
+            listener.serve_one();
         });
         let client = patient(node.address(), OnSilence::Closed);
-        let asked = request("1");
+        let sent = request("1");
         tokio::select! {
-            answer = client.check(&asked) => panic!("nobody answered: {answer:?}"),
+            answer = client.check(&sent) => panic!("unexpected answer: {answer:?}"),
             abandoned = abandon => abandoned.expect("the node received it"),
         }
         for key in ["2", "3"] {
@@ -124,10 +124,10 @@ async fn late_repeated_and_foreign_replies_are_dropped_and_counted() {
 }
 
 #[tokio::test]
-async fn node_that_is_not_there_is_known_at_once() {
+async fn absent_node_is_detected_at_once() {
     let folder = Folder::new();
-    let (door, udp) = Door::bind(Kind::Udp, &folder);
-    drop(door);
+    let (listener, udp) = FakeListener::bind(Kind::Udp, &folder);
+    drop(listener);
     // The client must report the closed port without waiting for its time-out.
     let answer = patient(udp, OnSilence::Open).check(&request("k")).await;
     assert_eq!(fallback(answer), Silence::Lost(ErrorKind::ConnectionRefused));
@@ -144,14 +144,14 @@ async fn node_is_found_when_it_comes_but_not_before_the_backoff_is_over() {
     let address = Address::Stream(folder.0.join("node.sock"));
     let hour = Duration::from_secs(3_600);
     let options = Options { reconnect: Backoff::with_seed(hour, hour, 1), ..Options::default() };
-    let backing_off = Client::new(address.clone(), options).expect("sound options");
+    let backing_off = Client::new(address.clone(), options).expect("valid options");
     let trying = patient(address, OnSilence::Open);
     for client in [&backing_off, &trying] {
         let answer = client.check(&request("1")).await;
         assert_eq!(fallback(answer), Silence::Unreachable(ErrorKind::NotFound));
     }
-    let (mut door, _) = Door::bind(Kind::Stream, &folder);
-    let node = std::thread::spawn(move || door.serve_one());
+    let (mut listener, _) = FakeListener::bind(Kind::Stream, &folder);
+    let node = std::thread::spawn(move || listener.serve_one());
     let answer = backing_off.check(&request("1")).await;
     assert_eq!(fallback(answer), Silence::Unreachable(ErrorKind::NotFound));
     assert_eq!(backing_off.counts().failed_connections, 1);
@@ -162,13 +162,13 @@ async fn node_is_found_when_it_comes_but_not_before_the_backoff_is_over() {
 #[tokio::test]
 async fn lost_connection_is_opened_again_and_no_frame_is_sent_twice() {
     for kind in [Kind::Stream, Kind::Seqpacket] {
-        let node = FakeNode::run(kind, |door| {
-            door.serve_one();
-            assert_eq!(keys(&door.receive()), ["2"]);
-            door.hang_up();
-            let frame = door.receive();
+        let node = FakeNode::run(kind, |listener| {
+            listener.serve_one();
+            assert_eq!(keys(&listener.receive()), ["2"]);
+            listener.hang_up();
+            let frame = listener.receive();
             assert_eq!(keys(&frame), ["3"]);
-            door.send(&allow(&frame));
+            listener.send(&allow(&frame));
         });
         let client = patient(node.address(), OnSilence::Open);
         assert_eq!(client.check(&request("1")).await.expect("an answer").source, Source::Node);
@@ -182,17 +182,17 @@ async fn lost_connection_is_opened_again_and_no_frame_is_sent_twice() {
 
 #[tokio::test]
 async fn half_a_frame_is_waited_for_and_lost_with_its_connection() {
-    let node = FakeNode::run(Kind::Stream, |door| {
+    let node = FakeNode::run(Kind::Stream, |listener| {
         for cut in [1, 19, 20, 21, 60] {
-            let reply = allow(&door.receive());
+            let reply = allow(&listener.receive());
             let (start, rest) = reply.split_at(cut);
-            door.send(start);
-            door.send(rest);
+            listener.send(start);
+            listener.send(rest);
         }
-        let reply = allow(&door.receive());
-        door.send(&reply[..reply.len() - 1]);
-        door.hang_up();
-        door.serve_one();
+        let reply = allow(&listener.receive());
+        listener.send(&reply[..reply.len() - 1]);
+        listener.hang_up();
+        listener.serve_one();
     });
     let client = patient(node.address(), OnSilence::Open);
     for key in ["1", "2", "3", "4", "5"] {
@@ -212,14 +212,14 @@ async fn half_a_frame_is_waited_for_and_lost_with_its_connection() {
 #[tokio::test]
 async fn garbage_breaks_a_stream_and_is_dropped_elsewhere() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, move |door| {
-            let frame = door.receive();
-            door.send(b"HTTP/1.1 400 Bad Request\r\n\r\n");
+        let node = FakeNode::run(kind, move |listener| {
+            let frame = listener.receive();
+            listener.send(b"HTTP/1.1 400 Bad Request\r\n\r\n");
             if kind != Kind::Stream {
-                door.send(&allow(&frame));
+                listener.send(&allow(&frame));
             }
-            door.hang_up();
-            door.serve_one();
+            listener.hang_up();
+            listener.serve_one();
         });
         let client = patient(node.address(), OnSilence::Open);
         let first = client.check(&request("1")).await;
@@ -236,19 +236,19 @@ async fn garbage_breaks_a_stream_and_is_dropped_elsewhere() {
 }
 
 #[tokio::test]
-async fn reply_that_cannot_be_read_or_answers_too_little_is_no_answer() {
+async fn malformed_or_short_reply_causes_a_fallback() {
     for kind in KINDS {
-        let node = FakeNode::run(kind, |door| {
-            let mut broken = allow(&door.receive());
+        let node = FakeNode::run(kind, |listener| {
+            let mut broken = allow(&listener.receive());
             broken[20] = 0xff;
-            door.send(&broken);
-            let frame = door.receive();
+            listener.send(&broken);
+            let frame = listener.receive();
             let mut short = Vec::new();
             let mut reply = wire::ReplyWriter::new(&mut short, wire::frame_id(&frame));
             reply.decision(&decision(true, None, Wait::ZERO), None);
             reply.finish();
-            door.send(&short);
-            door.serve_one();
+            listener.send(&short);
+            listener.serve_one();
         });
         let client = patient(node.address(), OnSilence::Closed);
         assert_eq!(fallback(client.check(&request("1")).await), Silence::Garbled, "{kind:?}");
@@ -263,11 +263,11 @@ async fn reply_that_cannot_be_read_or_answers_too_little_is_no_answer() {
 
 #[tokio::test]
 async fn node_that_is_starting_or_overloaded_is_silent_but_has_spent_nothing() {
-    let node = FakeNode::run(Kind::Udp, |door| {
-        let frame = door.receive();
-        door.send(&refuse(&frame, Status::Starting));
-        let frame = door.receive();
-        door.send(&reject(&frame, ErrorCode::Busy));
+    let node = FakeNode::run(Kind::Udp, |listener| {
+        let frame = listener.receive();
+        listener.send(&refuse(&frame, Status::Starting));
+        let frame = listener.receive();
+        listener.send(&reject(&frame, ErrorCode::Busy));
     });
     let client = patient(node.address(), OnSilence::Closed);
     for silence in [Silence::Starting, Silence::Overloaded] {
@@ -279,7 +279,7 @@ async fn node_that_is_starting_or_overloaded_is_silent_but_has_spent_nothing() {
 }
 
 #[tokio::test]
-async fn node_that_takes_no_more_is_as_good_as_unreachable() {
+async fn node_that_stops_reading_counts_as_unreachable() {
     let (hold, held) = std::sync::mpsc::channel::<()>();
     let node = FakeNode::run(Kind::Stream, move |_| {
         let _ = held.recv();
@@ -310,26 +310,26 @@ async fn node_that_takes_no_more_is_as_good_as_unreachable() {
 }
 
 #[tokio::test]
-async fn asks_again_after_each_denial_until_allowed() {
-    let node = FakeNode::run(Kind::Udp, |door| {
+async fn retries_after_each_denial_until_allowed() {
+    let node = FakeNode::run(Kind::Udp, |listener| {
         for _ in 0..2 {
-            let frame = door.receive();
-            door.send(&deny(&frame, Wait::from_ns(2_000_000)));
+            let frame = listener.receive();
+            listener.send(&deny(&frame, Wait::from_ns(2_000_000)));
         }
-        door.serve_one();
+        listener.serve_one();
     });
     let client = patient(node.address(), OnSilence::Closed);
-    let answer = client.check_until_allowed(&request("3"), PATIENCE).await.expect("an answer");
+    let answer = client.check_until_allowed(&request("3"), TEST_TIMEOUT).await.expect("an answer");
     assert_eq!((answer.allowed, answer.remaining), (true, Some(3)));
     node.finish();
 }
 
 #[tokio::test]
 async fn gives_up_at_once_when_no_wait_helps_or_the_wait_is_too_long() {
-    let node = FakeNode::run(Kind::Udp, |door| {
+    let node = FakeNode::run(Kind::Udp, |listener| {
         for wait in [Wait::NEVER, Wait::from_ns(60_000_000_000)] {
-            let frame = door.receive();
-            door.send(&deny(&frame, wait));
+            let frame = listener.receive();
+            listener.send(&deny(&frame, wait));
         }
     });
     let client = patient(node.address(), OnSilence::Closed);
@@ -342,16 +342,16 @@ async fn gives_up_at_once_when_no_wait_helps_or_the_wait_is_too_long() {
 }
 
 #[tokio::test]
-async fn check_that_may_have_been_spent_is_not_asked_again() {
-    let node = FakeNode::run(Kind::Seqpacket, |door| {
-        door.receive();
-        door.hang_up();
-        let frame = door.receive();
+async fn check_that_may_have_been_spent_is_not_retried() {
+    let node = FakeNode::run(Kind::Seqpacket, |listener| {
+        listener.receive();
+        listener.hang_up();
+        let frame = listener.receive();
         assert_eq!(keys(&frame), ["2"], "the first was sent once");
-        door.send(&allow(&frame));
+        listener.send(&allow(&frame));
     });
     let client = patient(node.address(), OnSilence::Closed);
-    let answer = client.check_until_allowed(&request("1"), PATIENCE).await;
+    let answer = client.check_until_allowed(&request("1"), TEST_TIMEOUT).await;
     assert!(matches!(fallback(answer), Silence::Lost(_)));
     assert_eq!(client.check(&request("2")).await.expect("an answer").source, Source::Node);
     node.finish();
@@ -368,7 +368,7 @@ async fn node_that_is_not_there_is_tried_until_the_deadline() {
         ..Options::default()
     };
     let address = Address::Stream(folder.0.join("none.sock"));
-    let client = Client::new(address, options).expect("sound options");
+    let client = Client::new(address, options).expect("valid options");
     let started = now();
     let answer = client.check_until_allowed(&request("k"), second * 5).await;
     assert_eq!(fallback(answer), Silence::Unreachable(ErrorKind::NotFound));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::header::{Kind, header_bytes};
+use super::header::{FrameKind, header_bytes};
 use super::{CHECKS_MAX, ERROR_BYTES, FRAME_BYTES_MAX, HEADER_BYTES, VERSION};
 
 /// Why a frame cannot be decoded. The sender is at fault, and nothing was spent.
@@ -314,6 +314,6 @@ impl std::error::Error for WriteError {}
 /// the rejected input.
 pub fn write_error(out: &mut Vec<u8>, id: u64, code: ErrorCode) {
     let [low, high] = code.to_u16().to_le_bytes();
-    out.extend_from_slice(&header_bytes(Kind::Error, ERROR_BYTES, id));
+    out.extend_from_slice(&header_bytes(FrameKind::Error, ERROR_BYTES, id));
     out.extend_from_slice(&[low, high, VERSION, VERSION]);
 }

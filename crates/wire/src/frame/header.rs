@@ -1,14 +1,14 @@
 //! Reads and writes the header of a local frame.
 
 use super::{CHECKS_MAX, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, VERSION};
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// The first bytes of every frame.
 const MAGIC: [u8; 2] = *b"RL";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Kind {
+pub(super) enum FrameKind {
     Request = 1,
     Reply = 2,
     Error = 3,
@@ -16,7 +16,7 @@ pub(super) enum Kind {
 
 /// A header with valid magic bytes. The other fields are not validated yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
+pub(super) struct FrameHeader {
     pub(super) version: u8,
     pub(super) kind: u8,
     pub(super) length: u32,
@@ -25,13 +25,13 @@ pub(super) struct Header {
     pub(super) count: u16,
 }
 
-impl Header {
+impl FrameHeader {
     pub(super) fn read(bytes: &[u8]) -> Result<Self, FrameError> {
         let header: &[u8; HEADER_BYTES] = bytes.first_chunk().ok_or(FrameError::Short)?;
         if !header.starts_with(&MAGIC) {
             return Err(FrameError::Magic);
         }
-        let mut cursor = Cursor::new(&header[MAGIC.len()..]);
+        let mut cursor = ByteReader::new(&header[MAGIC.len()..]);
         let mut fields = || {
             Some(Self {
                 version: cursor.u8()?,
@@ -45,11 +45,11 @@ impl Header {
         fields().ok_or(FrameError::Short)
     }
 
-    pub(super) fn known_kind(&self) -> Result<Kind, FrameError> {
+    pub(super) fn known_kind(&self) -> Result<FrameKind, FrameError> {
         match self.kind {
-            1 => Ok(Kind::Request),
-            2 => Ok(Kind::Reply),
-            3 => Ok(Kind::Error),
+            1 => Ok(FrameKind::Request),
+            2 => Ok(FrameKind::Reply),
+            3 => Ok(FrameKind::Error),
             other => Err(FrameError::Kind(other)),
         }
     }
@@ -106,10 +106,10 @@ pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
         let seen = bytes.len().min(MAGIC.len());
         return if bytes[..seen] == MAGIC[..seen] { Ok(None) } else { Err(FrameError::Magic) };
     }
-    let header = Header::read(bytes)?;
+    let header = FrameHeader::read(bytes)?;
     // Error frames have one layout in all versions, so that any client can read which versions the
     // node supports.
-    if header.known_kind()? != Kind::Error {
+    if header.known_kind()? != FrameKind::Error {
         header.check_version()?;
     }
     header.bounded_length().map(Some)
@@ -118,7 +118,7 @@ pub fn frame_length(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
 /// Returns the id of the frame in `bytes`, or 0 if they do not start with a header. The id has the
 /// same offset in every version.
 pub fn frame_id(bytes: &[u8]) -> u64 {
-    Header::read(bytes).map_or(0, |header| header.id)
+    FrameHeader::read(bytes).map_or(0, |header| header.id)
 }
 
 /// Appends a frame to a buffer, and patches the header's length and count at the end.
@@ -130,7 +130,7 @@ pub(super) struct FrameWriter<'b> {
 }
 
 impl<'b> FrameWriter<'b> {
-    pub(super) fn new(out: &'b mut Vec<u8>, kind: Kind, id: u64) -> Self {
+    pub(super) fn new(out: &'b mut Vec<u8>, kind: FrameKind, id: u64) -> Self {
         let start = out.len();
         out.extend_from_slice(&header_bytes(kind, 0, id));
         Self { out, start, count: 0 }
@@ -186,7 +186,7 @@ impl<'b> FrameWriter<'b> {
 }
 
 /// Encodes a header whose flags and record count are 0.
-pub(super) fn header_bytes(kind: Kind, length: usize, id: u64) -> [u8; HEADER_BYTES] {
+pub(super) fn header_bytes(kind: FrameKind, length: usize, id: u64) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..2].copy_from_slice(&MAGIC);
     header[2] = VERSION;

@@ -49,12 +49,12 @@ const CHECK_DETAILS: u8 = 1 << 0;
 /// Reply and detail flag: the request is allowed.
 const ANSWER_ALLOWED: u8 = 1 << 0;
 /// Reply flag: the node omitted details to make the frame fit.
-const ANSWER_DETAILS_CUT: u8 = 1 << 1;
+const ANSWER_DETAILS_TRUNCATED: u8 = 1 << 1;
 /// Detail flag: the limit counts usage but does not affect the decision.
 const DETAIL_SHADOW: u8 = 1 << 1;
 
 /// The `max_wait` value that selects the node's default.
-const MAX_WAIT_OF_NODE: u32 = u32::MAX;
+const MAX_WAIT_DEFAULT: u32 = u32::MAX;
 /// Encodes `None` in a reply field. In a wait, the same value is [`limiter::Wait::NEVER`].
 const NO_NUMBER: u64 = u64::MAX;
 

@@ -2,11 +2,12 @@
 
 use limiter::{Freshness, Reason, Wait};
 
-use super::header::{Header, Kind};
+use super::header::{FrameHeader, FrameKind};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_CUT, DETAIL_SHADOW, ErrorCode, FrameError, NO_NUMBER, Status,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, DETAIL_SHADOW, ErrorCode, FrameError, NO_NUMBER,
+    Status,
 };
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// A frame from a node.
 #[derive(Clone, Copy, Debug)]
@@ -30,12 +31,12 @@ pub enum ServerFrame<'a> {
 /// Fails if the frame is invalid. Error frames of any version are accepted, because all versions
 /// share their layout.
 pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
-    let header = Header::read(bytes)?;
+    let header = FrameHeader::read(bytes)?;
     match header.known_kind()? {
-        Kind::Request => Err(FrameError::Kind(header.kind)),
-        Kind::Reply => Reply::read(&header, bytes).map(ServerFrame::Reply),
-        Kind::Error => {
-            let mut body = Cursor::new(header.body(bytes)?);
+        FrameKind::Request => Err(FrameError::Kind(header.kind)),
+        FrameKind::Reply => Reply::read(&header, bytes).map(ServerFrame::Reply),
+        FrameKind::Error => {
+            let mut body = ByteReader::new(header.body(bytes)?);
             let mut fields = || Some((body.u16()?, body.u8()?, body.u8()?));
             let (code, min, max) = fields().ok_or(FrameError::Length(header.length))?;
             let code = ErrorCode::from_u16(code);
@@ -54,18 +55,18 @@ pub struct Reply<'a> {
 }
 
 impl<'a> Reply<'a> {
-    fn read(header: &Header, bytes: &'a [u8]) -> Result<Self, FrameError> {
+    fn read(header: &FrameHeader, bytes: &'a [u8]) -> Result<Self, FrameError> {
         header.check_version()?;
         let records = header.body(bytes)?;
         header.check_flags()?;
         header.bounded_count()?;
-        let mut cursor = Cursor::new(records);
+        let mut cursor = ByteReader::new(records);
         for index in 0..header.count {
             let answer = read_record(&mut cursor).ok_or(FrameError::Record(index))?;
-            let is_sound = answer.map_or(true, |answer| {
+            let is_valid = answer.map_or(true, |answer| {
                 answer.details.clone().count() == usize::from(answer.details.left)
             });
-            if !is_sound {
+            if !is_valid {
                 return Err(FrameError::Record(index));
             }
         }
@@ -81,7 +82,7 @@ impl<'a> Reply<'a> {
     /// Returns the answers in the order of the request's checks. A check without a decision yields
     /// its status as an error, even if this version does not know the status.
     pub fn answers(&self) -> Answers<'a> {
-        Answers { left: self.len(), cursor: Cursor::new(self.records) }
+        Answers { left: self.len(), cursor: ByteReader::new(self.records) }
     }
 }
 
@@ -146,7 +147,7 @@ pub struct Detail<'a> {
 #[derive(Clone, Debug)]
 pub struct Answers<'a> {
     left: usize,
-    cursor: Cursor<'a>,
+    cursor: ByteReader<'a>,
 }
 
 impl<'a> Iterator for Answers<'a> {
@@ -168,7 +169,7 @@ impl ExactSizeIterator for Answers<'_> {}
 #[derive(Clone, Debug)]
 pub struct Details<'a> {
     left: u8,
-    cursor: Cursor<'a>,
+    cursor: ByteReader<'a>,
 }
 
 impl<'a> Iterator for Details<'a> {
@@ -187,7 +188,7 @@ impl<'a> Iterator for Details<'a> {
 impl ExactSizeIterator for Details<'_> {}
 
 /// Reads the next record, but leaves its details undecoded.
-fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<Result<Answer<'a>, Status>> {
+fn read_record<'a>(cursor: &mut ByteReader<'a>) -> Option<Result<Answer<'a>, Status>> {
     let mut fields = cursor.sized()?;
     let status = fields.u8()?;
     let flags = fields.u8()?;
@@ -220,12 +221,12 @@ fn read_record<'a>(cursor: &mut Cursor<'a>) -> Option<Result<Answer<'a>, Status>
         retry_after: Wait::from_ns(retry_after),
         delay: Wait::from_ns(delay),
         stale_ms,
-        details_cut: flags & ANSWER_DETAILS_CUT != 0,
+        details_cut: flags & ANSWER_DETAILS_TRUNCATED != 0,
         details: Details { left: detail_count, cursor: fields },
     }))
 }
 
-fn read_detail<'a>(cursor: &mut Cursor<'a>) -> Option<Detail<'a>> {
+fn read_detail<'a>(cursor: &mut ByteReader<'a>) -> Option<Detail<'a>> {
     let mut fields = cursor.sized()?;
     let flags = fields.u8()?;
     let reason = fields.u8()?;

@@ -2,9 +2,9 @@
 
 use limiter::{Decision, Verdict};
 
-use super::header::{FrameWriter, Kind};
+use super::header::{FrameKind, FrameWriter};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_CUT, CHECKS_MAX, DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, CHECKS_MAX, DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX,
     FRAME_BYTES_MAX, LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES, REPLY_RECORD_BYTES_MAX,
     Status,
 };
@@ -38,7 +38,7 @@ impl<'b> ReplyWriter<'b> {
     /// before deciding it.
     pub fn bounded(out: &'b mut Vec<u8>, id: u64, checks: usize, bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(FRAME_BYTES_MAX);
-        Self { frame: FrameWriter::new(out, Kind::Reply, id), checks, bytes_max }
+        Self { frame: FrameWriter::new(out, FrameKind::Reply, id), checks, bytes_max }
     }
 
     /// Appends the decision of the next check. `reset_at_ms` is the end of its `reset_after`, in
@@ -66,7 +66,7 @@ impl<'b> ReplyWriter<'b> {
         out.extend_from_slice(name.as_bytes());
         let written = append_details(out, &decision.details, details_end);
         if written < decision.details.len() {
-            out[start + 3] |= ANSWER_DETAILS_CUT;
+            out[start + 3] |= ANSWER_DETAILS_TRUNCATED;
         }
         out[start + 7] = byte(written);
         // The parent module asserts at compile time that the longest record fits.
@@ -99,9 +99,9 @@ impl<'b> ReplyWriter<'b> {
     /// answers still fit without details.
     fn details_end(&mut self) -> usize {
         let answers_after = self.checks.saturating_sub(self.frame.count() + 1);
-        let room = self.bytes_max.saturating_sub(answers_after * REPLY_RECORD_BYTES_MAX);
+        let available = self.bytes_max.saturating_sub(answers_after * REPLY_RECORD_BYTES_MAX);
         let frame_start = self.frame.out().len() - self.frame.len();
-        frame_start + room
+        frame_start + available
     }
 }
 

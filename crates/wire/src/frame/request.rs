@@ -2,9 +2,9 @@
 
 use limiter::{Attributes, Costs, Op, Request};
 
-use super::header::{Header, Kind};
-use super::{CHECK_DETAILS, FrameError, MAX_WAIT_OF_NODE, Status, reply_bytes_max};
-use crate::cursor::Cursor;
+use super::header::{FrameHeader, FrameKind};
+use super::{CHECK_DETAILS, FrameError, MAX_WAIT_DEFAULT, Status, reply_bytes_max};
+use crate::cursor::ByteReader;
 
 /// A request frame with consistent lengths in all records, attributes and costs. It borrows from
 /// its input.
@@ -24,19 +24,19 @@ impl<'a> RequestFrame<'a> {
     /// Fails if the frame as a whole is invalid. [`RequestFrame::checks`] and the limiter report
     /// the errors of single checks.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, FrameError> {
-        let header = Header::read(bytes)?;
+        let header = FrameHeader::read(bytes)?;
         // Check the kind before the version. If nodes answered replies or errors of another
         // version, one forged datagram could make two nodes answer each other forever.
-        if header.known_kind()? != Kind::Request {
+        if header.known_kind()? != FrameKind::Request {
             return Err(FrameError::Kind(header.kind));
         }
         header.check_version()?;
         let records = header.body(bytes)?;
         header.check_flags()?;
         header.bounded_count()?;
-        let mut cursor = Cursor::new(records);
+        let mut cursor = ByteReader::new(records);
         for index in 0..header.count {
-            let record = Record::read(&mut cursor).ok_or(FrameError::Record(index))?;
+            let record = RequestRecord::read(&mut cursor).ok_or(FrameError::Record(index))?;
             record.check_lists().ok_or(FrameError::Record(index))?;
         }
         Ok(Self { id: header.id, count: header.count, bytes_len: bytes.len(), records })
@@ -64,7 +64,7 @@ impl<'a> RequestFrame<'a> {
     /// Keys, endpoints, attributes and costs are not validated here. The limiter validates them,
     /// and its errors convert into a [`Status`].
     pub fn checks(&self) -> Checks<'a> {
-        Checks { left: self.len(), cursor: Cursor::new(self.records) }
+        Checks { left: self.len(), cursor: ByteReader::new(self.records) }
     }
 }
 
@@ -81,7 +81,7 @@ pub struct Check<'a> {
 #[derive(Clone, Debug)]
 pub struct Checks<'a> {
     left: usize,
-    cursor: Cursor<'a>,
+    cursor: ByteReader<'a>,
 }
 
 impl<'a> Iterator for Checks<'a> {
@@ -90,7 +90,7 @@ impl<'a> Iterator for Checks<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
-        let record = Record::read(&mut self.cursor)?;
+        let record = RequestRecord::read(&mut self.cursor)?;
         Some(record.to_check())
     }
 
@@ -102,7 +102,7 @@ impl<'a> Iterator for Checks<'a> {
 impl ExactSizeIterator for Checks<'_> {}
 
 /// A request record whose attributes and costs are still encoded.
-struct Record<'a> {
+struct RequestRecord<'a> {
     op: u8,
     flags: u8,
     max_wait_us: u32,
@@ -111,12 +111,12 @@ struct Record<'a> {
     key: &'a [u8],
     endpoint: &'a [u8],
     /// The attributes, the costs, and any fields that a later version appends.
-    lists: Cursor<'a>,
+    lists: ByteReader<'a>,
 }
 
-impl<'a> Record<'a> {
+impl<'a> RequestRecord<'a> {
     #[inline]
-    fn read(cursor: &mut Cursor<'a>) -> Option<Self> {
+    fn read(cursor: &mut ByteReader<'a>) -> Option<Self> {
         let mut fields = cursor.sized()?;
         let op = fields.u8()?;
         let flags = fields.u8()?;
@@ -179,20 +179,20 @@ impl<'a> Record<'a> {
             details: self.flags & CHECK_DETAILS != 0,
             terms: None,
         };
-        let is_told = self.max_wait_us != MAX_WAIT_OF_NODE;
-        Ok(Check { request, max_wait_us: is_told.then_some(self.max_wait_us) })
+        let is_explicit = self.max_wait_us != MAX_WAIT_DEFAULT;
+        Ok(Check { request, max_wait_us: is_explicit.then_some(self.max_wait_us) })
     }
 }
 
 #[inline]
-fn read_attribute<'a>(lists: &mut Cursor<'a>) -> Option<(&'a [u8], &'a [u8])> {
+fn read_attribute<'a>(lists: &mut ByteReader<'a>) -> Option<(&'a [u8], &'a [u8])> {
     let name_len = lists.u8()?;
     let value_len = lists.u16()?;
     Some((lists.bytes(usize::from(name_len))?, lists.bytes(usize::from(value_len))?))
 }
 
 #[inline]
-fn read_cost<'a>(lists: &mut Cursor<'a>) -> Option<(&'a [u8], u64)> {
+fn read_cost<'a>(lists: &mut ByteReader<'a>) -> Option<(&'a [u8], u64)> {
     let unit_len = lists.u8()?;
     let amount = lists.u64()?;
     Some((lists.bytes(usize::from(unit_len))?, amount))

@@ -2,9 +2,9 @@
 
 use limiter::{Op, Request};
 
-use super::header::{FrameWriter, Kind};
+use super::header::{FrameKind, FrameWriter};
 use super::{
-    CHECK_DETAILS, CHECKS_MAX, FRAME_BYTES_MAX, HEADER_BYTES, MAX_WAIT_OF_NODE,
+    CHECK_DETAILS, CHECKS_MAX, FRAME_BYTES_MAX, HEADER_BYTES, MAX_WAIT_DEFAULT,
     REQUEST_RECORD_BYTES, WriteError, reply_bytes_max,
 };
 
@@ -18,7 +18,7 @@ pub struct RequestWriter<'b> {
 impl<'b> RequestWriter<'b> {
     /// Starts a frame at the end of `out`.
     pub fn new(out: &'b mut Vec<u8>, id: u64) -> Self {
-        Self { frame: FrameWriter::new(out, Kind::Request, id) }
+        Self { frame: FrameWriter::new(out, FrameKind::Request, id) }
     }
 
     /// Returns the number of checks written so far.
@@ -92,7 +92,7 @@ fn append_record(
     record[0..2].copy_from_slice(&u16::try_from(length).ok()?.to_le_bytes());
     record[2] = op;
     record[3] = if request.details { CHECK_DETAILS } else { 0 };
-    record[4..8].copy_from_slice(&max_wait_us.unwrap_or(MAX_WAIT_OF_NODE).to_le_bytes());
+    record[4..8].copy_from_slice(&max_wait_us.unwrap_or(MAX_WAIT_DEFAULT).to_le_bytes());
     record[8] = u8::try_from(request.attributes.len()).ok()?;
     record[9] = u8::try_from(request.costs.len()).ok()?;
     record[10..12].copy_from_slice(&u16::try_from(request.key.len()).ok()?.to_le_bytes());

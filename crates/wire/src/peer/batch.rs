@@ -4,11 +4,11 @@
 
 use limiter::{Bucket, Delta, When};
 
-use super::error::Fault;
-use super::frame::{FrameType, FrameWriter, ended, proved_list};
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::timed::{append_when, read_age, read_window, when_bytes};
 use super::{SHIFT_MAX, varint};
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// The type and length of a section.
 const SECTION_HEADER_BYTES: usize = 5;
@@ -27,17 +27,17 @@ const HAS_RESERVED_UNITS: u8 = 1 << 3;
 /// The type of a section, which determines the time field at the end of each delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-enum Section {
+enum BatchSection {
     /// Buckets that are only a level. Their deltas have no time field.
-    Spends = 1,
+    Levels = 1,
     /// Windows. Each delta ends with the window's start and length.
-    InWindows = 2,
+    Windows = 2,
     /// Logs. Each delta ends with the age of the usage.
-    AtTimes = 3,
+    Logs = 3,
 }
 
-impl Section {
-    const ALL: [Self; 3] = [Self::Spends, Self::InWindows, Self::AtTimes];
+impl BatchSection {
+    const ALL: [Self; 3] = [Self::Levels, Self::Windows, Self::Logs];
 
     fn from_u8(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|known| *known as u8 == number)
@@ -45,26 +45,26 @@ impl Section {
 
     fn of(when: When) -> Self {
         match when {
-            When::Untimed => Self::Spends,
-            When::Window { .. } => Self::InWindows,
-            When::At { .. } => Self::AtTimes,
+            When::Untimed => Self::Levels,
+            When::Window { .. } => Self::Windows,
+            When::At { .. } => Self::Logs,
         }
     }
 
     /// Returns the minimum size of the time field.
     fn when_bytes_min(self) -> usize {
         match self {
-            Self::Spends => 0,
-            Self::InWindows => 2,
-            Self::AtTimes => 1,
+            Self::Levels => 0,
+            Self::Windows => 2,
+            Self::Logs => 1,
         }
     }
 
-    fn read_when(self, cursor: &mut Cursor<'_>, now_ns: u64) -> Option<When> {
+    fn read_when(self, cursor: &mut ByteReader<'_>, now_ns: u64) -> Option<When> {
         match self {
-            Self::Spends => Some(When::Untimed),
-            Self::InWindows => read_window(cursor),
-            Self::AtTimes => read_age(cursor, now_ns),
+            Self::Levels => Some(When::Untimed),
+            Self::Windows => read_window(cursor),
+            Self::Logs => read_age(cursor, now_ns),
         }
     }
 }
@@ -77,21 +77,21 @@ pub struct BatchFrame<'b> {
     /// The number of skipped sections, whose types this version does not know.
     pub skipped: u32,
     deltas_len: usize,
-    sections: Cursor<'b>,
+    sections: ByteReader<'b>,
 }
 
 impl<'b> BatchFrame<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
-        let mut cursor = Cursor::new(payload);
-        let seq = cursor.u64().ok_or(Fault::Malformed)?;
+    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
+        let mut cursor = ByteReader::new(payload);
+        let seq = cursor.u64().ok_or(PayloadError::Malformed)?;
         let sections = cursor;
         let mut skipped = 0;
         let mut deltas_len = 0;
         while cursor.len() > 0 {
-            let (section_type, body) = read_section(&mut cursor).ok_or(Fault::Malformed)?;
-            match Section::from_u8(section_type) {
-                Some(section) => deltas_len += prove_spends(section, body)?,
+            let (section_type, body) = read_section(&mut cursor).ok_or(PayloadError::Malformed)?;
+            match BatchSection::from_u8(section_type) {
+                Some(section) => deltas_len += validate_section(section, body)?,
                 None => skipped += 1,
             }
         }
@@ -105,8 +105,8 @@ impl<'b> BatchFrame<'b> {
             now_ns,
             left: self.deltas_len,
             left_in_section: 0,
-            kind: Section::Spends,
-            section: Cursor::new(&[]),
+            kind: BatchSection::Levels,
+            section: ByteReader::new(&[]),
             sections: self.sections,
         }
     }
@@ -118,9 +118,9 @@ pub struct Deltas<'b> {
     now_ns: u64,
     left: usize,
     left_in_section: u64,
-    kind: Section,
-    section: Cursor<'b>,
-    sections: Cursor<'b>,
+    kind: BatchSection,
+    section: ByteReader<'b>,
+    sections: ByteReader<'b>,
 }
 
 impl Iterator for Deltas<'_> {
@@ -131,7 +131,7 @@ impl Iterator for Deltas<'_> {
         self.left = self.left.checked_sub(1)?;
         while self.left_in_section == 0 {
             let (section_type, body) = read_section(&mut self.sections)?;
-            if let Some(kind) = Section::from_u8(section_type) {
+            if let Some(kind) = BatchSection::from_u8(section_type) {
                 (self.kind, self.section) = (kind, body);
                 self.left_in_section = varint::read(&mut self.section)?;
             }
@@ -148,24 +148,27 @@ impl Iterator for Deltas<'_> {
 impl ExactSizeIterator for Deltas<'_> {}
 
 #[inline]
-fn read_section<'b>(cursor: &mut Cursor<'b>) -> Option<(u8, Cursor<'b>)> {
+fn read_section<'b>(cursor: &mut ByteReader<'b>) -> Option<(u8, ByteReader<'b>)> {
     let section_type = cursor.u8()?;
     let length = usize::try_from(cursor.u32()?).ok()?;
-    Some((section_type, Cursor::new(cursor.bytes(length)?)))
+    Some((section_type, ByteReader::new(cursor.bytes(length)?)))
 }
 
 /// Validates the deltas of a section and returns their count.
-fn prove_spends(section: Section, mut body: Cursor<'_>) -> Result<usize, Fault> {
-    let count = varint::read(&mut body).ok_or(Fault::Malformed)?;
+fn validate_section(
+    section: BatchSection,
+    mut body: ByteReader<'_>,
+) -> Result<usize, PayloadError> {
+    let count = varint::read(&mut body).ok_or(PayloadError::Malformed)?;
     let bytes_min = DELTA_BYTES_MIN + section.when_bytes_min();
-    let read = |cursor: &mut Cursor<'_>| read_delta(cursor, section, 0);
-    let (count, _) = proved_list(&mut body, count, bytes_min, read)?;
-    ended(&body)?;
+    let read = |cursor: &mut ByteReader<'_>| read_delta(cursor, section, 0);
+    let (count, _) = validate_list(&mut body, count, bytes_min, read)?;
+    ensure_consumed(&body)?;
     Ok(count)
 }
 
 #[inline]
-fn read_delta(cursor: &mut Cursor<'_>, section: Section, now_ns: u64) -> Option<Delta> {
+fn read_delta(cursor: &mut ByteReader<'_>, section: BatchSection, now_ns: u64) -> Option<Delta> {
     let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
     let flags = cursor.u8()?;
     if flags & !(RESERVED | HAS_LEVEL | HAS_DEMAND | HAS_RESERVED_UNITS) != 0 {
@@ -188,7 +191,7 @@ fn read_delta(cursor: &mut Cursor<'_>, section: Section, now_ns: u64) -> Option<
 
 /// Reads a demand and its shift.
 #[inline]
-pub(super) fn read_demand(cursor: &mut Cursor<'_>) -> Option<(u32, u8)> {
+pub(super) fn read_demand(cursor: &mut ByteReader<'_>) -> Option<(u32, u8)> {
     let demand = u32::try_from(varint::read(cursor)?).ok()?;
     let shift = cursor.u8()?;
     (shift <= SHIFT_MAX).then_some((demand, shift))
@@ -198,14 +201,14 @@ pub(super) fn read_demand(cursor: &mut Cursor<'_>) -> Option<(u32, u8)> {
 #[derive(Debug)]
 #[must_use = "the frame is not complete before `finish`"]
 pub struct BatchWriter<'b> {
-    frame: FrameWriter<'b>,
+    frame: PeerFrameWriter<'b>,
     now_ns: u64,
 }
 
 impl<'b> BatchWriter<'b> {
     /// Starts the batch `seq` at the end of `out`. Ages are relative to `now_ns`.
     pub fn new(out: &'b mut Vec<u8>, seq: u64, now_ns: u64) -> Self {
-        let mut frame = FrameWriter::new(out, FrameType::Batch);
+        let mut frame = PeerFrameWriter::new(out, FrameType::Batch);
         frame.out().extend_from_slice(&seq.to_le_bytes());
         Self { frame, now_ns }
     }
@@ -219,17 +222,18 @@ impl<'b> BatchWriter<'b> {
     pub fn spends(&mut self, deltas: &[Delta]) -> usize {
         // A section starts with its length and count, so measure all sections before writing.
         let opening = SECTION_HEADER_BYTES + varint::len(deltas.len() as u64);
-        let mut room = self.frame.room();
-        let mut bodies = Section::ALL.map(|section| Body { section, count: 0, bytes: 0 });
+        let mut remaining = self.frame.remaining();
+        let mut bodies =
+            BatchSection::ALL.map(|section| SectionSize { section, count: 0, bytes: 0 });
         let mut taken = 0;
         for delta in deltas {
-            let section = Section::of(delta.when);
+            let section = BatchSection::of(delta.when);
             let body = bodies.iter_mut().find(|body| body.section == section);
             let body = body.expect("every section type has an entry");
             let bytes = delta_bytes(delta, self.now_ns);
             let opening = if body.count == 0 { opening } else { 0 };
-            let Some(left) = room.checked_sub(opening + bytes) else { break };
-            room = left;
+            let Some(left) = remaining.checked_sub(opening + bytes) else { break };
+            remaining = left;
             body.count += 1;
             body.bytes += bytes;
             taken += 1;
@@ -241,14 +245,14 @@ impl<'b> BatchWriter<'b> {
     }
 
     /// Appends one section with the deltas of its type.
-    fn append(&mut self, body: &Body, deltas: &[Delta]) {
+    fn append(&mut self, body: &SectionSize, deltas: &[Delta]) {
         let length = u32::try_from(varint::len(body.count) + body.bytes)
             .expect("a section is shorter than `BATCH_BYTES_MAX`");
         let out = self.frame.out();
         out.push(body.section as u8);
         out.extend_from_slice(&length.to_le_bytes());
         varint::append(out, body.count);
-        for delta in deltas.iter().filter(|delta| Section::of(delta.when) == body.section) {
+        for delta in deltas.iter().filter(|delta| BatchSection::of(delta.when) == body.section) {
             append_delta(out, delta, self.now_ns);
         }
     }
@@ -260,8 +264,8 @@ impl<'b> BatchWriter<'b> {
 }
 
 /// The measured size of a section that is about to be written.
-struct Body {
-    section: Section,
+struct SectionSize {
+    section: BatchSection,
     count: u64,
     /// The total size of the deltas.
     bytes: usize,

@@ -16,8 +16,8 @@ use limiter::MEMBERS_MAX;
 use super::control::{
     Answer, Cursor, Hello, LimitNumbers, Position, Refusal, Refused, SnapshotRequest,
 };
-use super::error::{Fault, PeerWriteError};
-use super::frame::{FrameType, FrameWriter};
+use super::error::{PayloadError, PeerWriteError};
+use super::frame::{FrameType, PeerFrameWriter};
 use super::snapshot::{STANDING_BYTES_MAX, SnapshotHead};
 use super::{
     LIMITS_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, PEER_NAME_BYTES_MAX,
@@ -31,11 +31,11 @@ fn configuration() -> impl Config {
 }
 
 /// Reads a message from the front of `bytes`.
-pub(super) fn read<'b, T: BorrowDecode<'b, ()>>(bytes: &'b [u8]) -> Result<T, Fault> {
+pub(super) fn read<'b, T: BorrowDecode<'b, ()>>(bytes: &'b [u8]) -> Result<T, PayloadError> {
     match bincode::borrow_decode_from_slice(bytes, configuration()) {
         Ok((message, _)) => Ok(message),
-        Err(DecodeError::LimitExceeded) => Err(Fault::Bound),
-        Err(_) => Err(Fault::Malformed),
+        Err(DecodeError::LimitExceeded) => Err(PayloadError::Bound),
+        Err(_) => Err(PayloadError::Malformed),
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) fn append(
     frame_type: FrameType,
     message: impl Encode,
 ) -> Result<(), PeerWriteError> {
-    let mut frame = FrameWriter::new(out, frame_type);
+    let mut frame = PeerFrameWriter::new(out, frame_type);
     let written = encode(frame.out(), message);
     match written {
         Ok(()) => frame.finish(),
@@ -122,7 +122,7 @@ impl<'b> HelloBytes<'b> {
         verify_size(self.size)
     }
 
-    pub(super) fn check(self) -> Result<Hello, Fault> {
+    pub(super) fn check(self) -> Result<Hello, PayloadError> {
         self.verify()?;
         Ok(Hello {
             protocol_min: self.protocol_min,
@@ -155,7 +155,7 @@ impl<'b> AnswerBytes<'b> {
         Ok(Self { cursor: CursorBytes::of(answer.cursor), hello: HelloBytes::of(&answer.hello)? })
     }
 
-    pub(super) fn check(self) -> Result<Answer, Fault> {
+    pub(super) fn check(self) -> Result<Answer, PayloadError> {
         Ok(Answer { hello: self.hello.check()?, cursor: self.cursor.to_cursor() })
     }
 }
@@ -208,9 +208,9 @@ impl<'b> RefusedBytes<'b> {
         Self { refusal: refusal.to_u8(), text }
     }
 
-    pub(super) fn check(self) -> Result<Refused, Fault> {
+    pub(super) fn check(self) -> Result<Refused, PayloadError> {
         if self.text.len() > REFUSED_TEXT_BYTES_MAX {
-            return Err(Fault::Bound);
+            return Err(PayloadError::Bound);
         }
         Ok(Refused { refusal: Refusal::from_u8(self.refusal), text: self.text.to_owned() })
     }
@@ -227,7 +227,7 @@ impl<'b> ForgetBytes<'b> {
         Ok(Self { name })
     }
 
-    pub(super) fn check(self) -> Result<&'b str, Fault> {
+    pub(super) fn check(self) -> Result<&'b str, PayloadError> {
         verify_name(self.name)?;
         Ok(self.name)
     }
@@ -256,7 +256,7 @@ impl<'b> SnapshotRequestBytes<'b> {
         Ok(Self { positions: List::of_positions(&request.positions)? })
     }
 
-    pub(super) fn check(self) -> Result<SnapshotRequest, Fault> {
+    pub(super) fn check(self) -> Result<SnapshotRequest, PayloadError> {
         Ok(SnapshotRequest { positions: self.positions.to_positions()? })
     }
 }
@@ -293,7 +293,7 @@ impl<'b> SnapshotHeadBytes<'b> {
         verify_size(self.size)
     }
 
-    pub(super) fn check(self) -> Result<SnapshotHead, Fault> {
+    pub(super) fn check(self) -> Result<SnapshotHead, PayloadError> {
         self.verify()?;
         Ok(SnapshotHead {
             first: self.first,
@@ -311,20 +311,20 @@ impl<'b> SnapshotHeadBytes<'b> {
 struct List<T, const MAX: usize>(Vec<T>);
 
 /// An element of a [`List`].
-trait Entry {
+trait ListElement {
     /// The minimum encoded size.
     const BYTES_MIN: usize;
 }
 
-impl Entry for &str {
+impl ListElement for &str {
     const BYTES_MIN: usize = 1;
 }
 
-impl Entry for LimitBytes {
+impl ListElement for LimitBytes {
     const BYTES_MIN: usize = 4;
 }
 
-impl Entry for PositionBytes<'_> {
+impl ListElement for PositionBytes<'_> {
     const BYTES_MIN: usize = 3;
 }
 
@@ -347,10 +347,10 @@ impl<'b, const MAX: usize> List<&'b str, MAX> {
         Ok(list)
     }
 
-    fn to_names(&self) -> Result<Vec<String>, Fault> {
+    fn to_names(&self) -> Result<Vec<String>, PayloadError> {
         self.0.iter().try_for_each(|name| verify_name(name))?;
         if !self.0.is_sorted_by(|name, next| name < next) {
-            return Err(Fault::Malformed);
+            return Err(PayloadError::Malformed);
         }
         Ok(self.0.iter().map(|name| (*name).to_owned()).collect())
     }
@@ -362,7 +362,7 @@ impl<'b, const MAX: usize> List<PositionBytes<'b>, MAX> {
         Self::of(positions.iter().map(PositionBytes::of))
     }
 
-    fn to_positions(&self) -> Result<Vec<Position>, Fault> {
+    fn to_positions(&self) -> Result<Vec<Position>, PayloadError> {
         self.0.iter().try_for_each(|position| verify_name(position.name))?;
         let owned = |position: &PositionBytes<'_>| Position {
             name: position.name.to_owned(),
@@ -382,7 +382,7 @@ impl<T: Encode, const MAX: usize> Encode for List<T, MAX> {
 
 impl<'de, C, T, const MAX: usize> BorrowDecode<'de, C> for List<T, MAX>
 where
-    T: BorrowDecode<'de, C> + Entry,
+    T: BorrowDecode<'de, C> + ListElement,
 {
     fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(
         decoder: &mut D,
@@ -411,8 +411,8 @@ fn verify_name(name: &str) -> Result<(), PeerWriteError> {
     if name.is_empty() { Err(PeerWriteError::Name) } else { verify_text(name) }
 }
 
-fn verify_number(holds: bool) -> Result<(), PeerWriteError> {
-    if holds { Ok(()) } else { Err(PeerWriteError::Number) }
+fn verify_number(is_valid: bool) -> Result<(), PeerWriteError> {
+    if is_valid { Ok(()) } else { Err(PeerWriteError::Number) }
 }
 
 fn verify_size(size: u32) -> Result<(), PeerWriteError> {

@@ -11,10 +11,10 @@
 use limiter::{Bucket, MEMBERS_MAX};
 
 use super::control::Position;
-use super::error::Fault;
-use super::frame::{FrameType, FrameWriter, ended, proved_list};
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::{PEER_NAME_BYTES_MAX, varint};
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// The maximum number of buckets per credits frame. Each takes up to 20 bytes.
 pub const CREDITS_MAX: usize = 10_000;
@@ -41,30 +41,30 @@ pub struct CreditsFrame<'b> {
     /// How far each member's usage was known at the time of the operator command.
     pub positions: Vec<Position>,
     credits_len: usize,
-    credits: Cursor<'b>,
+    credits: ByteReader<'b>,
 }
 
 impl<'b> CreditsFrame<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
-        let mut cursor = Cursor::new(payload);
-        let of = read_of(&mut cursor).ok_or(Fault::Malformed)?;
-        let count = varint::read(&mut cursor).ok_or(Fault::Malformed)?;
+    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
+        let mut cursor = ByteReader::new(payload);
+        let of = read_of(&mut cursor).ok_or(PayloadError::Malformed)?;
+        let count = varint::read(&mut cursor).ok_or(PayloadError::Malformed)?;
         if count > MEMBERS_MAX as u64 {
-            return Err(Fault::Bound);
+            return Err(PayloadError::Bound);
         }
         let mut positions = Vec::new();
-        proved_list(&mut cursor, count, POSITION_BYTES_MIN, |cursor| {
+        validate_list(&mut cursor, count, POSITION_BYTES_MIN, |cursor| {
             positions.push(read_position(cursor)?);
             Some(())
         })?;
-        let count = varint::read(&mut cursor).ok_or(Fault::Malformed)?;
+        let count = varint::read(&mut cursor).ok_or(PayloadError::Malformed)?;
         if count > CREDITS_MAX as u64 {
-            return Err(Fault::Bound);
+            return Err(PayloadError::Bound);
         }
         let (credits_len, credits) =
-            proved_list(&mut cursor, count, CREDIT_BYTES_MIN, read_credit)?;
-        ended(&cursor)?;
+            validate_list(&mut cursor, count, CREDIT_BYTES_MIN, read_credit)?;
+        ensure_consumed(&cursor)?;
         Ok(Self { of, positions, credits_len, credits })
     }
 
@@ -86,7 +86,7 @@ impl<'b> CreditsFrame<'b> {
     }
 }
 
-fn read_of(cursor: &mut Cursor<'_>) -> Option<CreditsOf> {
+fn read_of(cursor: &mut ByteReader<'_>) -> Option<CreditsOf> {
     match (cursor.u8()?, cursor.u64()?) {
         (0, number) => Some(CreditsOf::Spends(number)),
         (1, first) => Some(CreditsOf::Chunk(first)),
@@ -94,13 +94,13 @@ fn read_of(cursor: &mut Cursor<'_>) -> Option<CreditsOf> {
     }
 }
 
-fn read_position(cursor: &mut Cursor<'_>) -> Option<Position> {
+fn read_position(cursor: &mut ByteReader<'_>) -> Option<Position> {
     let length = usize::from(cursor.u8()?);
     let name = std::str::from_utf8(cursor.bytes(length)?).ok().filter(|name| !name.is_empty())?;
     Some(Position { name: name.to_owned(), life: cursor.u64()?, next: varint::read(cursor)? })
 }
 
-fn read_credit(cursor: &mut Cursor<'_>) -> Option<(Bucket, u64)> {
+fn read_credit(cursor: &mut ByteReader<'_>) -> Option<(Bucket, u64)> {
     let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
     Some((bucket, varint::read(cursor)?))
 }
@@ -115,7 +115,7 @@ pub fn write_credits(
     positions: &[Position],
     credits: &[(Bucket, u64)],
 ) -> usize {
-    let mut frame = FrameWriter::new(out, FrameType::Credits);
+    let mut frame = PeerFrameWriter::new(out, FrameType::Credits);
     let (kind, number) = match of {
         CreditsOf::Spends(number) => (0, number),
         CreditsOf::Chunk(first) => (1, first),
@@ -123,8 +123,8 @@ pub fn write_credits(
     let out = frame.out();
     out.push(kind);
     out.extend_from_slice(&number.to_le_bytes());
-    let is_sound = |position: &&Position| (1..=PEER_NAME_BYTES_MAX).contains(&position.name.len());
-    let positions: Vec<_> = positions.iter().filter(is_sound).take(MEMBERS_MAX).collect();
+    let is_valid = |position: &&Position| (1..=PEER_NAME_BYTES_MAX).contains(&position.name.len());
+    let positions: Vec<_> = positions.iter().filter(is_valid).take(MEMBERS_MAX).collect();
     varint::append(out, positions.len() as u64);
     for position in positions {
         out.push(u8::try_from(position.name.len()).expect("longer names were filtered out"));

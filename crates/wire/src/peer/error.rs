@@ -119,14 +119,14 @@ impl std::error::Error for PeerWriteError {}
 
 /// Why a payload is invalid. `decode_peer` adds the frame's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum PayloadError {
     /// See [`PeerFrameError::Malformed`].
     Malformed,
     /// See [`PeerFrameError::Bound`].
     Bound,
 }
 
-impl From<PeerWriteError> for Fault {
+impl From<PeerWriteError> for PayloadError {
     fn from(error: PeerWriteError) -> Self {
         match error {
             PeerWriteError::Name | PeerWriteError::TooMany => Self::Bound,

@@ -2,14 +2,14 @@
 
 use limiter::Act;
 
-use super::acts;
 use super::batch::BatchFrame;
 use super::codec;
+use super::commands;
 use super::control::{Answer, Done, Hello, Refused, SnapshotRequest};
 use super::credit::CreditsFrame;
-use super::error::{Fault, PeerFrameError};
-use super::heal::HealFrame;
+use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
+use super::resync::HealFrame;
 use super::signal;
 use super::snapshot::SnapshotChunk;
 use super::timed::{TimedStandings, TimedSums};
@@ -17,7 +17,7 @@ use super::{
     BATCH_BYTES_MAX, PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES, SMALL_FRAME_BYTES_MAX,
     SNAPSHOT_REQUEST_BYTES_MAX,
 };
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// A node refuses the connection on an unknown type from this value up, and skips one below it.
 const MUST_UNDERSTAND: u8 = 0x80;
@@ -31,8 +31,8 @@ pub(super) enum FrameType {
     TimedStandings = 0x03,
     Clock = 0x04,
     Limits = 0x05,
-    Acts = 0x07,
-    Terms = 0x08,
+    Commands = 0x07,
+    Parameters = 0x08,
     Credits = 0x06,
     Hello = 0x80,
     Answer = 0x81,
@@ -40,8 +40,8 @@ pub(super) enum FrameType {
     Refused = 0x83,
     Batch = 0x84,
     Ack = 0x85,
-    Heal = 0x86,
-    HealAck = 0x87,
+    Resync = 0x86,
+    ResyncAck = 0x87,
     SnapshotRequest = 0x88,
     SnapshotChunk = 0x89,
     Leave = 0x8a,
@@ -55,8 +55,8 @@ impl FrameType {
         Self::TimedStandings,
         Self::Clock,
         Self::Limits,
-        Self::Acts,
-        Self::Terms,
+        Self::Commands,
+        Self::Parameters,
         Self::Credits,
         Self::Hello,
         Self::Answer,
@@ -64,8 +64,8 @@ impl FrameType {
         Self::Refused,
         Self::Batch,
         Self::Ack,
-        Self::Heal,
-        Self::HealAck,
+        Self::Resync,
+        Self::ResyncAck,
         Self::SnapshotRequest,
         Self::SnapshotChunk,
         Self::Leave,
@@ -82,20 +82,20 @@ impl FrameType {
             Self::Hello | Self::Answer | Self::SnapshotChunk => PEER_FRAME_BYTES_MAX,
             // Older versions skip some of these types, but only up to this size.
             Self::Batch
-            | Self::Heal
+            | Self::Resync
             | Self::TimedSums
             | Self::TimedStandings
             | Self::Limits
             | Self::Credits
-            | Self::Acts
-            | Self::Terms => BATCH_BYTES_MAX,
+            | Self::Commands
+            | Self::Parameters => BATCH_BYTES_MAX,
             Self::SnapshotRequest => SNAPSHOT_REQUEST_BYTES_MAX,
             Self::Ping
             | Self::Clock
             | Self::Done
             | Self::Refused
             | Self::Ack
-            | Self::HealAck
+            | Self::ResyncAck
             | Self::Leave
             | Self::Forget => SMALL_FRAME_BYTES_MAX,
         }
@@ -169,14 +169,14 @@ pub enum PeerDecoded<'b> {
 }
 
 /// A header whose type, flags and reserved field are valid.
-struct Header {
+struct PeerHeader {
     /// `None` means an unknown, skippable type.
     frame_type: Option<FrameType>,
     number: u8,
     length: u32,
 }
 
-impl Header {
+impl PeerHeader {
     fn read(header: &[u8; PEER_HEADER_BYTES]) -> Result<Self, PeerFrameError> {
         let [number, flags, reserved_low, reserved_high, length @ ..] = *header;
         let reserved = u16::from_le_bytes([reserved_low, reserved_high]);
@@ -213,7 +213,7 @@ impl Header {
 /// # Errors
 /// Fails if the header is invalid. The caller must close the connection.
 pub fn peer_frame_length(header: &[u8; PEER_HEADER_BYTES]) -> Result<usize, PeerFrameError> {
-    Header::read(header)?.bounded_length()
+    PeerHeader::read(header)?.bounded_length()
 }
 
 /// Decodes `bytes`, which must be exactly one frame.
@@ -225,7 +225,7 @@ pub fn peer_frame_length(header: &[u8; PEER_HEADER_BYTES]) -> Result<usize, Peer
 pub fn decode_peer(bytes: &[u8]) -> Result<PeerDecoded<'_>, PeerFrameError> {
     let (header, payload) =
         bytes.split_first_chunk::<PEER_HEADER_BYTES>().ok_or(PeerFrameError::Short)?;
-    let header = Header::read(header)?;
+    let header = PeerHeader::read(header)?;
     if header.bounded_length()? != bytes.len() {
         return Err(PeerFrameError::Length(header.length));
     }
@@ -234,12 +234,12 @@ pub fn decode_peer(bytes: &[u8]) -> Result<PeerDecoded<'_>, PeerFrameError> {
     };
     match read_payload(frame_type, payload) {
         Ok(frame) => Ok(PeerDecoded::Frame(frame)),
-        Err(Fault::Malformed) => Err(PeerFrameError::Malformed(header.number)),
-        Err(Fault::Bound) => Err(PeerFrameError::Bound(header.number)),
+        Err(PayloadError::Malformed) => Err(PeerFrameError::Malformed(header.number)),
+        Err(PayloadError::Bound) => Err(PeerFrameError::Bound(header.number)),
     }
 }
 
-fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, Fault> {
+fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, PayloadError> {
     Ok(match frame_type {
         FrameType::Hello => {
             PeerFrame::Hello(codec::read::<codec::HelloBytes<'_>>(payload)?.check()?)
@@ -260,17 +260,17 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
             PeerFrame::Forget { name: codec::read::<codec::ForgetBytes<'_>>(payload)?.check()? }
         }
         FrameType::Batch => PeerFrame::Batch(BatchFrame::read(payload)?),
-        FrameType::Heal => PeerFrame::Heal(HealFrame::read(payload)?),
+        FrameType::Resync => PeerFrame::Heal(HealFrame::read(payload)?),
         FrameType::SnapshotChunk => PeerFrame::SnapshotChunk(SnapshotChunk::read(payload)?),
         FrameType::Ack => PeerFrame::Ack { next: signal::read_number(payload)? },
-        FrameType::HealAck => PeerFrame::HealAck { seq: signal::read_number(payload)? },
-        FrameType::Leave => signal::read_nothing(payload).map(|()| PeerFrame::Leave)?,
-        FrameType::Ping => signal::read_nothing(payload).map(|()| PeerFrame::Ping)?,
+        FrameType::ResyncAck => PeerFrame::HealAck { seq: signal::read_number(payload)? },
+        FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
+        FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
         FrameType::TimedSums => PeerFrame::TimedSums(TimedSums::read(payload)?),
         FrameType::TimedStandings => PeerFrame::TimedStandings(TimedStandings::read(payload)?),
         FrameType::Limits => PeerFrame::Limits(limits::read_limits(payload)?),
-        FrameType::Terms => PeerFrame::Terms(limits::read_terms(payload)?),
-        FrameType::Acts => PeerFrame::Acts(acts::read(payload)?),
+        FrameType::Parameters => PeerFrame::Terms(limits::read_terms(payload)?),
+        FrameType::Commands => PeerFrame::Acts(commands::read(payload)?),
         FrameType::Credits => PeerFrame::Credits(CreditsFrame::read(payload)?),
         FrameType::Clock => PeerFrame::Clock { unix_ms: signal::read_number(payload)? },
     })
@@ -278,13 +278,13 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
 
 /// Appends a frame to a buffer, and patches the header's length at the end.
 #[derive(Debug)]
-pub(super) struct FrameWriter<'b> {
+pub(super) struct PeerFrameWriter<'b> {
     out: &'b mut Vec<u8>,
     start: usize,
     bytes_max: usize,
 }
 
-impl<'b> FrameWriter<'b> {
+impl<'b> PeerFrameWriter<'b> {
     pub(super) fn new(out: &'b mut Vec<u8>, frame_type: FrameType) -> Self {
         let start = out.len();
         out.extend_from_slice(&[frame_type as u8, 0, 0, 0, 0, 0, 0, 0]);
@@ -296,7 +296,7 @@ impl<'b> FrameWriter<'b> {
     }
 
     /// Returns how many more bytes fit in the frame.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         (self.start + self.bytes_max).saturating_sub(self.out.len())
     }
 
@@ -318,24 +318,24 @@ impl<'b> FrameWriter<'b> {
 ///
 /// Rejects a count that cannot fit at `entry_bytes_min` bytes per entry, so the input's size bounds
 /// the loop.
-pub(super) fn proved_list<'b, T>(
-    cursor: &mut Cursor<'b>,
+pub(super) fn validate_list<'b, T>(
+    cursor: &mut ByteReader<'b>,
     count: u64,
     entry_bytes_min: usize,
-    mut read: impl FnMut(&mut Cursor<'b>) -> Option<T>,
-) -> Result<(usize, Cursor<'b>), Fault> {
-    let count = usize::try_from(count).map_err(|_| Fault::Bound)?;
+    mut read: impl FnMut(&mut ByteReader<'b>) -> Option<T>,
+) -> Result<(usize, ByteReader<'b>), PayloadError> {
+    let count = usize::try_from(count).map_err(|_| PayloadError::Bound)?;
     if count > cursor.len() / entry_bytes_min {
-        return Err(Fault::Malformed);
+        return Err(PayloadError::Malformed);
     }
     let list = *cursor;
     for _ in 0..count {
-        read(cursor).ok_or(Fault::Malformed)?;
+        read(cursor).ok_or(PayloadError::Malformed)?;
     }
     Ok((count, list))
 }
 
 /// Fails if unread bytes remain.
-pub(super) fn ended(cursor: &Cursor<'_>) -> Result<(), Fault> {
-    if cursor.len() == 0 { Ok(()) } else { Err(Fault::Malformed) }
+pub(super) fn ensure_consumed(cursor: &ByteReader<'_>) -> Result<(), PayloadError> {
+    if cursor.len() == 0 { Ok(()) } else { Err(PayloadError::Malformed) }
 }

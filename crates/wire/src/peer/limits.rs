@@ -5,10 +5,10 @@ use limiter::{Rate, Terms};
 
 use super::LIMITS_MAX;
 use super::control::LimitNumbers;
-use super::error::Fault;
-use super::frame::{FrameType, FrameWriter, ended, proved_list};
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::varint::{self, VARINT_BYTES_MAX};
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// The maximum number of limits per frame.
 pub const LIMITS_PART_MAX: usize = 4_096;
@@ -16,7 +16,7 @@ const ENTRY_BYTES_MAX: usize = 8 + 3 * VARINT_BYTES_MAX;
 const ENTRY_BYTES_MIN: usize = 8 + 3;
 
 /// An entry of either frame: a limit's identity or a bucket's hash, and three parameters.
-type Entry = (u64, [u64; 3]);
+type ParameterEntry = (u64, [u64; 3]);
 
 /// A part of a node's table of limits. The complete table replaces the one in its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct TermsFrame {
 /// Appends a frame with up to [`LIMITS_PART_MAX`] of `limits`, which start at the slot `first`.
 /// `is_last` means that they complete the table.
 pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[LimitNumbers]) {
-    let mut frame = FrameWriter::new(out, FrameType::Limits);
+    let mut frame = PeerFrameWriter::new(out, FrameType::Limits);
     let part = &limits[..limits.len().min(LIMITS_PART_MAX)];
     frame.out().extend_from_slice(&first.to_le_bytes());
     frame.out().push(u8::from(is_last));
@@ -53,9 +53,9 @@ pub fn write_limits(out: &mut Vec<u8>, first: u16, is_last: bool, limits: &[Limi
 
 /// Appends a frame with as many of `terms` as fit, and returns their count.
 pub fn write_terms(out: &mut Vec<u8>, terms: &[(u64, Terms)]) -> usize {
-    let mut frame = FrameWriter::new(out, FrameType::Terms);
-    let most = (frame.room() - 2) / ENTRY_BYTES_MAX;
-    let part = &terms[..terms.len().min(most)];
+    let mut frame = PeerFrameWriter::new(out, FrameType::Parameters);
+    let count_max = (frame.remaining() - 2) / ENTRY_BYTES_MAX;
+    let part = &terms[..terms.len().min(count_max)];
     append_count(frame.out(), part.len());
     for (hash, Terms { rate, burst }) in part {
         append(frame.out(), *hash, [*burst, rate.count, rate.period_ns]);
@@ -74,38 +74,42 @@ fn append(out: &mut Vec<u8>, id: u64, numbers: [u64; 3]) {
     numbers.into_iter().for_each(|number| varint::append(out, number));
 }
 
-fn read_entry(cursor: &mut Cursor<'_>) -> Option<Entry> {
+fn read_entry(cursor: &mut ByteReader<'_>) -> Option<ParameterEntry> {
     let id = cursor.u64()?;
     Some((id, [varint::read(cursor)?, varint::read(cursor)?, varint::read(cursor)?]))
 }
 
-fn read_entries(cursor: &mut Cursor<'_>) -> Result<Vec<Entry>, Fault> {
-    let count = cursor.u16().ok_or(Fault::Malformed)?;
-    let (count, mut list) = proved_list(cursor, count.into(), ENTRY_BYTES_MIN, read_entry)?;
-    ended(cursor)?;
+fn read_entries(cursor: &mut ByteReader<'_>) -> Result<Vec<ParameterEntry>, PayloadError> {
+    let count = cursor.u16().ok_or(PayloadError::Malformed)?;
+    let (count, mut list) = validate_list(cursor, count.into(), ENTRY_BYTES_MIN, read_entry)?;
+    ensure_consumed(cursor)?;
     Ok((0..count).map(|_| read_entry(&mut list).expect("the list was validated")).collect())
 }
 
-pub(super) fn read_limits(payload: &[u8]) -> Result<LimitsFrame, Fault> {
-    let mut cursor = Cursor::new(payload);
-    let first = cursor.u16().ok_or(Fault::Malformed)?;
+pub(super) fn read_limits(payload: &[u8]) -> Result<LimitsFrame, PayloadError> {
+    let mut cursor = ByteReader::new(payload);
+    let first = cursor.u16().ok_or(PayloadError::Malformed)?;
     let is_last = match cursor.u8() {
         Some(0) => false,
         Some(1) => true,
-        _ => return Err(Fault::Malformed),
+        _ => return Err(PayloadError::Malformed),
     };
     let entries = read_entries(&mut cursor)?;
     if usize::from(first) + entries.len() > LIMITS_MAX {
-        return Err(Fault::Bound);
+        return Err(PayloadError::Bound);
     }
-    let limit =
-        |(id, [burst, per_ns, per_unit]): Entry| LimitNumbers { id, burst, per_ns, per_unit };
+    let limit = |(id, [burst, per_ns, per_unit]): ParameterEntry| LimitNumbers {
+        id,
+        burst,
+        per_ns,
+        per_unit,
+    };
     Ok(LimitsFrame { first, is_last, limits: entries.into_iter().map(limit).collect() })
 }
 
-pub(super) fn read_terms(payload: &[u8]) -> Result<TermsFrame, Fault> {
-    let entries = read_entries(&mut Cursor::new(payload))?;
-    let terms = |(hash, [burst, count, period_ns]): Entry| {
+pub(super) fn read_terms(payload: &[u8]) -> Result<TermsFrame, PayloadError> {
+    let entries = read_entries(&mut ByteReader::new(payload))?;
+    let terms = |(hash, [burst, count, period_ns]): ParameterEntry| {
         (hash, Terms { rate: Rate { count, period_ns }, burst })
     };
     Ok(TermsFrame { terms: entries.into_iter().map(terms).collect() })

@@ -1,9 +1,9 @@
 //! Frames with at most one field: acknowledgements, leave, forget, ping and clock.
 
 use super::codec;
-use super::error::{Fault, PeerWriteError};
-use super::frame::{FrameType, FrameWriter, ended};
-use crate::cursor::Cursor;
+use super::error::{PayloadError, PeerWriteError};
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed};
+use crate::cursor::ByteReader;
 
 /// Appends an acknowledgement of all sequence numbers below `next`.
 pub fn write_ack(out: &mut Vec<u8>, next: u64) {
@@ -12,17 +12,17 @@ pub fn write_ack(out: &mut Vec<u8>, next: u64) {
 
 /// Appends an acknowledgement of the resync frame `seq`.
 pub fn write_heal_ack(out: &mut Vec<u8>, seq: u64) {
-    write_number(out, FrameType::HealAck, seq);
+    write_number(out, FrameType::ResyncAck, seq);
 }
 
 /// Appends a leave frame, which ends this node's membership.
 pub fn write_leave(out: &mut Vec<u8>) {
-    FrameWriter::new(out, FrameType::Leave).finish();
+    PeerFrameWriter::new(out, FrameType::Leave).finish();
 }
 
 /// Appends a ping.
 pub fn write_ping(out: &mut Vec<u8>) {
-    FrameWriter::new(out, FrameType::Ping).finish();
+    PeerFrameWriter::new(out, FrameType::Ping).finish();
 }
 
 /// Appends this node's wall clock, in milliseconds of Unix time.
@@ -39,18 +39,18 @@ pub fn write_forget(out: &mut Vec<u8>, name: &str) -> Result<(), PeerWriteError>
 }
 
 fn write_number(out: &mut Vec<u8>, frame_type: FrameType, number: u64) {
-    let mut frame = FrameWriter::new(out, frame_type);
+    let mut frame = PeerFrameWriter::new(out, frame_type);
     frame.out().extend_from_slice(&number.to_le_bytes());
     frame.finish();
 }
 
-pub(super) fn read_number(payload: &[u8]) -> Result<u64, Fault> {
-    let mut cursor = Cursor::new(payload);
-    let number = cursor.u64().ok_or(Fault::Malformed)?;
-    ended(&cursor)?;
+pub(super) fn read_number(payload: &[u8]) -> Result<u64, PayloadError> {
+    let mut cursor = ByteReader::new(payload);
+    let number = cursor.u64().ok_or(PayloadError::Malformed)?;
+    ensure_consumed(&cursor)?;
     Ok(number)
 }
 
-pub(super) fn read_nothing(payload: &[u8]) -> Result<(), Fault> {
-    ended(&Cursor::new(payload))
+pub(super) fn read_empty(payload: &[u8]) -> Result<(), PayloadError> {
+    ensure_consumed(&ByteReader::new(payload))
 }

@@ -6,10 +6,10 @@ use limiter::{Bucket, Standing, When};
 use super::batch::{append_demand, read_demand};
 use super::codec;
 use super::control::Position;
-use super::error::{Fault, PeerWriteError};
-use super::frame::{FrameType, FrameWriter, ended, proved_list};
+use super::error::{PayloadError, PeerWriteError};
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::{SNAPSHOT_STANDINGS_MAX, varint};
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// Slot, hash, and one byte each for `missing`, `charge`, `others` and `shift`.
 const STANDING_BYTES_MIN: usize = 14;
@@ -43,22 +43,22 @@ pub struct SnapshotChunk<'b> {
     /// The chunk's metadata.
     pub head: SnapshotHead,
     standings_len: usize,
-    standings: Cursor<'b>,
+    standings: ByteReader<'b>,
 }
 
 impl<'b> SnapshotChunk<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
-        let mut cursor = Cursor::new(payload);
-        let head = read_head(&mut cursor).ok_or(Fault::Malformed)?;
+    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
+        let mut cursor = ByteReader::new(payload);
+        let head = read_head(&mut cursor).ok_or(PayloadError::Malformed)?;
         let head = codec::read::<codec::SnapshotHeadBytes<'_>>(head)?.check()?;
-        let count = varint::read(&mut cursor).ok_or(Fault::Malformed)?;
+        let count = varint::read(&mut cursor).ok_or(PayloadError::Malformed)?;
         if count > SNAPSHOT_STANDINGS_MAX as u64 {
-            return Err(Fault::Bound);
+            return Err(PayloadError::Bound);
         }
         let (standings_len, standings) =
-            proved_list(&mut cursor, count, STANDING_BYTES_MIN, read_standing)?;
-        ended(&cursor)?;
+            validate_list(&mut cursor, count, STANDING_BYTES_MIN, read_standing)?;
+        ensure_consumed(&cursor)?;
         Ok(Self { head, standings_len, standings })
     }
 
@@ -72,7 +72,7 @@ impl<'b> SnapshotChunk<'b> {
 #[derive(Clone, Debug)]
 pub struct Standings<'b> {
     left: usize,
-    cursor: Cursor<'b>,
+    cursor: ByteReader<'b>,
 }
 
 impl Iterator for Standings<'_> {
@@ -92,13 +92,13 @@ impl Iterator for Standings<'_> {
 impl ExactSizeIterator for Standings<'_> {}
 
 /// Splits off the head. It has a length prefix so that later versions can append fields.
-fn read_head<'b>(cursor: &mut Cursor<'b>) -> Option<&'b [u8]> {
+fn read_head<'b>(cursor: &mut ByteReader<'b>) -> Option<&'b [u8]> {
     let length = usize::try_from(cursor.u32()?).ok()?;
     cursor.bytes(length)
 }
 
 #[inline]
-fn read_standing(cursor: &mut Cursor<'_>) -> Option<Standing> {
+fn read_standing(cursor: &mut ByteReader<'_>) -> Option<Standing> {
     let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
     let missing = varint::read_signed(cursor)?;
     let charge = varint::read_signed(cursor)?;
@@ -121,7 +121,7 @@ pub fn write_snapshot_chunk(
         return Err(PeerWriteError::TooMany);
     }
     let head = codec::SnapshotHeadBytes::of(head)?;
-    let mut frame = FrameWriter::new(out, FrameType::SnapshotChunk);
+    let mut frame = PeerFrameWriter::new(out, FrameType::SnapshotChunk);
     if let Err(error) = codec::append_sized(frame.out(), head) {
         frame.abandon();
         return Err(error);

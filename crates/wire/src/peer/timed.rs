@@ -10,10 +10,10 @@
 use limiter::{Bucket, Standing, Sum, When};
 
 use super::batch::{append_demand, demand_bytes, read_demand};
-use super::error::Fault;
-use super::frame::{FrameType, FrameWriter, ended, proved_list};
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::{HEAL_SUMS_MAX, SNAPSHOT_STANDINGS_MAX, varint};
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// Nanoseconds per millisecond, the unit of ages.
 const MS: u64 = 1_000_000;
@@ -43,15 +43,15 @@ pub struct TimedSums<'b> {
     /// The sequence number of that resync frame.
     pub seq: u64,
     sums_len: usize,
-    sums: Cursor<'b>,
+    sums: ByteReader<'b>,
 }
 
 impl<'b> TimedSums<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
-        let mut cursor = Cursor::new(payload);
-        let seq = cursor.u64().ok_or(Fault::Malformed)?;
-        let mut reader = Entries::new(0);
+    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
+        let mut cursor = ByteReader::new(payload);
+        let seq = cursor.u64().ok_or(PayloadError::Malformed)?;
+        let mut reader = TimedEntryReader::new(0);
         let (sums_len, sums) =
             read_list(&mut cursor, HEAL_SUMS_MAX, SUM_BYTES_MIN, |cursor| reader.sum(cursor))?;
         Ok(Self { seq, sums_len, sums })
@@ -70,7 +70,7 @@ impl<'b> TimedSums<'b> {
     /// Returns the sums in order, with ages resolved against `now_ns`. Their slots and ticks are
     /// the sender's.
     pub fn sums(&self, now_ns: u64) -> impl Iterator<Item = Sum> + use<'b> {
-        let (mut cursor, mut reader) = (self.sums, Entries::new(now_ns));
+        let (mut cursor, mut reader) = (self.sums, TimedEntryReader::new(now_ns));
         (0..self.sums_len).map_while(move |_| reader.sum(&mut cursor))
     }
 }
@@ -82,15 +82,15 @@ pub struct TimedStandings<'b> {
     /// The start of that chunk's hash range.
     pub first: u64,
     standings_len: usize,
-    standings: Cursor<'b>,
+    standings: ByteReader<'b>,
 }
 
 impl<'b> TimedStandings<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
-        let mut cursor = Cursor::new(payload);
-        let first = cursor.u64().ok_or(Fault::Malformed)?;
-        let mut reader = Entries::new(0);
+    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
+        let mut cursor = ByteReader::new(payload);
+        let first = cursor.u64().ok_or(PayloadError::Malformed)?;
+        let mut reader = TimedEntryReader::new(0);
         let (standings_len, standings) =
             read_list(&mut cursor, SNAPSHOT_STANDINGS_MAX, STANDING_BYTES_MIN, |cursor| {
                 reader.standing(cursor)
@@ -111,60 +111,64 @@ impl<'b> TimedStandings<'b> {
     /// Returns the states in order, with ages resolved against `now_ns`. Their slots and ticks are
     /// the sender's.
     pub fn standings(&self, now_ns: u64) -> impl Iterator<Item = Standing> + use<'b> {
-        let (mut cursor, mut reader) = (self.standings, Entries::new(now_ns));
+        let (mut cursor, mut reader) = (self.standings, TimedEntryReader::new(now_ns));
         (0..self.standings_len).map_while(move |_| reader.standing(&mut cursor))
     }
 }
 
 /// Validates a counted list of up to `count_max` entries, which must end the payload.
 fn read_list<'b, T>(
-    cursor: &mut Cursor<'b>,
+    cursor: &mut ByteReader<'b>,
     count_max: usize,
     entry_bytes_min: usize,
-    read: impl FnMut(&mut Cursor<'b>) -> Option<T>,
-) -> Result<(usize, Cursor<'b>), Fault> {
-    let count = varint::read(cursor).ok_or(Fault::Malformed)?;
+    read: impl FnMut(&mut ByteReader<'b>) -> Option<T>,
+) -> Result<(usize, ByteReader<'b>), PayloadError> {
+    let count = varint::read(cursor).ok_or(PayloadError::Malformed)?;
     if count > count_max as u64 {
-        return Err(Fault::Bound);
+        return Err(PayloadError::Bound);
     }
-    let list = proved_list(cursor, count, entry_bytes_min, read)?;
-    ended(cursor)?;
+    let list = validate_list(cursor, count, entry_bytes_min, read)?;
+    ensure_consumed(cursor)?;
     Ok(list)
 }
 
 /// Reads consecutive entries, and remembers the last bucket for [`SAME_BUCKET`].
-struct Entries {
+struct TimedEntryReader {
     now_ns: u64,
     bucket: Option<Bucket>,
 }
 
-impl Entries {
+impl TimedEntryReader {
     fn new(now_ns: u64) -> Self {
         Self { now_ns, bucket: None }
     }
 
-    fn sum(&mut self, cursor: &mut Cursor<'_>) -> Option<Sum> {
+    fn sum(&mut self, cursor: &mut ByteReader<'_>) -> Option<Sum> {
         let flags = cursor.u8()?;
         if flags & !(IN_WINDOW | AT_TIME | SAME_BUCKET) != 0 {
             return None;
         }
-        let (bucket, when) = self.place(cursor, flags)?;
+        let (bucket, when) = self.bucket_and_time(cursor, flags)?;
         Some(Sum { bucket, ticks: varint::read_signed(cursor)?, when })
     }
 
-    fn standing(&mut self, cursor: &mut Cursor<'_>) -> Option<Standing> {
+    fn standing(&mut self, cursor: &mut ByteReader<'_>) -> Option<Standing> {
         let flags = cursor.u8()?;
         if flags & !(IN_WINDOW | AT_TIME | SAME_BUCKET | HAS_DEMAND) != 0 {
             return None;
         }
-        let (bucket, when) = self.place(cursor, flags)?;
+        let (bucket, when) = self.bucket_and_time(cursor, flags)?;
         let missing = varint::read_signed(cursor)?;
         let charge = varint::read_signed(cursor)?;
         let (others, shift) = if flags & HAS_DEMAND != 0 { read_demand(cursor)? } else { (0, 0) };
         Some(Standing { bucket, missing, charge, others, shift, when })
     }
 
-    fn place(&mut self, cursor: &mut Cursor<'_>, flags: u8) -> Option<(Bucket, When)> {
+    fn bucket_and_time(
+        &mut self,
+        cursor: &mut ByteReader<'_>,
+        flags: u8,
+    ) -> Option<(Bucket, When)> {
         let bucket = if flags & SAME_BUCKET != 0 {
             self.bucket?
         } else {
@@ -182,13 +186,13 @@ impl Entries {
 }
 
 #[inline]
-pub(super) fn read_window(cursor: &mut Cursor<'_>) -> Option<When> {
+pub(super) fn read_window(cursor: &mut ByteReader<'_>) -> Option<When> {
     Some(When::Window { start_ms: varint::read(cursor)?, length_ms: varint::read(cursor)? })
 }
 
 /// Converts an age to a time on the reader's clock, saturating at the clock's start.
 #[inline]
-pub(super) fn read_age(cursor: &mut Cursor<'_>, now_ns: u64) -> Option<When> {
+pub(super) fn read_age(cursor: &mut ByteReader<'_>, now_ns: u64) -> Option<When> {
     let age_ns = varint::read(cursor)?.saturating_mul(MS);
     Some(When::At { ns: now_ns.saturating_sub(age_ns) })
 }
@@ -237,7 +241,7 @@ pub fn write_timed_sums(out: &mut Vec<u8>, seq: u64, now_ns: u64, sums: &[Sum]) 
     let bytes = |sum: &Sum| when_bytes(sum.when, now_ns) + varint::signed_len(sum.ticks);
     let bucket = |sum: &Sum| sum.bucket;
     write_list(out, FrameType::TimedSums, seq, sums, (bucket, bytes), |out, sum, same| {
-        append_place(out, when_flags(sum.when), sum.bucket, same);
+        append_bucket(out, when_flags(sum.when), sum.bucket, same);
         append_when(out, sum.when, now_ns);
         varint::append_signed(out, sum.ticks);
     })
@@ -267,7 +271,7 @@ pub fn write_timed_standings(
     let kind = FrameType::TimedStandings;
     write_list(out, kind, first, standings, (bucket, bytes), |out, standing, same| {
         let has_demand = if demand(standing) { HAS_DEMAND } else { 0 };
-        append_place(out, when_flags(standing.when) | has_demand, standing.bucket, same);
+        append_bucket(out, when_flags(standing.when) | has_demand, standing.bucket, same);
         append_when(out, standing.when, now_ns);
         varint::append_signed(out, standing.missing);
         varint::append_signed(out, standing.charge);
@@ -288,15 +292,15 @@ fn write_list<T>(
     (bucket, bytes): (impl Fn(&T) -> Bucket, impl Fn(&T) -> usize),
     append: impl Fn(&mut Vec<u8>, &T, bool),
 ) -> usize {
-    let mut frame = FrameWriter::new(out, frame_type);
+    let mut frame = PeerFrameWriter::new(out, frame_type);
     frame.out().extend_from_slice(&number.to_le_bytes());
-    let mut room = frame.room().saturating_sub(COUNT_BYTES_MAX);
+    let mut remaining = frame.remaining().saturating_sub(COUNT_BYTES_MAX);
     let mut last = None;
     let fitting = entries.iter().take_while(|entry| {
         let own = if last == Some(bucket(entry)) { 0 } else { BUCKET_BYTES };
         last = Some(bucket(entry));
-        let left = room.checked_sub(1 + own + bytes(entry));
-        room = left.unwrap_or(0);
+        let left = remaining.checked_sub(1 + own + bytes(entry));
+        remaining = left.unwrap_or(0);
         left.is_some()
     });
     let count = fitting.count();
@@ -311,7 +315,7 @@ fn write_list<T>(
     count
 }
 
-fn append_place(out: &mut Vec<u8>, flags: u8, bucket: Bucket, same: bool) {
+fn append_bucket(out: &mut Vec<u8>, flags: u8, bucket: Bucket, same: bool) {
     if same {
         out.push(flags | SAME_BUCKET);
         return;

@@ -3,7 +3,7 @@
 //! Each byte carries seven bits, lowest first, and all but the last byte have the top bit set.
 //! Signed integers are zigzag-encoded first, so that small negative values are short too.
 
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 pub(super) const VARINT_BYTES_MAX: usize = 10;
 
@@ -26,7 +26,7 @@ pub(super) fn append(out: &mut Vec<u8>, mut value: u64) {
 
 /// Reads an integer. Accepts overlong encodings of up to ten bytes and 64 bits.
 #[inline]
-pub(super) fn read(cursor: &mut Cursor<'_>) -> Option<u64> {
+pub(super) fn read(cursor: &mut ByteReader<'_>) -> Option<u64> {
     let mut value = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = cursor.u8()?;
@@ -45,28 +45,28 @@ pub(super) fn read(cursor: &mut Cursor<'_>) -> Option<u64> {
 
 /// Maps 0, -1, 1, -2 to 0, 1, 2, 3.
 #[inline]
-pub(super) fn folded(value: i64) -> u64 {
+pub(super) fn zigzag(value: i64) -> u64 {
     (value.cast_unsigned() << 1) ^ (value >> 63).cast_unsigned()
 }
 
 #[inline]
-pub(super) fn unfolded(value: u64) -> i64 {
+pub(super) fn unzigzag(value: u64) -> i64 {
     (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 
 #[inline]
 pub(super) fn append_signed(out: &mut Vec<u8>, value: i64) {
-    append(out, folded(value));
+    append(out, zigzag(value));
 }
 
 #[inline]
 pub(super) fn signed_len(value: i64) -> usize {
-    len(folded(value))
+    len(zigzag(value))
 }
 
 #[inline]
-pub(super) fn read_signed(cursor: &mut Cursor<'_>) -> Option<i64> {
-    read(cursor).map(unfolded)
+pub(super) fn read_signed(cursor: &mut ByteReader<'_>) -> Option<i64> {
+    read(cursor).map(unzigzag)
 }
 
 fn low_bits(value: u64) -> u8 {
@@ -97,7 +97,7 @@ mod tests {
         for (value, bytes) in cases {
             assert_eq!(bytes_of(value), bytes);
             assert_eq!(len(value), bytes.len());
-            assert_eq!(read(&mut Cursor::new(bytes)), Some(value));
+            assert_eq!(read(&mut ByteReader::new(bytes)), Some(value));
         }
     }
 
@@ -108,16 +108,16 @@ mod tests {
                 let bytes = bytes_of(value);
                 assert_eq!(bytes.len(), len(value), "{value}");
                 assert!(bytes.len() <= VARINT_BYTES_MAX);
-                assert_eq!(read(&mut Cursor::new(&bytes)), Some(value));
+                assert_eq!(read(&mut ByteReader::new(&bytes)), Some(value));
             }
         }
     }
 
     #[test]
     fn an_integer_may_be_written_longer_than_needed() {
-        assert_eq!(read(&mut Cursor::new(&[0x81, 0])), Some(1));
+        assert_eq!(read(&mut ByteReader::new(&[0x81, 0])), Some(1));
         let longest = [0x81, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0];
-        assert_eq!(read(&mut Cursor::new(&longest)), Some(1));
+        assert_eq!(read(&mut ByteReader::new(&longest)), Some(1));
     }
 
     #[test]
@@ -125,7 +125,7 @@ mod tests {
         let overflow = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2];
         let eleven = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0];
         for bytes in [&overflow[..], &eleven, &[], &[0x80], &[0xff, 0xff]] {
-            assert_eq!(read(&mut Cursor::new(bytes)), None, "{bytes:?}");
+            assert_eq!(read(&mut ByteReader::new(bytes)), None, "{bytes:?}");
         }
     }
 
@@ -133,13 +133,13 @@ mod tests {
     fn signed_integers_are_short_on_both_sides_of_0() {
         let cases =
             [(0, 0), (-1, 1), (1, 2), (-2, 3), (i64::MAX, u64::MAX - 1), (i64::MIN, u64::MAX)];
-        for (value, folded_value) in cases {
-            assert_eq!(folded(value), folded_value);
-            assert_eq!(unfolded(folded_value), value);
+        for (value, encoded) in cases {
+            assert_eq!(zigzag(value), encoded);
+            assert_eq!(unzigzag(encoded), value);
             let mut out = Vec::new();
             append_signed(&mut out, value);
             assert_eq!(out.len(), signed_len(value));
-            assert_eq!(read_signed(&mut Cursor::new(&out)), Some(value));
+            assert_eq!(read_signed(&mut ByteReader::new(&out)), Some(value));
         }
     }
 }

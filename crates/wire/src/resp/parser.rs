@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn an_array_is_read_whatever_is_in_it() {
+    fn arguments_may_contain_any_bytes() {
         let bytes = b"*3\r\n$4\r\nPING\r\n$0\r\n\r\n$3\r\n\r\n\0\r\n*1";
         assert_eq!(parse(bytes), Ok(command(&[b"PING", b"", b"\r\n\0"], 29)));
         for length in 0..29 {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_binary_is_refused_at_once() {
+    fn binary_input_is_rejected_at_once() {
         for (bytes, byte) in [
             (&b"\x16\x03\x01\x02\0\x01"[..], 0x16),
             (b"\0\0\0\x08\x04\xd2\x16/", 0),
@@ -192,13 +192,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_array_asks_nothing() {
+    fn an_empty_array_is_an_empty_command() {
         assert_eq!(parse(b"*0\r\n"), Ok(command(&[], 4)));
         assert_eq!(parse(b"*-1\r\n"), Ok(command(&[], 5)));
     }
 
     #[test]
-    fn lengths_that_lie_are_refused_before_they_are_believed() {
+    fn invalid_lengths_are_rejected_before_use() {
         for (bytes, error) in [
             (&b"*65\r\n"[..], RespError::Count),
             (b"*9223372036854775808\r\n", RespError::Count),

@@ -151,7 +151,7 @@ fn the_reply_to_256_checks_fits_with_the_longest_names() {
 }
 
 #[test]
-fn a_name_is_129_bytes_long_and_cut_beyond() {
+fn names_are_truncated_to_129_bytes() {
     let name = format!("{}é", "n".repeat(LIMIT_NAME_BYTES_MAX - 1));
     let mut bytes = Vec::new();
     let mut writer = ReplyWriter::new(&mut bytes, 1);
@@ -163,7 +163,7 @@ fn a_name_is_129_bytes_long_and_cut_beyond() {
 }
 
 #[test]
-fn details_that_leave_no_room_for_later_answers_are_cut_and_said_to_be() {
+fn details_that_would_displace_later_answers_are_omitted_and_flagged() {
     let name = "n".repeat(LIMIT_NAME_BYTES_MAX);
     let details = vec![verdict(&name); 100];
     let mut bytes = Vec::new();
@@ -204,7 +204,7 @@ fn details_fill_a_bounded_reply_to_the_last_byte() {
 
 #[test]
 fn an_answer_lists_255_details_and_not_one_more() {
-    for (count, is_cut) in [(255, false), (256, true)] {
+    for (count, is_truncated) in [(255, false), (256, true)] {
         let mut bytes = Vec::new();
         let mut writer = ReplyWriter::bounded(&mut bytes, 1, 1, usize::MAX);
         let name = "n".repeat(LIMIT_NAME_BYTES_MAX);
@@ -212,7 +212,7 @@ fn an_answer_lists_255_details_and_not_one_more() {
         writer.finish();
         let reply = reply(&bytes);
         let answer = reply.answers().next().unwrap().unwrap();
-        assert_eq!((answer.details.len(), answer.details_cut), (255, is_cut));
+        assert_eq!((answer.details.len(), answer.details_cut), (255, is_truncated));
     }
 }
 
@@ -249,7 +249,7 @@ fn padding_shortens_no_frame() {
 }
 
 #[test]
-fn a_frame_without_records_is_taken_back() {
+fn a_frame_without_records_is_removed() {
     let mut bytes = b"before".to_vec();
     RequestWriter::new(&mut bytes, 1).finish();
     RequestWriter::new(&mut bytes, 1).pad_for_reply().finish();

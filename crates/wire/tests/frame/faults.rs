@@ -35,7 +35,7 @@ fn every_prefix_of_a_frame_is_incomplete_on_a_stream_and_refused_as_a_message() 
 }
 
 #[test]
-fn a_prefix_with_a_mended_length_is_refused_or_loses_only_padding() {
+fn a_prefix_with_a_fixed_length_is_refused_or_loses_only_padding() {
     for vector in vectors::ALL {
         let whole = bytes(vector);
         for cut in wire::HEADER_BYTES..whole.len() {
@@ -66,7 +66,7 @@ fn every_value_of_every_byte_is_read_without_panic() {
 }
 
 #[test]
-fn each_header_fault_is_told_apart() {
+fn each_invalid_header_field_has_its_own_error() {
     let whole = bytes(vectors::REQUEST_CHECK);
     let with = |at: usize, value: u8| {
         let mut bytes = whole.clone();
@@ -102,9 +102,9 @@ fn a_reply_or_error_of_any_version_is_never_answered() {
 fn a_stream_goes_on_only_where_the_next_frame_can_be_found() {
     use FrameError::{Count, Flags, Kind, Length, Magic, Record, Short, TooLarge, Version};
     let closing = [Short, Magic, Kind(9), Version(2), Length(3), TooLarge(70_000)];
-    let lasting = [Flags(1), Count(0), Count(257), Record(0)];
+    let recoverable = [Flags(1), Count(0), Count(257), Record(0)];
     assert!(closing.into_iter().all(FrameError::closes_stream));
-    assert!(!lasting.into_iter().any(FrameError::closes_stream));
+    assert!(!recoverable.into_iter().any(FrameError::closes_stream));
 }
 
 #[test]
@@ -132,11 +132,11 @@ fn the_id_of_an_error_frame_is_that_of_the_frame_or_0() {
 
 #[test]
 fn a_record_that_does_not_add_up_refuses_the_whole_frame_by_its_index() {
-    let sound = record(1, 0, b"k");
+    let valid = record(1, 0, b"k");
     let with = |at: usize, value: u8| {
-        let mut faulty = sound.clone();
+        let mut faulty = valid.clone();
         faulty[at] = value;
-        let records = [sound.clone(), faulty].concat();
+        let records = [valid.clone(), faulty].concat();
         RequestFrame::decode(&framed(2, &records)).map(|_| ())
     };
     assert_eq!(with(0, 15), Ok(()));
@@ -147,7 +147,7 @@ fn a_record_that_does_not_add_up_refuses_the_whole_frame_by_its_index() {
 }
 
 #[test]
-fn a_check_that_the_node_cannot_know_gets_a_status_and_its_neighbours_are_read() {
+fn an_unsupported_check_gets_a_status_and_its_neighbours_are_read() {
     let cases = [
         (record(0, 0, b"k"), Status::UnsupportedOp),
         (record(5, 0, b"k"), Status::UnsupportedOp),
@@ -173,8 +173,8 @@ fn keys_of_every_length_that_fits_are_read_as_they_are() {
     let requests: Vec<_> = frame.checks().map(|check| check.unwrap().request).collect();
     assert_eq!(requests[1].key.len(), most);
     // The limiter accepts every key that fits in a frame, except the empty one.
-    let judged = [requests[0].validate(), requests[1].validate()];
-    assert_eq!(judged, [Err(RequestError::KeyEmpty), Ok(())]);
+    let validated = [requests[0].validate(), requests[1].validate()];
+    assert_eq!(validated, [Err(RequestError::KeyEmpty), Ok(())]);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn every_error_of_the_limiter_has_a_status_of_its_own() {
 }
 
 #[test]
-fn numbers_of_statuses_and_codes_go_there_and_back() {
+fn numbers_of_statuses_and_codes_round_trip() {
     assert_eq!(Status::from_u8(0), None);
     for number in 1..=u8::MAX {
         let status = Status::from_u8(number).unwrap();
@@ -232,14 +232,14 @@ fn fields_that_a_later_node_appends_to_a_reply_are_skipped() {
     longer.extend_from_slice(b"padding");
     longer[4..8].copy_from_slice(&(326u32 + 8 + 7).to_le_bytes());
 
-    let told = |bytes: &[u8]| {
+    let decoded = |bytes: &[u8]| {
         let answers = reply(bytes).answers();
         format!(
             "{:?}",
             answers.map(|a| a.map(|a| a.details.collect::<Vec<_>>())).collect::<Vec<_>>()
         )
     };
-    assert_eq!(told(&longer), told(&whole));
+    assert_eq!(decoded(&longer), decoded(&whole));
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn a_reply_whose_parts_do_not_fit_is_refused_by_the_record() {
     };
     assert_eq!(with(26, 222), FrameError::Record(0), "name past the record");
     assert_eq!(with(27, 4), FrameError::Record(0), "more details than there are");
-    assert_eq!(with(84, 0xff), FrameError::Record(0), "a name that is no text");
+    assert_eq!(with(84, 0xff), FrameError::Record(0), "a name that is not UTF-8");
     assert_eq!(with(93, 47), FrameError::Record(0), "a detail below its fixed part");
     assert_eq!(with(97, 8), FrameError::Record(0), "a detail's name past the detail");
     assert_eq!(with(262, 63), FrameError::Record(1), "a record below its fixed part");

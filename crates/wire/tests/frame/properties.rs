@@ -94,7 +94,7 @@ fn named<'a>((name, verdict): &'a (String, Verdict<'static>)) -> Verdict<'a> {
 
 proptest! {
     #[test]
-    fn requests_are_read_as_they_were_written(id: u64, requests in vec(owned(), 1..=8)) {
+    fn requests_round_trip(id: u64, requests in vec(owned(), 1..=8)) {
         let mut bytes = Vec::new();
         let mut writer = RequestWriter::new(&mut bytes, id);
         for owned in &requests {
@@ -116,7 +116,7 @@ proptest! {
     }
 
     #[test]
-    fn decisions_are_read_as_they_were_written(
+    fn decisions_round_trip(
         id: u64,
         decided in verdict(),
         details in vec(verdict(), 0..=20),
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_behind_a_sound_header_are_read_without_panic(
+    fn any_bytes_after_a_valid_header_are_read_without_panic(
         kind in 1u8..=2,
         count in 0u16..=260,
         body in vec(prop_oneof![0u8..20, any::<u8>()], 0..600),

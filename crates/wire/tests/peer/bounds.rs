@@ -11,8 +11,8 @@ use wire::peer::{
 };
 
 use crate::{
-    MINUTE, NOW_NS, ago, bucket, delta, fault, frame, framed, head, hello, mended, position,
-    standing, sum,
+    MINUTE, NOW_NS, ago, bucket, delta, fault, frame, framed, head, hello, position, standing, sum,
+    with_fixed_length,
 };
 
 /// The longest name, ending in `index`.
@@ -105,7 +105,7 @@ fn the_longest_hello_fits() {
 }
 
 #[test]
-fn what_is_above_a_bound_of_a_hello_is_not_written() {
+fn a_hello_out_of_bounds_is_not_written() {
     let long = longest_name(0) + "a";
     let refused = [
         (Hello { cluster: long.clone(), ..hello() }, PeerWriteError::Name),
@@ -131,7 +131,7 @@ fn what_is_above_a_bound_of_a_hello_is_not_written() {
 }
 
 #[test]
-fn what_is_above_a_bound_of_a_control_message_is_not_read() {
+fn a_control_message_out_of_bounds_is_rejected() {
     let text = too_long_text();
     let hello = PeerFrameError::Bound(0x80);
     for names_before in 0..3 {
@@ -148,7 +148,7 @@ fn what_is_above_a_bound_of_a_control_message_is_not_read() {
         whole.extend_from_slice(&[1, 1, 0, 0, 0]);
         whole.extend_from_slice(&[0; 16]);
         whole.extend_from_slice(&[0, 0]);
-        assert_eq!(fault(&mended(whole)), hello, "{names_before} names before");
+        assert_eq!(fault(&with_fixed_length(whole)), hello, "{names_before} names before");
     }
 
     let members = [&[1, 1, 0, 0, 0, 1, b'a', 1, 1, 65][..], &[0; 200]].concat();
@@ -168,7 +168,7 @@ fn what_is_above_a_bound_of_a_control_message_is_not_read() {
 }
 
 #[test]
-fn the_text_of_a_refusal_is_cut_at_its_bound_and_not_within_a_character() {
+fn a_long_refusal_text_is_truncated_at_a_character_boundary() {
     let cases = [
         ("a".repeat(256), 256),
         ("a".repeat(300), 256),
@@ -184,7 +184,7 @@ fn the_text_of_a_refusal_is_cut_at_its_bound_and_not_within_a_character() {
 }
 
 #[test]
-fn a_name_of_a_member_that_is_gone_has_its_bounds() {
+fn the_name_in_a_forget_frame_is_bounded() {
     let mut out = Vec::new();
     write_forget(&mut out, &longest_name(0)).unwrap();
     assert!(matches!(frame(&out), PeerFrame::Forget { name } if name == longest_name(0)));
@@ -203,7 +203,7 @@ fn batches(deltas: &[Delta]) -> Vec<(usize, usize)> {
         let mut out = Vec::new();
         let mut writer = BatchWriter::new(&mut out, 1, NOW_NS);
         let taken = writer.spends(rest);
-        assert_eq!(writer.spends(&rest[taken..]), 0, "what did not fit does not fit now");
+        assert_eq!(writer.spends(&rest[taken..]), 0, "a full batch stays full");
         writer.finish();
         let PeerFrame::Batch(read) = frame(&out) else { panic!("no batch") };
         assert!(read.deltas(NOW_NS).eq(rest[..taken].iter().copied()));
@@ -249,9 +249,9 @@ fn a_batch_of_every_kind_takes_as_many_deltas_as_fit_and_no_delta_is_left_out() 
         let taken = writer.spends(rest);
         writer.finish();
         let PeerFrame::Batch(read) = frame(&out) else { panic!("no batch") };
-        let mut told: Vec<_> = read.deltas(NOW_NS).collect();
-        told.sort_by_key(|delta| delta.bucket);
-        assert!(told.iter().eq(&rest[..taken]), "the first are taken");
+        let mut decoded: Vec<_> = read.deltas(NOW_NS).collect();
+        decoded.sort_by_key(|delta| delta.bucket);
+        assert!(decoded.iter().eq(&rest[..taken]), "the first are taken");
         frames.push(out.len());
         rest = &rest[taken..];
     }
@@ -262,7 +262,7 @@ fn a_batch_of_every_kind_takes_as_many_deltas_as_fit_and_no_delta_is_left_out() 
 }
 
 #[test]
-fn a_batch_has_room_for_its_most_deltas_whatever_they_say() {
+fn the_maximum_number_of_deltas_always_fits_in_a_batch() {
     let longest = Delta { reserved: Some(u64::MAX), when: LONGEST_WINDOW, ..longest_delta() };
     let mut out = Vec::new();
     let mut writer = BatchWriter::new(&mut out, 1, NOW_NS);
@@ -337,10 +337,10 @@ fn timed_standings_take_as_many_frames_as_they_need() {
 }
 
 #[test]
-fn a_heal_is_the_last_only_where_it_is_said_to_be() {
+fn a_resync_frame_is_marked_last_only_on_request() {
     let mut out = Vec::new();
     assert_eq!(write_heal(&mut out, (1, 2), false, &[sum(1, 2, 3)]), 1);
-    let PeerFrame::Heal(read) = frame(&out) else { panic!("no heal") };
+    let PeerFrame::Heal(read) = frame(&out) else { panic!("no resync frame") };
     assert!(!read.last);
 }
 
@@ -359,14 +359,14 @@ fn a_batch_may_take_deltas_in_several_calls() {
 }
 
 #[test]
-fn what_is_owed_takes_as_many_heals_as_it_needs_and_only_the_last_says_so() {
+fn a_large_backlog_spans_resync_frames_and_only_the_last_is_marked() {
     let sums: Vec<Sum> = (0..30_000).map(|hash| sum(7, hash, i64::MIN)).collect();
     let mut rest = &sums[..];
     let mut lasts = Vec::new();
     loop {
         let mut out = Vec::new();
         let taken = write_heal(&mut out, (1, 2), true, rest);
-        let PeerFrame::Heal(read) = frame(&out) else { panic!("no heal") };
+        let PeerFrame::Heal(read) = frame(&out) else { panic!("no resync frame") };
         assert!(read.sums().eq(rest[..taken].iter().copied()));
         lasts.push(read.last);
         rest = &rest[taken..];
@@ -380,7 +380,7 @@ fn what_is_owed_takes_as_many_heals_as_it_needs_and_only_the_last_says_so() {
 
     let mut nothing = Vec::new();
     assert_eq!(write_heal(&mut nothing, (1, 2), true, &[]), 0);
-    let PeerFrame::Heal(read) = frame(&nothing) else { panic!("no heal") };
+    let PeerFrame::Heal(read) = frame(&nothing) else { panic!("no resync frame") };
     assert_eq!((read.last, read.sums().len()), (true, 0));
 }
 
@@ -417,7 +417,7 @@ fn the_longest_chunk_of_a_snapshot_fits_and_a_longer_one_is_refused() {
 }
 
 #[test]
-fn what_is_above_a_bound_of_a_snapshot_is_not_written() {
+fn a_snapshot_head_out_of_bounds_is_not_written() {
     let refused = [
         (SnapshotHead { first: 2, last: 1, ..head() }, PeerWriteError::Number),
         (SnapshotHead { size: 65, ..head() }, PeerWriteError::Number),

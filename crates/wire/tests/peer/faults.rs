@@ -5,7 +5,7 @@ use wire::peer::{
 };
 
 use crate::vectors::{self, WRITTEN, bytes};
-use crate::{NOW_NS, exhaust, fault, frame, framed, hello, mended, rewritten};
+use crate::{NOW_NS, exhaust, fault, frame, framed, hello, rewritten, with_fixed_length};
 
 #[test]
 fn every_prefix_of_a_frame_is_refused() {
@@ -23,11 +23,11 @@ fn every_prefix_of_a_frame_is_refused() {
 }
 
 #[test]
-fn every_prefix_with_a_mended_length_is_malformed() {
+fn every_prefix_with_a_fixed_length_is_malformed() {
     for vector in WRITTEN {
         let whole = bytes(vector);
         for cut in 8..whole.len() {
-            let prefix = mended(whole[..cut].to_vec());
+            let prefix = with_fixed_length(whole[..cut].to_vec());
             // A batch that is truncated at a section boundary is still valid.
             let deltas = match (vector, cut) {
                 (vectors::BATCH | vectors::BATCH_TIMED, 16) => Some(0),
@@ -69,7 +69,7 @@ fn every_value_of_every_byte_is_read_without_panic() {
 }
 
 #[test]
-fn each_header_fault_is_told_apart() {
+fn each_invalid_header_field_has_its_own_error() {
     let whole = bytes(vectors::ACK);
     let with = |at: usize, value: u8| {
         let mut bytes = whole.clone();
@@ -92,7 +92,7 @@ fn each_header_fault_is_told_apart() {
 }
 
 #[test]
-fn an_unknown_type_is_skipped_below_the_mark_and_refused_above_it() {
+fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
     for frame_type in 0..=u8::MAX {
         let bytes = framed(frame_type, b"whatever it says");
         match frame_type {
@@ -109,10 +109,10 @@ fn an_unknown_type_is_skipped_below_the_mark_and_refused_above_it() {
 }
 
 #[test]
-fn bytes_behind_a_control_message_are_skipped_and_behind_any_other_refused() {
+fn bytes_after_a_control_message_are_skipped_and_after_any_other_refused() {
     for vector in WRITTEN {
         let whole = bytes(vector);
-        let longer = mended([&whole[..], b"\0new"].concat());
+        let longer = with_fixed_length([&whole[..], b"\0new"].concat());
         match whole[0] {
             0x80..=0x83 | 0x88 | 0x8b => assert_eq!(rewritten(&frame(&longer)), whole),
             _ => assert_eq!(fault(&longer), PeerFrameError::Malformed(whole[0])),
@@ -121,10 +121,10 @@ fn bytes_behind_a_control_message_are_skipped_and_behind_any_other_refused() {
 }
 
 #[test]
-fn bytes_behind_the_head_of_a_chunk_are_skipped() {
+fn bytes_after_the_head_of_a_chunk_are_skipped() {
     let whole = bytes(vectors::SNAPSHOT_CHUNK);
     let (before, standings) = whole.split_at(8 + 4 + 38);
-    let mut longer = mended([before, b"new", standings].concat());
+    let mut longer = with_fixed_length([before, b"new", standings].concat());
     longer[8] += 3;
     assert_eq!(rewritten(&frame(&longer)), whole);
 }
@@ -135,11 +135,11 @@ fn a_count_above_the_bytes_that_follow_is_malformed_before_memory_is_taken() {
     let mut members = bytes(vectors::HELLO);
     members[36] = 64;
     members.truncate(37 + 63);
-    assert_eq!(fault(&mended(members)), PeerFrameError::Malformed(0x80));
+    assert_eq!(fault(&with_fixed_length(members)), PeerFrameError::Malformed(0x80));
     let mut limits = bytes(vectors::HELLO)[..8 + 53].to_vec();
     limits.extend_from_slice(&[0xfb, 0xff, 0xff]);
     limits.resize(limits.len() + 4 * 65_535 - 1, 0);
-    assert_eq!(fault(&mended(limits)), PeerFrameError::Malformed(0x80));
+    assert_eq!(fault(&with_fixed_length(limits)), PeerFrameError::Malformed(0x80));
     let positions = framed(0x88, &[64, 0, 0]);
     assert_eq!(fault(&positions), PeerFrameError::Malformed(0x88));
 
@@ -147,8 +147,8 @@ fn a_count_above_the_bytes_that_follow_is_malformed_before_memory_is_taken() {
     let count = [0xff, 0xff, 3];
     let batch = [&[0; 8][..], &[1, 4, 0, 0, 0], &count, &[0]].concat();
     assert_eq!(fault(&framed(0x84, &batch)), PeerFrameError::Malformed(0x84));
-    let heal = [&[0; 16][..], &[1], &count].concat();
-    assert_eq!(fault(&framed(0x86, &heal)), PeerFrameError::Malformed(0x86));
+    let resync = [&[0; 16][..], &[1], &count].concat();
+    assert_eq!(fault(&framed(0x86, &resync)), PeerFrameError::Malformed(0x86));
     let chunk = [&[7, 0, 0, 0], &[0; 7][..], &count].concat();
     assert_eq!(fault(&framed(0x89, &chunk)), PeerFrameError::Malformed(0x89));
     // Each section type has its own minimum delta size.
@@ -173,14 +173,18 @@ fn a_value_that_its_field_cannot_have_is_malformed() {
     };
     let hello = PeerFrameError::Malformed(0x80);
     assert_eq!(with(vectors::HELLO, 8, 2), hello, "the lowest protocol is above the highest");
-    assert_eq!(with(vectors::HELLO, 12, 0xff), hello, "a cluster that is no text");
-    assert_eq!(with(vectors::HELLO, 35, 2), hello, "neither synced nor not");
+    assert_eq!(with(vectors::HELLO, 12, 0xff), hello, "a cluster that is not UTF-8");
+    assert_eq!(with(vectors::HELLO, 35, 2), hello, "an invalid boolean");
     assert_eq!(with(vectors::HELLO, 50, b'1'), hello, "a member twice");
     assert_eq!(with(vectors::HELLO, 50, b'0'), hello, "members that do not ascend");
     assert_eq!(with(vectors::HELLO, 107, 65), hello, "more members than there can be");
-    let mut no_life = bytes(vectors::ANSWER);
-    no_life.splice(34..37, [0]);
-    assert_eq!(fault(&mended(no_life)), PeerFrameError::Malformed(0x81), "a life of 0");
+    let mut no_incarnation = bytes(vectors::ANSWER);
+    no_incarnation.splice(34..37, [0]);
+    assert_eq!(
+        fault(&with_fixed_length(no_incarnation)),
+        PeerFrameError::Malformed(0x81),
+        "an incarnation of 0"
+    );
 
     let batch = PeerFrameError::Malformed(0x84);
     assert_eq!(with(vectors::BATCH, 32, 0x0c), batch, "a flag of a delta");
@@ -188,18 +192,22 @@ fn a_value_that_its_field_cannot_have_is_malformed() {
     assert_eq!(with(vectors::BATCH, 70, 49), batch, "a shift above 48");
     assert_eq!(with(vectors::BATCH, 17, 0x34), batch, "a section past the end");
     assert_eq!(with(vectors::BATCH, 21, 2), batch, "a section longer than its deltas");
-    assert_eq!(with(vectors::HEAL, 24, 3), PeerFrameError::Malformed(0x86), "a flag of a heal");
+    assert_eq!(
+        with(vectors::RESYNC, 24, 3),
+        PeerFrameError::Malformed(0x86),
+        "a flag of a resync frame"
+    );
     let timed = PeerFrameError::Malformed(0x84);
     assert_eq!(with(vectors::BATCH_TIMED, 50, 0x0c), timed, "a flag of a delta of a window");
     let sums = PeerFrameError::Malformed(0x02);
     assert_eq!(with(vectors::TIMED_SUMS, 17, 3), sums, "in a window and at a time");
-    assert_eq!(with(vectors::TIMED_SUMS, 17, 5), sums, "of the same bucket as none");
+    assert_eq!(with(vectors::TIMED_SUMS, 17, 5), sums, "no previous bucket");
     assert_eq!(with(vectors::TIMED_SUMS, 17, 9), sums, "a sum with a demand");
     assert_eq!(with(vectors::TIMED_SUMS, 16, 2), sums, "more sums than were counted");
     let standings = PeerFrameError::Malformed(0x03);
     assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x19), standings, "an unknown flag");
     assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x0b), standings, "in a window and at a time");
-    assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x0d), standings, "the same bucket as none");
+    assert_eq!(with(vectors::TIMED_STANDINGS, 17, 0x0d), standings, "no previous bucket");
     assert_eq!(with(vectors::TIMED_STANDINGS, 41, 49), standings, "a shift above 48");
     let chunk = PeerFrameError::Malformed(0x89);
     assert_eq!(with(vectors::SNAPSHOT_CHUNK, 12, 0xff), chunk, "no integer");
@@ -208,7 +216,7 @@ fn a_value_that_its_field_cannot_have_is_malformed() {
     backwards[12] = 1;
     backwards.splice(13..22, [0]);
     backwards[8] = 30;
-    assert_eq!(fault(&mended(backwards)), chunk, "a range that ends before it begins");
+    assert_eq!(fault(&with_fixed_length(backwards)), chunk, "a range that ends before it begins");
 }
 
 #[test]
@@ -233,7 +241,7 @@ fn a_demand_of_0_that_is_written_reads_as_none() {
 }
 
 #[test]
-fn refusals_go_there_and_back_and_each_has_a_word() {
+fn refusals_round_trip_and_each_has_a_word() {
     for number in 0..=u8::MAX {
         let refusal = Refusal::from_u8(number);
         assert_eq!(refusal.to_u8(), number);
@@ -245,7 +253,7 @@ fn refusals_go_there_and_back_and_each_has_a_word() {
 }
 
 #[test]
-fn the_highest_protocol_that_both_speak_is_spoken() {
+fn the_highest_common_protocol_version_is_chosen() {
     let speaking = |protocol_min, protocol_max| {
         let hello = wire::peer::Hello { protocol_min, protocol_max, ..hello() };
         hello.common_protocol()

@@ -54,9 +54,9 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             writer.finish();
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
-        PeerFrame::Heal(heal) => {
-            let sums: Vec<_> = heal.sums().collect();
-            let written = write_heal(&mut out, (heal.seq, heal.upto), heal.last, &sums);
+        PeerFrame::Heal(resync) => {
+            let sums: Vec<_> = resync.sums().collect();
+            let written = write_heal(&mut out, (resync.seq, resync.upto), resync.last, &sums);
             assert_eq!(written, sums.len());
         }
         PeerFrame::HealAck { seq } => write_heal_ack(&mut out, *seq),
@@ -97,8 +97,8 @@ fn exhaust(bytes: &[u8]) {
         Ok(PeerDecoded::Frame(PeerFrame::Batch(batch))) => {
             assert_eq!(batch.deltas(NOW_NS).count(), batch.deltas(NOW_NS).len());
         }
-        Ok(PeerDecoded::Frame(PeerFrame::Heal(heal))) => {
-            assert_eq!(heal.sums().count(), heal.sums().len());
+        Ok(PeerDecoded::Frame(PeerFrame::Heal(resync))) => {
+            assert_eq!(resync.sums().count(), resync.sums().len());
         }
         Ok(PeerDecoded::Frame(PeerFrame::SnapshotChunk(chunk))) => {
             assert_eq!(chunk.standings().count(), chunk.standings().len());
@@ -120,7 +120,7 @@ fn framed(frame_type: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Sets the header's length to the size of `bytes`.
-fn mended(mut bytes: Vec<u8>) -> Vec<u8> {
+fn with_fixed_length(mut bytes: Vec<u8>) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap().to_le_bytes();
     bytes[4..8].copy_from_slice(&length);
     bytes
@@ -137,7 +137,7 @@ fn ago(ms: u64) -> When {
 }
 
 const HASH: u64 = 0x1122_3344_5566_7788;
-const LIFE: u64 = 0x0102_0304_0506_0708;
+const INCARNATION: u64 = 0x0102_0304_0506_0708;
 
 fn bucket(slot: u16, hash: u64) -> Bucket {
     Bucket { slot, hash }
@@ -181,7 +181,7 @@ fn hello() -> Hello {
         cluster: "edge".to_owned(),
         region: "eu".to_owned(),
         node: "edge-1".to_owned(),
-        life: LIFE,
+        life: INCARNATION,
         synced: true,
         members: names(&["edge-1", "edge-2", "edge-3"]),
         members_version: 300,

@@ -151,14 +151,14 @@ fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn hellos_are_read_as_they_were_written(hello in hello()) {
+    fn hellos_round_trip(hello in hello()) {
         let bytes = written(|out| write_hello(out, &hello).unwrap());
         let PeerFrame::Hello(read) = frame(&bytes) else { panic!("no hello") };
         prop_assert_eq!(read, hello);
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written(hello in hello(), cursor in cursor()) {
+    fn answers_round_trip(hello in hello(), cursor in cursor()) {
         let answer = Answer { hello, cursor };
         let bytes = written(|out| write_answer(out, &answer).unwrap());
         let PeerFrame::Answer(read) = frame(&bytes) else { panic!("no answer") };
@@ -166,28 +166,29 @@ proptest! {
     }
 
     #[test]
-    fn ends_of_handshakes_are_read_as_they_were_written(cursor in cursor()) {
+    fn ends_of_handshakes_round_trip(cursor in cursor()) {
         let bytes = written(|out| write_done(out, Done { cursor }));
         let PeerFrame::Done(read) = frame(&bytes) else { panic!("no done") };
         prop_assert_eq!(read.cursor, cursor);
     }
 
     #[test]
-    fn refusals_are_read_as_they_were_written(number: u8, text in text()) {
+    fn refusals_round_trip(number: u8, text in text()) {
         let bytes = written(|out| write_refused(out, Refusal::from_u8(number), &text));
         let PeerFrame::Refused(read) = frame(&bytes) else { panic!("no refusal") };
         prop_assert_eq!((read.refusal.to_u8(), read.text), (number, text));
     }
 
     #[test]
-    fn batches_are_read_as_they_were_written(seq: u64, deltas in vec(delta(), 0..300)) {
+    fn batches_round_trip(seq: u64, deltas in vec(delta(), 0..300)) {
         let bytes = written(|out| {
             let mut writer = BatchWriter::new(out, seq, NOW_NS);
             assert_eq!(writer.spends(&deltas), deltas.len());
             writer.finish();
         });
         let PeerFrame::Batch(read) = frame(&bytes) else { panic!("no batch") };
-        prop_assert_eq!((read.seq, read.skipped, read.deltas(NOW_NS).len()), (seq, 0, deltas.len()));
+        prop_assert_eq!((read.seq, read.skipped), (seq, 0));
+        prop_assert_eq!(read.deltas(NOW_NS).len(), deltas.len());
         prop_assert_eq!(read.deltas(NOW_NS).collect::<Vec<_>>(), deltas);
     }
 
@@ -211,12 +212,13 @@ proptest! {
         for kind in 0..3 {
             expected.extend(deltas.iter().copied().filter(of(kind)));
         }
-        prop_assert_eq!((read.seq, read.skipped, read.deltas(NOW_NS).len()), (seq, 0, deltas.len()));
+        prop_assert_eq!((read.seq, read.skipped), (seq, 0));
+        prop_assert_eq!(read.deltas(NOW_NS).len(), deltas.len());
         prop_assert_eq!(read.deltas(NOW_NS).collect::<Vec<_>>(), expected);
     }
 
     #[test]
-    fn timed_frames_are_read_as_they_were_written(
+    fn timed_frames_round_trip(
         number: u64,
         sums in vec((one_of_few(), signed(), when()), 0..300),
         standings in vec((one_of_few(), standing(), when()), 0..300),
@@ -243,15 +245,16 @@ proptest! {
     }
 
     #[test]
-    fn heals_are_read_as_they_were_written(seq: u64, upto: u64, sums in vec(sum(), 0..300)) {
-        let bytes = written(|out| assert_eq!(write_heal(out, (seq, upto), true, &sums), sums.len()));
-        let PeerFrame::Heal(read) = frame(&bytes) else { panic!("no heal") };
+    fn resync_frames_round_trip(seq: u64, upto: u64, sums in vec(sum(), 0..300)) {
+        let bytes =
+            written(|out| assert_eq!(write_heal(out, (seq, upto), true, &sums), sums.len()));
+        let PeerFrame::Heal(read) = frame(&bytes) else { panic!("no resync frame") };
         prop_assert_eq!((read.seq, read.upto, read.last), (seq, upto, true));
         prop_assert_eq!(read.sums().collect::<Vec<_>>(), sums);
     }
 
     #[test]
-    fn acknowledgements_are_read_as_they_were_written(next: u64, seq: u64) {
+    fn acknowledgements_round_trip(next: u64, seq: u64) {
         let bytes = written(|out| write_ack(out, next));
         let PeerFrame::Ack { next: read } = frame(&bytes) else { panic!("no acknowledgement") };
         prop_assert_eq!(read, next);
@@ -261,7 +264,7 @@ proptest! {
     }
 
     #[test]
-    fn snapshots_are_read_as_they_were_written(
+    fn snapshots_round_trip(
         positions in vec(position(), 0..6),
         head in head(),
         standings in vec(standing(), 0..300),
@@ -279,14 +282,14 @@ proptest! {
     }
 
     #[test]
-    fn names_of_members_that_are_gone_are_read_as_they_were_written(name in name()) {
+    fn forget_frames_round_trip(name in name()) {
         let bytes = written(|out| write_forget(out, &name).unwrap());
         let PeerFrame::Forget { name: read } = frame(&bytes) else { panic!("no name") };
         prop_assert_eq!(read, name);
     }
 
     #[test]
-    fn any_payload_behind_a_sound_header_is_read_without_panic(
+    fn any_payload_after_a_valid_header_is_read_without_panic(
         frame_type in prop_oneof![1u8..=4, 0x80u8..=0x8b],
         payload in vec(prop_oneof![0u8..20, 0xf8u8..=0xff, any::<u8>()], 0..600),
     ) {

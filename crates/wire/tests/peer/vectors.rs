@@ -10,8 +10,8 @@ use wire::peer::{
 };
 
 use crate::{
-    HASH, LIFE, MINUTE, MINUTE_BEFORE, NOW_NS, ago, delta, frame, head, hello, names, position,
-    rewritten, standing, sum,
+    HASH, INCARNATION, MINUTE, MINUTE_BEFORE, NOW_NS, ago, delta, frame, head, hello, names,
+    position, rewritten, standing, sum,
 };
 
 pub(crate) const HELLO: &str = include_str!("vectors/hello.hex");
@@ -22,8 +22,8 @@ pub(crate) const BATCH: &str = include_str!("vectors/batch.hex");
 pub(crate) const BATCH_OF_LATER_VERSION: &str = include_str!("vectors/batch_of_later_version.hex");
 pub(crate) const BATCH_TIMED: &str = include_str!("vectors/batch_timed.hex");
 pub(crate) const ACK: &str = include_str!("vectors/ack.hex");
-pub(crate) const HEAL: &str = include_str!("vectors/heal.hex");
-pub(crate) const HEAL_ACK: &str = include_str!("vectors/heal_ack.hex");
+pub(crate) const RESYNC: &str = include_str!("vectors/heal.hex");
+pub(crate) const RESYNC_ACK: &str = include_str!("vectors/heal_ack.hex");
 pub(crate) const SNAPSHOT_REQUEST: &str = include_str!("vectors/snapshot_request.hex");
 pub(crate) const SNAPSHOT_CHUNK: &str = include_str!("vectors/snapshot_chunk.hex");
 pub(crate) const LEAVE: &str = include_str!("vectors/leave.hex");
@@ -33,8 +33,8 @@ pub(crate) const TIMED_SUMS: &str = include_str!("vectors/timed_sums.hex");
 pub(crate) const TIMED_STANDINGS: &str = include_str!("vectors/timed_standings.hex");
 pub(crate) const CREDITS: &str = include_str!("vectors/credits.hex");
 pub(crate) const LIMITS: &str = include_str!("vectors/limits.hex");
-pub(crate) const TERMS: &str = include_str!("vectors/terms.hex");
-pub(crate) const ACTS: &str = include_str!("vectors/acts.hex");
+pub(crate) const PARAMETERS: &str = include_str!("vectors/terms.hex");
+pub(crate) const COMMANDS: &str = include_str!("vectors/acts.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
@@ -46,8 +46,8 @@ pub(crate) const WRITTEN: [&str; 21] = [
     BATCH,
     BATCH_TIMED,
     ACK,
-    HEAL,
-    HEAL_ACK,
+    RESYNC,
+    RESYNC_ACK,
     SNAPSHOT_REQUEST,
     SNAPSHOT_CHUNK,
     LEAVE,
@@ -56,9 +56,9 @@ pub(crate) const WRITTEN: [&str; 21] = [
     TIMED_SUMS,
     TIMED_STANDINGS,
     CLOCK,
-    ACTS,
+    COMMANDS,
     LIMITS,
-    TERMS,
+    PARAMETERS,
     CREDITS,
 ];
 
@@ -95,7 +95,7 @@ pub(crate) fn answer() -> Answer {
         unix_ms: 0,
         size: 3,
     };
-    Answer { hello, cursor: Cursor { life: LIFE, next: 42 } }
+    Answer { hello, cursor: Cursor { life: INCARNATION, next: 42 } }
 }
 
 /// Returns the deltas of `batch.hex`.
@@ -191,7 +191,7 @@ fn a_batch_of_windows_and_logs_has_the_bytes_of_its_vector() {
 }
 
 #[test]
-fn a_time_is_told_as_whole_milliseconds_of_age_and_read_by_the_readers_clock() {
+fn a_time_travels_as_an_age_in_whole_milliseconds() {
     let written_at = |ns: u64| {
         written(|out| {
             let mut writer = BatchWriter::new(out, 1, NOW_NS);
@@ -256,16 +256,16 @@ fn a_clock_has_the_bytes_of_its_vector() {
 fn acknowledgements_have_the_bytes_of_their_vectors() {
     assert_eq!(written(|out| write_ack(out, 42)), bytes(ACK));
     assert!(matches!(frame(&bytes(ACK)), PeerFrame::Ack { next: 42 }));
-    assert_eq!(written(|out| write_heal_ack(out, 43)), bytes(HEAL_ACK));
-    assert!(matches!(frame(&bytes(HEAL_ACK)), PeerFrame::HealAck { seq: 43 }));
+    assert_eq!(written(|out| write_heal_ack(out, 43)), bytes(RESYNC_ACK));
+    assert!(matches!(frame(&bytes(RESYNC_ACK)), PeerFrame::HealAck { seq: 43 }));
 }
 
 #[test]
-fn a_heal_has_the_bytes_of_its_vector() {
-    let vector = bytes(HEAL);
+fn a_resync_frame_has_the_bytes_of_its_vector() {
+    let vector = bytes(RESYNC);
     let sums = [sum(0, HASH, 300_000_000), sum(1, 2, -5)];
     assert_eq!(written(|out| assert_eq!(write_heal(out, (43, 42), true, &sums), 2)), vector);
-    let PeerFrame::Heal(read) = frame(&vector) else { panic!("no heal") };
+    let PeerFrame::Heal(read) = frame(&vector) else { panic!("no resync frame") };
     assert_eq!((read.seq, read.upto, read.last, read.sums().len()), (43, 42, true, 2));
     assert_eq!(read.sums().collect::<Vec<_>>(), sums);
 }
@@ -318,7 +318,7 @@ fn every_vector_says_its_length_and_is_written_again_as_it_was_read() {
 }
 
 #[test]
-fn a_frame_is_written_behind_what_the_buffer_holds() {
+fn frames_are_appended_to_the_buffer() {
     for vector in WRITTEN {
         let vector = bytes(vector);
         let mut out = rewritten(&frame(&vector));
@@ -335,7 +335,7 @@ fn a_frame_is_written_behind_what_the_buffer_holds() {
 }
 
 #[test]
-fn a_set_of_members_has_one_list_however_it_was_kept() {
+fn members_are_sorted_and_deduplicated() {
     let shuffled = names(&["edge-3", "edge-1", "edge-2", "edge-3"]);
     let hello = Hello { members: shuffled, ..hello() };
     assert_eq!(written(|out| write_hello(out, &hello).unwrap()), bytes(HELLO));
@@ -344,9 +344,18 @@ fn a_set_of_members_has_one_list_however_it_was_kept() {
 #[test]
 fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
     let document = include_str!("../../../../docs/peer-protocol.md");
-    for vector in
-        [HELLO, BATCH, HEAL, BATCH_TIMED, TIMED_SUMS, TIMED_STANDINGS, ACTS, LIMITS, TERMS, CREDITS]
-    {
+    for vector in [
+        HELLO,
+        BATCH,
+        RESYNC,
+        BATCH_TIMED,
+        TIMED_SUMS,
+        TIMED_STANDINGS,
+        COMMANDS,
+        LIMITS,
+        PARAMETERS,
+        CREDITS,
+    ] {
         let rows = vector.lines().skip(1).collect::<Vec<_>>().join("\n");
         assert!(document.contains(&rows), "docs/peer-protocol.md lacks:\n{rows}");
     }
@@ -357,11 +366,11 @@ fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
     let document = include_str!("../../../../docs/peer-protocol.md");
     for vector in WRITTEN {
         let frame_type = bytes(vector)[0];
-        let is_taken = |kib: u32| {
+        let is_accepted = |kib: u32| {
             let [a, b, c, d] = (kib << 10).to_le_bytes();
             peer_frame_length(&[frame_type, 0, 0, 0, a, b, c, d]).is_ok()
         };
-        let kib = [4 << 10, 256, 64, 1].into_iter().find(|kib| is_taken(*kib)).unwrap();
+        let kib = [4 << 10, 256, 64, 1].into_iter().find(|kib| is_accepted(*kib)).unwrap();
         let bound = if kib == 4 << 10 { "4 MiB".to_owned() } else { format!("{kib} KiB") };
         let row = |line: &&str| line.starts_with(&format!("| `{frame_type:02x}` |"));
         let row = document.lines().find(row).unwrap();
@@ -374,7 +383,7 @@ fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
 }
 
 #[test]
-fn acts_are_written_and_read() {
+fn operator_commands_are_written_and_read() {
     let of = |about, version, holds| Act { about, version, holds };
     let ban = |subject| About::Ban(subject);
     let acts = [
@@ -396,29 +405,29 @@ fn acts_are_written_and_read() {
             }),
         ),
     ];
-    assert_eq!(written(|out| assert_eq!(write_acts(out, &acts), 3)), bytes(ACTS));
-    let PeerFrame::Acts(read) = frame(&bytes(ACTS)) else { panic!("other than acts") };
+    assert_eq!(written(|out| assert_eq!(write_acts(out, &acts), 3)), bytes(COMMANDS));
+    let PeerFrame::Acts(read) = frame(&bytes(COMMANDS)) else { panic!("no commands") };
     assert_eq!(read, acts);
     // The reader skips entries of unknown kinds, and trailing fields of known ones.
-    let mut later = bytes(ACTS);
+    let mut later = bytes(COMMANDS);
     later.extend([3, 0, 9]);
     later[8] = 4;
     later[10] += 1;
     later.insert(10 + 18, 7);
-    let frame_of = crate::mended(later);
-    let PeerFrame::Acts(read) = frame(&frame_of) else { panic!("other than acts") };
+    let frame_of = crate::with_fixed_length(later);
+    let PeerFrame::Acts(read) = frame(&frame_of) else { panic!("no commands") };
     assert_eq!(read, acts);
 }
 
 #[test]
-fn changed_limits_and_terms_are_written_and_read() {
+fn changed_limits_and_parameters_are_written_and_read() {
     let limit = LimitNumbers { id: 42, burst: 10, per_ns: 1, per_unit: 1_000_000_000 };
     assert_eq!(written(|out| write_limits(out, 4_097, true, &[limit])), bytes(LIMITS));
-    let PeerFrame::Limits(read) = frame(&bytes(LIMITS)) else { panic!("other than limits") };
+    let PeerFrame::Limits(read) = frame(&bytes(LIMITS)) else { panic!("no limits") };
     assert_eq!((read.first, read.is_last, &read.limits[..]), (4_097, true, &[limit][..]));
     let terms = Terms { rate: Rate { count: 30, period_ns: 60_000_000_000 }, burst: 15 };
-    assert_eq!(written(|out| assert_eq!(write_terms(out, &[(17, terms)]), 1)), bytes(TERMS));
-    let PeerFrame::Terms(read) = frame(&bytes(TERMS)) else { panic!("other than terms") };
+    assert_eq!(written(|out| assert_eq!(write_terms(out, &[(17, terms)]), 1)), bytes(PARAMETERS));
+    let PeerFrame::Terms(read) = frame(&bytes(PARAMETERS)) else { panic!("no parameters") };
     assert_eq!(read.terms, [(17, terms)]);
 }
 
@@ -430,7 +439,7 @@ fn credits_are_written_and_read() {
     let vector = bytes(CREDITS);
     let write = |out: &mut Vec<u8>| assert_eq!(write_credits(out, of, &positions, &credits), 1);
     assert_eq!(written(write), vector);
-    let PeerFrame::Credits(read) = frame(&vector) else { panic!("other than credits") };
+    let PeerFrame::Credits(read) = frame(&vector) else { panic!("no credits") };
     assert_eq!((read.of, &read.positions[..]), (of, &positions[..]));
     assert_eq!(read.credits().collect::<Vec<_>>(), credits);
 }

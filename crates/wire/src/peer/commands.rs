@@ -6,20 +6,20 @@ use limiter::{
     About, Act, Given, Holds, Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, Subject,
 };
 
-use super::error::Fault;
-use super::frame::{FrameType, FrameWriter, ended};
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed};
 use super::varint;
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// An upper bound on the size of an entry: the longest key plus all other fields.
-const ACT_BYTES_MAX: usize = OPERATION_KEY_BYTES_MAX + 96;
+const ENTRY_BYTES_MAX: usize = OPERATION_KEY_BYTES_MAX + 96;
 
 const BAN_KEY: u8 = 1;
 const BAN_NETWORK: u8 = 2;
 const OVERRIDE: u8 = 3;
 
 const ENDED: u8 = 0;
-const HOLDS: u8 = 1;
+const ACTIVE: u8 = 1;
 
 const DENY: u8 = 0;
 const UNLIMITED: u8 = 1;
@@ -30,13 +30,13 @@ const COUNT: u8 = 3;
 ///
 /// Keys must not exceed [`OPERATION_KEY_BYTES_MAX`] bytes. The limiter abbreviates longer keys.
 pub fn write_acts(out: &mut Vec<u8>, acts: &[Act]) -> usize {
-    let mut frame = FrameWriter::new(out, FrameType::Acts);
+    let mut frame = PeerFrameWriter::new(out, FrameType::Commands);
     let count_at = frame.out().len();
     frame.out().extend_from_slice(&[0, 0]);
     let mut written: u16 = 0;
     for act in acts {
         // The entry's length prefix takes two more bytes.
-        if frame.room() < ACT_BYTES_MAX + 2 || written == u16::MAX {
+        if frame.remaining() < ENTRY_BYTES_MAX + 2 || written == u16::MAX {
             break;
         }
         let start = frame.out().len();
@@ -74,7 +74,7 @@ fn append(out: &mut Vec<u8>, act: &Act) {
     }
     varint::append(out, act.version);
     let Some(holds) = &act.holds else { return out.push(ENDED) };
-    out.push(HOLDS);
+    out.push(ACTIVE);
     varint::append(out, holds.for_ns.unwrap_or(0));
     let Some((key, given)) = &holds.given else { return };
     append_key(out, key);
@@ -99,76 +99,78 @@ fn append_key(out: &mut Vec<u8>, key: &[u8]) {
 }
 
 /// Decodes the commands. Skips entries of unknown kinds, and trailing fields of known ones.
-pub(super) fn read(payload: &[u8]) -> Result<Vec<Act>, Fault> {
-    let mut cursor = Cursor::new(payload);
-    let count = cursor.u16().ok_or(Fault::Malformed)?;
+pub(super) fn read(payload: &[u8]) -> Result<Vec<Act>, PayloadError> {
+    let mut cursor = ByteReader::new(payload);
+    let count = cursor.u16().ok_or(PayloadError::Malformed)?;
     let mut acts = Vec::new();
     for _ in 0..count {
-        let mut entry = cursor.sized().ok_or(Fault::Malformed)?;
-        if let Some(about) = read_about(&mut entry)? {
-            acts.push(read_act(about, &mut entry)?);
+        let mut entry = cursor.sized().ok_or(PayloadError::Malformed)?;
+        if let Some(about) = read_target(&mut entry)? {
+            acts.push(read_command(about, &mut entry)?);
         }
     }
-    ended(&cursor)?;
+    ensure_consumed(&cursor)?;
     Ok(acts)
 }
 
-fn read_about(entry: &mut Cursor<'_>) -> Result<Option<About>, Fault> {
-    Ok(Some(match entry.u8().ok_or(Fault::Malformed)? {
+fn read_target(entry: &mut ByteReader<'_>) -> Result<Option<About>, PayloadError> {
+    Ok(Some(match entry.u8().ok_or(PayloadError::Malformed)? {
         BAN_KEY => About::Ban(Subject::Key(read_key(entry)?)),
         BAN_NETWORK => About::Ban(Subject::Network(read_network(entry)?)),
         OVERRIDE => {
             let (rule, hash) = (entry.u64(), entry.u64());
-            let (rule, hash) = rule.zip(hash).ok_or(Fault::Malformed)?;
+            let (rule, hash) = rule.zip(hash).ok_or(PayloadError::Malformed)?;
             About::Override { rule, hash }
         }
         _ => return Ok(None),
     }))
 }
 
-fn read_key(entry: &mut Cursor<'_>) -> Result<Vec<u8>, Fault> {
+fn read_key(entry: &mut ByteReader<'_>) -> Result<Vec<u8>, PayloadError> {
     let length = number(entry)?;
     let length = usize::try_from(length).ok();
     let length = length.filter(|it| (1..=OPERATION_KEY_BYTES_MAX).contains(it));
-    let key = entry.bytes(length.ok_or(Fault::Bound)?);
-    key.map(<[u8]>::to_vec).ok_or(Fault::Malformed)
+    let key = entry.bytes(length.ok_or(PayloadError::Bound)?);
+    key.map(<[u8]>::to_vec).ok_or(PayloadError::Malformed)
 }
 
-fn read_network(entry: &mut Cursor<'_>) -> Result<Network, Fault> {
-    let prefix = entry.u8().ok_or(Fault::Malformed)?;
+fn read_network(entry: &mut ByteReader<'_>) -> Result<Network, PayloadError> {
+    let prefix = entry.u8().ok_or(PayloadError::Malformed)?;
     let octets = entry.bytes(16).and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
-    let v6 = Ipv6Addr::from(octets.ok_or(Fault::Malformed)?);
-    let address = match entry.u8().ok_or(Fault::Malformed)? {
-        4 => v6.to_ipv4_mapped().map(|v4: Ipv4Addr| IpAddr::V4(v4)).ok_or(Fault::Malformed)?,
+    let v6 = Ipv6Addr::from(octets.ok_or(PayloadError::Malformed)?);
+    let address = match entry.u8().ok_or(PayloadError::Malformed)? {
+        4 => {
+            v6.to_ipv4_mapped().map(|v4: Ipv4Addr| IpAddr::V4(v4)).ok_or(PayloadError::Malformed)?
+        }
         6 if v6.to_ipv4_mapped().is_none() => IpAddr::V6(v6),
-        _ => return Err(Fault::Malformed),
+        _ => return Err(PayloadError::Malformed),
     };
-    let network = Network::new(address, prefix).ok_or(Fault::Bound)?;
-    if network.address == address { Ok(network) } else { Err(Fault::Malformed) }
+    let network = Network::new(address, prefix).ok_or(PayloadError::Bound)?;
+    if network.address == address { Ok(network) } else { Err(PayloadError::Malformed) }
 }
 
-fn read_act(about: About, entry: &mut Cursor<'_>) -> Result<Act, Fault> {
+fn read_command(about: About, entry: &mut ByteReader<'_>) -> Result<Act, PayloadError> {
     let version = number(entry)?;
-    let holds = match entry.u8().ok_or(Fault::Malformed)? {
+    let holds = match entry.u8().ok_or(PayloadError::Malformed)? {
         ENDED => None,
-        HOLDS => {
+        ACTIVE => {
             let for_ns = number(entry)?;
             if for_ns > OPERATION_NS_MAX {
-                return Err(Fault::Bound);
+                return Err(PayloadError::Bound);
             }
             let given = match about {
                 About::Ban(_) => None,
-                About::Override { .. } => Some((read_key(entry)?, read_given(entry)?)),
+                About::Override { .. } => Some((read_key(entry)?, read_parameters(entry)?)),
             };
             Some(Holds { for_ns: (for_ns > 0).then_some(for_ns), given })
         }
-        _ => return Err(Fault::Malformed),
+        _ => return Err(PayloadError::Malformed),
     };
     Ok(Act { about, version, holds })
 }
 
-fn read_given(entry: &mut Cursor<'_>) -> Result<Given, Fault> {
-    Ok(match entry.u8().ok_or(Fault::Malformed)? {
+fn read_parameters(entry: &mut ByteReader<'_>) -> Result<Given, PayloadError> {
+    Ok(match entry.u8().ok_or(PayloadError::Malformed)? {
         DENY => Given::Deny,
         UNLIMITED => Given::Unlimited,
         LEVEL => {
@@ -179,10 +181,10 @@ fn read_given(entry: &mut Cursor<'_>) -> Result<Given, Fault> {
             let (limit, period_ns) = (number(entry)?, number(entry)?);
             Given::Count { limit, period_ns: (period_ns > 0).then_some(period_ns) }
         }
-        _ => return Err(Fault::Malformed),
+        _ => return Err(PayloadError::Malformed),
     })
 }
 
-fn number(entry: &mut Cursor<'_>) -> Result<u64, Fault> {
-    varint::read(entry).ok_or(Fault::Malformed)
+fn number(entry: &mut ByteReader<'_>) -> Result<u64, PayloadError> {
+    varint::read(entry).ok_or(PayloadError::Malformed)
 }

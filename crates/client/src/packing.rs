@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::fallback::Fallback;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Style {
+pub(crate) struct FrameStyle {
     /// How long the node may defer each check. `None` means the node's default.
     pub(crate) max_wait_us: Option<u32>,
     /// Whether to pad the frame to the size of its longest reply.
@@ -19,19 +19,19 @@ pub(crate) struct Style {
 
 /// The prefix of a call's requests that one frame consumed.
 #[derive(Debug)]
-pub(crate) struct Question {
+pub(crate) struct PackedRequests {
     /// One entry per consumed request: `Ok` if the frame contains it, or else its error.
     taken: Vec<Result<(), Error>>,
 }
 
-impl Question {
+impl PackedRequests {
     /// Appends a frame with as many of `requests` as fit. Invalid requests are consumed but not
     /// encoded. If all are invalid, nothing is written.
     pub(crate) fn write(
         out: &mut Vec<u8>,
         id: u64,
         requests: &[Request<'_>],
-        style: Style,
+        style: FrameStyle,
     ) -> Self {
         let mut frame = RequestWriter::new(out, id);
         let mut taken = Vec::with_capacity(requests.len().min(wire::CHECKS_MAX));
@@ -54,7 +54,7 @@ impl Question {
         Self { taken }
     }
 
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn has_checks(&self) -> bool {
         self.taken.iter().any(Result::is_ok)
     }
 
@@ -63,20 +63,23 @@ impl Question {
     pub(crate) fn answer(
         self,
         requests: &[Request<'_>],
-        outcome: Outcome,
+        outcome: FrameOutcome,
         fallback: &Fallback,
         answers: &mut Vec<Result<Answer, Error>>,
     ) -> Option<Silence> {
-        let asked = self.taken.iter().filter(|taken| taken.is_ok()).count();
+        let sent = self.taken.iter().filter(|taken| taken.is_ok()).count();
         let outcome = match outcome {
-            Outcome::Answered(list) if list.len() != asked => Outcome::Silent(Silence::Garbled),
+            FrameOutcome::Answered(list) if list.len() != sent => {
+                FrameOutcome::Silent(Silence::Garbled)
+            }
             other => other,
         };
-        let silence = if let Outcome::Silent(silence) = outcome { Some(silence) } else { None };
+        let silence =
+            if let FrameOutcome::Silent(silence) = outcome { Some(silence) } else { None };
         let mut answered = match outcome {
-            Outcome::Answered(list) => Ok(list.into_iter()),
-            Outcome::Silent(silence) => Err(Ok(silence)),
-            Outcome::Failed(error) => Err(Err(error)),
+            FrameOutcome::Answered(list) => Ok(list.into_iter()),
+            FrameOutcome::Silent(silence) => Err(Ok(silence)),
+            FrameOutcome::Failed(error) => Err(Err(error)),
         };
         for (taken, request) in self.taken.into_iter().zip(requests) {
             answers.push(taken.and_then(|()| match &mut answered {
@@ -94,7 +97,7 @@ impl Question {
 }
 
 /// Answers the rest of a batch from the fallback, after a frame went unanswered.
-pub(crate) fn answer_unasked(
+pub(crate) fn answer_unsent(
     requests: &[Request<'_>],
     fallback: &Fallback,
     answers: &mut Vec<Result<Answer, Error>>,
@@ -112,7 +115,7 @@ pub(crate) fn request_as<'r, 'a>(op: Op, request: &'r Request<'a>) -> Cow<'r, Re
 
 /// The result of sending one frame.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum FrameOutcome {
     /// The node replied with an answer or a status for each check.
     Answered(Vec<Result<Answer, Status>>),
     /// The node gave no decision, so the fallback applies.
@@ -121,7 +124,7 @@ pub(crate) enum Outcome {
     Failed(Error),
 }
 
-impl Outcome {
+impl FrameOutcome {
     /// Decodes a frame from the node. [`wire::frame_id`] identifies the request that it answers.
     ///
     /// # Errors
@@ -140,7 +143,7 @@ impl Outcome {
     }
 
     /// Whether the node rejected the frame because the reply could be longer.
-    pub(crate) fn asks_for_padding(&self) -> bool {
+    pub(crate) fn needs_padding(&self) -> bool {
         matches!(self, Self::Failed(Error::Rejected { code: ErrorCode::ReplyTooLong, .. }))
     }
 }
@@ -152,30 +155,30 @@ mod tests {
     use std::time::Duration;
     use wire::RequestFrame;
 
-    const STYLE: Style = Style { max_wait_us: Some(2_500), is_padded: false };
+    const STYLE: FrameStyle = FrameStyle { max_wait_us: Some(2_500), is_padded: false };
 
     fn taken(requests: &[Request<'_>]) -> Vec<Result<(), Error>> {
-        Question::write(&mut Vec::new(), 1, requests, STYLE).taken
+        PackedRequests::write(&mut Vec::new(), 1, requests, STYLE).taken
     }
 
     #[test]
-    fn frame_says_what_the_request_says_and_how_long_it_may_be_held() {
+    fn frame_carries_the_request_and_its_max_wait() {
         let mut bytes = Vec::new();
         let request = Request::check(b"POST /search", b"alice")
             .with_op(Op::Debit)
             .with_attribute(b"plan", b"pro")
             .with_unit_cost(b"bytes", 77);
-        let question = Question::write(&mut bytes, 9, std::slice::from_ref(&request), STYLE);
-        assert!(question.is_asked());
-        let frame = RequestFrame::decode(&bytes).expect("a sound frame");
+        let packed = PackedRequests::write(&mut bytes, 9, std::slice::from_ref(&request), STYLE);
+        assert!(packed.has_checks());
+        let frame = RequestFrame::decode(&bytes).expect("a valid frame");
         assert_eq!(frame.id, 9);
-        let check = frame.checks().next().expect("one check").expect("a sound one");
+        let check = frame.checks().next().expect("one check").expect("a valid one");
         assert_eq!(check.max_wait_us, Some(2_500));
         assert_eq!(format!("{:?}", check.request), format!("{request:?}"));
     }
 
     #[test]
-    fn request_with_all_that_it_can_name_fits_an_empty_frame_also_when_padded() {
+    fn request_with_all_attributes_and_costs_fits_a_padded_frame() {
         let names: Vec<_> = (0..ATTRIBUTES_MAX).map(|n| format!("{n:064}")).collect();
         let units: Vec<_> = (0..COSTS_MAX).map(|n| format!("{n:064}")).collect();
         let value = [b'v'; 3_000];
@@ -187,9 +190,9 @@ mod tests {
             request = request.with_unit_cost(unit.as_bytes(), u64::MAX);
         }
         let mut bytes = Vec::new();
-        let style = Style { is_padded: true, ..STYLE };
-        let question = Question::write(&mut bytes, 1, &[request], style);
-        assert_eq!(question.taken, [Ok(())]);
+        let style = FrameStyle { is_padded: true, ..STYLE };
+        let packed = PackedRequests::write(&mut bytes, 1, &[request], style);
+        assert_eq!(packed.taken, [Ok(())]);
         assert!(RequestFrame::decode(&bytes).is_ok());
     }
 
@@ -234,19 +237,19 @@ mod tests {
     fn frame_of_faulty_requests_alone_is_not_written() {
         let mut bytes = Vec::new();
         let faulty = [Request::check(b"", b""), Request::check(b"", b"k").with_op(Op::Reset)];
-        let question = Question::write(&mut bytes, 1, &faulty, STYLE);
-        assert!(!question.is_asked() && bytes.is_empty());
-        assert_eq!(question.taken[1], Err(Error::Unwritable(WriteError::Op)));
+        let packed = PackedRequests::write(&mut bytes, 1, &faulty, STYLE);
+        assert!(!packed.has_checks() && bytes.is_empty());
+        assert_eq!(packed.taken[1], Err(Error::Unwritable(WriteError::Op)));
     }
 
     #[test]
-    fn one_silence_answers_every_request_that_was_asked_and_no_other() {
+    fn fallback_answers_only_the_requests_that_were_sent() {
         let requests = [Request::check(b"", b"k"), Request::check(b"", b"")];
-        let question = Question::write(&mut Vec::new(), 1, &requests, STYLE);
+        let packed = PackedRequests::write(&mut Vec::new(), 1, &requests, STYLE);
         let fallback = Fallback::new(crate::OnSilence::Open, Duration::ZERO);
         let mut answers = Vec::new();
-        let outcome = Outcome::Silent(Silence::TimedOut);
-        let silence = question.answer(&requests, outcome, &fallback, &mut answers);
+        let outcome = FrameOutcome::Silent(Silence::TimedOut);
+        let silence = packed.answer(&requests, outcome, &fallback, &mut answers);
         assert_eq!(silence, Some(Silence::TimedOut));
         assert!(answers[0].as_ref().is_ok_and(|answer| answer.allowed));
         assert_eq!(answers[1], Err(Error::Request(RequestError::KeyEmpty)));

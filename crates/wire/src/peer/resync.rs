@@ -3,10 +3,10 @@
 use limiter::{Bucket, Sum, When};
 
 use super::HEAL_SUMS_MAX;
-use super::error::Fault;
-use super::frame::{FrameType, FrameWriter, ended, proved_list};
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::varint;
-use crate::cursor::Cursor;
+use crate::cursor::ByteReader;
 
 /// Slot, hash and one byte of ticks.
 const SUM_BYTES_MIN: usize = 11;
@@ -26,36 +26,36 @@ pub struct HealFrame<'b> {
     /// Whether this is the last resync frame on the link.
     pub last: bool,
     sums_len: usize,
-    sums: Cursor<'b>,
+    sums: ByteReader<'b>,
 }
 
 impl<'b> HealFrame<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
-    pub(super) fn read(payload: &'b [u8]) -> Result<Self, Fault> {
-        let mut cursor = Cursor::new(payload);
-        let (seq, upto, flags, count) = read_head(&mut cursor).ok_or(Fault::Malformed)?;
+    pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
+        let mut cursor = ByteReader::new(payload);
+        let (seq, upto, flags, count) = read_head(&mut cursor).ok_or(PayloadError::Malformed)?;
         if flags & !LAST != 0 {
-            return Err(Fault::Malformed);
+            return Err(PayloadError::Malformed);
         }
-        let (sums_len, sums) = proved_list(&mut cursor, count, SUM_BYTES_MIN, read_sum)?;
-        ended(&cursor)?;
+        let (sums_len, sums) = validate_list(&mut cursor, count, SUM_BYTES_MIN, read_sum)?;
+        ensure_consumed(&cursor)?;
         Ok(Self { seq, upto, last: flags & LAST != 0, sums_len, sums })
     }
 
     /// Returns the sums in order. Their slots and ticks are the sender's.
-    pub fn sums(&self) -> Sums<'b> {
-        Sums { left: self.sums_len, cursor: self.sums }
+    pub fn sums(&self) -> ResyncSums<'b> {
+        ResyncSums { left: self.sums_len, cursor: self.sums }
     }
 }
 
 /// The sums of a resync frame; see [`HealFrame::sums`].
 #[derive(Clone, Debug)]
-pub struct Sums<'b> {
+pub struct ResyncSums<'b> {
     left: usize,
-    cursor: Cursor<'b>,
+    cursor: ByteReader<'b>,
 }
 
-impl Iterator for Sums<'_> {
+impl Iterator for ResyncSums<'_> {
     type Item = Sum;
 
     #[inline]
@@ -69,14 +69,14 @@ impl Iterator for Sums<'_> {
     }
 }
 
-impl ExactSizeIterator for Sums<'_> {}
+impl ExactSizeIterator for ResyncSums<'_> {}
 
-fn read_head(cursor: &mut Cursor<'_>) -> Option<(u64, u64, u8, u64)> {
+fn read_head(cursor: &mut ByteReader<'_>) -> Option<(u64, u64, u8, u64)> {
     Some((cursor.u64()?, cursor.u64()?, cursor.u8()?, varint::read(cursor)?))
 }
 
 #[inline]
-fn read_sum(cursor: &mut Cursor<'_>) -> Option<Sum> {
+fn read_sum(cursor: &mut ByteReader<'_>) -> Option<Sum> {
     let bucket = Bucket { slot: cursor.u16()?, hash: cursor.u64()? };
     Some(Sum { bucket, ticks: varint::read_signed(cursor)?, when: When::Untimed })
 }
@@ -94,7 +94,7 @@ pub fn write_heal(
     is_last: bool,
     sums: &[Sum],
 ) -> usize {
-    let mut frame = FrameWriter::new(out, FrameType::Heal);
+    let mut frame = PeerFrameWriter::new(out, FrameType::Resync);
     frame.out().extend_from_slice(&seq.to_le_bytes());
     frame.out().extend_from_slice(&upto.to_le_bytes());
     let count = sums.len().min(HEAL_SUMS_MAX);

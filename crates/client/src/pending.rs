@@ -10,7 +10,7 @@ use wire::FrameError;
 
 use crate::answer::Silence;
 use crate::counts::Counts;
-use crate::question::Outcome;
+use crate::packing::FrameOutcome;
 
 /// The maximum number of unanswered frames per client. It bounds memory and how far a client can
 /// get ahead of its node. Use batches to send more checks.
@@ -19,12 +19,12 @@ pub const FRAMES_IN_FLIGHT_MAX: usize = 1_024;
 /// Issues consecutive frame ids. The random start makes replies to another client or an earlier
 /// process recognisable. 0 is skipped, because a node sends it when it cannot read the id.
 #[derive(Debug)]
-pub(crate) struct Ids {
+pub(crate) struct FrameIds {
     first: u64,
     next: u64,
 }
 
-impl Ids {
+impl FrameIds {
     pub(crate) fn new() -> Self {
         Self::starting_at(RandomState::new().hash_one(0_u64))
     }
@@ -49,33 +49,33 @@ impl Ids {
 
 /// The frames of an async client that wait for an answer.
 #[derive(Debug)]
-pub(crate) struct Window {
-    ids: Ids,
-    waiting: HashMap<u64, Waiting>,
+pub(crate) struct PendingFrames {
+    ids: FrameIds,
+    waiting: HashMap<u64, PendingFrame>,
     counts: Counts,
 }
 
 #[derive(Debug)]
-struct Waiting {
-    outcome: oneshot::Sender<Outcome>,
+struct PendingFrame {
+    outcome: oneshot::Sender<FrameOutcome>,
     /// Whether a connection accepted the frame, so that the node may have received it.
     is_sent: bool,
 }
 
-impl Window {
+impl PendingFrames {
     pub(crate) fn new() -> Self {
-        Self { ids: Ids::new(), waiting: HashMap::new(), counts: Counts::default() }
+        Self { ids: FrameIds::new(), waiting: HashMap::new(), counts: Counts::default() }
     }
 
     /// Registers a frame, and returns its id and a receiver for its outcome. Returns `None` if too
     /// many frames are pending.
-    pub(crate) fn admit(&mut self) -> Option<(u64, oneshot::Receiver<Outcome>)> {
+    pub(crate) fn admit(&mut self) -> Option<(u64, oneshot::Receiver<FrameOutcome>)> {
         if self.waiting.len() >= FRAMES_IN_FLIGHT_MAX {
             return None;
         }
         let id = self.ids.issue();
         let (outcome, receiver) = oneshot::channel();
-        self.waiting.insert(id, Waiting { outcome, is_sent: false });
+        self.waiting.insert(id, PendingFrame { outcome, is_sent: false });
         Some((id, receiver))
     }
 
@@ -97,7 +97,11 @@ impl Window {
 
     /// Passes a reply to the caller that waits for `id`. Returns whether it is a valid reply to a
     /// frame of this client.
-    pub(crate) fn handle_reply(&mut self, id: u64, outcome: Result<Outcome, FrameError>) -> bool {
+    pub(crate) fn handle_reply(
+        &mut self,
+        id: u64,
+        outcome: Result<FrameOutcome, FrameError>,
+    ) -> bool {
         let waiting = self.waiting.remove(&id);
         match (outcome, waiting) {
             (Ok(outcome), Some(waiting)) => {
@@ -109,7 +113,7 @@ impl Window {
             (Err(_), waiting) => {
                 self.counts.malformed_replies += 1;
                 if let Some(waiting) = waiting {
-                    let _ = waiting.outcome.send(Outcome::Silent(Silence::Garbled));
+                    let _ = waiting.outcome.send(FrameOutcome::Silent(Silence::Garbled));
                 }
                 false
             }
@@ -119,7 +123,7 @@ impl Window {
     /// Completes one pending frame with `silence`.
     pub(crate) fn settle(&mut self, id: u64, silence: Silence) {
         if let Some(waiting) = self.waiting.remove(&id) {
-            let _ = waiting.outcome.send(Outcome::Silent(silence));
+            let _ = waiting.outcome.send(FrameOutcome::Silent(silence));
         }
     }
 
@@ -127,7 +131,7 @@ impl Window {
     pub(crate) fn handle_failure(&mut self, silence: Silence) {
         self.counts.failed_connections += 1;
         for (_, waiting) in self.waiting.extract_if(|_, waiting| waiting.is_sent) {
-            let _ = waiting.outcome.send(Outcome::Silent(silence));
+            let _ = waiting.outcome.send(FrameOutcome::Silent(silence));
         }
     }
 
@@ -143,50 +147,50 @@ mod tests {
 
     #[test]
     fn ids_are_known_as_issued_across_the_wrap_and_zero_is_never_issued() {
-        let mut ids = Ids::starting_at(u64::MAX - 1);
+        let mut ids = FrameIds::starting_at(u64::MAX - 1);
         let issued: Vec<_> = (0..4).map(|_| ids.issue()).collect();
         assert_eq!(issued, [u64::MAX - 1, u64::MAX, 1, 2]);
         assert!(issued.iter().all(|id| ids.has_issued(*id)));
         for id in [0, 3, u64::MAX - 2] {
             assert!(!ids.has_issued(id), "{id}");
         }
-        assert!(!Ids::starting_at(7).has_issued(7));
+        assert!(!FrameIds::starting_at(7).has_issued(7));
     }
 
     #[test]
-    fn window_admits_up_to_its_bound_and_again_when_one_is_forgotten() {
-        let mut window = Window::new();
-        let mut admitted: Vec<_> = std::iter::from_fn(|| window.admit()).collect();
+    fn admits_up_to_the_bound_and_again_when_a_frame_is_forgotten() {
+        let mut pending = PendingFrames::new();
+        let mut admitted: Vec<_> = std::iter::from_fn(|| pending.admit()).collect();
         assert_eq!(admitted.len(), FRAMES_IN_FLIGHT_MAX);
         let (id, _) = admitted.swap_remove(0);
-        window.forget(id);
-        assert!(window.admit().is_some());
-        assert!(window.admit().is_none());
+        pending.forget(id);
+        assert!(pending.admit().is_some());
+        assert!(pending.admit().is_none());
     }
 
     #[test]
-    fn failed_connection_answers_for_what_was_sent_and_leaves_what_was_not() {
-        let mut window = Window::new();
-        let (sent, mut sent_outcome) = window.admit().expect("room");
-        let (_, mut unsent_outcome) = window.admit().expect("room");
-        assert!(window.mark_sent(sent));
+    fn failed_connection_completes_only_the_frames_that_were_sent() {
+        let mut pending = PendingFrames::new();
+        let (sent, mut sent_outcome) = pending.admit().expect("free capacity");
+        let (_, mut unsent_outcome) = pending.admit().expect("free capacity");
+        assert!(pending.mark_sent(sent));
         let silence = Silence::Lost(ErrorKind::BrokenPipe);
-        window.handle_failure(silence);
+        pending.handle_failure(silence);
         let outcome = sent_outcome.try_recv().expect("an outcome");
-        assert!(matches!(outcome, Outcome::Silent(got) if got == silence));
+        assert!(matches!(outcome, FrameOutcome::Silent(got) if got == silence));
         assert!(unsent_outcome.try_recv().is_err());
-        assert_eq!(window.counts().failed_connections, 1);
+        assert_eq!(pending.counts().failed_connections, 1);
     }
 
     #[test]
     fn forgotten_frame_is_not_to_be_sent_and_its_reply_is_late() {
-        let mut window = Window::new();
-        let (id, _outcome) = window.admit().expect("room");
-        window.forget(id);
-        assert!(!window.mark_sent(id));
-        assert!(window.handle_reply(id, Ok(Outcome::Answered(Vec::new()))));
-        assert!(!window.handle_reply(0, Ok(Outcome::Answered(Vec::new()))));
-        let counts = window.counts();
+        let mut pending = PendingFrames::new();
+        let (id, _outcome) = pending.admit().expect("free capacity");
+        pending.forget(id);
+        assert!(!pending.mark_sent(id));
+        assert!(pending.handle_reply(id, Ok(FrameOutcome::Answered(Vec::new()))));
+        assert!(!pending.handle_reply(0, Ok(FrameOutcome::Answered(Vec::new()))));
+        let counts = pending.counts();
         assert_eq!((counts.late_replies, counts.unknown_replies), (1, 1));
     }
 }
