@@ -1,18 +1,18 @@
-//! A member of an rlnode cluster, in the process that embeds it.
+//! An rlnode cluster member that runs inside the embedding process.
 //!
-//! [`Member`] runs the limiter and the cluster's state machine over real sockets: QUIC between peers,
-//! mutual TLS, names that are resolved, timers. What is decided is decided elsewhere, in `limiter` and
-//! `cluster`; what is here opens, waits and sends.
+//! [`Member`] drives the limiter and the cluster state machine over real sockets. This crate
+//! provides the I/O: QUIC with mutual TLS, name resolution and timers. The `limiter` and `cluster`
+//! crates make the decisions.
 //!
-//! Whoever embeds it sweeps the tables now and then: see [`limiter::Limiter::sweep`].
+//! The embedding program must call [`limiter::Limiter::sweep`] periodically.
 //!
-//! | file | what happens there |
+//! | file | contents |
 //! |---|---|
-//! | `member.rs`, `settle.rs` | the public face, and checks that wait for an acknowledgement |
-//! | `settings.rs`, `status.rs` | what a member is told, and what it shows |
-//! | `tls/` | who a node is: certificates, keys, the cluster's secret |
-//! | `transport/` | connections between peers; it knows nothing of the cluster |
-//! | `sync/` | the thread that owns the state machine, dials, gossips, and keeps time |
+//! | `member.rs`, `settle.rs` | the public handle, and deferred checks |
+//! | `settings.rs`, `status.rs` | a member's settings and status |
+//! | `tls/` | credentials: certificates, keys and the cluster secret |
+//! | `transport/` | connections between peers, without cluster logic |
+//! | `sync/` | the thread that owns the state machine, dials, gossips and runs timers |
 
 mod member;
 mod settings;

@@ -1,4 +1,4 @@
-//! The handle of a member: what a program asks.
+//! The public handle of a member.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,13 +17,15 @@ use crate::settle;
 use crate::status::Status;
 use crate::sync::{self, Giving, Hold, Order, Shared};
 
-/// A running member of a cluster. Cheap to clone. When the last clone is dropped the member stops as
-/// if it had crashed; [`Member::leave`] is how it says goodbye.
+/// A running cluster member. Cloning it is cheap.
+///
+/// Dropping the last clone stops the member as if it had crashed. Call [`Member::leave`] to stop it
+/// gracefully.
 #[derive(Clone, Debug)]
 pub struct Member(Arc<Inner>);
 
-/// The thread ends when both queues have ended, so they are dropped, in this order, before it is
-/// waited for.
+/// Field order matters: the thread exits when its queues close, so the senders must drop before the
+/// thread is joined.
 #[derive(Debug)]
 struct Inner {
     shared: Arc<Shared>,
@@ -32,25 +34,24 @@ struct Inner {
     _thread: Joined,
 }
 
-/// A thread that is waited for when this is dropped.
 #[derive(Debug)]
 struct Joined(Option<JoinHandle<()>>);
 
 impl Drop for Joined {
     fn drop(&mut self) {
         if let Some(thread) = self.0.take() {
-            // It ends within a fraction of a second, and gives the port back before.
+            // The thread releases the port and exits within a fraction of a second.
             let _ = thread.join();
         }
     }
 }
 
-/// Why a check has no decision. Nothing is changed.
+/// Why a check got no decision. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckError {
-    /// The request breaks a bound.
+    /// The request violates a bound.
     Request(RequestError),
-    /// The node does not know the fleet's counts yet: treat it as one that is not there.
+    /// The node does not have the cluster's usage yet. Treat it as unavailable.
     Starting,
 }
 
@@ -65,12 +66,12 @@ impl fmt::Display for CheckError {
 
 impl std::error::Error for CheckError {}
 
-/// Why a member was not forgotten. Nothing is changed.
+/// Why [`Member::forget`] failed. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForgetFailure {
-    /// The cluster has a reason.
+    /// The cluster state machine refused.
     Refused(ForgetError),
-    /// This node is no member any more.
+    /// This node is no longer a member.
     Stopped,
 }
 
@@ -86,12 +87,13 @@ impl fmt::Display for ForgetFailure {
 impl std::error::Error for ForgetFailure {}
 
 impl Member {
-    /// Starts a member on a thread of its own, `rlnode-sync`, and returns when the peer port is bound
-    /// and the names in `peers` were looked up, which takes three seconds at most. The secret in
-    /// `store` is replaced by the cluster's.
+    /// Starts a member on its own thread, `rlnode-sync`.
+    ///
+    /// Blocks until the peer port is bound and the names in `peers` are looked up, for at most
+    /// three seconds. The cluster secret replaces the secret in `store`.
     ///
     /// # Errors
-    /// The credentials, the port or the thread; nothing is left running.
+    /// Fails if the credentials, the port or the thread are unavailable. Nothing is left running.
     pub fn start(
         settings: Settings,
         plan: Plan,
@@ -101,10 +103,10 @@ impl Member {
         Self::start_with(settings, plan, store, clock, None)
     }
 
-    /// The same, with somebody who is told of every spend.
+    /// Like [`Member::start`], with an observer that is notified of all local usage.
     ///
     /// # Errors
-    /// As [`Member::start`].
+    /// See [`Member::start`].
     pub fn start_with(
         settings: Settings,
         plan: Plan,
@@ -119,22 +121,23 @@ impl Member {
         Ok(Self(Arc::new(Inner { shared, orders, holds, _thread: Joined(Some(thread)) })))
     }
 
-    /// The limiter that answers.
+    /// Returns the limiter that decides this member's checks.
     #[must_use]
     pub fn limiter(&self) -> &Limiter {
         &self.0.shared.limiter
     }
 
-    /// Whether one request of `key` at `endpoint` is let through. Never waits: a check that peers
-    /// would have to hear of first is denied for the reason `share`.
+    /// Checks one request by `key` to `endpoint`, without waiting.
+    ///
+    /// A check that would have to be deferred is denied with the reason `share`.
     ///
     /// # Errors
-    /// As [`Member::decide`].
+    /// See [`CheckError`].
     pub fn allow(&self, key: &[u8], endpoint: &[u8]) -> Result<Decision<'_>, CheckError> {
         self.decide(&Request::check(endpoint, key))
     }
 
-    /// Decides a request. Never waits, as [`Member::allow`].
+    /// Decides a request without waiting, like [`Member::allow`].
     ///
     /// # Errors
     /// See [`CheckError`].
@@ -146,9 +149,11 @@ impl Member {
         Ok(decision)
     }
 
-    /// Decides a request, and waits where peers must hear of it first: `max_wait` at most, then it is
-    /// denied. Needs a tokio runtime with timers. Dropping the future gives the check up; nothing is
-    /// spent for it then.
+    /// Decides a request, waiting for the peers' acknowledgement if necessary. A check that still
+    /// cannot pass after `max_wait` is denied.
+    ///
+    /// Requires a tokio runtime with timers. Dropping the future cancels the check and spends
+    /// nothing.
     ///
     /// # Errors
     /// See [`CheckError`].
@@ -166,11 +171,13 @@ impl Member {
         }
     }
 
-    /// Decides a request at `now_ns`, or holds it if `may_hold` and peers must hear of it first. It
-    /// answers while the node starts too; [`Member::readiness`] says whether that is meant.
+    /// Decides a request at `now_ns`, or defers it if `may_hold` is set and the peers must
+    /// acknowledge first.
+    ///
+    /// This also answers while the node is starting. Use [`Member::readiness`] to rule that out.
     ///
     /// # Errors
-    /// The request breaks a bound; nothing is changed.
+    /// Fails without changing anything if the request violates a bound.
     pub fn check(
         &self,
         now_ns: u64,
@@ -182,10 +189,10 @@ impl Member {
         answer
     }
 
-    /// Decides several checks as one at `now_ns`: see [`Limiter::decide_together`].
+    /// Decides several checks atomically at `now_ns`. See [`Limiter::decide_together`].
     ///
     /// # Errors
-    /// A request breaks a bound; nothing is changed.
+    /// Fails without changing anything if a request violates a bound.
     pub fn check_together(
         &self,
         now_ns: u64,
@@ -196,8 +203,10 @@ impl Member {
         decisions
     }
 
-    /// Waits until a held check is decided, `max_wait` at most. Needs a tokio runtime with timers.
-    /// Dropping the future gives the check up, whether it ever ran or not.
+    /// Waits at most `max_wait` for the decision on a deferred check.
+    ///
+    /// Requires a tokio runtime with timers. Dropping the future cancels the check, even if the
+    /// future was never polled.
     pub fn settle(
         &self,
         ticket: Ticket,
@@ -206,38 +215,39 @@ impl Member {
         settle::settle(&self.0.shared, &self.0.holds, ticket, max_wait)
     }
 
-    /// Whether the node may be asked.
+    /// Returns whether the node is ready for checks.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         *self.0.shared.readiness().borrow()
     }
 
-    /// Whether the node may be asked, or might before it left. Cheap enough for every check.
+    /// Returns whether the node has finished starting, even if it has left since. This is cheap
+    /// enough to call for every check.
     #[must_use]
     pub fn has_started(&self) -> bool {
         self.0.shared.has_started()
     }
 
-    /// Waits until the node may be asked, or never will be.
+    /// Waits until the node is ready, is leaving or has left.
     pub async fn ready(&self) -> Readiness {
         let mut readiness = self.0.shared.readiness();
-        // The sender is in `shared`, which lives as long as this member.
+        // This cannot fail: `shared` owns the sender and lives as long as this member.
         let _ = readiness.wait_for(|now| *now != Readiness::Starting).await;
         self.readiness()
     }
 
-    /// Waits until this node is no member any more: it has left, or the thread behind it has failed.
+    /// Waits until this node has left the cluster or its sync thread has failed.
     pub async fn stopped(&self) {
         self.0.orders.closed().await;
     }
 
-    /// The node and its peers as they were at most a fifth of a second ago.
+    /// Returns the cached status of the node and its peers, which is refreshed every 200 ms.
     #[must_use]
     pub fn status(&self) -> Arc<Status> {
         self.0.shared.status()
     }
 
-    /// The node and its peers as they are now.
+    /// Returns the current status of the node and its peers.
     pub async fn status_now(&self) -> Arc<Status> {
         let (answer, answered) = oneshot::channel();
         if self.order(Order::Status { answer }).await
@@ -248,8 +258,8 @@ impl Member {
         self.status()
     }
 
-    /// Says that the member `node` is gone for good; its part goes to the others. A name that no
-    /// member has stands for one that was expected and never met.
+    /// Removes the missing member `node`, so that the others take over its partition quota. An
+    /// unknown name removes a member that was expected but never seen.
     ///
     /// # Errors
     /// See [`ForgetFailure`].
@@ -262,25 +272,26 @@ impl Member {
         answer.map_err(ForgetFailure::Refused)
     }
 
-    /// Looks for peers at `peers` (as [`Settings::peers`]) from now on. Who was found at a name that is gone
-    /// stays a member until it leaves or is forgotten; whoever is new counts from when it is met. False: this
-    /// node is no member any more.
+    /// Replaces [`Settings::peers`]. Returns `false` if this node is no longer a member.
+    ///
+    /// A peer whose entry is removed stays a member until it leaves or is forgotten. A new peer
+    /// becomes a member when it connects.
     pub async fn set_peers(&self, peers: Vec<String>) -> bool {
         let (answer, answered) = oneshot::channel();
         self.order(Order::SetPeers { peers, answer }).await && answered.await.is_ok()
     }
 
-    /// Carries out an operation of an operator here, and tells the peers.
+    /// Applies an operator command here and replicates it to the peers.
     ///
     /// # Errors
-    /// See [`OperationError`]; nothing is changed.
+    /// See [`OperationError`]. Nothing has changed.
     pub async fn operate(
         &self,
         now_ns: u64,
         operation: &Operation<'_>,
     ) -> Result<Operated, OperationError> {
         let Some(giving) = Giving::of(operation) else {
-            // Peers are told by the sync thread, which sees that there is something to tell.
+            // The sync thread notices changed bans and overrides, and replicates them.
             return self.limiter().operate(now_ns, operation);
         };
         let (answer, answered) = oneshot::channel();
@@ -289,16 +300,16 @@ impl Member {
         {
             return result;
         }
-        // It has left, and tells nobody any more.
+        // The node has left the cluster, so the command applies only locally.
         self.limiter().operate(now_ns, operation)
     }
 
-    /// Stops being a member: tells the peers what is left to tell, says goodbye, and closes the port,
-    /// within about a second. The limiter goes on answering, on this node's part.
+    /// Leaves the cluster within about a second: flushes the remaining usage, notifies the peers
+    /// and closes the port. The limiter keeps answering within this node's partition quota.
     pub async fn leave(&self) {
         let (answer, answered) = oneshot::channel();
         if self.order(Order::Leave { answer }).await {
-            // An error: the thread has ended, which is what is waited for.
+            // An error means that the thread has already exited, which is the goal.
             let _ = answered.await;
         }
     }

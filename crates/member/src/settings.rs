@@ -1,4 +1,4 @@
-//! What a member is told when it starts, and why it may not start.
+//! A member's settings and startup errors.
 
 use std::fmt;
 use std::io;
@@ -8,60 +8,62 @@ use std::time::Duration;
 use crate::tls::{CredentialsError, Identity, TlsFiles};
 use crate::transport::BindError;
 
-/// The two clocks of a member. Buckets go by the first alone.
+/// A member's two clocks. Buckets refill by the monotonic clock only.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// Nanoseconds of one monotonic clock, the one whose readings the limiter is given. It must go on
-    /// while the machine is suspended: `CLOCK_BOOTTIME`.
+    /// Reads the limiter's monotonic clock, in nanoseconds. The clock must keep running while the
+    /// machine is suspended, as `CLOCK_BOOTTIME` does.
     pub now_ns: fn() -> u64,
-    /// Nanoseconds of Unix time. Windows begin and end by it, and peers show the difference.
+    /// Reads Unix time, in nanoseconds. It sets window boundaries, and peers report its skew.
     pub unix_ns: fn() -> u64,
 }
 
-/// What a member is told.
+/// The settings of a member.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node's name, the one that its certificate proves.
+    /// This node's name, which must match its certificate.
     pub node: String,
     /// The cluster's name. Nodes of another cluster are refused.
     pub cluster: String,
-    /// Where the node stands; shown, decides nothing. May be empty.
+    /// The node's region, for display only. It may be empty.
     pub region: String,
-    /// Address to listen on for peers, and to dial them from. Port 0 takes any.
+    /// The address on which this node accepts and dials peers. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Address at which peers dial this node where that is another than `listen`: behind a relay or
-    /// an address translation, or at the published port of a container. Peers tell it to each other.
+    /// The address that peers should dial if it differs from `listen`, as it does behind a relay,
+    /// NAT or a container's published port. Peers spread it by gossip.
     pub advertise: Option<SocketAddr>,
-    /// Where peers are: `host:port`, each of one host or a name of DNS that gives many addresses.
-    /// This node may be among them. Resolved again while the member runs.
+    /// The peers, as `host:port`. A DNS name may resolve to many hosts, and the list may include
+    /// this node. The member resolves the names periodically.
     pub peers: Vec<String>,
-    /// Time between two exchanges of everything that has something to tell.
+    /// The time between sync rounds.
     pub sync_interval: Duration,
-    /// Members at a first start, this node included; none: as many as `peers` gives.
+    /// The number of members at the cluster's first start, including this node. `None` derives it
+    /// from `peers`.
     pub expect: Option<usize>,
-    /// Ready from the start, on this node's part alone, before the others' counts are known.
+    /// Whether the node serves checks within its own partition quota before it has the peers'
+    /// usage.
     pub ready_early: bool,
-    /// Certificates, key and secret.
+    /// The certificate, key and secret files.
     pub tls: TlsFiles,
-    /// Time after which a missing member is forgotten by a group that is not isolated.
+    /// How long a group that is not isolated waits before it forgets a missing member.
     pub forget_after: Duration,
 }
 
 /// Why a member did not start. Nothing is left running.
 #[derive(Debug)]
 pub enum StartError {
-    /// A file of the credentials cannot be used.
+    /// A credentials file is unusable.
     Credentials(CredentialsError),
-    /// The certificate is another node's.
+    /// The certificate belongs to another node.
     Name {
         /// The name in the settings.
         node: String,
-        /// What the certificate proves.
+        /// The identity in the certificate.
         certificate: Identity,
     },
-    /// The peer port cannot be had.
+    /// The peer port could not be bound.
     Bind(BindError),
-    /// The system gave no thread, no timer, or no random numbers.
+    /// The system could not provide a thread, a timer or random numbers.
     System(io::Error),
 }
 

@@ -1,4 +1,4 @@
-//! Checks that wait: held until the bucket is acknowledged, or until the caller's patience ends.
+//! Deferred checks, which wait for an acknowledgement of their bucket or for their deadline.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::sync::{Hold, Shared};
 
-/// A held check. Dropped before it is decided it is given up, and nothing is spent for it.
+/// Cancels the check if it is dropped before the decision, so that nothing is spent.
 struct Held<'m> {
     limiter: &'m Limiter,
     now_ns: fn() -> u64,
@@ -16,7 +16,7 @@ struct Held<'m> {
 }
 
 impl<'m> Held<'m> {
-    /// Asks again; afterwards it holds the next ticket, if there is one.
+    /// Retries the check. Returns `None` and keeps the new ticket if it is deferred again.
     fn retry(&mut self, is_last: bool) -> Option<Decision<'m>> {
         let ticket = self.ticket.take()?;
         match self.limiter.retry((self.now_ns)(), ticket, is_last) {
@@ -37,7 +37,7 @@ impl Drop for Held<'_> {
     }
 }
 
-/// Waits until the check of `ticket` is decided, `max_wait` at most.
+/// Waits at most `max_wait` for the decision on `ticket`.
 pub(crate) fn settle<'m>(
     shared: &'m Shared,
     holds: &'m mpsc::Sender<Hold>,
@@ -47,7 +47,7 @@ pub(crate) fn settle<'m>(
     let now_ns = shared.clock.now_ns;
     let wait_ns = u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX);
     let deadline_ns = now_ns().saturating_add(wait_ns);
-    // Before the future first runs: one that is dropped without gives the check up too.
+    // Create the guard outside the future, so that dropping an unpolled future cancels too.
     let held = Held { limiter: &shared.limiter, now_ns, ticket: Some(ticket) };
     wait(shared, holds, held, deadline_ns)
 }
@@ -61,7 +61,7 @@ async fn wait<'m>(
     let now_ns = held.now_ns;
     let mut is_last = false;
     loop {
-        // Read before the retry: what is acknowledged between the two wakes the hold at once.
+        // Read this before the retry, so that an acknowledgement in between is not missed.
         let seen = shared.progress();
         let left_ns = deadline_ns.saturating_sub(now_ns());
         is_last |= left_ns == 0;
@@ -77,7 +77,8 @@ async fn wait<'m>(
                     shared.count_hold_refused();
                 }
                 let patience = Duration::from_nanos(left_ns);
-                // Too many wait, nobody is left who could wake, or it takes too long: decided now.
+                // The next retry is final if a queue is full, the sync thread is gone or time is
+                // up.
                 is_last = !is_taken || !matches!(timeout(patience, woken).await, Ok(Ok(())));
             }
             (None, None) => is_last = true,

@@ -1,4 +1,4 @@
-//! What a member shows of itself.
+//! The status that a member reports.
 
 use std::net::SocketAddr;
 
@@ -10,62 +10,63 @@ use crate::transport;
 pub struct Status {
     /// The node and its peers as the cluster's state machine sees them.
     pub cluster: cluster::Status,
-    /// The address that was bound for peers.
+    /// The bound address of the peer port.
     pub listen: SocketAddr,
-    /// When the node's certificate, or one between it and the authority, stops being valid.
+    /// The earliest expiry in the node's certificate chain.
     pub certificate_expiry: Expiry,
-    /// What the transport refused, dropped and failed at since start. `transport.authority` counts
-    /// certificates that were not accepted.
+    /// The transport's refusals, drops and failures since startup. `transport.authority` counts
+    /// rejected certificates.
     pub transport: transport::Snapshot,
-    /// The addresses at which peers are looked for.
+    /// The addresses at which this node looks for peers.
     pub addresses: Vec<AddressStatus>,
-    /// Entries of `peers` that could not be resolved when last tried, each with the reason.
+    /// The entries of `peers` whose last lookup failed, each with the reason.
     pub unresolved: Vec<(String, String)>,
-    /// Who gossip says is a member. It never changes how many members are counted.
+    /// The membership according to gossip. It never affects the member count.
     pub gossip: Vec<GossipStatus>,
-    /// Gossip datagrams that could not be read or found no room.
+    /// Gossip datagrams that were malformed or arrived while the node table was full.
     pub gossip_refused: u64,
-    /// Checks that were not held because too many already waited to be.
+    /// Checks that could not be deferred because the queue was full.
     pub holds_refused: u64,
-    /// Why the node does not get ready although it waited long enough, and what to do; none: nothing keeps it.
+    /// Why the node is still not ready after its startup wait, and how to fix it. `None` means that
+    /// nothing blocks it.
     pub kept_out: Option<String>,
 }
 
-/// An address at which a peer is looked for.
+/// An address at which this node looks for a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressStatus {
     /// The address.
     pub address: SocketAddr,
-    /// Who was met there last.
+    /// The node last seen at this address, if any.
     pub node: Option<String>,
-    /// It comes from the configuration; otherwise from gossip.
+    /// Whether the address comes from the configuration rather than from gossip.
     pub configured: bool,
-    /// What came of dialling it.
+    /// The result of the last dial.
     pub state: AddressState,
 }
 
-/// What came of dialling an address.
+/// The result of dialling an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressState {
-    /// The peer that is there is linked.
+    /// The peer at this address is linked.
     Linked,
-    /// It is being dialled, or will be within a second.
+    /// A dial is in progress or starts within a second.
     Dialing,
     /// The address is this node's own.
     Itself,
-    /// Whoever is there was refused, or refused this node: the word of the refusal.
+    /// One side refused the other, for this one-word reason.
     Refused(String),
-    /// Nobody was reached: the reason.
+    /// The dial reached no node, for this reason.
     Unreachable(String),
 }
 
-/// A node of which gossip tells.
+/// A node known through gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipStatus {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Where it can be dialled.
+    /// The address at which the node can be dialled.
     pub address: SocketAddr,
-    /// It answered, or somebody it answered says so; otherwise it is suspected or down.
+    /// Whether the node answered a direct or indirect probe. Otherwise it is suspect or down.
     pub alive: bool,
 }

@@ -1,8 +1,7 @@
-//! Waiting for less than a millisecond.
+//! A timer with sub-millisecond resolution.
 //!
-//! The runtime's timers count whole milliseconds and round up. An early flush is due half a
-//! millisecond after a check asked for it, and that check waits: rounded, it would wait three times
-//! as long.
+//! Tokio's timers round up to whole milliseconds. An early flush is due half a millisecond after a
+//! deferred check requests it, so rounding would triple that check's wait.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,10 +14,10 @@ use rustix::time::{
 use tokio::io::unix::AsyncFd;
 use tokio::time::sleep;
 
-/// Longer waits are the runtime's, which costs no system call.
+/// Longer waits use tokio's timer, which needs no system call.
 const SHORT: Duration = Duration::from_millis(3);
 
-/// A timer of the kernel's. It must be made and used on one runtime.
+/// A timerfd. It must be used on the runtime that created it.
 #[derive(Debug)]
 pub(super) struct Alarm(AsyncFd<OwnedFd>);
 
@@ -30,16 +29,16 @@ impl Alarm {
         AsyncFd::new(timer).map(Self)
     }
 
-    /// Waits for `pause`. Dropping the future forgets it.
+    /// Waits for `pause`. This is cancel safe.
     pub(super) async fn wait(&self, pause: Duration) {
-        // A timer that cannot be set is replaced by one that is late.
+        // If the timerfd fails, fall back to the coarser timer.
         if pause >= SHORT || self.set(pause).is_err() || self.ring().await.is_err() {
             sleep(pause).await;
         }
     }
 
     fn set(&self, pause: Duration) -> io::Result<()> {
-        // Zero would stop the timer.
+        // Zero would disarm the timer.
         let pause = pause.max(Duration::from_nanos(1));
         let value = Timespec { tv_sec: 0, tv_nsec: pause.subsec_nanos().into() };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
@@ -54,7 +53,8 @@ impl Alarm {
             let read = ready.try_io(|timer| {
                 rustix::io::read(timer.get_ref(), &mut rings).map_err(io::Error::from)
             });
-            // An earlier wait may have left word of a ring that setting the timer anew took back.
+            // A cancelled wait can leave stale readiness behind, in which case the read would
+            // block.
             if let Ok(read) = read {
                 return read.map(drop);
             }

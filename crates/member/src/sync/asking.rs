@@ -1,4 +1,4 @@
-//! Where those who ask and the sync thread meet: what is asked, and what was last said.
+//! The messages and the state that member handles share with the sync thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,13 +12,14 @@ use super::giving::Giving;
 use crate::settings::Clock;
 use crate::status::Status;
 
-/// Orders that wait for the sync thread, each from a person or a shutdown.
+/// The capacity of the command queue. Only operators and shutdown send commands.
 pub(crate) const ORDERS_MAX: usize = 64;
 
-/// Held checks on their way to the sync thread. As many again wait there (`cluster::HELD_MAX`).
+/// The capacity of the queue of deferred checks. The state machine keeps as many again
+/// (`cluster::HELD_MAX`).
 pub(crate) const HOLDS_MAX: usize = 1_024;
 
-/// A check to be woken when its bucket is acknowledged.
+/// A deferred check to wake when its bucket is acknowledged.
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) bucket: Bucket,
@@ -27,27 +28,22 @@ pub(crate) struct Hold {
     pub(crate) waker: oneshot::Sender<()>,
 }
 
-/// What somebody wants of the sync thread.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// Forget a member.
     Forget { node: String, answer: oneshot::Sender<Result<(), ForgetError>> },
-    /// Look for peers at these names from now on, and at no others that a file named.
+    /// Replaces the configured peers.
     SetPeers { peers: Vec<String>, answer: oneshot::Sender<()> },
-    /// Give back what a key has used, or a part of it.
     Give { giving: Giving, answer: oneshot::Sender<Result<Operated, OperationError>> },
-    /// Stop being a member.
     Leave { answer: oneshot::Sender<()> },
-    /// Look at everything now.
+    /// Refreshes the status and returns it.
     Status { answer: oneshot::Sender<Arc<Status>> },
 }
 
-/// What both sides see.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) clock: Clock,
-    /// Wakes the sync thread before its time.
+    /// Wakes the sync thread for an early flush.
     pub(crate) flush: Notify,
     readiness: watch::Sender<Readiness>,
     has_started: AtomicBool,
@@ -70,19 +66,19 @@ impl Shared {
         }
     }
 
-    /// How often something happened that may have acknowledged a bucket. A check that was tried before
-    /// the last of them may have missed it.
+    /// Counts the events that may have acknowledged a bucket. A check that was tried before the
+    /// latest event may have missed its wake-up.
     pub(crate) fn progress(&self) -> u64 {
         self.progress.load(Ordering::SeqCst)
     }
 
-    /// Something happens that may acknowledge buckets. Holds are looked at before or after it as a
-    /// whole, so that it may be said at either end.
+    /// Records an event that may acknowledge buckets. The sync thread never registers a waiter in
+    /// the middle of an event, so it may call this before or after handling it.
     pub(crate) fn advance(&self) {
         self.progress.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Wakes the sync thread if a check asked for an early flush.
+    /// Wakes the sync thread if a check requested an early flush.
     pub(crate) fn wake_if_wanted(&self) {
         if self.limiter.flush_wanted() {
             self.flush.notify_one();
@@ -97,7 +93,7 @@ impl Shared {
         self.holds_refused.load(Ordering::Relaxed)
     }
 
-    /// The node may be asked, or might before it left. Every check reads it.
+    /// Every check reads this, so it uses an atomic instead of the `readiness` channel.
     pub(crate) fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)
     }

@@ -1,5 +1,6 @@
-//! Whom to dial, and when: every address at which no peer is linked, one attempt at a time, and of many
-//! addresses [a few](super::pace) at once.
+//! Schedules dials to every address that has no linked peer.
+//!
+//! Each address has one attempt at a time, and [`super::pace`] limits the concurrent attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,47 +12,45 @@ use super::pace::Pace;
 use crate::status::{AddressState, AddressStatus};
 use crate::transport::{Failure, LinkId};
 
-/// How often an address is dialled at which nobody was refused.
+/// The retry interval after a transient failure.
 pub(super) const DIAL_EVERY_NS: u64 = 200_000_000;
 
-/// How long to wait after somebody was refused by name: an operator has to mend it.
+/// The retry interval after a refusal, which an operator must fix.
 const REFUSED_NS: u64 = 1_000_000_000;
 
-/// How long to believe that an address is this node's own. Addresses move to other hosts.
+/// How long an address counts as this node's own. Addresses can move to other hosts.
 const ITSELF_NS: u64 = 60_000_000_000;
 
-/// Most addresses that are kept: those of as many members as there can be, in both families, and as
-/// many that gossip adds. More are not dialled; whoever is there dials this node.
+/// Enough for the largest cluster in both address families, and as many again from gossip. Further
+/// addresses are not dialled, so their nodes must dial this one.
 const ADDRESSES_MAX: usize = 256;
 
-/// What is known of an address.
 #[derive(Debug)]
 struct Target {
     configured: bool,
     gossiped: bool,
-    /// Who was met there last.
+    /// The node last seen at this address.
     node: Option<String>,
-    /// A dial is on its way, or the connection that came of it stands.
+    /// The dial in progress, or the open connection that it produced.
     open: Option<Open>,
-    /// A connection that was begun there, and may yet become a link.
+    /// An incoming connection from this address, which may still become a link.
     arrived: Option<LinkId>,
-    /// Its place among addresses that are due at one time, another on each node: were it the same, all would dial
-    /// the same few first.
+    /// Orders addresses that are due together. It differs between nodes, so that they do not all
+    /// dial the same peers first.
     turn: u64,
-    /// Not before this time is it dialled again.
     from_ns: u64,
-    /// What came of the last dial.
+    /// The result of the last dial.
     state: AddressState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Open {
-    /// Since this time.
+    /// A dial that started at this time, in nanoseconds.
     Dial(u64),
     Link(LinkId),
 }
 
-/// All addresses at which peers are looked for.
+/// Tracks every address at which this node looks for peers.
 #[derive(Debug)]
 pub(super) struct Dialer {
     targets: BTreeMap<SocketAddr, Target>,
@@ -60,12 +59,12 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    /// No address yet. `seed` is another on each node.
+    /// `seed` must differ between nodes.
     pub(super) fn new(seed: u64) -> Self {
         Self { targets: BTreeMap::new(), pace: Pace::default(), seed }
     }
 
-    /// The names in `peers` stand for these addresses, as far as is known.
+    /// Replaces the addresses resolved from `peers`.
     pub(super) fn set_configured(&mut self, addresses: &BTreeSet<SocketAddr>) {
         for target in self.targets.values_mut() {
             target.configured = false;
@@ -78,7 +77,7 @@ impl Dialer {
         self.drop_unwanted();
     }
 
-    /// Gossip knows these nodes, at these addresses.
+    /// Replaces the addresses learned through gossip.
     pub(super) fn set_gossiped(&mut self, nodes: &[(String, SocketAddr)]) {
         for target in self.targets.values_mut() {
             target.gossiped = false;
@@ -115,11 +114,12 @@ impl Dialer {
             .retain(|_, target| target.configured || target.gossiped || target.open.is_some());
     }
 
-    /// The addresses to dial at `now_ns`, those first that have waited longest. They count as being dialled from
-    /// now on. `is_linked` says which nodes are linked, at whatever address.
+    /// Returns the addresses to dial, longest waiting first, and marks them as in progress.
+    /// `is_linked` reports whether a node is linked at any address.
     pub(super) fn due(&mut self, now_ns: u64, is_linked: impl Fn(&str) -> bool) -> Vec<SocketAddr> {
         let is_dialed = |target: &&Target| matches!(target.open, Some(Open::Dial(_)));
-        // Addresses at which no node is known have a queue of their own: dead ones must not delay a lost peer.
+        // Addresses without a known node queue separately, so that dead ones cannot delay the
+        // reconnection of a lost peer.
         let queue = |target: &Target| usize::from(target.node.is_some());
         let mut under_way = [0; 2];
         self.targets.values().filter(is_dialed).for_each(|target| under_way[queue(target)] += 1);
@@ -141,19 +141,18 @@ impl Dialer {
         due.into_iter().map(begin).collect()
     }
 
-    /// The dial found no room in the transport's queue: nothing will come of it.
+    /// Reschedules a dial that the transport's full queue rejected.
     pub(super) fn not_begun(&mut self, address: SocketAddr, now_ns: u64) {
         self.ended(address, now_ns + DIAL_EVERY_NS, None);
     }
 
-    /// Nobody was reached.
     pub(super) fn not_dialed(&mut self, address: SocketAddr, now_ns: u64, why: &Failure) {
         let open = self.targets.get(&address).and_then(|target| target.open);
         match (open, why) {
             (Some(Open::Dial(since_ns)), Failure::Timeout) => {
                 self.pace.unanswered(since_ns, now_ns);
             }
-            // This node had no room: nobody was asked.
+            // The local connection limit stopped the dial, which says nothing about the peer.
             (_, Failure::Full) => {}
             _ => self.pace.answered(),
         }
@@ -176,7 +175,7 @@ impl Dialer {
         self.drop_unwanted();
     }
 
-    /// Somebody was reached at `address`, which was dialled.
+    /// Records a successful dial of `address`.
     pub(super) fn connected(&mut self, address: SocketAddr, link: LinkId) {
         self.pace.answered();
         if let Some(target) = self.targets.get_mut(&address) {
@@ -184,21 +183,21 @@ impl Dialer {
         }
     }
 
-    /// The node at `address` dialled this one: it need not be dialled while that connection stands.
+    /// Records an incoming connection, which suppresses dials to `address` while it is open.
     pub(super) fn arrived(&mut self, address: SocketAddr, link: LinkId) {
         if let Some(target) = self.targets.get_mut(&address) {
             target.arrived = Some(link);
         }
     }
 
-    /// The node at the other end of `link`, which is at `address` and may not have been dialled.
+    /// Records which node is at `address`, whichever side dialled.
     pub(super) fn met(&mut self, address: SocketAddr, node: &str) {
         if let Some(target) = self.targets.get_mut(&address) {
             target.node = Some(node.to_owned());
         }
     }
 
-    /// A connection is over. `refusal` says so if either side refused the other.
+    /// Records a closed connection. `refusal` is set if either side refused the other.
     pub(super) fn closed(
         &mut self,
         link: LinkId,
@@ -219,20 +218,19 @@ impl Dialer {
         self.drop_unwanted();
     }
 
-    /// Every configured address is this node's own, or leads to a node that is linked.
+    /// Returns whether every configured address belongs to this node or to a linked peer.
     pub(super) fn has_reached_all(&self, is_linked: impl Fn(&str) -> bool) -> bool {
         self.targets.values().filter(|target| target.configured).all(|target| {
             target.state == AddressState::Itself || target.node.as_deref().is_some_and(&is_linked)
         })
     }
 
-    /// Whether `address` is dialled, and no linked node is there.
+    /// Returns whether `address` is a dial target without a linked peer.
     pub(super) fn seeks(&self, address: SocketAddr, is_linked: impl Fn(&str) -> bool) -> bool {
         let target = self.targets.get(&address);
         target.is_some_and(|target| !target.node.as_deref().is_some_and(is_linked))
     }
 
-    /// All addresses as an operator sees them.
     pub(super) fn status(&self, is_linked: impl Fn(&str) -> bool) -> Vec<AddressStatus> {
         let status = |(address, target): (&SocketAddr, &Target)| AddressStatus {
             address: *address,
@@ -248,13 +246,13 @@ impl Dialer {
     }
 }
 
-/// How long to wait after a link that was dialled, and what to show meanwhile.
+/// Returns the retry delay and the state to report after an outgoing connection closes.
 fn after(refusal: Option<Refusal>, why: &Failure) -> (u64, AddressState) {
     match (refusal, why) {
         (Some(Refusal::Itself), _) => (ITSELF_NS, AddressState::Itself),
-        // It is linked, or about to be, by the connection that stays.
+        // Another connection links the peer, or is about to.
         (Some(Refusal::Busy), _) => (DIAL_EVERY_NS, AddressState::Dialing),
-        // These pass by themselves: the former process is noticed to be gone, the leaving one ends.
+        // These are transient: the old process is soon detected as gone, or finishes leaving.
         (Some(refusal @ (Refusal::DuplicateName | Refusal::Leaving)), _) => {
             (DIAL_EVERY_NS, AddressState::Refused(refusal.as_str().to_owned()))
         }
@@ -266,7 +264,7 @@ fn after(refusal: Option<Refusal>, why: &Failure) -> (u64, AddressState) {
     }
 }
 
-/// The word for a failure that an operator has to mend.
+/// Returns the one-word reason for a failure that an operator must fix.
 fn word_of(why: &Failure) -> &'static str {
     match why {
         Failure::Authority(_) | Failure::Dates(_) => "authority",

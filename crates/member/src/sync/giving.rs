@@ -1,8 +1,10 @@
-//! A reset or a grant on its way to the sync thread, which alone knows what of each peer has arrived.
+//! Resets and grants in transit to the sync thread.
+//!
+//! They must run there, because only that thread knows which batches have arrived from each peer.
 
 use limiter::{Attributes, Operation, Request, Terms};
 
-/// The same as an operation that borrows, kept.
+/// An owned [`Operation::Reset`] or [`Operation::Grant`].
 #[derive(Clone, Debug)]
 pub(crate) struct Giving {
     endpoint: Vec<u8>,
@@ -10,12 +12,12 @@ pub(crate) struct Giving {
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
     terms: Option<Terms>,
     limit: Option<String>,
-    /// None: all that was used.
+    /// `None` means a reset.
     units: Option<u64>,
 }
 
 impl Giving {
-    /// What `operation` gives back; none: it gives nothing.
+    /// Returns `None` for any other operation.
     pub(crate) fn of(operation: &Operation<'_>) -> Option<Self> {
         let (request, limit, units) = match operation {
             Operation::Reset { request, limit } => (request, limit, None),

@@ -1,7 +1,7 @@
-//! Gossip over datagrams: who is a member, and where, as the nodes tell each other (SWIM, by `foca`).
+//! Membership gossip over datagrams (SWIM, implemented by `foca`).
 //!
-//! It finds nodes that no list names, and shows an operator what the others see. It never decides
-//! who is reachable, which the links say, nor how many members are counted.
+//! Gossip discovers unlisted nodes and shows operators what other nodes see. It affects neither
+//! reachability, which the links determine, nor the member count.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,22 +16,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::GossipStatus;
 
-/// Longest message: what a datagram carries before the path's MTU is known.
+/// The payload that fits in a datagram before the path MTU is known.
 const MESSAGE_LEN_MAX: NonZeroUsize = NonZeroUsize::new(1_100).expect("it is not 0");
 
-/// Members that the pace of gossip is made for. Only how often news is repeated depends on it.
+/// The cluster size that gossip is tuned for. It only affects how often updates are repeated.
 const CLUSTER_SIZE: NonZeroU32 = NonZeroU32::new(16).expect("it is not 0");
 
-/// Most nodes that are kept, alive or not. Messages are not read while there are more; foca drops
-/// those that are down after a while.
+/// The maximum number of tracked nodes, alive or not. At this limit messages are ignored until foca
+/// expires nodes that are down.
 const NODES_MAX: usize = 256;
 
-/// A node as gossip names it.
+/// Postcard encodes this by position, so the field order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Node {
     name: String,
     address: SocketAddr,
-    /// Unix time of its start, in milliseconds: of two processes of one name the later counts.
+    /// The start time in Unix milliseconds. If two processes share a name, the later one wins.
     born_ms: u64,
     life: u64,
 }
@@ -39,7 +39,7 @@ struct Node {
 impl Identity for Node {
     type Addr = String;
 
-    /// Who is held for dead says that it was born anew.
+    /// A node that was declared down rejoins with a later start time.
     fn renew(&self) -> Option<Self> {
         Some(Self { born_ms: self.born_ms.saturating_add(1), ..self.clone() })
     }
@@ -53,14 +53,13 @@ impl Identity for Node {
     }
 }
 
-/// A timer of foca's, ordered by when it is due and then as foca orders its own.
+/// A foca timer, ordered by deadline and then by foca's own order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Due {
     at_ns: u64,
     timer: Timer<Node>,
 }
 
-/// One node's part in the gossip.
 pub(super) struct Gossip {
     foca: Foca<Node, PostcardCodec, SmallRng, NoCustomBroadcast>,
     runtime: AccumulatingRuntime<Node>,
@@ -75,7 +74,7 @@ impl std::fmt::Debug for Gossip {
 }
 
 impl Gossip {
-    /// A node that can be dialled at `address`.
+    /// `address` is where peers can dial this node.
     pub(super) fn new(name: String, address: SocketAddr, born_ms: u64, life: u64) -> Self {
         let mut config = foca::Config::new_lan(CLUSTER_SIZE);
         config.max_packet_size = MESSAGE_LEN_MAX;
@@ -89,7 +88,7 @@ impl Gossip {
         }
     }
 
-    /// A link to the node `name` stands: tells it of this node, and asks whom it knows.
+    /// Announces this node to the newly linked peer `name`, which replies with its member list.
     pub(super) fn greet(&mut self, now_ns: u64, name: &str, address: SocketAddr) {
         let node = Node { name: name.to_owned(), address, born_ms: 0, life: 0 };
         // Only a message that does not fit can fail, and names are bounded.
@@ -97,7 +96,6 @@ impl Gossip {
         self.schedule(now_ns);
     }
 
-    /// A message came.
     pub(super) fn handle_message(&mut self, now_ns: u64, bytes: &[u8]) {
         let has_room = self.foca.iter_membership_state().len() < NODES_MAX;
         if !has_room || self.foca.handle_data(bytes, &mut self.runtime).is_err() {
@@ -106,12 +104,11 @@ impl Gossip {
         self.schedule(now_ns);
     }
 
-    /// Does what is due.
     pub(super) fn handle_timers(&mut self, now_ns: u64) {
         while self.next_ns() <= now_ns
             && let Some(Reverse(due)) = self.timers.pop()
         {
-            // A timer of a state that has passed is an error to foca, and none to us.
+            // Foca reports a stale timer as an error, but it is harmless.
             let _ = self.foca.handle_timer(due.timer, &mut self.runtime);
             self.schedule(now_ns);
         }
@@ -122,7 +119,7 @@ impl Gossip {
             let after_ns = u64::try_from(after.as_nanos()).unwrap_or(u64::MAX);
             self.timers.push(Reverse(Due { at_ns: now_ns.saturating_add(after_ns), timer }));
         }
-        // The links say who is there; gossip's own view is read when it is shown.
+        // Discard notifications: the links determine liveness, and `status` reads foca directly.
         while self.runtime.to_notify().is_some() {}
     }
 
@@ -131,12 +128,12 @@ impl Gossip {
         self.timers.peek().map_or(u64::MAX, |due| due.0.at_ns)
     }
 
-    /// The next message to send, and the node that it is for.
+    /// Returns the next outgoing message and the name of its recipient.
     pub(super) fn poll_message(&mut self) -> Option<(String, Bytes)> {
         self.runtime.to_send().map(|(node, bytes)| (node.name, bytes))
     }
 
-    /// The nodes that answer, and where they can be dialled.
+    /// Returns the names and addresses of the active nodes.
     pub(super) fn nodes(&self) -> Vec<(String, SocketAddr)> {
         self.foca
             .iter_members()
@@ -144,7 +141,7 @@ impl Gossip {
             .collect()
     }
 
-    /// Everything that is known.
+    /// Returns all known nodes, including those that are down.
     pub(super) fn status(&self) -> Vec<GossipStatus> {
         let mut nodes: Vec<_> = self
             .foca
@@ -159,7 +156,7 @@ impl Gossip {
         nodes
     }
 
-    /// Messages that could not be read, or found no room.
+    /// Counts messages that were malformed or arrived while the node table was full.
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }
@@ -179,7 +176,7 @@ mod tests {
         Gossip::new(name.to_owned(), address(port), born_ms, u64::from(port))
     }
 
-    /// Carries messages until nobody has one; those for nobody here are lost.
+    /// Delivers messages until none is left, and drops those for other nodes.
     fn carry(now_ns: u64, nodes: &mut [(&str, Gossip)]) {
         loop {
             let next = nodes.iter_mut().find_map(|(_, gossip)| gossip.poll_message());

@@ -1,4 +1,4 @@
-//! The log of what happens among peers: one line each, and never a flood.
+//! Logs cluster events, one line each, and suppresses repeats.
 
 use std::collections::HashMap;
 
@@ -6,29 +6,27 @@ use cluster::Note;
 use tracing::{debug, info, warn};
 use wire::peer::Refusal;
 
-/// The same refusal, and the same of a clock, is logged once in so long.
+/// The minimum interval between identical warnings.
 const AGAIN_NS: u64 = 60_000_000_000;
 
-/// Most lines that are remembered so that they are not repeated; above that all are forgotten.
+/// The maximum number of remembered lines. A full table is cleared.
 const REMEMBERED_MAX: usize = 256;
 
-/// Writes the log.
 #[derive(Debug, Default)]
 pub(super) struct Journal {
-    /// When a line, or one like it, was last written.
+    /// When each line, or kind of line, was last logged.
     said: HashMap<String, u64>,
 }
 
 impl Journal {
-    /// Something that a person may want to know happened.
     pub(super) fn write(&mut self, now_ns: u64, note: &Note) {
         match note {
-            // Every start meets these: the node's own address, and two that dial each other.
+            // These occur at every start: a node dials itself, or two nodes dial each other.
             Note::Refused { refusal: Refusal::Itself | Refusal::Busy, .. } => debug!("{note}"),
             Note::Refused { .. } => self.refused(now_ns, note.to_string()),
             Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } => warn!("{note}"),
             Note::Clock { peer, is_off, .. } => {
-                // Its milliseconds differ each time, and a peer that comes and goes says them again.
+                // Leave the skew out of the key: a flapping peer reports a new value each time.
                 let state = if *is_off { "off" } else { "near" };
                 if self.is_new(now_ns, &format!("clock of `{peer}` {state}")) {
                     warn!("{note}");
@@ -42,15 +40,14 @@ impl Journal {
         }
     }
 
-    /// Somebody was refused, in these words. A peer that is refused tries again every second.
+    /// Logs a refusal at most once a minute, because a refused peer retries every second.
     pub(super) fn refused(&mut self, now_ns: u64, line: String) {
         if self.is_new(now_ns, &line) {
             warn!("{line}");
         }
     }
 
-    /// This node does not start, for this reason. It may change in its particulars, and is told once a minute
-    /// all the same.
+    /// Logs why startup is blocked, at most once a minute even if the details change.
     pub(super) fn kept_out(&mut self, now_ns: u64, reason: &str) {
         if self.is_new(now_ns, "kept out") {
             warn!("this node stays `starting`: {reason}");

@@ -1,4 +1,4 @@
-//! Connections: who is at the other end, and what comes from there.
+//! Passes transport events to the state machine and tracks which peer is on each connection.
 
 use std::net::SocketAddr;
 
@@ -9,14 +9,13 @@ use super::run::SyncLoop;
 use crate::tls::Identity;
 use crate::transport::{CloseCode, Event, Failure, Link, LinkId};
 
-/// A connection that stands.
 pub(super) struct Open {
     pub(super) link: Link,
-    /// The state machine knows that something was heard at this time.
+    /// The latest receive time that was reported to the state machine.
     pub(super) told_ns: u64,
-    /// Who is at the other end, once it said so.
+    /// The peer's name, once the peer has sent it.
     pub(super) node: Option<String>,
-    /// What its certificate proves.
+    /// The identity in the peer's certificate.
     identity: Identity,
     pub(super) refusal: Option<Refusal>,
 }
@@ -27,7 +26,7 @@ impl SyncLoop {
         match event {
             Event::Connected { link, identity } => {
                 self.handle_connected(now_ns, link, identity);
-                // There is room for further dials.
+                // A finished dial frees a slot for the next one.
                 self.dial(now_ns);
             }
             Event::Frame { link, bytes, .. } => {
@@ -71,8 +70,8 @@ impl SyncLoop {
         self.machine.connected(now_ns, cluster::LinkId(id.0), is_dialed, identity);
     }
 
-    /// The dial `id` led to `node`, which is linked already: the address is one more of its own. Of
-    /// two connections the one that is used stays, or each dial would end the link before it.
+    /// Closes the outgoing connection `id` and returns `true` if `node` is already linked through
+    /// another address. The existing link must win, or each dial would replace the previous link.
     fn is_second_address(&mut self, id: LinkId, node: &str) -> bool {
         let Some(open) = self.links.get(&id) else { return false };
         let is_second = open.link.dialed().is_some() && self.linked.contains(node);
@@ -129,8 +128,8 @@ impl SyncLoop {
         self.links.values().find(|open| open.node.as_deref() == Some(node))
     }
 
-    /// Gossip needs an address that others can dial: the one that the settings name, else the one that
-    /// this node listens on, or where it listens on all, the one at which the first connection arrived.
+    /// Starts gossip once this node has an address that peers can dial. It prefers `advertise`,
+    /// then `listen`. If `listen` is a wildcard, it uses the first connection's local address.
     fn begin_gossip(&mut self, link: &Link) {
         let listen = self.endpoint.local();
         let ip = if listen.ip().is_unspecified() { link.local_ip() } else { Some(listen.ip()) };
@@ -154,7 +153,7 @@ impl SyncLoop {
     }
 }
 
-/// The name that the first frame of a connection says.
+/// Returns the node name in a connection's first frame.
 fn said_name(bytes: &[u8]) -> Option<String> {
     match decode_peer(bytes) {
         Ok(PeerDecoded::Frame(PeerFrame::Hello(hello))) => Some(hello.node),

@@ -1,7 +1,7 @@
-//! The sync thread: it owns the cluster's state machine and the connections, and keeps time.
+//! The sync thread, which owns the cluster state machine, the connections and the timers.
 //!
-//! It is one thread with a runtime of its own, so that nothing that the doors do delays a ping or an
-//! acknowledgement. Whoever asks reaches it through two bounded queues and one wake-up.
+//! It has its own runtime, so that busy listeners cannot delay a ping or an acknowledgement. Member
+//! handles reach it through two bounded queues and one wake-up signal.
 
 mod alarm;
 mod asking;
@@ -34,20 +34,18 @@ use crate::settings::{Clock, Settings, StartError};
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig};
 
-/// Name of the thread, for whoever looks at the process.
 const THREAD_NAME: &str = "rlnode-sync";
 
-/// The receiving ends of what others ask.
+/// The receiving ends of the sync thread's queues.
 #[derive(Debug)]
 pub(crate) struct Asked {
     pub(crate) orders: mpsc::Receiver<Order>,
     pub(crate) holds: mpsc::Receiver<Hold>,
 }
 
-/// The state machine; a held check is woken through a channel of its own.
+/// Each deferred check is woken through its own channel.
 type Machine = Cluster<oneshot::Sender<()>>;
 
-/// Everything that the thread is started with.
 struct Start {
     settings: Settings,
     plan: Plan,
@@ -85,7 +83,7 @@ pub(crate) fn start(
     match reported.recv() {
         Ok(Ok(shared)) => Ok((shared, thread)),
         Ok(Err(error)) => {
-            // It has said why it ends, and has nothing to say beyond that.
+            // The thread has reported its error, so its result adds nothing.
             let _ = thread.join();
             Err(error)
         }
@@ -99,7 +97,6 @@ fn run_thread(start: Start, asked: Asked, report: &Report) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            // Nobody but the caller of `start`, who waits, can be told.
             let _ = report.send(Err(error.into()));
             return;
         }
@@ -107,7 +104,7 @@ fn run_thread(start: Start, asked: Asked, report: &Report) {
     let leavers = runtime.block_on(async {
         match begin(start, asked).await {
             Ok((shared, sync)) => {
-                // Whoever started it waits for this.
+                // The send cannot fail, because `start` is blocked on the receiver.
                 let _ = report.send(Ok(shared));
                 sync.run().await
             }
@@ -117,16 +114,15 @@ fn run_thread(start: Start, asked: Asked, report: &Report) {
             }
         }
     });
-    // Drops what is left of the connections, and with it the port. A look-up in DNS that hangs is
-    // left behind.
+    // Drop the remaining connections to release the port, without waiting for a stuck DNS lookup.
     runtime.shutdown_background();
     for leaver in leavers {
-        // Whoever asked and has gone needs no answer.
+        // The caller may have stopped waiting.
         let _ = leaver.send(());
     }
 }
 
-/// Binds the port, looks up the names, and makes limiter and state machine.
+/// Binds the port, resolves the peers, and builds the limiter and the state machine.
 async fn begin(start: Start, asked: Asked) -> Result<(Arc<Shared>, SyncLoop), StartError> {
     let Start { settings, plan, store, witness, clock, credentials, life } = start;
     let (events_sender, events) = mpsc::channel(EVENTS_MAX);
@@ -148,7 +144,7 @@ async fn begin(start: Start, asked: Asked) -> Result<(Arc<Shared>, SyncLoop), St
         limiter = limiter.with_witness(witness);
     }
     let limiter = Arc::new(limiter);
-    // Before anybody asks: a window must not begin at another time than the next reading says.
+    // Set the wall clock before the first check, or the first windows would be misaligned.
     limiter.set_wall((clock.now_ns)(), (clock.unix_ns)());
     let mut machine = Machine::new(config, Arc::clone(&limiter), life, (clock.now_ns)());
     if credentials.is_of_another_authority() {
@@ -191,7 +187,7 @@ fn cluster_config(
     }
 }
 
-/// A random number that names this start of the process, never 0.
+/// Returns a random, nonzero id for this run of the node.
 fn random_life() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())

@@ -1,23 +1,22 @@
-//! How many dials may be under way at once.
+//! An adaptive limit on concurrent dials.
 //!
-//! A dial costs both sides a handshake. Where the processors are too busy for all that are begun, each takes
-//! longer, until none ends in time and all begin again. So a node dials all at once when it starts, a quarter of
-//! them after a dial that is not answered in time, and one more after each round that is answered.
+//! Each dial costs both sides a handshake. On overloaded CPUs the handshakes slow each other down
+//! until all of them time out and restart. The limit therefore starts at its maximum, falls to a
+//! quarter after a timeout, and grows by one after each answered round.
 
-/// Most dials at once, and those that a node begins with: one to every other member. Others may have reason to
-/// dial few; a node that starts is met at once all the same.
+/// The initial and highest limit: one dial per member. A starting node thus connects at once, even
+/// if its peers have lowered their own limits.
 const MAX: usize = 64;
 
-/// Fewest dials at once. Both sides of a cut dial, and the first that is answered makes room for the next.
+/// The lowest limit. Both sides of a partition dial, and each answer frees a slot.
 const MIN: usize = 2;
 
-/// The number, and what it follows from.
 #[derive(Debug)]
 pub(super) struct Pace {
     at_once: usize,
-    /// Answered since the number last changed.
+    /// Dials answered since the limit last changed.
     answered: usize,
-    /// The number was last lowered at this time.
+    /// When the limit was last lowered.
     lowered_ns: u64,
 }
 
@@ -28,12 +27,11 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// How many may be under way.
     pub(super) fn at_once(&self) -> usize {
         self.at_once
     }
 
-    /// A dial led to another node, whatever came of it.
+    /// Records a dial that reached a node, even if the node refused it.
     pub(super) fn answered(&mut self) {
         self.answered += 1;
         if self.answered >= self.at_once {
@@ -42,8 +40,8 @@ impl Pace {
         }
     }
 
-    /// A dial that began at `begun_ns` was not answered in time. Those that were under way when the number was
-    /// lowered say nothing new.
+    /// Records a timeout. A dial that began before the last decrease does not lower the limit
+    /// again.
     pub(super) fn unanswered(&mut self, begun_ns: u64, now_ns: u64) {
         if begun_ns >= self.lowered_ns {
             self.at_once = (self.at_once / 4).max(MIN);

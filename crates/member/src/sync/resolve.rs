@@ -1,4 +1,4 @@
-//! Looking up the names in `peers`, and how many members they promise.
+//! Resolves the names in `peers` and derives the expected member count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
@@ -8,26 +8,24 @@ use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long one round of look-ups may take. A name that needs longer is looked up again.
+/// The timeout of a lookup. The next round retries a name that timed out.
 const LOOKUP_MAX: Duration = Duration::from_secs(3);
 
-/// Most addresses that are kept of one name: as many as there can be members, twice, since a host
-/// may have one of each family.
+/// The maximum number of addresses per name. Each member may have one of each family.
 const NAME_ADDRESSES_MAX: usize = 2 * limiter::MEMBERS_MAX;
 
-/// What the names in `peers` stand for.
+/// The result of one round of lookups.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Resolved {
-    /// What was found of each name.
     found: BTreeMap<String, BTreeSet<SocketAddr>>,
     /// Names that could not be looked up, each with the reason.
     pub(super) failed: Vec<(String, String)>,
-    /// Members that the names promise, this node included if it is among them.
+    /// The number of hosts behind the names, including this node if it is listed.
     hosts: usize,
 }
 
 impl Resolved {
-    /// Members at a first start of a node that peers reach at `listen`.
+    /// Returns the expected member count, including this node, which peers reach at `listen`.
     pub(super) fn members(&self, listen: SocketAddr) -> usize {
         let mut addresses = self.found.values().flatten();
         let is_listed = addresses.any(|address| is_own(*address, listen));
@@ -35,13 +33,13 @@ impl Resolved {
     }
 }
 
-/// What each name in `peers` stood for when it was last found.
+/// The last successful lookup of each name in `peers`.
 #[derive(Debug, Default)]
 pub(super) struct Found(BTreeMap<String, BTreeSet<SocketAddr>>);
 
 impl Found {
-    /// Takes over what was found. A name that could not be looked up keeps the addresses that it had: DNS
-    /// that fails is no reason to let go of a peer.
+    /// Moves the results out of `resolved`. A name that failed keeps its old addresses, because a
+    /// DNS failure is no reason to drop a peer.
     pub(super) fn take(&mut self, resolved: &mut Resolved) {
         self.0.append(&mut resolved.found);
     }
@@ -51,13 +49,12 @@ impl Found {
         self.0.retain(|name, _| names.contains(name));
     }
 
-    /// All addresses.
     pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {
         self.0.values().flatten().copied().collect()
     }
 }
 
-/// Looks up every name once. At most [`limiter::MEMBERS_MAX`] are looked at.
+/// Looks up the first [`limiter::MEMBERS_MAX`] names concurrently.
 pub(super) async fn resolve(names: Vec<String>) -> Resolved {
     let mut lookups = JoinSet::new();
     for name in names.into_iter().take(limiter::MEMBERS_MAX) {
@@ -88,18 +85,18 @@ pub(super) async fn resolve(names: Vec<String>) -> Resolved {
     resolved
 }
 
-/// How many hosts the addresses of one name stand for. A host that has both families is not two.
+/// Estimates the hosts behind one name. A dual-stack host counts once.
 fn hosts(addresses: &BTreeSet<SocketAddr>) -> usize {
     let of_ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
     of_ipv4.max(addresses.len() - of_ipv4).max(1)
 }
 
-/// The address is this node's own: its port, and an address of this machine.
+/// Returns whether `address` leads to this node's own socket.
 pub(super) fn is_own(address: SocketAddr, listen: SocketAddr) -> bool {
     if address == listen {
         return true;
     }
-    // Only an address of this machine can be bound; the port, which may be taken, is left open.
+    // Only a local address can be bound. Use port 0, because the real port may be taken.
     address.port() == listen.port()
         && listen.ip().is_unspecified()
         && UdpSocket::bind((address.ip(), 0)).is_ok()

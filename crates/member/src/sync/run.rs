@@ -27,16 +27,15 @@ use crate::status::Status;
 use crate::tls::Expiry;
 use crate::transport::{Channel, CloseCode, Endpoint, Event, LinkId};
 
-/// Most things that are taken from the queues before the state machine looks at the time again.
+/// The maximum number of queued items handled between two polls of the state machine.
 const TAKEN_MAX: usize = 256;
 
-/// How long what was said last may take to arrive before the port is closed.
+/// How long shutdown waits for the final frames to arrive before it closes the port.
 const GOODBYE_MAX: Duration = Duration::from_millis(300);
 
-/// Codes of a close that follows a refusal are the refusal's number above this.
+/// A refusal's close code is this base plus the refusal's number.
 const REFUSAL_CODES: u32 = 0x100;
 
-/// What the loop is made of.
 pub(super) struct Parts {
     pub(super) settings: Settings,
     pub(super) clock: Clock,
@@ -51,7 +50,7 @@ pub(super) struct Parts {
     pub(super) alarm: Alarm,
 }
 
-/// The owner of state machine and connections.
+/// Owns the state machine and the connections.
 pub(super) struct SyncLoop {
     pub(super) shared: Arc<Shared>,
     pub(super) settings: Settings,
@@ -62,10 +61,10 @@ pub(super) struct SyncLoop {
     pub(super) events: mpsc::Receiver<Event>,
     pub(super) asked: Asked,
     pub(super) links: HashMap<LinkId, Open>,
-    /// Nodes that are linked, as the state machine says.
+    /// The peers that the state machine has reported as linked.
     pub(super) linked: HashSet<String>,
     pub(super) dialer: Dialer,
-    /// Addresses from which the endpoint takes no connection.
+    /// Addresses from which the endpoint refuses connections.
     pub(super) shunned: BTreeSet<SocketAddr>,
     pub(super) gossip: Option<Gossip>,
     pub(super) journal: Journal,
@@ -77,12 +76,11 @@ pub(super) struct SyncLoop {
     pub(super) upkeep_at_ns: u64,
     pub(super) slow_upkeep_at_ns: u64,
     pub(super) status_at_ns: u64,
-    /// Who waits for this node to have left.
+    /// The callers that wait for this node to leave.
     pub(super) leavers: Vec<oneshot::Sender<()>>,
     pub(super) has_left: bool,
 }
 
-/// Why the loop was woken.
 enum Woken {
     Order(Option<Order>),
     Hold(Option<Hold>),
@@ -148,8 +146,8 @@ impl SyncLoop {
         (self.shared.clock.now_ns)()
     }
 
-    /// Runs until this node has left, or nobody is left who could ask. Gives back those who are to be
-    /// told when the port is free again.
+    /// Runs until this node has left or every handle is dropped. Returns the callers to notify once
+    /// the port is free.
     pub(super) async fn run(mut self) -> Vec<oneshot::Sender<()>> {
         while !self.has_left {
             let next_ns = self.step();
@@ -165,7 +163,7 @@ impl SyncLoop {
         self.finish().await
     }
 
-    /// Tells the state machine what was heard and what time it is, and does what is due.
+    /// Reports link activity to the state machine, runs the due work and returns the next deadline.
     fn step(&mut self) -> u64 {
         for (id, open) in &mut self.links {
             let heard_ns = open.link.heard_ns();
@@ -191,7 +189,6 @@ impl SyncLoop {
         next_ns
     }
 
-    /// Waits for whatever comes first.
     async fn wait(&mut self, next_ns: u64) -> Woken {
         let pause = Duration::from_nanos(next_ns.saturating_sub(self.now_ns()));
         let resolved = async {
@@ -211,7 +208,7 @@ impl SyncLoop {
         }
     }
 
-    /// False when there is nobody left to run for.
+    /// Returns `false` if the loop must stop.
     fn handle(&mut self, woken: Woken) -> bool {
         match woken {
             Woken::Hold(Some(hold)) => self.handle_hold(hold),
@@ -229,7 +226,7 @@ impl SyncLoop {
         true
     }
 
-    /// Takes what else is waiting. Holds first: what they wait for may be the next event.
+    /// Handles waiters before events, because the next event may be their acknowledgement.
     fn take_waiting(&mut self) {
         for _ in 0..TAKEN_MAX {
             if let Ok(hold) = self.asked.holds.try_recv() {
@@ -245,17 +242,17 @@ impl SyncLoop {
     fn handle_hold(&mut self, hold: Hold) {
         let Hold { bucket, seen, waker } = hold;
         if seen == self.shared.progress() {
-            // Whoever finds no room is told by the waker, which is dropped: the check is denied.
+            // If too many checks wait, the dropped waker makes this one stop waiting.
             let _ = self.machine.hold(bucket, waker);
         } else {
-            // What it waits for may have come before it did. Whoever has gone needs no waking.
+            // The acknowledgement may have overtaken the waiter, so retry the check now.
             let _ = waker.send(());
         }
     }
 
     fn handle_order(&mut self, order: Order) {
         let now_ns = self.now_ns();
-        // Whoever asked and has gone needs no answer.
+        // A reply fails only if the caller has stopped waiting.
         match order {
             Order::Forget { node, answer } => {
                 let result = self.machine.forget(now_ns, &node);
@@ -283,7 +280,7 @@ impl SyncLoop {
         }
     }
 
-    /// Does what the state machine wants done.
+    /// Executes the state machine's pending outputs.
     pub(super) fn deliver(&mut self, now_ns: u64) {
         while let Some(output) = self.machine.output() {
             match output {
@@ -293,7 +290,7 @@ impl SyncLoop {
                             cluster::Channel::Ordered => Channel::Ordered,
                             cluster::Channel::Bulk => Channel::Bulk,
                         };
-                        // A link that takes no more is closed, which is told in its turn.
+                        // A failed send closes the link, which `Event::Closed` reports later.
                         let _ = open.link.send(channel, Bytes::from_owner(frame));
                     }
                 }
@@ -303,7 +300,7 @@ impl SyncLoop {
                         open.link.close(close_code(refusal));
                     }
                 }
-                // Whoever has gone needs no waking.
+                // The caller may have stopped waiting.
                 Output::Wake(waker) => drop(waker.send(())),
                 Output::Ready => {}
                 Output::Left => self.has_left = true,
@@ -314,7 +311,7 @@ impl SyncLoop {
 
     fn handle_note(&mut self, now_ns: u64, note: &Note) {
         self.journal.write(now_ns, note);
-        // Whoever is lost or counted changes what a hold waits for, with no frame to say so.
+        // A change in the reachable peers can unblock a deferred check without any frame.
         self.shared.advance();
         match note {
             Note::Linked { peer } => {
@@ -337,7 +334,7 @@ impl SyncLoop {
         }
     }
 
-    /// Lets what was said last arrive, and ends the connections.
+    /// Waits briefly for the final frames to arrive, then closes the connections.
     async fn finish(mut self) -> Vec<oneshot::Sender<()>> {
         if self.has_left {
             for open in self.links.values() {
@@ -357,7 +354,7 @@ impl SyncLoop {
         let now_ns = self.now_ns();
         self.refresh_status(now_ns);
         self.shared.set_readiness(self.machine.readiness());
-        // Nobody takes events any more: whoever waits to tell one must not be waited for.
+        // Drop the receiver first, so that tasks blocked on the event queue can exit.
         drop(self.events);
         let _ = timeout(GOODBYE_MAX, self.endpoint.close()).await;
         self.leavers

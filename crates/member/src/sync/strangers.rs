@@ -1,5 +1,5 @@
-//! Nodes at the addresses of peers with which this one can never be linked: what the state machine, the port
-//! and people are told of them.
+//! Handles strangers: nodes at peer addresses whose authority, cluster name, secret or protocol
+//! does not match. It reports them to the state machine, the endpoint and the operator.
 
 use std::net::SocketAddr;
 
@@ -12,11 +12,11 @@ use crate::settings::Settings;
 use crate::tls::TlsFiles;
 use crate::transport::Failure;
 
-/// Most addresses that are named in one sentence.
+/// The maximum number of addresses in one message.
 const NAMED_MAX: usize = 3;
 
 impl SyncLoop {
-    /// A dial of `address`, where the certificate is of `node`, led to no link, or to one that is over.
+    /// Handles a failed dial or a closed outgoing connection. `node` is the peer's name, if known.
     pub(super) fn handle_vain_dial(
         &mut self,
         now_ns: u64,
@@ -25,7 +25,7 @@ impl SyncLoop {
         refusal: Option<Refusal>,
         why: &Failure,
     ) {
-        // A node whose files do not fit each other refuses itself.
+        // A node with inconsistent TLS files refuses itself, but is not its own stranger.
         let own = self.settings.advertise;
         if own == Some(address) || is_own(address, self.endpoint.local()) {
             return;
@@ -40,8 +40,7 @@ impl SyncLoop {
         self.mind_strangers(now_ns);
     }
 
-    /// Forgets strangers that are none any more, and has the port take no connection from those that are to
-    /// be left alone.
+    /// Forgets former strangers and updates the addresses that the endpoint refuses.
     pub(super) fn mind_strangers(&mut self, now_ns: u64) {
         let (dialer, linked) = (&self.dialer, &self.linked);
         let is_stranger = |address| dialer.seeks(address, |node| linked.contains(node));
@@ -52,7 +51,7 @@ impl SyncLoop {
         }
     }
 
-    /// Why this node does not start, and what to do.
+    /// Explains what blocks this node's startup, if anything, and how to fix it.
     pub(super) fn kept_out(&self, now_ns: u64) -> Option<String> {
         if self.machine.is_kept_out_by_itself(now_ns) {
             return Some(own_fault(&self.settings.tls));
@@ -61,8 +60,8 @@ impl SyncLoop {
     }
 }
 
-/// What a dial that led to no link says of both nodes. Dates say nothing: the certificates of a whole cluster
-/// may end on one day, and its nodes must go on.
+/// Classifies a failed dial. Validity dates are not a mismatch: all certificates of a cluster may
+/// expire on the same day, and its nodes must keep serving.
 fn mismatch(refusal: Option<Refusal>, why: &Failure) -> Option<Mismatch> {
     match why {
         Failure::Authority(_) => Some(Mismatch::Authority),
@@ -71,7 +70,6 @@ fn mismatch(refusal: Option<Refusal>, why: &Failure) -> Option<Mismatch> {
     }
 }
 
-/// What is wrong with the files of this node, and what to do.
 fn own_fault(tls: &TlsFiles) -> String {
     let (ca, cert) = (tls.ca.display(), tls.cert.display());
     format!(
@@ -81,8 +79,7 @@ fn own_fault(tls: &TlsFiles) -> String {
     )
 }
 
-/// What is wrong between this node and `strangers`, and what to do. The first kind of fault is enough: whoever
-/// mends it sees the next.
+/// Describes only the first kind of mismatch. The operator sees the next after fixing it.
 fn in_words(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) -> Option<String> {
     let first = strangers.iter().map(|(_, mismatch)| *mismatch).min()?;
     let alike = strangers.iter().filter(|(_, mismatch)| *mismatch == first);

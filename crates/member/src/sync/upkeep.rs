@@ -1,4 +1,4 @@
-//! What needs no precise time: dialling, looking names up, the status.
+//! Periodic work that needs no precise timing: dials, name lookups and the status.
 
 use std::sync::Arc;
 
@@ -8,18 +8,16 @@ use super::resolve::{Resolved, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
 
-/// How often dialling and the status are looked at.
 pub(super) const UPKEEP_EVERY_NS: u64 = DIAL_EVERY_NS / 4;
 const STATUS_EVERY_NS: u64 = 200_000_000;
-/// How often what is only shown or rarely changes is looked at.
+/// The interval for values that are only displayed or rarely change.
 const SLOW_UPKEEP_EVERY_NS: u64 = 1_000_000_000;
 
-/// How soon names are looked up again while a configured peer is missing, and when none is.
+/// The lookup interval while a configured peer is missing.
 pub(super) const RESOLVE_MISSING_NS: u64 = 5_000_000_000;
 const RESOLVE_EVERY_NS: u64 = 60_000_000_000;
 
 impl SyncLoop {
-    /// What needs no precise time.
     pub(super) fn upkeep(&mut self, now_ns: u64) {
         self.dial(now_ns);
         self.mind_strangers(now_ns);
@@ -41,7 +39,7 @@ impl SyncLoop {
         }
     }
 
-    /// Dials who is due, as far as there is room.
+    /// Starts the due dials, up to the concurrency limit.
     pub(super) fn dial(&mut self, now_ns: u64) {
         let linked = &self.linked;
         for address in self.dialer.due(now_ns, |node| linked.contains(node)) {
@@ -51,22 +49,22 @@ impl SyncLoop {
         }
     }
 
-    /// Takes over what the wall clock says: windows begin and end by it, and peers are told.
+    /// Samples the wall clock, which aligns windows and lets peers measure the skew.
     pub(super) fn read_wall_clock(&mut self) {
-        // Both are read at once: what lies between them would count as a step.
+        // Read both clocks together, because a gap would look like a clock step.
         let (now_ns, unix_ns) = (self.now_ns(), (self.shared.clock.unix_ns)());
         self.shared.limiter.set_wall(now_ns, unix_ns);
         self.machine.set_wall_clock(now_ns, unix_ns / 1_000_000);
     }
 
-    /// Looks for peers at these names from now on. Addresses of names that are gone are dialled no more; who
-    /// is linked stays so, and stays a member, until it leaves or is forgotten.
+    /// Replaces the configured peers and stops dialling the removed ones. A linked peer stays
+    /// linked, and stays a member, until it leaves or is forgotten.
     pub(super) fn set_peers(&mut self, now_ns: u64, peers: Vec<String>) {
         if self.settings.peers == peers {
             return;
         }
         self.settings.peers = peers;
-        // What is being looked up are the old names.
+        // A lookup in progress still uses the old names.
         if let Some(lookup) = self.resolving.take() {
             lookup.abort();
         }

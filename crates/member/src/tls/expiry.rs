@@ -1,7 +1,7 @@
-//! When a certificate stops being valid, read from its DER.
+//! Reads a certificate's expiry from its DER encoding.
 //!
-//! The verifier of `webpki` checks the dates but does not tell them, and a whole parser of X.509 for
-//! one date is too much. This walks the six fields that come before it.
+//! `webpki` checks the validity dates but does not expose them. One date does not justify a full
+//! X.509 parser, so this module skips the fields that precede it.
 
 use rustls::pki_types::CertificateDer;
 
@@ -9,7 +9,7 @@ const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
-/// `[0]`, constructed: the version, which comes first when it is not 1.
+/// The constructed tag `[0]` of the version field, which version 1 omits.
 const VERSION: u8 = 0xa0;
 
 /// Last moment at which a certificate is valid.
@@ -20,7 +20,7 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// The end of the validity of one certificate; none where it is not X.509.
+    /// Returns `None` if the certificate is not valid X.509.
     pub(super) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let mut outer = Der(certificate.as_ref());
         let mut certificate = Der(outer.expect(SEQUENCE)?);
@@ -28,6 +28,7 @@ impl Expiry {
         if signed.0.first() == Some(&VERSION) {
             signed.expect(VERSION)?;
         }
+        // Skip the serial number, the signature algorithm and the issuer.
         signed.expect(INTEGER)?;
         signed.expect(SEQUENCE)?;
         signed.expect(SEQUENCE)?;
@@ -38,17 +39,17 @@ impl Expiry {
     }
 }
 
-/// The rest of a run of DER elements.
+/// A cursor over DER elements.
 struct Der<'b>(&'b [u8]);
 
 impl<'b> Der<'b> {
-    /// The next element, whatever it is: tag and content.
+    /// Returns the tag and the content of the next element.
     fn element(&mut self) -> Option<(u8, &'b [u8])> {
         let (&tag, rest) = self.0.split_first()?;
         let (&first, rest) = rest.split_first()?;
         let (length, rest) = match first {
             0..=0x7f => (usize::from(first), rest),
-            // Two bytes of length reach 64 KiB, more than any certificate that TLS carries well.
+            // Two length bytes cover 64 KiB, which is more than any practical certificate.
             0x81 => (usize::from(*rest.first()?), rest.get(1..)?),
             0x82 => {
                 (usize::from(u16::from_be_bytes([*rest.first()?, *rest.get(1)?])), rest.get(2..)?)
@@ -88,7 +89,7 @@ fn unix_s(tag: u8, text: &[u8]) -> Option<i64> {
     Some(((days_since_1970(year, month, day) * 24 + hour) * 60 + minute) * 60 + second)
 }
 
-/// The first `digits` bytes as a decimal number, and what follows.
+/// Parses the first `digits` bytes as a decimal number, and returns it with the rest.
 fn number(text: &[u8], digits: usize) -> Option<(i64, &[u8])> {
     let (head, rest) = text.split_at_checked(digits)?;
     let value = head.iter().try_fold(0_i64, |value, byte| {

@@ -1,4 +1,4 @@
-//! Reading the files of a node's credentials, and saying what is wrong with them.
+//! Reads a node's credentials files and describes their errors.
 
 use std::fmt;
 use std::io;
@@ -15,13 +15,13 @@ use super::expiry::Expiry;
 use super::identity::Identity;
 use super::secret::{SECRET_LABEL, Secret};
 
-/// Largest file that is read: a chain of certificates is a few kilobytes.
+/// The maximum file size. A certificate chain takes a few kilobytes.
 const FILE_LEN_MAX: u64 = 1 << 20;
 
-/// Permission bits that let others than owner and group read or write.
+/// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
 
-/// A file that cannot be used: which, why, and what to do.
+/// An unusable credentials file. The message names the file, the cause and the fix.
 #[derive(Debug)]
 pub struct CredentialsError {
     file: PathBuf,
@@ -33,13 +33,13 @@ impl CredentialsError {
         Self { file: file.to_owned(), fault }
     }
 
-    /// The file.
+    /// Returns the path of the file.
     #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
     }
 
-    /// What is wrong with it.
+    /// Returns the cause.
     #[must_use]
     pub fn fault(&self) -> &Fault {
         &self.fault
@@ -54,28 +54,28 @@ impl fmt::Display for CredentialsError {
 
 impl std::error::Error for CredentialsError {}
 
-/// What is wrong with a file of credentials.
+/// Why a credentials file is unusable.
 #[derive(Debug)]
 pub enum Fault {
-    /// It cannot be read.
+    /// The file cannot be read.
     Read(io::Error),
-    /// It is larger than any file of certificates.
+    /// The file is larger than 1 MiB.
     TooLarge,
-    /// It is not text.
+    /// The file is not UTF-8 text.
     NotText,
-    /// It holds no certificate, or one that is damaged.
+    /// The certificate is missing or damaged.
     NoCertificate,
-    /// It holds no private key, or one that is damaged.
+    /// The private key is missing or damaged.
     NoKey,
-    /// It holds no secret.
+    /// The secret is missing.
     NoSecret,
-    /// The block of the secret is damaged.
+    /// The secret's PEM block is damaged.
     BadSecret,
     /// The certificate names no node.
     NoName,
-    /// The certificate is not X.509 as it is meant for the internet.
+    /// The certificate is not valid X.509.
     NotX509,
-    /// TLS cannot be made of certificate and key, for this reason.
+    /// The TLS library rejected the certificate and key, for this reason.
     Unusable(String),
 }
 
@@ -115,7 +115,6 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What the files hold.
 pub(super) struct Read {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -124,7 +123,6 @@ pub(super) struct Read {
     pub(super) warnings: Vec<String>,
 }
 
-/// Reads all files.
 pub(super) fn read(files: &TlsFiles) -> Result<Read, CredentialsError> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(&files.ca)? {
@@ -146,7 +144,7 @@ pub(super) fn read(files: &TlsFiles) -> Result<Read, CredentialsError> {
     Ok(Read { roots: Arc::new(roots), chain, key, secret, warnings })
 }
 
-/// Who a chain of certificates is, and until when all of it is valid.
+/// Returns a chain's identity and its earliest expiry.
 pub(super) fn describe(
     file: &Path,
     chain: &[CertificateDer<'_>],
@@ -183,7 +181,7 @@ fn read_text(file: &Path) -> Result<String, CredentialsError> {
     String::from_utf8(bytes).map_err(|_| fault(Fault::NotText))
 }
 
-/// A secret file that everybody may read works, and should not stay so.
+/// A secret file that every user can access still works, so it only causes a warning.
 fn warning_of(file: &Path) -> Option<String> {
     let mode = std::fs::metadata(file).ok()?.mode();
     let shown = file.display();

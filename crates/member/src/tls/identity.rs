@@ -1,15 +1,14 @@
-//! What a certificate proves about its holder: one name, or membership of the fleet.
+//! Reads a node's identity from its certificate.
 
 use rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
-/// Longest name of a node, in bytes: what fits a label of DNS, with room for a short domain.
+/// The maximum length of a node name, in bytes. It fits a DNS label and a short domain.
 pub const NAME_LEN_MAX: usize = 128;
 
-/// Begins the URI that names a node in a certificate.
 const URI_PREFIX: &str = "rlnode:node:";
 
-/// Stands in the place of a name where the holder may choose its own.
+/// The name in a certificate whose holder may choose its own name.
 const FLEET: &str = "*";
 
 /// What a verified certificate proves.
@@ -47,7 +46,7 @@ impl Identity {
     }
 }
 
-/// A name that can be shown and compared: not empty, bounded, and no wildcard of DNS.
+/// A valid name is printable, bounded, not empty and not a DNS wildcard.
 fn is_name(name: &str) -> bool {
     !name.is_empty()
         && name.len() <= NAME_LEN_MAX

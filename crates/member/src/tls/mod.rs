@@ -1,8 +1,8 @@
-//! Who this node is, and whom it believes: certificates, the private key, the cluster's secret.
+//! A node's credentials: certificates, the private key and the cluster secret.
 //!
-//! Every connection between peers is TLS 1.3 with a certificate on both sides, and both are verified
-//! against one authority. Host names play no part: a node is who its certificate says, wherever it
-//! was reached. There is no 0-RTT and no resumption, so that every connection is verified anew.
+//! Peers use mutual TLS 1.3 and verify both certificates against one authority. They ignore host
+//! names, so a certificate identifies its node at any address. 0-RTT and resumption are disabled,
+//! so that every connection is fully verified.
 
 mod expiry;
 mod files;
@@ -27,29 +27,28 @@ pub use secret::{SECRET_LABEL, Secret};
 
 use verifier::ServerVerifier;
 
-/// What peers say they speak inside TLS; one that says nothing of the kind is refused by rustls.
+/// The ALPN id of the peer protocol. Rustls refuses a peer that does not offer it.
 pub const ALPN: &[u8] = b"rlnode/1";
 
-/// The files of a node's credentials, as the configuration names them.
+/// The paths of a node's credentials files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Certificates of the authority, PEM. More than one while an authority is being replaced.
+    /// The authority's certificate, in PEM. The file holds several during a rotation.
     pub ca: PathBuf,
-    /// This node's certificate, PEM, followed by those that lead to the authority.
+    /// This node's certificate followed by any intermediates, in PEM.
     pub cert: PathBuf,
-    /// Its private key, PEM, with the cluster's secret as a second block.
+    /// The private key in PEM, with the cluster secret as a second block.
     pub key: PathBuf,
-    /// A file with the block of the cluster's secret, for keys that come without it.
+    /// A separate file with the cluster secret, for key files that lack it.
     pub secret: Option<PathBuf>,
 }
 
-/// Everything that proves who this node is and tells who others are.
+/// The credentials with which a node authenticates itself and verifies its peers.
 pub struct Credentials {
     identity: Identity,
     secret: Secret,
     expiry: Expiry,
     warnings: Vec<String>,
-    /// The certificate was not signed by an authority that this node accepts.
     is_of_another_authority: bool,
     client: Client,
     server: Arc<QuicServerConfig>,
@@ -65,7 +64,7 @@ impl Credentials {
     /// Reads the files and checks that they belong together.
     ///
     /// # Errors
-    /// The first file that cannot be used: which, why, and what to do about it.
+    /// Reports the first unusable file.
     pub fn load(files: &TlsFiles) -> Result<Self, CredentialsError> {
         let read = files::read(files)?;
         let (identity, expiry) = files::describe(&files.cert, &read.chain)?;
@@ -76,7 +75,7 @@ impl Credentials {
         Ok(Self { identity, secret, expiry, warnings, is_of_another_authority, client, server })
     }
 
-    /// Who the certificate says this node is.
+    /// Returns the identity in this node's certificate.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
@@ -88,20 +87,20 @@ impl Credentials {
         &self.secret
     }
 
-    /// When the first certificate of the chain stops being valid.
+    /// Returns the earliest expiry in the certificate chain.
     #[must_use]
     pub fn expiry(&self) -> Expiry {
         self.expiry
     }
 
-    /// What an operator should know although it works, in whole sentences.
+    /// Returns warnings for the operator, as complete sentences.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The certificate was not signed by an authority that this node accepts, whatever its dates are: one of the
-    /// two files is wrong.
+    /// Returns whether no trusted authority signed the certificate, ignoring its dates. If so,
+    /// either the authority's file or the certificate is wrong.
     pub(crate) fn is_of_another_authority(&self) -> bool {
         self.is_of_another_authority
     }
@@ -123,7 +122,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// What one dial needs, and what tells afterwards which node it met.
+    /// Returns the configuration for one dial, and a handle that later names the node it reached.
     pub(crate) fn dial(&self) -> Result<(Arc<QuicClientConfig>, Met), NoInitialCipherSuite> {
         let verifier = Arc::new(self.verifier.renewed());
         let mut config = self.config.clone();
@@ -132,11 +131,10 @@ impl Client {
     }
 }
 
-/// The node that a dial met.
 pub(crate) struct Met(Arc<ServerVerifier>);
 
 impl Met {
-    /// The name in its certificate. Nothing proves it where the certificate was refused.
+    /// Returns the name in the peer's certificate. It is unverified if the handshake failed.
     pub(crate) fn name(&self) -> Option<String> {
         match self.0.met()? {
             Identity::Named(name) => Some(name.clone()),
@@ -145,19 +143,20 @@ impl Met {
     }
 }
 
-/// The two sides of TLS as every node of a cluster has them.
+/// Builds the client and server TLS configurations.
 fn configs(
     roots: &Arc<RootCertStore>,
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'static>,
 ) -> Result<(Client, Arc<QuicServerConfig>), String> {
-    // The provider is named here: an embedding program may have installed another as its default.
+    // Name the provider explicitly: the embedding program may have installed another default.
     let provider = Arc::new(ring::default_provider());
     let verifier = Arc::new(ServerVerifier::new(&provider, roots));
     let config = client_config(&provider, &verifier, chain, key).map_err(|e| e.to_string())?;
     let client = Client { config, verifier };
     let server = server_config(&provider, roots, chain, key).map_err(|e| e.to_string())?;
     let text = |error: NoInitialCipherSuite| error.to_string();
+    // Fail at startup instead of at the first dial.
     client.dial().map_err(text)?;
     let server = QuicServerConfig::try_from(server).map_err(text)?;
     Ok((client, Arc::new(server)))

@@ -1,9 +1,9 @@
-//! The secret of a cluster: 128 bits that key the hashes of buckets, the same on every node.
+//! The cluster secret: 128 bits that key the bucket hashes on every node.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// Label of the PEM block that holds the secret, beside the private key or in a file of its own.
+/// The label of the secret's PEM block, in the key file or in a separate file.
 pub const SECRET_LABEL: &str = "RLNODE SECRET";
 
 /// The secret. It is never shown, sent or logged.
@@ -17,7 +17,7 @@ impl std::fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// A secret of these bytes.
+    /// Creates a secret from its bytes.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
@@ -36,10 +36,10 @@ impl Secret {
         format!("-----BEGIN {SECRET_LABEL}-----\n{body}\n-----END {SECRET_LABEL}-----\n")
     }
 
-    /// Finds the block in a PEM file: none when there is none.
+    /// Returns the secret in a PEM file, if any.
     ///
     /// # Errors
-    /// The block has no end, or is not 128 bits of base64.
+    /// Fails if the block is unterminated or does not encode 128 bits in base64.
     pub(super) fn find(pem: &str) -> Result<Option<Self>, ()> {
         let (begin, end) =
             (format!("-----BEGIN {SECRET_LABEL}-----"), format!("-----END {SECRET_LABEL}-----"));

@@ -1,6 +1,6 @@
-//! Verifying the certificate of whoever was dialled: the chain to the authority, never a host name.
+//! Verifies a dialled peer's certificate chain and ignores the host name.
 //!
-//! For whoever dials, rustls's own verifier does just that.
+//! Incoming connections use rustls's client verifier, which already behaves this way.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,12 +15,10 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use super::expiry::Expiry;
 use super::identity::Identity;
 
-/// What the dialling side holds the answering side's certificate to.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
-    /// Who was met, accepted or not.
     met: OnceLock<Identity>,
 }
 
@@ -30,18 +28,18 @@ impl ServerVerifier {
         Self { provider, roots, met: OnceLock::new() }
     }
 
-    /// One that has met no node yet.
+    /// Returns a verifier for a new dial, with no identity recorded.
     pub(super) fn renewed(&self) -> Self {
         Self::new(&self.provider, &self.roots)
     }
 
-    /// What the first certificate that was verified says, also where it was refused: then nothing proves it.
+    /// Returns the identity in the first certificate presented, even if verification failed.
     pub(super) fn met(&self) -> Option<&Identity> {
         self.met.get()
     }
 
-    /// Whether none of the authorities signed the first certificate of `chain`, whatever its dates are. False
-    /// where another fault comes first.
+    /// Returns whether no trusted authority signed the first certificate of `chain`, ignoring its
+    /// dates. Returns `false` if verification fails earlier for another reason.
     pub(super) fn is_of_another_authority(&self, chain: &[CertificateDer<'_>]) -> bool {
         use CertificateError::{BadSignature, UnknownIssuer};
         let Some((own, intermediates)) = chain.split_first() else { return false };
@@ -83,7 +81,7 @@ impl ServerCertVerifier for ServerVerifier {
         }
         let verify = |at| self.verify(end_entity, intermediates, at);
         match verify(now) {
-            // Dates are looked at first. They must not hide that the authority is another one.
+            // Webpki checks dates first. Retry at a valid time to reveal an unknown authority.
             Err(error) if is_of_dates(&error) => {
                 Err(last_moment(end_entity).and_then(|at| verify(at).err()).unwrap_or(error))
             }
@@ -139,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// An authority, and a certificate that it signed and that ended long ago.
+    /// Returns an authority and an expired certificate that it signed.
     fn issue() -> (CertificateDer<'static>, CertificateDer<'static>) {
         let mut authority = CertificateParams::new(Vec::new()).unwrap();
         authority.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

@@ -1,10 +1,10 @@
-//! What the transport refused, dropped and failed at, since start.
+//! Counts the transport's refusals, drops and failures since startup.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::failure::Failure;
 
-/// Counters that only grow.
+/// The transport's monotonic counters.
 #[derive(Debug, Default)]
 pub struct Counts {
     pub(super) not_quic: AtomicU64,
@@ -17,31 +17,31 @@ pub struct Counts {
     pub(super) datagrams_dropped: AtomicU64,
 }
 
-/// What the counters read at one moment.
+/// The values of the counters at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// UDP datagrams on the peer port that cannot be of QUIC 1. What looks like it and is of no
-    /// connection is dropped without a count.
+    /// UDP datagrams on the peer port that cannot be QUIC version 1. Datagrams that look like QUIC
+    /// but match no connection are dropped uncounted.
     pub not_quic: u64,
-    /// Connections turned away because too many were being set up.
+    /// Incoming connections refused at the connection limit.
     pub over_handshakes: u64,
     /// Connections that failed because one side did not accept the other's certificate, or because
     /// it names no node.
     pub authority: u64,
     /// Connections that failed because the other side speaks another protocol.
     pub protocol: u64,
-    /// Connections that others began and that failed in any other way before they stood.
+    /// Incoming connections whose setup failed for any other reason.
     pub unfinished: u64,
-    /// Connections closed because a frame or stream broke the rules.
+    /// Connections closed because a frame or stream violated the protocol.
     pub malformed: u64,
-    /// Connections closed because too much waited to be sent on them.
+    /// Connections closed because their send queue was full.
     pub full: u64,
-    /// Datagrams dropped because too many events waited.
+    /// Datagrams dropped because the event queue was full.
     pub datagrams_dropped: u64,
 }
 
 impl Counts {
-    /// What the counters read now.
+    /// Reads the counters.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -61,7 +61,7 @@ impl Counts {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a connection that somebody else began and that never stood.
+    /// Counts an incoming connection that failed during setup.
     pub(super) fn count_incoming(&self, why: &Failure) {
         match why {
             Failure::Authority(_) | Failure::Dates(_) | Failure::Nameless => {
@@ -73,7 +73,7 @@ impl Counts {
         }
     }
 
-    /// Counts a dial that came to nothing. A peer that is not there is no refusal.
+    /// Counts a refused dial. An absent peer is not a refusal.
     pub(super) fn count_dial(&self, why: &Failure) {
         match why {
             Failure::Authority(_) | Failure::Dates(_) | Failure::Nameless => {
@@ -84,12 +84,12 @@ impl Counts {
         }
     }
 
-    /// Counts why a connection ended that had stood.
+    /// Counts the failure of an established connection.
     pub(super) fn count_closed(&self, why: &Failure) {
         match why {
             Failure::Malformed(_) => Self::add_one(&self.malformed),
             Failure::Full => Self::add_one(&self.full),
-            // The dialling side learns only after it stands that its certificate was not accepted.
+            // In TLS 1.3 the client learns of its rejected certificate only after the handshake.
             Failure::Authority(_) | Failure::Dates(_) => Self::add_one(&self.authority),
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! The endpoint: one UDP socket on which peers are dialled and answered.
+//! The QUIC endpoint: one UDP socket that dials and accepts peers.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,38 +25,37 @@ use super::link::{self, CloseCode, Link, LinkId, canonical};
 use super::socket;
 use crate::tls::{Client, Credentials, Identity};
 
-/// Connections that a member's endpoint has room for: a mesh of 64 members needs one each, and two
-/// for a moment where both sides dial.
+/// A member's connection limit. A mesh of 64 members needs one connection per peer, and briefly two
+/// when both sides dial.
 pub const CONNECTIONS_MAX: usize = 256;
 
-/// Orders that wait for the endpoint.
 const COMMANDS_MAX: usize = 256;
 
-/// How long a dial, or the setting up of a connection that another began, may take. Longer than any
-/// round trip on earth; a peer that comes back within it is reached by a packet that is sent again.
+/// The QUIC handshake timeout, which exceeds any terrestrial round trip. Retransmission reaches a
+/// peer that comes up within this time.
 const SETUP_MAX: Duration = Duration::from_secs(1);
 
-/// How long a node that dialled, and has proven who it is, may take to say the first word. It waits no longer
-/// itself.
+/// How long an authenticated dialler may take to send its first frame. The dialler itself waits no
+/// longer.
 const FIRST_WORD_MAX: Duration = Duration::from_secs(2);
 
-/// The name that QUIC wants for a server. Nobody looks at it: certificates name nodes, not hosts.
+/// Quinn requires a server name. It is never checked, because certificates name nodes.
 const SERVER_NAME: &str = "peer.rlnode.invalid";
 
-/// What an endpoint needs.
+/// The configuration of an [`Endpoint`].
 #[derive(Debug)]
 pub struct EndpointConfig<'c> {
-    /// The address to bind; port 0 takes any.
+    /// The address to bind. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Who this node is.
+    /// This node's credentials.
     pub credentials: &'c Credentials,
-    /// Connections, standing or being set up, beyond which a new one is turned away.
+    /// The maximum number of connections, including those in a handshake.
     pub connections_max: usize,
-    /// Nanoseconds of one monotonic clock, for when something was last heard.
+    /// Reads a monotonic clock in nanoseconds, to timestamp received data.
     pub now: fn() -> u64,
 }
 
-/// The socket could not be had.
+/// The peer socket could not be bound.
 #[derive(Debug)]
 pub struct BindError {
     address: SocketAddr,
@@ -78,7 +77,7 @@ enum Command {
     Close,
 }
 
-/// Handle of the endpoint. When it is dropped every connection ends.
+/// A handle to the QUIC endpoint. Dropping it closes every connection.
 #[derive(Debug)]
 pub struct Endpoint {
     local: SocketAddr,
@@ -88,11 +87,11 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Binds the socket and begins to answer. Must be called on the runtime that is to do the work;
-    /// what happens goes into `events`.
+    /// Binds the socket and starts accepting connections. The endpoint runs on the current runtime
+    /// and reports to `events`.
     ///
     /// # Errors
-    /// The address cannot be bound.
+    /// Fails if the address cannot be bound.
     pub fn bind(
         config: &EndpointConfig<'_>,
         events: mpsc::Sender<Event>,
@@ -107,7 +106,7 @@ impl Endpoint {
         server.transport_config(Arc::clone(&transport));
         server.migration(false);
         let mut quic = quinn::EndpointConfig::default();
-        // What lacks the bit is then known not to be QUIC.
+        // Without greasing, a datagram that lacks the fixed bit is known not to be QUIC.
         quic.grease_quic_bit(false);
         let endpoint =
             quinn::Endpoint::new_with_abstract_socket(quic, Some(server), socket, runtime)
@@ -133,34 +132,33 @@ impl Endpoint {
         self.local
     }
 
-    /// What was refused and dropped so far.
+    /// Returns the endpoint's counters.
     #[must_use]
     pub fn counts(&self) -> &Arc<Counts> {
         &self.counts
     }
 
-    /// Dials an address. [`Event::Connected`] or [`Event::NotDialed`] tells what came of it. False
-    /// when too many orders wait already, and nothing will be told.
+    /// Dials an address and reports the result as [`Event::Connected`] or [`Event::NotDialed`].
+    /// Returns `false`, and reports nothing, if the command queue is full.
     pub fn dial(&self, address: SocketAddr) -> bool {
         self.commands.try_send(Command::Dial(address)).is_ok()
     }
 
-    /// Takes no connection that is begun from these addresses from now on, and any from all others; those
-    /// that stand are left alone. False when too many orders wait already, and nothing changes.
+    /// Replaces the addresses from which new connections are refused. Established connections stay
+    /// open. Returns `false`, and changes nothing, if the command queue is full.
     pub fn shun(&self, addresses: BTreeSet<SocketAddr>) -> bool {
         self.commands.try_send(Command::Shun(addresses)).is_ok()
     }
 
-    /// Ends every connection, tells the peers so, and waits until that is done.
+    /// Closes every connection and waits until the peers have been notified.
     pub async fn close(self) {
-        // A full queue or a driver that is gone ends the same way: the driver sees the queue end.
+        // The send fails only if the driver has already stopped.
         let _ = self.commands.send(Command::Close).await;
         drop(self.commands);
         let _ = self.task.await;
     }
 }
 
-/// What every connection needs while it is set up.
 #[derive(Clone)]
 struct Setup {
     client: Client,
@@ -213,7 +211,6 @@ async fn drive(endpoint: quinn::Endpoint, mut commands: mpsc::Receiver<Command>,
     endpoint.wait_idle().await;
 }
 
-/// A connection that another node began.
 async fn answer(incoming: Incoming, setup: Setup) {
     match accept(incoming).await {
         Ok((connection, identity, streams)) => {
@@ -233,7 +230,6 @@ async fn accept(incoming: Incoming) -> Result<Accepted, Failure> {
     Ok((connection, identity, streams))
 }
 
-/// A connection that this node begins.
 async fn dial(endpoint: quinn::Endpoint, address: SocketAddr, setup: Setup) {
     let (opened, node) = match setup.client.dial() {
         Ok((crypto, met)) => {
@@ -269,7 +265,7 @@ async fn connect(
     Ok((connection, identity, streams))
 }
 
-/// Tells of the connection, runs it, and tells of its end.
+/// Runs a connection between its `Connected` and `Closed` events.
 async fn serve(
     connection: Connection,
     identity: Identity,
@@ -289,7 +285,7 @@ async fn serve(
     let _ = setup.outbox.tell(Event::Closed { link: id, why }).await;
 }
 
-/// Who the other side's certificate says it is. The chain was verified in the handshake.
+/// Reads the peer's identity from the chain that the handshake verified.
 fn identity_of(connection: &Connection) -> Result<Identity, Failure> {
     let identity = connection
         .peer_identity()

@@ -1,4 +1,4 @@
-//! What the transport tells its owner.
+//! The events that the transport reports to its owner.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,69 +10,70 @@ use super::failure::Failure;
 use super::link::{Link, LinkId};
 use crate::tls::Identity;
 
-/// Most events that wait for the owner. When there are more, reading stops until there are fewer,
-/// and QUIC's flow control holds the peers back.
+/// The capacity of the event queue. While it is full, reading pauses and QUIC flow control applies
+/// backpressure to the peers.
 pub const EVENTS_MAX: usize = 1_024;
 
-/// Most bytes of frames in those events, of all peers together.
+/// The maximum total size of the frames in the event queue, in bytes.
 pub const EVENT_BYTES_MAX: u32 = 64 << 20;
 
-/// Room in the queue of events, given back when it is dropped.
+/// A frame's claim on [`EVENT_BYTES_MAX`], released on drop.
 #[derive(Debug)]
 pub struct Permit(#[expect(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
-/// Something that happened on the network.
+/// A transport event.
 #[derive(Debug)]
 pub enum Event {
-    /// A connection stands, with certificates verified on both sides. Nothing arrived on it yet.
+    /// A mutually authenticated connection is established. This precedes all of its frames.
     Connected {
         /// The connection.
         link: Link,
-        /// What the other side's certificate proves.
+        /// The identity in the peer's certificate.
         identity: Identity,
     },
-    /// One whole frame, header included, of whichever stream. Pings are not told.
+    /// A complete frame arrived on any stream. Pings are not reported.
     Frame {
         /// The connection it came on.
         link: LinkId,
         /// Header and payload.
         bytes: Bytes,
-        /// Its room in the queue.
+        /// The frame's claim on the queue's capacity.
         permit: Permit,
     },
-    /// A datagram. They may be lost, and are lost first when the queue is full.
+    /// A datagram arrived. Datagrams are unreliable, and a full queue drops them.
     Datagram {
         /// The connection it came on.
         link: LinkId,
-        /// What the peer sent.
+        /// The payload.
         bytes: Bytes,
     },
-    /// A connection is over; nothing more comes from it. Told once for each `Connected`.
+    /// A connection closed. This is its last event, and follows each `Connected` exactly once.
     Closed {
         /// The connection.
         link: LinkId,
-        /// Why.
+        /// The cause.
         why: Failure,
     },
-    /// A dial did not lead to a connection. Told once for each dial that none came of.
+    /// A dial failed. This is reported once per failed dial.
     NotDialed {
         /// The address that was dialled.
         address: SocketAddr,
-        /// The name in the certificate there, if one was shown. Where it was refused nothing proves the name.
+        /// The name in the peer's certificate, if any. It is unverified if the certificate was
+        /// rejected.
         node: Option<String>,
-        /// Why.
+        /// The cause.
         why: Failure,
     },
 }
 
-/// The way into the queue, one for every task that reads.
+/// The sending end of the event queue. Each reader task has a clone.
 #[derive(Clone, Debug)]
 pub(super) struct Outbox {
     queue: mpsc::Sender<Event>,
     bytes: Arc<Semaphore>,
 }
 
-/// The owner of the queue is gone, so there is nobody to tell.
+/// The owner has dropped the event receiver.
 #[derive(Debug)]
 pub(super) struct Unheard;
 
@@ -86,14 +87,14 @@ impl Outbox {
         self.queue.send(event).await.map_err(|_| Unheard)
     }
 
-    /// Waits until there is room for the frame.
+    /// Queues a frame, waiting for capacity.
     pub(super) async fn frame(&self, link: LinkId, bytes: Bytes) -> Result<(), Unheard> {
         let size = u32::try_from(bytes.len()).unwrap_or(EVENT_BYTES_MAX).min(EVENT_BYTES_MAX);
         let room = Arc::clone(&self.bytes).acquire_many_owned(size).await.map_err(|_| Unheard)?;
         self.tell(Event::Frame { link, bytes, permit: Permit(room) }).await
     }
 
-    /// Never waits; false when the datagram was dropped.
+    /// Queues a datagram without waiting. Returns `false` if it was dropped.
     pub(super) fn datagram(&self, link: LinkId, bytes: Bytes) -> bool {
         self.queue.try_send(Event::Datagram { link, bytes }).is_ok()
     }

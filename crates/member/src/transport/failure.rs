@@ -1,49 +1,49 @@
-//! Why a connection ended or never came about, in the few kinds that differ for an operator.
+//! Classifies connection failures into the kinds that matter to an operator.
 
 use std::fmt;
 
 use quinn::{ConnectionError, VarInt};
 
-/// TLS alerts that say something about a certificate (RFC 8446, 6.2), but for its dates.
+/// The TLS alerts about certificates, except for validity dates (RFC 8446, 6.2).
 const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 46, 48, 51, 116];
-/// The TLS alert for a certificate that has ended, or is not valid yet.
+/// The TLS alert for a certificate that has expired or is not valid yet.
 const DATES_ALERT: u8 = 45;
-/// TLS alerts that say that the two sides speak different protocols.
+/// The TLS alerts for a version or ALPN mismatch.
 const PROTOCOL_ALERTS: [u8; 2] = [70, 120];
 /// Codes of QUIC's transport errors that carry a TLS alert in their low byte (RFC 9001, 4.8).
 const CRYPTO_ERRORS: std::ops::RangeInclusive<u64> = 0x100..=0x1ff;
 /// Code of QUIC's transport error `CONNECTION_REFUSED` (RFC 9000, 20.1).
 const CONNECTION_REFUSED: u64 = 0x2;
 
-/// Why a connection ended or never came about.
+/// Why a connection closed or could not be established.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// One side did not accept the other's certificate.
     Authority(String),
-    /// One side did not accept the dates of the other's certificate: it has ended, or is not valid yet.
+    /// One side's certificate has expired or is not valid yet.
     Dates(String),
-    /// The certificate is good but names no node.
+    /// The certificate is valid but names no node.
     Nameless,
     /// The two sides speak different protocols.
     Protocol(String),
-    /// The other side takes no connection from here.
+    /// The peer refuses connections from this node.
     Shunned,
-    /// Nothing was heard for too long.
+    /// The connection timed out.
     Timeout,
-    /// The other side closed the connection, with this code and these words.
+    /// The peer closed the connection with this code and reason.
     Closed(u64, String),
     /// This side closed the connection.
     ByUs,
-    /// The other side broke the rules of the frame or of the streams.
+    /// The peer violated the framing or stream rules.
     Malformed(&'static str),
-    /// More waited to be sent, or to begin, than there may be.
+    /// The send queue or the connection limit was exceeded.
     Full,
-    /// Anything else, in the words of the library that met it.
+    /// Any other error, with the underlying library's message.
     Other(String),
 }
 
 impl Failure {
-    /// It does not pass by itself: somebody has to mend one of the two sides.
+    /// Returns whether the failure persists until an operator fixes one side.
     pub(crate) fn is_lasting(&self) -> bool {
         match self {
             Self::Authority(_)
@@ -99,7 +99,7 @@ impl From<ConnectionError> for Failure {
     }
 }
 
-/// What a code of QUIC's own says.
+/// Classifies a QUIC transport error code.
 fn of_code(code: u64, text: String) -> Failure {
     let alert = u8::try_from(code & 0xff).ok().filter(|_| CRYPTO_ERRORS.contains(&code));
     match alert {

@@ -1,4 +1,4 @@
-//! Cutting a stream into frames.
+//! Splits a stream into frames.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,10 +8,9 @@ use wire::peer::{PEER_HEADER_BYTES, peer_frame_length};
 
 use super::failure::Failure;
 
-/// Most bytes that are taken from a stream at a time.
 const READ_LEN_MAX: usize = 64 << 10;
 
-/// Reads frames off one stream, and notes when anything arrived.
+/// Reads frames from one stream and records when data last arrived.
 pub(super) struct FrameReader<'h> {
     stream: RecvStream,
     buffer: BytesMut,
@@ -24,8 +23,8 @@ impl<'h> FrameReader<'h> {
         Self { stream, buffer: BytesMut::new(), heard_ns, now }
     }
 
-    /// The next whole frame, header included; none where the stream ends between frames. What is
-    /// kept is at most one frame, whose length was bounded by its header, and one read.
+    /// Returns the next frame with its header, or `None` if the stream ends between frames. The
+    /// buffer holds at most one frame of validated length plus one read.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
         loop {
             if let Some(frame) = self.split()? {

@@ -18,28 +18,28 @@ use super::event::Outbox;
 use super::failure::Failure;
 use super::frames::FrameReader;
 
-/// Most frames that wait to be sent on one stream of a link. A healthy peer takes them as they come;
-/// one that has this many waiting is closed, and counts as lost.
+/// The maximum number of frames queued on one stream. A healthy peer keeps up, so an overflow
+/// closes the link and the peer counts as lost.
 pub const OUTGOING_FRAMES_MAX: usize = 4_096;
 
-/// Most bytes that wait to be sent on one stream of a link; a frame more closes it.
+/// The maximum number of bytes queued on one stream. An overflow closes the link.
 pub const OUTGOING_BYTES_MAX: usize = 64 << 20;
 
-/// How often a ping goes out at least.
+/// The longest interval between pings.
 const PING_EVERY: Duration = Duration::from_millis(100);
 
-/// A ping is answered with the next one if the last is so old. One packet then carries the ping and the
-/// acknowledgement of the other's: of four packets in each interval three are left, which is most of what an idle
-/// cluster of many members costs.
+/// If the last outgoing ping is this old, an incoming ping triggers the next one. One packet then
+/// carries both the ping and the QUIC acknowledgement. That saves one of four packets per interval,
+/// and these packets are the main cost of a large idle cluster.
 const ANSWER_AFTER_NS: u64 = 50_000_000;
 
-/// Frames that are handed to QUIC in one call.
+/// The maximum number of frames per write call.
 const WRITE_FRAMES_MAX: usize = 64;
 
-/// How long a close waits for what was written before it to arrive.
+/// How long a close waits for earlier frames to arrive.
 const CLOSE_FLUSH_MAX: Duration = Duration::from_millis(250);
 
-/// Streams in the order in which they are served when not all can be: greater first.
+/// QUIC sends streams of higher priority first.
 const PRIORITY_LIVENESS: i32 = 2;
 const PRIORITY_ORDERED: i32 = 1;
 const PRIORITY_BULK: i32 = 0;
@@ -57,29 +57,28 @@ pub enum Channel {
     Bulk,
 }
 
-/// Why this side closes a connection, as the other side is told.
+/// The close reason that this side sends to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CloseCode {
-    /// Number of the reason; 0 is an ordinary end.
+    /// The application error code. 0 is a normal close.
     pub number: u32,
     /// The reason in one word, for the other side's log.
     pub word: &'static str,
 }
 
 impl CloseCode {
-    /// An ordinary end.
+    /// A normal close.
     pub const DONE: Self = Self { number: 0, word: "done" };
-    /// Too much waited to be sent.
+    /// The send queue overflowed.
     pub(super) const FULL: Self = Self { number: 1, word: "full" };
-    /// What came broke the rules.
+    /// The peer violated the protocol.
     pub(super) const MALFORMED: Self = Self { number: 2, word: "malformed" };
 }
 
-/// A frame was not taken.
+/// Why a frame could not be queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// Too much waits already. The link is closed: what it would carry next no longer fits what it
-    /// carried before.
+    /// The send queue is full. The link is closed, because later frames would follow a gap.
     Full,
     /// The link is closed.
     Closed,
@@ -90,14 +89,13 @@ enum Outgoing {
     Close(CloseCode),
 }
 
-/// The way onto one stream.
 #[derive(Debug)]
 struct Lane {
     queue: mpsc::Sender<Outgoing>,
     waiting_bytes: Arc<AtomicUsize>,
 }
 
-/// What the tasks of a link take from: the other ends of its lanes.
+/// The receiving ends of a link's send queues.
 pub(super) struct Lanes {
     ordered: (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>),
     bulk: (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>),
@@ -109,7 +107,7 @@ fn lane() -> (Lane, (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>)) {
     (Lane { queue, waiting_bytes: Arc::clone(&waiting_bytes) }, (receiver, waiting_bytes))
 }
 
-/// Handle of one connection. Cheap to clone; the connection lives until it is closed.
+/// A handle to one connection. Cloning it is cheap, and dropping it leaves the connection open.
 #[derive(Clone, Debug)]
 pub struct Link(Arc<Inner>);
 
@@ -121,7 +119,7 @@ struct Inner {
     heard_ns: AtomicU64,
     /// When the last ping went out.
     pinged_ns: AtomicU64,
-    /// The next ping is to go out now.
+    /// Triggers the next ping immediately.
     ping_now: Notify,
     is_full: std::sync::atomic::AtomicBool,
     ordered: Lane,
@@ -151,53 +149,53 @@ impl Link {
         (Self(Arc::new(inner)), Lanes { ordered: ordered_end, bulk: bulk_end })
     }
 
-    /// Its name.
+    /// Returns the connection's id.
     #[must_use]
     pub fn id(&self) -> LinkId {
         self.0.id
     }
 
-    /// The address that this side dialled; none where the other side dialled.
+    /// Returns the dialled address, or `None` for an incoming connection.
     #[must_use]
     pub fn dialed(&self) -> Option<SocketAddr> {
         self.0.dialed
     }
 
-    /// Where the other side is now. An address of IPv4 is shown as such on a socket for both families.
+    /// Returns the peer's address. An IPv4-mapped address is converted to IPv4.
     #[must_use]
     pub fn remote(&self) -> SocketAddr {
         canonical(self.0.connection.remote_address())
     }
 
-    /// The address of this machine that the other side sends to, where the system tells.
+    /// Returns the local address that the peer sends to, if the system reports it.
     #[must_use]
     pub fn local_ip(&self) -> Option<IpAddr> {
         self.0.connection.local_ip().map(|ip| ip.to_canonical())
     }
 
-    /// When anything last arrived, on the clock that the endpoint was given.
+    /// Returns when data last arrived, on the endpoint's clock.
     #[must_use]
     pub fn heard_ns(&self) -> u64 {
         self.0.heard_ns.load(Ordering::Relaxed)
     }
 
-    /// Smoothed round trip of packets.
+    /// Returns the smoothed round-trip time.
     #[must_use]
     pub fn rtt(&self) -> Duration {
         self.0.connection.rtt()
     }
 
-    /// Bytes of UDP sent and received.
+    /// Returns the UDP bytes sent and received.
     #[must_use]
     pub fn udp_bytes(&self) -> (u64, u64) {
         let stats = self.0.connection.stats();
         (stats.udp_tx.bytes, stats.udp_rx.bytes)
     }
 
-    /// Queues a frame; it leaves at once when the network takes it. Never waits.
+    /// Queues a frame for immediate transmission, without waiting.
     ///
     /// # Errors
-    /// See [`SendError`]; either way the link is over.
+    /// See [`SendError`]. The link is closed after any error.
     pub fn send(&self, channel: Channel, frame: Bytes) -> Result<(), SendError> {
         let lane = match channel {
             Channel::Ordered => &self.0.ordered,
@@ -222,31 +220,32 @@ impl Link {
         SendError::Full
     }
 
-    /// Sends a datagram if it fits and the connection takes it. It may be lost.
+    /// Sends an unreliable datagram. Returns `false` if it is too large or the connection rejects
+    /// it.
     pub fn send_datagram(&self, bytes: Bytes) -> bool {
         self.0.connection.send_datagram(bytes).is_ok()
     }
 
-    /// Closes the link after what was queued on the ordered stream has arrived, or a quarter of a
-    /// second later.
+    /// Closes the link once the frames queued on the ordered stream have arrived. It waits at most
+    /// 250 ms for their delivery.
     pub fn close(&self, code: CloseCode) {
         if self.0.ordered.queue.try_send(Outgoing::Close(code)).is_err() {
             self.close_now(code);
         }
     }
 
-    /// Closes the link at once; what was queued is lost.
+    /// Closes the link immediately and discards queued frames.
     pub fn close_now(&self, code: CloseCode) {
         self.0.connection.close(VarInt::from_u32(code.number), code.word.as_bytes());
     }
 }
 
-/// An address of IPv4 that a socket for both families shows as one of IPv6, as what it is.
+/// Converts the IPv4-mapped addresses of a dual-stack socket to IPv4.
 pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Reads and writes a connection until it is over, and says why it is.
+/// Drives a connection until it ends, and returns the cause.
 pub(super) async fn run(
     link: Link,
     lanes: Lanes,
@@ -275,7 +274,7 @@ pub(super) async fn run(
         Some(Err(error)) => Failure::Other(error.to_string()),
         None => Failure::ByUs,
     };
-    // Which task notices first is chance; the connection knows why it is over, if it is.
+    // Any task may fail first, so prefer the connection's own close reason.
     let why = match (link.0.is_full.load(Ordering::Relaxed), connection.close_reason()) {
         (true, _) => Failure::Full,
         (false, Some(reason)) => Failure::from(reason),
@@ -288,7 +287,7 @@ pub(super) async fn run(
     link.close_now(code);
     others.shutdown().await;
     if matches!(why, Failure::Closed(..)) {
-        // What the peer said before it closed has arrived: the reason, more often than not.
+        // Deliver the frames that arrived before the close, because they usually explain it.
         let _ =
             timeout(CLOSE_FLUSH_MAX, async { while readers.join_next().await.is_some() {} }).await;
     }
@@ -304,7 +303,7 @@ async fn write_ordered(
     match write(&mut stream, &mut queue, &waiting_bytes).await {
         Ok(code) => {
             if stream.finish().is_ok() {
-                // Either it arrived, or there was time enough for it to.
+                // Close whether the data arrived or the wait timed out.
                 let _ = timeout(CLOSE_FLUSH_MAX, stream.stopped()).await;
             }
             connection.close(VarInt::from_u32(code.number), code.word.as_bytes());
@@ -329,8 +328,7 @@ async fn write_bulk(
     }
 }
 
-/// Writes what is queued, as much at a time as there is, until a close is queued or nobody is left
-/// to queue anything.
+/// Writes queued frames in bulk until a close is queued or all senders are dropped.
 async fn write(
     stream: &mut SendStream,
     queue: &mut mpsc::Receiver<Outgoing>,
@@ -382,7 +380,6 @@ async fn ping(link: Link, now: fn() -> u64) -> Failure {
     }
 }
 
-/// The other side's ping has arrived.
 fn answer_ping(link: &Link) {
     let (heard_ns, pinged_ns) = (link.heard_ns(), link.0.pinged_ns.load(Ordering::Relaxed));
     if heard_ns.saturating_sub(pinged_ns) >= ANSWER_AFTER_NS {
@@ -390,7 +387,6 @@ fn answer_ping(link: &Link) {
     }
 }
 
-/// A ping has said what it has to say by arriving.
 fn is_ping(frame: &[u8]) -> bool {
     frame.len() == PEER_HEADER_BYTES
         && matches!(decode_peer(frame), Ok(PeerDecoded::Frame(PeerFrame::Ping)))
@@ -406,15 +402,14 @@ async fn read_frames(link: Link, stream: RecvStream, outbox: Outbox, now: fn() -
                     return Failure::ByUs;
                 }
             }
-            // The close that follows says why.
+            // The close that follows carries the reason.
             Ok(None) => return link.0.connection.closed().await.into(),
             Err(failure) => return failure,
         }
     }
 }
 
-/// Reads the streams that the other side opens towards this one. QUIC lets it open no more than
-/// [`UNI_STREAMS_MAX`] at a time.
+/// Reads the peer's unidirectional streams, which QUIC limits to [`UNI_STREAMS_MAX`].
 async fn read_uni_streams(link: Link, outbox: Outbox, now: fn() -> u64) -> Failure {
     let mut readers = JoinSet::new();
     for _ in 0..UNI_STREAMS_MAX {
@@ -423,7 +418,7 @@ async fn read_uni_streams(link: Link, outbox: Outbox, now: fn() -> u64) -> Failu
                 readers.spawn(read_frames(link.clone(), stream, outbox.clone(), now));
             }
             Err(error) => {
-                // What has arrived on the others is still read.
+                // Finish reading the data that has arrived on the other streams.
                 while readers.join_next().await.is_some() {}
                 return error.into();
             }

@@ -1,10 +1,13 @@
-//! Connections between peers: QUIC, mutual TLS, frames in and out. It knows nothing of the cluster.
+//! Carries frames between peers over QUIC with mutual TLS. It contains no cluster logic.
 //!
-//! One connection is one [`Link`]. It carries one ordered stream in both directions, opened by the
-//! side that dialled; from each side a stream of pings, written by a task of its own so that work
-//! does not look like silence, and a stream for bulk; and datagrams. What happens is told as
-//! [`Event`]s through one bounded queue. All of it runs on the runtime that [`Endpoint::bind`] is
-//! called in, which has one thread and nothing else to do.
+//! Each connection is a [`Link`], which carries:
+//! - one ordered, bidirectional stream, which the dialler opens;
+//! - one ping stream per side, with its own task so that a busy node does not look silent;
+//! - one bulk stream per side;
+//! - datagrams.
+//!
+//! The transport reports [`Event`]s through one bounded queue. It runs on the runtime that calls
+//! [`Endpoint::bind`], which should be a dedicated, single-threaded one.
 
 mod config;
 mod counts;

@@ -1,4 +1,4 @@
-//! The UDP socket of an endpoint: large kernel buffers, and a count of what cannot be QUIC.
+//! The endpoint's UDP socket, which has large kernel buffers and counts non-QUIC datagrams.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};
@@ -13,19 +13,18 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::counts::Counts;
 
-/// Kernel buffer in each direction: a batch of 256 KiB from each of sixteen peers at one moment. The
-/// default of 208 KiB loses the tails of such bursts. The kernel may
-/// grant less (`net.core.rmem_max`); what does not fit is lost and sent again.
+/// The kernel buffer per direction fits simultaneous 256 KiB batches from sixteen peers. The
+/// default of 208 KiB drops the tails of such bursts. If the kernel grants less
+/// (`net.core.rmem_max`), QUIC retransmits the dropped packets.
 const BUFFER_LEN: usize = 4 << 20;
 
-/// Shortest datagram that can be a packet of QUIC: flags, number, and what is sampled to unprotect
-/// them (RFC 9001, 5.4.2).
+/// The shortest QUIC packet: flags, packet number and header protection sample (RFC 9001, 5.4.2).
 const PACKET_LEN_MIN: usize = 21;
-/// Set in the first byte of every packet to an endpoint that does not ask for the contrary.
+/// Set in the first byte of every packet, unless the receiver enables greasing.
 const FIXED_BIT: u8 = 0x40;
 /// Set in the first byte of packets that carry a version.
 const LONG_HEADER: u8 = 0x80;
-/// Versions of packets that this endpoint reads: QUIC 1, and the negotiation of another.
+/// QUIC version 1, and version negotiation.
 const VERSIONS: [[u8; 4]; 2] = [[0, 0, 0, 1], [0, 0, 0, 0]];
 
 /// Binds a socket for peers; datagrams that cannot be QUIC are counted in `counts`.
@@ -41,7 +40,7 @@ pub(super) fn bind(
 fn open(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
-        // An address that stands for all of them stands for those of IPv4 too.
+        // The IPv6 wildcard address must accept IPv4 too.
         socket.set_only_v6(false)?;
     }
     socket.set_recv_buffer_size(BUFFER_LEN)?;
@@ -51,7 +50,7 @@ fn open(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// A socket that looks at what it receives before quinn does, which drops garbage silently.
+/// Inspects datagrams before quinn does, because quinn drops garbage silently.
 struct Counting {
     inner: Arc<dyn AsyncUdpSocket>,
     counts: Arc<Counts>,
@@ -81,7 +80,7 @@ impl AsyncUdpSocket for Counting {
         let received = std::task::ready!(self.inner.poll_recv(cx, bufs, meta))?;
         for (buffer, meta) in bufs.iter().zip(meta.iter()).take(received) {
             let bytes = buffer.get(..meta.len).unwrap_or(buffer);
-            // The kernel may hand over several datagrams of one length as one.
+            // With GRO, one buffer may hold several datagrams of equal length.
             for datagram in bytes.chunks(meta.stride.max(1)) {
                 if !may_be_quic(datagram) {
                     Counts::add_one(&self.counts.not_quic);

@@ -1,4 +1,4 @@
-//! The transport alone: what it carries, and what happens when there is too much of it.
+//! Tests the transport alone: delivery, backpressure and overload.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::fleet::{Authority, now_ns};
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// Frames of types that this version skips, with `length` bytes in all and `number` as the content.
+/// Builds a frame of a skippable unknown type that is `length` bytes long and contains `number`.
 fn frame(length: usize, number: u32) -> Bytes {
     let mut bytes = vec![0; length];
     bytes[0] = 0x7f;
@@ -78,7 +78,7 @@ impl Side {
     }
 }
 
-/// Two sides, connected, with one frame carried.
+/// Connects two sides and delivers one frame.
 async fn pair(authority: &Authority) -> ((Side, Link), (Side, Link)) {
     let (mut a, mut b) = (Side::new(authority, "a"), Side::new(authority, "b"));
     assert!(a.endpoint.dial(b.endpoint.local()));
@@ -122,7 +122,7 @@ async fn what_was_sent_before_a_close_arrives() {
 async fn an_owner_that_is_slow_does_not_look_silent() {
     let authority = Authority::new();
     let ((_a, from_a), (mut b, from_b)) = pair(&authority).await;
-    // More than b's queue takes: reading stops until b takes events again.
+    // This overfills b's event queue, so reading pauses until b drains it.
     let frames = 500;
     for number in 0..frames {
         for channel in [Channel::Ordered, Channel::Bulk] {
@@ -179,7 +179,7 @@ async fn a_peer_that_takes_nothing_is_closed_when_too_much_waits() {
 async fn too_many_small_frames_close_a_link_too() {
     let authority = Authority::new();
     let ((mut a, from_a), _b) = pair(&authority).await;
-    // Nothing runs in between, so that nothing is taken from the queue.
+    // The loop never yields, so the writer cannot drain the queue.
     let errors = (0..10_000).filter(|_| from_a.send(Channel::Bulk, frame(12, 0)).is_err()).count();
     assert_eq!(errors, 10_000 - member::transport::OUTGOING_FRAMES_MAX);
     assert_eq!(a.closed().await, Failure::Full);
@@ -223,7 +223,7 @@ async fn a_peer_that_is_shunned_is_told_so_until_it_is_no_more() {
     let (mut a, b) = (Side::new(&authority, "a"), Side::new(&authority, "b"));
     let address = b.endpoint.local();
     assert!(b.endpoint.shun([a.endpoint.local()].into()));
-    // The endpoint takes the order.
+    // Let the endpoint process the command.
     tokio::task::yield_now().await;
     assert!(a.endpoint.dial(address));
     match a.next().await {

@@ -1,4 +1,4 @@
-//! Members to test with: an authority, ports, and a few short ways to ask.
+//! Test fixtures: a certificate authority, members on free ports, and helpers that send checks.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -16,9 +16,8 @@ use rustix::time::ClockId;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-/// How long anything may take that a test waits for.
+/// The timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How often it is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 #[expect(clippy::disallowed_methods, reason = "the one place of these tests that reads a clock")]
@@ -43,7 +42,7 @@ fn unix_ahead_ns() -> u64 {
 pub(crate) const CLOCK: Clock = Clock { now_ns, unix_ns };
 pub(crate) const CLOCK_AHEAD: Clock = Clock { now_ns, unix_ns: unix_ahead_ns };
 
-/// An authority, with a folder for what it issues.
+/// A certificate authority with a folder for its files.
 pub(crate) struct Authority {
     pub(crate) folder: TempDir,
     issuer: Issuer<'static, KeyPair>,
@@ -62,7 +61,7 @@ impl Authority {
         Self { folder, issuer: Issuer::new(params, key), secret }
     }
 
-    /// Certificate and key of `name`, `*` for any; the files are called `file`.
+    /// Issues `file.pem` and `file.key` for the node `name`, or for any node if `name` is `*`.
     pub(crate) fn issue(&self, name: &str, file: &str) -> TlsFiles {
         let uri = SanType::URI(format!("rlnode:node:{name}").try_into().unwrap());
         self.issue_named(vec![uri], file)
@@ -113,7 +112,7 @@ fn free_port() -> u16 {
     UdpSocket::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap().port()
 }
 
-/// Members of one cluster, by name, and what they are started from.
+/// The authority and the member ports of one cluster.
 pub(crate) struct Fleet {
     pub(crate) authority: Authority,
     ports: BTreeMap<String, u16>,
@@ -146,7 +145,7 @@ impl Fleet {
         }
     }
 
-    /// The settings of one that is not listed and knows the listed.
+    /// The settings of an unlisted node that dials the listed members.
     pub(crate) fn stranger(&self, name: &str) -> Settings {
         let any = self.ports.keys().next().unwrap();
         let mut settings = self.settings(any);
@@ -160,7 +159,7 @@ impl Fleet {
         start(self.settings(name)).unwrap()
     }
 
-    /// Starts all, and waits until each counts all others.
+    /// Starts all members and waits until they reach each other.
     pub(crate) async fn start_all(&self) -> Vec<Member> {
         let members: Vec<_> = self.ports.keys().map(|name| self.start(name)).collect();
         for member in &members {
@@ -178,20 +177,19 @@ pub(crate) fn start_with(settings: Settings, clock: Clock) -> Result<Member, Sta
     Member::start(settings, per_hour(100), store(), clock)
 }
 
-/// The member is ready, and counts `size` members, all reached.
+/// Returns whether the member is ready and reaches all of its `size` members.
 pub(crate) fn is_whole(member: &Member, size: usize) -> bool {
     let status = &member.status().cluster;
     status.readiness == Readiness::Ready && status.members == size && status.reached == size
 }
 
-/// The member is linked to `name`.
 pub(crate) fn is_linked(member: &Member, name: &str) -> bool {
     let status = member.status();
     let peer = status.cluster.peers.iter().find(|peer| peer.name.as_deref() == Some(name));
     peer.is_some_and(|peer| matches!(peer.state, PeerState::Linked | PeerState::Counted))
 }
 
-/// Waits until `holds`; fails when that takes too long.
+/// Waits until `holds` returns `true`, and panics on timeout.
 #[track_caller]
 pub(crate) fn until(what: &str, holds: impl Fn() -> bool) -> impl Future<Output = ()> {
     let place = std::panic::Location::caller();
@@ -211,7 +209,7 @@ pub(crate) fn left(member: &Member, key: &str) -> u64 {
     member.decide(&peek).unwrap().verdict.remaining.unwrap()
 }
 
-/// How many of `calls` pass on `member`, each with patience for an acknowledgement.
+/// Sends `calls` checks that may be deferred, and returns how many were admitted.
 pub(crate) async fn acquire(member: &Member, key: &str, calls: usize) -> usize {
     let request = Request::check(b"", key.as_bytes());
     let mut passed = 0;
@@ -222,8 +220,8 @@ pub(crate) async fn acquire(member: &Member, key: &str, calls: usize) -> usize {
     passed
 }
 
-/// Spends `units` on one of `members` after the other: the last units of a level belong to a member
-/// each. Members that spend at one moment may pass a unit too many; here each knows of all before.
+/// Spends `units` on each member in turn, because the last units of a level belong to different
+/// members. The levels converge between turns, since concurrent checks may overshoot by a unit.
 #[track_caller]
 pub(crate) fn spend(members: &[Member], key: &str, units: usize) -> impl Future<Output = ()> {
     let place = std::panic::Location::caller();

@@ -1,4 +1,4 @@
-//! One limit, held by all.
+//! Tests discovery, membership changes and a limit that all members share.
 
 use limiter::Freshness;
 
@@ -35,7 +35,7 @@ async fn a_member_says_where_its_peers_are_and_which_address_is_its_own() {
 #[tokio::test]
 async fn a_member_that_no_list_names_is_found_by_gossip() {
     let fleet = Fleet::new(&["a", "b", "c"]);
-    // b knows a alone, c knows a alone: they find each other through what a tells.
+    // b and c list only a, so they must find each other through its gossip.
     let mut settings = [fleet.settings("a"), fleet.settings("b"), fleet.settings("c")];
     settings[0].peers = vec![fleet.address("a").to_string()];
     settings[1].peers = vec![fleet.address("a").to_string()];

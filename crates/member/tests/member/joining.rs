@@ -1,4 +1,4 @@
-//! A member that starts when others run already.
+//! Tests members that join a running cluster.
 
 use cluster::Readiness;
 use member::{CheckError, Member, Settings};
@@ -68,7 +68,7 @@ async fn peers_that_are_named_later_are_met_and_those_that_are_named_no_longer_a
     assert!(a.set_peers(both).await);
     let b = start_as_one_of("b", 2);
     until("both count both", || is_whole(&a, 2) && is_whole(&b, 2) && left(&b, "k") == 60).await;
-    // Whoever is named no longer stays a member until it leaves, and is then dialled no more.
+    // An unlisted peer stays a member until it leaves, and is not dialled afterwards.
     assert!(a.set_peers(vec![fleet.address("a").to_string()]).await);
     until("only its own address is named", || named(&a) == [fleet.address("a")]).await;
     assert!(is_whole(&a, 2));

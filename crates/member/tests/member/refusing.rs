@@ -1,4 +1,4 @@
-//! Those who do not belong: refused by name, counted, harmless.
+//! Tests that members refuse and count invalid peers, and keep working.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use wire::peer::Refusal;
 
 use crate::fleet::{Authority, Fleet, files, is_whole, left, now_ns, spend, start, until};
 
-/// The word under which `member` shows that its dial of `address` was refused.
+/// Returns the reason that `member` reports for its refused dial of `address`.
 fn refused(member: &Member, address: SocketAddr) -> Option<String> {
     let status = member.status();
     let status = status.addresses.iter().find(|it| it.address == address)?;
@@ -27,7 +27,7 @@ fn count(member: &Member, refusal: Refusal) -> u64 {
     member.status().cluster.counts.refused.of(refusal)
 }
 
-/// The members still hold their limit together.
+/// Asserts that the members still share their limit.
 async fn are_unharmed(members: &[Member]) {
     for member in members {
         until("all are counted", || is_whole(member, members.len())).await;
@@ -58,7 +58,7 @@ async fn a_certificate_that_our_authority_did_not_sign_is_refused() {
     let members = fleet.start_all().await;
     let other = Authority::new();
     let mut settings = fleet.stranger("x");
-    // It believes in our authority, and we do not in its.
+    // The stranger trusts the cluster's authority, but not the other way round.
     settings.tls = other.issue("x", "x");
     settings.tls.ca = fleet.authority.folder.path().join("ca.pem");
     let stranger = start(settings).unwrap();
@@ -193,7 +193,7 @@ async fn garbage_on_the_port_is_counted_and_harmless() {
             random ^= random << 5;
             *byte = random.to_le_bytes()[0];
         }
-        // A port that is full may refuse it, which is as good.
+        // The send may fail on a full buffer, which is fine.
         let _ = socket.send_to(&garbage, fleet.address("a"));
     }
     until("it is counted", || members[0].status().transport.not_quic > 100).await;
@@ -215,8 +215,8 @@ async fn a_peer_that_sends_what_is_no_frame_is_closed() {
     };
     let endpoint = Endpoint::bind(&config, sender).unwrap();
     let bad: [&'static [u8]; 4] = [
-        // A type that must be understood and is not; a length below the header's; too much at
-        // once; a hello that is none.
+        // An unknown mandatory type, a length shorter than the header, an oversized frame, and a
+        // malformed hello.
         &[0xff, 0, 0, 0, 8, 0, 0, 0],
         &[0x01, 0, 0, 0, 3, 0, 0, 0],
         &[0x80, 0, 0, 0, 0xff, 0xff, 0xff, 0xff],

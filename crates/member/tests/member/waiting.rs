@@ -1,4 +1,4 @@
-//! Checks that are held for an acknowledgement.
+//! Tests deferred checks.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ async fn a_first_burst_is_let_through_as_soon_as_the_peers_know() {
     assert_eq!(denied, Some(Reason::Share), "who does not wait is refused above its share");
 
     let begun_ns = now_ns();
-    // The last unit may be another's to give.
+    // The last unit may belong to another member.
     assert!(acquire(&members[0], "patient", 100).await >= 99);
     let taken = Duration::from_nanos(now_ns() - begun_ns);
     assert!(taken < PATIENCE, "woken by acknowledgements, not by deadlines: {taken:?}");
@@ -61,7 +61,7 @@ async fn whoever_stops_waiting_has_spent_nothing() {
     let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
     for key in &keys {
         let request = Request::check(b"", key.as_bytes()).with_cost(80);
-        // Polled once: it is held, and dropped before anybody could have answered.
+        // Poll once to defer the check, then drop it before any peer can answer.
         tokio::select! {
             biased;
             decision = members[0].acquire(&request, PATIENCE) => panic!("decided: {decision:?}"),
@@ -83,7 +83,7 @@ async fn a_deadline_is_kept_when_nobody_answers() {
     let request = Request::check(b"", b"k").with_cost(80);
     let begun_ns = now_ns();
     let wait = Duration::from_millis(1);
-    // Whether it passes is a race with the peers; that it ends is not.
+    // The decision races with the peers, but the call must return either way.
     let _ = members[0].acquire(&request, wait).await.unwrap();
     assert!(Duration::from_nanos(now_ns() - begun_ns) < Duration::from_millis(500));
 }
