@@ -11,8 +11,8 @@ use crate::config::{MS, SECOND};
 use crate::node::Node;
 use crate::output::Channel;
 
-/// A peer's clock is warned of when it is further from this node's than this, in milliseconds: what is
-/// spent at the edge of a window is then counted in another window there for a quarter of a second.
+/// The wall clock skew above which a node warns, in milliseconds. At this skew, two nodes count
+/// usage in different windows for a quarter of a second at each boundary.
 pub const SKEW_MAX_MS: u64 = 250;
 /// It is warned of no longer when it is this near: a clock that is at the bound must not be warned of
 /// again and again.

@@ -11,12 +11,13 @@ use crate::node::Node;
 use crate::output::{Effect, Output};
 use crate::{Config, ForgetError, Identity, LinkId, Mismatch, Readiness, Status};
 
-/// One node's view of its cluster, and what it has to tell.
+/// The state machine of one cluster node.
 ///
-/// `W` wakes a held check: the caller keeps a check that the limiter holds and gives this in its
-/// place. Every method takes the time first, in nanoseconds of one monotonic clock. After every call
-/// [`Cluster::poll`] is called, or at least no later than it last said, and soon after the limiter
-/// said that an early flush is wanted; then [`Cluster::output`] is drained.
+/// `W` is the waker of a deferred check, whose ticket stays with the caller. Times are nanoseconds
+/// of one monotonic clock.
+///
+/// Call [`Cluster::poll`] after each input, or at the latest by the deadline that it last returned.
+/// Also call it soon after the limiter requests an early flush. Then drain [`Cluster::output`].
 #[derive(Debug)]
 pub struct Cluster<W> {
     node: Node,
@@ -24,27 +25,26 @@ pub struct Cluster<W> {
 }
 
 impl<W> Cluster<W> {
-    /// A node that starts at `now_ns`. `life` is a random number, never 0, of this start of the
-    /// process; `limiter` was made with [`Cluster::initial_view`].
+    /// Creates a node that starts at `now_ns`. `life` is the random, nonzero id of this
+    /// incarnation. `limiter` must have been built with [`Cluster::initial_view`].
     pub fn new(config: Config, limiter: Arc<Limiter>, life: u64, now_ns: u64) -> Self {
         Self { node: Node::new(config, limiter, life.max(1), now_ns), held: Held::new() }
     }
 
-    /// The members as a node that starts sees them: itself, reachable, and `expect - 1` that were
-    /// never met.
+    /// Returns a starting node's view: the node itself and `expect - 1` unseen members.
     pub fn initial_view(config: &Config) -> View {
         Table::new(&config.node, config.expect, 0).view()
     }
 
-    /// What the wall clock says, in milliseconds of Unix time. Peers show the difference to theirs;
-    /// nothing is decided by it. Said every second, a step of it shows a few seconds later; never said,
-    /// no difference is shown.
+    /// Sets the wall clock, in Unix milliseconds. Peers use it only to report skew.
+    ///
+    /// With one call per second, a clock step shows within a few seconds. Without any call, no skew
+    /// is reported.
     pub fn set_wall_clock(&mut self, now_ns: u64, unix_ms: u64) {
         self.node.wall = Some((now_ns, unix_ms));
     }
 
-    /// A connection is there: this node dialled, or accepted it. `identity` is what the other's
-    /// certificate proves.
+    /// Handles a new outgoing or incoming connection. `identity` comes from the peer's certificate.
     pub fn connected(&mut self, now_ns: u64, link: LinkId, dialed: bool, identity: Identity) {
         if !self.node.has_left {
             self.node.run(now_ns);
@@ -52,7 +52,7 @@ impl<W> Cluster<W> {
         }
     }
 
-    /// Exactly one frame with its header arrived, on whichever stream of `link`.
+    /// Handles exactly one frame, with its header, from any stream of `link`.
     pub fn received(&mut self, now_ns: u64, link: LinkId, frame: &[u8]) {
         if !self.node.has_left {
             self.node.run(now_ns);
@@ -60,13 +60,13 @@ impl<W> Cluster<W> {
         }
     }
 
-    /// A ping, or any byte, arrived on `link` at `now_ns`.
+    /// Records that a ping or any other data arrived on `link` at `now_ns`.
     pub fn heard(&mut self, now_ns: u64, link: LinkId) {
         self.node.run(now_ns);
         self.node.handle_sign(now_ns, link);
     }
 
-    /// The connection is gone. Not needed after [`Output::Close`], and harmless then.
+    /// Handles a closed connection. The call is optional after [`Output::Close`].
     pub fn closed(&mut self, now_ns: u64, link: LinkId) {
         if !self.node.has_left {
             self.node.run(now_ns);
@@ -74,19 +74,19 @@ impl<W> Cluster<W> {
         }
     }
 
-    /// The certificate of this node was not signed by the authority that it accepts: unless a peer is linked all
-    /// the same, this node is the wrong one, and begins no cluster.
+    /// Records that this node's trusted authority did not sign its own certificate. Unless a peer
+    /// links anyway, the node considers itself misconfigured and does not form a cluster.
     pub fn doubt_own_files(&mut self) {
         self.node.strangers.is_own_fault = true;
     }
 
-    /// This node does not start because of its own files.
+    /// Returns whether this node's own TLS files block its startup.
     pub fn is_kept_out_by_itself(&self, now_ns: u64) -> bool {
         self.node.strangers.is_own_fault && self.node.is_kept_out(now_ns)
     }
 
-    /// A dial of `address`, where a peer should be, led to a node with which this one can never be linked, and
-    /// which calls itself `name`. Never for an address of this node.
+    /// Records a stranger: an incompatible node that answered a dial of the peer address `address`
+    /// and calls itself `name`. Do not call this for one of this node's own addresses.
     pub fn found_stranger(
         &mut self,
         now_ns: u64,
@@ -97,30 +97,30 @@ impl<W> Cluster<W> {
         self.node.strangers.find(now_ns, address, name, mismatch);
     }
 
-    /// The node at `address` said that it takes no connection from this node. Not for silence.
+    /// Records that the node at `address` actively refused a connection. A timeout does not count.
     pub fn was_shunned(&mut self, now_ns: u64, address: SocketAddr) {
         self.node.strangers.cease(now_ns, address);
     }
 
-    /// Forgets the strangers at addresses for which `is_stranger` is false: a peer is linked there, or the
-    /// address is dialled no more.
+    /// Forgets the strangers for which `is_stranger` returns `false`, because a peer is linked at
+    /// their address or the address is no longer dialled.
     pub fn retain_strangers(&mut self, now_ns: u64, is_stranger: impl Fn(SocketAddr) -> bool) {
         self.node.strangers.retain(now_ns, is_stranger);
     }
 
-    /// The addresses from which no connection is to be taken: strangers that keep this node from starting
-    /// must not be kept from it themselves.
+    /// Returns the addresses whose connections the caller must refuse, so that this node does not
+    /// in turn block the strangers that block its startup.
     pub fn shunned(&self, now_ns: u64) -> Vec<SocketAddr> {
         self.node.shunned(now_ns)
     }
 
-    /// The strangers because of which this node does not start, although it waited long enough; none: nothing
-    /// keeps it, or it has started.
+    /// Returns the strangers that still block this node after its startup wait. The list is empty
+    /// if none does or the node has started.
     pub fn kept_out_by(&self, now_ns: u64) -> Vec<(SocketAddr, Mismatch)> {
         self.node.kept_out_by(now_ns)
     }
 
-    /// Does what is due, and says when to call next, at the latest.
+    /// Runs the due work and returns the deadline for the next call.
     pub fn poll(&mut self, now_ns: u64) -> u64 {
         if self.node.has_left {
             return u64::MAX;
@@ -129,20 +129,21 @@ impl<W> Cluster<W> {
         self.node.poll(now_ns)
     }
 
-    /// Keeps `waiter` until every reachable peer acknowledged the bucket, and then gives
+    /// Keeps `waiter` until every reachable peer has acknowledged the bucket, then emits
     /// [`Output::Wake`].
     ///
     /// # Errors
-    /// `waiter` itself when [`crate::HELD_MAX`] wait already: the check is to be denied. Nothing is
-    /// kept.
+    /// Returns `waiter` if [`crate::HELD_MAX`] checks are already deferred. The caller must deny
+    /// the check.
     pub fn hold(&mut self, bucket: Bucket, waiter: W) -> Result<(), W> {
         let kept = self.held.keep(bucket, waiter);
         self.node.counts.holds_refused += u64::from(kept.is_err());
         kept
     }
 
-    /// Stops being a member: tells what is left to tell, at most a second long, says so to the peers,
-    /// and gives [`Output::Left`]. The caller has decided what it held, and asks the limiter nothing more.
+    /// Leaves the cluster: flushes usage for at most a second, notifies the peers and emits
+    /// [`Output::Left`]. The caller must have decided its deferred checks and must send no new
+    /// ones.
     pub fn leave(&mut self, now_ns: u64) {
         if !self.node.has_left {
             self.node.run(now_ns);
@@ -150,20 +151,20 @@ impl<W> Cluster<W> {
         }
     }
 
-    /// An operator says that the member `name` is gone for good; the peers hear of it. A name that no
-    /// member has stands for one that was expected and never met.
+    /// Removes the missing member `name` for an operator and notifies the peers. An unknown name
+    /// removes a member that was expected but never seen.
     ///
     /// # Errors
-    /// When there is no such member, or it is not missing; nothing is changed.
+    /// Fails without changing anything if the member does not exist or is not missing.
     pub fn forget(&mut self, now_ns: u64, name: &str) -> Result<(), ForgetError> {
         self.node.run(now_ns);
         self.node.forget_by_name(now_ns, name)
     }
 
-    /// An operator acts on a key, here and on every node.
+    /// Applies an operator command here and replicates it to every node.
     ///
     /// # Errors
-    /// See [`OperationError`]; nothing is changed.
+    /// See [`OperationError`]. Nothing has changed.
     pub fn operate(
         &mut self,
         now_ns: u64,
@@ -173,7 +174,7 @@ impl<W> Cluster<W> {
         self.node.operate(now_ns, operation)
     }
 
-    /// The next thing to do; none: wait for what comes.
+    /// Returns the next action for the caller, if any.
     pub fn output(&mut self) -> Option<Output<W>> {
         loop {
             if let Some(waiter) = self.held.next_woken() {
@@ -193,17 +194,17 @@ impl<W> Cluster<W> {
         }
     }
 
-    /// Everything that an operator may want to know.
+    /// Returns the status of the node and its peers.
     pub fn status(&self, now_ns: u64) -> Status {
         self.node.status(now_ns, self.held.len())
     }
 
-    /// How many members there are, and how many of them this node reaches. Both count this node.
+    /// Returns the numbers of all members and of reachable members. Both include this node.
     pub fn members_and_reached(&self) -> (usize, usize) {
         (self.node.table.size(), self.node.table.reached())
     }
 
-    /// Whether the node may be asked.
+    /// Returns whether the node is ready for checks.
     pub fn readiness(&self) -> Readiness {
         self.node.readiness()
     }

@@ -2,28 +2,29 @@
 
 use std::fmt;
 
-/// What the operator says about this node and its cluster.
+/// The settings of this node and its cluster.
 #[derive(Clone)]
 pub struct Config {
-    /// This node's name, 1 to [`wire::peer::PEER_NAME_BYTES_MAX`] bytes, the one that its certificate
-    /// proves.
+    /// This node's name, which must match its certificate: 1 to [`wire::peer::PEER_NAME_BYTES_MAX`]
+    /// bytes.
     pub node: String,
     /// The cluster's name. Nodes of another cluster are refused.
     pub cluster: String,
-    /// Where the node stands; shown, decides nothing. May be empty.
+    /// The node's region, for display only. It may be empty.
     pub region: String,
     /// The cluster's secret. It never leaves the node: peers see a digest.
     pub secret: [u8; 16],
-    /// Time between two exchanges of everything that has something to tell, in nanoseconds.
+    /// The time between sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
-    /// Members at a first start, this node included: 1 to [`limiter::MEMBERS_MAX`]; anything else
-    /// counts as the nearest of these.
+    /// The number of members at the first start, including this node. It is clamped to the range
+    /// from 1 to [`limiter::MEMBERS_MAX`].
     pub expect: usize,
-    /// Ready from the start, on this node's part alone, before the counts of the others are known.
+    /// Whether the node serves checks within its own partition quota before it has the peers'
+    /// usage.
     pub ready_early: bool,
-    /// Time after which a missing member is forgotten by a group that is not isolated, in
-    /// nanoseconds. Shorter gives the survivors the full limit sooner; longer keeps the parts exact
-    /// through longer cuts.
+    /// How long a group that is not isolated waits before it forgets a missing member, in
+    /// nanoseconds. A shorter time gives the survivors the full limit sooner. A longer time keeps
+    /// the partition quotas exact through longer partitions.
     pub forget_after_ns: u64,
 }
 
@@ -42,16 +43,16 @@ impl fmt::Debug for Config {
     }
 }
 
-/// One connection of the transport. A number is never used twice.
+/// Identifies one transport connection. An id is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// Whom the certificate of a connection proves the other to be.
+/// The identity that a verified certificate proves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
-    /// The node of this name.
+    /// The holder is the node with this name.
     Named(String),
-    /// Any node of the fleet, which names itself.
+    /// The holder belongs to the cluster and may choose its own name.
     Fleet,
 }
 

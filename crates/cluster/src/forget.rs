@@ -22,14 +22,14 @@ pub(crate) struct Leaving {
     since_ns: u64,
 }
 
-/// Why a member is not forgotten; nothing is changed.
+/// Why a member could not be forgotten. Nothing has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForgetError {
-    /// It is this node: make it leave instead.
+    /// The member is this node. Make it leave instead.
     Itself,
-    /// There is no member of that name, and none that was never met.
+    /// No member has this name, and every expected member has been seen.
     Unknown,
-    /// It is linked: make it leave instead.
+    /// The member is linked. Make it leave instead.
     Linked,
 }
 

@@ -81,8 +81,8 @@ pub(crate) fn digest(config: &Config, node: &str, life: u64) -> [u8; 16] {
     hasher.finish128().as_bytes()
 }
 
-/// Whether a node's name may have `byte`: a letter, a digit, `.`, `_` or `-`. Names are shown to people
-/// and in logs.
+/// Returns whether a node name may contain `byte`. Names appear in logs and status output, so only
+/// letters, digits, `.`, `_` and `-` are allowed.
 pub fn is_of_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"._-".contains(&byte)
 }

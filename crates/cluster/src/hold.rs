@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use limiter::Bucket;
 
-/// Most checks that wait at once. Each is a caller that waits for milliseconds; more are denied.
+/// The maximum number of deferred checks. Each waits for milliseconds, and further ones are denied.
 pub const HELD_MAX: usize = 1_024;
 
 /// The waiting checks, first in, first out per bucket.

@@ -1,30 +1,29 @@
-//! Who is there, what to tell them, and how much is ours: the state machine of one node of a cluster.
+//! The state machine of one cluster node: membership, replication and partition handling.
 //!
-//! [`Cluster`] is told what happens on connections and what time it is, and gives back frames to
-//! send. It owns no socket, no clock, no thread and no runtime; times are nanoseconds of one
-//! monotonic clock. What a bucket's share is, the limiter knows; this crate decides when nodes tell
-//! each other what, so that every spend reaches every node exactly once.
+//! [`Cluster`] takes connection events and the time, and returns frames to send. It owns no socket,
+//! clock, thread or runtime. Times are nanoseconds of one monotonic clock. The limiter computes
+//! each bucket's share. This crate schedules replication, so that all usage reaches every node
+//! exactly once.
 //!
-//! The rooms, in the order of a node's life:
-//!
-//! | file | what happens there |
+//! | file | contents |
 //! |---|---|
-//! | `cluster.rs`, `hold.rs` | the public face, and the checks that wait for an acknowledgement |
-//! | `node.rs` | the state of a node, and which frame goes to which room |
-//! | `link.rs`, `greeting.rs`, `slots.rs` | the handshake: who the other is, which of two connections stays, whose limit is whose |
-//! | `start.rs`, `join.rs`, `coverage.rs`, `serve.rs` | first start, and a snapshot of the others' counts |
-//! | `strangers.rs` | nodes of another authority, cluster or protocol, and which nodes they keep from starting |
-//! | `member.rs`, `forget.rs` | who counts as a member; leaving and forgetting |
-//! | `found.rs` | the worst that the search for attacks found: committed figures |
-//! | `flush.rs`, `batch.rs`, `receive.rs` | batches out, batches in, acknowledgements |
-//! | `detect.rs`, `split.rs`, `heal.rs` | a peer falls silent, is lost, and is counted again |
-//! | `compare.rs` | levels that differ after trouble come together |
-//! | `parts.rs` | heals and snapshots of windows and logs, which take several frames |
-//! | `acts.rs` | bans and numbers of single keys |
-//! | `renew.rs` | other limits, and numbers that calls bring |
-//! | `operation.rs`, `credit.rs` | what operators do to keys; what they gave back and waits for late spends |
-//! | `clock.rs` | how far the wall clocks of peers are off |
-//! | `status.rs`, `notes.rs` | what people see |
+//! | `cluster.rs`, `hold.rs` | the public API, and deferred checks |
+//! | `node.rs` | the node's state, and frame dispatch |
+//! | `link.rs`, `greeting.rs`, `slots.rs` | handshake, duplicate connections, mapping of limits |
+//! | `start.rs`, `join.rs`, `coverage.rs`, `serve.rs` | first start, and snapshots |
+//! | `strangers.rs` | nodes of another authority, cluster or protocol, which can block startup |
+//! | `member.rs`, `forget.rs` | membership, leaving and forgetting |
+//! | `found.rs` | the worst overshoot that the attack search found |
+//! | `flush.rs`, `batch.rs` | sending local usage to peers |
+//! | `receive.rs` | applying usage from a peer, and acknowledgements |
+//! | `detect.rs`, `split.rs`, `heal.rs` | failure detection, partitions and resync |
+//! | `compare.rs` | drift correction after faults |
+//! | `parts.rs` | resyncs and snapshots of windows and logs, which span several frames |
+//! | `acts.rs` | replication of bans and key overrides |
+//! | `renew.rs` | reloaded limits, and parameters of per-request limits |
+//! | `operation.rs`, `credit.rs` | operator commands, and credit for late usage |
+//! | `clock.rs` | wall clock skew between peers |
+//! | `status.rs`, `notes.rs` | status and log messages |
 
 mod acts;
 mod batch;

@@ -7,30 +7,30 @@ use wire::peer::Refusal;
 /// Why a peer was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// It sent nothing for half a second.
+    /// The peer sent nothing for half a second.
     Silent,
-    /// It left a batch unacknowledged for half a second.
+    /// The peer left a batch unacknowledged for half a second.
     Unacknowledged,
-    /// It was nearly silent when another was lost, and is lost in the same step.
+    /// The peer was close to its timeout when another was lost, so both are lost in one step.
     WithAnother,
-    /// Its connection closed.
+    /// The connection closed.
     Closed,
-    /// It, or this node, connected anew.
+    /// A new connection replaced the link.
     Replaced,
-    /// It was linked for too long without being counted.
+    /// The peer was linked for too long without becoming reachable.
     Uncounted,
-    /// This node itself did not run for half a second.
+    /// This node stalled for half a second.
     Stalled,
-    /// The log of batches was full, and it was the slowest to acknowledge them.
+    /// The batch log was full, and this peer was the slowest to acknowledge.
     Slow,
-    /// What it sent could not be read, or came at the wrong time.
+    /// The peer sent a malformed or unexpected frame.
     Malformed,
-    /// This node began to join anew.
+    /// This node began to rejoin the cluster.
     Rejoined,
 }
 
 impl Cause {
-    /// The words used in logs.
+    /// Returns the text used in logs.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Silent => "silent",
@@ -47,82 +47,81 @@ impl Cause {
     }
 }
 
-/// Something that a person may want to know.
+/// An event to log for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
     /// The handshake with a peer is done.
     Linked {
-        /// Its name.
+        /// The peer's name.
         peer: String,
     },
     /// Peers were lost in one step.
     Lost {
-        /// Their names.
+        /// The peers' names.
         peers: Vec<String>,
-        /// Why the first of them was.
+        /// Why the first peer was lost.
         cause: Cause,
-        /// Members reached, this node included.
+        /// The number of reachable members, including this node.
         reached: usize,
-        /// Members.
+        /// The number of members.
         members: usize,
     },
-    /// Peers are counted from now on.
+    /// Peers became reachable.
     Counted {
-        /// Their names.
+        /// The peers' names.
         peers: Vec<String>,
-        /// Members reached, this node included.
+        /// The number of reachable members, including this node.
         reached: usize,
-        /// Members.
+        /// The number of members.
         members: usize,
     },
-    /// A member is a member no more.
+    /// A member was removed.
     Forgotten {
-        /// Its name; none for one that was expected and never met.
+        /// The member's name. `None` means that it was expected but never seen.
         peer: Option<String>,
-        /// It said itself that it leaves.
+        /// Whether the member announced its own departure.
         left: bool,
-        /// Members that remain.
+        /// The number of remaining members.
         members: usize,
     },
     /// A connection was refused.
     Refused {
-        /// The name that the other gave, or that its certificate proves; empty when there is none.
+        /// The name from the peer's handshake or certificate. It is empty if unknown.
         peer: String,
-        /// Why.
+        /// The reason.
         refusal: Refusal,
-        /// The same for a person.
+        /// The reason in readable form.
         text: String,
-        /// The other refused this node.
+        /// Whether the peer refused this node, rather than the reverse.
         by_peer: bool,
     },
-    /// This node begins with nothing, as the peers that it meets, if any, do.
+    /// This node formed a new cluster without prior usage, together with any linked peers.
     Formed {
-        /// Peers that it is linked to.
+        /// The number of linked peers.
         linked: usize,
     },
-    /// This node took the counts of the others from a peer.
+    /// This node loaded a snapshot from a peer.
     Joined {
         /// The peer's name.
         from: String,
-        /// Buckets taken.
+        /// The number of buckets loaded.
         buckets: u64,
     },
-    /// This node was gone for so long that its peers know more: it takes their counts, and keeps
-    /// what it owes them.
+    /// This node was missing for so long that it needs a new snapshot. It keeps its backlog.
     Rejoins {
-        /// The peer that said so.
+        /// The peer that reported this.
         peer: String,
     },
-    /// A peer's wall clock is far from this node's from now on, or no longer.
+    /// A peer's wall clock skew became too large, or recovered.
     Clock {
         /// The peer's name.
         peer: String,
-        /// Its clock less this node's, in milliseconds.
+        /// The peer's clock minus this node's, in milliseconds.
         skew_ms: i64,
-        /// It is far from it from now on.
+        /// Whether the skew is now too large.
         is_off: bool,
     },
-    /// A peer has other numbers for a limit.
+    /// A peer has different parameters for some limits.
     Drift {
         /// The peer's name.
         peer: String,

@@ -10,13 +10,13 @@ use crate::{LinkId, Note};
 /// Which stream of a connection carries a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// Everything whose order matters: handshake, batches, acknowledgements, heals, control.
+    /// Frames whose order matters: handshake, batches, acknowledgements, resyncs and control.
     Ordered,
-    /// Snapshots, which are long and must not be waited for.
+    /// Snapshots, which are large and must not delay other frames.
     Bulk,
 }
 
-/// Something that the owner of a [`crate::Cluster`] must do, in the order in which it is given.
+/// An action for the owner of a [`crate::Cluster`], which must execute the actions in order.
 #[derive(Debug)]
 pub enum Output<W> {
     /// Send this frame. Frames of one link and channel arrive in order, whole, and once, or the link
@@ -29,20 +29,21 @@ pub enum Output<W> {
         /// The frame with its header. The same bytes go to every peer that gets them.
         frame: Arc<[u8]>,
     },
-    /// Close this connection after what was sent on it; nothing more will be said on it.
+    /// Close this connection after its queued frames. No further frame follows.
     Close {
         /// The connection.
         link: LinkId,
-        /// Why, if either side refused the other. [`Refusal::Itself`]: the address is this node's own.
+        /// The reason, if either side refused the other. [`Refusal::Itself`] means that this node
+        /// dialled its own address.
         refusal: Option<Refusal>,
     },
-    /// Try the held check again.
+    /// Retry this deferred check.
     Wake(W),
-    /// The node is ready to answer. Said once.
+    /// The node is ready for checks. This is emitted once.
     Ready,
-    /// The node has left: everything that could be told was told. Said once; nothing follows.
+    /// The node has replicated all that it could and has left. This is the last output.
     Left,
-    /// Something that a person may want to know.
+    /// Log this event.
     Note(Note),
 }
 

@@ -1,4 +1,8 @@
-//! Batches of peers, and the acknowledgements in both directions.
+//! Applies usage from a peer, and handles acknowledgements in both directions.
+//!
+//! `Node::handle_batch` drops duplicate batches, maps the peer's limits to local ones and bounds
+//! each delta. [`limiter::Limiter::receive`], in the limiter's `share/sync.rs`, then applies the
+//! deltas to the buckets.
 
 use limiter::{Bucket, Delta};
 use wire::peer::BatchFrame;

@@ -7,16 +7,16 @@ use crate::config::MS;
 use crate::member::Peer;
 use crate::node::Node;
 
-/// Whether a node may be asked.
+/// Whether a node is ready for checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// It does not know the counts yet: a check gets the error `starting`.
+    /// The node does not have the cluster's usage yet. Checks fail with the error `starting`.
     Starting,
-    /// It answers.
+    /// The node serves checks.
     Ready,
-    /// It tells what is left to tell and is asked nothing more.
+    /// The node is flushing its remaining usage and takes no more checks.
     Leaving,
-    /// It is a member no more.
+    /// The node is no longer a member.
     Left,
 }
 
@@ -32,16 +32,16 @@ impl Readiness {
     }
 }
 
-/// What a peer is to this node.
+/// The state of a peer, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// Expected, and never met.
+    /// Expected, but never seen.
     Unmet,
     /// A member without a link.
     Missing,
-    /// Linked, not counted yet.
+    /// Linked, but not reachable yet.
     Linked,
-    /// Linked and counted: it has heard everything, and so has this node of it.
+    /// Linked and reachable: each side has the other's usage.
     Counted,
 }
 
@@ -60,83 +60,83 @@ impl PeerState {
 /// One peer as a node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
-    /// Its name; none for one that was never met.
+    /// The peer's name. `None` means that it was never seen.
     pub name: Option<String>,
-    /// Its region, while it is linked.
+    /// The peer's region, while it is linked.
     pub region: String,
-    /// What it is to this node.
+    /// The peer's state.
     pub state: PeerState,
-    /// Its life, as this node knows it; 0: never met.
+    /// The peer's last known incarnation. 0 means that it was never seen.
     pub life: u64,
-    /// It has the fleet's counts, while it is linked.
+    /// Whether the peer is linked and has the cluster's usage.
     pub synced: bool,
-    /// Time since its last byte, in milliseconds, while it is linked.
+    /// Milliseconds since data last arrived from the peer, if it is linked.
     pub heard_ms: Option<u64>,
-    /// Time for which it has been missing, in milliseconds, while it is.
+    /// Milliseconds since the peer went missing, if it is missing.
     pub missing_ms: Option<u64>,
-    /// Own batches that it has not acknowledged.
+    /// The number of this node's batches that the peer has not acknowledged.
     pub unacknowledged: u64,
-    /// Age of the oldest of them in milliseconds: how far behind it is. 0: not at all.
+    /// The age of the oldest unacknowledged batch in milliseconds, or 0 if there is none.
     pub lag_ms: u64,
     /// Smoothed time from a batch to its acknowledgement, in microseconds.
     pub rtt_us: Option<u64>,
-    /// Its wall clock less this node's, in milliseconds, as of a few seconds ago at most, half a round trip
-    /// allowed for; while it is linked.
+    /// The linked peer's wall clock minus this node's, in milliseconds. The value is at most a few
+    /// seconds old and is corrected for half a round trip.
     pub skew_ms: Option<i64>,
-    /// The same as it was said when the two were linked, late by the time that this took to arrive.
+    /// The skew measured in the handshake, without correction for the transit time.
     pub linked_skew_ms: Option<i64>,
-    /// Its wall clock is so far off that it is warned of: see [`crate::SKEW_MAX_MS`].
+    /// Whether the skew is large enough for a warning. See [`crate::SKEW_MAX_MS`].
     pub clock_off: bool,
-    /// Names of limits whose numbers differ there.
+    /// The names of the limits whose parameters differ on the peer.
     pub drift: Vec<String>,
-    /// Names of this node's limits that it does not have.
+    /// The names of this node's limits that the peer lacks.
     pub unknown_there: Vec<String>,
-    /// How many of its limits this node does not have.
+    /// The number of the peer's limits that this node lacks.
     pub unknown_here: u64,
-    /// Something that it missed may still have to be told to it.
+    /// Whether this node may still have a backlog for the peer.
     pub owed: bool,
-    /// It comes and goes, and is not counted before it stays.
+    /// Whether the peer is flapping. It does not become reachable until its link is stable.
     pub flapping: bool,
 }
 
 /// A node as it sees itself and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Its name.
+    /// The node's name.
     pub node: String,
     /// The cluster's name.
     pub cluster: String,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Random number of this start of the process.
+    /// The random id of this incarnation.
     pub life: u64,
-    /// Members, this node included: N.
+    /// The number of members N, including this node.
     pub members: usize,
-    /// Members that are counted, this node included: n.
+    /// The number of reachable members n, including this node.
     pub reached: usize,
     /// The group has less than half of the members, or exactly half without the first by name.
     pub isolated: bool,
-    /// Whether it may be asked.
+    /// Whether the node is ready for checks.
     pub readiness: Readiness,
-    /// How well it knows the fleet's counts.
+    /// How current the node's view of the cluster's usage is.
     pub freshness: Freshness,
-    /// Time since a counted peer was last heard, in milliseconds, where that matters.
+    /// Milliseconds since data last arrived from a reachable peer, if that affects `freshness`.
     pub stale_ms: u64,
-    /// The peers, by name; those never met come last.
+    /// The peers, sorted by name. Peers that were never seen come last.
     pub peers: Vec<PeerStatus>,
-    /// Checks that wait for an acknowledgement.
+    /// The number of deferred checks.
     pub held: usize,
-    /// Own batches that some linked peer has not acknowledged.
+    /// The number of this node's batches that some linked peer has not acknowledged.
     pub log_batches: u64,
-    /// Bytes of the logs of batches sent and received.
+    /// The size of the logs of sent and received batches, in bytes.
     pub log_bytes: u64,
     /// Handshakes in progress.
     pub handshakes: usize,
-    /// Buckets of which an operator gave back what waits here for spends that have not arrived.
+    /// The number of buckets with credit that waits for late usage.
     pub credits: usize,
-    /// What was counted since the start.
+    /// The cluster counters since startup.
     pub counts: Counts,
-    /// What the shares did since the start.
+    /// The share counters since startup.
     pub shares: ShareCounts,
 }
 
@@ -152,34 +152,34 @@ impl Refusals {
         }
     }
 
-    /// How many for `refusal`; every reason that this version does not know counts as one.
+    /// Returns the count for `refusal`. All reasons unknown to this version share one counter.
     pub fn of(&self, refusal: Refusal) -> u64 {
         let known = Refusal::ALL.iter().position(|other| *other == refusal);
         self.0.get(known.unwrap_or(Refusal::ALL.len())).copied().unwrap_or(0)
     }
 
-    /// How many in all.
+    /// Returns the sum over all reasons.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 }
 
-/// What a node counted since its start.
+/// A node's cluster counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Handshakes that led to a link.
     pub links: u64,
-    /// Steps in which counted peers were lost.
+    /// Partitions: steps in which reachable peers were lost.
     pub splits: u64,
     /// Peers lost.
     pub peers_lost: u64,
-    /// Steps in which peers were counted.
+    /// Steps in which peers became reachable.
     pub heals: u64,
     /// Members forgotten.
     pub forgotten: u64,
     /// Batches sent; one that goes to several peers counts once.
     pub batches_sent: u64,
-    /// Of them, those sent before an acknowledgement because a peer claimed a share.
+    /// Batches sent ahead of an acknowledgement because a peer claimed a share.
     pub forced: u64,
     /// Deltas in batches sent.
     pub deltas_sent: u64,
@@ -189,55 +189,55 @@ pub struct Counts {
     pub deltas_received: u64,
     /// Batches received again, and not applied.
     pub duplicates: u64,
-    /// Heals sent.
+    /// Resync frames sent.
     pub heals_sent: u64,
-    /// Sums in heals sent.
+    /// Backlog entries sent in resync frames.
     pub sums_sent: u64,
-    /// Heals received.
+    /// Resync frames received.
     pub heals_received: u64,
-    /// Sums in heals received.
+    /// Backlog entries received in resync frames.
     pub sums_received: u64,
-    /// Bans and overrides of keys sent.
+    /// Bans and key overrides sent.
     pub acts_sent: u64,
-    /// Bans and overrides of keys received.
+    /// Bans and key overrides received.
     pub acts_received: u64,
-    /// Bans and overrides of keys received for which there was no room.
+    /// Received bans and key overrides that were dropped because the table was full.
     pub acts_dropped: u64,
     /// Bytes of frames sent, to all peers.
     pub bytes_sent: u64,
     /// Bytes of frames received.
     pub bytes_received: u64,
-    /// Frames received of types that this version skips.
+    /// Received frames that this version skips because of their type.
     pub frames_skipped: u64,
-    /// Sections of batches received that this version skips.
+    /// Received batch sections that this version skips.
     pub sections_skipped: u64,
-    /// Deltas, sums and standings received for limits that this node does not have.
+    /// Deltas, backlog entries and snapshot entries received for limits that this node lacks.
     pub unknown_limits: u64,
     /// Connections that this node refused.
     pub refused: Refusals,
-    /// Connections by which this node was refused.
+    /// Connections that a peer refused.
     pub refused_by_peers: Refusals,
-    /// Times that the log of batches was above its bound.
+    /// Overflows of the batch log.
     pub log_overflows: u64,
-    /// Checks not held because too many were.
+    /// Checks that could not be deferred because too many were waiting.
     pub holds_refused: u64,
-    /// Times that this node gave up its counts to take them anew.
+    /// Times that this node discarded its levels to load a new snapshot.
     pub joins: u64,
-    /// Of them, those for want of room for the batches that came meanwhile.
+    /// Those of `joins` caused by too many batches arriving during a snapshot.
     pub join_overflows: u64,
-    /// Buckets taken from a snapshot.
+    /// Buckets loaded from snapshots.
     pub buckets_taken: u64,
-    /// Chunks received of snapshots that were given up.
+    /// Chunks received for abandoned snapshots.
     pub chunks_ignored: u64,
-    /// Times that the wall clock of a peer came to be far off.
+    /// Times that a peer's wall clock skew became too large.
     pub clock_alarms: u64,
     /// Snapshots begun for a peer.
     pub snapshots_served: u64,
     /// Requests for a snapshot that a peer had to repeat.
     pub snapshots_deferred: u64,
-    /// Buckets given in snapshots.
+    /// Buckets sent in snapshots.
     pub buckets_given: u64,
-    /// Buckets of which an operator gave something back that found no room to wait for late spends.
+    /// Buckets whose credit was dropped because the credit table was full.
     pub credits_dropped: u64,
 }
 

@@ -29,21 +29,22 @@ const STRANGERS_MAX: usize = 256;
 /// long any that are silent do. A restart of a machine fits into it.
 pub(crate) const PATIENCE_NS: u64 = 30 * SECOND;
 
-/// Why two nodes can never be linked, whichever of them is wrong.
+/// Why two nodes are incompatible. It does not say which one is misconfigured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mismatch {
-    /// One does not accept the authority that signed the certificate of the other.
+    /// One node does not trust the authority that signed the other's certificate.
     Authority,
-    /// They name different clusters.
+    /// The cluster names differ.
     Cluster,
-    /// They have different secrets.
+    /// The cluster secrets differ.
     Secret,
-    /// There is no protocol that both speak.
+    /// The nodes have no protocol version in common.
     Protocol,
 }
 
 impl Mismatch {
-    /// What a refusal says about both nodes; none where it says something of one of them, or passes.
+    /// Returns the mismatch behind a refusal, or `None` if the refusal is transient or concerns
+    /// only one node.
     pub fn of(refusal: Refusal) -> Option<Self> {
         match refusal {
             Refusal::Cluster => Some(Self::Cluster),

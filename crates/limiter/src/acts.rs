@@ -15,12 +15,12 @@ use crate::{
     Bucket, Limiter, OPERATION_NS_MAX, OPERATIONS_MAX, OperationError, Quota, Rate, Subject, Window,
 };
 
-/// What an act is about.
+/// The target of a replicated operator command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum About {
     /// A ban.
     Ban(Subject),
-    /// The numbers of one bucket.
+    /// The parameters of one bucket.
     Override {
         /// [`crate::Rule::id`] of its limit.
         rule: u64,
@@ -29,27 +29,27 @@ pub enum About {
     },
 }
 
-/// Numbers that an operator gave one bucket, in the words of whatever algorithm its limit has.
+/// The parameters that an operator set for one bucket. The limit's algorithm interprets them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Given {
-    /// Nothing passes.
+    /// Denies every request.
     Deny,
-    /// Everything passes.
+    /// Admits every request.
     Unlimited,
-    /// A bucket.
+    /// The parameters of a token or leaky bucket.
     Level {
         /// Units per `period_ns`.
         count: u64,
-        /// Nanoseconds.
+        /// The refill period, in nanoseconds.
         period_ns: u64,
-        /// Capacity.
+        /// The capacity, in units.
         burst: u64,
     },
-    /// A count.
+    /// The parameters of a window or log.
     Count {
-        /// Units.
+        /// Units per window.
         limit: u64,
-        /// Length of the window, in nanoseconds; none: that of the limit.
+        /// The window length, in nanoseconds. `None` keeps the limit's own.
         period_ns: Option<u64>,
     },
 }
@@ -104,48 +104,48 @@ impl Given {
     }
 }
 
-/// What holds by an act.
+/// The effect of an active ban or key override.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holds {
-    /// For how long still; none: until it is ended.
+    /// The remaining duration. `None` means until an operator ends it.
     pub for_ns: Option<u64>,
-    /// Of an override: the key that the operator named, or its name where it is longer than
-    /// [`crate::OPERATION_KEY_BYTES_MAX`], and its numbers.
+    /// The key and parameters, if this is an override. A key longer than
+    /// [`crate::OPERATION_KEY_BYTES_MAX`] is abbreviated.
     pub given: Option<(Vec<u8>, Given)>,
 }
 
-/// An act, as nodes tell each other.
+/// A ban or key override in the form that nodes replicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Act {
-    /// What it is about.
+    /// The command's target.
     pub about: About,
-    /// Of two acts about the same, the one with the larger version holds: milliseconds of Unix time and,
-    /// in the low 16 bits, something of the node, and always more than whoever acted had heard of.
+    /// Orders commands for the same target: the higher version wins. It combines Unix milliseconds
+    /// with a node tag in the low 16 bits, and exceeds every version that the issuing node had
+    /// seen.
     pub version: u64,
-    /// What holds since; none: it was ended.
+    /// The effect. `None` means that the ban or override has ended.
     pub holds: Option<Holds>,
 }
 
-/// A ban in force.
+/// An active ban.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Banned {
-    /// Who.
+    /// The banned key or network.
     pub subject: Subject,
-    /// For how long still; none: until it is ended.
+    /// The remaining duration. `None` means until an operator ends it.
     pub for_ns: Option<u64>,
 }
 
-/// Numbers of a key in force.
+/// An active key override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overridden {
-    /// The key that the operator named, or its name where it is longer than
-    /// [`crate::OPERATION_KEY_BYTES_MAX`].
+    /// The key, abbreviated if it is longer than [`crate::OPERATION_KEY_BYTES_MAX`].
     pub key: Vec<u8>,
-    /// Name of the limit or override whose bucket it is.
+    /// The name of the bucket's limit or override.
     pub limit: String,
-    /// The numbers.
+    /// The parameters.
     pub quota: Quota,
-    /// For how long still; none: until it is ended.
+    /// The remaining duration. `None` means until an operator ends it.
     pub for_ns: Option<u64>,
 }
 
@@ -261,14 +261,14 @@ impl Acts {
 }
 
 impl Limiter {
-    /// Bans and overrides of keys that changed since the start: whoever tells peers asks for those that
-    /// came since, by [`Limiter::acts_since`].
+    /// Returns the number of changes to bans and key overrides since startup. It serves as a cursor
+    /// for [`Limiter::acts_since`].
     pub fn act_changes(&self) -> u64 {
         self.acts().changes.load(Ordering::Acquire)
     }
 
-    /// Up to `max` acts that came after the change `since` (0: all), and the change up to which they are
-    /// told.
+    /// Returns up to `max` commands after the cursor `since`, and the new cursor. Pass 0 to start
+    /// from the beginning.
     pub fn acts_since(&self, now_ns: u64, since: u64, max: usize) -> (Vec<Act>, u64) {
         let registers = self.acts().registers.lock();
         let mut rows: Vec<_> =
@@ -291,7 +291,8 @@ impl Limiter {
         (rows.into_iter().map(act).collect(), told)
     }
 
-    /// Takes over what a peer knows; gives how many of `acts` found no room.
+    /// Merges a peer's bans and key overrides. Returns how many were dropped because the table was
+    /// full.
     pub fn take_acts(&self, now_ns: u64, acts: Vec<Act>) -> usize {
         let mut registers = self.acts().registers.lock();
         let (mut dropped, mut has_bans_changed) = (0, false);
@@ -375,7 +376,7 @@ impl Limiter {
         }
     }
 
-    /// The bans in force.
+    /// Returns the active bans.
     pub fn bans(&self, now_ns: u64) -> Vec<Banned> {
         let registers = self.acts().registers.lock();
         let ban = |(about, row): (&About, &Register)| match (about, &row.holds) {
@@ -387,7 +388,7 @@ impl Limiter {
         registers.rows.iter().filter_map(ban).collect()
     }
 
-    /// The overrides of keys in force.
+    /// Returns the active key overrides.
     pub fn overridden(&self, now_ns: u64) -> Vec<Overridden> {
         let (registers, plan) = (self.acts().registers.lock(), self.plan());
         let overridden = |(about, row): (&About, &Register)| {

@@ -4,17 +4,17 @@ use jiff::civil::{Date, Weekday};
 use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 use jiff::{Span, Timestamp};
 
-/// The windows of a calendar in a time zone.
+/// Calendar windows in a time zone.
 ///
-/// The zones are those that are compiled in, so that nodes of one version agree on every window
-/// whatever their hosts know.
+/// The time zone database is compiled in, so nodes of one version agree on every window regardless
+/// of their hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Calendar {
     span: CalendarSpan,
     zone: TimeZone,
 }
 
-/// What one window of a calendar is.
+/// The length of a calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CalendarSpan {
     /// From midnight to midnight.
@@ -28,10 +28,10 @@ pub enum CalendarSpan {
 }
 
 impl Calendar {
-    /// The windows of `span` in the IANA time zone `zone`, such as `Europe/Berlin`.
+    /// Creates windows of `span` in the IANA time zone `zone`, such as `Europe/Berlin`.
     ///
     /// # Errors
-    /// There is no such zone.
+    /// Fails if the zone is unknown.
     pub fn new(span: CalendarSpan, zone: &str) -> Result<Self, String> {
         let zone = TimeZoneDatabase::bundled().get(zone).map_err(|_| {
             format!("there is no time zone `{zone}`; write one such as `Europe/Berlin` or `UTC`")
@@ -39,7 +39,7 @@ impl Calendar {
         Ok(Self { span, zone })
     }
 
-    /// What one window is.
+    /// Returns the length of a window.
     pub fn span(&self) -> CalendarSpan {
         self.span
     }

@@ -9,26 +9,26 @@ use crate::share::{FleetEvent, SharedBucket};
 use crate::template::KeyTemplate;
 use crate::{Accuracy, Bucket, Limit, Limiter, Plan, Quota, Rate, Request, RequestError};
 
-/// Name of the limit whose numbers each call carries, as `CL.THROTTLE` does. All such calls share it, and
-/// the key alone is the bucket.
+/// The name of the per-request limit, whose parameters come with each request, as in `CL.THROTTLE`.
+/// All such requests share this limit, and the key alone selects the bucket.
 pub const CARRIED: &str = "cl.throttle";
 
-/// The numbers of a token bucket that a call carries.
+/// The token bucket parameters that a request supplies.
 ///
-/// A bucket has the numbers of the last call that could have changed it: what was used is kept, in units.
-/// A rate that cannot be counted exactly in 64 bits together with the burst is rounded down to the nearest
-/// that can.
+/// A bucket uses the parameters of the last request that could have changed it, and keeps its usage
+/// in units. If the rate and burst cannot be counted exactly in 64 bits, the rate is rounded down
+/// until they can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Terms {
-    /// Refill.
+    /// The refill rate.
     pub rate: Rate,
     /// Capacity, in units; at least 1.
     pub burst: u64,
 }
 
 impl Terms {
-    /// Whether they make a bucket: nothing is 0, at most one unit comes back per nanosecond, and the burst
-    /// comes back within 2^62 nanoseconds (146 years).
+    /// Returns whether the parameters are valid: none is 0, the rate is at most one unit per
+    /// nanosecond, and the burst refills within 2^62 nanoseconds (146 years).
     ///
     /// # Examples
     ///
@@ -54,11 +54,11 @@ impl Terms {
 }
 
 impl Plan {
-    /// The same limits, and the carried limit ([`CARRIED`]), which only decides calls that carry terms.
+    /// Adds the per-request limit ([`CARRIED`]), which decides only requests that supply [`Terms`].
     ///
-    /// A limit of the file with that name is another limit, and answers could not tell the two apart: whoever
-    /// reads the file refuses it. Where there are [`crate::RULES_MAX`] limits there is no room for one more, and
-    /// calls that carry terms are refused.
+    /// The caller should reject a configured limit of the same name, because decisions could not
+    /// distinguish the two. A plan that already has [`crate::RULES_MAX`] rules stays unchanged and
+    /// rejects requests with terms.
     #[must_use]
     pub fn with_carried(mut self) -> Self {
         let limit = Limit::new(CARRIED, Quota::Carried);
@@ -97,8 +97,8 @@ impl Limiter {
         Ok(Hit { slot, rule, cost, terms: Some(terms), state, denial: None, is_reserved: false })
     }
 
-    /// The numbers of those of `buckets` that are of the carried limit, each by its hash: what peers must know
-    /// before they count in them.
+    /// Returns the hash and parameters of each of `buckets` that belongs to the per-request limit.
+    /// Peers need these before they can apply usage.
     pub fn carried_terms(
         &self,
         now_ns: u64,
@@ -114,8 +114,9 @@ impl Limiter {
         terms.collect()
     }
 
-    /// Takes over the numbers of carried buckets that a peer counts by. What was used is kept, in units. Numbers
-    /// that make no bucket, and those that find no room, are not taken: what the peer spent there is dropped.
+    /// Adopts a peer's parameters for buckets of the per-request limit, and keeps their usage in
+    /// units. If parameters are invalid or cannot be stored, the peer's usage of that bucket is
+    /// dropped.
     pub fn take_carried_terms(&self, now_ns: u64, terms: &[(u64, Terms)]) {
         let force = self.steady();
         let Some(slot) = force.carried().map(|rule| rule.slot) else { return };

@@ -10,14 +10,14 @@ use crate::rule::Rule;
 /// do not pass one cache line back and forth; a reader adds the sets up.
 const STRIPES: usize = 8;
 
-/// What one rule decided since the start.
+/// One rule's counters since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RuleCounts {
-    /// Checks that it and every other limit allowed.
+    /// Checks that this rule and every other limit admitted.
     pub allowed: u64,
-    /// Checks that it denied.
+    /// Checks that this rule denied.
     pub denied: u64,
-    /// Checks that it would have denied, were it not a shadow.
+    /// Checks that this rule would have denied outside shadow mode.
     pub shadow_denied: u64,
     /// Peeks.
     pub peeks: u64,
@@ -27,33 +27,34 @@ pub struct RuleCounts {
     pub refunds: u64,
     /// Units spent by checks and debits.
     pub units: u64,
-    /// Denials of checks for want of a share while it had units left.
+    /// Checks denied because this node's share was exhausted, although units were left.
     pub share_denied: u64,
 }
 
-/// What the limiter decided since the start.
+/// The limiter's counters since startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// In the order of [`crate::Plan::rules`].
+    /// The counters of each rule, in the order of [`crate::Plan::rules`].
     pub rules: Vec<RuleCounts>,
     /// Requests that no limit matched.
     pub unmatched: u64,
-    /// Limits that did not apply, or denied, for want of an attribute of their key.
+    /// Times that a limit was skipped or denied because an attribute of its key was missing.
     pub missing: u64,
-    /// Buckets that found no room in the store and were answered by `when_full`.
+    /// New buckets that `when_full` handled because the store was full.
     pub full: u64,
-    /// Entries at rest that made room for a new key.
+    /// Idle entries evicted for a new key.
     pub evicted: u64,
-    /// Entries at rest that the sweep dropped.
+    /// Idle entries that the sweep dropped.
     pub expired: u64,
-    /// Debits cut at the bound of a bucket's debt.
+    /// Debits clamped to a bucket's maximum debt.
     pub debits_clipped: u64,
-    /// Checks and peeks of those who are banned.
+    /// Checks and peeks by banned callers.
     pub banned: u64,
-    /// Requests of those who are always allowed.
+    /// Requests by callers on the allow list.
     pub listed: u64,
-    /// Values of the attribute `ip` that are no address. A limit whose key has one counts the text as it is, and
-    /// no network of a list or ban has it. One for each limit that met it, and one for the lists and bans.
+    /// Values of the attribute `ip` that are not an address. Limits use such a value verbatim in
+    /// their key, and no listed or banned network contains it. It counts once per limit that reads
+    /// it, and once for the lists and bans.
     pub opaque_addresses: u64,
 }
 

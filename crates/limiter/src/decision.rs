@@ -1,13 +1,13 @@
 //! The answer: what the limiter says to a request.
 
-/// A wait, in nanoseconds. [`Wait::NEVER`] says that no wait helps.
+/// A wait in nanoseconds, or [`Wait::NEVER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wait(u64);
 
 impl Wait {
     /// No wait.
     pub const ZERO: Self = Self(0);
-    /// No wait helps: the call can never pass as it is.
+    /// The request can never pass, however long the client waits.
     pub const NEVER: Self = Self(u64::MAX);
 
     /// A wait of `ns` nanoseconds; `u64::MAX` is [`Wait::NEVER`].
@@ -20,18 +20,19 @@ impl Wait {
         self.0
     }
 
-    /// Milliseconds, rounded up; none for never.
+    /// Returns milliseconds, rounded up, or `None` for [`Wait::NEVER`].
     pub fn to_ms(self) -> Option<u64> {
         (self != Self::NEVER).then(|| self.0.div_ceil(1_000_000))
     }
 
-    /// Whole seconds, rounded up; none for never. The unit of HTTP and of CL.THROTTLE.
+    /// Returns seconds, rounded up, or `None` for [`Wait::NEVER`]. HTTP and `CL.THROTTLE` use this
+    /// unit.
     pub fn to_secs(self) -> Option<u64> {
         (self != Self::NEVER).then(|| self.0.div_ceil(1_000_000_000))
     }
 }
 
-/// Why the answer is what it is.
+/// The reason for a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Reason {
@@ -39,17 +40,17 @@ pub enum Reason {
     Ok = 0,
     /// The limit has too few units left.
     Limit = 1,
-    /// Units are left in the fleet, but they are not this node's to spend yet.
+    /// The cluster has units left, but this node's share does not cover the cost yet.
     Share = 2,
-    /// The node is cut off and the limit says `when_isolated = "deny"`.
+    /// The node is isolated and the limit sets `when_isolated = "deny"`.
     Isolated = 3,
-    /// The limit says `deny = true`, or `missing = "deny"` and the attribute is missing.
+    /// The limit sets `deny = true`, or sets `missing = "deny"` and an attribute is missing.
     Deny = 4,
     /// The key is banned.
     Banned = 5,
-    /// No limit matched and the file says `unmatched = "deny"`.
+    /// No limit matched and the configuration sets `unmatched = "deny"`.
     Unmatched = 6,
-    /// The memory cap is met and the file says `when_full = "deny"`.
+    /// The store is full and the configuration sets `when_full = "deny"`.
     Full = 7,
 }
 
@@ -81,17 +82,17 @@ impl Reason {
     }
 }
 
-/// How well this node knows what the other nodes have let through.
+/// How current this node's view of the other nodes' usage is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Freshness {
-    /// Every reachable peer was heard within two sync intervals.
+    /// Every reachable peer sent data within the last two sync intervals.
     Synced = 0,
     /// A reachable peer was silent for two sync intervals.
     Stale = 1,
-    /// Members are missing: the answer is about this group's part of the budget.
+    /// Members are missing, so the decision uses this group's partition quota.
     Split = 2,
-    /// The node does not know the fleet's counts yet.
+    /// The node does not have the cluster's usage yet.
     Starting = 3,
     /// There is no cluster.
     Alone = 4,
@@ -114,30 +115,31 @@ impl Freshness {
     }
 }
 
-/// What one limit says to a request. All numbers are that limit's own.
+/// One limit's result for a request. All values refer to that limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Verdict<'p> {
     /// `name`, or `name/override`; empty when no limit matched.
     pub limit_name: &'p str,
-    /// The request may go on, as far as this limit is concerned.
+    /// Whether this limit admits the request.
     pub allowed: bool,
-    /// Why.
+    /// The reason for the result.
     pub reason: Reason,
-    /// The limit is counted and reported, but decides nothing.
+    /// Whether the limit is in shadow mode: counted and reported, but not enforced.
     pub shadow: bool,
-    /// Capacity of the bucket, in units; none where there is no number: unlimited or unmatched.
+    /// The bucket's capacity, in units. `None` means that no capacity applies, as for an unlimited
+    /// or unmatched request.
     pub limit: Option<u64>,
-    /// Whole units left after this call, at most `limit`; none where `limit` is none.
+    /// The whole units left after this request, at most `limit`. It is `None` if `limit` is.
     pub remaining: Option<u64>,
-    /// Time until the bucket is as if untouched.
+    /// The time until the bucket is full again.
     pub reset_after: Wait,
-    /// Zero when allowed, else the smallest wait after which the same call would pass if nobody
-    /// else called.
+    /// The shortest wait after which the same request would pass, assuming no other requests. It is
+    /// zero if the request is admitted.
     pub retry_after: Wait,
-    /// How long the caller must wait before it acts, although allowed.
+    /// How long the caller must wait before it proceeds with an admitted request.
     pub delay: Wait,
-    /// Time in which an empty bucket fills: the window that `limit` is counted over. Zero where
-    /// `limit` is none.
+    /// The time that an empty bucket takes to fill, which is the window of `limit`. It is zero if
+    /// `limit` is `None`.
     pub window: Wait,
 }
 
@@ -185,13 +187,14 @@ impl<'p> Verdict<'p> {
 /// The limiter's answer to one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision<'p> {
-    /// The limit that decided: on a denial, of those that deny, the one with the longest wait; when
-    /// allowed, the one with the smallest remaining / limit.
+    /// The deciding limit's verdict. For a denial, this is the denying limit with the longest wait.
+    /// Otherwise it is the limit with the lowest `remaining / limit`.
     pub verdict: Verdict<'p>,
-    /// How well the node knows the fleet's counts.
+    /// How current the node's view of the cluster's usage is.
     pub freshness: Freshness,
-    /// Age of the oldest news from a reachable peer, in milliseconds.
+    /// The age of the stalest reachable peer's last update, in milliseconds.
     pub stale_ms: u32,
-    /// Every limit that applied, in the order of the file; empty unless asked for.
+    /// The verdict of every applicable limit, in configuration order. It is empty unless the
+    /// request sets `details`.
     pub details: Vec<Verdict<'p>>,
 }

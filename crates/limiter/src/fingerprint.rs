@@ -8,9 +8,9 @@ use crate::{
 };
 
 impl Plan {
-    /// Names what the plan says: the limits and overrides with all that the file says of them, what becomes of
-    /// requests that none matches, and the lists. Plans that say the same have the same, whatever the order;
-    /// the carried limit is of the doors and does not count.
+    /// Returns a hash of the limits, overrides, lists and the `unmatched` policy. Equivalent plans
+    /// have the same hash regardless of their order. The hash excludes the per-request limit, which
+    /// depends on the listeners.
     pub fn fingerprint(&self) -> u64 {
         *self.fingerprint.get_or_init(|| {
             let rules = self.rules().iter().zip(self.said());

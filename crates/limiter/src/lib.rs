@@ -1,7 +1,10 @@
-//! The decision of rlnode: which limits apply to a request, and whether it may go on.
+//! The core of rlnode: it finds the limits that apply to a request and admits or denies it.
 //!
-//! It knows limits, matching, algorithms and the store of counts. It owns no socket, no clock, no
-//! thread and no runtime: the time is an argument, in nanoseconds of one monotonic clock.
+//! Compile [`Limit`]s into a [`Plan`], build a [`Limiter`] from it, and pass each [`Request`] to
+//! [`Limiter::decide`].
+//!
+//! This crate contains the matching, the algorithms and the bucket store. It owns no socket, clock,
+//! thread or runtime. The caller passes the time, in nanoseconds of one monotonic clock.
 
 mod acts;
 mod algorithm;

@@ -2,29 +2,29 @@
 
 use crate::Calendar;
 
-/// Most limits and overrides together; each has a 16-bit slot.
+/// The maximum total number of limits and overrides. Each has a 16-bit slot.
 pub const RULES_MAX: usize = 65_535;
 /// Longest name of a limit or override, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// A limit: which requests it applies to, what it counts, and how much it lets through.
+/// A limit: which requests it matches, what it counts, and how much it admits.
 #[derive(Clone, Debug)]
 pub struct Limit {
     /// Name: 1 to [`NAME_BYTES_MAX`] printable ASCII characters without `"`, `\` and `/`.
     pub name: String,
     /// The requests that the limit applies to.
     pub selector: Selector,
-    /// What has a bucket of its own, as written: `{key}`, `{ip}`, `{tenant}:{endpoint}`, `*`.
+    /// The key template that selects the bucket: `{key}`, `{ip}`, `{tenant}:{endpoint}` or `*`.
     pub key: String,
     /// The unit it counts.
     pub unit: String,
-    /// How much it lets through.
+    /// How much the limit admits.
     pub quota: Quota,
     /// What happens to a request that lacks an attribute of the key.
     pub missing: Missing,
-    /// Bits of an IPv6 address that make the key where the key is an address: 1 to 128.
+    /// The prefix length by which IPv6 addresses in the key are grouped: 1 to 128 bits.
     pub ipv6_prefix: u8,
-    /// Counted and reported, decides nothing.
+    /// Whether the limit is only counted and reported, not enforced.
     pub shadow: bool,
     /// How the nodes of a cluster share it.
     pub accuracy: Accuracy,
@@ -53,14 +53,14 @@ impl Limit {
     }
 }
 
-/// An exception to a limit, with buckets of its own.
+/// An exception to a limit, with its own buckets.
 #[derive(Clone, Debug)]
 pub struct Override {
-    /// Name, by the rules of [`Limit::name`]; derived from the selector when left out.
+    /// The name, restricted like [`Limit::name`]. `None` derives it from the selector.
     pub name: Option<String>,
-    /// The requests, among those of the limit, that it applies to. Must select something.
+    /// The subset of the limit's requests that the override applies to. It must have a condition.
     pub selector: Selector,
-    /// How much it lets through.
+    /// How much the override admits.
     pub quota: Quota,
 }
 
@@ -71,20 +71,20 @@ pub struct Selector {
     pub endpoint: Option<String>,
     /// Attribute names and the values they must have.
     pub attributes: Vec<(String, String)>,
-    /// Values of the bucket's key. Only where the key is a single `{name}`.
+    /// The bucket keys to match. This requires a key template that is a single `{name}`.
     pub keys: Vec<Vec<u8>>,
 }
 
-/// How much a limit or override lets through, and by which algorithm.
+/// How much a limit or override admits, and by which algorithm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Quota {
-    /// Nothing.
+    /// Denies every request.
     Deny,
-    /// Everything.
+    /// Admits every request.
     Unlimited,
     /// A token bucket that holds `burst` units and refills at `rate`.
     TokenBucket {
-        /// Refill.
+        /// The refill rate.
         rate: Rate,
         /// Capacity, in units; at least 1.
         burst: u64,
@@ -95,8 +95,8 @@ pub enum Quota {
         rate: Rate,
         /// Capacity, in units; at least 1.
         burst: u64,
-        /// What it holds waits its turn ([`Verdict::delay`](crate::Verdict::delay)), so that calls
-        /// leave at `rate`; else it is a meter, and calls that fit leave at once.
+        /// Whether admitted requests get a [`Verdict::delay`](crate::Verdict::delay) that paces
+        /// them at `rate`. Otherwise the bucket is a meter, and they proceed at once.
         queue: bool,
     },
     /// At most `limit` units in each window.
@@ -106,40 +106,41 @@ pub enum Quota {
         /// The windows.
         window: Window,
     },
-    /// At most `limit` units in this window and, by the part of it that still lies within one period,
-    /// the window before.
+    /// At most `limit` units in the current window plus the previous one, which is weighted by its
+    /// overlap with the last period.
     SlidingWindow {
         /// Units; at least 1.
         limit: u64,
         /// Length of a window, in nanoseconds: whole milliseconds, at least one.
         period_ns: u64,
     },
-    /// At most `limit` units in any period, exactly: the time of each is kept.
+    /// At most `limit` units in any period. This is exact, because it stores each unit's time.
     SlidingLog {
         /// Units: 1 to [`LOG_MAX`].
         limit: u64,
         /// Length of the period, in nanoseconds.
         period_ns: u64,
     },
-    /// A token bucket with the numbers that each call carries: only the carried limit
-    /// ([`crate::CARRIED`]) has it.
+    /// A token bucket whose parameters come with each request. Only the per-request limit
+    /// ([`crate::CARRIED`]) uses it.
     Carried,
 }
 
-/// Most units that a sliding log may allow in a period: each takes eight bytes while it counts.
+/// The highest limit of a sliding log. Each unit takes eight bytes until it expires.
 pub const LOG_MAX: u64 = 10_000;
 
-/// How time is cut into fixed windows.
+/// How time is divided into fixed windows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Window {
-    /// Windows of so many nanoseconds (whole milliseconds, at least one), counted from the Unix epoch.
+    /// Windows of this many nanoseconds, aligned to the Unix epoch. The length must be a positive
+    /// whole number of milliseconds.
     Period(u64),
     /// Days, weeks, months or years of a time zone.
     Calendar(Calendar),
 }
 
 impl Quota {
-    /// The name of the algorithm, as the file writes it; none where nothing is counted.
+    /// Returns the algorithm's name in the configuration, or `None` for `Deny` and `Unlimited`.
     pub fn algorithm(&self) -> Option<&'static str> {
         match self {
             Self::Deny | Self::Unlimited => None,
@@ -162,12 +163,12 @@ pub struct Rate {
     pub period_ns: u64,
 }
 
-/// How the nodes of a cluster share a limit: what a node may have in flight.
+/// How much of a limit each cluster node may have in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accuracy {
-    /// Its share of the level, and a check may be held until peers know of the demand.
+    /// Its share of the level. A check may be deferred until the peers acknowledge the demand.
     Balanced,
-    /// The same and up to eight units more on every node; a check never waits.
+    /// Its share plus up to eight units. Checks are never deferred.
     Fast,
 }
 
@@ -175,33 +176,33 @@ pub enum Accuracy {
 /// exactly half without the first of them by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenIsolated {
-    /// The group lives on its part of the limit, as any group does.
+    /// The group uses its partition quota, like any other group.
     Split,
-    /// Everything passes. It is counted, into bounded debt.
+    /// Admits every request and records the usage as bounded debt.
     Allow,
-    /// Nothing passes.
+    /// Denies every request.
     Deny,
 }
 
 /// What happens to a request that lacks an attribute of the limit's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// The limit does not apply. Counted.
+    /// Skips the limit and counts the event.
     Skip,
-    /// The request is denied, with reason `deny`. Counted.
+    /// Denies the request with the reason `deny` and counts the event.
     Deny,
 }
 
 /// What happens to a request that no limit matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmatched {
-    /// Allowed. Counted.
+    /// Admits the request and counts the event.
     Allow,
-    /// Denied, with reason `unmatched`. Counted.
+    /// Denies the request with the reason `unmatched` and counts the event.
     Deny,
 }
 
-/// What happens to a new key when the memory cap is met and no entry is at rest.
+/// What happens to a new key when the store is full and no entry is idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhenFull {
     /// All such keys share one bucket per limit.

@@ -31,35 +31,35 @@ use crate::{
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreConfig {
-    /// Memory that full tables may take, in bytes, with what the allocator adds to them. Less than a
-    /// single table of eight entries counts as that.
+    /// The memory budget of the tables in bytes, including allocator overhead. The store always has
+    /// at least one table of eight entries.
     pub memory_bytes: u64,
-    /// Most entries; none: as many as the memory holds.
+    /// The maximum number of entries. `None` means as many as fit in the memory budget.
     pub entries_max: Option<u64>,
-    /// What a new key gets when the cap is met and nothing is at rest.
+    /// What happens to a new key when the store is full and no entry is idle.
     pub when_full: WhenFull,
-    /// Keys the hash that is a bucket's identity, so that nobody outside can choose keys that share
-    /// a bucket. The nodes of a cluster have the same.
+    /// The key of the hash that identifies buckets. It prevents clients from choosing colliding
+    /// keys. All nodes of a cluster must use the same secret.
     pub secret: [u8; 16],
 }
 
-/// What a member of a cluster knows when it starts.
+/// The initial cluster settings of a member's limiter.
 #[derive(Clone, Debug)]
 pub struct ShareConfig {
-    /// Time between two exchanges with peers, in ns; at least 1.
+    /// The time between sync rounds, in nanoseconds; at least 1.
     pub sync_interval_ns: u64,
-    /// Who the members are.
+    /// The initial membership.
     pub view: View,
 }
 
-/// What the store holds.
+/// The occupancy of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Entries held. A bucket that is as if untouched needs none.
+    /// The number of entries. An idle bucket needs none.
     pub entries: u64,
-    /// Most entries.
+    /// The maximum number of entries.
     pub entries_max: u64,
-    /// Bytes of the tables.
+    /// The size of the tables, in bytes.
     pub table_bytes: u64,
 }
 
@@ -84,13 +84,13 @@ pub struct Limiter {
 }
 
 impl Limiter {
-    /// A limiter with every bucket full, on a node of its own.
+    /// Creates a standalone limiter with every bucket full.
     pub fn new(plan: Plan, config: StoreConfig) -> Self {
         Self::build(plan, config, None)
     }
 
-    /// A limiter with every bucket full, on a member of a cluster. Whoever exchanges with the peers
-    /// drives it by the calls of the sync side; until then it is alone with its part.
+    /// Creates a cluster member's limiter with every bucket full. It uses only its own partition
+    /// quota until the cluster state machine drives its replication methods.
     pub fn new_member(plan: Plan, config: StoreConfig, share: ShareConfig) -> Self {
         Self::build(plan, config, Some(share))
     }
@@ -122,15 +122,15 @@ impl Limiter {
         }
     }
 
-    /// The same limiter, which tells `witness` of every spend.
+    /// Sets an observer that is notified of all local usage.
     #[must_use]
     pub fn with_witness(mut self, witness: Arc<dyn Witness>) -> Self {
         self.witness = Some(witness);
         self
     }
 
-    /// Names the secret: limiters that say the same give the same hash to the same bucket of the same
-    /// limit. It tells nothing else about the secret.
+    /// Returns a fingerprint of the secret. Limiters with equal fingerprints hash buckets
+    /// identically. The value reveals nothing else about the secret.
     pub fn fingerprint(&self) -> u64 {
         self.hasher.fingerprint()
     }
@@ -147,19 +147,20 @@ impl Limiter {
         &self.store
     }
 
-    /// Takes over what the wall clock says: at `now_ns` it is `unix_ns` nanoseconds after the Unix epoch.
-    /// Windows follow it, and nothing else; a window that has begun ends when it would have. Until it is
-    /// called the two clocks are one.
+    /// Sets the wall clock: at `now_ns`, Unix time is `unix_ns` nanoseconds.
+    ///
+    /// Only windows use the wall clock, and a window in progress keeps its end. Before the first
+    /// call, the monotonic clock serves as the wall clock.
     pub fn set_wall(&self, now_ns: u64, unix_ns: u64) {
         self.store.set_wall(now_ns, unix_ns);
     }
 
-    /// The limits in force. They may be others at the next call.
+    /// Returns the active plan, which may be replaced at any time.
     pub fn plan(&self) -> Arc<Plan> {
         Arc::clone(&self.current.load().plan)
     }
 
-    /// Number of the limits in force: it grows with each change.
+    /// Returns the generation of the active plan, which grows with each change.
     pub fn plan_number(&self) -> u64 {
         self.current.load().number
     }
@@ -205,22 +206,24 @@ impl Limiter {
         self.store.space_for(plan)
     }
 
-    /// Decides `request` at `now_ns`, nanoseconds of one monotonic clock; a reading older than the
-    /// last counts as no time passed. Never waits: what could be held is denied, for the reason
+    /// Decides `request` at `now_ns`, in nanoseconds of one monotonic clock. If the time goes
+    /// backwards, the limiter assumes that none has passed.
+    ///
+    /// This never waits. A check that could be deferred is denied with
     /// [`Reason::Share`](crate::Reason::Share).
     ///
     /// # Errors
-    /// A request outside the bounds; nothing is changed.
+    /// Fails without changing anything if the request violates a bound.
     #[inline]
     pub fn decide(&self, now_ns: u64, request: &Request<'_>) -> Result<Decision<'_>, RequestError> {
         self.ask(now_ns, request, false, &mut None)
     }
 
-    /// The same, but a check that is refused only because peers do not yet know of this node's demand
-    /// is held if `may_hold`.
+    /// Like [`Limiter::decide`], but if `may_hold` is set, defers a check that only lacks the
+    /// peers' acknowledgement of this node's demand.
     ///
     /// # Errors
-    /// As [`Limiter::decide`].
+    /// See [`Limiter::decide`].
     pub fn check(
         &self,
         now_ns: u64,
@@ -295,32 +298,32 @@ impl Limiter {
         }
     }
 
-    /// Visits up to `buckets` buckets of the store, from where the last call stopped, and drops the
-    /// entries at rest, and ends bans and overrides that are due. See [`Limiter::sweep_round`].
+    /// Drops the idle entries among the next `buckets` buckets, resuming where the last call
+    /// stopped. Also ends expired bans and key overrides. See [`Limiter::sweep_round`].
     pub fn sweep(&self, now_ns: u64, buckets: usize) {
         self.end_acts(now_ns);
         let expired = self.store.sweep(now_ns, buckets, &self.steady());
         self.counters.event(now_ns, Event::Expired, expired);
     }
 
-    /// Buckets that make a whole round of the store: a caller that wants one in ten seconds sweeps a
-    /// five-hundredth of this every 20 ms.
+    /// Returns the number of buckets in one full sweep. To finish a sweep every ten seconds, visit
+    /// 1/500 of this number every 20 ms.
     pub fn sweep_round(&self) -> usize {
         self.store.sweep_round(&self.in_force())
     }
 
-    /// What the store holds. Visits every shard: for metrics, not for every request.
+    /// Returns the store's occupancy. This visits every shard, so do not call it per request.
     pub fn usage(&self) -> Usage {
         let (entries, table_bytes) = self.store.usage();
         Usage { entries, entries_max: self.store.entries_max(&self.in_force()), table_bytes }
     }
 
-    /// What was decided since the start, by the limits in force.
+    /// Returns the counters since startup for the active plan.
     pub fn counts(&self) -> Counts {
         self.counts_of(&self.in_force())
     }
 
-    /// What was decided since the start, by the limits of `plan`, which is or was in force here.
+    /// Returns the counters since startup for `plan`, which must be or have been active here.
     pub fn counts_of(&self, plan: &Plan) -> Counts {
         self.counters.read(plan.rules())
     }

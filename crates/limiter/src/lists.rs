@@ -129,11 +129,11 @@ impl std::fmt::Display for Subject {
 }
 
 impl Plan {
-    /// The same limits, with `lists` ahead of them. A key decides before a network, and the smaller of two
-    /// networks before the larger.
+    /// Adds allow and ban lists, which take precedence over all limits. A key wins over a network,
+    /// and a smaller network over a larger one.
     ///
     /// # Errors
-    /// Somebody stands in both lists; the message says who.
+    /// Fails if a key or network is on both lists. The message names it.
     pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
         let listed = Listed::new(lists)?;
         self.listed = (!listed.subjects.is_empty()).then(|| Box::new(listed));

@@ -7,8 +7,8 @@ use std::str::FromStr;
 use crate::{Network, ip};
 
 impl Network {
-    /// The addresses that share their first `prefix` bits with `address`. An IPv4-mapped address is
-    /// IPv4. None: there are not so many bits.
+    /// Creates the network of the first `prefix` bits of `address`. An IPv4-mapped address becomes
+    /// IPv4. Returns `None` if `prefix` is out of range.
     pub fn new(address: IpAddr, prefix: u8) -> Option<Self> {
         let canonical = address.to_canonical();
         let mapped = if canonical == address { 0 } else { 96 };

@@ -5,17 +5,19 @@ use crate::store::Own;
 use crate::{Bucket, Limiter, Plan, Quota};
 
 impl Limiter {
-    /// Gives `bucket` the numbers of `quota` from `now_ns` on, or those of its rule again where there is none.
+    /// Overrides the parameters of `bucket` from `now_ns` on. `None` restores those of its rule.
+    /// The change is not replicated.
     ///
-    /// The bucket stays the same: what was used is kept, in units, now and when it ends, and what is on its way
-    /// between nodes, charged or reserved counts on. While nothing or everything passes (`deny`, `unlimited`)
-    /// the bucket is left as it is, so that it fills by the numbers of its rule. What is given stays until it is
-    /// ended here, also while the bucket is full and through changes of the limits, unless its rule is gone or
-    /// counts no longer. It is not told to anybody.
+    /// The bucket keeps its usage in units when the override starts and ends, including units that
+    /// are in flight, unreplicated or reserved. Under `deny` or `unlimited`, the bucket is
+    /// untouched and refills by its rule's parameters.
+    ///
+    /// The override lasts until this method ends it. It survives idleness and reloads, unless its
+    /// rule is removed or stops counting.
     ///
     /// # Errors
-    /// What is wrong with the numbers, and what to do; nothing is changed. They are of the algorithm of the
-    /// bucket's rule, which counts and is not the carried limit.
+    /// Fails without changing anything if the parameters are invalid or use another algorithm than
+    /// the rule. Also fails if the rule counts nothing or is the per-request limit.
     pub fn set_numbers(
         &self,
         now_ns: u64,
@@ -31,7 +33,7 @@ impl Limiter {
         Ok(())
     }
 
-    /// Whether `bucket` counts by other numbers than those of its rule.
+    /// Returns whether `bucket` has its own parameters instead of its rule's.
     pub fn has_own_numbers(&self, now_ns: u64, bucket: Bucket) -> bool {
         let force = self.steady();
         self.store()

@@ -5,106 +5,107 @@ use std::net::IpAddr;
 use crate::acts::{About, Holds};
 use crate::{Bucket, Limiter, Quota, Request};
 
-/// Most bans and overrides of keys that are in force at once, each.
+/// The maximum number of active bans, and separately of active key overrides.
 pub const OPERATIONS_MAX: usize = 10_000;
-/// Longest key that a ban or an override of a key names whole, in bytes. A longer one is named by its beginning
-/// and a keyed hash, `eyJhbGci...0123456789abcdef0123456789abcdef`: so it is listed and told to peers.
+/// The longest key that a ban or key override stores in full, in bytes. A longer key is listed and
+/// replicated as a prefix and a keyed hash: `eyJhbGci...0123456789abcdef0123456789abcdef`.
 pub const OPERATION_KEY_BYTES_MAX: usize = 1024;
-/// Longest time for which a ban or an override of a key may be in force: ten years.
+/// The maximum duration of a ban or key override: ten years.
 pub const OPERATION_NS_MAX: u64 = 10 * 365 * 86_400 * 1_000_000_000;
 
-/// Addresses that share their first bits.
+/// An IP network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Network {
     /// The address; its bits beyond `prefix` are 0. IPv4-mapped addresses are IPv4.
     pub address: IpAddr,
-    /// How many bits count: up to 32 or 128.
+    /// The prefix length: up to 32 bits for IPv4 and 128 for IPv6.
     pub prefix: u8,
 }
 
-/// Who is banned or always allowed.
+/// The callers that a ban or list entry applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Subject {
-    /// The clients with this key. In a ban it may be the name of a long key: see [`OPERATION_KEY_BYTES_MAX`].
+    /// Requests with this key. A ban may abbreviate a long key: see [`OPERATION_KEY_BYTES_MAX`].
     Key(Vec<u8>),
-    /// Whoever's attribute `ip` lies in this network.
+    /// Requests whose attribute `ip` is in this network.
     Network(Network),
 }
 
-/// An operator's act on a key.
+/// An operator command.
 #[derive(Clone, Debug)]
 pub enum Operation<'a> {
-    /// Forgets what the buckets that `request` meets have used. `limit`: of this limit alone.
+    /// Clears the usage of the buckets that `request` matches.
     Reset {
-        /// Whose buckets: endpoint, key and attributes.
+        /// The endpoint, key and attributes that select the buckets.
         request: Request<'a>,
-        /// Name of a limit; none: all that apply.
+        /// The name of one limit. `None` means all that apply.
         limit: Option<&'a str>,
     },
-    /// Gives `units` to the buckets that `request` meets, at most until they are full.
+    /// Adds `units` to the buckets that `request` matches, up to their capacity.
     Grant {
-        /// Whose buckets: endpoint, key and attributes.
+        /// The endpoint, key and attributes that select the buckets.
         request: Request<'a>,
-        /// Name of a limit; none: all that apply.
+        /// The name of one limit. `None` means all that apply.
         limit: Option<&'a str>,
         /// Units; at least 1.
         units: u64,
     },
-    /// Denies every request of `subject`, whatever the limits say.
+    /// Denies every request of `subject`, regardless of the limits.
     Ban {
-        /// Who.
+        /// The key or network to ban.
         subject: Subject,
-        /// For how long, at most [`OPERATION_NS_MAX`]; none: until it is lifted.
+        /// The duration, at most [`OPERATION_NS_MAX`]. `None` means until an operator ends it.
         for_ns: Option<u64>,
     },
     /// Ends a ban.
     Unban {
-        /// Who.
+        /// The banned key or network.
         subject: Subject,
     },
-    /// Gives the bucket that `request` meets in `limit` other numbers. What was used is kept.
+    /// Overrides the parameters of the bucket that `request` matches in `limit`, and keeps its
+    /// usage.
     Override {
-        /// Whose bucket: endpoint, key and attributes.
+        /// The endpoint, key and attributes that select the bucket.
         request: Request<'a>,
         /// Name of the limit.
         limit: &'a str,
-        /// The numbers; of the same algorithm as the limit, or that nothing or everything passes.
+        /// Parameters for the limit's own algorithm, or `Deny` or `Unlimited`.
         quota: Quota,
-        /// For how long, at most [`OPERATION_NS_MAX`]; none: until it is ended.
+        /// The duration, at most [`OPERATION_NS_MAX`]. `None` means until an operator ends it.
         for_ns: Option<u64>,
     },
     /// Ends an override.
     EndOverride {
-        /// Whose bucket: endpoint, key and attributes.
+        /// The endpoint, key and attributes that select the bucket.
         request: Request<'a>,
         /// Name of the limit.
         limit: &'a str,
     },
 }
 
-/// What an operation did.
+/// The result of an operator command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operated {
-    /// Buckets, bans or overrides that it changed.
+    /// The number of changed buckets, bans or overrides.
     pub changed: usize,
-    /// Units that a reset or a grant gave back, over all buckets.
+    /// The units that a reset or grant returned, summed over all buckets.
     pub units: u64,
 }
 
-/// Why an operation was not carried out. Nothing is changed.
+/// Why an operator command failed. Nothing has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationError {
-    /// The request breaks a bound.
+    /// The request violates a bound.
     Request(crate::RequestError),
     /// No limit applies to the request, or none of that name.
     NoLimit,
-    /// There are [`OPERATIONS_MAX`] already.
+    /// [`OPERATIONS_MAX`] bans or key overrides are already active.
     Full,
-    /// The numbers make no limit, or are of another algorithm; with what to do.
+    /// The parameters are invalid or use another algorithm. The message says how to fix them.
     Quota(String),
-    /// The node does not know the counts of its cluster yet.
+    /// The node does not have the cluster's usage yet.
     Starting,
-    /// Too many buckets are in motion for peers to be told of this one.
+    /// The node has too many hot buckets to replicate this one.
     NoRoom,
 }
 
@@ -129,22 +130,22 @@ impl std::fmt::Display for OperationError {
 
 impl std::error::Error for OperationError {}
 
-/// Who is always allowed, and who never is, whatever the limits say.
+/// The allow and ban lists, which take precedence over all limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lists {
-    /// Always allowed, and charged nowhere.
+    /// Callers that are always admitted and use no bucket.
     pub allow: Vec<Subject>,
-    /// Never allowed.
+    /// Callers that are always denied.
     pub ban: Vec<Subject>,
 }
 
 impl Limiter {
-    /// Carries out `operation` at `now_ns`, here and in due course on every node.
+    /// Applies `operation` at `now_ns`. In a cluster, it eventually reaches every node.
     ///
-    /// A reset or a grant takes no account of bans and lists: they decide who passes, and not what was used.
+    /// Resets and grants ignore bans and lists, which affect admission but not usage.
     ///
     /// # Errors
-    /// See [`OperationError`]; nothing is changed.
+    /// See [`OperationError`]. Nothing has changed.
     pub fn operate(
         &self,
         now_ns: u64,
@@ -153,10 +154,11 @@ impl Limiter {
         self.operate_noting(now_ns, operation, &mut Vec::new())
     }
 
-    /// The same. Appends to `buckets` those to which a reset or a grant gave something back.
+    /// Like [`Limiter::operate`], and appends to `buckets` each bucket to which a reset or grant
+    /// returned units.
     ///
     /// # Errors
-    /// See [`OperationError`]; nothing is changed.
+    /// See [`OperationError`]. Nothing has changed.
     pub fn operate_noting(
         &self,
         now_ns: u64,

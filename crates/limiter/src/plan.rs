@@ -20,17 +20,18 @@ use crate::{
     Request, Selector, UNIT_BYTES_MAX, Unmatched, VALUE_BYTES_MAX, ip,
 };
 
-/// Most overrides of one limit: two that are equally specific are compared pair by pair.
+/// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
+/// overrides.
 pub const OVERRIDES_MAX: usize = 4096;
 /// The algorithm in the identity of a limit that counts nothing.
 const ALGORITHM: &str = "token-bucket";
 
-/// Why limits cannot be compiled. The operator is at fault; nothing is in force.
+/// A configuration error that prevents limits from compiling. None of them becomes active.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlanError {
     /// The rule at fault.
     pub at: RuleAt,
-    /// The rule that it collides with.
+    /// The conflicting rule, if any.
     pub with: Option<RuleAt>,
     /// What is wrong and what to do, in lower case.
     pub message: String,
@@ -44,7 +45,7 @@ impl std::fmt::Display for PlanError {
 
 impl std::error::Error for PlanError {}
 
-/// Compiled limits. Immutable: other limits are another plan.
+/// An immutable set of compiled limits.
 #[derive(Debug)]
 pub struct Plan {
     limits: Vec<Limit>,
@@ -63,11 +64,11 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Compiles `limits`, whose order is the order of the file.
+    /// Compiles `limits`, given in configuration order.
     ///
     /// # Errors
-    /// The first rule that is refused: a name, pattern, template or rate that cannot be meant, two
-    /// overrides that could tie, an override that can never match, too many rules.
+    /// Reports the first rejected rule: an invalid name, pattern, template or rate, two overrides
+    /// that could tie, an override that can never match, or too many rules.
     pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
         let mut compiler = Compiler::default();
         for (index, limit) in limits.iter().enumerate() {
@@ -110,8 +111,8 @@ impl Plan {
         self.carried
     }
 
-    /// Every limit and override in the order of the file, each limit before its overrides; behind them the
-    /// carried limit, if there is one.
+    /// Returns all rules in configuration order, each limit before its overrides. The per-request
+    /// limit, if any, comes last.
     pub fn rules(&self) -> &[Rule] {
         &self.rules
     }
@@ -146,7 +147,7 @@ impl Plan {
         &self.rules[usize::from(index)]
     }
 
-    /// The rule at `slot`; none: there is none any more.
+    /// Returns the rule at `slot`, if it still exists.
     pub fn rule(&self, slot: u16) -> Option<&Rule> {
         let index = self.by_slot.get(usize::from(slot)).copied().flatten()?;
         self.rules.get(usize::from(index))

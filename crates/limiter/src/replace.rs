@@ -9,25 +9,25 @@ use crate::matching::Slot;
 use crate::rule::{Allowance, Rule};
 use crate::{Limiter, Plan, RULES_MAX};
 
-/// What a change of the limits did, in limits and overrides.
+/// The number of limits and overrides that a reload kept, changed, added and removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replaced {
-    /// As they were.
+    /// Unchanged rules.
     pub kept: usize,
-    /// With other numbers, or otherwise than before in what they match or do, and with what was used.
+    /// Rules whose parameters, matching or behaviour changed. They keep their usage.
     pub changed: usize,
-    /// New, with nothing used.
+    /// New rules, which start without usage.
     pub added: usize,
-    /// Gone, with all that they counted.
+    /// Removed rules, whose usage is discarded.
     pub removed: usize,
 }
 
-/// Why limits cannot be changed while the limiter runs. The old ones are in force.
+/// Why a running limiter cannot replace its limits. The previous limits stay active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplaceError {
-    /// More names of limits were in force since the start than are kept: a restart forgets them.
+    /// The table of all limit names used since startup is full. A restart clears it.
     Names,
-    /// Those that go and those that come are together more than there are slots.
+    /// The old and new rules together need more slots than exist.
     Slots,
 }
 
@@ -49,12 +49,13 @@ impl std::fmt::Display for ReplaceError {
 impl std::error::Error for ReplaceError {}
 
 impl Limiter {
-    /// Puts `plan` in force at `now_ns`. Each request is decided by one plan as a whole. A limit or override
-    /// of the same identity ([`Rule::id`]) keeps its slot and what its buckets used, in units, whatever
-    /// its numbers are now; one that is gone takes its counts with it, also if it comes again later.
+    /// Activates `plan` at `now_ns`. Each request is decided entirely by one plan.
+    ///
+    /// A rule with an unchanged [`Rule::id`] keeps its slot and its usage in units, even if its
+    /// parameters change. A removed rule loses its usage, even if it is added again later.
     ///
     /// # Errors
-    /// See [`ReplaceError`]; the old plan is in force.
+    /// See [`ReplaceError`]. The previous plan stays active.
     pub fn replace(&self, now_ns: u64, mut plan: Plan) -> Result<Replaced, ReplaceError> {
         let mut replaced = Replaced::default();
         self.put_in_force(

@@ -6,25 +6,25 @@ use arrayvec::ArrayVec;
 
 use crate::Terms;
 
-/// Longest value that a request can have, in bytes: as long as the longest message that `rlnode` takes, so
-/// that no listener refuses or cuts a caller's value. Values are hashed, never stored, so this bounds time,
-/// not memory.
+/// The maximum length of a request value, in bytes. It equals the longest message that `rlnode`
+/// accepts, so no listener rejects or truncates a value. Values are hashed and never stored, so
+/// this bounds time, not memory.
 pub const VALUE_BYTES_MAX: usize = 256 * 1024;
 /// Longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Longest endpoint, in bytes.
 pub const ENDPOINT_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// Most attributes in one request.
+/// The maximum number of attributes in a request.
 pub const ATTRIBUTES_MAX: usize = 16;
 /// Longest attribute name, in bytes.
 pub const ATTRIBUTE_NAME_BYTES_MAX: usize = 64;
 /// Longest attribute value, in bytes.
 pub const ATTRIBUTE_VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// Most named costs in one request.
+/// The maximum number of named costs in a request.
 pub const COSTS_MAX: usize = 4;
 /// Longest name of a cost's unit, in bytes.
 pub const UNIT_BYTES_MAX: usize = 64;
-/// The unit that a limit counts, and a request costs one of, unless they say otherwise.
+/// The unit that limits count by default. A request costs one of it by default.
 pub const DEFAULT_UNIT: &str = "requests";
 
 /// Attributes of a request: name and value, opaque bytes, compared exactly.
@@ -36,36 +36,36 @@ pub type Costs<'a> = ArrayVec<(&'a [u8], u64), COSTS_MAX>;
 /// What to do with the buckets that a request matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Spend the cost if every deciding limit has room for it, else change nothing.
+    /// Spend the cost if every enforced limit has enough units. Otherwise change nothing.
     Check,
     /// Answer as a check would, and change nothing whatever the cost.
     Peek,
-    /// Spend always, into bounded debt. For costs known only afterwards.
+    /// Spend unconditionally, into bounded debt. Use this for costs that are known only afterwards.
     Debit,
-    /// Give back what an earlier check or debit spent; a bucket never rises above full.
+    /// Return units that an earlier check or debit spent, up to the bucket's capacity.
     Refund,
-    /// Forget the buckets, so that they are full again. An operator's act, not a client's.
+    /// Make the buckets full again. This is an operator command, not meant for clients.
     Reset,
 }
 
-/// One question to the limiter.
+/// A request to the limiter.
 #[derive(Clone, Debug)]
 pub struct Request<'a> {
-    /// What to do.
+    /// The operation.
     pub op: Op,
-    /// What is called: `POST /search`, `/users/7`, `login`; any bytes, may be empty.
+    /// The endpoint being called, such as `POST /search`, `/users/7` or `login`. It may contain any
+    /// bytes or be empty.
     pub endpoint: &'a [u8],
-    /// Who calls: 1 to [`KEY_BYTES_MAX`] opaque bytes.
+    /// The caller's identity: 1 to [`KEY_BYTES_MAX`] opaque bytes.
     pub key: &'a [u8],
-    /// Further facts that limits may match or take their keys from.
+    /// Further named values that limits can match or use in key templates.
     pub attributes: Attributes<'a>,
-    /// What the call costs. Unless [`DEFAULT_UNIT`] is named it costs one of that unit; every other
-    /// unit that is not named costs nothing.
+    /// The costs by unit. [`DEFAULT_UNIT`] defaults to 1, and every other unit to 0.
     pub costs: Costs<'a>,
     /// Report every limit that applied, not only the one that decided.
     pub details: bool,
-    /// The numbers of the limit, where the caller brings them: then the carried limit
-    /// ([`crate::CARRIED`]) decides, and no other.
+    /// Parameters supplied by the client. If they are set, only the per-request limit
+    /// ([`crate::CARRIED`]) applies.
     pub terms: Option<Terms>,
 }
 
@@ -83,43 +83,43 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// The same request, decided by the carried limit with `terms`.
+    /// Makes the per-request limit decide this request, with the parameters `terms`.
     pub fn with_terms(mut self, terms: Terms) -> Self {
         self.terms = Some(terms);
         self
     }
 
-    /// The same request with another operation.
+    /// Sets the operation.
     pub fn with_op(mut self, op: Op) -> Self {
         self.op = op;
         self
     }
 
-    /// The same request at a cost of `cost` requests. Cost 0 is a peek.
+    /// Sets the cost in [`DEFAULT_UNIT`]. A cost of 0 is a peek.
     ///
     /// # Panics
-    /// If [`COSTS_MAX`] units are named already; a request from outside is built by a decoder that
-    /// checks the bound.
+    /// Panics if the request already has [`COSTS_MAX`] costs. Decoders must check that bound for
+    /// untrusted input.
     pub fn with_cost(self, cost: u64) -> Self {
         self.with_unit_cost(DEFAULT_UNIT.as_bytes(), cost)
     }
 
-    /// The same request that also costs `cost` of `unit`. Panics like [`Request::with_cost`].
+    /// Adds a cost in `unit`. Panics like [`Request::with_cost`].
     pub fn with_unit_cost(mut self, unit: &'a [u8], cost: u64) -> Self {
         self.costs.push((unit, cost));
         self
     }
 
-    /// The same request with an attribute more.
+    /// Adds an attribute.
     ///
     /// # Panics
-    /// If it has [`ATTRIBUTES_MAX`] already.
+    /// Panics if the request already has [`ATTRIBUTES_MAX`] attributes.
     pub fn with_attribute(mut self, name: &'a [u8], value: &'a [u8]) -> Self {
         self.attributes.push((name, value));
         self
     }
 
-    /// Whether nothing can be spent: a peek, or a check that costs nothing in any unit.
+    /// Returns whether this is a peek, or a check that costs nothing in any unit.
     pub fn is_peek(&self) -> bool {
         let costs_nothing =
             || self.cost_in(DEFAULT_UNIT) == 0 && self.costs.iter().all(|(_, cost)| *cost == 0);
@@ -142,10 +142,10 @@ impl<'a> Request<'a> {
         self.attributes.iter().find(|(n, _)| *n == name.as_bytes()).map(|(_, value)| *value)
     }
 
-    /// Checks the bounds that the types do not keep: what [`crate::Limiter::decide`] refuses.
+    /// Checks the bounds that the types do not enforce, as [`crate::Limiter::decide`] does.
     ///
     /// # Errors
-    /// The first bound that is not met.
+    /// Reports the first violated bound.
     pub fn validate(&self) -> Result<(), RequestError> {
         if self.key.is_empty() {
             return Err(RequestError::KeyEmpty);
@@ -177,7 +177,7 @@ impl<'a> Request<'a> {
 /// Why a request cannot be decided. The caller is at fault, and nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestError {
-    /// The key has no bytes.
+    /// The key is empty.
     KeyEmpty,
     /// The key is longer than [`KEY_BYTES_MAX`].
     KeyTooLong,
@@ -187,7 +187,7 @@ pub enum RequestError {
     Attribute,
     /// A cost's unit is too long, or named twice.
     Cost,
-    /// The numbers that the request carries make no bucket, or there is no carried limit.
+    /// The request's parameters are invalid, or the plan has no per-request limit.
     Terms,
 }
 

@@ -9,12 +9,12 @@ use crate::share::SharedBucket;
 use crate::template::KeyTemplate;
 use crate::{Accuracy, Limit, Missing, Numbers, Quota, WhenIsolated};
 
-/// Where a rule stands in the list of limits that was compiled.
+/// A rule's position in the list passed to [`crate::Plan::compile`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuleAt {
     /// Index of the limit.
     pub limit: usize,
-    /// Index of the override within it; none for the limit itself.
+    /// The index of the override within the limit. `None` means the limit itself.
     pub override_index: Option<usize>,
 }
 
@@ -112,29 +112,30 @@ impl Rule {
         &self.name
     }
 
-    /// The number by which buckets, spends and peers name it. It keeps it in every plan that takes the place
-    /// of this one and has the rule too.
+    /// Returns the number by which buckets, usage and peers refer to the rule. It is stable across
+    /// reloads that keep the rule.
     pub fn slot(&self) -> u16 {
         self.slot
     }
 
-    /// Where it stands in the list that was compiled.
+    /// Returns the rule's position in the compiled list.
     pub fn at(&self) -> RuleAt {
         self.at
     }
 
-    /// How much it lets through.
+    /// Returns how much the rule admits.
     pub fn quota(&self) -> &Quota {
         &self.quota
     }
 
-    /// Its identity: the same on every node whose file names, keys, counts and matches it alike,
-    /// whatever its rate.
+    /// Returns the rule's identity. It is equal on all nodes that configure the same name, key,
+    /// counting and matching, regardless of the rate.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The numbers of its buckets; none where nothing is counted, or each call carries them.
+    /// Returns the bucket parameters, or `None` if the rule counts nothing or is the per-request
+    /// limit.
     pub fn numbers(&self) -> Option<Numbers> {
         self.shared().map(SharedBucket::numbers)
     }
@@ -144,7 +145,7 @@ impl Rule {
         matches!(self.quota, Quota::LeakyBucket { queue: true, .. })
     }
 
-    /// Whether its numbers come with each call: it is the carried limit ([`crate::CARRIED`]).
+    /// Returns whether this is the per-request limit ([`crate::CARRIED`]).
     pub fn is_carried(&self) -> bool {
         matches!(self.allowance, Allowance::Carried)
     }

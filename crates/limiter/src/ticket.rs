@@ -4,16 +4,17 @@ use smallvec::SmallVec;
 
 use crate::{Bucket, Decision, Terms};
 
-/// The answer to a check that may be held.
+/// The result of a check that may be deferred.
 #[derive(Debug)]
 pub enum Answer<'p> {
-    /// Decided.
+    /// The check is decided.
     Decided(Decision<'p>),
-    /// To be asked again when the ticket's bucket is acknowledged, and at the deadline.
+    /// The check is deferred. Retry it when the ticket's bucket is acknowledged, and at the
+    /// deadline.
     Held(Ticket),
 }
 
-/// What is needed to ask again. It holds nothing in any limit, but for a reservation.
+/// The state needed to retry a deferred check. It takes no units, except through a reservation.
 #[derive(Debug)]
 #[must_use = "a ticket may stand for a reservation: retry it or abandon it"]
 pub struct Ticket {
@@ -40,7 +41,7 @@ pub(crate) struct TicketHit {
 }
 
 impl Ticket {
-    /// The bucket whose acknowledgement may let it pass.
+    /// Returns the bucket whose acknowledgement may let the check pass.
     pub fn bucket(&self) -> Bucket {
         self.waits_for
     }

@@ -13,14 +13,16 @@ use crate::{Decision, Limiter, Op, Request, RequestError, Unmatched};
 type Places = SmallVec<[usize; 4]>;
 
 impl Limiter {
-    /// Decides all of `requests` as one at `now_ns`: if a limit denies one of them none is spent. Each is a
-    /// check, whatever its operation says. A bucket that several of them meet must have room for their
-    /// costs together. Each decision says what the limits of its own request say: one may be allowed
-    /// although all were denied for another's sake. Never waits: what could be held is denied, for the
-    /// reason [`crate::Reason::Share`].
+    /// Decides `requests` atomically at `now_ns`: if a limit denies one, none spends anything.
+    ///
+    /// Each request is treated as a check, regardless of its operation. A bucket that several
+    /// requests match must cover their total cost. Each decision reflects only its own request's
+    /// limits, so it can say `allowed` although another request caused all to be denied.
+    ///
+    /// This never waits. A check that could be deferred is denied with [`crate::Reason::Share`].
     ///
     /// # Errors
-    /// The first request outside the bounds; nothing is changed.
+    /// Reports the first request that violates a bound. Nothing has changed.
     pub fn decide_together(
         &self,
         now_ns: u64,

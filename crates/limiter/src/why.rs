@@ -15,59 +15,59 @@ use crate::{
     Bucket, Decision, Limiter, Missing, Op, Plan, Request, RequestError, Verdict, WhenFull,
 };
 
-/// Why a request is answered as it is.
+/// An explanation of the decision that a request would get.
 #[derive(Debug)]
 pub struct Why<'p> {
-    /// The limits that were in force.
+    /// The plan that was active.
     pub plan: Arc<Plan>,
-    /// The limits that apply, and those that name the endpoint or the key and do not, in the order of
-    /// the file.
+    /// The limits that apply to the request or name its endpoint or key, in configuration order.
     pub limits: Vec<LimitWhy<'p>>,
-    /// How many limits there are beside.
+    /// The number of other limits.
     pub others: usize,
-    /// What a check would be answered now that does not wait.
+    /// The decision that a check would get now, without being deferred.
     pub next: Decision<'p>,
-    /// Such a check would be denied, and may pass if it waits until peers know of it.
+    /// Whether that check would be denied, but might pass if it were deferred.
     pub may_wait: bool,
 }
 
-/// What a limit does with a request.
+/// How one limit treats a request.
 #[derive(Debug)]
 pub struct LimitWhy<'p> {
     /// Its rules from the most specific to the limit itself, as [`crate::Consideration::rules`].
     pub rules: Vec<Considered>,
     /// Overrides left out of `rules`.
     pub left_out: usize,
-    /// The rule that decides, and its bucket; none: the limit does not apply.
+    /// The deciding rule and its bucket. `None` means that the limit does not apply.
     pub applied: Option<Applied<'p>>,
 }
 
 /// The rule that decides for a limit.
 #[derive(Debug)]
 pub struct Applied<'p> {
-    /// The rule: its place in [`Plan::rules`].
+    /// The rule's index in [`Plan::rules`].
     pub index: u16,
-    /// Cost of the request in its unit.
+    /// The request's cost in the rule's unit.
     pub cost: u64,
-    /// What it counts the request in.
+    /// Where the rule counts the request.
     pub counted: Counted,
-    /// What it would say to a check; none: it lacks an attribute of its key and is skipped.
+    /// The rule's verdict on a check. `None` means that the rule is skipped because an attribute of
+    /// its key is missing.
     pub verdict: Option<Verdict<'p>>,
 }
 
-/// What a rule counts a request in.
+/// Where a rule counts a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Counted {
-    /// A bucket of its own.
+    /// In the key's own bucket.
     Bucket(Bucket, BucketState),
-    /// There is no room for a new bucket: the one that all such keys of the rule share on this node. The
-    /// bucket is the one that would have been made.
+    /// In the rule's local overflow bucket, because the store is full. The value identifies the
+    /// bucket that would have been created.
     Overflow(Bucket),
-    /// There is no room for a new bucket, and `when_full` answers.
+    /// Nowhere: the store is full, and `when_full` decides.
     NoRoom(Bucket),
-    /// Nothing: the rule denies everything or lets everything pass.
+    /// Nowhere: the rule denies or admits every request.
     Nothing,
-    /// Nothing: the request lacks an attribute of the key.
+    /// Nowhere: the request lacks an attribute of the key.
     MissingAttribute,
 }
 
@@ -80,11 +80,11 @@ struct Resolved {
 }
 
 impl Limiter {
-    /// Why `request` is answered as it is at `now_ns`: what a check of its costs would meet. Nothing is
-    /// created, counted or changed. Looks at every rule.
+    /// Explains how a check with the costs of `request` would be decided at `now_ns`. This
+    /// evaluates every rule, and changes no bucket or counter.
     ///
     /// # Errors
-    /// A request outside the bounds.
+    /// Fails if the request violates a bound.
     pub fn why(&self, now_ns: u64, request: &Request<'_>) -> Result<Why<'_>, RequestError> {
         request.validate()?;
         let force = self.steady();

@@ -2,21 +2,23 @@
 
 use std::fmt;
 
-/// Is told of every spend: after it was made, on the thread that made it, with no lock held. It must
-/// not wait; the caller's answer comes after it.
+/// An observer of local usage.
+///
+/// The limiter calls it after each change, on the same thread and with no lock held. It must not
+/// block, because the decision is returned only afterwards.
 pub trait Witness: fmt::Debug + Send + Sync {
-    /// A bucket changed by `spend`.
+    /// Handles one change to a bucket.
     fn handle_spend(&self, spend: Spend);
 }
 
-/// What a spend was.
+/// The operation that changed a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpendKind {
-    /// An allowed check, at the moment at which it was allowed.
+    /// A check, at the moment of its admission.
     Check,
-    /// A debit, as far as it was charged.
+    /// The part of a debit that was applied.
     Debit,
-    /// A refund or a reset, as far as the bucket took it.
+    /// The part of a refund or reset that fitted in the bucket.
     Refund,
 }
 
@@ -25,13 +27,13 @@ pub enum SpendKind {
 pub struct Spend {
     /// Time at which the bucket changed, in nanoseconds of the limiter's clock.
     pub at_ns: u64,
-    /// The rule, by its place in [`crate::Plan::rules`].
+    /// The rule's [`crate::Rule::slot`].
     pub slot: u16,
     /// The bucket's identity: see [`crate::Limiter::fingerprint`].
     pub hash: u64,
-    /// Which way the units went.
+    /// The operation, which determines whether the units were taken or returned.
     pub kind: SpendKind,
-    /// Units, at least 1. Of an allowed check all that it cost. What a refund gave back of a unit
-    /// only in part, because the bucket is full with that, counts as a whole one.
+    /// The number of units, at least 1. A check reports its full cost. If a refund fills the bucket
+    /// with a fraction of a unit, that fraction is rounded up.
     pub units: u64,
 }

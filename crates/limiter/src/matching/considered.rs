@@ -9,62 +9,62 @@ use super::{Conditions, Matcher, RuleIndex};
 use crate::Request;
 use crate::plan::Plan;
 
-/// Most overrides told of one limit; the rest are counted.
+/// The maximum number of overrides reported per limit. The rest are only counted.
 pub const CONSIDERED_MAX: usize = 16;
 
-/// What a request lacks for a rule to match it.
+/// Why a rule does not match a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lack {
-    /// Its endpoint is another.
+    /// The endpoint differs.
     Endpoint,
-    /// It has no attribute of this name, or another value of it.
+    /// This attribute is missing or has another value.
     Attribute(String),
-    /// Its key is not one of those that are listed.
+    /// The key is not listed.
     Key,
 }
 
 /// Whether a rule matches a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// It matches, and decides for its limit.
+    /// The rule matches and decides for its limit.
     Decides,
-    /// It matches, and a more specific one decides.
+    /// The rule matches, but a more specific one decides.
     LessSpecific,
-    /// It does not match: all that the request lacks, at least one thing.
+    /// The rule does not match, for these reasons. There is at least one.
     Lacks(Vec<Lack>),
 }
 
-/// A limit or override that was looked at.
+/// The result of matching one limit or override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Considered {
-    /// Its place in [`Plan::rules`].
+    /// The rule's index in [`Plan::rules`].
     pub index: u16,
-    /// Whether it matches.
+    /// Whether the rule matches.
     pub fit: Fit,
 }
 
-/// A limit that applies to a request, or names its endpoint or key and does not apply.
+/// A limit that applies to a request, or that names its endpoint or key without applying.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consideration {
-    /// The rules of the limit from the most specific to the limit itself, which is the last. If the
-    /// limit does not apply it stands alone: then none of its overrides is asked.
+    /// The limit's rules, from the most specific override to the limit itself. If the limit does
+    /// not apply, its overrides are not evaluated or listed.
     pub rules: Vec<Considered>,
-    /// Overrides that do not match and were left out of `rules`: of more than [`CONSIDERED_MAX`] those
-    /// that lack the most.
+    /// The number of non-matching overrides omitted from `rules`. Beyond [`CONSIDERED_MAX`], those
+    /// with the most mismatches are omitted.
     pub left_out: usize,
 }
 
 impl Consideration {
-    /// The rule that decides; none: the limit does not apply.
+    /// Returns the index of the deciding rule, or `None` if the limit does not apply.
     pub fn decides(&self) -> Option<u16> {
         self.rules.iter().find(|rule| rule.fit == Fit::Decides).map(|rule| rule.index)
     }
 }
 
 impl Plan {
-    /// The limits that apply to `request` and those that name its endpoint or its key and do not, in
-    /// the order of the file; and how many there are beside. Looks at every rule: for people, not for
-    /// every request.
+    /// Returns the limits that apply to `request` or name its endpoint or key, in configuration
+    /// order, and the number of other limits. This evaluates every rule, so use it only for
+    /// diagnostics.
     pub fn consider(&self, request: &Request<'_>) -> (Vec<Consideration>, usize) {
         let matcher = self.matcher();
         let endpoint = matcher.index.matches(request.endpoint);

@@ -110,8 +110,11 @@ impl Pattern {
     }
 }
 
-/// What to write for what `endpoint`, that of a limit, matches in other tools; none: it matches that here too, or
-/// is no pattern of theirs. `/files/{path...}` is one segment here, and there all that follows: `/files/*`.
+/// Returns the rlnode pattern for the meaning that `endpoint` has in other tools. Returns `None` if
+/// the meaning is the same here, or if `endpoint` is not a pattern of theirs.
+///
+/// For example, `/files/{path...}` matches one segment here but any suffix elsewhere, so the result
+/// is `/files/*`.
 pub fn endpoint_elsewhere(endpoint: &str) -> Option<String> {
     let Some(Foreign::Pattern(there)) = foreign::translate(endpoint) else { return None };
     let (here, meant) = (Pattern::parse(endpoint).ok()?, Pattern::parse(&there).ok()?);

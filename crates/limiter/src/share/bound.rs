@@ -1,29 +1,29 @@
-//! The proven ceiling: the most that a whole cluster can let through above one exact bucket. The
-//! derivation is in docs/accuracy.md; the constants are those by which shares are counted.
+//! The ceiling: the proven upper bound of a cluster's overshoot over one exact bucket.
 //!
-//! Whole numbers throughout, each rounded so that the ceiling errs upwards.
+//! docs/accuracy.md has the derivation, which uses the same constants as the share computation. All
+//! arithmetic is in integers and rounds towards a higher ceiling.
 
 use super::bucket::extra_units;
 use super::demand::{IDLE, STEPS_PER_SECOND};
 use super::motion::CLAIMS_PART;
 use crate::{Accuracy, Rate};
 
-/// What a ceiling takes for granted of a cluster and a limit.
+/// The ceiling's assumptions about a cluster and a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Circumstances {
-    /// Members, all of which reach each other.
+    /// The number of members, which all reach each other.
     pub members: usize,
-    /// How they hold the limit together.
+    /// The limit's accuracy mode.
     pub accuracy: Accuracy,
-    /// Its refill.
+    /// The limit's refill rate.
     pub rate: Rate,
-    /// Its capacity, in units.
+    /// The limit's capacity, in units.
     pub burst: u64,
-    /// Time between two exchanges, in nanoseconds.
+    /// The time between sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
     /// Every member acknowledges a batch within this time, in nanoseconds.
     pub acknowledged_within_ns: u64,
-    /// Longest time for which a check is held, in nanoseconds.
+    /// The longest time that a check is deferred, in nanoseconds.
     pub held_ns: u64,
 }
 
@@ -39,9 +39,10 @@ const FADING_NS: u128 = 1_000_000_000;
 /// Beyond so many times the fading nothing is left that could bound a share.
 const FADED: u128 = 20 * ONE;
 
-/// Units above `burst + rate * t` that the cluster lets through at most in any window of length t, as
-/// long as all its members reach each other and have room for every key, the limit is the same on
-/// all, and nothing but checks is asked. 0 for a cluster of one.
+/// Returns the most units that a cluster admits above `burst + rate * t` in any window of length t.
+///
+/// This assumes that all members reach each other, can store every key, configure the same limit
+/// and receive only checks. The ceiling of a single node is 0.
 ///
 /// # Examples
 ///

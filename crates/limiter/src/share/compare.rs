@@ -25,8 +25,9 @@ enum Told {
 }
 
 impl Limiter {
-    /// Appends the levels of buckets at rest, from the part `from` of the store on, until there are `max`, and
-    /// to `moving` the buckets that are not. Returns where to go on; none at the end.
+    /// Scans the store from `from` until `out` has at least `max` entries. Appends the levels of
+    /// quiescent buckets to `out`, and the buckets that are still changing to `moving`. Returns
+    /// where to resume, or `None` at the end.
     pub fn levels(
         &self,
         now_ns: u64,
@@ -55,7 +56,8 @@ impl Limiter {
         None
     }
 
-    /// Appends the levels of those of `buckets` that are at rest. A full one counts too: a peer may have it lower.
+    /// Appends the levels of the quiescent buckets among `buckets`. This includes full ones,
+    /// because a peer's level may be lower.
     pub fn levels_of(&self, now_ns: u64, buckets: &[Bucket], out: &mut Vec<Delta>) {
         let force = self.steady();
         for bucket in buckets {
@@ -69,8 +71,8 @@ impl Limiter {
         }
     }
 
-    /// Compares the `levels` of a peer with those here: the lower stays. Appends to `waiting` the buckets whose
-    /// level is lower here, and those that are not at rest.
+    /// Compares a peer's `levels` with the local ones and keeps the lower. Appends to `waiting` the
+    /// buckets that are lower here or still changing.
     pub fn compare(&self, now_ns: u64, levels: &[&Delta], waiting: &mut Vec<Bucket>) {
         let force = self.steady();
         for theirs in levels {
@@ -105,7 +107,7 @@ impl Limiter {
         }
     }
 
-    /// Moves the buckets to `out` whose level differed from that which a peer told beside a spend.
+    /// Moves to `out` the buckets whose level differed from the level in a peer's delta.
     pub fn take_differing(&self, out: &mut Vec<Bucket>) {
         let force = self.steady();
         self.store().for_each(0, &force, |shard, _| {

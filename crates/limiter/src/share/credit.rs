@@ -15,9 +15,11 @@ use crate::force::InForce;
 use crate::store::{Held, Shard};
 
 impl Limiter {
-    /// As [`Limiter::receive`] of one delta by which an operator on a peer gave something back: gives the units
-    /// of it that found nothing to fill here. It is not for the `new` units in batches, of whomever, that the
-    /// peer had not received; none: it is for all that was spent here.
+    /// Like [`Limiter::receive`], for one delta with a peer's reset or grant. Returns the units
+    /// that found no usage to cancel here.
+    ///
+    /// `new` is the usage, from any member's batches, that the peer had not received and that the
+    /// command does not cover. `None` means that it covers all usage known here.
     pub fn receive_given(
         &self,
         now_ns: u64,
@@ -40,7 +42,7 @@ impl Limiter {
         })
     }
 
-    /// As [`Limiter::charge_sums`] of one sum by which an operator on a peer gave something back: see
+    /// Like [`Limiter::charge_sums`], for one backlog entry with a peer's reset or grant. See
     /// [`Limiter::receive_given`].
     pub fn charge_given(&self, now_ns: u64, sum: &Sum, new: Option<i64>) -> u64 {
         let force = self.steady();
@@ -56,7 +58,7 @@ impl Limiter {
         })
     }
 
-    /// `sum` less up to `credit` units, of which what was taken is taken off.
+    /// Returns `sum` reduced by up to `credit` units, and subtracts those units from `credit`.
     pub fn absorbed(&self, sum: Sum, credit: &mut u64) -> Sum {
         let Ok(spent) = u64::try_from(sum.ticks) else { return sum };
         let force = self.steady();

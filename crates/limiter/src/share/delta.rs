@@ -4,169 +4,172 @@ use super::members::Members;
 use super::view::View;
 use crate::matching::Slot;
 
-/// One rule's bucket of one key.
+/// Identifies the bucket of one rule and one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Bucket {
-    /// The rule's place in the plan of whoever names the bucket.
+    /// The rule's slot on the node that refers to the bucket.
     pub slot: Slot,
-    /// Its identity.
+    /// The hash that identifies the bucket.
     pub hash: u64,
 }
 
-/// Where in time a spend belongs, as far as its algorithm has to know.
+/// The time of some usage, at the precision that its algorithm needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum When {
-    /// Nowhere: the bucket is a level.
+    /// No time, because the bucket stores only a level.
     #[default]
     Untimed,
-    /// In a window, by the wall clock of whoever spent.
+    /// A window on the wall clock of the node that admitted the usage.
     Window {
         /// Start, in milliseconds of Unix time: the window's identity.
         start_ms: u64,
         /// Length, in milliseconds.
         length_ms: u64,
     },
-    /// At a time in nanoseconds of this node's own monotonic clock. It crosses the wire as an age.
+    /// An instant on this node's monotonic clock. The wire format encodes it as an age.
     At {
-        /// That time.
+        /// The time, in nanoseconds.
         ns: u64,
     },
 }
 
-/// What one node has let through in one bucket since it last told.
+/// One node's new usage of one bucket since its previous delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delta {
     /// The bucket.
     pub bucket: Bucket,
-    /// Units spent; negative when more was given back.
+    /// The units spent. The value is negative if refunds exceeded usage.
     pub spent: i64,
-    /// What was asked for, allowed or not, up to the sender's fair part: in 1/256 of 2^`shift` units.
+    /// The requested cost, admitted or not, capped at the sender's fair share. It is measured in
+    /// 1/256 of 2^`shift` units.
     pub demand: u32,
     /// See `demand`.
     pub shift: u8,
-    /// Units that the sender has reserved from now on; none if that has not changed.
+    /// The sender's new total of reserved units. `None` means unchanged.
     pub reserved: Option<u64>,
-    /// The sender's level in ticks, where levels of two nodes compare.
+    /// The sender's level in ticks, if it is comparable between nodes.
     pub level: Option<i64>,
-    /// Where in time `spent` belongs. What was spent in two windows is told in two deltas.
+    /// The time of `spent`. Usage in two windows needs two deltas.
     pub when: When,
 }
 
 /// The peer that sent some deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sender {
-    /// Its index among the members.
+    /// The peer's index in the member table.
     pub index: u8,
-    /// The reachable set did not change lately, so that its levels and those here compare.
+    /// Whether the reachable set has been stable for long enough to compare levels.
     pub is_calm: bool,
 }
 
-/// What one node owes another for one bucket: spends that the other has not heard of.
+/// A backlog entry: the usage of one bucket that a peer has not received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sum {
     /// The bucket.
     pub bucket: Bucket,
-    /// Ticks.
+    /// The usage, in ticks.
     pub ticks: i64,
-    /// Where in time they belong.
+    /// The time of the usage.
     pub when: When,
 }
 
-/// One bucket as a node knows it, for a node that joins.
+/// A snapshot entry: the state of one bucket, for a joining node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The bucket.
     pub bucket: Bucket,
     /// Ticks by which the common level is below full.
     pub missing: i64,
-    /// Ticks spent that are not in the common level, less what the sender has not published yet.
+    /// The usage outside the common level in ticks, minus the sender's unpublished usage.
     pub charge: i64,
     /// Demand of all nodes that the sender knows of, in 1/256 of 2^`shift` units.
     pub others: u32,
     /// See `others`.
     pub shift: u8,
-    /// Where in time `missing` and `charge` belong: a bucket that counts in windows or logs its spends
-    /// stands in as many entries, next to each other, as there are such times.
+    /// The time of `missing` and `charge`. A window or log bucket has one entry per time, and its
+    /// entries are adjacent.
     pub when: When,
 }
 
-/// The numbers of a bucket: what another node needs to convert its ticks.
+/// The bucket parameters that another node needs to convert ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Numbers {
     /// Capacity, in units.
     pub burst: u64,
-    /// Ticks in a nanosecond; for windows and logs their length in milliseconds, 0 for a calendar's.
+    /// Ticks per nanosecond. For windows and logs this is the length in milliseconds, or 0 for
+    /// calendar windows.
     pub per_ns: u64,
     /// Ticks in a unit.
     pub per_unit: u64,
 }
 
-/// Peers that were lost in one step, and what the logs say they may not know.
+/// The loss of some peers in one step, with the usage that they may lack according to the logs.
 #[derive(Clone, Copy, Debug)]
 pub struct Loss<'a> {
     /// The members after the loss.
     pub view: &'a View,
-    /// Own spends in batches that lost peers have not acknowledged.
+    /// Local usage in batches that the lost peers have not acknowledged.
     pub tail: &'a [Tail],
-    /// Units, by bucket, that the lost may not know and that are in the common level: own batches not
-    /// acknowledged by one of them, and batches received since they were last heard. What is not
-    /// published yet must not be in it.
+    /// The units per bucket that are in the common level but that the lost peers may lack. These
+    /// are local batches that one of them has not acknowledged, and batches received since they
+    /// fell silent. Unpublished usage must not be included.
     pub fold: &'a [(Bucket, When, i64)],
-    /// The same for what they more likely know: as long as that is not certain it is charged, but what is
-    /// owed to them does not shrink for it.
+    /// Like `fold`, for usage that the lost peers probably have. It counts as unreplicated until
+    /// that is certain, but does not reduce their backlog.
     pub doubtful: &'a [(Bucket, When, i64)],
-    /// Only when members were missing before: the same, whether or not it is in the common level.
+    /// Like `fold`, but including usage outside the common level. It is used only if members were
+    /// already missing.
     pub unknown: &'a [(Bucket, i64)],
 }
 
-/// An own spend in a batch that some lost peer has not acknowledged.
+/// Local usage in a batch that some lost peer has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tail {
     /// The bucket.
     pub bucket: Bucket,
-    /// Those to whom it is owed until they say, when they are back, what they have received.
+    /// The peers whose backlog includes this usage until they return and report what they received.
     pub peers: Members,
-    /// Number of the batch: a peer may have received it, and says so when it is back.
+    /// The batch number, by which a returning peer reports whether it received the usage.
     pub seq: u64,
-    /// Units.
+    /// The usage, in units.
     pub units: i64,
-    /// Where in time they belong.
+    /// The time of the usage.
     pub when: When,
 }
 
-/// A part of the store, for what is taken from it a part at a time.
+/// A cursor for scanning the store incrementally.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StorePart(pub(crate) u32);
 
 impl StorePart {
-    /// Where the store begins.
+    /// The start of the store.
     pub const START: Self = Self(0);
 }
 
-/// What the shares did since the start, and what is in motion now.
+/// The share counters since startup, and the current size of the replication state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShareCounts {
-    /// Buckets in motion.
+    /// Hot buckets.
     pub motions: u64,
-    /// Buckets with spends that missing members do not know.
+    /// Buckets with unreplicated usage.
     pub charges: u64,
-    /// Most buckets in motion, and most with charges, that may be held.
+    /// The maximum number of hot buckets, and separately of buckets with unreplicated usage.
     pub rows_max: u64,
-    /// Buckets that found no room to be in motion.
+    /// Buckets that could not become hot because the table was full.
     pub rows_full: u64,
-    /// Spends received for which there was no room: this node has forgotten them.
+    /// Received deltas that were dropped because they could not be stored.
     pub dropped: u64,
-    /// Spends received that were cut at the bound of a bucket's debt.
+    /// Received deltas that were clamped to a bucket's maximum debt.
     pub clipped: u64,
-    /// Checks denied for want of a share while units were left.
+    /// Checks denied because this node's share was exhausted, although units were left.
     pub share_denied: u64,
-    /// Checks held for an acknowledgement.
+    /// Deferred checks.
     pub held: u64,
-    /// Reservations made, and those that ended unused before their time.
+    /// Reservations made.
     pub reserved: u64,
-    /// See `reserved`.
+    /// Reservations released unused before they expired.
     pub released: u64,
-    /// Levels moved towards a peer's.
+    /// Drift corrections.
     pub echoes: u64,
     /// Deepest debt seen in any bucket, in thousandths of its capacity.
     pub debt_permille: u64,

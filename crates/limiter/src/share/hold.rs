@@ -13,20 +13,20 @@ use crate::ticket::TicketHit;
 use crate::{Answer, Decision, Limiter, Op, Plan, Ticket};
 
 impl Limiter {
-    /// Asks again for a held check: when its bucket was acknowledged, or at the deadline, when it is
-    /// decided for good (`is_last`).
+    /// Retries a deferred check after its bucket was acknowledged. At the deadline, set `is_last`
+    /// to force a decision.
     pub fn retry(&self, now_ns: u64, ticket: Ticket, is_last: bool) -> Answer<'_> {
         let mut held = None;
         let decision = self.ask_again(now_ns, ticket, !is_last, &mut held);
         held.map_or(Answer::Decided(decision), Answer::Held)
     }
 
-    /// Decides a held check for good, as [`Limiter::retry`] does at the deadline.
+    /// Forces a decision on a deferred check, like [`Limiter::retry`] at the deadline.
     pub fn give_up(&self, now_ns: u64, ticket: Ticket) -> Decision<'_> {
         self.ask_again(now_ns, ticket, false, &mut None)
     }
 
-    /// The caller of a held check has gone: nothing is spent for it.
+    /// Cancels a deferred check without spending anything.
     pub fn abandon(&self, now_ns: u64, ticket: Ticket) {
         let force = self.steady();
         for hit in ticket.hits.iter().filter(|hit| hit.is_reserved) {

@@ -160,9 +160,9 @@ impl SharedBucket {
 }
 
 impl Limiter {
-    /// Takes over which numbers linked peers have for limits of this node, by its slots, where they are not its own.
-    /// To be said when a peer is linked, and whenever its limits or those of this node change; before that peer's
-    /// spends.
+    /// Records the linked peers' parameters that differ from this node's, by local slot. Call this
+    /// when a peer links and whenever either side's limits change, before applying that peer's
+    /// usage.
     pub fn set_peer_numbers(&self, now_ns: u64, others: &[(u16, Numbers)]) {
         let force = self.steady();
         let Some(fleet) = self.fleet() else { return };
@@ -183,8 +183,9 @@ impl Limiter {
         });
     }
 
-    /// Forgets the larger numbers whose time is over, and cuts the debts that only they allowed. While members are
-    /// missing nothing is forgotten: they may come back with what they spent.
+    /// Forgets expired larger parameters, of peers or of earlier limits, and clamps the debt that
+    /// only they allowed. It forgets nothing while members are missing, because they may return
+    /// with usage.
     pub fn forget_larger_numbers(&self, now_ns: u64) {
         let Some(fleet) = self.fleet() else { return };
         if fleet.larger.due_ns.load(Ordering::Relaxed) > now_ns {

@@ -2,7 +2,7 @@
 
 use crate::identity::unkeyed_hash;
 
-/// Most members of a cluster, this node included: a full mesh of more is the wrong shape.
+/// The maximum number of members, including this node. A full mesh does not suit larger clusters.
 pub const MEMBERS_MAX: usize = 64;
 
 /// A set of members, by their index in this node's own table: 0 to 63.
@@ -10,54 +10,54 @@ pub const MEMBERS_MAX: usize = 64;
 pub struct Members(u64);
 
 impl Members {
-    /// Nobody.
+    /// The empty set.
     pub const EMPTY: Self = Self(0);
 
-    /// The member at `index` alone. An index that no table has is nobody.
+    /// Returns the set with only `index`, or the empty set if `index` is out of range.
     pub const fn only(index: u8) -> Self {
         if (index as usize) < MEMBERS_MAX { Self(1 << index) } else { Self(0) }
     }
 
-    /// These and the member at `index`.
+    /// Returns this set with `index` added.
     #[must_use]
     pub const fn with(self, index: u8) -> Self {
         self.union(Self::only(index))
     }
 
-    /// These but the member at `index`.
+    /// Returns this set with `index` removed.
     #[must_use]
     pub const fn without(self, index: u8) -> Self {
         self.minus(Self::only(index))
     }
 
-    /// Whether the member at `index` is one of these.
+    /// Returns whether the set contains `index`.
     pub const fn contains(self, index: u8) -> bool {
         self.0 & Self::only(index).0 != 0
     }
 
-    /// These and `others`.
+    /// Returns the union with `others`.
     #[must_use]
     pub const fn union(self, others: Self) -> Self {
         Self(self.0 | others.0)
     }
 
-    /// These but `others`.
+    /// Returns the members that are not in `others`.
     #[must_use]
     pub const fn minus(self, others: Self) -> Self {
         Self(self.0 & !others.0)
     }
 
-    /// How many.
+    /// Returns the number of members.
     pub const fn len(self) -> usize {
         self.0.count_ones() as usize
     }
 
-    /// Whether there is nobody.
+    /// Returns whether the set is empty.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Their indices, in order.
+    /// Iterates over the indices in ascending order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
         (0..64).filter(move |index| self.contains(*index))
     }
@@ -69,14 +69,14 @@ impl FromIterator<u8> for Members {
     }
 }
 
-/// What stands for the member `name` in the order of members: unkeyed SipHash-1-3 of the name.
-/// Frozen: nodes of every version compute the same.
+/// Returns a member's id for [`rendezvous`]: the unkeyed SipHash-1-3 of its name. All versions must
+/// compute the same value.
 pub fn member_id(name: &str) -> u64 {
     unkeyed_hash(name.as_bytes())
 }
 
-/// The place of a member in the order for a bucket: the greater comes first; of two equal ones, the
-/// greater [`member_id`]. Frozen: nodes of every version compute the same.
+/// Returns a member's rendezvous score for a bucket. The higher score ranks first, and the higher
+/// [`member_id`] breaks a tie. All versions must compute the same value.
 pub fn rendezvous(member_id: u64, bucket_hash: u64) -> u64 {
     // The finalizer of SplitMix64. Both halves of its input are hashes already.
     let mut z = (member_id ^ bucket_hash).wrapping_add(0x9e37_79b9_7f4a_7c15);

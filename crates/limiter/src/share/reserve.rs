@@ -83,7 +83,8 @@ impl Limiter {
         }
     }
 
-    /// Ends all reservations: this node stops, and no client asks it again. Comes before its last flush.
+    /// Releases all reservations at shutdown. Call this after the last check and before the last
+    /// flush.
     pub fn release_reserved(&self, now_ns: u64) {
         self.store().for_each(now_ns, &self.steady(), |shard, _| {
             shard.ledger_mut().into_iter().for_each(Ledger::end_reservations);

@@ -9,9 +9,9 @@ use crate::Limiter;
 use crate::algorithm::Counter;
 
 impl Limiter {
-    /// Appends how every bucket stands that is not as if untouched, from the part `from` on, until
-    /// `out` holds at least `max` or the end is reached. Returns where to go on; none at the end.
-    /// Buckets of one part are of one moment.
+    /// Appends the state of each non-idle bucket, starting at `from`, until `out` has at least
+    /// `max` entries. Returns where to resume, or `None` at the end. Each part of the store is read
+    /// atomically.
     pub fn snapshot(
         &self,
         now_ns: u64,
@@ -60,17 +60,17 @@ impl Limiter {
         None
     }
 
-    /// The first and the last hash, rotated by half its bits, of the buckets from the part `from` to
-    /// before `to`, or to the end.
+    /// Returns the first and last bucket hash, rotated by 32 bits, of the parts `from..to`. If `to`
+    /// is `None`, the range extends to the end of the store.
     pub fn snapshot_range(&self, from: StorePart, to: Option<StorePart>) -> (u64, u64) {
         let end = to.map_or(self.store().shards(), |part| part.0 as usize);
         self.store().range(from.0 as usize, end)
     }
 
-    /// Takes over how buckets stand on another node: their levels, charges and demand become those. What
-    /// this node spent and has told nobody yet stays charged.
+    /// Loads snapshot entries, replacing the buckets' levels, unreplicated usage and demand. This
+    /// node's unpublished usage still counts.
     ///
-    /// A bucket that counts has several standings, which stand next to each other and come in one call.
+    /// All entries of one window or log bucket must be adjacent and passed in one call.
     pub fn restore(&self, now_ns: u64, standings: &[Standing]) {
         let force = self.steady();
         for same in standings.chunk_by(|a, b| a.bucket == b.bucket) {

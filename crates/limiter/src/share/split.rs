@@ -18,9 +18,10 @@ use crate::algorithm::Counter;
 use crate::store::{LockedAll, Shard};
 
 impl Limiter {
-    /// Peers were lost in one step. For all buckets at one moment: charges are drained as the old group
-    /// would, what the lost may not know leaves the common level and becomes a charge that is owed to
-    /// them, and the group's part becomes smaller.
+    /// Handles the loss of peers, atomically for all buckets.
+    ///
+    /// Existing unreplicated usage first drains at the old group's rate. Usage that the lost peers
+    /// may lack then moves from the common level to their backlog, and the partition quota shrinks.
     pub fn lose(&self, now_ns: u64, loss: &Loss<'_>) {
         let force = self.steady();
         let mut all = self.store().lock_all(now_ns, &force);
@@ -72,8 +73,8 @@ impl Limiter {
         set_view(&mut all, loss.view);
     }
 
-    /// Peers that are back are counted, in one step. Own demand is claimed again, since they do not
-    /// know it; when nobody is missing any more, the charges go back into the common level.
+    /// Marks returning peers as reachable in one step, and republishes the local demand that they
+    /// missed. Once no member is missing, unreplicated usage merges into the common level.
     pub fn count(&self, now_ns: u64, view: &View) {
         let force = self.steady();
         let mut all = self.store().lock_all(now_ns, &force);
@@ -98,7 +99,7 @@ impl Limiter {
         self.close(&mut all, view);
     }
 
-    /// A member was added, which is not counted yet.
+    /// Adds a member that is not reachable yet.
     pub fn grow(&self, now_ns: u64, view: &View) {
         let force = self.steady();
         let mut all = self.store().lock_all(now_ns, &force);
@@ -106,7 +107,7 @@ impl Limiter {
         set_view(&mut all, view);
     }
 
-    /// The members `gone` are members no longer; nothing is owed to them.
+    /// Removes the members `gone` and discards their backlog.
     pub fn forget(&self, now_ns: u64, view: &View, gone: Members) {
         let force = self.steady();
         let mut all = self.store().lock_all(now_ns, &force);
@@ -119,23 +120,24 @@ impl Limiter {
         self.close(&mut all, view);
     }
 
-    /// `peer` has received every own batch, and every own sum, below `next`.
+    /// Records that `peer` has received all of this node's batches and backlog entries numbered
+    /// below `next`.
     pub fn owed_received(&self, now_ns: u64, peer: u8, next: u64) {
         self.for_each_ledger(now_ns, |ledger| {
             ledger.charges_mut().for_each(|charge| charge.received(peer, next));
         });
     }
 
-    /// Nothing is owed to `peer` any more.
+    /// Discards the backlog for `peer`.
     pub fn owed_cleared(&self, peer: u8) {
         self.for_each_ledger(0, |ledger| {
             ledger.charges_mut().for_each(|charge| charge.forget(Members::only(peer)));
         });
     }
 
-    /// Appends what is owed to `peer`, bucket by bucket: first that which belongs nowhere in time, then that
-    /// which does. From now on heals carry it, of `per_heal` sums each and of one of both kinds: the first
-    /// of them has the number `seq`.
+    /// Appends the backlog for `peer`, untimed entries first. Also assigns the entries to resync
+    /// frames numbered from `seq`. Each frame has up to `per_heal` entries, either all timed or all
+    /// untimed.
     pub fn heal_sums(&self, now_ns: u64, peer: u8, seq: u64, per_heal: usize, out: &mut Vec<Sum>) {
         let force = self.steady();
         let per_heal = per_heal.max(1);
@@ -169,8 +171,8 @@ impl Limiter {
         });
     }
 
-    /// Appends what is charged and published, bucket by bucket: what a node that takes the levels of
-    /// another keeps, since the other may not know it.
+    /// Appends each bucket's published but unreplicated usage. A node keeps this when it loads a
+    /// snapshot, because the snapshot may lack it.
     pub fn charged(&self, now_ns: u64, out: &mut Vec<Sum>) {
         let force = self.steady();
         self.store().for_each(now_ns, &force, |shard, now_ns| {
@@ -193,7 +195,7 @@ impl Limiter {
         });
     }
 
-    /// Takes over what a peer owed.
+    /// Applies a peer's backlog.
     pub fn charge_sums(&self, now_ns: u64, sums: &[Sum]) {
         let force = self.steady();
         for sum in sums {

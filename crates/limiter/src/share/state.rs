@@ -11,44 +11,45 @@ use super::stand::{Burden, Stand};
 use crate::Limiter;
 use crate::store::Shard;
 
-/// A bucket at one time.
+/// The state of a bucket at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BucketState {
-    /// Ticks in a unit: of the numbers that the bucket has, which may be its own.
+    /// Ticks per unit under the bucket's parameters, which may differ from its rule's.
     pub per_unit: u64,
     /// The level that all nodes should agree on, in ticks; negative in debt.
     pub level: i128,
-    /// Ticks of it that were spent and that not all members know.
+    /// The unreplicated usage, in ticks.
     pub charge: i64,
     /// Units spent here and in no batch yet; negative after a refund.
     pub unpublished: i64,
     /// Units in batches that some reachable peer has not acknowledged.
     pub in_flight: i64,
-    /// Units given back in such batches: part of `in_flight`, where they count below 0.
+    /// The refunded units in those batches. They count negatively in `in_flight`.
     pub returned: i64,
     /// Units that this node has reserved. They are still in the level.
     pub reserved: u64,
-    /// Units spent here that peers may know neither as spent nor as reserved: what `allowance` bounds.
+    /// Units spent here that peers may not know as either usage or a reservation. `allowance`
+    /// bounds this value.
     pub flying: i64,
-    /// Deltas of the bucket in batches that are not acknowledged by all.
+    /// The number of this bucket's deltas in batches that some peer has not acknowledged.
     pub open_batches: u16,
-    /// Units that this node may have in flight, reservations aside; rounded down.
+    /// The units that this node may have in flight, excluding reservations and rounded down.
     pub allowance: i64,
-    /// Units of the capacity that belong to the group of this node: all of them unless members are
-    /// missing.
+    /// The group's partition quota, in units. It is the full capacity unless members are missing.
     pub part: u64,
     /// Units that the group may still spend, rounded down.
     pub remaining: u64,
-    /// Units of this node's demand of the last second or so that every reachable peer knows.
+    /// This node's acknowledged demand over about the last second, in units.
     pub demand: u64,
-    /// The same of the peers, as they reported it.
+    /// The demand that the peers reported, in units.
     pub demand_of_peers: u64,
-    /// The store has an entry for it: the level is not full, or was not when it was last looked at.
+    /// Whether the store has an entry, which means that the bucket was not full at its last access.
     pub has_entry: bool,
 }
 
 impl Limiter {
-    /// How `bucket` stands at `now_ns`; none where there is no such rule, or no cluster.
+    /// Returns the state of `bucket` at `now_ns`, or `None` if the rule does not exist or the node
+    /// is standalone.
     pub fn bucket_state(&self, now_ns: u64, bucket: Bucket) -> Option<BucketState> {
         let fleet = self.fleet()?;
         let force = self.steady();

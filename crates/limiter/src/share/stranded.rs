@@ -8,7 +8,7 @@ use super::sync::account;
 use crate::Limiter;
 
 impl Limiter {
-    /// `peers` were lost: their reservations last for as long as a spend of this moment would count.
+    /// Extends the reservations of the lost `peers` for as long as usage admitted now would count.
     pub fn strand_reservations(&self, now_ns: u64, peers: Members) {
         self.for_each_reserved(now_ns, |account| {
             let (shared, when, now) = (account.shared(), account.when(), account.now());
@@ -26,14 +26,15 @@ impl Limiter {
         });
     }
 
-    /// `peer` is back, and has told what it spent.
+    /// Releases the extended reservations of `peer`, which has returned and reported its usage.
     pub fn free_stranded(&self, now_ns: u64, peer: u8) {
         self.for_each_reserved(now_ns, |account| {
             account.reservations(|it| it.take_stranded(peer));
         });
     }
 
-    /// `peers` will never tell what they spent: they crashed, or are forgotten.
+    /// Counts the extended reservations of `peers` as usage, because they crashed or were forgotten
+    /// and will never report.
     pub fn spend_stranded(&self, now_ns: u64, peers: Members) {
         self.for_each_reserved(now_ns, |account| {
             let shared = account.shared();

@@ -1,5 +1,8 @@
-//! The exchange of one node with its peers, bucket by bucket: what to publish, what was received, what
-//! was acknowledged.
+//! Applies usage from a peer to the local buckets, and collects local usage for replication.
+//!
+//! [`Limiter::receive`] applies a peer's deltas, which arrive through `receive.rs` in the `cluster`
+//! crate. The `collect_*` methods produce this node's deltas, and [`Limiter::acknowledged`] handles
+//! their acknowledgement.
 
 use super::account::{Account, Charged};
 use super::bucket::saturated;
@@ -25,10 +28,11 @@ enum Flush {
 const OPENS_MAX: u16 = 32_768;
 
 impl Limiter {
-    /// What the tick publishes: every bucket with something to tell, from the part `from` of the store
-    /// on, until `out` holds at least `max`. Returns where to go on; none when the tick is done.
-    /// `unlinked` are the members that no batch reaches: they are owed what was spent. `is_calm`: the
-    /// reachable set did not change lately, so that levels compare.
+    /// Collects the deltas of a sync round, starting at `from`, until `out` has at least `max`
+    /// entries. Returns where to resume, or `None` when the round is complete.
+    ///
+    /// The usage also enters the backlog of the `unlinked` members, which receive no batches.
+    /// `is_calm` means that the reachable set has been stable for long enough to compare levels.
     pub fn collect_due(
         &self,
         now_ns: u64,
@@ -59,7 +63,7 @@ impl Limiter {
         None
     }
 
-    /// What an early flush publishes: the buckets that asked for it.
+    /// Collects the deltas of the buckets that requested an early flush.
     pub fn collect_early(&self, now_ns: u64, unlinked: Members, out: &mut Vec<Delta>) {
         if let Some(fleet) = self.fleet() {
             let early = fleet.take_early();
@@ -67,7 +71,7 @@ impl Limiter {
         }
     }
 
-    /// What must be published before something is acknowledged.
+    /// Collects the deltas of `buckets`, which must be published before an acknowledgement.
     pub fn collect_forced(
         &self,
         now_ns: u64,
@@ -78,24 +82,24 @@ impl Limiter {
         self.collect(now_ns, buckets, Flush::Forced, unlinked, out);
     }
 
-    /// Whether a bucket asks for an early flush.
+    /// Returns whether any bucket has requested an early flush.
     pub fn has_early(&self) -> bool {
         self.fleet().is_some_and(super::Fleet::has_early)
     }
 
-    /// Whether a held check waits for that flush to tell its reservation.
+    /// Returns whether a deferred check is waiting for the early flush to publish its reservation.
     pub fn is_early_awaited(&self) -> bool {
         self.fleet().is_some_and(super::Fleet::is_awaited)
     }
 
-    /// Whether an early flush became wanted since the last call: whoever decides asks, and wakes the
-    /// one who exchanges.
+    /// Returns whether an early flush was requested since the last call. Call this after a check,
+    /// and wake the sync thread if it returns `true`.
     pub fn flush_wanted(&self) -> bool {
         self.fleet().is_some_and(super::Fleet::take_flush_wanted)
     }
 
-    /// `delta` of a peer, cut to what one node can have let through since it last told: more is a fault
-    /// or malice.
+    /// Clamps a peer's `delta` to the most that one node can admit between two deltas. Only a
+    /// faulty or malicious peer reports more.
     pub fn bounded(&self, delta: Delta) -> Delta {
         let force = self.steady();
         let Bucket { slot, hash } = delta.bucket;
@@ -112,8 +116,10 @@ impl Limiter {
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 
-    /// Takes over what a peer has let through. Appends to `publish` the buckets whose own spends must
-    /// be in a batch before this one is acknowledged: else both nodes could use one share.
+    /// Applies usage from a peer.
+    ///
+    /// Appends to `publish` the buckets whose local usage must be sent before this batch is
+    /// acknowledged. Otherwise both nodes could use the same share.
     pub fn receive(
         &self,
         now_ns: u64,
@@ -134,9 +140,8 @@ impl Limiter {
         }
     }
 
-    /// Every reachable peer has acknowledged an own batch, which carried `deltas`. Each batch comes
-    /// here once, in the order of their numbers. Appends to `woken` the buckets whose share may have
-    /// grown.
+    /// Records that every reachable peer has acknowledged the local batch with `deltas`. Call this
+    /// once per batch, in order. Appends to `woken` the buckets whose share may have grown.
     pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta], woken: &mut Vec<Bucket>) {
         let force = self.steady();
         for delta in deltas {
@@ -158,61 +163,63 @@ impl Limiter {
         }
     }
 
-    /// Time of the next exchange: what a check denied for want of a share is told to wait for.
+    /// Sets the time of the next sync round, which determines `retry_after` for `share` denials.
     pub fn set_exchange(&self, at_ns: u64) {
         if let Some(fleet) = self.fleet() {
             fleet.set_exchange(at_ns);
         }
     }
 
-    /// What [`Limiter::set_exchange`] set last; none on a node alone.
+    /// Returns the time set by [`Limiter::set_exchange`], or `None` on a standalone node.
     pub fn exchange_ns(&self) -> Option<u64> {
         self.fleet().map(super::Fleet::exchange_ns)
     }
 
-    /// Time from which on an early flush may go: what a client is told to wait for whose units are kept.
+    /// Sets the earliest time of the next early flush, which determines `retry_after` for a client
+    /// with reserved units.
     pub fn set_early_from(&self, at_ns: u64) {
         if let Some(fleet) = self.fleet() {
             fleet.set_early_from(at_ns);
         }
     }
 
-    /// Time in which the slowest reachable peer acknowledges: a client that is told to ask again when peers
-    /// know of it waits for that too.
+    /// Sets the acknowledgement time of the slowest reachable peer. It extends `retry_after` for
+    /// clients that must wait for an acknowledgement.
     pub fn set_round_trip(&self, ns: u64) {
         if let Some(fleet) = self.fleet() {
             fleet.set_round_trip(ns);
         }
     }
 
-    /// Whether reserved units may be kept for a client whose check is denied. They may until this says otherwise.
+    /// Sets whether units may stay reserved for a client whose check was denied. The default is
+    /// `true`.
     pub fn set_keeps_units(&self, keeps: bool) {
         if let Some(fleet) = self.fleet() {
             fleet.set_keeps_units(keeps);
         }
     }
 
-    /// The sync side runs, and will be heard of before `until_ns`. After that, until it says so again,
-    /// checks are answered as if no peer were reachable.
+    /// Renews the sync thread's lease until `until_ns`. While the lease is expired, the limiter
+    /// decides as if no peer were reachable.
     pub fn set_alive_until(&self, until_ns: u64) {
         if let Some(fleet) = self.fleet() {
             fleet.set_alive_until(until_ns);
         }
     }
 
-    /// How well this node knows what the others have let through: what decisions say.
+    /// Sets the freshness that decisions report.
     pub fn set_freshness(&self, freshness: Freshness, stale_ms: u64) {
         if let Some(fleet) = self.fleet() {
             fleet.set_freshness(freshness, stale_ms);
         }
     }
 
-    /// Freshness as decisions say it, and the age of the oldest news in milliseconds.
+    /// Returns the `freshness` and `stale_ms` that decisions report.
     pub fn freshness(&self) -> (Freshness, u32) {
         self.fleet().map_or((Freshness::Alone, 0), super::Fleet::freshness)
     }
 
-    /// What the shares did since the start. Visits every shard.
+    /// Returns the share counters since startup. This visits every shard.
     pub fn share_counts(&self) -> ShareCounts {
         let force = self.steady();
         let mut counts = self.fleet().map(super::Fleet::counts).unwrap_or_default();
@@ -227,9 +234,9 @@ impl Limiter {
         counts
     }
 
-    /// Deepest debt seen in any bucket of each rule of `plan` since the start, in units rounded up, in the
-    /// order of its rules: what was let through beyond the limit, and what debits charged. Zero on a node
-    /// alone.
+    /// Returns the deepest debt of any bucket since startup for each rule of `plan`, in rule order
+    /// and in units rounded up. Debt comes from overshoot and debits. A standalone node returns
+    /// zeros.
     pub fn deepest_debts(&self, plan: &Plan) -> Vec<u64> {
         let rules = plan.rules();
         self.fleet().map_or_else(|| vec![0; rules.len()], |fleet| fleet.deepest_debts(rules))

@@ -7,38 +7,39 @@ use super::members::{MEMBERS_MAX, Members, rendezvous};
 /// A member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ViewMember {
-    /// Its index in this node's table.
+    /// The member's index in this node's table.
     pub index: u8,
-    /// [`crate::member_id`] of its name; none for a member that is expected and was never met. Such a
-    /// member comes before all others for every bucket, so that nobody takes what may be its part.
+    /// The [`crate::member_id`] of its name. `None` means that it is expected but was never seen.
+    /// Such a member ranks first for every bucket, so that no other node takes units that may
+    /// belong to it.
     pub id: Option<u64>,
 }
 
-/// Who the members are and which of them this node reaches. Immutable: a change is another view.
+/// An immutable view of the members and their reachability from this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     /// All members, this node among them, reachable or not.
     pub members: Vec<ViewMember>,
     /// Index of this node.
     pub me: u8,
-    /// The members whose counts are known here and who know ours, this node among them.
+    /// The members that have exchanged their usage with this node, including this node.
     pub reachable: Members,
     /// The group has less than half of the members, or exactly half without the first by name.
     pub isolated: bool,
 }
 
 impl View {
-    /// How many members there are: N.
+    /// Returns the number of members, N.
     pub fn size(&self) -> usize {
         self.members.len().max(1)
     }
 
-    /// How many of them are reachable, this node included: n.
+    /// Returns the number of reachable members n, including this node.
     pub fn reach(&self) -> usize {
         self.reachable.len().max(1)
     }
 
-    /// Whether nobody is missing.
+    /// Returns whether every member is reachable.
     pub fn is_whole(&self) -> bool {
         self.reach() == self.size()
     }
@@ -48,10 +49,10 @@ impl View {
         Self { reachable: Members::only(self.me), ..self.clone() }
     }
 
-    /// The whole units, of `units`, that belong to the reachable group for the bucket `hash`. Groups
-    /// that share no member and together are all members get parts that sum to `units`: the member at
-    /// place k of the bucket's order owns one N-th, rounded down, and one unit more if k is below the
-    /// remainder.
+    /// Returns the group's partition quota of `units` for the bucket `hash`.
+    ///
+    /// The member at rank k for this bucket owns `units / N`, plus one unit if k is below the
+    /// remainder. The quotas of disjoint groups that cover all members therefore sum to `units`.
     pub fn part(&self, units: u64, hash: u64) -> u64 {
         if self.is_whole() {
             return units;
