@@ -108,13 +108,13 @@ pub(crate) fn judge(
     }
     if hello.common_protocol().is_none() {
         let text = format!(
-            "protocol {} to {} is not {PEER_VERSION_MIN} to {PEER_VERSION_MAX}",
+            "protocol versions {} to {} are outside {PEER_VERSION_MIN} to {PEER_VERSION_MAX}",
             hello.protocol_min, hello.protocol_max
         );
         return Err((Refusal::Protocol, text));
     }
     if hello.digest != digest(config, &hello.node, hello.life) {
-        let text = "the cluster's secret is another one".to_owned();
+        let text = "the cluster secrets differ".to_owned();
         return Err((Refusal::Secret, text));
     }
     if let Identity::Named(name) = identity
@@ -124,11 +124,11 @@ pub(crate) fn judge(
         return Err((Refusal::Identity, text));
     }
     if !is_name(&hello.node) || !hello.members.iter().all(|name| is_name(name)) {
-        let text = "a name of other than letters, digits, `-`, `_` and `.`".to_owned();
+        let text = "a name may contain only letters, digits, `-`, `_` and `.`".to_owned();
         return Err((Refusal::Malformed, text));
     }
     if hello.life == 0 {
-        return Err((Refusal::Malformed, "a life of 0".to_owned()));
+        return Err((Refusal::Malformed, "the incarnation is 0".to_owned()));
     }
     if hello.life == own_life {
         return Err((Refusal::Itself, "the address is this node's own".to_owned()));

@@ -138,7 +138,7 @@ impl Node {
         let judged = if attempt.dialed {
             judge(&self.config, self.life, &attempt.identity, &answer.hello)
         } else {
-            Err((Refusal::Malformed, "an answer to no hello".to_owned()))
+            Err((Refusal::Malformed, "an unsolicited answer".to_owned()))
         };
         if let Err((refusal, text)) = judged.and_then(|()| self.may_link(&answer.hello.node)) {
             return self.refuse(now_ns, link, refusal, text);

@@ -35,14 +35,14 @@ impl Cause {
         match self {
             Self::Silent => "silent",
             Self::Unacknowledged => "does not acknowledge",
-            Self::WithAnother => "nearly silent when another was lost",
+            Self::WithAnother => "close to its timeout when another peer was lost",
             Self::Closed => "connection closed",
-            Self::Replaced => "connected anew",
-            Self::Uncounted => "linked for too long without being counted",
-            Self::Stalled => "this node did not run",
-            Self::Slow => "too slow for the log of batches",
-            Self::Malformed => "sent what cannot be read",
-            Self::Rejoined => "this node joins anew",
+            Self::Replaced => "reconnected",
+            Self::Uncounted => "linked for too long without becoming reachable",
+            Self::Stalled => "this node stalled",
+            Self::Slow => "too slow, the batch log is full",
+            Self::Malformed => "sent a malformed frame",
+            Self::Rejoined => "this node is rejoining",
         }
     }
 }
@@ -141,10 +141,10 @@ impl fmt::Display for Note {
                 cause.as_str()
             ),
             Self::Counted { peers, reached, members } => {
-                write!(f, "counts {}: reaches {reached} of {members} members", quoted(peers))
+                write!(f, "in sync with {}: reaches {reached} of {members} members", quoted(peers))
             }
             Self::Forgotten { peer: None, members, .. } => {
-                write!(f, "forgot a member that was never met: {members} members")
+                write!(f, "forgot a member that was never seen: {members} members")
             }
             Self::Forgotten { peer: Some(peer), left: true, members } => {
                 write!(f, "`{peer}` left: {members} members")
@@ -159,18 +159,18 @@ impl fmt::Display for Note {
                 write!(f, "refused by `{peer}`: {text}")
             }
             Self::Formed { linked } => {
-                write!(f, "begins without counts, linked to {linked} starting peers")
+                write!(f, "formed a new cluster, linked to {linked} starting peers")
             }
             Self::Joined { from, buckets } => {
-                write!(f, "took the counts of {buckets} buckets from `{from}`")
+                write!(f, "loaded a snapshot of {buckets} buckets from `{from}`")
             }
             Self::Rejoins { peer } => {
-                write!(f, "`{peer}` had given this node up: takes the counts anew")
+                write!(f, "`{peer}` had given up on this node: loading a new snapshot")
             }
             Self::Clock { peer, skew_ms, is_off: true } => write!(
                 f,
-                "the wall clock of `{peer}` is {} ms {} this node's: until both are set right, \
-                 windows begin and end that far apart",
+                "the wall clock of `{peer}` is {} ms {} this node's: window boundaries differ by \
+                 that much until the clocks are synchronised",
                 skew_ms.unsigned_abs(),
                 if *skew_ms < 0 { "behind" } else { "ahead of" }
             ),
@@ -178,7 +178,7 @@ impl fmt::Display for Note {
                 write!(f, "the wall clock of `{peer}` is near this node's again: {skew_ms} ms off")
             }
             Self::Drift { peer, limits } => {
-                write!(f, "`{peer}` has other numbers for {}", quoted(limits))
+                write!(f, "`{peer}` has different parameters for {}", quoted(limits))
             }
         }
     }
@@ -205,7 +205,7 @@ mod tests {
             let limits = (0..limits).map(|number| format!("l{number}")).collect();
             Note::Drift { peer: "a".to_owned(), limits }.to_string()
         };
-        assert_eq!(drift(2), "`a` has other numbers for `l0`, `l1`");
+        assert_eq!(drift(2), "`a` has different parameters for `l0`, `l1`");
         assert!(drift(NAMES_MAX).ends_with(", `l19`"), "{}", drift(NAMES_MAX));
         assert!(drift(60_000).ends_with(", `l19` and 59980 more"), "{}", drift(60_000));
     }

@@ -54,7 +54,7 @@ impl FromStr for Network {
             match ip::parse(text.as_bytes()).filter(|_| !text.contains(',')) {
                 Some(address) => refuse(&format!("is more than an address; write `{address}`")),
                 None => refuse(
-                    "is no address and no network; write `192.0.2.7`, `10.0.0.0/8` or `2001:db8::/32`",
+                    "is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or `2001:db8::/32`",
                 ),
             }
         })?;
@@ -65,13 +65,13 @@ impl FromStr for Network {
                 let is_plain = digits.bytes().all(|it| it.is_ascii_digit());
                 let number = digits.parse::<u8>().ok().filter(|it| is_plain && *it <= bits);
                 number
-                    .ok_or_else(|| refuse(&format!("must have 0 to {bits} bits behind the `/`")))?
+                    .ok_or_else(|| refuse(&format!("must have 0 to {bits} bits after the `/`")))?
             }
         };
         let network = Self::new(address, prefix)
-            .ok_or_else(|| refuse("is wider than the IPv4 addresses that it is written for"))?;
+            .ok_or_else(|| refuse("is wider than the IPv4 addresses that it maps"))?;
         if network.address != Self::new(address, bits).map_or(address, |it| it.address) {
-            return Err(refuse(&format!("has bits that do not count; write `{network}`")));
+            return Err(refuse(&format!("has host bits set; write `{network}`")));
         }
         Ok(network)
     }
@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn what_is_no_network_is_refused_with_a_way_out() {
         for (text, why) in [
-            ("", "is no address"),
-            ("10.0.0", "is no address"),
-            ("example.org", "is no address"),
-            ("192.0.2.7, 192.0.2.8", "is no address"),
+            ("", "is not an address"),
+            ("10.0.0", "is not an address"),
+            ("example.org", "is not an address"),
+            ("192.0.2.7, 192.0.2.8", "is not an address"),
             ("[2001:db8::1]:443", "write `2001:db8::1`"),
             ("10.0.0.0/33", "0 to 32 bits"),
             ("10.0.0.0/+8", "0 to 32 bits"),

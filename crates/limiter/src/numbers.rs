@@ -52,15 +52,14 @@ fn own_of(plan: &Plan, bucket: Bucket, quota: Option<&Quota>) -> Result<Option<O
     let counts = rule.quota().algorithm().filter(|_| rule.shared().is_some());
     let Some(algorithm) = counts else {
         return Err(format!(
-            "the limit `{}` keeps no numbers that a key could have others than; name a limit that \
-             counts",
+            "the limit `{}` has no parameters to override; name a limit that counts",
             rule.name()
         ));
     };
     if quota.and_then(Quota::algorithm).is_some_and(|other| other != algorithm) {
         return Err(format!(
-            "the limit `{}` is a {algorithm}; give the key other numbers of a {algorithm}, or let \
-             everything or nothing pass",
+            "the limit `{}` is a {algorithm}; give the key {algorithm} parameters, `unlimited` \
+             or `deny`",
             rule.name()
         ));
     }

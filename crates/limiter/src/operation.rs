@@ -115,14 +115,14 @@ impl std::fmt::Display for OperationError {
             Self::Request(error) => error.fmt(f),
             Self::NoLimit => f.write_str("no limit of that name applies to the key"),
             Self::Full => {
-                write!(f, "there are {OPERATIONS_MAX} already; end some, or give them a time")
+                write!(f, "{OPERATIONS_MAX} are already active; end some, or give them a duration")
             }
             Self::Quota(why) => f.write_str(why),
             Self::Starting => {
-                f.write_str("the node does not know the counts of its cluster yet; ask again")
+                f.write_str("the node does not have the cluster's usage yet; try again")
             }
             Self::NoRoom => f.write_str(
-                "too many keys are being counted for the other nodes to be told; ask again",
+                "the node has too many hot buckets to replicate this command; try again",
             ),
         }
     }

@@ -389,7 +389,7 @@ impl Ties {
 fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
     if selector.attributes.len() > ATTRIBUTES_MAX {
         return Err(format!(
-            "more than {ATTRIBUTES_MAX} attributes are named; a request has no more"
+            "more than {ATTRIBUTES_MAX} attributes are named; no request can have that many"
         ));
     }
     let mut seen = HashSet::new();
@@ -406,8 +406,8 @@ fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
         }
         if name == ip::ATTRIBUTE {
             return Err(
-                "an address is matched in every spelling only as a key: list it as `keys` \
-                        of a limit whose key is `{ip}`"
+                "an address is normalised only as a key: list it as `keys` of a limit whose key \
+                 is `{ip}`"
                     .into(),
             );
         }

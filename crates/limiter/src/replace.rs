@@ -35,12 +35,12 @@ impl std::fmt::Display for ReplaceError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Names => f.write_str(
-                "too many names of limits were in force since the node started; restart it",
+                "too many different limit names were used since the node started; restart it",
             ),
             Self::Slots => write!(
                 f,
-                "the limits and overrides that go and those that come are together more than \
-                 {RULES_MAX}; take the old ones out first, and then bring the new ones"
+                "the old and new limits and overrides together exceed {RULES_MAX}; remove the \
+                 old ones first, then add the new ones"
             ),
         }
     }

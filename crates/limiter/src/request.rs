@@ -208,9 +208,9 @@ impl std::fmt::Display for RequestError {
                 write!(f, "a cost's unit is named twice or is longer than {UNIT_BYTES_MAX} bytes")
             }
             Self::Terms => f.write_str(
-                "the burst, count and period that the call carries make no limit: each is at least \
-                 1, at most one unit comes back per nanosecond, and burst * period / count is at \
-                 most some decades",
+                "the request's burst, count and period are invalid: each must be at least 1, the \
+                 rate at most one unit per nanosecond, and burst * period / count at most 146 \
+                 years",
             ),
         }
     }

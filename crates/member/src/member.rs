@@ -59,7 +59,9 @@ impl fmt::Display for CheckError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Request(error) => error.fmt(f),
-            Self::Starting => f.write_str("the node does not know the fleet's counts yet"),
+            Self::Starting => {
+                f.write_str("the node is starting and does not have the cluster's usage yet")
+            }
         }
     }
 }
@@ -79,7 +81,7 @@ impl fmt::Display for ForgetFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(error) => error.fmt(f),
-            Self::Stopped => f.write_str("this node is no member any more"),
+            Self::Stopped => f.write_str("this node is no longer a member"),
         }
     }
 }

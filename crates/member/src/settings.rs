@@ -73,14 +73,14 @@ impl fmt::Display for StartError {
             Self::Credentials(error) => error.fmt(f),
             Self::Name { node, certificate: Identity::Named(name) } => write!(
                 f,
-                "the certificate is of `{name}`, and this node is `{node}`; name the files of \
-                 `{node}`, or start it as `{name}`"
+                "the certificate belongs to `{name}`, but this node is `{node}`; use the files \
+                 of `{node}`, or start it as `{name}`"
             ),
             Self::Name { node, certificate: Identity::Fleet } => {
-                write!(f, "`{node}` is no name that a node can have; choose another")
+                write!(f, "`{node}` is not a valid node name; choose another")
             }
             Self::Bind(error) => error.fmt(f),
-            Self::System(error) => write!(f, "the system gives no thread for peers: {error}"),
+            Self::System(error) => write!(f, "cannot start the sync thread: {error}"),
         }
     }
 }

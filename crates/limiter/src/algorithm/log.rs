@@ -33,9 +33,9 @@ impl SlidingLog {
         }
         if limit > LOG_MAX {
             return Err(format!(
-                "a sliding log keeps the time of every unit, of at most `log_max` = {LOG_MAX}, and the \
-                 limit is `{limit}`; lower it, or write `algorithm = \"sliding-window\"`, which keeps \
-                 two numbers whatever the limit"
+                "a sliding log stores the time of every unit, at most `log_max` = {LOG_MAX}, but \
+                 the limit is `{limit}`; lower it, or write `algorithm = \"sliding-window\"`, \
+                 which stores two counters for any limit"
             ));
         }
         if period_ns == 0 {

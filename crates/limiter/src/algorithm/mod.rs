@@ -40,8 +40,8 @@ impl Algorithm {
         Ok(Some(match quota {
             Quota::Deny | Quota::Unlimited => return Ok(None),
             Quota::Carried => {
-                return Err("numbers that come with each call are those of the carried limit, \
-                            which no file writes"
+                return Err("only the built-in per-request limit takes its parameters from \
+                            requests; choose an algorithm"
                     .into());
             }
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {

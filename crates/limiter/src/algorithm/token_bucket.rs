@@ -43,14 +43,16 @@ impl TokenBucket {
     /// A bucket of `burst` units refilled at `rate`, or what is wrong with the numbers.
     pub(crate) fn new(rate: Rate, burst: u64) -> Result<Self, String> {
         if rate.count == 0 || rate.period_ns == 0 {
-            return Err("a rate of 0 lets nothing through for ever; write `deny = true`, or \
-                        `unlimited = true` for no limit"
-                .into());
+            return Err(
+                "a rate of 0 lets nothing through; write `deny = true`, or `unlimited = true` \
+                        for no limit"
+                    .into(),
+            );
         }
         if burst == 0 {
             return Err(
-                "a burst of 0 lets nothing through; write `deny = true`, or leave `burst` \
-                        out for the rate's own count"
+                "a burst of 0 lets nothing through; write `deny = true`, or omit `burst` to use \
+                 the rate's count"
                     .into(),
             );
         }

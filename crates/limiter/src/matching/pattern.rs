@@ -76,8 +76,8 @@ impl Pattern {
         let path_text = &text[text.len() - path.len()..];
         if path_text.contains(char::is_whitespace) {
             return Err(format!(
-                "the endpoint `{text}` has a space that stands after no method; write a method in \
-                 capitals, one space and a path, as in `POST /search`"
+                "the endpoint `{text}` has a space that does not follow a method; write a method \
+                 in capitals, one space and a path, as in `POST /search`"
             ));
         }
         Ok(Self { method: method.map(<[u8]>::to_vec), path: PathPattern::parse(text, path_text)? })
@@ -146,8 +146,8 @@ impl PathPattern {
                 Some(name) if !name.is_empty() && !name.contains(['{', '}']) => Ok(Segment::Any),
                 None if !segment.contains(['{', '}']) => Ok(Segment::Literal(segment.into())),
                 _ => Err(format!(
-                    "`{segment}` in the endpoint `{text}` is no segment; write a whole segment as \
-                     `{{name}}`"
+                    "`{segment}` in the endpoint `{text}` is not a valid segment; write a whole \
+                     segment as `{{name}}`"
                 )),
             }
         });

@@ -30,13 +30,26 @@ pub(crate) struct Hold {
 
 #[derive(Debug)]
 pub(crate) enum Order {
-    Forget { node: String, answer: oneshot::Sender<Result<(), ForgetError>> },
+    Forget {
+        node: String,
+        answer: oneshot::Sender<Result<(), ForgetError>>,
+    },
     /// Replaces the configured peers.
-    SetPeers { peers: Vec<String>, answer: oneshot::Sender<()> },
-    Give { giving: Giving, answer: oneshot::Sender<Result<Operated, OperationError>> },
-    Leave { answer: oneshot::Sender<()> },
+    SetPeers {
+        peers: Vec<String>,
+        answer: oneshot::Sender<()>,
+    },
+    Give {
+        giving: Giving,
+        answer: oneshot::Sender<Result<Operated, OperationError>>,
+    },
+    Leave {
+        answer: oneshot::Sender<()>,
+    },
     /// Refreshes the status and returns it.
-    Status { answer: oneshot::Sender<Arc<Status>> },
+    Status {
+        answer: oneshot::Sender<Arc<Status>>,
+    },
 }
 
 #[derive(Debug)]

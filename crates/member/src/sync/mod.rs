@@ -87,7 +87,7 @@ pub(crate) fn start(
             let _ = thread.join();
             Err(error)
         }
-        Err(_) => Err(io::Error::other("the thread ended at once").into()),
+        Err(_) => Err(io::Error::other("the thread exited during startup").into()),
     }
 }
 

@@ -219,7 +219,9 @@ impl SyncLoop {
             // Every handle of this member is dropped.
             Woken::Hold(None) | Woken::Order(None) => return false,
             Woken::Event(None) => {
-                tracing::error!("the peer port is gone: this node goes on alone, on its part");
+                tracing::error!(
+                    "the peer port closed: continuing alone within the partition quota"
+                );
                 return false;
             }
         }

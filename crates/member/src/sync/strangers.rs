@@ -73,9 +73,9 @@ fn mismatch(refusal: Option<Refusal>, why: &Failure) -> Option<Mismatch> {
 fn own_fault(tls: &TlsFiles) -> String {
     let (ca, cert) = (tls.ca.display(), tls.cert.display());
     format!(
-        "`{cert}` was not signed by the authority in `{ca}`, so that one of the two files is of another \
-         cluster; issue this node's files with `rlnode cert issue` and the cluster's `ca.key`, copy them \
-         here with its `ca.pem`, and restart"
+        "`{cert}` was not signed by the authority in `{ca}`, so one of the two files belongs to \
+         another cluster; issue this node's files with `rlnode cert issue` and the cluster's \
+         `ca.key`, copy them here with its `ca.pem`, and restart"
     )
 }
 
@@ -92,24 +92,24 @@ fn in_words(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) -> Option
     let (ca, cert, key) = (tls.ca.display(), tls.cert.display(), tls.key.display());
     let what = match first {
         Mismatch::Authority => format!(
-            "`{ca}` and `{cert}` are not of the same authority as the certificate at {peers}; issue \
-             this node's files with `rlnode cert issue` and the cluster's `ca.key`, copy them here with \
-             its `ca.pem`, and restart"
+            "`{ca}` and `{cert}` do not have the same authority as the certificate at {peers}; \
+             issue this node's files with `rlnode cert issue` and the cluster's `ca.key`, copy \
+             them here with its `ca.pem`, and restart"
         ),
         Mismatch::Cluster => format!(
             "the cluster at {peers} is not `{}`; correct `name` in `[cluster]`, and restart",
             settings.cluster
         ),
         Mismatch::Secret => format!(
-            "the secret at {peers} is not that of this node; issue `{key}` with the cluster's `ca.key`, \
-             or copy the cluster's file `secret`, and restart"
+            "the secret at {peers} differs from this node's; issue `{key}` with the cluster's \
+             `ca.key`, or copy the cluster's file `secret`, and restart"
         ),
         Mismatch::Protocol => format!(
-            "the program at {peers} speaks another protocol; install the release that runs there, or \
-             the next to it, and restart"
+            "the node at {peers} speaks another protocol; install the release that runs there, \
+             or an adjacent one, and restart"
         ),
     };
-    Some(format!("{what}. If this node is right, mend the other, or take it out of `peers`"))
+    Some(format!("{what}. If this node is correct, fix the other one or remove it from `peers`"))
 }
 
 #[cfg(test)]

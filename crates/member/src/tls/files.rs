@@ -87,29 +87,30 @@ impl fmt::Display for Fault {
                 "cannot be read ({error}); make it with `rlnode cert init` and `rlnode cert issue`, \
                  or correct `tls` in `[cluster]`"
             ),
-            Self::TooLarge => f.write_str("is larger than 1 MiB; name a PEM file"),
+            Self::TooLarge => f.write_str("is larger than 1 MiB; use a PEM file"),
             Self::NotText => f.write_str("is not text; convert it to PEM"),
             Self::NoCertificate => {
-                f.write_str("holds no whole block `CERTIFICATE`; name a PEM file with one")
+                f.write_str("has no complete `CERTIFICATE` block; use a PEM file with one")
             }
             Self::NoKey => {
-                f.write_str("holds no whole block `PRIVATE KEY`; name the PEM file with the key")
+                f.write_str("has no complete `PRIVATE KEY` block; use the PEM file with the key")
             }
             Self::NoSecret => write!(
                 f,
-                "holds no block `{SECRET_LABEL}`; issue the key with `rlnode cert issue`, or name a \
-                 file with the block as `secret` in `[cluster]`, the same on every node"
+                "has no `{SECRET_LABEL}` block; issue the key with `rlnode cert issue`, or set \
+                 `secret` in `[cluster]` to a file with the block, which must be the same on \
+                 every node"
             ),
             Self::BadSecret => {
-                write!(f, "has a damaged block `{SECRET_LABEL}`; copy it again from another node")
+                write!(f, "has a damaged `{SECRET_LABEL}` block; copy it again from another node")
             }
             Self::NoName => f.write_str(
                 "names no node; give it the URI `rlnode:node:NAME` or a DNS name as subject \
                  alternative name",
             ),
-            Self::NotX509 => f.write_str("holds a certificate that cannot be read; issue it anew"),
+            Self::NotX509 => f.write_str("contains a malformed certificate; issue it again"),
             Self::Unusable(reason) => {
-                write!(f, "cannot be used ({reason}); issue certificate and key anew, together")
+                write!(f, "cannot be used ({reason}); issue a new certificate and key together")
             }
         }
     }

@@ -66,9 +66,9 @@ impl fmt::Display for Failure {
         match self {
             Self::Authority(text) | Self::Dates(text) => write!(f, "certificate refused: {text}"),
             Self::Nameless => f.write_str("the certificate names no node"),
-            Self::Protocol(text) => write!(f, "another protocol: {text}"),
-            Self::Shunned => f.write_str("the peer takes no connection from this node"),
-            Self::Timeout => f.write_str("nothing was heard for too long"),
+            Self::Protocol(text) => write!(f, "protocol mismatch: {text}"),
+            Self::Shunned => f.write_str("the peer refuses connections from this node"),
+            Self::Timeout => f.write_str("timed out"),
             Self::Closed(code, text) => write!(f, "closed by the peer ({code}): {text}"),
             Self::ByUs => f.write_str("closed by this node"),
             Self::Malformed(what) => write!(f, "malformed: {what}"),

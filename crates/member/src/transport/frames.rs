@@ -43,8 +43,8 @@ impl<'h> FrameReader<'h> {
 
     fn split(&mut self) -> Result<Option<Bytes>, Failure> {
         let Some(header) = self.buffer.first_chunk::<PEER_HEADER_BYTES>() else { return Ok(None) };
-        let length = peer_frame_length(header)
-            .map_err(|_| Failure::Malformed("the header of a frame breaks the rules"))?;
+        let length =
+            peer_frame_length(header).map_err(|_| Failure::Malformed("invalid frame header"))?;
         if self.buffer.len() < length {
             return Ok(None);
         }
