@@ -56,6 +56,17 @@ pub enum Identity {
     Fleet,
 }
 
+impl Identity {
+    /// Returns whether the holder may use the node name `name`.
+    #[must_use]
+    pub fn permits(&self, name: &str) -> bool {
+        match self {
+            Self::Named(own) => own == name,
+            Self::Fleet => true,
+        }
+    }
+}
+
 /// A millisecond.
 pub(crate) const MS: u64 = 1_000_000;
 /// A second.

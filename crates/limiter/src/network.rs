@@ -54,7 +54,8 @@ impl FromStr for Network {
             match ip::parse(text.as_bytes()).filter(|_| !text.contains(',')) {
                 Some(address) => refuse(&format!("is more than an address; write `{address}`")),
                 None => refuse(
-                    "is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or `2001:db8::/32`",
+                    "is not an address or a network; write `192.0.2.7`, `10.0.0.0/8` or \
+                     `2001:db8::/32`",
                 ),
             }
         })?;

@@ -15,29 +15,29 @@ use tokio::sync::{mpsc, oneshot};
 use crate::settings::{Clock, Settings, StartError};
 use crate::settle;
 use crate::status::Status;
-use crate::sync::{self, Giving, Hold, Order, Shared};
+use crate::sync::{self, AckWaiter, MemberShared, OwnedGrant, SyncCommand};
 
 /// A running cluster member. Cloning it is cheap.
 ///
 /// Dropping the last clone stops the member as if it had crashed. Call [`Member::leave`] to stop it
 /// gracefully.
 #[derive(Clone, Debug)]
-pub struct Member(Arc<Inner>);
+pub struct Member(Arc<MemberInner>);
 
 /// Field order matters: the thread exits when its queues close, so the senders must drop before the
 /// thread is joined.
 #[derive(Debug)]
-struct Inner {
-    shared: Arc<Shared>,
-    orders: mpsc::Sender<Order>,
-    holds: mpsc::Sender<Hold>,
-    _thread: Joined,
+struct MemberInner {
+    shared: Arc<MemberShared>,
+    commands: mpsc::Sender<SyncCommand>,
+    waiters: mpsc::Sender<AckWaiter>,
+    _thread: JoinOnDrop,
 }
 
 #[derive(Debug)]
-struct Joined(Option<JoinHandle<()>>);
+struct JoinOnDrop(Option<JoinHandle<()>>);
 
-impl Drop for Joined {
+impl Drop for JoinOnDrop {
     fn drop(&mut self) {
         if let Some(thread) = self.0.take() {
             // The thread releases the port and exits within a fraction of a second.
@@ -116,11 +116,16 @@ impl Member {
         clock: Clock,
         witness: Option<Arc<dyn Witness>>,
     ) -> Result<Self, StartError> {
-        let (orders, orders_end) = mpsc::channel(sync::ORDERS_MAX);
-        let (holds, holds_end) = mpsc::channel(sync::HOLDS_MAX);
-        let asked = sync::Asked { orders: orders_end, holds: holds_end };
-        let (shared, thread) = sync::start(settings, plan, store, witness, clock, asked)?;
-        Ok(Self(Arc::new(Inner { shared, orders, holds, _thread: Joined(Some(thread)) })))
+        let (commands, commands_rx) = mpsc::channel(sync::COMMANDS_MAX);
+        let (waiters, waiters_rx) = mpsc::channel(sync::WAITERS_MAX);
+        let inbox = sync::SyncInbox { commands: commands_rx, waiters: waiters_rx };
+        let (shared, thread) = sync::start(settings, plan, store, witness, clock, inbox)?;
+        Ok(Self(Arc::new(MemberInner {
+            shared,
+            commands,
+            waiters,
+            _thread: JoinOnDrop(Some(thread)),
+        })))
     }
 
     /// Returns the limiter that decides this member's checks.
@@ -186,9 +191,9 @@ impl Member {
         request: &Request<'_>,
         may_hold: bool,
     ) -> Result<Answer<'_>, RequestError> {
-        let answer = self.limiter().check(now_ns, request, may_hold);
+        let reply = self.limiter().check(now_ns, request, may_hold);
         self.0.shared.wake_if_wanted();
-        answer
+        reply
     }
 
     /// Decides several checks atomically at `now_ns`. See [`Limiter::decide_together`].
@@ -214,7 +219,7 @@ impl Member {
         ticket: Ticket,
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
-        settle::settle(&self.0.shared, &self.0.holds, ticket, max_wait)
+        settle::settle(&self.0.shared, &self.0.waiters, ticket, max_wait)
     }
 
     /// Returns whether the node is ready for checks.
@@ -240,7 +245,7 @@ impl Member {
 
     /// Waits until this node has left the cluster or its sync thread has failed.
     pub async fn stopped(&self) {
-        self.0.orders.closed().await;
+        self.0.commands.closed().await;
     }
 
     /// Returns the cached status of the node and its peers, which is refreshed every 200 ms.
@@ -251,9 +256,9 @@ impl Member {
 
     /// Returns the current status of the node and its peers.
     pub async fn status_now(&self) -> Arc<Status> {
-        let (answer, answered) = oneshot::channel();
-        if self.order(Order::Status { answer }).await
-            && let Ok(status) = answered.await
+        let (reply, response) = oneshot::channel();
+        if self.send(SyncCommand::Status { reply }).await
+            && let Ok(status) = response.await
         {
             return status;
         }
@@ -266,12 +271,12 @@ impl Member {
     /// # Errors
     /// See [`ForgetFailure`].
     pub async fn forget(&self, node: &str) -> Result<(), ForgetFailure> {
-        let (answer, answered) = oneshot::channel();
-        if !self.order(Order::Forget { node: node.to_owned(), answer }).await {
+        let (reply, response) = oneshot::channel();
+        if !self.send(SyncCommand::Forget { node: node.to_owned(), reply }).await {
             return Err(ForgetFailure::Stopped);
         }
-        let answer = answered.await.map_err(|_| ForgetFailure::Stopped)?;
-        answer.map_err(ForgetFailure::Refused)
+        let reply = response.await.map_err(|_| ForgetFailure::Stopped)?;
+        reply.map_err(ForgetFailure::Refused)
     }
 
     /// Replaces [`Settings::peers`]. Returns `false` if this node is no longer a member.
@@ -279,8 +284,8 @@ impl Member {
     /// A peer whose entry is removed stays a member until it leaves or is forgotten. A new peer
     /// becomes a member when it connects.
     pub async fn set_peers(&self, peers: Vec<String>) -> bool {
-        let (answer, answered) = oneshot::channel();
-        self.order(Order::SetPeers { peers, answer }).await && answered.await.is_ok()
+        let (reply, response) = oneshot::channel();
+        self.send(SyncCommand::SetPeers { peers, reply }).await && response.await.is_ok()
     }
 
     /// Applies an operator command here and replicates it to the peers.
@@ -292,13 +297,13 @@ impl Member {
         now_ns: u64,
         operation: &Operation<'_>,
     ) -> Result<Operated, OperationError> {
-        let Some(giving) = Giving::of(operation) else {
+        let Some(grant) = OwnedGrant::from_operation(operation) else {
             // The sync thread notices changed bans and overrides, and replicates them.
             return self.limiter().operate(now_ns, operation);
         };
-        let (answer, answered) = oneshot::channel();
-        if self.order(Order::Give { giving, answer }).await
-            && let Ok(result) = answered.await
+        let (reply, response) = oneshot::channel();
+        if self.send(SyncCommand::Grant { grant, reply }).await
+            && let Ok(result) = response.await
         {
             return result;
         }
@@ -309,10 +314,10 @@ impl Member {
     /// Leaves the cluster within about a second: flushes the remaining usage, notifies the peers
     /// and closes the port. The limiter keeps answering within this node's partition quota.
     pub async fn leave(&self) {
-        let (answer, answered) = oneshot::channel();
-        if self.order(Order::Leave { answer }).await {
+        let (reply, response) = oneshot::channel();
+        if self.send(SyncCommand::Leave { reply }).await {
             // An error means that the thread has already exited, which is the goal.
-            let _ = answered.await;
+            let _ = response.await;
         }
     }
 
@@ -320,7 +325,7 @@ impl Member {
         if self.0.shared.has_started() { Ok(()) } else { Err(CheckError::Starting) }
     }
 
-    async fn order(&self, order: Order) -> bool {
-        self.0.orders.send(order).await.is_ok()
+    async fn send(&self, command: SyncCommand) -> bool {
+        self.0.commands.send(command).await.is_ok()
     }
 }

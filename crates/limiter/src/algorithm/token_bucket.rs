@@ -45,7 +45,7 @@ impl TokenBucket {
         if rate.count == 0 || rate.period_ns == 0 {
             return Err(
                 "a rate of 0 lets nothing through; write `deny = true`, or `unlimited = true` \
-                        for no limit"
+                 for no limit"
                     .into(),
             );
         }

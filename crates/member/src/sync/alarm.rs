@@ -25,7 +25,7 @@ impl Alarm {
     pub(super) fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        #[expect(deprecated, reason = "sound for a descriptor that is owned and never given away")]
+        #[expect(deprecated, reason = "this is sound: the descriptor is owned and never exposed")]
         AsyncFd::new(timer).map(Self)
     }
 
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_wait_that_was_given_up_does_not_end_the_next() {
+    async fn a_cancelled_wait_does_not_break_the_next() {
         let alarm = Alarm::new().unwrap();
         tokio::select! {
             biased;

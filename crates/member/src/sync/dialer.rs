@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use wire::peer::Refusal;
 
-use super::pace::Pace;
+use super::pace::DialPace;
 use crate::status::{AddressState, AddressStatus};
 use crate::transport::{Failure, LinkId};
 
@@ -26,25 +26,25 @@ const ITSELF_NS: u64 = 60_000_000_000;
 const ADDRESSES_MAX: usize = 256;
 
 #[derive(Debug)]
-struct Target {
+struct DialTarget {
     configured: bool,
     gossiped: bool,
     /// The node last seen at this address.
     node: Option<String>,
     /// The dial in progress, or the open connection that it produced.
-    open: Option<Open>,
+    outbound: Option<Outbound>,
     /// An incoming connection from this address, which may still become a link.
-    arrived: Option<LinkId>,
+    inbound: Option<LinkId>,
     /// Orders addresses that are due together. It differs between nodes, so that they do not all
     /// dial the same peers first.
-    turn: u64,
-    from_ns: u64,
+    tiebreak: u64,
+    due_ns: u64,
     /// The result of the last dial.
     state: AddressState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Open {
+enum Outbound {
     /// A dial that started at this time, in nanoseconds.
     Dial(u64),
     Link(LinkId),
@@ -53,15 +53,15 @@ enum Open {
 /// Tracks every address at which this node looks for peers.
 #[derive(Debug)]
 pub(super) struct Dialer {
-    targets: BTreeMap<SocketAddr, Target>,
-    pace: Pace,
+    targets: BTreeMap<SocketAddr, DialTarget>,
+    pace: DialPace,
     seed: u64,
 }
 
 impl Dialer {
     /// `seed` must differ between nodes.
     pub(super) fn new(seed: u64) -> Self {
-        Self { targets: BTreeMap::new(), pace: Pace::default(), seed }
+        Self { targets: BTreeMap::new(), pace: DialPace::default(), seed }
     }
 
     /// Replaces the addresses resolved from `peers`.
@@ -91,83 +91,83 @@ impl Dialer {
         self.drop_unwanted();
     }
 
-    fn target(&mut self, address: SocketAddr) -> Option<&mut Target> {
+    fn target(&mut self, address: SocketAddr) -> Option<&mut DialTarget> {
         if self.targets.len() >= ADDRESSES_MAX && !self.targets.contains_key(&address) {
             return None;
         }
-        let mut turn = DefaultHasher::new();
-        (self.seed, address).hash(&mut turn);
-        Some(self.targets.entry(address).or_insert(Target {
+        let mut tiebreak = DefaultHasher::new();
+        (self.seed, address).hash(&mut tiebreak);
+        Some(self.targets.entry(address).or_insert(DialTarget {
             configured: false,
             gossiped: false,
             node: None,
-            open: None,
-            arrived: None,
-            turn: turn.finish(),
-            from_ns: 0,
+            outbound: None,
+            inbound: None,
+            tiebreak: tiebreak.finish(),
+            due_ns: 0,
             state: AddressState::Dialing,
         }))
     }
 
     fn drop_unwanted(&mut self) {
         self.targets
-            .retain(|_, target| target.configured || target.gossiped || target.open.is_some());
+            .retain(|_, target| target.configured || target.gossiped || target.outbound.is_some());
     }
 
     /// Returns the addresses to dial, longest waiting first, and marks them as in progress.
     /// `is_linked` reports whether a node is linked at any address.
     pub(super) fn due(&mut self, now_ns: u64, is_linked: impl Fn(&str) -> bool) -> Vec<SocketAddr> {
-        let is_dialed = |target: &&Target| matches!(target.open, Some(Open::Dial(_)));
+        let is_dialed = |target: &&DialTarget| matches!(target.outbound, Some(Outbound::Dial(_)));
         // Addresses without a known node queue separately, so that dead ones cannot delay the
         // reconnection of a lost peer.
-        let queue = |target: &Target| usize::from(target.node.is_some());
-        let mut under_way = [0; 2];
-        self.targets.values().filter(is_dialed).for_each(|target| under_way[queue(target)] += 1);
-        let is_due = |(_, target): &(&SocketAddr, &mut Target)| {
+        let queue = |target: &DialTarget| usize::from(target.node.is_some());
+        let mut in_progress = [0; 2];
+        self.targets.values().filter(is_dialed).for_each(|target| in_progress[queue(target)] += 1);
+        let is_due = |(_, target): &(&SocketAddr, &mut DialTarget)| {
             let is_there = target.node.as_deref().is_some_and(&is_linked);
-            let is_idle = target.open.is_none() && target.arrived.is_none();
-            is_idle && !is_there && now_ns >= target.from_ns
+            let is_idle = target.outbound.is_none() && target.inbound.is_none();
+            is_idle && !is_there && now_ns >= target.due_ns
         };
         let mut due: Vec<_> = self.targets.iter_mut().filter(is_due).collect();
-        due.sort_unstable_by_key(|(_, target)| (target.from_ns, target.turn));
+        due.sort_unstable_by_key(|(_, target)| (target.due_ns, target.tiebreak));
         due.retain(|(_, target)| {
-            under_way[queue(target)] += 1;
-            under_way[queue(target)] <= self.pace.at_once()
+            in_progress[queue(target)] += 1;
+            in_progress[queue(target)] <= self.pace.limit()
         });
-        let begin = |(address, target): (&SocketAddr, &mut Target)| {
-            target.open = Some(Open::Dial(now_ns));
+        let begin = |(address, target): (&SocketAddr, &mut DialTarget)| {
+            target.outbound = Some(Outbound::Dial(now_ns));
             *address
         };
         due.into_iter().map(begin).collect()
     }
 
     /// Reschedules a dial that the transport's full queue rejected.
-    pub(super) fn not_begun(&mut self, address: SocketAddr, now_ns: u64) {
+    pub(super) fn dial_not_queued(&mut self, address: SocketAddr, now_ns: u64) {
         self.ended(address, now_ns + DIAL_EVERY_NS, None);
     }
 
-    pub(super) fn not_dialed(&mut self, address: SocketAddr, now_ns: u64, why: &Failure) {
-        let open = self.targets.get(&address).and_then(|target| target.open);
-        match (open, why) {
-            (Some(Open::Dial(since_ns)), Failure::Timeout) => {
-                self.pace.unanswered(since_ns, now_ns);
+    pub(super) fn dial_failed(&mut self, address: SocketAddr, now_ns: u64, why: &Failure) {
+        let outbound = self.targets.get(&address).and_then(|target| target.outbound);
+        match (outbound, why) {
+            (Some(Outbound::Dial(since_ns)), Failure::Timeout) => {
+                self.pace.timed_out(since_ns, now_ns);
             }
             // The local connection limit stopped the dial, which says nothing about the peer.
             (_, Failure::Full) => {}
             _ => self.pace.answered(),
         }
-        let (pause_ns, state) = if why.is_lasting() {
-            (REFUSED_NS, AddressState::Refused(word_of(why).to_owned()))
+        let (pause_ns, state) = if why.is_persistent() {
+            (REFUSED_NS, AddressState::Refused(refusal_word(why).to_owned()))
         } else {
             (DIAL_EVERY_NS, AddressState::Unreachable(why.to_string()))
         };
         self.ended(address, now_ns + pause_ns, Some(state));
     }
 
-    fn ended(&mut self, address: SocketAddr, from_ns: u64, state: Option<AddressState>) {
+    fn ended(&mut self, address: SocketAddr, due_ns: u64, state: Option<AddressState>) {
         if let Some(target) = self.targets.get_mut(&address) {
-            target.open = None;
-            target.from_ns = from_ns;
+            target.outbound = None;
+            target.due_ns = due_ns;
             if let Some(state) = state {
                 target.state = state;
             }
@@ -179,19 +179,19 @@ impl Dialer {
     pub(super) fn connected(&mut self, address: SocketAddr, link: LinkId) {
         self.pace.answered();
         if let Some(target) = self.targets.get_mut(&address) {
-            target.open = Some(Open::Link(link));
+            target.outbound = Some(Outbound::Link(link));
         }
     }
 
     /// Records an incoming connection, which suppresses dials to `address` while it is open.
-    pub(super) fn arrived(&mut self, address: SocketAddr, link: LinkId) {
+    pub(super) fn accepted(&mut self, address: SocketAddr, link: LinkId) {
         if let Some(target) = self.targets.get_mut(&address) {
-            target.arrived = Some(link);
+            target.inbound = Some(link);
         }
     }
 
     /// Records which node is at `address`, whichever side dialled.
-    pub(super) fn met(&mut self, address: SocketAddr, node: &str) {
+    pub(super) fn identified(&mut self, address: SocketAddr, node: &str) {
         if let Some(target) = self.targets.get_mut(&address) {
             target.node = Some(node.to_owned());
         }
@@ -205,14 +205,14 @@ impl Dialer {
         refusal: Option<Refusal>,
         why: &Failure,
     ) {
-        for target in self.targets.values_mut().filter(|target| target.arrived == Some(link)) {
-            target.arrived = None;
+        for target in self.targets.values_mut().filter(|target| target.inbound == Some(link)) {
+            target.inbound = None;
         }
-        let ended = |target: &&mut Target| target.open == Some(Open::Link(link));
+        let ended = |target: &&mut DialTarget| target.outbound == Some(Outbound::Link(link));
         if let Some(target) = self.targets.values_mut().find(ended) {
-            let (pause_ns, state) = after(refusal, why);
-            target.open = None;
-            target.from_ns = now_ns + pause_ns;
+            let (pause_ns, state) = retry_after_close(refusal, why);
+            target.outbound = None;
+            target.due_ns = now_ns + pause_ns;
             target.state = state;
         }
         self.drop_unwanted();
@@ -232,7 +232,7 @@ impl Dialer {
     }
 
     pub(super) fn status(&self, is_linked: impl Fn(&str) -> bool) -> Vec<AddressStatus> {
-        let status = |(address, target): (&SocketAddr, &Target)| AddressStatus {
+        let status = |(address, target): (&SocketAddr, &DialTarget)| AddressStatus {
             address: *address,
             node: target.node.clone(),
             configured: target.configured,
@@ -247,7 +247,7 @@ impl Dialer {
 }
 
 /// Returns the retry delay and the state to report after an outgoing connection closes.
-fn after(refusal: Option<Refusal>, why: &Failure) -> (u64, AddressState) {
+fn retry_after_close(refusal: Option<Refusal>, why: &Failure) -> (u64, AddressState) {
     match (refusal, why) {
         (Some(Refusal::Itself), _) => (ITSELF_NS, AddressState::Itself),
         // Another connection links the peer, or is about to.
@@ -257,15 +257,15 @@ fn after(refusal: Option<Refusal>, why: &Failure) -> (u64, AddressState) {
             (DIAL_EVERY_NS, AddressState::Refused(refusal.as_str().to_owned()))
         }
         (Some(refusal), _) => (REFUSED_NS, AddressState::Refused(refusal.as_str().to_owned())),
-        (None, why) if why.is_lasting() => {
-            (REFUSED_NS, AddressState::Refused(word_of(why).to_owned()))
+        (None, why) if why.is_persistent() => {
+            (REFUSED_NS, AddressState::Refused(refusal_word(why).to_owned()))
         }
         (None, _) => (DIAL_EVERY_NS, AddressState::Dialing),
     }
 }
 
 /// Returns the one-word reason for a failure that an operator must fix.
-fn word_of(why: &Failure) -> &'static str {
+fn refusal_word(why: &Failure) -> &'static str {
     match why {
         Failure::Authority(_) | Failure::Dates(_) => "authority",
         Failure::Nameless => "identity",
@@ -291,18 +291,18 @@ mod tests {
         dialer
     }
 
-    fn nobody(_: &str) -> bool {
+    fn none_linked(_: &str) -> bool {
         false
     }
 
     #[test]
     fn dials_an_address_once_at_a_time_and_again_after_a_fifth_of_a_second() {
         let mut dialer = dialer(&[1]);
-        assert_eq!(dialer.due(S, nobody), [address(1)]);
-        assert_eq!(dialer.due(2 * S, nobody), []);
-        dialer.not_dialed(address(1), 2 * S, &Failure::Timeout);
-        assert_eq!(dialer.due(2 * S + DIAL_EVERY_NS - 1, nobody), []);
-        assert_eq!(dialer.due(2 * S + DIAL_EVERY_NS, nobody), [address(1)]);
+        assert_eq!(dialer.due(S, none_linked), [address(1)]);
+        assert_eq!(dialer.due(2 * S, none_linked), []);
+        dialer.dial_failed(address(1), 2 * S, &Failure::Timeout);
+        assert_eq!(dialer.due(2 * S + DIAL_EVERY_NS - 1, none_linked), []);
+        assert_eq!(dialer.due(2 * S + DIAL_EVERY_NS, none_linked), [address(1)]);
     }
 
     #[test]
@@ -310,65 +310,65 @@ mod tests {
         let cases = [(Refusal::Cluster, S), (Refusal::Busy, S / 5), (Refusal::Itself, 60 * S)];
         for (refusal, pause_ns) in cases {
             let mut dialer = dialer(&[1]);
-            dialer.due(S, nobody);
+            dialer.due(S, none_linked);
             dialer.connected(address(1), LinkId(7));
             dialer.closed(LinkId(7), S, Some(refusal), &Failure::ByUs);
-            assert_eq!(dialer.due(S + pause_ns - 1, nobody), []);
-            assert_eq!(dialer.due(S + pause_ns, nobody), [address(1)]);
+            assert_eq!(dialer.due(S + pause_ns - 1, none_linked), []);
+            assert_eq!(dialer.due(S + pause_ns, none_linked), [address(1)]);
         }
     }
 
     #[test]
     fn does_not_dial_a_second_address_of_a_node_that_is_linked() {
         let mut dialer = dialer(&[1, 2]);
-        dialer.met(address(1), "a");
-        dialer.met(address(2), "a");
+        dialer.identified(address(1), "a");
+        dialer.identified(address(2), "a");
         assert_eq!(dialer.due(S, |node| node == "a"), []);
-        assert_eq!(dialer.due(S, nobody).len(), 2);
+        assert_eq!(dialer.due(S, none_linked).len(), 2);
     }
 
     #[test]
-    fn drops_what_nobody_names_any_more_when_it_is_over() {
+    fn drops_an_unlisted_address_once_it_is_closed() {
         let mut dialer = dialer(&[1, 2]);
-        dialer.due(S, nobody);
+        dialer.due(S, none_linked);
         dialer.connected(address(1), LinkId(7));
         dialer.set_configured(&BTreeSet::new());
-        assert_eq!(dialer.status(nobody).len(), 2, "both are still open");
+        assert_eq!(dialer.status(none_linked).len(), 2, "both are still open");
         dialer.closed(LinkId(7), S, None, &Failure::ByUs);
-        dialer.not_begun(address(2), S);
-        assert_eq!(dialer.status(nobody), []);
+        dialer.dial_not_queued(address(2), S);
+        assert_eq!(dialer.status(none_linked), []);
     }
 
     #[test]
-    fn keeps_no_more_addresses_than_there_may_be() {
+    fn bounds_the_number_of_addresses() {
         let ports: Vec<u16> = (1..400).collect();
         let mut dialer = dialer(&ports);
-        assert_eq!(dialer.status(nobody).len(), ADDRESSES_MAX);
+        assert_eq!(dialer.status(none_linked).len(), ADDRESSES_MAX);
         dialer.set_gossiped(&[("x".to_owned(), address(500))]);
-        assert_eq!(dialer.status(nobody).len(), ADDRESSES_MAX);
+        assert_eq!(dialer.status(none_linked).len(), ADDRESSES_MAX);
     }
 
     #[test]
     fn dials_all_at_once_and_fewer_when_they_are_silent() {
         let mut dialer = dialer(&(1..40).collect::<Vec<_>>());
-        let all = dialer.due(S, nobody);
+        let all = dialer.due(S, none_linked);
         assert_eq!(all.len(), 39);
-        all.iter().for_each(|it| dialer.not_dialed(*it, 2 * S, &Failure::Timeout));
-        assert_eq!(dialer.due(3 * S, nobody).len(), 16);
-        assert_eq!(dialer.due(3 * S, nobody), [], "no further one while these are under way");
+        all.iter().for_each(|it| dialer.dial_failed(*it, 2 * S, &Failure::Timeout));
+        assert_eq!(dialer.due(3 * S, none_linked).len(), 16);
+        assert_eq!(dialer.due(3 * S, none_linked), [], "no further one while these are under way");
     }
 
     #[test]
     fn silent_addresses_do_not_delay_a_peer_that_was_lost() {
         let mut dialer = dialer(&(1..40).collect::<Vec<_>>());
-        dialer.met(address(1), "a");
+        dialer.identified(address(1), "a");
         let is_linked = |node: &str| node == "a";
         dialer
             .due(S, is_linked)
             .iter()
-            .for_each(|it| dialer.not_dialed(*it, 2 * S, &Failure::Timeout));
+            .for_each(|it| dialer.dial_failed(*it, 2 * S, &Failure::Timeout));
         assert_eq!(dialer.due(3 * S, is_linked).len(), 16);
-        assert_eq!(dialer.due(3 * S, nobody), [address(1)]);
+        assert_eq!(dialer.due(3 * S, none_linked), [address(1)]);
     }
 
     #[test]
@@ -376,9 +376,9 @@ mod tests {
         let mut dialer = dialer(&(1..40).collect::<Vec<_>>());
         let mut dialed = BTreeMap::new();
         for second in 1..=100 {
-            for address in dialer.due(second * S, nobody) {
+            for address in dialer.due(second * S, none_linked) {
                 *dialed.entry(address).or_insert(0) += 1;
-                dialer.not_dialed(address, (second + 1) * S, &Failure::Timeout);
+                dialer.dial_failed(address, (second + 1) * S, &Failure::Timeout);
             }
         }
         let (least, most) = (dialed.values().min(), dialed.values().max());
@@ -386,21 +386,21 @@ mod tests {
     }
 
     #[test]
-    fn after_a_cut_each_answer_makes_room_for_the_next_dial() {
+    fn after_a_partition_each_answer_frees_a_dial_slot() {
         let mut dialer = dialer(&(1..40).collect::<Vec<_>>());
         let mut now_ns = S;
         for _ in 0..10 {
-            let due = dialer.due(now_ns, nobody);
+            let due = dialer.due(now_ns, none_linked);
             assert!(!due.is_empty(), "some address is dialled all the time");
             now_ns += S + DIAL_EVERY_NS;
             due.iter()
-                .for_each(|it| dialer.not_dialed(*it, now_ns - DIAL_EVERY_NS, &Failure::Timeout));
+                .for_each(|it| dialer.dial_failed(*it, now_ns - DIAL_EVERY_NS, &Failure::Timeout));
         }
-        let (mut met, mut rounds) = (0, 0);
-        while met < 39 {
-            for address in dialer.due(now_ns, nobody) {
-                met += 1;
-                dialer.connected(address, LinkId(met));
+        let (mut reached, mut rounds) = (0, 0);
+        while reached < 39 {
+            for address in dialer.due(now_ns, none_linked) {
+                reached += 1;
+                dialer.connected(address, LinkId(reached));
             }
             rounds += 1;
         }
@@ -410,10 +410,10 @@ mod tests {
     #[test]
     fn does_not_dial_a_node_while_its_own_dial_may_become_a_link() {
         let mut dialer = dialer(&[1]);
-        dialer.arrived(address(1), LinkId(3));
-        assert_eq!(dialer.due(S, nobody), []);
+        dialer.accepted(address(1), LinkId(3));
+        assert_eq!(dialer.due(S, none_linked), []);
         dialer.closed(LinkId(3), 2 * S, None, &Failure::Timeout);
-        assert_eq!(dialer.due(2 * S, nobody), [address(1)]);
+        assert_eq!(dialer.due(2 * S, none_linked), [address(1)]);
     }
 
     #[test]
@@ -421,7 +421,7 @@ mod tests {
         let order = |seed| {
             let mut dialer = Dialer::new(seed);
             dialer.set_configured(&(1..40).map(address).collect());
-            dialer.due(S, nobody)
+            dialer.due(S, none_linked)
         };
         assert_ne!(order(1), order(2));
     }

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use crate::status::GossipStatus;
 
 /// The payload that fits in a datagram before the path MTU is known.
-const MESSAGE_LEN_MAX: NonZeroUsize = NonZeroUsize::new(1_100).expect("it is not 0");
+const MESSAGE_LEN_MAX: NonZeroUsize = NonZeroUsize::new(1_100).expect("the constant is nonzero");
 
 /// The cluster size that gossip is tuned for. It only affects how often updates are repeated.
-const CLUSTER_SIZE: NonZeroU32 = NonZeroU32::new(16).expect("it is not 0");
+const CLUSTER_SIZE: NonZeroU32 = NonZeroU32::new(16).expect("the constant is nonzero");
 
 /// The maximum number of tracked nodes, alive or not. At this limit messages are ignored until foca
 /// expires nodes that are down.
@@ -28,20 +28,20 @@ const NODES_MAX: usize = 256;
 
 /// Postcard encodes this by position, so the field order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Node {
+struct GossipIdentity {
     name: String,
     address: SocketAddr,
     /// The start time in Unix milliseconds. If two processes share a name, the later one wins.
-    born_ms: u64,
-    life: u64,
+    started_ms: u64,
+    incarnation: u64,
 }
 
-impl Identity for Node {
+impl Identity for GossipIdentity {
     type Addr = String;
 
     /// A node that was declared down rejoins with a later start time.
     fn renew(&self) -> Option<Self> {
-        Some(Self { born_ms: self.born_ms.saturating_add(1), ..self.clone() })
+        Some(Self { started_ms: self.started_ms.saturating_add(1), ..self.clone() })
     }
 
     fn addr(&self) -> String {
@@ -49,21 +49,21 @@ impl Identity for Node {
     }
 
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        (self.born_ms, self.life) > (adversary.born_ms, adversary.life)
+        (self.started_ms, self.incarnation) > (adversary.started_ms, adversary.incarnation)
     }
 }
 
 /// A foca timer, ordered by deadline and then by foca's own order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
+struct GossipTimer {
     at_ns: u64,
-    timer: Timer<Node>,
+    timer: Timer<GossipIdentity>,
 }
 
 pub(super) struct Gossip {
-    foca: Foca<Node, PostcardCodec, SmallRng, NoCustomBroadcast>,
-    runtime: AccumulatingRuntime<Node>,
-    timers: BinaryHeap<Reverse<Due>>,
+    foca: Foca<GossipIdentity, PostcardCodec, SmallRng, NoCustomBroadcast>,
+    runtime: AccumulatingRuntime<GossipIdentity>,
+    timers: BinaryHeap<Reverse<GossipTimer>>,
     refused: u64,
 }
 
@@ -75,11 +75,16 @@ impl std::fmt::Debug for Gossip {
 
 impl Gossip {
     /// `address` is where peers can dial this node.
-    pub(super) fn new(name: String, address: SocketAddr, born_ms: u64, life: u64) -> Self {
+    pub(super) fn new(
+        name: String,
+        address: SocketAddr,
+        started_ms: u64,
+        incarnation: u64,
+    ) -> Self {
         let mut config = foca::Config::new_lan(CLUSTER_SIZE);
         config.max_packet_size = MESSAGE_LEN_MAX;
-        let node = Node { name, address, born_ms, life };
-        let rng = SmallRng::seed_from_u64(life);
+        let node = GossipIdentity { name, address, started_ms, incarnation };
+        let rng = SmallRng::seed_from_u64(incarnation);
         Self {
             foca: Foca::new(node, config, rng, PostcardCodec),
             runtime: AccumulatingRuntime::new(),
@@ -90,15 +95,15 @@ impl Gossip {
 
     /// Announces this node to the newly linked peer `name`, which replies with its member list.
     pub(super) fn greet(&mut self, now_ns: u64, name: &str, address: SocketAddr) {
-        let node = Node { name: name.to_owned(), address, born_ms: 0, life: 0 };
+        let node = GossipIdentity { name: name.to_owned(), address, started_ms: 0, incarnation: 0 };
         // Only a message that does not fit can fail, and names are bounded.
         let _ = self.foca.announce(node, &mut self.runtime);
         self.schedule(now_ns);
     }
 
     pub(super) fn handle_message(&mut self, now_ns: u64, bytes: &[u8]) {
-        let has_room = self.foca.iter_membership_state().len() < NODES_MAX;
-        if !has_room || self.foca.handle_data(bytes, &mut self.runtime).is_err() {
+        let has_capacity = self.foca.iter_membership_state().len() < NODES_MAX;
+        if !has_capacity || self.foca.handle_data(bytes, &mut self.runtime).is_err() {
             self.refused += 1;
         }
         self.schedule(now_ns);
@@ -117,7 +122,8 @@ impl Gossip {
     fn schedule(&mut self, now_ns: u64) {
         while let Some((after, timer)) = self.runtime.to_schedule() {
             let after_ns = u64::try_from(after.as_nanos()).unwrap_or(u64::MAX);
-            self.timers.push(Reverse(Due { at_ns: now_ns.saturating_add(after_ns), timer }));
+            self.timers
+                .push(Reverse(GossipTimer { at_ns: now_ns.saturating_add(after_ns), timer }));
         }
         // Discard notifications: the links determine liveness, and `status` reads foca directly.
         while self.runtime.to_notify().is_some() {}
@@ -172,12 +178,12 @@ mod tests {
         SocketAddr::from(([127, 0, 0, 1], port))
     }
 
-    fn gossip(name: &str, port: u16, born_ms: u64) -> Gossip {
-        Gossip::new(name.to_owned(), address(port), born_ms, u64::from(port))
+    fn gossip(name: &str, port: u16, started_ms: u64) -> Gossip {
+        Gossip::new(name.to_owned(), address(port), started_ms, u64::from(port))
     }
 
     /// Delivers messages until none is left, and drops those for other nodes.
-    fn carry(now_ns: u64, nodes: &mut [(&str, Gossip)]) {
+    fn deliver(now_ns: u64, nodes: &mut [(&str, Gossip)]) {
         loop {
             let next = nodes.iter_mut().find_map(|(_, gossip)| gossip.poll_message());
             let Some((to, bytes)) = next else { break };
@@ -193,18 +199,18 @@ mod tests {
             for (_, gossip) in nodes.iter_mut() {
                 gossip.handle_timers(now_ns);
             }
-            carry(now_ns, nodes);
+            deliver(now_ns, nodes);
         }
     }
 
     #[test]
-    fn a_node_learns_of_those_whom_its_neighbour_knows() {
+    fn a_node_discovers_the_peers_of_its_neighbour() {
         let mut nodes =
             [("a", gossip("a", 1, 5)), ("b", gossip("b", 2, 5)), ("c", gossip("c", 3, 5))];
         nodes[0].1.greet(S, "b", address(2));
-        carry(S, &mut nodes);
+        deliver(S, &mut nodes);
         nodes[2].1.greet(S, "b", address(2));
-        carry(S, &mut nodes);
+        deliver(S, &mut nodes);
         run(S, 3, &mut nodes);
         let mut known = nodes[2].1.nodes();
         known.sort();
@@ -212,13 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_starts_again_replaces_its_former_life() {
+    fn a_restarted_node_replaces_its_previous_incarnation() {
         let mut nodes = [("a", gossip("a", 1, 5)), ("b", gossip("b", 2, 5))];
         nodes[0].1.greet(S, "b", address(2));
-        carry(S, &mut nodes);
+        deliver(S, &mut nodes);
         nodes[1].1 = gossip("b", 9, 6);
         nodes[1].1.greet(2 * S, "a", address(1));
-        carry(2 * S, &mut nodes);
+        deliver(2 * S, &mut nodes);
         assert_eq!(nodes[0].1.nodes(), [("b".to_owned(), address(9))]);
     }
 
@@ -226,7 +232,7 @@ mod tests {
     fn a_silent_node_is_shown_as_such_and_found_again() {
         let mut nodes = [("a", gossip("a", 1, 5)), ("b", gossip("b", 2, 5))];
         nodes[0].1.greet(S, "b", address(2));
-        carry(S, &mut nodes);
+        deliver(S, &mut nodes);
         run(S, 30, &mut nodes[..1]);
         assert!(!nodes[0].1.status()[0].alive);
         nodes[1].1.greet(40 * S, "a", address(1));
@@ -245,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_no_more_nodes_than_there_may_be() {
+    fn bounds_the_number_of_nodes() {
         let mut own = gossip("own", 1, 5);
         for number in 0..2 * NODES_MAX {
             let name = format!("node-{number}");

@@ -7,7 +7,7 @@ use tracing::{debug, info, warn};
 use wire::peer::Refusal;
 
 /// The minimum interval between identical warnings.
-const AGAIN_NS: u64 = 60_000_000_000;
+const REPEAT_AFTER_NS: u64 = 60_000_000_000;
 
 /// The maximum number of remembered lines. A full table is cleared.
 const REMEMBERED_MAX: usize = 256;
@@ -15,7 +15,7 @@ const REMEMBERED_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     /// When each line, or kind of line, was last logged.
-    said: HashMap<String, u64>,
+    logged_at_ns: HashMap<String, u64>,
 }
 
 impl Journal {
@@ -55,13 +55,17 @@ impl Journal {
     }
 
     fn is_new(&mut self, now_ns: u64, line: &str) -> bool {
-        if self.said.get(line).is_some_and(|at| now_ns.saturating_sub(*at) < AGAIN_NS) {
+        if self
+            .logged_at_ns
+            .get(line)
+            .is_some_and(|at| now_ns.saturating_sub(*at) < REPEAT_AFTER_NS)
+        {
             return false;
         }
-        if self.said.len() >= REMEMBERED_MAX {
-            self.said.clear();
+        if self.logged_at_ns.len() >= REMEMBERED_MAX {
+            self.logged_at_ns.clear();
         }
-        self.said.insert(line.to_owned(), now_ns);
+        self.logged_at_ns.insert(line.to_owned(), now_ns);
         true
     }
 }
@@ -71,20 +75,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn says_the_same_refusal_once_a_minute() {
+    fn logs_the_same_refusal_once_a_minute() {
         let mut journal = Journal::default();
         assert!(journal.is_new(0, "a"));
-        assert!(!journal.is_new(AGAIN_NS - 1, "a"));
+        assert!(!journal.is_new(REPEAT_AFTER_NS - 1, "a"));
         assert!(journal.is_new(1, "b"));
-        assert!(journal.is_new(AGAIN_NS, "a"));
+        assert!(journal.is_new(REPEAT_AFTER_NS, "a"));
     }
 
     #[test]
-    fn remembers_no_more_than_it_may() {
+    fn bounds_the_remembered_lines() {
         let mut journal = Journal::default();
         for number in 0..10 * REMEMBERED_MAX {
             journal.is_new(0, &number.to_string());
         }
-        assert!(journal.said.len() <= REMEMBERED_MAX);
+        assert!(journal.logged_at_ns.len() <= REMEMBERED_MAX);
     }
 }

@@ -9,10 +9,10 @@ use super::run::SyncLoop;
 use crate::tls::Identity;
 use crate::transport::{CloseCode, Event, Failure, Link, LinkId};
 
-pub(super) struct Open {
+pub(super) struct OpenLink {
     pub(super) link: Link,
     /// The latest receive time that was reported to the state machine.
-    pub(super) told_ns: u64,
+    pub(super) reported_ns: u64,
     /// The peer's name, once the peer has sent it.
     pub(super) node: Option<String>,
     /// The identity in the peer's certificate.
@@ -41,11 +41,11 @@ impl SyncLoop {
             }
             Event::Closed { link, why } => self.handle_closed(now_ns, link, &why),
             Event::NotDialed { address, node, why } => {
-                if why.is_lasting() {
+                if why.is_persistent() {
                     self.journal.refused(now_ns, format!("dialled {address}: {why}"));
                 }
-                self.dialer.not_dialed(address, now_ns, &why);
-                self.handle_vain_dial(now_ns, address, node.as_deref(), None, &why);
+                self.dialer.dial_failed(address, now_ns, &why);
+                self.handle_failed_dial(now_ns, address, node.as_deref(), None, &why);
                 self.dial(now_ns);
             }
         }
@@ -56,75 +56,77 @@ impl SyncLoop {
         let id = link.id();
         match link.dialed() {
             Some(address) => self.dialer.connected(address, id),
-            None => self.dialer.arrived(link.remote(), id),
+            None => self.dialer.accepted(link.remote(), id),
         }
         self.begin_gossip(&link);
         let is_dialed = link.dialed().is_some();
-        let open = Open { link, told_ns: 0, node: None, identity: identity.clone(), refusal: None };
-        self.links.insert(id, open);
-        let identity = match identity {
-            Identity::Named(name) if self.is_second_address(id, &name) => return,
-            Identity::Named(name) => cluster::Identity::Named(name),
-            Identity::Fleet => cluster::Identity::Fleet,
+        let open = OpenLink {
+            link,
+            reported_ns: 0,
+            node: None,
+            identity: identity.clone(),
+            refusal: None,
         };
-        self.machine.connected(now_ns, cluster::LinkId(id.0), is_dialed, identity);
+        self.links.insert(id, open);
+        if let Identity::Named(name) = &identity
+            && self.close_if_duplicate(id, name)
+        {
+            return;
+        }
+        self.machine.connected(now_ns, id, is_dialed, identity);
     }
 
     /// Closes the outgoing connection `id` and returns `true` if `node` is already linked through
     /// another address. The existing link must win, or each dial would replace the previous link.
-    fn is_second_address(&mut self, id: LinkId, node: &str) -> bool {
-        let Some(open) = self.links.get(&id) else { return false };
-        let is_second = open.link.dialed().is_some() && self.linked.contains(node);
-        if is_second {
+    fn close_if_duplicate(&mut self, id: LinkId, node: &str) -> bool {
+        let open = &self.links[&id];
+        let is_duplicate = open.link.dialed().is_some() && self.linked.contains(node);
+        if is_duplicate {
             open.link.close(CloseCode::DONE);
             self.note_node(id, node);
         }
-        is_second
+        is_duplicate
     }
 
     fn note_node(&mut self, id: LinkId, node: &str) {
-        if let Some(open) = self.links.get_mut(&id) {
-            open.node = Some(node.to_owned());
-            let address = open.link.dialed().unwrap_or_else(|| open.link.remote());
-            self.dialer.met(address, node);
-        }
+        let open = self.links.get_mut(&id).expect("the caller found the link");
+        open.node = Some(node.to_owned());
+        let address = open.link.dialed().unwrap_or_else(|| open.link.remote());
+        self.dialer.identified(address, node);
     }
 
     fn handle_frame(&mut self, now_ns: u64, id: LinkId, bytes: &[u8]) {
         if self.links.get(&id).is_some_and(|open| open.node.is_none())
-            && let Some(node) = said_name(bytes)
+            && let Some(node) = announced_name(bytes)
         {
-            if self.is_second_address(id, &node) {
-                self.machine.closed(now_ns, cluster::LinkId(id.0));
+            if self.close_if_duplicate(id, &node) {
+                self.machine.closed(now_ns, id);
                 return;
             }
             self.note_node(id, &node);
         }
-        self.machine.received(now_ns, cluster::LinkId(id.0), bytes);
+        self.machine.received(now_ns, id, bytes);
     }
 
     fn handle_closed(&mut self, now_ns: u64, id: LinkId, why: &Failure) {
-        let open = self.links.remove(&id);
-        self.machine.closed(now_ns, cluster::LinkId(id.0));
-        if why.is_lasting() {
-            let remote = open.as_ref().map(|open| open.link.remote().to_string());
-            let remote = remote.unwrap_or_default();
+        let open = self.links.remove(&id).expect("`Closed` follows `Connected` exactly once");
+        self.machine.closed(now_ns, id);
+        if why.is_persistent() {
+            let remote = open.link.remote();
             self.journal.refused(now_ns, format!("connection to {remote}: {why}"));
         }
-        let refusal = open.as_ref().and_then(|open| open.refusal);
+        let refusal = open.refusal;
         self.dialer.closed(id, now_ns, refusal, why);
-        if let Some(open) = open
-            && let Some(address) = open.link.dialed()
-        {
+        if let Some(address) = open.link.dialed() {
             let node = match &open.identity {
                 Identity::Named(name) => Some(name),
                 Identity::Fleet => open.node.as_ref(),
             };
-            self.handle_vain_dial(now_ns, address, node.map(String::as_str), refusal, why);
+            self.handle_failed_dial(now_ns, address, node.map(String::as_str), refusal, why);
         }
     }
 
-    pub(super) fn open_to(&self, node: &str) -> Option<&Open> {
+    pub(super) fn link_to(&self, node: &str) -> Option<&OpenLink> {
         self.links.values().find(|open| open.node.as_deref() == Some(node))
     }
 
@@ -135,9 +137,13 @@ impl SyncLoop {
         let ip = if listen.ip().is_unspecified() { link.local_ip() } else { Some(listen.ip()) };
         let arrived = ip.map(|ip| SocketAddr::new(ip, listen.port()));
         if let (None, Some(address)) = (&self.gossip, self.settings.advertise.or(arrived)) {
-            let born_ms = (self.shared.clock.unix_ns)() / 1_000_000;
-            self.gossip =
-                Some(Gossip::new(self.settings.node.clone(), address, born_ms, self.life));
+            let started_ms = (self.shared.clock.unix_ns)() / 1_000_000;
+            self.gossip = Some(Gossip::new(
+                self.settings.node.clone(),
+                address,
+                started_ms,
+                self.incarnation,
+            ));
         }
     }
 
@@ -154,7 +160,7 @@ impl SyncLoop {
 }
 
 /// Returns the node name in a connection's first frame.
-fn said_name(bytes: &[u8]) -> Option<String> {
+fn announced_name(bytes: &[u8]) -> Option<String> {
     match decode_peer(bytes) {
         Ok(PeerDecoded::Frame(PeerFrame::Hello(hello))) => Some(hello.node),
         Ok(PeerDecoded::Frame(PeerFrame::Answer(answer))) => Some(answer.hello.node),

@@ -4,15 +4,15 @@
 //! handles reach it through two bounded queues and one wake-up signal.
 
 mod alarm;
-mod asking;
 mod dialer;
-mod giving;
 mod gossip;
+mod grant;
 mod journal;
 mod links;
 mod pace;
 mod resolve;
 mod run;
+mod shared;
 mod strangers;
 mod upkeep;
 
@@ -26,10 +26,10 @@ use limiter::{Limiter, Plan, ShareConfig, StoreConfig, Witness};
 use tokio::sync::{mpsc, oneshot};
 
 use self::alarm::Alarm;
-pub(crate) use self::asking::{HOLDS_MAX, Hold, ORDERS_MAX, Order, Shared};
-pub(crate) use self::giving::Giving;
-use self::resolve::{Resolved, resolve};
+pub(crate) use self::grant::OwnedGrant;
+use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;
+pub(crate) use self::shared::{AckWaiter, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX};
 use crate::settings::{Clock, Settings, StartError};
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig};
@@ -38,22 +38,22 @@ const THREAD_NAME: &str = "rlnode-sync";
 
 /// The receiving ends of the sync thread's queues.
 #[derive(Debug)]
-pub(crate) struct Asked {
-    pub(crate) orders: mpsc::Receiver<Order>,
-    pub(crate) holds: mpsc::Receiver<Hold>,
+pub(crate) struct SyncInbox {
+    pub(crate) commands: mpsc::Receiver<SyncCommand>,
+    pub(crate) waiters: mpsc::Receiver<AckWaiter>,
 }
 
 /// Each deferred check is woken through its own channel.
-type Machine = Cluster<oneshot::Sender<()>>;
+type StateMachine = Cluster<oneshot::Sender<()>>;
 
-struct Start {
+struct SyncThreadArgs {
     settings: Settings,
     plan: Plan,
     store: StoreConfig,
     witness: Option<Arc<dyn Witness>>,
     clock: Clock,
     credentials: Credentials,
-    life: u64,
+    incarnation: u64,
 }
 
 /// Starts the thread, and waits until the port is bound and the names are looked up.
@@ -63,8 +63,8 @@ pub(crate) fn start(
     mut store: StoreConfig,
     witness: Option<Arc<dyn Witness>>,
     clock: Clock,
-    asked: Asked,
-) -> Result<(Arc<Shared>, JoinHandle<()>), StartError> {
+    inbox: SyncInbox,
+) -> Result<(Arc<MemberShared>, JoinHandle<()>), StartError> {
     let credentials = Credentials::load(&settings.tls)?;
     if !credentials.identity().permits(&settings.node) {
         let certificate = credentials.identity().clone();
@@ -74,12 +74,12 @@ pub(crate) fn start(
         tracing::warn!("{warning}");
     }
     store.secret = credentials.secret().bytes();
-    let life = random_life()?;
-    let start = Start { settings, plan, store, witness, clock, credentials, life };
+    let incarnation = random_incarnation()?;
+    let start = SyncThreadArgs { settings, plan, store, witness, clock, credentials, incarnation };
     let (report, reported) = blocking::sync_channel(1);
     let thread = thread::Builder::new()
         .name(THREAD_NAME.to_owned())
-        .spawn(move || run_thread(start, asked, &report))?;
+        .spawn(move || run_thread(start, inbox, &report))?;
     match reported.recv() {
         Ok(Ok(shared)) => Ok((shared, thread)),
         Ok(Err(error)) => {
@@ -91,9 +91,9 @@ pub(crate) fn start(
     }
 }
 
-type Report = blocking::SyncSender<Result<Arc<Shared>, StartError>>;
+type StartupSender = blocking::SyncSender<Result<Arc<MemberShared>, StartError>>;
 
-fn run_thread(start: Start, asked: Asked, report: &Report) {
+fn run_thread(start: SyncThreadArgs, inbox: SyncInbox, report: &StartupSender) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -102,7 +102,7 @@ fn run_thread(start: Start, asked: Asked, report: &Report) {
         }
     };
     let leavers = runtime.block_on(async {
-        match begin(start, asked).await {
+        match begin(start, inbox).await {
             Ok((shared, sync)) => {
                 // The send cannot fail, because `start` is blocked on the receiver.
                 let _ = report.send(Ok(shared));
@@ -123,8 +123,11 @@ fn run_thread(start: Start, asked: Asked, report: &Report) {
 }
 
 /// Binds the port, resolves the peers, and builds the limiter and the state machine.
-async fn begin(start: Start, asked: Asked) -> Result<(Arc<Shared>, SyncLoop), StartError> {
-    let Start { settings, plan, store, witness, clock, credentials, life } = start;
+async fn begin(
+    start: SyncThreadArgs,
+    inbox: SyncInbox,
+) -> Result<(Arc<MemberShared>, SyncLoop), StartError> {
+    let SyncThreadArgs { settings, plan, store, witness, clock, credentials, incarnation } = start;
     let (events_sender, events) = mpsc::channel(EVENTS_MAX);
     let config = EndpointConfig {
         listen: settings.listen,
@@ -137,7 +140,7 @@ async fn begin(start: Start, asked: Asked) -> Result<(Arc<Shared>, SyncLoop), St
     let config = cluster_config(&settings, &store, &resolved, &endpoint);
     let share = ShareConfig {
         sync_interval_ns: config.sync_interval_ns,
-        view: Machine::initial_view(&config),
+        view: StateMachine::initial_view(&config),
     };
     let mut limiter = Limiter::new_member(plan, store, share);
     if let Some(witness) = witness {
@@ -146,20 +149,21 @@ async fn begin(start: Start, asked: Asked) -> Result<(Arc<Shared>, SyncLoop), St
     let limiter = Arc::new(limiter);
     // Set the wall clock before the first check, or the first windows would be misaligned.
     limiter.set_wall((clock.now_ns)(), (clock.unix_ns)());
-    let mut machine = Machine::new(config, Arc::clone(&limiter), life, (clock.now_ns)());
-    if credentials.is_of_another_authority() {
+    let mut machine =
+        StateMachine::new(config, Arc::clone(&limiter), incarnation, (clock.now_ns)());
+    if credentials.has_untrusted_issuer() {
         machine.doubt_own_files();
     }
-    let sync = SyncLoop::new(run::Parts {
+    let sync = SyncLoop::new(run::SyncLoopParts {
         settings,
         clock,
         certificate_expiry: credentials.expiry(),
         limiter,
         machine,
-        life,
+        incarnation,
         endpoint,
         events,
-        asked,
+        inbox,
         resolved,
         alarm: Alarm::new()?,
     });
@@ -169,7 +173,7 @@ async fn begin(start: Start, asked: Asked) -> Result<(Arc<Shared>, SyncLoop), St
 fn cluster_config(
     settings: &Settings,
     store: &StoreConfig,
-    resolved: &Resolved,
+    resolved: &PeerLookup,
     endpoint: &Endpoint,
 ) -> cluster::Config {
     let ns = |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -188,7 +192,7 @@ fn cluster_config(
 }
 
 /// Returns a random, nonzero id for this run of the node.
-fn random_life() -> Result<u64, StartError> {
+fn random_incarnation() -> Result<u64, StartError> {
     let mut bytes = [0; 8];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
         .map_err(io::Error::from)?;

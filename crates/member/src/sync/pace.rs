@@ -12,39 +12,39 @@ const MAX: usize = 64;
 const MIN: usize = 2;
 
 #[derive(Debug)]
-pub(super) struct Pace {
-    at_once: usize,
+pub(super) struct DialPace {
+    limit: usize,
     /// Dials answered since the limit last changed.
     answered: usize,
     /// When the limit was last lowered.
     lowered_ns: u64,
 }
 
-impl Default for Pace {
+impl Default for DialPace {
     fn default() -> Self {
-        Self { at_once: MAX, answered: 0, lowered_ns: 0 }
+        Self { limit: MAX, answered: 0, lowered_ns: 0 }
     }
 }
 
-impl Pace {
-    pub(super) fn at_once(&self) -> usize {
-        self.at_once
+impl DialPace {
+    pub(super) fn limit(&self) -> usize {
+        self.limit
     }
 
     /// Records a dial that reached a node, even if the node refused it.
     pub(super) fn answered(&mut self) {
         self.answered += 1;
-        if self.answered >= self.at_once {
-            self.at_once = (self.at_once + 1).min(MAX);
+        if self.answered >= self.limit {
+            self.limit = (self.limit + 1).min(MAX);
             self.answered = 0;
         }
     }
 
     /// Records a timeout. A dial that began before the last decrease does not lower the limit
     /// again.
-    pub(super) fn unanswered(&mut self, begun_ns: u64, now_ns: u64) {
+    pub(super) fn timed_out(&mut self, begun_ns: u64, now_ns: u64) {
         if begun_ns >= self.lowered_ns {
-            self.at_once = (self.at_once / 4).max(MIN);
+            self.limit = (self.limit / 4).max(MIN);
             self.answered = 0;
             self.lowered_ns = now_ns;
         }
@@ -58,23 +58,23 @@ mod tests {
     const S: u64 = 1_000_000_000;
 
     #[test]
-    fn is_a_quarter_after_silence_once_for_all_that_were_under_way_together() {
-        let mut pace = Pace::default();
+    fn concurrent_timeouts_quarter_the_limit_once() {
+        let mut pace = DialPace::default();
         for expected in [MAX / 4, MAX / 16, MIN, MIN] {
             let begun_ns = pace.lowered_ns;
-            (0..MAX).for_each(|_| pace.unanswered(begun_ns, begun_ns + S));
-            assert_eq!(pace.at_once(), expected);
+            (0..MAX).for_each(|_| pace.timed_out(begun_ns, begun_ns + S));
+            assert_eq!(pace.limit(), expected);
         }
     }
 
     #[test]
     fn grows_by_one_in_each_round_that_is_answered() {
-        let mut pace = Pace { at_once: MIN, ..Pace::default() };
+        let mut pace = DialPace { limit: MIN, ..DialPace::default() };
         for round in 1..=3 {
-            (0..pace.at_once()).for_each(|_| pace.answered());
-            assert_eq!(pace.at_once(), MIN + round);
+            (0..pace.limit()).for_each(|_| pace.answered());
+            assert_eq!(pace.limit(), MIN + round);
         }
         (0..MAX * MAX).for_each(|_| pace.answered());
-        assert_eq!(pace.at_once(), MAX);
+        assert_eq!(pace.limit(), MAX);
     }
 }

@@ -16,7 +16,7 @@ const NAME_ADDRESSES_MAX: usize = 2 * limiter::MEMBERS_MAX;
 
 /// The result of one round of lookups.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Resolved {
+pub(super) struct PeerLookup {
     found: BTreeMap<String, BTreeSet<SocketAddr>>,
     /// Names that could not be looked up, each with the reason.
     pub(super) failed: Vec<(String, String)>,
@@ -24,7 +24,7 @@ pub(super) struct Resolved {
     hosts: usize,
 }
 
-impl Resolved {
+impl PeerLookup {
     /// Returns the expected member count, including this node, which peers reach at `listen`.
     pub(super) fn members(&self, listen: SocketAddr) -> usize {
         let mut addresses = self.found.values().flatten();
@@ -35,12 +35,12 @@ impl Resolved {
 
 /// The last successful lookup of each name in `peers`.
 #[derive(Debug, Default)]
-pub(super) struct Found(BTreeMap<String, BTreeSet<SocketAddr>>);
+pub(super) struct AddressCache(BTreeMap<String, BTreeSet<SocketAddr>>);
 
-impl Found {
+impl AddressCache {
     /// Moves the results out of `resolved`. A name that failed keeps its old addresses, because a
     /// DNS failure is no reason to drop a peer.
-    pub(super) fn take(&mut self, resolved: &mut Resolved) {
+    pub(super) fn take(&mut self, resolved: &mut PeerLookup) {
         self.0.append(&mut resolved.found);
     }
 
@@ -55,7 +55,7 @@ impl Found {
 }
 
 /// Looks up the first [`limiter::MEMBERS_MAX`] names concurrently.
-pub(super) async fn resolve(names: Vec<String>) -> Resolved {
+pub(super) async fn resolve(names: Vec<String>) -> PeerLookup {
     let mut lookups = JoinSet::new();
     for name in names.into_iter().take(limiter::MEMBERS_MAX) {
         lookups.spawn(async move {
@@ -67,7 +67,7 @@ pub(super) async fn resolve(names: Vec<String>) -> Resolved {
             (name, found)
         });
     }
-    let mut resolved = Resolved::default();
+    let mut resolved = PeerLookup::default();
     while let Some(looked_up) = lookups.join_next().await {
         match looked_up {
             Ok((name, Ok(found))) => {
@@ -121,7 +121,7 @@ mod tests {
     fn a_node_that_is_not_listed_counts_too() {
         let found = ["127.0.0.1:7401", "127.0.0.1:7402"];
         let found = found.map(|at| (at.to_owned(), set(&[at]))).into();
-        let resolved = Resolved { found, hosts: 2, ..Resolved::default() };
+        let resolved = PeerLookup { found, hosts: 2, ..PeerLookup::default() };
         assert_eq!(resolved.members("127.0.0.1:7401".parse().unwrap()), 2);
         assert_eq!(resolved.members("127.0.0.1:7403".parse().unwrap()), 3);
         assert_eq!(resolved.members("0.0.0.0:7402".parse().unwrap()), 2);
@@ -129,25 +129,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_looked_up_is_named_and_counts_as_a_host() {
-        let names = ["127.0.0.1:7401", "localhost:7402", "nobody.invalid:7403", "no port"];
+    async fn an_unresolved_name_is_reported_and_counts_as_a_host() {
+        let names = ["127.0.0.1:7401", "localhost:7402", "unknown.invalid:7403", "no port"];
         let mut resolved = resolve(names.map(str::to_owned).to_vec()).await;
-        let mut found = Found::default();
+        let mut found = AddressCache::default();
         found.take(&mut resolved);
         assert!(found.addresses().contains(&"127.0.0.1:7401".parse().unwrap()));
         assert!(found.addresses().iter().any(|address| address.port() == 7402));
         let failed: Vec<_> = resolved.failed.iter().map(|(name, _)| name.as_str()).collect();
-        assert_eq!(failed, ["no port", "nobody.invalid:7403"]);
+        assert_eq!(failed, ["no port", "unknown.invalid:7403"]);
         assert_eq!(resolved.hosts, 4);
     }
 
     #[test]
-    fn a_name_that_is_not_found_keeps_its_addresses_until_nobody_names_it() {
-        let resolved = |name: &str, addresses: &[&str]| Resolved {
+    fn an_unresolved_name_keeps_its_addresses_until_it_is_unlisted() {
+        let resolved = |name: &str, addresses: &[&str]| PeerLookup {
             found: [(name.to_owned(), set(addresses))].into(),
-            ..Resolved::default()
+            ..PeerLookup::default()
         };
-        let mut found = Found::default();
+        let mut found = AddressCache::default();
         found.take(&mut resolved("a:1", &["192.0.2.1:1", "192.0.2.2:1"]));
         found.take(&mut resolved("b:1", &["192.0.2.3:1"]));
         found.take(&mut resolved("a:1", &["192.0.2.2:1"]));

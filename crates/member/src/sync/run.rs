@@ -14,53 +14,53 @@ use tokio::time::timeout;
 use wire::peer::Refusal;
 
 use super::alarm::Alarm;
-use super::asking::{Hold, Order, Shared};
 use super::dialer::Dialer;
 use super::gossip::Gossip;
 use super::journal::Journal;
-use super::links::Open;
-use super::resolve::{Found, Resolved};
+use super::links::OpenLink;
+use super::resolve::{AddressCache, PeerLookup};
+use super::shared::{AckWaiter, MemberShared, SyncCommand};
 use super::upkeep::{RESOLVE_MISSING_NS, UPKEEP_EVERY_NS};
-use super::{Asked, Machine};
+use super::{StateMachine, SyncInbox};
 use crate::settings::{Clock, Settings};
 use crate::status::Status;
 use crate::tls::Expiry;
-use crate::transport::{Channel, CloseCode, Endpoint, Event, LinkId};
+use crate::transport::{CloseCode, Endpoint, Event, LinkId};
 
 /// The maximum number of queued items handled between two polls of the state machine.
-const TAKEN_MAX: usize = 256;
+const DRAIN_MAX: usize = 256;
 
 /// How long shutdown waits for the final frames to arrive before it closes the port.
-const GOODBYE_MAX: Duration = Duration::from_millis(300);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A refusal's close code is this base plus the refusal's number.
 const REFUSAL_CODES: u32 = 0x100;
 
-pub(super) struct Parts {
+pub(super) struct SyncLoopParts {
     pub(super) settings: Settings,
     pub(super) clock: Clock,
     pub(super) certificate_expiry: Expiry,
     pub(super) limiter: Arc<Limiter>,
-    pub(super) machine: Machine,
-    pub(super) life: u64,
+    pub(super) machine: StateMachine,
+    pub(super) incarnation: u64,
     pub(super) endpoint: Endpoint,
     pub(super) events: mpsc::Receiver<Event>,
-    pub(super) asked: Asked,
-    pub(super) resolved: Resolved,
+    pub(super) inbox: SyncInbox,
+    pub(super) resolved: PeerLookup,
     pub(super) alarm: Alarm,
 }
 
 /// Owns the state machine and the connections.
 pub(super) struct SyncLoop {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<MemberShared>,
     pub(super) settings: Settings,
     pub(super) certificate_expiry: Expiry,
-    pub(super) machine: Machine,
-    pub(super) life: u64,
+    pub(super) machine: StateMachine,
+    pub(super) incarnation: u64,
     pub(super) endpoint: Endpoint,
     pub(super) events: mpsc::Receiver<Event>,
-    pub(super) asked: Asked,
-    pub(super) links: HashMap<LinkId, Open>,
+    pub(super) inbox: SyncInbox,
+    pub(super) links: HashMap<LinkId, OpenLink>,
     /// The peers that the state machine has reported as linked.
     pub(super) linked: HashSet<String>,
     pub(super) dialer: Dialer,
@@ -69,9 +69,9 @@ pub(super) struct SyncLoop {
     pub(super) gossip: Option<Gossip>,
     pub(super) journal: Journal,
     pub(super) alarm: Alarm,
-    pub(super) resolving: Option<JoinHandle<Resolved>>,
+    pub(super) resolving: Option<JoinHandle<PeerLookup>>,
     pub(super) resolve_at_ns: u64,
-    pub(super) found: Found,
+    pub(super) found: AddressCache,
     pub(super) unresolved: Vec<(String, String)>,
     pub(super) upkeep_at_ns: u64,
     pub(super) slow_upkeep_at_ns: u64,
@@ -81,22 +81,22 @@ pub(super) struct SyncLoop {
     pub(super) has_left: bool,
 }
 
-enum Woken {
-    Order(Option<Order>),
-    Hold(Option<Hold>),
+enum SyncWakeup {
+    Command(Option<SyncCommand>),
+    Waiter(Option<AckWaiter>),
     Event(Option<Event>),
-    Resolved(Resolved),
+    Resolved(PeerLookup),
     Time,
 }
 
 impl SyncLoop {
-    pub(super) fn new(mut parts: Parts) -> Self {
-        let mut found = Found::default();
+    pub(super) fn new(mut parts: SyncLoopParts) -> Self {
+        let mut found = AddressCache::default();
         found.take(&mut parts.resolved);
-        let Parts { settings, clock, certificate_expiry, limiter, machine, .. } = parts;
+        let SyncLoopParts { settings, clock, certificate_expiry, limiter, machine, .. } = parts;
         let now_ns = (clock.now_ns)();
         let listen = parts.endpoint.local();
-        let mut dialer = Dialer::new(parts.life);
+        let mut dialer = Dialer::new(parts.incarnation);
         dialer.set_configured(&found.addresses());
         let status = Status {
             cluster: machine.status(now_ns),
@@ -111,14 +111,14 @@ impl SyncLoop {
             kept_out: None,
         };
         Self {
-            shared: Arc::new(Shared::new(limiter, clock, status)),
+            shared: Arc::new(MemberShared::new(limiter, clock, status)),
             settings,
             certificate_expiry,
             machine,
-            life: parts.life,
+            incarnation: parts.incarnation,
             endpoint: parts.endpoint,
             events: parts.events,
-            asked: parts.asked,
+            inbox: parts.inbox,
             links: HashMap::new(),
             linked: HashSet::new(),
             dialer,
@@ -138,7 +138,7 @@ impl SyncLoop {
         }
     }
 
-    pub(super) fn shared(&self) -> Arc<Shared> {
+    pub(super) fn shared(&self) -> Arc<MemberShared> {
         Arc::clone(&self.shared)
     }
 
@@ -158,7 +158,7 @@ impl SyncLoop {
             if !self.handle(woken) {
                 break;
             }
-            self.take_waiting();
+            self.drain_queues();
         }
         self.finish().await
     }
@@ -167,9 +167,9 @@ impl SyncLoop {
     fn step(&mut self) -> u64 {
         for (id, open) in &mut self.links {
             let heard_ns = open.link.heard_ns();
-            if heard_ns > open.told_ns {
-                open.told_ns = heard_ns;
-                self.machine.heard(heard_ns, cluster::LinkId(id.0));
+            if heard_ns > open.reported_ns {
+                open.reported_ns = heard_ns;
+                self.machine.heard(heard_ns, *id);
             }
         }
         let now_ns = self.now_ns();
@@ -189,7 +189,7 @@ impl SyncLoop {
         next_ns
     }
 
-    async fn wait(&mut self, next_ns: u64) -> Woken {
+    async fn wait(&mut self, next_ns: u64) -> SyncWakeup {
         let pause = Duration::from_nanos(next_ns.saturating_sub(self.now_ns()));
         let resolved = async {
             match &mut self.resolving {
@@ -199,26 +199,26 @@ impl SyncLoop {
         };
         tokio::select! {
             biased;
-            hold = self.asked.holds.recv() => Woken::Hold(hold),
-            order = self.asked.orders.recv() => Woken::Order(order),
-            event = self.events.recv() => Woken::Event(event),
-            () = self.shared.flush.notified() => Woken::Time,
-            resolved = resolved => Woken::Resolved(resolved),
-            () = self.alarm.wait(pause) => Woken::Time,
+            waiter = self.inbox.waiters.recv() => SyncWakeup::Waiter(waiter),
+            command = self.inbox.commands.recv() => SyncWakeup::Command(command),
+            event = self.events.recv() => SyncWakeup::Event(event),
+            () = self.shared.flush.notified() => SyncWakeup::Time,
+            resolved = resolved => SyncWakeup::Resolved(resolved),
+            () = self.alarm.wait(pause) => SyncWakeup::Time,
         }
     }
 
     /// Returns `false` if the loop must stop.
-    fn handle(&mut self, woken: Woken) -> bool {
+    fn handle(&mut self, woken: SyncWakeup) -> bool {
         match woken {
-            Woken::Hold(Some(hold)) => self.handle_hold(hold),
-            Woken::Order(Some(order)) => self.handle_order(order),
-            Woken::Event(Some(event)) => self.handle_event(event),
-            Woken::Resolved(resolved) => self.handle_resolved(resolved),
-            Woken::Time => {}
+            SyncWakeup::Waiter(Some(waiter)) => self.handle_waiter(waiter),
+            SyncWakeup::Command(Some(command)) => self.handle_command(command),
+            SyncWakeup::Event(Some(event)) => self.handle_event(event),
+            SyncWakeup::Resolved(resolved) => self.handle_resolved(resolved),
+            SyncWakeup::Time => {}
             // Every handle of this member is dropped.
-            Woken::Hold(None) | Woken::Order(None) => return false,
-            Woken::Event(None) => {
+            SyncWakeup::Waiter(None) | SyncWakeup::Command(None) => return false,
+            SyncWakeup::Event(None) => {
                 tracing::error!(
                     "the peer port closed: continuing alone within the partition quota"
                 );
@@ -229,10 +229,10 @@ impl SyncLoop {
     }
 
     /// Handles waiters before events, because the next event may be their acknowledgement.
-    fn take_waiting(&mut self) {
-        for _ in 0..TAKEN_MAX {
-            if let Ok(hold) = self.asked.holds.try_recv() {
-                self.handle_hold(hold);
+    fn drain_queues(&mut self) {
+        for _ in 0..DRAIN_MAX {
+            if let Ok(waiter) = self.inbox.waiters.try_recv() {
+                self.handle_waiter(waiter);
             } else if let Ok(event) = self.events.try_recv() {
                 self.handle_event(event);
             } else {
@@ -241,8 +241,8 @@ impl SyncLoop {
         }
     }
 
-    fn handle_hold(&mut self, hold: Hold) {
-        let Hold { bucket, seen, waker } = hold;
+    fn handle_waiter(&mut self, waiter: AckWaiter) {
+        let AckWaiter { bucket, seen, waker } = waiter;
         if seen == self.shared.progress() {
             // If too many checks wait, the dropped waker makes this one stop waiting.
             let _ = self.machine.hold(bucket, waker);
@@ -252,32 +252,32 @@ impl SyncLoop {
         }
     }
 
-    fn handle_order(&mut self, order: Order) {
+    fn handle_command(&mut self, command: SyncCommand) {
         let now_ns = self.now_ns();
         // A reply fails only if the caller has stopped waiting.
-        match order {
-            Order::Forget { node, answer } => {
+        match command {
+            SyncCommand::Forget { node, reply } => {
                 let result = self.machine.forget(now_ns, &node);
                 self.deliver(now_ns);
-                let _ = answer.send(result);
+                let _ = reply.send(result);
             }
-            Order::SetPeers { peers, answer } => {
+            SyncCommand::SetPeers { peers, reply } => {
                 self.set_peers(now_ns, peers);
-                let _ = answer.send(());
+                let _ = reply.send(());
             }
-            Order::Give { giving, answer } => {
-                let result = self.machine.operate(now_ns, &giving.to_operation());
+            SyncCommand::Grant { grant, reply } => {
+                let result = self.machine.operate(now_ns, &grant.to_operation());
                 self.deliver(now_ns);
-                let _ = answer.send(result);
+                let _ = reply.send(result);
             }
-            Order::Leave { answer } => {
-                self.leavers.push(answer);
+            SyncCommand::Leave { reply } => {
+                self.leavers.push(reply);
                 self.machine.leave(now_ns);
                 self.deliver(now_ns);
             }
-            Order::Status { answer } => {
+            SyncCommand::Status { reply } => {
                 self.refresh_status(now_ns);
-                let _ = answer.send(self.shared.status());
+                let _ = reply.send(self.shared.status());
             }
         }
     }
@@ -287,17 +287,13 @@ impl SyncLoop {
         while let Some(output) = self.machine.output() {
             match output {
                 Output::Send { link, channel, frame } => {
-                    if let Some(open) = self.links.get(&LinkId(link.0)) {
-                        let channel = match channel {
-                            cluster::Channel::Ordered => Channel::Ordered,
-                            cluster::Channel::Bulk => Channel::Bulk,
-                        };
+                    if let Some(open) = self.links.get(&link) {
                         // A failed send closes the link, which `Event::Closed` reports later.
                         let _ = open.link.send(channel, Bytes::from_owner(frame));
                     }
                 }
                 Output::Close { link, refusal } => {
-                    if let Some(open) = self.links.get_mut(&LinkId(link.0)) {
+                    if let Some(open) = self.links.get_mut(&link) {
                         open.refusal = open.refusal.or(refusal);
                         open.link.close(close_code(refusal));
                     }
@@ -318,7 +314,7 @@ impl SyncLoop {
         match note {
             Note::Linked { peer } => {
                 self.linked.insert(peer.clone());
-                let remote = self.open_to(peer).map(|open| open.link.remote());
+                let remote = self.link_to(peer).map(|open| open.link.remote());
                 if let (Some(gossip), Some(remote)) = (&mut self.gossip, remote) {
                     gossip.greet(now_ns, peer, remote);
                     self.send_gossip();
@@ -342,7 +338,7 @@ impl SyncLoop {
             for open in self.links.values() {
                 open.link.close(CloseCode::DONE);
             }
-            let _ = timeout(GOODBYE_MAX, async {
+            let _ = timeout(CLOSE_TIMEOUT, async {
                 while !self.links.is_empty() {
                     match self.events.recv().await {
                         Some(Event::Closed { link, .. }) => drop(self.links.remove(&link)),
@@ -358,7 +354,7 @@ impl SyncLoop {
         self.shared.set_readiness(self.machine.readiness());
         // Drop the receiver first, so that tasks blocked on the event queue can exit.
         drop(self.events);
-        let _ = timeout(GOODBYE_MAX, self.endpoint.close()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.endpoint.close()).await;
         self.leavers
     }
 }

@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 3;
 
 impl SyncLoop {
     /// Handles a failed dial or a closed outgoing connection. `node` is the peer's name, if known.
-    pub(super) fn handle_vain_dial(
+    pub(super) fn handle_failed_dial(
         &mut self,
         now_ns: u64,
         address: SocketAddr,
@@ -37,11 +37,11 @@ impl SyncLoop {
         } else {
             return;
         }
-        self.mind_strangers(now_ns);
+        self.update_strangers(now_ns);
     }
 
     /// Forgets former strangers and updates the addresses that the endpoint refuses.
-    pub(super) fn mind_strangers(&mut self, now_ns: u64) {
+    pub(super) fn update_strangers(&mut self, now_ns: u64) {
         let (dialer, linked) = (&self.dialer, &self.linked);
         let is_stranger = |address| dialer.seeks(address, |node| linked.contains(node));
         self.machine.retain_strangers(now_ns, is_stranger);
@@ -54,9 +54,9 @@ impl SyncLoop {
     /// Explains what blocks this node's startup, if anything, and how to fix it.
     pub(super) fn kept_out(&self, now_ns: u64) -> Option<String> {
         if self.machine.is_kept_out_by_itself(now_ns) {
-            return Some(own_fault(&self.settings.tls));
+            return Some(describe_own_files(&self.settings.tls));
         }
-        in_words(&self.machine.kept_out_by(now_ns), &self.settings)
+        describe_mismatch(&self.machine.kept_out_by(now_ns), &self.settings)
     }
 }
 
@@ -70,7 +70,7 @@ fn mismatch(refusal: Option<Refusal>, why: &Failure) -> Option<Mismatch> {
     }
 }
 
-fn own_fault(tls: &TlsFiles) -> String {
+fn describe_own_files(tls: &TlsFiles) -> String {
     let (ca, cert) = (tls.ca.display(), tls.cert.display());
     format!(
         "`{cert}` was not signed by the authority in `{ca}`, so one of the two files belongs to \
@@ -80,7 +80,7 @@ fn own_fault(tls: &TlsFiles) -> String {
 }
 
 /// Describes only the first kind of mismatch. The operator sees the next after fixing it.
-fn in_words(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) -> Option<String> {
+fn describe_mismatch(strangers: &[(SocketAddr, Mismatch)], settings: &Settings) -> Option<String> {
     let first = strangers.iter().map(|(_, mismatch)| *mismatch).min()?;
     let alike = strangers.iter().filter(|(_, mismatch)| *mismatch == first);
     let addresses: Vec<_> = alike.map(|(address, _)| format!("`{address}`")).collect();
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_and_silence_make_no_stranger() {
+    fn expiry_and_timeouts_are_not_mismatches() {
         let text = String::new;
         assert_eq!(mismatch(None, &Failure::Authority(text())), Some(Mismatch::Authority));
         assert_eq!(mismatch(None, &Failure::Protocol(text())), Some(Mismatch::Protocol));

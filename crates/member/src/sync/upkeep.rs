@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
-use super::resolve::{Resolved, resolve};
+use super::resolve::{PeerLookup, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
 
@@ -20,7 +20,7 @@ const RESOLVE_EVERY_NS: u64 = 60_000_000_000;
 impl SyncLoop {
     pub(super) fn upkeep(&mut self, now_ns: u64) {
         self.dial(now_ns);
-        self.mind_strangers(now_ns);
+        self.update_strangers(now_ns);
         if now_ns >= self.status_at_ns {
             self.refresh_status(now_ns);
         }
@@ -44,7 +44,7 @@ impl SyncLoop {
         let linked = &self.linked;
         for address in self.dialer.due(now_ns, |node| linked.contains(node)) {
             if !self.endpoint.dial(address) {
-                self.dialer.not_begun(address, now_ns);
+                self.dialer.dial_not_queued(address, now_ns);
             }
         }
     }
@@ -75,7 +75,7 @@ impl SyncLoop {
         self.upkeep_at_ns = now_ns;
     }
 
-    pub(super) fn handle_resolved(&mut self, mut resolved: Resolved) {
+    pub(super) fn handle_resolved(&mut self, mut resolved: PeerLookup) {
         self.resolving = None;
         self.found.take(&mut resolved);
         self.dialer.set_configured(&self.found.addresses());

@@ -98,8 +98,8 @@ fn number(text: &[u8], digits: usize) -> Option<(i64, &[u8])> {
     Some((value, rest))
 }
 
-/// Days from 1970-01-01 in the proleptic Gregorian calendar. The year is counted from March, so that
-/// the leap day comes last (Hinnant, `days_from_civil`).
+/// Days from 1970-01-01 in the proleptic Gregorian calendar. The year starts in March, so that the
+/// leap day comes last (Hinnant, `days_from_civil`).
 fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_time() {
+    fn rejects_malformed_times() {
         for text in [&b""[..], b"70010100000", b"701301000000Z", b"7001010000000", b"7o0101000000Z"]
         {
             assert_eq!(unix_s(UTC_TIME, text), None);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_of_a_certificate_is_harmless() {
+    fn rejects_every_truncated_certificate() {
         let key = rcgen::KeyPair::generate().unwrap();
         let params = rcgen::CertificateParams::new(vec!["edge-1".to_owned()]).unwrap();
         let der = params.self_signed(&key).unwrap().der().to_vec();

@@ -6,13 +6,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster::Identity;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::TlsFiles;
 use super::expiry::Expiry;
-use super::identity::Identity;
+use super::identity::certificate_identity;
 use super::secret::{SECRET_LABEL, Secret};
 
 /// The maximum file size. A certificate chain takes a few kilobytes.
@@ -84,8 +85,8 @@ impl fmt::Display for Fault {
         match self {
             Self::Read(error) => write!(
                 f,
-                "cannot be read ({error}); make it with `rlnode cert init` and `rlnode cert issue`, \
-                 or correct `tls` in `[cluster]`"
+                "cannot be read ({error}); make it with `rlnode cert init` and \
+                 `rlnode cert issue`, or correct `tls` in `[cluster]`"
             ),
             Self::TooLarge => f.write_str("is larger than 1 MiB; use a PEM file"),
             Self::NotText => f.write_str("is not text; convert it to PEM"),
@@ -116,7 +117,7 @@ impl fmt::Display for Fault {
     }
 }
 
-pub(super) struct Read {
+pub(super) struct PemContents {
     pub(super) roots: Arc<RootCertStore>,
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) key: PrivateKeyDer<'static>,
@@ -124,7 +125,7 @@ pub(super) struct Read {
     pub(super) warnings: Vec<String>,
 }
 
-pub(super) fn read(files: &TlsFiles) -> Result<Read, CredentialsError> {
+pub(super) fn read(files: &TlsFiles) -> Result<PemContents, CredentialsError> {
     let mut roots = RootCertStore::empty();
     for authority in certificates(&files.ca)? {
         roots.add(authority).map_err(|_| CredentialsError::new(&files.ca, Fault::NotX509))?;
@@ -142,7 +143,7 @@ pub(super) fn read(files: &TlsFiles) -> Result<Read, CredentialsError> {
         }
         None => secret(&files.key, &text)?,
     };
-    Ok(Read { roots: Arc::new(roots), chain, key, secret, warnings })
+    Ok(PemContents { roots: Arc::new(roots), chain, key, secret, warnings })
 }
 
 /// Returns a chain's identity and its earliest expiry.
@@ -151,11 +152,11 @@ pub(super) fn describe(
     chain: &[CertificateDer<'_>],
 ) -> Result<(Identity, Expiry), CredentialsError> {
     let fault = |fault| CredentialsError::new(file, fault);
-    let own = chain.first().ok_or_else(|| fault(Fault::NoCertificate))?;
+    let own = chain.first().expect("`read` rejects an empty chain");
     let expiries: Option<Vec<_>> = chain.iter().map(Expiry::of).collect();
     let expiry = expiries.and_then(|all| all.into_iter().min());
     let expiry = expiry.ok_or_else(|| fault(Fault::NotX509))?;
-    let identity = Identity::of(own).ok_or_else(|| fault(Fault::NoName))?;
+    let identity = certificate_identity(own).ok_or_else(|| fault(Fault::NoName))?;
     Ok((identity, expiry))
 }
 

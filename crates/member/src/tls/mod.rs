@@ -20,9 +20,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+pub use cluster::Identity;
 pub use expiry::Expiry;
 pub use files::{CredentialsError, Fault};
-pub use identity::{Identity, NAME_LEN_MAX};
+pub use identity::NAME_LEN_MAX;
+pub(crate) use identity::certificate_identity;
 pub use secret::{SECRET_LABEL, Secret};
 
 use verifier::ServerVerifier;
@@ -49,8 +51,8 @@ pub struct Credentials {
     secret: Secret,
     expiry: Expiry,
     warnings: Vec<String>,
-    is_of_another_authority: bool,
-    client: Client,
+    has_untrusted_issuer: bool,
+    client: TlsDialer,
     server: Arc<QuicServerConfig>,
 }
 
@@ -70,9 +72,9 @@ impl Credentials {
         let (identity, expiry) = files::describe(&files.cert, &read.chain)?;
         let (client, server) = configs(&read.roots, &read.chain, &read.key)
             .map_err(|error| CredentialsError::new(&files.cert, Fault::Unusable(error)))?;
-        let is_of_another_authority = client.verifier.is_of_another_authority(&read.chain);
+        let has_untrusted_issuer = client.verifier.has_untrusted_issuer(&read.chain);
         let (secret, warnings) = (read.secret, read.warnings);
-        Ok(Self { identity, secret, expiry, warnings, is_of_another_authority, client, server })
+        Ok(Self { identity, secret, expiry, warnings, has_untrusted_issuer, client, server })
     }
 
     /// Returns the identity in this node's certificate.
@@ -101,11 +103,11 @@ impl Credentials {
 
     /// Returns whether no trusted authority signed the certificate, ignoring its dates. If so,
     /// either the authority's file or the certificate is wrong.
-    pub(crate) fn is_of_another_authority(&self) -> bool {
-        self.is_of_another_authority
+    pub(crate) fn has_untrusted_issuer(&self) -> bool {
+        self.has_untrusted_issuer
     }
 
-    pub(crate) fn client(&self) -> Client {
+    pub(crate) fn client(&self) -> TlsDialer {
         self.client.clone()
     }
 
@@ -116,27 +118,27 @@ impl Credentials {
 
 /// The dialling side of TLS.
 #[derive(Clone)]
-pub(crate) struct Client {
+pub(crate) struct TlsDialer {
     config: ClientConfig,
     verifier: Arc<ServerVerifier>,
 }
 
-impl Client {
+impl TlsDialer {
     /// Returns the configuration for one dial, and a handle that later names the node it reached.
-    pub(crate) fn dial(&self) -> Result<(Arc<QuicClientConfig>, Met), NoInitialCipherSuite> {
-        let verifier = Arc::new(self.verifier.renewed());
+    pub(crate) fn dial(&self) -> Result<(Arc<QuicClientConfig>, DialedPeer), NoInitialCipherSuite> {
+        let verifier = Arc::new(self.verifier.for_new_dial());
         let mut config = self.config.clone();
         config.dangerous().set_certificate_verifier(Arc::clone(&verifier) as _);
-        Ok((Arc::new(QuicClientConfig::try_from(config)?), Met(verifier)))
+        Ok((Arc::new(QuicClientConfig::try_from(config)?), DialedPeer(verifier)))
     }
 }
 
-pub(crate) struct Met(Arc<ServerVerifier>);
+pub(crate) struct DialedPeer(Arc<ServerVerifier>);
 
-impl Met {
+impl DialedPeer {
     /// Returns the name in the peer's certificate. It is unverified if the handshake failed.
     pub(crate) fn name(&self) -> Option<String> {
-        match self.0.met()? {
+        match self.0.presented()? {
             Identity::Named(name) => Some(name.clone()),
             Identity::Fleet => None,
         }
@@ -148,12 +150,12 @@ fn configs(
     roots: &Arc<RootCertStore>,
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'static>,
-) -> Result<(Client, Arc<QuicServerConfig>), String> {
+) -> Result<(TlsDialer, Arc<QuicServerConfig>), String> {
     // Name the provider explicitly: the embedding program may have installed another default.
     let provider = Arc::new(ring::default_provider());
     let verifier = Arc::new(ServerVerifier::new(&provider, roots));
     let config = client_config(&provider, &verifier, chain, key).map_err(|e| e.to_string())?;
-    let client = Client { config, verifier };
+    let client = TlsDialer { config, verifier };
     let server = server_config(&provider, roots, chain, key).map_err(|e| e.to_string())?;
     let text = |error: NoInitialCipherSuite| error.to_string();
     // Fail at startup instead of at the first dial.

@@ -5,6 +5,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cluster::Identity;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -13,37 +14,37 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
 use super::expiry::Expiry;
-use super::identity::Identity;
+use super::identity::certificate_identity;
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
-    met: OnceLock<Identity>,
+    presented: OnceLock<Identity>,
 }
 
 impl ServerVerifier {
     pub(super) fn new(provider: &Arc<CryptoProvider>, roots: &Arc<RootCertStore>) -> Self {
         let (provider, roots) = (Arc::clone(provider), Arc::clone(roots));
-        Self { provider, roots, met: OnceLock::new() }
+        Self { provider, roots, presented: OnceLock::new() }
     }
 
     /// Returns a verifier for a new dial, with no identity recorded.
-    pub(super) fn renewed(&self) -> Self {
+    pub(super) fn for_new_dial(&self) -> Self {
         Self::new(&self.provider, &self.roots)
     }
 
     /// Returns the identity in the first certificate presented, even if verification failed.
-    pub(super) fn met(&self) -> Option<&Identity> {
-        self.met.get()
+    pub(super) fn presented(&self) -> Option<&Identity> {
+        self.presented.get()
     }
 
     /// Returns whether no trusted authority signed the first certificate of `chain`, ignoring its
     /// dates. Returns `false` if verification fails earlier for another reason.
-    pub(super) fn is_of_another_authority(&self, chain: &[CertificateDer<'_>]) -> bool {
+    pub(super) fn has_untrusted_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
         use CertificateError::{BadSignature, UnknownIssuer};
-        let Some((own, intermediates)) = chain.split_first() else { return false };
-        let Some(at) = last_moment(own) else { return false };
+        let (own, intermediates) = chain.split_first().expect("a loaded chain is not empty");
+        let Some(at) = not_after(own) else { return false };
         let verified = self.verify(own, intermediates, at);
         matches!(verified, Err(Error::InvalidCertificate(UnknownIssuer | BadSignature)))
     }
@@ -76,14 +77,14 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(identity) = Identity::of(end_entity) {
-            self.met.get_or_init(|| identity);
+        if let Some(identity) = certificate_identity(end_entity) {
+            self.presented.get_or_init(|| identity);
         }
         let verify = |at| self.verify(end_entity, intermediates, at);
         match verify(now) {
             // Webpki checks dates first. Retry at a valid time to reveal an unknown authority.
-            Err(error) if is_of_dates(&error) => {
-                Err(last_moment(end_entity).and_then(|at| verify(at).err()).unwrap_or(error))
+            Err(error) if is_validity_error(&error) => {
+                Err(not_after(end_entity).and_then(|at| verify(at).err()).unwrap_or(error))
             }
             verified => verified.map(|()| ServerCertVerified::assertion()),
         }
@@ -114,7 +115,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-fn is_of_dates(error: &Error) -> bool {
+fn is_validity_error(error: &Error) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     matches!(
         error,
@@ -125,7 +126,7 @@ fn is_of_dates(error: &Error) -> bool {
 }
 
 /// The last moment at which a certificate is valid.
-fn last_moment(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
+fn not_after(certificate: &CertificateDer<'_>) -> Option<UnixTime> {
     let unix_s = u64::try_from(Expiry::of(certificate)?.unix_s).ok()?;
     Some(UnixTime::since_unix_epoch(Duration::from_secs(unix_s)))
 }
@@ -160,9 +161,9 @@ mod tests {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_700_000_000));
         let name = ServerName::try_from("peer.rlnode.invalid").unwrap();
         let verify = |it| verifier.verify_server_cert(it, &[], &name, &[], now).unwrap_err();
-        assert!(is_of_dates(&verify(&ours)), "{}", verify(&ours));
-        assert!(!is_of_dates(&verify(&theirs)), "{}", verify(&theirs));
-        assert!(!verifier.is_of_another_authority(&[ours]));
-        assert!(verifier.is_of_another_authority(&[theirs]));
+        assert!(is_validity_error(&verify(&ours)), "{}", verify(&ours));
+        assert!(!is_validity_error(&verify(&theirs)), "{}", verify(&theirs));
+        assert!(!verifier.has_untrusted_issuer(&[ours]));
+        assert!(verifier.has_untrusted_issuer(&[theirs]));
     }
 }

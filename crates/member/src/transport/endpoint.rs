@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cluster::LinkId;
 use quinn::{
     ClientConfig, Connection, Incoming, RecvStream, SendStream, ServerConfig, TransportConfig,
     VarInt,
@@ -21,9 +22,9 @@ use super::config;
 use super::counts::Counts;
 use super::event::{Event, Outbox};
 use super::failure::Failure;
-use super::link::{self, CloseCode, Link, LinkId, canonical};
+use super::link::{self, CloseCode, Link, canonical};
 use super::socket;
-use crate::tls::{Client, Credentials, Identity};
+use crate::tls::{Credentials, Identity, TlsDialer, certificate_identity};
 
 /// A member's connection limit. A mesh of 64 members needs one connection per peer, and briefly two
 /// when both sides dial.
@@ -33,11 +34,11 @@ const COMMANDS_MAX: usize = 256;
 
 /// The QUIC handshake timeout, which exceeds any terrestrial round trip. Retransmission reaches a
 /// peer that comes up within this time.
-const SETUP_MAX: Duration = Duration::from_secs(1);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long an authenticated dialler may take to send its first frame. The dialler itself waits no
 /// longer.
-const FIRST_WORD_MAX: Duration = Duration::from_secs(2);
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Quinn requires a server name. It is never checked, because certificates name nodes.
 const SERVER_NAME: &str = "peer.rlnode.invalid";
@@ -71,7 +72,7 @@ impl fmt::Display for BindError {
 
 impl std::error::Error for BindError {}
 
-enum Command {
+enum EndpointCommand {
     Dial(SocketAddr),
     Shun(BTreeSet<SocketAddr>),
     Close,
@@ -82,7 +83,7 @@ enum Command {
 pub struct Endpoint {
     local: SocketAddr,
     counts: Arc<Counts>,
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::Sender<EndpointCommand>,
     task: JoinHandle<()>,
 }
 
@@ -112,7 +113,7 @@ impl Endpoint {
             quinn::Endpoint::new_with_abstract_socket(quic, Some(server), socket, runtime)
                 .map_err(fault)?;
 
-        let setup = Setup {
+        let context = ConnectionContext {
             client: config.credentials.client(),
             transport,
             outbox: Outbox::new(events),
@@ -122,7 +123,7 @@ impl Endpoint {
             now: config.now,
         };
         let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
-        let task = tokio::spawn(drive(endpoint, receiver, setup));
+        let task = tokio::spawn(drive(endpoint, receiver, context));
         Ok(Self { local, counts, commands, task })
     }
 
@@ -141,27 +142,27 @@ impl Endpoint {
     /// Dials an address and reports the result as [`Event::Connected`] or [`Event::NotDialed`].
     /// Returns `false`, and reports nothing, if the command queue is full.
     pub fn dial(&self, address: SocketAddr) -> bool {
-        self.commands.try_send(Command::Dial(address)).is_ok()
+        self.commands.try_send(EndpointCommand::Dial(address)).is_ok()
     }
 
     /// Replaces the addresses from which new connections are refused. Established connections stay
     /// open. Returns `false`, and changes nothing, if the command queue is full.
     pub fn shun(&self, addresses: BTreeSet<SocketAddr>) -> bool {
-        self.commands.try_send(Command::Shun(addresses)).is_ok()
+        self.commands.try_send(EndpointCommand::Shun(addresses)).is_ok()
     }
 
     /// Closes every connection and waits until the peers have been notified.
     pub async fn close(self) {
         // The send fails only if the driver has already stopped.
-        let _ = self.commands.send(Command::Close).await;
+        let _ = self.commands.send(EndpointCommand::Close).await;
         drop(self.commands);
         let _ = self.task.await;
     }
 }
 
 #[derive(Clone)]
-struct Setup {
-    client: Client,
+struct ConnectionContext {
+    client: TlsDialer,
     transport: Arc<TransportConfig>,
     outbox: Outbox,
     counts: Arc<Counts>,
@@ -171,7 +172,11 @@ struct Setup {
 }
 
 /// Accepts, dials, and owns the task of every connection.
-async fn drive(endpoint: quinn::Endpoint, mut commands: mpsc::Receiver<Command>, setup: Setup) {
+async fn drive(
+    endpoint: quinn::Endpoint,
+    mut commands: mpsc::Receiver<EndpointCommand>,
+    context: ConnectionContext,
+) {
     let mut connections = JoinSet::new();
     let mut shunned = BTreeSet::new();
     loop {
@@ -180,28 +185,30 @@ async fn drive(endpoint: quinn::Endpoint, mut commands: mpsc::Receiver<Command>,
                 Some(incoming) if shunned.contains(&canonical(incoming.remote_address())) => {
                     incoming.refuse();
                 }
-                Some(incoming) if connections.len() < setup.connections_max => {
-                    connections.spawn(answer(incoming, setup.clone()));
+                Some(incoming) if connections.len() < context.connections_max => {
+                    connections.spawn(handle_incoming(incoming, context.clone()));
                 }
                 Some(incoming) => {
-                    Counts::add_one(&setup.counts.over_handshakes);
+                    Counts::add_one(&context.counts.over_handshakes);
                     incoming.refuse();
                 }
                 None => break,
             },
             command = commands.recv() => match command {
-                Some(Command::Dial(address)) if connections.len() < setup.connections_max => {
-                    connections.spawn(dial(endpoint.clone(), address, setup.clone()));
+                Some(EndpointCommand::Dial(address))
+                    if connections.len() < context.connections_max =>
+                {
+                    connections.spawn(dial(endpoint.clone(), address, context.clone()));
                 }
-                Some(Command::Dial(address)) => {
-                    let outbox = setup.outbox.clone();
+                Some(EndpointCommand::Dial(address)) => {
+                    let outbox = context.outbox.clone();
                     connections.spawn(async move {
                         let why = Failure::Full;
-                        let _ = outbox.tell(Event::NotDialed { address, node: None, why }).await;
+                        let _ = outbox.send(Event::NotDialed { address, node: None, why }).await;
                     });
                 }
-                Some(Command::Shun(addresses)) => shunned = addresses,
-                Some(Command::Close) | None => break,
+                Some(EndpointCommand::Shun(addresses)) => shunned = addresses,
+                Some(EndpointCommand::Close) | None => break,
             },
             Some(_) = connections.join_next() => {}
         }
@@ -211,42 +218,42 @@ async fn drive(endpoint: quinn::Endpoint, mut commands: mpsc::Receiver<Command>,
     endpoint.wait_idle().await;
 }
 
-async fn answer(incoming: Incoming, setup: Setup) {
+async fn handle_incoming(incoming: Incoming, context: ConnectionContext) {
     match accept(incoming).await {
         Ok((connection, identity, streams)) => {
-            serve(connection, identity, streams, None, setup).await;
+            serve(connection, identity, streams, None, context).await;
         }
-        Err(failure) => setup.counts.count_incoming(&failure),
+        Err(failure) => context.counts.count_incoming(&failure),
     }
 }
 
-type Accepted = (Connection, Identity, (SendStream, RecvStream));
+type EstablishedConnection = (Connection, Identity, (SendStream, RecvStream));
 
-async fn accept(incoming: Incoming) -> Result<Accepted, Failure> {
+async fn accept(incoming: Incoming) -> Result<EstablishedConnection, Failure> {
     let late = |_| Failure::Timeout;
-    let connection = timeout(SETUP_MAX, incoming).await.map_err(late)??;
+    let connection = timeout(HANDSHAKE_TIMEOUT, incoming).await.map_err(late)??;
     let identity = identity_of(&connection)?;
-    let streams = timeout(FIRST_WORD_MAX, connection.accept_bi()).await.map_err(late)??;
+    let streams = timeout(FIRST_FRAME_TIMEOUT, connection.accept_bi()).await.map_err(late)??;
     Ok((connection, identity, streams))
 }
 
-async fn dial(endpoint: quinn::Endpoint, address: SocketAddr, setup: Setup) {
-    let (opened, node) = match setup.client.dial() {
-        Ok((crypto, met)) => {
+async fn dial(endpoint: quinn::Endpoint, address: SocketAddr, context: ConnectionContext) {
+    let (opened, node) = match context.client.dial() {
+        Ok((crypto, presented)) => {
             let mut config = ClientConfig::new(crypto);
-            config.transport_config(Arc::clone(&setup.transport));
-            let opened = timeout(SETUP_MAX, connect(&endpoint, config, address)).await;
-            (opened.unwrap_or(Err(Failure::Timeout)), met.name())
+            config.transport_config(Arc::clone(&context.transport));
+            let opened = timeout(HANDSHAKE_TIMEOUT, connect(&endpoint, config, address)).await;
+            (opened.unwrap_or(Err(Failure::Timeout)), presented.name())
         }
         Err(error) => (Err(Failure::Other(error.to_string())), None),
     };
     match opened {
         Ok((connection, identity, streams)) => {
-            serve(connection, identity, streams, Some(address), setup).await;
+            serve(connection, identity, streams, Some(address), context).await;
         }
         Err(why) => {
-            setup.counts.count_dial(&why);
-            let _ = setup.outbox.tell(Event::NotDialed { address, node, why }).await;
+            context.counts.count_dial(&why);
+            let _ = context.outbox.send(Event::NotDialed { address, node, why }).await;
         }
     }
 }
@@ -255,7 +262,7 @@ async fn connect(
     endpoint: &quinn::Endpoint,
     config: ClientConfig,
     address: SocketAddr,
-) -> Result<Accepted, Failure> {
+) -> Result<EstablishedConnection, Failure> {
     let connecting = endpoint
         .connect_with(config, address, SERVER_NAME)
         .map_err(|error| Failure::Other(error.to_string()))?;
@@ -271,18 +278,18 @@ async fn serve(
     identity: Identity,
     streams: (SendStream, RecvStream),
     dialed: Option<SocketAddr>,
-    setup: Setup,
+    context: ConnectionContext,
 ) {
-    let id = LinkId(setup.next_link.fetch_add(1, Ordering::Relaxed));
-    let (link, lanes) = Link::new(id, connection, dialed, (setup.now)());
-    let told = setup.outbox.tell(Event::Connected { link: link.clone(), identity }).await;
-    if told.is_err() {
+    let id = LinkId(context.next_link.fetch_add(1, Ordering::Relaxed));
+    let (link, receivers) = Link::new(id, connection, dialed, (context.now)());
+    let sent = context.outbox.send(Event::Connected { link: link.clone(), identity }).await;
+    if sent.is_err() {
         return;
     }
-    let (outbox, counts) = (setup.outbox.clone(), Arc::clone(&setup.counts));
-    let why = link::run(link, lanes, streams, outbox, counts, setup.now).await;
-    setup.counts.count_closed(&why);
-    let _ = setup.outbox.tell(Event::Closed { link: id, why }).await;
+    let (outbox, counts) = (context.outbox.clone(), Arc::clone(&context.counts));
+    let why = link::run(link, receivers, streams, outbox, counts, context.now).await;
+    context.counts.count_closed(&why);
+    let _ = context.outbox.send(Event::Closed { link: id, why }).await;
 }
 
 /// Reads the peer's identity from the chain that the handshake verified.
@@ -290,7 +297,7 @@ fn identity_of(connection: &Connection) -> Result<Identity, Failure> {
     let identity = connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok())
-        .and_then(|chain| chain.first().and_then(Identity::of));
+        .and_then(|chain| chain.first().and_then(certificate_identity));
     if identity.is_none() {
         connection.close(VarInt::from_u32(CloseCode::DONE.number), b"identity");
     }

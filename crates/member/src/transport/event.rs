@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster::LinkId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::failure::Failure;
-use super::link::{Link, LinkId};
+use super::link::Link;
 use crate::tls::Identity;
 
 /// The capacity of the event queue. While it is full, reading pauses and QUIC flow control applies
@@ -75,7 +76,7 @@ pub(super) struct Outbox {
 
 /// The owner has dropped the event receiver.
 #[derive(Debug)]
-pub(super) struct Unheard;
+pub(super) struct EventQueueClosed;
 
 impl Outbox {
     pub(super) fn new(queue: mpsc::Sender<Event>) -> Self {
@@ -83,15 +84,18 @@ impl Outbox {
         Self { queue, bytes: Arc::new(Semaphore::new(EVENT_BYTES_MAX as usize)) }
     }
 
-    pub(super) async fn tell(&self, event: Event) -> Result<(), Unheard> {
-        self.queue.send(event).await.map_err(|_| Unheard)
+    pub(super) async fn send(&self, event: Event) -> Result<(), EventQueueClosed> {
+        self.queue.send(event).await.map_err(|_| EventQueueClosed)
     }
 
     /// Queues a frame, waiting for capacity.
-    pub(super) async fn frame(&self, link: LinkId, bytes: Bytes) -> Result<(), Unheard> {
-        let size = u32::try_from(bytes.len()).unwrap_or(EVENT_BYTES_MAX).min(EVENT_BYTES_MAX);
-        let room = Arc::clone(&self.bytes).acquire_many_owned(size).await.map_err(|_| Unheard)?;
-        self.tell(Event::Frame { link, bytes, permit: Permit(room) }).await
+    pub(super) async fn frame(&self, link: LinkId, bytes: Bytes) -> Result<(), EventQueueClosed> {
+        let size = u32::try_from(bytes.len()).expect("a frame header has a 32-bit length");
+        // A request above the semaphore's capacity would wait forever.
+        let size = size.min(EVENT_BYTES_MAX);
+        let permit =
+            Arc::clone(&self.bytes).acquire_many_owned(size).await.map_err(|_| EventQueueClosed)?;
+        self.send(Event::Frame { link, bytes, permit: Permit(permit) }).await
     }
 
     /// Queues a datagram without waiting. Returns `false` if it was dropped.

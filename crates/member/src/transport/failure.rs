@@ -44,7 +44,7 @@ pub enum Failure {
 
 impl Failure {
     /// Returns whether the failure persists until an operator fixes one side.
-    pub(crate) fn is_lasting(&self) -> bool {
+    pub(crate) fn is_persistent(&self) -> bool {
         match self {
             Self::Authority(_)
             | Self::Dates(_)
@@ -82,10 +82,10 @@ impl From<ConnectionError> for Failure {
     fn from(error: ConnectionError) -> Self {
         let text = error.to_string();
         match error {
-            ConnectionError::TransportError(error) => of_code(error.code.into(), text),
+            ConnectionError::TransportError(error) => classify_code(error.code.into(), text),
             ConnectionError::ConnectionClosed(close) => match close.error_code.into() {
                 CONNECTION_REFUSED => Self::Shunned,
-                code => of_code(code, text),
+                code => classify_code(code, text),
             },
             ConnectionError::ApplicationClosed(close) => {
                 let reason = String::from_utf8_lossy(&close.reason).into_owned();
@@ -100,7 +100,7 @@ impl From<ConnectionError> for Failure {
 }
 
 /// Classifies a QUIC transport error code.
-fn of_code(code: u64, text: String) -> Failure {
+fn classify_code(code: u64, text: String) -> Failure {
     let alert = u8::try_from(code & 0xff).ok().filter(|_| CRYPTO_ERRORS.contains(&code));
     match alert {
         Some(alert) if CERTIFICATE_ALERTS.contains(&alert) => Failure::Authority(text),

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cluster::{Channel, LinkId};
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -44,19 +45,6 @@ const PRIORITY_LIVENESS: i32 = 2;
 const PRIORITY_ORDERED: i32 = 1;
 const PRIORITY_BULK: i32 = 0;
 
-/// Names one connection; never used again by this process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct LinkId(pub u64);
-
-/// Which stream of a link a frame goes on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Channel {
-    /// Everything that must arrive in the order it was sent.
-    Ordered,
-    /// Large and not urgent; neither side waits for it.
-    Bulk,
-}
-
 /// The close reason that this side sends to the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CloseCode {
@@ -90,29 +78,29 @@ enum Outgoing {
 }
 
 #[derive(Debug)]
-struct Lane {
+struct StreamQueue {
     queue: mpsc::Sender<Outgoing>,
     waiting_bytes: Arc<AtomicUsize>,
 }
 
 /// The receiving ends of a link's send queues.
-pub(super) struct Lanes {
+pub(super) struct StreamReceivers {
     ordered: (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>),
     bulk: (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>),
 }
 
-fn lane() -> (Lane, (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>)) {
+fn stream_queue() -> (StreamQueue, (mpsc::Receiver<Outgoing>, Arc<AtomicUsize>)) {
     let (queue, receiver) = mpsc::channel(OUTGOING_FRAMES_MAX);
     let waiting_bytes = Arc::new(AtomicUsize::new(0));
-    (Lane { queue, waiting_bytes: Arc::clone(&waiting_bytes) }, (receiver, waiting_bytes))
+    (StreamQueue { queue, waiting_bytes: Arc::clone(&waiting_bytes) }, (receiver, waiting_bytes))
 }
 
 /// A handle to one connection. Cloning it is cheap, and dropping it leaves the connection open.
 #[derive(Clone, Debug)]
-pub struct Link(Arc<Inner>);
+pub struct Link(Arc<LinkInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct LinkInner {
     id: LinkId,
     dialed: Option<SocketAddr>,
     connection: Connection,
@@ -122,8 +110,8 @@ struct Inner {
     /// Triggers the next ping immediately.
     ping_now: Notify,
     is_full: std::sync::atomic::AtomicBool,
-    ordered: Lane,
-    bulk: Lane,
+    ordered: StreamQueue,
+    bulk: StreamQueue,
 }
 
 impl Link {
@@ -132,10 +120,10 @@ impl Link {
         connection: Connection,
         dialed: Option<SocketAddr>,
         now_ns: u64,
-    ) -> (Self, Lanes) {
-        let (ordered, ordered_end) = lane();
-        let (bulk, bulk_end) = lane();
-        let inner = Inner {
+    ) -> (Self, StreamReceivers) {
+        let (ordered, ordered_end) = stream_queue();
+        let (bulk, bulk_end) = stream_queue();
+        let inner = LinkInner {
             id,
             dialed,
             connection,
@@ -146,7 +134,7 @@ impl Link {
             ordered,
             bulk,
         };
-        (Self(Arc::new(inner)), Lanes { ordered: ordered_end, bulk: bulk_end })
+        (Self(Arc::new(inner)), StreamReceivers { ordered: ordered_end, bulk: bulk_end })
     }
 
     /// Returns the connection's id.
@@ -197,17 +185,17 @@ impl Link {
     /// # Errors
     /// See [`SendError`]. The link is closed after any error.
     pub fn send(&self, channel: Channel, frame: Bytes) -> Result<(), SendError> {
-        let lane = match channel {
+        let stream = match channel {
             Channel::Ordered => &self.0.ordered,
             Channel::Bulk => &self.0.bulk,
         };
         let size = frame.len();
-        let waiting = lane.waiting_bytes.fetch_add(size, Ordering::Relaxed);
+        let waiting = stream.waiting_bytes.fetch_add(size, Ordering::Relaxed);
         let is_first = waiting == 0;
         if waiting.saturating_add(size) > OUTGOING_BYTES_MAX && !is_first {
             return Err(self.overflow());
         }
-        match lane.queue.try_send(Outgoing::Frame(frame)) {
+        match stream.queue.try_send(Outgoing::Frame(frame)) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => Err(self.overflow()),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(SendError::Closed),
@@ -248,7 +236,7 @@ pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
 /// Drives a connection until it ends, and returns the cause.
 pub(super) async fn run(
     link: Link,
-    lanes: Lanes,
+    receivers: StreamReceivers,
     ordered: (SendStream, RecvStream),
     outbox: Outbox,
     counts: Arc<Counts>,
@@ -261,18 +249,17 @@ pub(super) async fn run(
     readers.spawn(read_frames(link.clone(), receive, outbox.clone(), now));
     readers.spawn(read_uni_streams(link.clone(), outbox.clone(), now));
     let mut others = JoinSet::new();
-    others.spawn(write_ordered(send, lanes.ordered, connection.clone()));
-    others.spawn(write_bulk(connection.clone(), lanes.bulk));
+    others.spawn(write_ordered(send, receivers.ordered, connection.clone()));
+    others.spawn(write_bulk(connection.clone(), receivers.bulk));
     others.spawn(ping(link.clone(), now));
     others.spawn(read_datagrams(link.clone(), outbox, counts, now));
     let first = tokio::select! {
         ended = readers.join_next() => ended,
         ended = others.join_next() => ended,
     };
-    let first = match first {
-        Some(Ok(failure)) => failure,
-        Some(Err(error)) => Failure::Other(error.to_string()),
-        None => Failure::ByUs,
+    let first = match first.expect("both task sets are nonempty") {
+        Ok(failure) => failure,
+        Err(error) => Failure::Other(error.to_string()),
     };
     // Any task may fail first, so prefer the connection's own close reason.
     let why = match (link.0.is_full.load(Ordering::Relaxed), connection.close_reason()) {
@@ -424,10 +411,9 @@ async fn read_uni_streams(link: Link, outbox: Outbox, now: fn() -> u64) -> Failu
             }
         }
     }
-    match readers.join_next().await {
-        Some(Ok(failure)) => failure,
-        Some(Err(error)) => Failure::Other(error.to_string()),
-        None => Failure::ByUs,
+    match readers.join_next().await.expect("the loop spawned a reader per stream") {
+        Ok(failure) => failure,
+        Err(error) => Failure::Other(error.to_string()),
     }
 }
 

@@ -18,10 +18,9 @@ mod frames;
 mod link;
 mod socket;
 
+pub use cluster::{Channel, LinkId};
 pub use counts::{Counts, Snapshot};
 pub use endpoint::{BindError, CONNECTIONS_MAX, Endpoint, EndpointConfig};
 pub use event::{EVENT_BYTES_MAX, EVENTS_MAX, Event, Permit};
 pub use failure::Failure;
-pub use link::{
-    Channel, CloseCode, Link, LinkId, OUTGOING_BYTES_MAX, OUTGOING_FRAMES_MAX, SendError,
-};
+pub use link::{CloseCode, Link, OUTGOING_BYTES_MAX, OUTGOING_FRAMES_MAX, SendError};

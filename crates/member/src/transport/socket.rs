@@ -34,7 +34,7 @@ pub(super) fn bind(
     counts: &Arc<Counts>,
 ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let inner = runtime.wrap_udp_socket(open(address)?)?;
-    Ok(Arc::new(Counting { inner, counts: Arc::clone(counts) }))
+    Ok(Arc::new(CountingSocket { inner, counts: Arc::clone(counts) }))
 }
 
 fn open(address: SocketAddr) -> io::Result<UdpSocket> {
@@ -51,18 +51,18 @@ fn open(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Inspects datagrams before quinn does, because quinn drops garbage silently.
-struct Counting {
+struct CountingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     counts: Arc<Counts>,
 }
 
-impl fmt::Debug for Counting {
+impl fmt::Debug for CountingSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.fmt(f)
     }
 }
 
-impl AsyncUdpSocket for Counting {
+impl AsyncUdpSocket for CountingSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.inner).create_io_poller()
     }
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tells_garbage_from_what_may_be_a_packet() {
+    fn distinguishes_garbage_from_quic() {
         let packet = |first: u8, version: u8| {
             let mut bytes = vec![0; 40];
             bytes[0] = first;

@@ -17,8 +17,8 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 /// The timeout of every wait.
-const PATIENCE: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[expect(clippy::disallowed_methods, reason = "the one place of these tests that reads a clock")]
 fn read_ns(id: ClockId) -> u64 {
@@ -163,7 +163,7 @@ impl Fleet {
     pub(crate) async fn start_all(&self) -> Vec<Member> {
         let members: Vec<_> = self.ports.keys().map(|name| self.start(name)).collect();
         for member in &members {
-            until("all are counted", || is_whole(member, members.len())).await;
+            until("all are reachable", || reaches_all(member, members.len())).await;
         }
         members
     }
@@ -178,7 +178,7 @@ pub(crate) fn start_with(settings: Settings, clock: Clock) -> Result<Member, Sta
 }
 
 /// Returns whether the member is ready and reaches all of its `size` members.
-pub(crate) fn is_whole(member: &Member, size: usize) -> bool {
+pub(crate) fn reaches_all(member: &Member, size: usize) -> bool {
     let status = &member.status().cluster;
     status.readiness == Readiness::Ready && status.members == size && status.reached == size
 }
@@ -189,16 +189,16 @@ pub(crate) fn is_linked(member: &Member, name: &str) -> bool {
     peer.is_some_and(|peer| matches!(peer.state, PeerState::Linked | PeerState::Counted))
 }
 
-/// Waits until `holds` returns `true`, and panics on timeout.
+/// Waits until `condition` returns `true`, and panics on timeout.
 #[track_caller]
-pub(crate) fn until(what: &str, holds: impl Fn() -> bool) -> impl Future<Output = ()> {
+pub(crate) fn until(what: &str, condition: impl Fn() -> bool) -> impl Future<Output = ()> {
     let place = std::panic::Location::caller();
     async move {
         let begun_ns = now_ns();
-        while !holds() {
+        while !condition() {
             let taken = Duration::from_nanos(now_ns() - begun_ns);
-            assert!(taken < PATIENCE, "{place}: {what}: not within {PATIENCE:?}");
-            sleep(LOOK_EVERY).await;
+            assert!(taken < TIMEOUT, "{place}: {what}: not within {TIMEOUT:?}");
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -240,7 +240,7 @@ pub(crate) fn spend(members: &[Member], key: &str, units: usize) -> impl Future<
             })
             .await;
             let taken = Duration::from_nanos(now_ns() - begun_ns);
-            assert!(taken < PATIENCE, "{place}: only {passed} passed within {PATIENCE:?}");
+            assert!(taken < TIMEOUT, "{place}: only {passed} passed within {TIMEOUT:?}");
         }
     }
 }

@@ -3,21 +3,21 @@
 use cluster::Readiness;
 use member::{CheckError, Member, Settings};
 
-use crate::fleet::{Fleet, is_whole, left, spend, spend_all, start, until};
+use crate::fleet::{Fleet, left, reaches_all, spend, spend_all, start, until};
 
 #[tokio::test]
-async fn a_member_that_starts_again_takes_the_counts_of_the_others() {
+async fn a_restarted_member_loads_a_snapshot() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let mut members = fleet.start_all().await;
     spend(&members[..1], "k", 40).await;
-    until("the spends arrive", || left(&members[1], "k") == 60).await;
+    until("the usage arrives", || left(&members[1], "k") == 60).await;
     drop(members.pop());
     let again = fleet.start("c");
     assert_eq!(again.allow(b"k", b"").unwrap_err(), CheckError::Starting);
     assert_eq!(again.ready().await, Readiness::Ready);
     members.push(again);
     for member in &members {
-        until("all are counted", || is_whole(member, 3) && left(member, "k") == 60).await;
+        until("all are reachable", || reaches_all(member, 3) && left(member, "k") == 60).await;
     }
     spend_all(&members, "k", 60).await;
 }
@@ -31,14 +31,14 @@ async fn a_rolling_restart_hands_out_nothing_twice() {
         members[index].leave().await;
         members[index] = fleet.start(name);
         for member in &members {
-            until("all are counted", || is_whole(member, 3)).await;
+            until("all are reachable", || reaches_all(member, 3)).await;
         }
     }
     spend_all(&members, "k", 6).await;
 }
 
 #[tokio::test]
-async fn a_member_that_meets_nobody_serves_its_part() {
+async fn a_lone_member_serves_its_partition_quota() {
     let fleet = Fleet::new(&["a", "b", "c", "d"]);
     let alone = fleet.start("a");
     assert_eq!(alone.readiness(), Readiness::Starting);
@@ -47,7 +47,7 @@ async fn a_member_that_meets_nobody_serves_its_part() {
 }
 
 #[tokio::test]
-async fn peers_that_are_named_later_are_met_and_those_that_are_named_no_longer_are_let_go() {
+async fn set_peers_adds_and_removes_addresses() {
     let fleet = Fleet::new(&["a", "b"]);
     // Neither looks for the other.
     let start_as_one_of = |name: &str, members| {
@@ -55,7 +55,7 @@ async fn peers_that_are_named_later_are_met_and_those_that_are_named_no_longer_a
         start(Settings { peers: own, expect: Some(members), ..fleet.settings(name) }).unwrap()
     };
     let a = start_as_one_of("a", 1);
-    until("it is alone", || is_whole(&a, 1)).await;
+    until("it is alone", || reaches_all(&a, 1)).await;
     spend(std::slice::from_ref(&a), "k", 40).await;
     let named = |member: &Member| {
         let status = member.status();
@@ -67,14 +67,17 @@ async fn peers_that_are_named_later_are_met_and_those_that_are_named_no_longer_a
     let both = ["a", "b"].map(|name| fleet.address(name).to_string()).to_vec();
     assert!(a.set_peers(both).await);
     let b = start_as_one_of("b", 2);
-    until("both count both", || is_whole(&a, 2) && is_whole(&b, 2) && left(&b, "k") == 60).await;
+    until("they reach each other", || {
+        reaches_all(&a, 2) && reaches_all(&b, 2) && left(&b, "k") == 60
+    })
+    .await;
     // An unlisted peer stays a member until it leaves, and is not dialled afterwards.
     assert!(a.set_peers(vec![fleet.address("a").to_string()]).await);
     until("only its own address is named", || named(&a) == [fleet.address("a")]).await;
-    assert!(is_whole(&a, 2));
+    assert!(reaches_all(&a, 2));
     b.leave().await;
-    until("one is left", || is_whole(&a, 1)).await;
+    until("one is left", || reaches_all(&a, 1)).await;
     assert_eq!(left(&a, "k"), 60);
     a.leave().await;
-    assert!(!a.set_peers(Vec::new()).await, "it is no member any more");
+    assert!(!a.set_peers(Vec::new()).await, "it is no longer a member");
 }

@@ -1,10 +1,10 @@
 //! Members in one process, over real QUIC on loopback.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-mod carrying;
 mod clocks;
+mod deferred;
 mod fleet;
-mod holding;
 mod joining;
-mod refusing;
-mod waiting;
+mod membership;
+mod refusals;
+mod transport;

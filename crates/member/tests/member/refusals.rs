@@ -11,7 +11,7 @@ use rcgen::SanType;
 use tokio::sync::mpsc;
 use wire::peer::Refusal;
 
-use crate::fleet::{Authority, Fleet, files, is_whole, left, now_ns, spend, start, until};
+use crate::fleet::{Authority, Fleet, files, left, now_ns, reaches_all, spend, start, until};
 
 /// Returns the reason that `member` reports for its refused dial of `address`.
 fn refused(member: &Member, address: SocketAddr) -> Option<String> {
@@ -28,13 +28,13 @@ fn count(member: &Member, refusal: Refusal) -> u64 {
 }
 
 /// Asserts that the members still share their limit.
-async fn are_unharmed(members: &[Member]) {
+async fn assert_healthy(members: &[Member]) {
     for member in members {
-        until("all are counted", || is_whole(member, members.len())).await;
+        until("all are reachable", || reaches_all(member, members.len())).await;
     }
     spend(members, "unharmed", 30).await;
     for member in members {
-        until("the spends arrive", || left(member, "unharmed") == 70).await;
+        until("the usage arrives", || left(member, "unharmed") == 70).await;
     }
 }
 
@@ -49,7 +49,7 @@ async fn another_authority_is_refused() {
     let address = fleet.address("a");
     until("x sees why", || refused(&stranger, address).as_deref() == Some("authority")).await;
     until("a refused it", || stranger.status().transport.authority > 0).await;
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_certificate_that_our_authority_did_not_sign_is_refused() {
     let address = fleet.address("a");
     until("x sees why", || refused(&stranger, address).as_deref() == Some("authority")).await;
     until("a counts it", || members[0].status().transport.authority > 0).await;
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }
 
 #[tokio::test]
@@ -78,7 +78,7 @@ async fn another_cluster_is_refused() {
     let address = fleet.address("a");
     until("x sees why", || refused(&stranger, address).as_deref() == Some("cluster")).await;
     until("a counts it", || count(&members[0], Refusal::Cluster) > 0).await;
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }
 
 #[tokio::test]
@@ -93,18 +93,18 @@ async fn another_secret_is_refused() {
     let address = fleet.address("a");
     until("x sees why", || refused(&stranger, address).as_deref() == Some("secret")).await;
     until("a counts it", || count(&members[0], Refusal::Secret) > 0).await;
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }
 
 #[tokio::test]
-async fn a_second_node_of_a_name_that_lives_is_refused() {
+async fn a_duplicate_node_name_is_refused() {
     let fleet = Fleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let mut settings = fleet.stranger("b");
     settings.tls = fleet.authority.issue("*", "fleet");
     let _second = start(settings).unwrap();
     until("a counts it", || count(&members[0], Refusal::DuplicateName) > 0).await;
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ async fn a_member_of_the_fleet_names_itself() {
     settings.tls = fleet.authority.issue("*", "fleet");
     let third = start(settings).unwrap();
     for member in members.iter().chain([&third]) {
-        until("all are counted", || is_whole(member, 3)).await;
+        until("all are reachable", || reaches_all(member, 3)).await;
     }
 }
 
@@ -130,13 +130,13 @@ async fn a_certificate_of_another_node_is_refused_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_certificate_with_dns_names_is_the_first_of_them() {
+async fn the_first_dns_name_identifies_the_node() {
     let fleet = Fleet::new(&["a"]);
     let dns = |name: &str| SanType::DnsName(name.try_into().unwrap());
     let mut settings = fleet.settings("a");
     settings.tls = fleet.authority.issue_named(vec![dns("a"), dns("a.example")], "dns");
     let member = start(settings).unwrap();
-    until("it is ready", || is_whole(&member, 1)).await;
+    until("it is ready", || reaches_all(&member, 1)).await;
 }
 
 #[tokio::test]
@@ -155,8 +155,8 @@ async fn files_that_cannot_be_used_are_named() {
     std::fs::write(&without_secret, rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
     fleet.authority.issue("b", "b");
 
-    let error = fault(&|settings| settings.tls = files(folder, "nobody"));
-    assert!(error.contains("nobody.pem") && error.contains("rlnode cert issue"), "{error}");
+    let error = fault(&|settings| settings.tls = files(folder, "missing"));
+    assert!(error.contains("missing.pem") && error.contains("rlnode cert issue"), "{error}");
     let error = fault(&|settings| settings.tls.ca = empty.clone());
     assert!(error.contains("empty.pem") && error.contains("CERTIFICATE"), "{error}");
     let error = fault(&|settings| settings.tls.key = empty.clone());
@@ -197,11 +197,11 @@ async fn garbage_on_the_port_is_counted_and_harmless() {
         let _ = socket.send_to(&garbage, fleet.address("a"));
     }
     until("it is counted", || members[0].status().transport.not_quic > 100).await;
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }
 
 #[tokio::test]
-async fn a_peer_that_sends_what_is_no_frame_is_closed() {
+async fn a_malformed_frame_closes_the_connection() {
     let fleet = Fleet::new(&["a", "b"]);
     let members = fleet.start_all().await;
     let credentials = Credentials::load(&fleet.authority.issue("x", "x")).unwrap();
@@ -240,5 +240,5 @@ async fn a_peer_that_sends_what_is_no_frame_is_closed() {
     })
     .await;
     tokio::time::timeout(Duration::from_secs(1), endpoint.close()).await.unwrap();
-    are_unharmed(&members).await;
+    assert_healthy(&members).await;
 }

@@ -6,7 +6,7 @@ use limiter::{Reason, Request};
 
 use crate::fleet::{Fleet, acquire, left, now_ns, until};
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[tokio::test]
 async fn a_first_burst_is_let_through_as_soon_as_the_peers_know() {
@@ -16,17 +16,17 @@ async fn a_first_burst_is_let_through_as_soon_as_the_peers_know() {
         .map(|_| members[0].allow(b"at-once", b"").unwrap())
         .find(|decision| !decision.verdict.allowed)
         .map(|decision| decision.verdict.reason);
-    assert_eq!(denied, Some(Reason::Share), "who does not wait is refused above its share");
+    assert_eq!(denied, Some(Reason::Share), "`allow` denies a check above the share");
 
     let begun_ns = now_ns();
     // The last unit may belong to another member.
     assert!(acquire(&members[0], "patient", 100).await >= 99);
     let taken = Duration::from_nanos(now_ns() - begun_ns);
-    assert!(taken < PATIENCE, "woken by acknowledgements, not by deadlines: {taken:?}");
+    assert!(taken < TIMEOUT, "woken by acknowledgements, not by deadlines: {taken:?}");
 }
 
 #[tokio::test]
-async fn many_that_wait_together_are_all_decided() {
+async fn concurrent_deferred_checks_are_all_decided() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let tasks: Vec<_> = (0..150)
@@ -39,7 +39,10 @@ async fn many_that_wait_together_are_all_decided() {
     for task in tasks {
         passed += task.await.unwrap();
     }
-    assert!((99..=100).contains(&passed), "{passed} passed, and the last may be another's to give");
+    assert!(
+        (99..=100).contains(&passed),
+        "{passed} passed, and only the last may belong to a peer"
+    );
 }
 
 #[tokio::test]
@@ -47,15 +50,15 @@ async fn a_cost_above_the_share_is_reserved_and_passes() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let request = Request::check(b"", b"k").with_cost(80);
-    let decision = members[1].acquire(&request, PATIENCE).await.unwrap();
+    let decision = members[1].acquire(&request, TIMEOUT).await.unwrap();
     assert!(decision.verdict.allowed);
     for member in &members {
-        until("the spend arrives", || left(member, "k") == 20).await;
+        until("the usage arrives", || left(member, "k") == 20).await;
     }
 }
 
 #[tokio::test]
-async fn whoever_stops_waiting_has_spent_nothing() {
+async fn a_cancelled_check_spends_nothing() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let keys: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
@@ -64,20 +67,20 @@ async fn whoever_stops_waiting_has_spent_nothing() {
         // Poll once to defer the check, then drop it before any peer can answer.
         tokio::select! {
             biased;
-            decision = members[0].acquire(&request, PATIENCE) => panic!("decided: {decision:?}"),
+            decision = members[0].acquire(&request, TIMEOUT) => panic!("decided: {decision:?}"),
             () = std::future::ready(()) => {}
         }
     }
-    until("nothing is held", || members[0].status().cluster.held == 0).await;
+    until("no check is deferred", || members[0].status().cluster.held == 0).await;
     for key in &keys {
         for member in &members {
-            until("it was given back", || left(member, key) == 100).await;
+            until("the reservation is released", || left(member, key) == 100).await;
         }
     }
 }
 
 #[tokio::test]
-async fn a_deadline_is_kept_when_nobody_answers() {
+async fn a_deferred_check_returns_by_its_deadline() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     let request = Request::check(b"", b"k").with_cost(80);

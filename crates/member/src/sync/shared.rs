@@ -8,52 +8,52 @@ use limiter::{Bucket, Limiter, Operated, OperationError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
-use super::giving::Giving;
+use super::grant::OwnedGrant;
 use crate::settings::Clock;
 use crate::status::Status;
 
 /// The capacity of the command queue. Only operators and shutdown send commands.
-pub(crate) const ORDERS_MAX: usize = 64;
+pub(crate) const COMMANDS_MAX: usize = 64;
 
 /// The capacity of the queue of deferred checks. The state machine keeps as many again
 /// (`cluster::HELD_MAX`).
-pub(crate) const HOLDS_MAX: usize = 1_024;
+pub(crate) const WAITERS_MAX: usize = 1_024;
 
 /// A deferred check to wake when its bucket is acknowledged.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct AckWaiter {
     pub(crate) bucket: Bucket,
-    /// [`Shared::progress`] before the check was last tried.
+    /// [`MemberShared::progress`] before the check was last tried.
     pub(crate) seen: u64,
     pub(crate) waker: oneshot::Sender<()>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum SyncCommand {
     Forget {
         node: String,
-        answer: oneshot::Sender<Result<(), ForgetError>>,
+        reply: oneshot::Sender<Result<(), ForgetError>>,
     },
     /// Replaces the configured peers.
     SetPeers {
         peers: Vec<String>,
-        answer: oneshot::Sender<()>,
+        reply: oneshot::Sender<()>,
     },
-    Give {
-        giving: Giving,
-        answer: oneshot::Sender<Result<Operated, OperationError>>,
+    Grant {
+        grant: OwnedGrant,
+        reply: oneshot::Sender<Result<Operated, OperationError>>,
     },
     Leave {
-        answer: oneshot::Sender<()>,
+        reply: oneshot::Sender<()>,
     },
     /// Refreshes the status and returns it.
     Status {
-        answer: oneshot::Sender<Arc<Status>>,
+        reply: oneshot::Sender<Arc<Status>>,
     },
 }
 
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct MemberShared {
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) clock: Clock,
     /// Wakes the sync thread for an early flush.
@@ -65,7 +65,7 @@ pub(crate) struct Shared {
     holds_refused: AtomicU64,
 }
 
-impl Shared {
+impl MemberShared {
     pub(crate) fn new(limiter: Arc<Limiter>, clock: Clock, status: Status) -> Self {
         Self {
             limiter,
@@ -98,7 +98,7 @@ impl Shared {
         }
     }
 
-    pub(crate) fn count_hold_refused(&self) {
+    pub(crate) fn count_refused_waiter(&self) {
         self.holds_refused.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -6,7 +6,7 @@ use limiter::{Attributes, Operation, Request, Terms};
 
 /// An owned [`Operation::Reset`] or [`Operation::Grant`].
 #[derive(Clone, Debug)]
-pub(crate) struct Giving {
+pub(crate) struct OwnedGrant {
     endpoint: Vec<u8>,
     key: Vec<u8>,
     attributes: Vec<(Vec<u8>, Vec<u8>)>,
@@ -16,9 +16,9 @@ pub(crate) struct Giving {
     units: Option<u64>,
 }
 
-impl Giving {
+impl OwnedGrant {
     /// Returns `None` for any other operation.
-    pub(crate) fn of(operation: &Operation<'_>) -> Option<Self> {
+    pub(crate) fn from_operation(operation: &Operation<'_>) -> Option<Self> {
         let (request, limit, units) = match operation {
             Operation::Reset { request, limit } => (request, limit, None),
             Operation::Grant { request, limit, units } => (request, limit, Some(*units)),

@@ -107,7 +107,7 @@ async fn frames_arrive_whole_and_in_order_in_both_directions() {
 }
 
 #[tokio::test]
-async fn what_was_sent_before_a_close_arrives() {
+async fn frames_sent_before_a_close_arrive() {
     let authority = Authority::new();
     let ((mut a, from_a), (mut b, _)) = pair(&authority).await;
     from_a.send(Channel::Ordered, frame(LONG_FRAME, 1)).unwrap();
@@ -156,7 +156,7 @@ async fn an_owner_that_is_slow_does_not_look_silent() {
 }
 
 #[tokio::test]
-async fn a_peer_that_takes_nothing_is_closed_when_too_much_waits() {
+async fn a_full_send_queue_closes_the_link() {
     let authority = Authority::new();
     let ((mut a, from_a), _b) = pair(&authority).await;
     let mut sent = 0;
@@ -186,7 +186,7 @@ async fn too_many_small_frames_close_a_link_too() {
 }
 
 #[tokio::test]
-async fn datagrams_arrive_and_are_dropped_when_nobody_takes_them() {
+async fn datagrams_arrive_until_the_event_queue_is_full() {
     let authority = Authority::new();
     let ((_a, from_a), (mut b, _)) = pair(&authority).await;
     assert!(from_a.send_datagram(Bytes::from_static(b"news")));
@@ -203,11 +203,11 @@ async fn datagrams_arrive_and_are_dropped_when_nobody_takes_them() {
 }
 
 #[tokio::test]
-async fn a_dial_of_nobody_ends_after_a_second() {
+async fn an_unanswered_dial_times_out() {
     let authority = Authority::new();
     let mut a = Side::new(&authority, "a");
-    let nobody = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
-    let address = nobody.local_addr().unwrap();
+    let silent = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
+    let address = silent.local_addr().unwrap();
     assert!(a.endpoint.dial(address));
     match a.next().await {
         Event::NotDialed { address: dialed, why, .. } => {
@@ -218,7 +218,7 @@ async fn a_dial_of_nobody_ends_after_a_second() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_shunned_is_told_so_until_it_is_no_more() {
+async fn a_peer_is_refused_only_while_it_is_shunned() {
     let authority = Authority::new();
     let (mut a, b) = (Side::new(&authority, "a"), Side::new(&authority, "b"));
     let address = b.endpoint.local();
@@ -258,7 +258,7 @@ async fn a_peer_that_comes_while_it_is_dialled_is_reached() {
 }
 
 #[tokio::test]
-async fn more_dials_than_may_wait_are_not_taken() {
+async fn a_full_command_queue_rejects_dials() {
     let authority = Authority::new();
     let a = Side::new(&authority, "a");
     let taken = (0..400).filter(|_| a.endpoint.dial(a.endpoint.local())).count();
@@ -266,7 +266,7 @@ async fn more_dials_than_may_wait_are_not_taken() {
 }
 
 #[tokio::test]
-async fn more_connections_than_there_may_be_are_turned_away() {
+async fn connections_above_the_limit_are_refused() {
     let authority = Authority::new();
     let victim = Side::bounded(&authority, "victim", 4);
     let mut a = Side::new(&authority, "a");

@@ -2,15 +2,15 @@
 
 use limiter::Freshness;
 
-use crate::fleet::{Fleet, is_linked, is_whole, left, spend, spend_all, until};
+use crate::fleet::{Fleet, is_linked, left, reaches_all, spend, spend_all, until};
 
 #[tokio::test]
-async fn three_members_that_find_each_other_hold_one_limit() {
+async fn three_members_share_one_limit() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     spend(&members[..1], "k", 40).await;
     for member in &members {
-        until("the spends arrive", || left(member, "k") == 60).await;
+        until("the usage arrives", || left(member, "k") == 60).await;
     }
     spend_all(&members, "k", 60).await;
 }
@@ -29,7 +29,7 @@ async fn a_member_says_where_its_peers_are_and_which_address_is_its_own() {
     until("gossip knows b", || status().gossip.iter().any(|node| node.node == "b" && node.alive))
         .await;
     assert_eq!(status().listen, fleet.address("a"));
-    until("it knows the counts", || status().cluster.freshness == Freshness::Synced).await;
+    until("it is synced", || status().cluster.freshness == Freshness::Synced).await;
 }
 
 #[tokio::test]
@@ -48,36 +48,36 @@ async fn a_member_that_no_list_names_is_found_by_gossip() {
         })
         .collect();
     for member in &members {
-        until("all are counted", || is_whole(member, 3)).await;
+        until("all are reachable", || reaches_all(member, 3)).await;
     }
 }
 
 #[tokio::test]
-async fn a_member_behind_another_address_tells_that_one() {
+async fn a_member_gossips_its_advertised_address() {
     let fleet = Fleet::new(&["a", "b"]);
-    let front = std::net::SocketAddr::from(([127, 0, 0, 1], 9));
+    let advertised = std::net::SocketAddr::from(([127, 0, 0, 1], 9));
     let mut settings = [fleet.settings("a"), fleet.settings("b")];
-    settings[1].advertise = Some(front);
+    settings[1].advertise = Some(advertised);
     let members = settings.map(|settings| crate::fleet::start(settings).unwrap());
     until("a knows where b can be dialled", || {
         let status = members[0].status();
-        let is_told = |it: &member::AddressStatus| it.address == front && !it.configured;
-        status.addresses.iter().any(|it| is_told(it) && it.node.as_deref() == Some("b"))
+        let is_advertised = |it: &member::AddressStatus| it.address == advertised && !it.configured;
+        status.addresses.iter().any(|it| is_advertised(it) && it.node.as_deref() == Some("b"))
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_member_that_leaves_gives_its_part_to_the_others() {
+async fn a_member_that_leaves_gives_its_quota_to_the_others() {
     let fleet = Fleet::new(&["a", "b", "c"]);
     let members = fleet.start_all().await;
     spend(&members[2..], "k", 10).await;
     members[2].leave().await;
     assert_eq!(members[2].readiness(), cluster::Readiness::Left);
     for member in &members[..2] {
-        until("two are left", || is_whole(member, 2) && left(member, "k") == 90).await;
+        until("two are left", || reaches_all(member, 2) && left(member, "k") == 90).await;
     }
-    assert!(members[2].forget("a").await.is_err(), "who has left forgets nobody");
+    assert!(members[2].forget("a").await.is_err(), "a node that left cannot forget members");
     spend_all(&members[..2], "k", 90).await;
 }
 
@@ -90,7 +90,7 @@ async fn a_member_that_is_gone_for_good_is_forgotten_by_hand() {
     until("c is gone", || !is_linked(&members[0], "c")).await;
     members[0].forget("c").await.unwrap();
     for member in &members {
-        until("two are left", || is_whole(member, 2)).await;
+        until("two are left", || reaches_all(member, 2)).await;
     }
-    assert!(members[0].forget("c").await.is_err(), "it is no member");
+    assert!(members[0].forget("c").await.is_err(), "it is not a member");
 }
