@@ -1,53 +1,55 @@
-//! The worst that was found: how far above a limit clusters were brought by a search for attacks, by
-//! random trouble and without any. Not a proof: what is proven is in `limiter::bound`.
+//! The worst overshoot that the simulator has found, with and without injected faults.
 //!
-//! Made by `rlnode-sim found` from what `rlnode-sim attack` found; tests of the simulation run every
-//! find again.
+//! These figures are measurements. `limiter::bound` has the proven ceiling.
+//!
+//! `rlnode-sim found` generates this file from the results of `rlnode-sim attack`. The simulator's
+//! tests rerun every result.
 
-/// The worst excess of one kind, over all windows.
+/// The worst known overshoot in any window, for one accuracy and one family of runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Find {
-    /// Thousandths of the burst, rounded up; of bursts of 100 units and more.
+    /// The overshoot for bursts of 100 units or more, in thousandths of the burst, rounded up.
     pub permille: u32,
-    /// The class of the run that showed it, for `rlnode-sim replay`.
+    /// The class of the run that produced `permille`, for `rlnode-sim replay`.
     pub class: &'static str,
-    /// Its seed.
+    /// The seed of that run.
     pub seed: u64,
-    /// Units, rounded up, of bursts below 100 units.
+    /// The overshoot for bursts below 100 units, in units, rounded up.
     pub units: u32,
-    /// The class of the run that showed them.
+    /// The class of the run that produced `units`.
     pub units_class: &'static str,
-    /// Its seed.
+    /// The seed of that run.
     pub units_seed: u64,
 }
 
-/// The worst for clusters of one size.
+/// The worst known overshoots for one cluster size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Worst {
-    /// Members.
+    /// The number of members.
     pub members: usize,
-    /// Of `balanced`, while all members reach each other all the time.
+    /// For `balanced` limits, while all members reach each other.
     pub undisturbed: Find,
-    /// Of `balanced`, with up to four cuts, crashes, pauses or restarts within some seconds.
+    /// For `balanced` limits, with up to four partitions, crashes, pauses or restarts within a few
+    /// seconds.
     pub disturbed: Find,
-    /// Of `fast`, undisturbed.
+    /// For `fast` limits, while all members reach each other.
     pub fast_undisturbed: Find,
-    /// Of `fast`, disturbed.
+    /// For `fast` limits, with the same faults as `disturbed`.
     pub fast_disturbed: Find,
 }
 
-/// How something was searched.
+/// The provenance of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Searched {
     /// The day, as year, month and day.
     pub date: &'static str,
     /// The commit of the code that was searched.
     pub commit: &'static str,
-    /// Simulated runs.
+    /// The number of simulated runs.
     pub runs: u64,
 }
 
-/// The worst that was found, by members, ascending.
+/// The worst known overshoots, in ascending order of cluster size.
 pub const WORST: [Worst; 6] = [
     Worst {
         members: 2,
@@ -261,12 +263,14 @@ pub const WORST: [Worst; 6] = [
     },
 ];
 
-/// How that was searched.
+/// The provenance of [`WORST`].
 pub const SEARCHED: Searched = Searched { date: "2026-12-25", commit: "98eae47", runs: 52_343 };
 
-/// The size at which `figure` is greatest, of all sizes up to the nearest that was searched: the smallest
-/// that is not below `members`, or the largest. Sizes were not searched alike, and what was found for
-/// fewer members is no comfort to more.
+/// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
+/// next searched size. Above the largest size, all entries count.
+///
+/// Smaller sizes count because the search effort differed between sizes: an overshoot of a small
+/// cluster may also occur in a larger one.
 pub fn worst_found(members: usize, figure: impl Fn(&Worst) -> u32) -> &'static Worst {
     let nearest = WORST.iter().take_while(|worst| worst.members < members).count();
     let sizes = &WORST[..=nearest.min(WORST.len() - 1)];

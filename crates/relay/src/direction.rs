@@ -1,44 +1,44 @@
-//! One direction from a node to another: its weather, whether it is cut, and what it lets pass when.
-//! It sends nothing itself; times are counted from the start of the relay.
+//! One direction between two nodes: decides whether and when each datagram is forwarded.
+//!
+//! This module does no I/O. Times count from the start of the relay.
 
 use std::time::Duration;
 
 use crate::fate::Stream;
 use crate::{Counts, Weather};
 
-/// State of one direction.
 #[derive(Debug)]
 pub(crate) struct Direction {
     stream: Stream,
     weather: Weather,
     is_cut: bool,
-    /// Whether its first and its second node are cut off from all others.
+    /// Whether the sender and the receiver are isolated from all other nodes.
     isolated: [bool; 2],
-    /// Datagrams that came, whatever became of them.
+    /// Datagrams received, dropped ones included.
     came: u64,
-    /// Datagrams that wait for their time in the order in which they came.
+    /// Queued datagrams that must leave in arrival order.
     in_order: usize,
-    /// When the last of those leaves.
+    /// When the last in-order datagram leaves.
     last_due: Duration,
     counts: Counts,
 }
 
-/// What is to be done with a datagram.
+/// What the relay must do with a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Drop,
-    /// It leaves now.
+    /// Send it now.
     Now(Passage),
-    /// It waits until this time, which [`Direction::admit_waiting`] must hear of.
+    /// Queue it until this time, and call [`Direction::admit_waiting`] if the queue takes it.
     At(Duration, Passage),
 }
 
-/// How a datagram leaves.
+/// The faults that apply to a forwarded datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Passage {
-    /// A copy follows it.
+    /// The relay sends it twice.
     pub(crate) is_duplicated: bool,
-    /// Others may overtake it.
+    /// Later datagrams may overtake it.
     pub(crate) is_held_back: bool,
 }
 
@@ -64,7 +64,7 @@ impl Direction {
         self.is_cut = is_cut;
     }
 
-    /// Its first node, or its second, is cut off from all others, or is no longer.
+    /// Sets whether the sender (`end` 0) or the receiver (`end` 1) is isolated.
     pub(crate) fn set_isolated(&mut self, end: usize, is_isolated: bool) {
         self.isolated[end] = is_isolated;
     }
@@ -77,7 +77,7 @@ impl Direction {
         self.counts
     }
 
-    /// A datagram came.
+    /// Decides what to do with the datagram that arrives at `now`.
     pub(crate) fn handle_datagram(&mut self, now: Duration) -> Verdict {
         let number = self.came;
         self.came += 1;
@@ -92,7 +92,7 @@ impl Direction {
         }
         let is_held_back = fate.held_back.is_some();
         let passage = Passage { is_duplicated: fate.is_duplicated, is_held_back };
-        // Who keeps the order leaves no sooner than who came before and still waits.
+        // An in-order datagram must not overtake one that is still queued.
         let earliest = if self.in_order > 0 { self.last_due.max(now) } else { now };
         let in_order = now.saturating_add(fate.takes).max(earliest);
         match fate.held_back {
@@ -102,7 +102,7 @@ impl Direction {
         }
     }
 
-    /// A datagram found a place among those that wait.
+    /// Records that a datagram entered the queue.
     pub(crate) fn admit_waiting(&mut self, due: Duration, passage: Passage) {
         if !passage.is_held_back {
             self.in_order += 1;
@@ -110,31 +110,29 @@ impl Direction {
         }
     }
 
-    /// The time of a datagram that waited has come; whether it may leave.
+    /// Returns whether a queued datagram that is due may be sent. Counts the drop if not.
     pub(crate) fn release_waiting(&mut self) -> bool {
         self.counts.cut += u64::from(self.is_closed());
         !self.is_closed()
     }
 
-    /// A datagram that waited and kept the order has left, or was dropped.
+    /// Records that a queued datagram was sent or dropped.
     pub(crate) fn finish_waiting(&mut self, passage: Passage) {
         if !passage.is_held_back {
             self.in_order = self.in_order.saturating_sub(1);
         }
     }
 
-    /// There was no place for a datagram.
     pub(crate) fn count_crowded_out(&mut self) {
         self.counts.crowded_out += 1;
     }
 
-    /// A datagram of this length left, or its copy.
     pub(crate) fn count_forwarded(&mut self, length: usize) {
         self.counts.forwarded += 1;
         self.counts.bytes += u64::try_from(length).unwrap_or(0);
     }
 
-    /// What a datagram suffered, once it is sure that it leaves or waits.
+    /// Counts the faults of a datagram, once the relay has decided to send or queue it.
     pub(crate) fn count_passage(&mut self, passage: Passage) {
         self.counts.duplicated += u64::from(passage.is_duplicated);
         self.counts.reordered += u64::from(passage.is_held_back);
@@ -153,7 +151,7 @@ mod tests {
         direction
     }
 
-    /// When each of a thousand datagrams leaves of which one comes each tenth of a millisecond.
+    /// The departure times of 1,000 datagrams that arrive 0.1 ms apart.
     fn departures(direction: &mut Direction) -> Vec<Duration> {
         (0..1_000)
             .filter_map(|number| {
@@ -195,7 +193,7 @@ mod tests {
         let mut direction = direction(weather);
         let left = departures(&mut direction);
         assert!(!left.is_sorted());
-        // Who is held back holds back nobody else.
+        // A reordered datagram does not delay the others.
         let in_time = (0..1_000).zip(&left).filter(|(n, due)| **due == *n * MS / 10 + 2 * MS);
         assert!(in_time.count() > 800);
         assert!((0..1_000).zip(&left).all(|(n, due)| *due <= n * MS / 10 + 2 * MS + 3 * MS));
@@ -216,7 +214,7 @@ mod tests {
         direction.admit_waiting(later, second);
         assert!(direction.release_waiting());
         direction.finish_waiting(first);
-        // The first has left, the second has not, although its time has come.
+        // The second datagram is due but still queued, so the third must queue behind it.
         assert!(matches!(direction.handle_datagram(7 * MS), Verdict::At(..)));
         direction.finish_waiting(second);
         assert!(matches!(direction.handle_datagram(7 * MS), Verdict::Now(_)));

@@ -1,29 +1,30 @@
-//! The fate of the k-th datagram of a direction: a function of the seed, the direction, k and the
-//! weather, and of nothing that happened before.
+//! Draws the faults of each datagram.
+//!
+//! The faults of the k-th datagram depend only on the seed, the direction, k and the link profile.
 
 use std::time::Duration;
 
 use crate::Weather;
 
-/// How much longer than its delay a datagram can be held back, so that reordering works without one.
+/// A reordered datagram waits up to the link's delay plus this, so that links without delay can
+/// reorder too.
 const HELD_BACK: Duration = Duration::from_millis(1);
 
-/// Draws that each datagram takes, whatever the weather: a change of weather moves no later draw.
+/// Draws per datagram. The count is fixed, so that a change of profile shifts no later draw.
 const DRAWS: u64 = 5;
 
-/// Source of the draws of one direction: the generator splitmix64 (Steele, Lea, Flood, 2014), read
-/// at any place.
+/// The random stream of one direction, indexed by datagram number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stream(u64);
 
-/// What happens to one datagram.
+/// The faults of one datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fate {
     pub(crate) is_lost: bool,
     pub(crate) is_duplicated: bool,
-    /// Time that it takes, as far as it keeps its place in the order.
+    /// Delay plus jitter. It does not change the order of datagrams.
     pub(crate) takes: Duration,
-    /// Time that it takes on top, out of order.
+    /// An additional delay during which later datagrams may overtake, if any.
     pub(crate) held_back: Option<Duration>,
 }
 
@@ -33,7 +34,7 @@ impl Stream {
         Self(mix(mix(mix(seed).wrapping_add(place(from))).wrapping_add(place(to))))
     }
 
-    /// What happens to the datagram of this number, from 0, in this weather.
+    /// Draws the faults of datagram `number`, counted from 0.
     pub(crate) fn fate(self, number: u64, weather: &Weather) -> Fate {
         let draw = |which: u64| {
             let place = number.wrapping_mul(DRAWS).wrapping_add(which + 1);
@@ -49,22 +50,20 @@ impl Stream {
     }
 }
 
-/// Whether this draw is among the given share of all draws.
+/// Returns true for `share_ppm` of a million draws.
 fn happens(draw: u64, share_ppm: u32) -> bool {
     (u128::from(draw) * 1_000_000) >> 64 < u128::from(share_ppm)
 }
 
-/// A time from nothing to `most`, each nanosecond as likely.
+/// Maps a draw evenly to a time from zero to `most`, which saturates at `u64::MAX` ns.
 fn up_to(draw: u64, most: Duration) -> Duration {
     let most_ns = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX);
     let ns = (u128::from(draw) * (u128::from(most_ns) + 1)) >> 64;
     Duration::from_nanos(u64::try_from(ns).unwrap_or(most_ns))
 }
 
-/// The step of splitmix64: 2^64 divided by the golden ratio, made odd.
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The mixing function of splitmix64.
 fn mix(state: u64) -> u64 {
     let state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -100,7 +99,7 @@ mod tests {
         assert_ne!(fates(7, 0, 1), fates(7, 0, 2));
     }
 
-    /// Whoever adds or reorders draws changes what a seed means; then these numbers change.
+    /// Adding or reordering draws changes the meaning of every seed, and fails this test.
     #[test]
     fn a_seed_means_what_it_meant() {
         let lost = |seed| {
@@ -128,7 +127,7 @@ mod tests {
         let share = |is_met: fn(&Fate) -> bool| {
             (0..OF).filter(|number| is_met(&stream.fate(*number, &rough()))).count()
         };
-        // Six standard deviations, as a binomial has them.
+        // The bounds are six standard deviations of the binomial distribution.
         assert!((9_430..=10_570).contains(&share(|fate| fate.is_lost)));
         assert!((4_585..=5_415).contains(&share(|fate| fate.is_duplicated)));
         assert!((1_734..=2_266).contains(&share(|fate| fate.held_back.is_some())));

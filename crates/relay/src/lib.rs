@@ -1,19 +1,19 @@
-//! A UDP relay that stands between nodes and makes trouble from a seed.
+//! A UDP relay that injects seeded network faults between nodes.
 //!
-//! Every node has a *front*: the address at which all others, and it itself, are told to dial it.
-//! Nodes must send from the socket they listen on, so the source of a datagram says who sent it. What
-//! node `a` sends to the front of `b` reaches `b` from the front of `a`, and the answer goes the same
-//! way back; so the nodes cannot tell the relay from a network. Each ordered pair of nodes is a
-//! *direction* with a [`Weather`] of its own, and each can be cut alone.
+//! Every node has a *front*: the relay's address at which all nodes, itself included, dial it.
+//! Nodes must send from the socket they listen on, because the source address identifies the
+//! sender. A datagram from node `a` to the front of `b` reaches `b` from the front of `a`, and the
+//! reply takes the same way back, so the relay is transparent. Each ordered pair of nodes is a
+//! *direction*, which has its own [`Weather`] and can be blocked on its own.
 //!
-//! Nodes tell each other where they can be dialled, and would find a way around the relay: each must
-//! be told to advertise its front (`advertise` in `[node.NAME.cluster]`).
+//! Nodes exchange their addresses and would bypass the relay. Configure each to advertise its front
+//! (`advertise` in `[node.NAME.cluster]`).
 //!
-//! The k-th datagram of a direction meets the same fate whenever the seed and the weather are the
-//! same. What the k-th datagram *is* depends on the nodes and their timers, so a run with real
-//! processes is alike, not equal.
+//! With the same seed and profile, the k-th datagram of a direction always suffers the same faults.
+//! Its contents depend on the nodes and their timers, so runs with real processes are similar but
+//! not identical.
 //!
-//! It does not read what it carries, and it keeps no state between two relays.
+//! The relay does not read payloads, and relays share no state.
 
 mod direction;
 mod fate;
@@ -33,20 +33,20 @@ use waiting::{Queue, Waiting};
 
 pub use weather::{Counts, Weather};
 
-/// Most nodes of one relay: as many as a cluster has members.
+/// The maximum number of nodes, which equals the maximum size of a cluster.
 pub const NODES_MAX: usize = 64;
 
-/// Bytes that the kernel is asked to keep for each front: what nodes send at once must not be lost
-/// here, uncounted. It gives what its own bound allows.
+/// The receive buffer of each front. It must absorb bursts, because the relay cannot count the
+/// kernel's drops. The kernel may cap the size.
 const RECEIVE_BYTES: usize = 8 << 20;
 /// The largest payload of a UDP datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_535;
 
-/// A running relay. Dropping it ends its threads and closes its sockets.
+/// A running relay. Dropping it stops its threads and closes its sockets.
 ///
-/// It has one thread for each node, which sleeps until a datagram comes to the front of that node, and
-/// one for what waits. The methods that take a node take its place in the list of [`Relay::start`],
-/// and panic when there is no such place.
+/// One thread per node blocks on that node's front, and one more sends the delayed datagrams.
+/// Methods identify a node by its index in the list given to [`Relay::start`], and panic if the
+/// index is out of range.
 #[derive(Debug)]
 pub struct Relay {
     net: Arc<Net>,
@@ -54,28 +54,28 @@ pub struct Relay {
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What the threads share.
+/// The state that the threads share.
 #[derive(Debug)]
 struct Net {
     begun: Instant,
     real: Vec<SocketAddr>,
     fronts: Vec<UdpSocket>,
-    /// The one from `a` to `b` stands at `a * nodes + b`.
+    /// The direction from `a` to `b` has the index `a * nodes + b`.
     directions: Vec<Mutex<Direction>>,
     waiting: Mutex<Queue>,
-    /// Something came to wait that leaves sooner than all else, or the relay stops.
+    /// Signalled when the queue has a new earliest datagram, or the relay stops.
     is_sooner: Condvar,
     strangers: AtomicU64,
     is_stopping: AtomicBool,
 }
 
 impl Relay {
-    /// Opens a front on loopback, at a port that the system chooses, for each node that listens for
-    /// peers at an address of `real`. The weather is fair and nothing is cut.
+    /// Opens a front on an ephemeral loopback port for each peer address in `real`. All directions
+    /// start without faults.
     ///
     /// # Errors
-    /// `real` has more than [`NODES_MAX`] addresses, two that are equal or two families of addresses;
-    /// or the system gives no socket or no thread.
+    /// Fails if `real` has more than [`NODES_MAX`] addresses, has a duplicate, or mixes IPv4 and
+    /// IPv6. Also fails if the system cannot create a socket or a thread.
     pub fn start(seed: u64, real: &[SocketAddr]) -> io::Result<Self> {
         check_addresses(real)?;
         let sockets = real.iter().map(|address| open_front(loopback_of(*address)));
@@ -110,34 +110,33 @@ impl Relay {
         Ok(())
     }
 
-    /// Where others dial `node`.
+    /// The address at which peers dial `node`.
     pub fn front(&self, node: usize) -> SocketAddr {
         self.fronts[node]
     }
 
-    /// What happens from now on to datagrams from one node to another. Those that wait keep their
-    /// times.
+    /// Sets the link profile of one direction. Queued datagrams keep their departure times.
     pub fn set_weather(&self, from: usize, to: usize, weather: Weather) {
         self.net.direction(from, to).set_weather(weather);
     }
 
-    /// Drops everything from one node to another that would leave while the cut lasts. The other
-    /// direction stays as it is.
+    /// Blocks one direction: drops every datagram that arrives or becomes due until
+    /// [`Relay::mend`]. The opposite direction is not affected.
     pub fn cut(&self, from: usize, to: usize) {
         self.net.direction(from, to).set_cut(true);
     }
 
-    /// Ends [`Relay::cut`]. The weather is as it was.
+    /// Undoes [`Relay::cut`]. The link profile does not change.
     pub fn mend(&self, from: usize, to: usize) {
         self.net.direction(from, to).set_cut(false);
     }
 
-    /// Cuts both directions between `node` and every other, whatever else is cut.
+    /// Blocks both directions between `node` and every other node, independently of [`Relay::cut`].
     pub fn isolate(&self, node: usize) {
         self.set_isolated(node, true);
     }
 
-    /// Ends [`Relay::isolate`]. Another node that is isolated stays so, and what is cut stays cut.
+    /// Undoes [`Relay::isolate`]. Other isolated nodes and blocked directions stay as they are.
     pub fn rejoin(&self, node: usize) {
         self.set_isolated(node, false);
     }
@@ -149,12 +148,12 @@ impl Relay {
         }
     }
 
-    /// What became of the datagrams from one node to another.
+    /// The datagram counters of one direction.
     pub fn counts(&self, from: usize, to: usize) -> Counts {
         self.net.direction(from, to).counts()
     }
 
-    /// Datagrams that were dropped because they came from an address of no node.
+    /// The number of datagrams dropped because their source address belongs to no node.
     pub fn strangers(&self) -> u64 {
         self.net.strangers.load(Ordering::Relaxed)
     }
@@ -163,12 +162,13 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.net.is_stopping.store(true, Ordering::SeqCst);
-        // Under the lock, so that the thread that waits is either before its look or at its wait.
+        // Taking the lock prevents a lost wakeup: the delay thread has either not checked the flag
+        // yet, or waits already.
         drop(lock(&self.net.waiting));
         self.net.is_sooner.notify_all();
         for (socket, front) in self.net.fronts.iter().zip(&self.fronts) {
-            // It wakes who waits at this front. It has no room only where others wait to be read,
-            // and who reads those sees the end after the first.
+            // An empty datagram wakes the thread of this front. If the buffer is too full to take
+            // it, the thread wakes for another datagram and sees the flag then.
             let _ = socket.send_to(&[], front);
         }
         for thread in self.threads.drain(..) {
@@ -179,7 +179,7 @@ impl Drop for Relay {
 }
 
 impl Net {
-    /// Carries what comes to the front of `to` until the relay stops.
+    /// Forwards the datagrams that arrive at the front of `to`, until the relay stops.
     fn serve_front(&self, to: usize) {
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
         loop {
@@ -187,7 +187,7 @@ impl Net {
             if self.is_stopping.load(Ordering::SeqCst) {
                 return;
             }
-            // An error tells of an earlier datagram that somebody did not take.
+            // A receive error only reports that an earlier datagram was not delivered.
             let Ok((length, source)) = received else { continue };
             match self.real.iter().position(|real| *real == source) {
                 Some(from) => self.carry(from, to, &buffer[..length]),
@@ -206,7 +206,7 @@ impl Net {
             }
             Verdict::At(due, passage) => {
                 // The direction stays locked, so that it counts the datagram before it can leave.
-                // Nobody locks a direction while he holds the queue.
+                // This cannot deadlock: no thread locks a direction while it holds the queue.
                 let waiting = Waiting { due, from, to, passage, bytes: bytes.into() };
                 let Some(is_soonest) = lock(&self.waiting).push(waiting) else {
                     return direction.count_crowded_out();
@@ -220,7 +220,7 @@ impl Net {
         }
     }
 
-    /// Lets leave what waits when its time has come, until the relay stops.
+    /// Sends queued datagrams when they are due, until the relay stops.
     fn serve_waiting(&self) {
         let mut queue = lock(&self.waiting);
         while !self.is_stopping.load(Ordering::SeqCst) {
@@ -279,7 +279,7 @@ fn begin() -> Instant {
     Instant::now()
 }
 
-/// What a panic left behind is whole: no change of state is spread over several steps.
+/// Ignores poisoning: every update is a single step, so a panic leaves the state consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

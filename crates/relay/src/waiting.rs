@@ -1,4 +1,4 @@
-//! Datagrams that wait for their time to leave: a bounded heap, soonest first.
+//! The queue of delayed datagrams: a bounded heap, earliest departure first.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use crate::direction::Passage;
 
-/// Most datagrams that wait, of all directions together: a tenth of a second of 160,000 a second, in
-/// 24 MB at QUIC's usual length. A further one is dropped and counted.
+/// The capacity of the queue, for all directions together. It covers 0.1 s at 160,000 datagrams per
+/// second, and takes 24 MB at QUIC's usual size. The relay drops and counts further datagrams.
 pub(crate) const WAITING_MAX: usize = 16_384;
 
-/// A datagram that waits.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Waiting {
     /// When it leaves, counted from the start of the relay.
@@ -21,7 +20,6 @@ pub(crate) struct Waiting {
     pub(crate) bytes: Box<[u8]>,
 }
 
-/// All of them.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     heap: BinaryHeap<Entry>,
@@ -30,13 +28,14 @@ pub(crate) struct Queue {
 
 #[derive(Debug, PartialEq, Eq)]
 struct Entry {
-    /// Those of one time leave in the order in which they came.
+    /// Breaks ties, so that datagrams with the same due time leave in arrival order.
     number: u64,
     waiting: Waiting,
 }
 
 impl Queue {
-    /// Takes a datagram, and says whether it is the soonest now. None if there is no room.
+    /// Queues a datagram and returns whether it is now the earliest. `None` means the queue is
+    /// full.
     pub(crate) fn push(&mut self, waiting: Waiting) -> Option<bool> {
         if self.heap.len() >= WAITING_MAX {
             return None;
@@ -47,12 +46,11 @@ impl Queue {
         Some(is_soonest)
     }
 
-    /// When the soonest leaves.
     pub(crate) fn next_due(&self) -> Option<Duration> {
         self.heap.peek().map(|entry| entry.waiting.due)
     }
 
-    /// The soonest, if its time has come.
+    /// Removes the earliest datagram, if it is due.
     pub(crate) fn pop_due(&mut self, now: Duration) -> Option<Waiting> {
         self.next_due().filter(|due| *due <= now)?;
         self.heap.pop().map(|entry| entry.waiting)
@@ -61,7 +59,7 @@ impl Queue {
 
 impl Ord for Entry {
     fn cmp(&self, other: &Self) -> Ordering {
-        // The greatest of a heap comes first.
+        // Reversed, because `BinaryHeap` is a max-heap.
         (other.waiting.due, other.number).cmp(&(self.waiting.due, self.number))
     }
 }

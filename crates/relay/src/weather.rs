@@ -1,41 +1,41 @@
-//! What a direction does to the datagrams that go its way, and what it has done.
+//! The link profile and the counters of one direction.
 
 use std::time::Duration;
 
-/// What one direction does to datagrams. The default is fair weather: everything passes at once and
-/// in order.
+/// The faults that one direction injects. The default forwards every datagram at once and in order.
 ///
-/// Shares are in parts per million of the datagrams; 1,000,000 and above means all of them.
+/// Probabilities are in parts per million. 1,000,000 or more means every datagram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weather {
-    /// Every datagram takes this long.
+    /// The delay of every datagram.
     pub delay: Duration,
-    /// Further time, different for each datagram, from nothing to this. It reorders nothing: a
-    /// datagram that would overtake another leaves right after it.
+    /// The upper bound of a random additional delay. Jitter does not reorder: a datagram that would
+    /// overtake another leaves right after it.
     pub jitter: Duration,
-    /// Share that is lost.
+    /// The probability that a datagram is lost.
     pub loss_ppm: u32,
-    /// Share of which a copy follows.
+    /// The probability that a datagram is sent twice.
     pub duplicate_ppm: u32,
-    /// Share that is held back by up to one `delay` and 1 ms more, so that later ones overtake it.
+    /// The probability that a datagram waits up to `delay` + 1 ms longer, while later ones overtake
+    /// it.
     pub reorder_ppm: u32,
 }
 
-/// What became of the datagrams of one direction.
+/// The datagram counters of one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Passed on, copies included.
+    /// Datagrams forwarded, duplicates included.
     pub forwarded: u64,
-    /// Bytes of payload of those.
+    /// Payload bytes forwarded.
     pub bytes: u64,
-    /// Lost by the weather.
+    /// Datagrams dropped as random loss.
     pub lost: u64,
-    /// Dropped because the direction was cut, when they came or when they were to leave.
+    /// Datagrams dropped because the direction was blocked when they arrived or became due.
     pub cut: u64,
-    /// Copies made.
+    /// Datagrams sent twice.
     pub duplicated: u64,
-    /// Held back so that others could overtake.
+    /// Datagrams delayed so that others could overtake.
     pub reordered: u64,
-    /// Dropped because too many were waiting to leave, or the system refused to take them.
+    /// Datagrams dropped because the queue was full or the send failed.
     pub crowded_out: u64,
 }

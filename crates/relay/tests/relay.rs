@@ -1,4 +1,4 @@
-//! The relay between real sockets: who hears whom, from where, and in what weather.
+//! Tests the relay over real sockets: addressing, blocked directions and link profiles.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use relay::{Counts, Relay, Weather};
 
-/// How long a datagram may take that must come. It only ends a test that has failed.
+/// The receive timeout. Only a failing test reaches it.
 const PATIENCE: Duration = Duration::from_secs(9);
 
-/// As many ends as a cluster has nodes, and a relay between them.
+/// One socket per node, and a relay between them.
 struct Ends {
     sockets: Vec<UdpSocket>,
     relay: Relay,
@@ -33,7 +33,7 @@ impl Ends {
         (buffer[..length].to_vec(), source)
     }
 
-    /// Numbers of the datagrams that come before the one that says `end`.
+    /// Receives numbered datagrams until the `end` marker.
     fn receive_numbers(&self, at: usize) -> Vec<u32> {
         let mut numbers = Vec::new();
         loop {
@@ -45,8 +45,8 @@ impl Ends {
         }
     }
 
-    /// Sends this many numbers one way, few enough at a time for the system's buffers, and says which
-    /// arrived.
+    /// Sends `count` numbered datagrams and returns the numbers that arrived. Sends in batches, so
+    /// that the socket buffers do not overflow.
     fn send_numbers(&self, from: usize, to: usize, count: u32, weather: Weather) -> Vec<u32> {
         let mut arrived = Vec::new();
         for number in 0..count {
@@ -62,7 +62,7 @@ impl Ends {
         arrived
     }
 
-    /// Waits until the relay has decided about this many datagrams.
+    /// Waits until the relay has forwarded or dropped `count` datagrams.
     fn await_carried(&self, from: usize, to: usize, count: u64) {
         let decided = || {
             let counts = self.relay.counts(from, to);
@@ -94,7 +94,7 @@ fn each_hears_from_the_front_of_the_sender_and_can_answer_there() {
     ends.sockets[1].send_to(b"answer", source).unwrap();
     let (bytes, source) = ends.receive(0);
     assert_eq!((bytes.as_slice(), source), (&b"answer"[..], ends.relay.front(1)));
-    // Who dials his own front meets himself.
+    // A node that dials its own front reaches itself.
     ends.send(2, 2, b"me");
     assert_eq!(ends.receive(2), (b"me".to_vec(), ends.relay.front(2)));
     let once = |bytes| Counts { forwarded: 1, bytes, ..Counts::default() };
@@ -221,8 +221,7 @@ fn order_is_kept_through_delay_and_jitter_and_lost_where_asked_for() {
     assert!(ends.relay.counts(1, 0).reordered > 0);
 }
 
-/// A delay without end fills the queue; what finds no room is dropped and counted, and the relay
-/// still ends.
+/// An infinite delay fills the queue. The relay drops and counts the overflow, and can still stop.
 #[test]
 fn a_full_queue_drops_and_counts() {
     const ROOM: u64 = 16_384;
@@ -236,7 +235,7 @@ fn a_full_queue_drops_and_counts() {
     }
     assert!(sent > ROOM);
     assert_eq!(ends.relay.counts(0, 1).forwarded, 0);
-    // The other direction needs no place in the queue.
+    // The opposite direction has no delay, so it bypasses the queue.
     ends.send(1, 0, b"in time");
     assert_eq!(ends.receive(0).0, b"in time");
 }

@@ -1,37 +1,35 @@
-//! How long the batches of one life of a node take to be acknowledged by every other node.
+//! Measures how long all peers take to acknowledge the batches of one incarnation.
 
 use std::collections::VecDeque;
 
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
-/// Bytes of the longest acknowledgement: longer frames are not looked into.
+/// The maximum size of an acknowledgement. Longer frames need not be decoded.
 const ACK_BYTES_MAX: usize = 24;
 
 /// Batches that some other node has not acknowledged.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenBatches {
-    /// Number of a batch, and when it was sent.
+    /// The sequence number and send time of each batch.
     sent: VecDeque<(u64, u64)>,
-    /// By node: the number after the last batch that it has acknowledged.
+    /// For each node, the sequence number after the last batch that it acknowledged.
     next: Vec<u64>,
 }
 
 impl OpenBatches {
-    /// Those of `node`, one of `nodes`, that has sent none yet.
     pub(crate) fn new(node: usize, nodes: usize) -> Self {
         let mut next = vec![0; nodes];
-        // It needs no acknowledgement of its own.
+        // A node does not acknowledge its own batches.
         next[node] = u64::MAX;
         Self { sent: VecDeque::new(), next }
     }
 
-    /// The batch `seq` was sent.
     pub(crate) fn sent(&mut self, seq: u64, now_ns: u64) {
         self.sent.push_back((seq, now_ns));
     }
 
-    /// A frame came from `peer`: the longest time, in ns, after which a batch is now acknowledged by
-    /// all; none if there is no such batch.
+    /// Handles a frame from `peer`. If it completes the acknowledgement of any batches, returns the
+    /// age of the oldest, in ns.
     pub(crate) fn received(&mut self, peer: usize, frame: &[u8], now_ns: u64) -> Option<u64> {
         if frame.len() > ACK_BYTES_MAX {
             return None;
@@ -49,7 +47,7 @@ impl OpenBatches {
         longest_ns
     }
 
-    /// For how long the oldest batch has been open, in ns; 0 if none is.
+    /// The age of the oldest open batch in ns, or 0 if no batch is open.
     pub(crate) fn open_for_ns(&self, now_ns: u64) -> u64 {
         self.sent.front().map_or(0, |(_, at_ns)| now_ns - at_ns)
     }

@@ -1,30 +1,34 @@
-//! The blip: a slow limit, of which a part was used, and one node that is gone for two seconds, once or
-//! many times. When it is back every node must know what every other let through, and then the rest can
-//! be spent and nothing more.
+//! Short outages: one node disappears for two seconds, once or repeatedly, while a slow limit is
+//! partly used.
+//!
+//! After its return every node must know all usage. The cluster must then admit the rest of the
+//! limit and no more.
 
 use crate::clock::{MS, SECOND};
 use crate::scenario::{Act, Allowed, Scenario, everyone};
 use crate::workload::Workload;
 
-/// How the node is gone.
+/// The cause of an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
-    /// It does not run, and goes on as if nothing had been.
+    /// The node is suspended, and resumes with its state.
     Paused,
-    /// Nobody reaches it.
+    /// No peer reaches the node.
     Cut,
-    /// It is killed, and started again.
+    /// The node is killed, and starts again.
     Crashed,
 }
 
 impl Gone {
-    /// Every way.
+    /// Every kind of outage.
     pub const ALL: [Self; 3] = [Self::Paused, Self::Cut, Self::Crashed];
 }
 
-/// The scenario: 40 % are used by all in two seconds, node 0 is gone `times` times while the others (and
-/// node 0, if it is cut off once) spend a little, and then everything is asked for everywhere. Levels
-/// are read a second after each return.
+/// Builds a scenario in which node 0 has `times` outages.
+///
+/// First the nodes use 40 % of the limit in two seconds. During each outage the others use a little
+/// more, and so does node 0 if it is partitioned only once. Finally clients request the whole limit
+/// from random nodes. A probe reads the levels one second after each return.
 pub fn blip(nodes: usize, gone: Gone, times: u64, allowed: Allowed, seed: u64) -> Scenario {
     let mut scenario = Scenario::new(nodes, allowed, seed);
     let mut workload = Workload::new(seed * 7 + 1);
@@ -60,7 +64,7 @@ pub fn blip(nodes: usize, gone: Gone, times: u64, allowed: Allowed, seed: u64) -
                 workload.one(spent_ns, 0, 0, 1);
             }
         }
-        // A restarted node is back when it is ready, which takes it a moment.
+        // A restarted node needs a moment to become ready.
         let ready_ns = if gone == Gone::Crashed { SECOND / 2 } else { 0 };
         scenario.probes.push(back_ns + SECOND + ready_ns);
         at_ns += 5 * SECOND;

@@ -1,18 +1,18 @@
-//! The proven ceiling beside what a run let through: while nobody was lost, the excess of every key is at
-//! most that.
+//! Checks a run against the proven ceiling, which bounds the overshoot while all peers are
+//! reachable.
 
 use limiter::bound::{Circumstances, ceiling};
 
 use crate::record::{Excess, Record};
 use crate::scenario::{Allowed, Scenario};
 
-/// Keys of `record`, which `scenario` left, whose excess is above the proven ceiling; none where the
-/// proof takes more for granted than the run gave it.
+/// Describes each key whose overshoot exceeds the ceiling. Returns nothing if the run does not meet
+/// the assumptions of the proof.
 pub(crate) fn broken(scenario: &Scenario, record: &Record) -> Vec<String> {
     above(scenario, record, ceiling)
 }
 
-/// The same for any `ceiling`.
+/// Takes the `ceiling` as an argument, so that tests can pass a wrong one.
 fn above(
     scenario: &Scenario,
     record: &Record,
@@ -28,12 +28,12 @@ fn above(
     let keys = scenario.keys.iter().zip(&record.excess).enumerate();
     let above = |(key, (limit, excess)): (usize, (&usize, &Excess))| {
         let allowed = scenario.truth[*limit];
-        // It is proven of what is spent and comes back evenly.
+        // The proof covers only algorithms with a continuous refill.
         if !allowed.algorithm.is_bucket() {
             return None;
         }
         let most = ceiling(&circumstances(scenario, record, &allowed));
-        // The proof is for clocks that run alike.
+        // The proof assumes clocks without drift.
         let most = most.saturating_add(apart_units(scenario, &allowed));
         (excess.units() > most).then(|| {
             format!("key {key} is {} units over its limit, {most} are proven", excess.units())
@@ -54,7 +54,7 @@ fn circumstances(scenario: &Scenario, record: &Record, allowed: &Allowed) -> Cir
     }
 }
 
-/// Units that the fastest of the clocks refills in a run beyond what true time does.
+/// The extra units that the fastest clock refills during a run, compared with true time.
 fn apart_units(scenario: &Scenario, allowed: &Allowed) -> u64 {
     let fastest = scenario.clocks.iter().map(|clock| clock.rate_ppm).max().unwrap_or(0);
     let fastest = u128::try_from(fastest).unwrap_or(0);
@@ -71,7 +71,7 @@ mod tests {
     use crate::scenario::Algorithm;
     use crate::world::World;
 
-    /// Three nodes that let a little more through than their limit says.
+    /// Makes three nodes overshoot slightly.
     const ATTACK: &str = "N=3 seed=749379 mode=balanced burst=1000 window=3600000 wait=5 delay=1000 \
                           jitter=500 loss=0 ask=273116:7:0:56:10:10000:10000 \
                           ask=273129:7:0:1001:2:1284:-2000 ask=274833:7:0:1000:1:0:-2000";
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(above(&scenario, &record, |_| units), Vec::<String>::new());
         assert_eq!(above(&scenario, &record, |_| units - 1).len(), 1);
         assert_eq!(record.broken, []);
-        // A wrong ceiling, that of a cluster of one.
+        // The ceiling of a single node is too low for this cluster.
         let of_one = |it: &Circumstances| ceiling(&Circumstances { members: 1, ..*it });
         assert_eq!(above(&scenario, &record, of_one).len(), 1);
     }

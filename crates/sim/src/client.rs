@@ -1,7 +1,8 @@
-//! Clients that wait as they are told, and what a healthy cluster promises them.
+//! Clients that obey `retry_after`, and the guarantees that a healthy cluster gives them.
 //!
-//! Other requests of a run are planned before it begins. A client asks when it has its last answer. It is
-//! alone on its key, so nobody takes its units while it waits.
+//! All other requests of a run are scheduled in advance, but a client sends each request in
+//! response to the previous decision. It has its own key, so no other request takes its units while
+//! it waits.
 
 use crate::clock::MS;
 use crate::queue::Event;
@@ -9,7 +10,8 @@ use crate::record::Outcome;
 use crate::workload::Arrival;
 use crate::world::World;
 
-/// A client that asks the nodes in turn. After a denial it waits as told and asks the same node again.
+/// A client that sends checks to the nodes in turn. After a denial it waits for `retry_after` and
+/// retries on the same node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client {
     /// Its first request. The others have the same key and cost.
@@ -18,15 +20,15 @@ pub struct Client {
     pub pause_ns: u64,
 }
 
-/// What a client was told since it last passed.
+/// What the denials since a client's last admission have promised it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// Nothing that binds the node.
+    /// The node has made no binding promise.
     #[default]
     Nothing,
-    /// When the limit has its units.
+    /// The limit will have the units after the wait.
     Limit,
-    /// When this node may give them out.
+    /// This node will be able to admit the units after the wait.
     Share,
 }
 
@@ -56,12 +58,14 @@ impl World {
         }
     }
 
-    /// The wait before this denial was true, and the one that it tells leaves no quota unused.
+    /// Checks that the previous `retry_after` was long enough, and that the new one is not so long
+    /// that it wastes quota.
     fn inspect_denial(&mut self, request: Arrival, outcome: Outcome) {
         let Arrival { node, key, cost, .. } = request;
         let now_ns = self.now_ns;
         let told = if outcome.share { Told::Share } else { Told::Limit };
-        // Units that have come back may still need an exchange for which the check cannot wait.
+        // Refilled units may still need an exchange with the peers, for which the check cannot
+        // wait.
         let before = self.told[key];
         if !matches!((before, told), (Told::Nothing, _) | (Told::Limit, Told::Share)) {
             let what = format!("untrue wait: node {node} denies key {key}: {before:?}, {told:?}");
@@ -73,12 +77,12 @@ impl World {
             let what = format!("unused quota: node {node} lets key {key} wait for {wait_ms} ms");
             self.inspector.broken(now_ns, what);
         }
-        // A node cannot foresee the spends that are still on their way to it.
+        // A node cannot account for usage that is still in flight to it.
         self.told[key] = if self.knows_every_spend(node, key) { told } else { Told::Nothing };
     }
 
-    /// Longest time by which a wait may exceed that of one exact limiter: one interval until peers know of the
-    /// client, one until they have given up what they reserved, and some round trips to spare.
+    /// How much longer a wait may be than that of an exact limiter: one sync round until the peers
+    /// know the demand, one until they release their reservations, and two round trips of slack.
     fn exchange_ns(&self) -> u64 {
         2 * self.scenario.sync_interval_ns + 4 * self.inspector.way_ns()
     }

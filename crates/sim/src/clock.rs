@@ -1,4 +1,4 @@
-//! Virtual time, and the clocks of nodes, which start anywhere and run a little too fast or too slow.
+//! Virtual time, and node clocks with an arbitrary offset and a small drift.
 
 /// A millisecond, in nanoseconds.
 pub const MS: u64 = 1_000_000;
@@ -8,21 +8,21 @@ pub const SECOND: u64 = 1_000 * MS;
 /// One node's monotonic clock, as a function of the true time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
-    /// What it shows at the true time 0, in ns.
+    /// The reading at true time 0, in ns.
     pub offset_ns: u64,
-    /// How much faster than the true time it runs, in millionths; negative: slower.
+    /// The drift in parts per million. A positive value means that the clock is fast.
     pub rate_ppm: i32,
 }
 
 impl Clock {
-    /// What it shows at the true time `now_ns`.
+    /// The reading at the true time `now_ns`.
     pub fn local(&self, now_ns: u64) -> u64 {
         let drift = i128::from(now_ns) * i128::from(self.rate_ppm) / 1_000_000;
         let drift = i64::try_from(drift).unwrap_or(i64::MAX);
         (self.offset_ns + now_ns).saturating_add_signed(drift)
     }
 
-    /// The first true time at which it shows `local_ns` or later.
+    /// The earliest true time at which the clock reads at least `local_ns`.
     pub fn true_at(&self, local_ns: u64) -> u64 {
         let Some(shown) = local_ns.checked_sub(self.offset_ns) else { return 0 };
         let rate = 1_000_000 + i128::from(self.rate_ppm);
@@ -38,14 +38,14 @@ impl Clock {
 /// One node's wall clock, as a function of the true time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wall {
-    /// How far it is ahead of the true Unix time at the true time 0, in ms; negative: behind.
+    /// The offset from the true Unix time at true time 0, in ms. A positive value means ahead.
     pub ahead_ms: i64,
-    /// How much faster it runs, in millionths; negative: slower.
+    /// The drift in parts per million. A positive value means that the clock is fast.
     pub rate_ppm: i32,
 }
 
 impl Wall {
-    /// How far it is ahead at the true time `now_ns`, in ns.
+    /// The offset at the true time `now_ns`, in ns. It saturates.
     pub fn ahead_ns(&self, now_ns: u64) -> i64 {
         let drift = i128::from(now_ns) * i128::from(self.rate_ppm) / 1_000_000;
         let ahead = i128::from(self.ahead_ms) * i128::from(MS) + drift;

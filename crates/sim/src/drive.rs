@@ -1,4 +1,5 @@
-//! What a node does: how its checks are asked and held, how its cluster is driven, and how it stops.
+//! Drives one node as the daemon would: decides and defers checks, polls the cluster, and shuts
+//! down.
 
 use std::sync::Arc;
 
@@ -13,15 +14,15 @@ use crate::queue::{Event, Life};
 use crate::record::Outcome;
 use crate::world::World;
 
-/// Rounds after which a cluster that always has something more to say is broken.
+/// A cluster that still has output after this many polls is in a livelock.
 const ROUNDS_MAX: usize = 1_000;
 
-/// Polls in a row, each asked for at once by the one before, after which something is due that polling
-/// does not do.
+/// A cluster that requests this many immediate polls in a row is spinning on a deadline that
+/// polling does not clear.
 const RESTLESS_MAX: u32 = 100;
 
 impl World {
-    /// Asks `node` the request at `place`.
+    /// Sends the request at `place` to `node`, which must be running.
     pub(crate) fn ask(&mut self, node: usize, place: usize) {
         let arrival = self.scenario.arrivals[place];
         self.inspector.asked(self.now_ns, arrival.key);
@@ -51,7 +52,7 @@ impl World {
         }
     }
 
-    /// Holds the check at `place` until an acknowledgement, or for `max_wait_ns`.
+    /// Defers the check at `place` until an acknowledgement arrives, for at most `max_wait_ns`.
     fn hold(&mut self, node: usize, place: usize, ticket: Ticket, max_wait_ns: u64) {
         self.trace.note(&[4, self.now_ns, node as u64, place as u64]);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
@@ -67,11 +68,11 @@ impl World {
         }
     }
 
-    /// Tests a held check again; for the last time at its deadline.
+    /// Retries a deferred check. `last` forces a decision.
     pub(crate) fn retry(&mut self, node: usize, waiter: usize, last: bool) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        // A waiter whose time is over is still in the cluster's list, and is woken for nothing.
+        // Both the deadline and the cluster wake a waiter, so the check may be decided already.
         let Some(Held { arrival, ticket }) = process.held.remove(&waiter) else { return };
         let limiter = Arc::clone(&process.limiter);
         match limiter.retry(local_ns, ticket, last) {
@@ -89,7 +90,7 @@ impl World {
         }
     }
 
-    /// A request is decided.
+    /// Records the decision on a request.
     pub(crate) fn finish(&mut self, node: usize, place: usize, outcome: Outcome) {
         let arrival = self.scenario.arrivals[place];
         let allowed = u64::from(outcome.allowed);
@@ -103,7 +104,7 @@ impl World {
         self.answer(arrival, outcome);
     }
 
-    /// Lets the cluster of `node` do what is due, and does what it says, until it has nothing more.
+    /// Polls the cluster of `node` and handles its output until there is none.
     pub(crate) fn settle(&mut self, node: usize) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         for _ in 0..ROUNDS_MAX {
@@ -111,7 +112,7 @@ impl World {
             let next_ns = process.cluster.poll(local_ns);
             let outputs: Vec<_> = std::iter::from_fn(|| process.cluster.output()).collect();
             if outputs.is_empty() {
-                // A wake asked nothing more either: the time that the cluster gave is right.
+                // `next_ns` is valid only if no woken check has requested an early flush.
                 if !process.limiter.flush_wanted() {
                     return self.poll_at(node, next_ns);
                 }
@@ -130,7 +131,7 @@ impl World {
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         let life = Life { node, life: process.life };
         let is_restless = at_ns == self.now_ns + 1;
-        // Much may happen to a node at one instant: many checks that end together are polled for each.
+        // Count each instant once: many checks can expire together, and each causes a poll.
         if process.polled_ns != self.now_ns {
             process.restless = if is_restless { process.restless + 1 } else { 0 };
             process.polled_ns = self.now_ns;
@@ -140,7 +141,7 @@ impl World {
             self.inspector
                 .broken(self.now_ns, format!("node {node} asks to be polled all the time"));
         }
-        // An event is in the queue for the earlier time already, and will ask again.
+        // If an earlier poll is queued, it will schedule the next one.
         if local_ns < u64::MAX && at_ns < process.poll_at_ns {
             process.poll_at_ns = at_ns;
             self.queue.push(at_ns, Event::Poll(life));
@@ -162,8 +163,7 @@ impl World {
             Output::Close { link, refusal } => {
                 let process = self.nodes[node].process.as_ref();
                 if let Some(end) = process.and_then(|process| process.end(link)) {
-                    self.record.refusals += u64::from(refusal.is_some());
-                    // A transport that closes in the middle of a cut gives up on what is unsent.
+                    // A transport that closes during a partition discards its unsent data.
                     let finish = refusal.is_some() || self.rng.chance(500_000);
                     self.close_end(node, end, finish);
                 }
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Sends `frame` from `end`; a connection whose queue is full is closed.
+    /// Sends `frame` from `end`, or closes the connection if its queue is full.
     pub(crate) fn send(&mut self, end: End, channel: Channel, frame: Arc<[u8]>) {
         let mut out = Vec::new();
         if !self.network.is_open(end) {
@@ -191,19 +191,18 @@ impl World {
         let sent = self.network.send(self.now_ns, end, channel, frame, &mut out);
         self.schedule(out);
         if sent.is_err() {
-            self.record.queues_full += 1;
             self.close(self.network.node(end), end, false);
         }
     }
 
-    /// The transport closes `end` of its own accord, and says so to the cluster.
+    /// Closes `end` on the transport's initiative, and notifies the cluster.
     pub(crate) fn close(&mut self, node: usize, end: End, finish: bool) {
         self.close_end(node, end, finish);
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let link = self.network.link(end);
         if let Some(process) = self.nodes[node].process.as_mut() {
             process.cluster.closed(local_ns, link);
-            // Not at once: this may be called in the middle of what the cluster said.
+            // Schedule the poll, because the caller may still be handling the cluster's output.
             self.poll_at(node, local_ns);
         }
     }
@@ -218,12 +217,12 @@ impl World {
         }
     }
 
-    /// The node at `node` is told to stop.
+    /// Starts a graceful shutdown of `node`.
     pub(crate) fn leave(&mut self, node: usize) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         process.accepting = false;
-        // What waits is decided before it leaves: nobody hears of what it would let through after.
+        // Decide the deferred checks first. Usage after the handover would reach no peer.
         for waiter in process.held.keys().copied().collect::<Vec<_>>() {
             self.retry(node, waiter, true);
         }
@@ -233,7 +232,7 @@ impl World {
         self.settle(node);
     }
 
-    /// `node` is told by hand that `gone` is gone for good.
+    /// Removes the member `gone` on `node`, as an operator would.
     pub(crate) fn forget(&mut self, node: usize, gone: usize) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
@@ -243,7 +242,7 @@ impl World {
         self.settle(node);
     }
 
-    /// `node` is told by an operator to reset the key at `key`.
+    /// Resets `key` on `node`, as an operator would.
     pub(crate) fn reset(&mut self, node: usize, key: usize) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let request = self.questions[key].costing(0);
@@ -257,11 +256,11 @@ impl World {
         self.settle(node);
     }
 
-    /// The process of `node` ends. In order: its connections are finished and closed; else its peers
-    /// learn nothing.
+    /// Ends the process of `node`. If `in_order`, it flushes and closes its connections. Otherwise
+    /// its peers get no notice.
     pub(crate) fn stop(&mut self, node: usize, in_order: bool) {
         let Some(process) = self.nodes[node].process.take() else { return };
-        // A node that is cut off cannot hand over, however it stops.
+        // Even a graceful shutdown can lose usage, because a partitioned node cannot hand it over.
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         self.inspector.lost(&process, self.now_ns, local_ns);
         self.nodes[node].paused_until_ns = 0;
@@ -287,7 +286,7 @@ impl World {
             if self.now_ns >= self.scenario.warm_up_ns {
                 open.sent(batch.seq, self.now_ns);
             }
-            self.record.batch(node, self.now_ns, frame.len());
+            self.record.batch(node, self.now_ns);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What must hold at every moment of every run, whatever goes wrong in it.
+//! The invariants that must hold at every moment of every run, under any faults.
 //!
-//! The inspector keeps the truth of every key: an exact bucket charged with everything that was
-//! admitted, at the moment when it was. Nodes are compared with it.
+//! The inspector keeps the *truth* of every key: an exact model that sees each admission when it
+//! happens. It compares the levels of the nodes with the truth.
 
 mod agreement;
 
@@ -15,49 +15,50 @@ use crate::record::Excess;
 use crate::scenario::Scenario;
 use crate::world::World;
 
-/// Findings that are kept of a run: the first tell what broke.
+/// The number of violations kept per run. The first ones show the cause.
 const FOUND_MAX: usize = 20;
-/// Quiet time after which all nodes know of every spend.
+/// The quiet time after which all nodes know all usage.
 const QUIET_NS: u64 = SECOND;
-/// Units that a node may have in flight of a limit that is fast, however small its share is.
+/// The units of a `fast` limit that a node may have in flight, however small its share is.
 const FAST_UNITS: u64 = 8;
-/// Longest time for which a key of a quiet node may have an open batch: a lost packet or two.
+/// How long a batch of a quiet node may stay unacknowledged. It allows for a lost packet or two.
 const OPEN_NS: u64 = 700 * MS;
 
-/// Parts of a period in which a log keeps what its node has not told, and in which it keeps what it owes.
+/// A sliding log divides its period into `GRAINS` for unpublished usage, and into `CLASSES` for a
+/// backlog.
 const GRAINS: u64 = 1_024;
 const CLASSES: u64 = 16;
 
-/// A shorter cut may be over before anybody is lost.
+/// A shorter partition may end before any node notices it.
 const UNNOTICED_NS: u64 = 700 * MS;
 
-/// The truth of one key.
 #[derive(Clone, Debug)]
 struct Key {
     bucket: Bucket,
-    /// Charged with everything in the windows of whoever admitted it.
+    /// All usage, in the windows of the node that admitted it.
     truth: Exact,
-    /// Charged with the same by the true wall clock; none where that is no other.
+    /// All usage, in the windows of the true wall clock. `None` means that it equals `truth`.
     by_true: Option<Exact>,
-    /// Ticks that crashes may have made the cluster forget since the truth was last full, and of which
-    /// nobody can say in which window they are.
+    /// Ticks that crashes may have lost, or whose window is uncertain, since the truth was last
+    /// full.
     lost: i128,
-    /// When that was last added to.
+    /// When `lost` last grew.
     lost_ns: u64,
-    /// Ticks that nodes had reserved when they ended: their peers count them as spent.
+    /// Ticks that nodes had reserved when they exited. Their peers count them as used.
     presumed: i128,
-    /// When something was last admitted.
+    /// The time of the last admission.
     admitted_ns: u64,
-    /// When something was last asked for.
+    /// The time of the last request.
     asked_ns: u64,
-    /// Time of trouble in all when the truth and every level were last full, in ns.
+    /// The inspector's `troubled_ns` when the truth and every level were last full.
     troubled_ns: u64,
-    /// Time of overlapping groups in all then, in ns.
+    /// The inspector's `overlapped_ns` at the same time.
     overlapped_ns: u64,
 }
 
 impl Key {
-    /// Whether it is uncertain which window a node counts in whose wall clock is so far ahead.
+    /// Whether a wall clock that is `ahead_ns` ahead is so close to an edge that its window is
+    /// uncertain.
     fn is_at_edge(&self, now_ns: u64, ahead_ns: i64, slew_ppm: u64) -> bool {
         let (Some(from_edge_ns), Some(window_ns)) =
             (self.truth.from_edge_ns(now_ns, ahead_ns), self.truth.forgets_after_ns())
@@ -67,33 +68,32 @@ impl Key {
         slew_ppm > 0 && from_edge_ns <= (window_ns + 2 * SECOND) / 1_000_000 * slew_ppm
     }
 
-    /// `ticks` may be forgotten.
+    /// Allows the cluster to lose `ticks` of usage.
     fn lose(&mut self, now_ns: u64, ticks: i128) {
         self.lost += ticks;
         self.lost_ns = now_ns;
     }
 }
 
-/// Keeps the truth and finds what breaks it.
+/// Keeps the truth of every key and collects invariant violations.
 #[derive(Clone, Debug)]
 pub(crate) struct Inspector {
     keys: Vec<Key>,
     found: Vec<(u64, String)>,
-    /// Longest time for which a spend that was told may be on its way to a linked peer, in ns.
+    /// The longest time that published usage takes to reach a linked peer.
     way_ns: u64,
     /// Greatest drift between two clocks, in millionths.
     drift_ppm: u64,
-    /// The same between a node's own two clocks: a window that has begun ends by one of them, and the
-    /// next begins by the other.
+    /// The greatest drift between a node's monotonic clock and its wall clock. One of them ends a
+    /// window, and the other begins the next.
     slew_ppm: u64,
-    /// Levels are compared: all nodes have the same numbers, and no cut is so long that the drain of
-    /// charges errs by more than a unit.
+    /// Whether to check levels, which requires the same parameters on all nodes.
     compares: bool,
-    /// When trouble last was.
+    /// The last time at which the cluster was degraded.
     trouble_ns: u64,
-    /// For how long there was trouble in all.
+    /// The total time for which the cluster was degraded.
     troubled_ns: u64,
-    /// For how long groups overlapped in all, in ns.
+    /// The total time for which groups overlapped.
     overlapped_ns: u64,
     inspected_ns: u64,
 }
@@ -138,19 +138,18 @@ impl Inspector {
         }
     }
 
-    /// Notes that something does not hold.
     pub(crate) fn broken(&mut self, now_ns: u64, what: String) {
         if self.found.len() < FOUND_MAX {
             self.found.push((now_ns, what));
         }
     }
 
-    /// What does not hold: true ns of the run, what.
+    /// The true time and the description of each violation.
     pub(crate) fn found(&self) -> &[(u64, String)] {
         &self.found
     }
 
-    /// Ticks left of `key` after everything that was admitted.
+    /// The true level of `key`, in ticks.
     pub(crate) fn truth(&mut self, key: usize, now_ns: u64) -> i128 {
         self.keys[key].truth.level_at(now_ns)
     }
@@ -160,29 +159,27 @@ impl Inspector {
         self.keys[key].truth.clone().try_spend(at_ns, cost)
     }
 
-    /// Longest time for which a message is on its way, in ns.
     pub(crate) fn way_ns(&self) -> u64 {
         self.way_ns
     }
 
-    /// What `process` believes is left of `key`, in ticks.
+    /// The level of `key` on `process`, in ticks.
     pub(crate) fn level(&self, process: &Process, key: usize, local_ns: u64) -> i128 {
         let Key { bucket, .. } = &self.keys[key];
         Reading::of(process, *bucket, local_ns).level
     }
 
-    /// How the bucket of `key` stands on `process`.
     pub(crate) fn state(&self, process: &Process, key: usize, local_ns: u64) -> BucketState {
         let Key { bucket, .. } = &self.keys[key];
         process.limiter.bucket_state(local_ns, *bucket).unwrap_or_default()
     }
 
-    /// Something is asked for somewhere, of which peers hear whether it passes or not.
+    /// Records a request. Peers learn of the demand even if it is denied.
     pub(crate) fn asked(&mut self, now_ns: u64, key: usize) {
         self.keys[key].asked_ns = now_ns;
     }
 
-    /// Something was admitted by a node whose wall clock is so far ahead.
+    /// Records an admission by a node whose wall clock is `ahead_ns` ahead.
     pub(crate) fn admitted(&mut self, (now_ns, ahead_ns): (u64, i64), key: usize, cost: u64) {
         let slew_ppm = self.slew_ppm;
         let key = &mut self.keys[key];
@@ -196,18 +193,15 @@ impl Inspector {
         key.admitted_ns = now_ns;
     }
 
-    /// An operator gave so many units of `key` back.
+    /// Records that an operator's reset refunded `units`.
     pub(crate) fn given(&mut self, now_ns: u64, key: usize, units: u64) {
         let key = &mut self.keys[key];
         key.truth.give_back(now_ns, units);
-        // It is on its way as what is admitted is.
+        // A reset takes as long to replicate as usage does.
         key.admitted_ns = now_ns;
     }
 
-    /// A node starts: it is trouble until it is counted.
-    pub(crate) fn booted(&mut self, _node: usize) {}
-
-    /// `process` ends: what it had not told may be forgotten.
+    /// Records the exit of `process`, which may lose its unreplicated usage.
     pub(crate) fn lost(&mut self, process: &Process, now_ns: u64, local_ns: u64) {
         for key in &mut self.keys {
             let reading = Reading::of(process, key.bucket, local_ns);
@@ -218,7 +212,6 @@ impl Inspector {
         self.trouble_ns = now_ns;
     }
 
-    /// The excess of `key`.
     pub(crate) fn excess(&self, key: usize) -> Excess {
         let Key { truth, by_true, .. } = &self.keys[key];
         let truth = by_true.as_ref().unwrap_or(truth);
@@ -229,7 +222,7 @@ impl Inspector {
 }
 
 impl World {
-    /// Reads every key on every node, and compares.
+    /// Checks every key on every node.
     pub(crate) fn inspect(&mut self) {
         let is_whole = self.is_whole();
         let now_ns = self.now_ns;
@@ -244,7 +237,7 @@ impl World {
         for key in 0..self.inspector.keys.len() {
             let readings = self.readings(key);
             if readings.iter().any(|(_, reading)| reading.reserved > 0) {
-                // It is spent or given back later, and told then.
+                // A reservation causes another batch later, when the node uses or releases it.
                 self.inspector.asked(now_ns, key);
             }
             self.check_debts(key, &readings);
@@ -254,7 +247,7 @@ impl World {
         }
     }
 
-    /// What every running node that takes questions knows of `key`.
+    /// Reads `key` on every node that accepts checks.
     fn readings(&self, key: usize) -> Vec<(usize, Reading)> {
         let Key { bucket, .. } = &self.inspector.keys[key];
         let running = self.nodes.iter().enumerate().filter_map(|(node, at)| {
@@ -265,14 +258,14 @@ impl World {
         running.collect()
     }
 
-    /// Whether `node` has heard of everything that the others spent of `key`.
+    /// Whether `node` has received all of its peers' usage of `key`.
     pub(crate) fn knows_every_spend(&self, node: usize, key: usize) -> bool {
         self.readings(key).iter().all(|(other, reading)| *other == node || reading.untold == 0)
     }
 
-    /// Whether all nodes run and count each other.
+    /// Whether all nodes run and reach each other.
     fn is_whole(&self) -> bool {
-        // What waits for a short cut to end is longer on its way than a line takes.
+        // An unnoticed partition still delays frames by more than the link's delay.
         let is_cut = self.scenario.lines.cuts.iter().any(|cut| {
             let is_short = cut.to_ns - cut.from_ns < UNNOTICED_NS;
             is_short && (cut.from_ns..cut.to_ns + UNNOTICED_NS).contains(&self.now_ns)
@@ -289,8 +282,8 @@ impl World {
             })
     }
 
-    /// Whether some node is in two groups, as in a partial cut, and for the moments in which some have
-    /// counted each other and others not yet: nodes that reach k are then not in groups of k.
+    /// Whether some node is in two groups, as in a partial partition or halfway through a resync.
+    /// The nodes that reach k members then do not form groups of k.
     fn is_overlapped(&self) -> bool {
         let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         let mut reaching = vec![0; self.nodes.len() + 1];
@@ -303,7 +296,7 @@ impl World {
         let truth = &self.inspector.keys[key].truth;
         let units = truth.capacity().max(FAST_UNITS) * self.nodes.len() as u64;
         let missing = 2 * truth.ticks(units) + truth.on_average(10 * SECOND);
-        // A group may add its charges to a level in debt.
+        // A group may add its unreplicated usage to a level that is already in debt.
         let least = truth.full() - 2 * missing;
         for (node, reading) in readings {
             if reading.level < least {
@@ -316,9 +309,8 @@ impl World {
         }
     }
 
-    /// Nothing is refilled for free, and nothing is forgotten. Nobody may believe in more than what is
-    /// left in truth and what others have not told yet; and when all has been quiet for a second, all
-    /// must believe the same.
+    /// Checks that the cluster neither creates units nor loses usage. No level may exceed the truth
+    /// plus the peers' usage in flight, and all levels must agree after a quiet second.
     fn check_levels(&mut self, key: usize, readings: &[(usize, Reading)], is_whole: bool) {
         let now_ns = self.now_ns;
         let inspector = &mut self.inspector;
@@ -343,42 +335,43 @@ impl World {
             ..
         } = &mut inspector.keys[key];
         let is_full = truth.level_at(now_ns) == truth.full();
-        // Spends that were owed count as long as the youngest of their class.
+        // Usage from a backlog expires with the newest entry of its class.
         let forgets_ns = truth.forgets_after_ns().map(|ns| ns + ns / CLASSES);
         if is_full || forgets_ns.is_some_and(|ns| now_ns - *lost_ns > ns) {
             *lost = 0;
         }
-        // What was too low is right again when it is full, too high when the truth is.
+        // A level that is too low recovers when it is full. One that is too high recovers when the
+        // truth is full.
         let is_rested =
             is_full && readings.iter().all(|(_, reading)| reading.level == truth.full());
         if is_rested || forgets_ns.is_some_and(|ns| now_ns - trouble_ns > ns) {
             *troubled_ns = all_troubled_ns;
             *overlapped_ns = all_overlapped_ns;
         }
-        // While members come back, what is on its way to them is in flight to nobody who is counted.
+        // During a resync, usage on its way to a returning member does not count as in flight.
         if !is_whole || (trouble_ns > 0 && now_ns - trouble_ns < QUIET_NS) {
             return;
         }
         let is_crowd = readings.len() > 2;
-        // Two clocks refill differently for as long as the bucket is not full.
+        // Clock drift accumulates for as long as the bucket is not full.
         let unrested_ns = now_ns - truth.full_at_ns();
         let apart_ns =
             forgets_ns.map_or(unrested_ns, |ns| ns.min(unrested_ns)) / 1_000_000 * drift_ppm;
         let troubled_ns = all_troubled_ns - *troubled_ns;
-        // An echo lowers a level also for spends of a third node that only one of the two has heard of.
+        // Drift correction also lowers a level for a third node's usage that only one side has
+        // received.
         let band = truth.ticks(2 + truth.capacity() / 100);
         let echo = if is_crowd { 2 * band + truth.full() / 50 } else { 0 };
         let untold: i64 = readings.iter().map(|(_, reading)| reading.untold).sum();
         let quiet_ns = now_ns - trouble_ns.max(*admitted_ns);
         let is_quiet = quiet_ns > QUIET_NS + way_ns;
         let (lost, presumed) = (*lost, *presumed);
-        // Groups that overlap pay back more than the whole rate together: what a full level refills of a
-        // charge meanwhile is not all theirs.
+        // Overlapping groups together repay unreplicated usage faster than the limit's rate.
         let overlap = truth.on_average(all_overlapped_ns - *overlapped_ns);
-        // A spend that took a full bucket below full took it later where it was heard of later, by the
-        // refill of the time between; and while members are missing, a group whose level is full pays
-        // only its part of the refill back on what it and the others spend. A log has it at the time at
-        // which it was heard of less the age that was told, the youngest of its grain or class.
+        // Late usage lowers a level. A full bucket starts to refill only when the usage arrives.
+        // While members are missing, a group with a full level repays only at its partition quota
+        // of the rate. A log dates usage at its arrival minus the reported age, which is that of
+        // the newest entry in its grain or class.
         let late_ns = match forgets_ns {
             Some(ns) if troubled_ns > 0 => ns / CLASSES,
             Some(ns) => (ns / GRAINS).max(MS),
@@ -418,7 +411,7 @@ impl World {
         }
     }
 
-    /// Right after a spend: what a node has in flight is within what it may have.
+    /// Checks right after an admission that the node's usage in flight is within its share.
     pub(crate) fn inspect_spend(&mut self, node: usize, key: usize) {
         let Some(process) = self.nodes[node].process.as_ref() else { return };
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
@@ -428,7 +421,7 @@ impl World {
         }
     }
 
-    /// What is not at rest at the end of a run.
+    /// Describes everything that has not settled at the end of a run.
     pub(crate) fn stuck(&self) -> Vec<String> {
         let mut stuck = Vec::new();
         let running = self.nodes.iter().filter(|node| node.process.is_some()).count();
@@ -458,7 +451,7 @@ impl World {
     }
 }
 
-/// Whether levels, which lie so far above the truth, differ by more than `apart` ticks.
+/// Describes the extreme `deviations` from the truth, if they differ by more than `apart` ticks.
 fn unequal(deviations: &[(usize, i128)], apart: i128) -> Option<String> {
     let most = deviations.iter().max_by_key(|(_, ticks)| *ticks)?;
     let least = deviations.iter().min_by_key(|(_, ticks)| *ticks)?;

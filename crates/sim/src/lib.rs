@@ -1,8 +1,8 @@
-//! Whole clusters on virtual clocks and a virtual network.
+//! A deterministic simulator of whole clusters.
 //!
-//! Every node of a run has the real limiter and the real cluster; the clocks, the network and the chance
-//! are not real. A run is written down as a [`Scenario`], is the same every time, and leaves a
-//! [`Record`]. No threads, no time of day, no randomness but from the scenario's seed.
+//! Every node runs the real limiter and the real cluster state machine, on a virtual clock and a
+//! virtual network. A [`Scenario`] describes a run, which always produces the same [`Record`]. The
+//! simulator uses no threads and no real time, and all randomness comes from the scenario's seed.
 
 pub mod attack;
 pub mod blip;

@@ -1,4 +1,4 @@
-//! `rlnode-sim`: the table of what the cluster must show, and the search for what breaks it.
+//! `rlnode-sim`: prints the accuracy tables, searches for failures and attacks, and replays runs.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let mut out = std::io::stdout();
     let mut say = |line: &str| {
-        // Whoever reads may have gone; there is nothing else to do for them.
+        // The reader may have closed the pipe, which is not a failure.
         let _gone = writeln!(out, "{line}").and_then(|()| out.flush());
     };
     match run(&words, &mut say) {
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Does what `words` ask for, and counts what broke.
+/// Runs the command in `words` and returns the number of violations.
 fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
     let (command, words) = words.split_first().ok_or("say what to do")?;
     let (common, words) = common(words)?;
@@ -110,7 +110,7 @@ fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
     }
 }
 
-/// What `--algorithm` and `--skew` say, and the other words.
+/// Parses `--algorithm` and `--skew`, and returns the remaining arguments too.
 fn common(words: &[String]) -> Result<(Common, Vec<String>), String> {
     let mut common = Common::of(Algorithm::TokenBucket);
     let mut rest = Vec::new();
@@ -142,7 +142,6 @@ fn class(word: &str) -> Result<Class, String> {
     Class::from_word(word).ok_or_else(|| format!("there is no class `{word}`"))
 }
 
-/// Climbs as `words` say.
 fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Result<u64, String> {
     let mut finds = Finds::committed()?;
     let mut session = Session {
@@ -179,7 +178,7 @@ fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Re
     let seeds = *numbers.first().ok_or("say how many seeds")?;
     session.seeds = (numbers.get(1).copied().unwrap_or(0), seeds);
     let broken = session.run(&mut finds, |line| {
-        // Lines between data are comments.
+        // Progress lines become comments in the data.
         say(&if is_data { format!("# {line}") } else { line.to_owned() });
     })?;
     if is_data {

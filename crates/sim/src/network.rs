@@ -1,11 +1,10 @@
-//! The virtual network: connections as the transport makes them, and what delays, cuts and slow lines
-//! do to them.
+//! The virtual network: the transport's connections under delay, loss, partitions and low
+//! bandwidth.
 //!
-//! A connection carries three channels each way. A channel delivers its frames whole, once and in the
-//! order of sending, as a QUIC stream does; two channels do not wait for each other. Loss therefore
-//! shows as delay. A cut lets nothing through: frames wait until it ends, or until either end closes.
-//! What a datagram network would duplicate or reorder reaches a cluster only as delay, or as one more
-//! or a late connection, which [`Network::dial`] makes on demand.
+//! A connection has three independent channels each way. Like a QUIC stream, a channel delivers its
+//! frames whole, once and in order, so loss appears as delay. During a partition, frames wait until
+//! it ends or either side closes. Duplicated or reordered datagrams appear only as delay, or as an
+//! extra or late connection, which [`Network::dial`] can create.
 
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ pub enum Channel {
     Ordered,
     /// Snapshots.
     Bulk,
-    /// Signs of life.
+    /// Heartbeats.
     Liveness,
 }
 
@@ -43,10 +42,10 @@ impl End {
     }
 }
 
-/// What reaches an end.
+/// An event at one end of a connection.
 #[derive(Clone, Debug)]
 pub enum Delivery {
-    /// The connection stands.
+    /// The connection is established.
     Connected,
     /// A frame.
     Frame(Channel, Arc<[u8]>),
@@ -59,24 +58,24 @@ pub enum Delivery {
 pub struct Timed {
     /// True time, in ns.
     pub at_ns: u64,
-    /// Where.
+    /// The receiving end.
     pub end: End,
-    /// What.
+    /// The event.
     pub delivery: Delivery,
 }
 
-/// A time in which the nodes of one set do not reach those of another.
+/// An interval in which two sets of nodes do not reach each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// Beginning, in ns.
     pub from_ns: u64,
     /// End, in ns.
     pub to_ns: u64,
-    /// One set of nodes, by bits.
+    /// One set of nodes, as a bit mask.
     pub a: u64,
-    /// The other.
+    /// The other set.
     pub b: u64,
-    /// Only what `a` sends to `b` is cut.
+    /// Whether only the traffic from `a` to `b` is blocked.
     pub one_way: bool,
 }
 
@@ -89,25 +88,26 @@ impl Cut {
     }
 }
 
-/// The lines between nodes.
+/// The properties of the links between all nodes.
 #[derive(Clone, Debug)]
 pub struct Lines {
     /// One-way delay from node to node, in ns.
     pub delay_ns: Vec<Vec<u64>>,
-    /// Most that chance adds to a delay, in ns.
+    /// The maximum random addition to a delay, in ns.
     pub jitter_ns: u64,
-    /// Millionths of frames that are sent again after a round trip and 25 ms.
+    /// The loss rate in parts per million. A lost frame is resent after a round trip plus 25 ms.
     pub loss_ppm: u64,
-    /// Bytes per second that a node sends to each peer, and each peer to it; none: no bound.
+    /// For each node, the bandwidth to and from each peer. `None` means unlimited.
     pub bytes_per_s: Vec<Option<u64>>,
-    /// Most bytes under way from one end to the other: the transport closes a connection with more.
+    /// The maximum bytes in transit in one direction. The transport closes a connection that
+    /// exceeds it.
     pub queue_bytes_max: u64,
-    /// Times of trouble.
+    /// The scheduled partitions.
     pub cuts: Vec<Cut>,
 }
 
 impl Lines {
-    /// Lines of one delay between `nodes` nodes.
+    /// Links `nodes` nodes with a uniform delay.
     pub fn even(nodes: usize, delay_ns: u64) -> Self {
         Self {
             delay_ns: vec![vec![delay_ns; nodes]; nodes],
@@ -119,7 +119,7 @@ impl Lines {
         }
     }
 
-    /// When what is sent at `now_ns` gets onto the line: now, or after the cuts that hide it.
+    /// The first time from `now_ns` on at which no partition blocks the link.
     fn open_at(&self, now_ns: u64, from: usize, to: usize) -> u64 {
         let mut at = now_ns;
         while let Some(cut) = self.cuts.iter().find(|cut| cut.hides(at, from, to)) {
@@ -133,27 +133,27 @@ impl Lines {
         self.open_at(now_ns, from, to) == now_ns && self.open_at(now_ns, to, from) == now_ns
     }
 
-    /// When the last cut is over.
+    /// The end of the last partition, or 0 if there is none.
     pub fn cuts_end_ns(&self) -> u64 {
         self.cuts.iter().map(|cut| cut.to_ns).max().unwrap_or(0)
     }
 }
 
-/// A connection between two nodes.
+/// A connection between two nodes. Index 0 of each array is the end that dialled.
 #[derive(Clone, Debug)]
 struct Connection {
     nodes: [usize; 2],
     links: [LinkId; 2],
     open: [bool; 2],
-    /// When an end last heard anything.
+    /// When each end last received anything.
     heard_ns: [u64; 2],
-    /// Bytes under way from an end.
+    /// The bytes in transit from each end.
     queued: [u64; 2],
     /// When the last frame of a channel from an end arrives.
     last_ns: [[u64; 3]; 2],
 }
 
-/// There is no room for more bytes between two ends.
+/// The send queue of a connection is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueFull;
 
@@ -162,7 +162,7 @@ pub struct QueueFull;
 pub struct Network {
     lines: Lines,
     connections: Vec<Connection>,
-    /// When the line from node to node has sent what it was given.
+    /// When each link finishes transmitting its queued bytes.
     sent_ns: Vec<Vec<u64>>,
     links: u64,
     rng: Rng,
@@ -176,11 +176,6 @@ impl Network {
         Self { lines, connections: Vec::new(), sent_ns, links: 0, rng }
     }
 
-    /// The lines.
-    pub fn lines(&self) -> &Lines {
-        &self.lines
-    }
-
     /// The node at `end`.
     pub fn node(&self, end: End) -> usize {
         self.connections[end.connection].nodes[end.side]
@@ -191,24 +186,25 @@ impl Network {
         self.node(end.other())
     }
 
-    /// What `end` is called by its node.
+    /// The id under which the node knows `end`.
     pub fn link(&self, end: End) -> LinkId {
         self.connections[end.connection].links[end.side]
     }
 
-    /// Whether `end` is open: not closed from here, and not known here to be closed there.
+    /// Whether `end` has neither closed nor learned that the peer closed.
     pub fn is_open(&self, end: End) -> bool {
         self.connections[end.connection].open[end.side]
     }
 
-    /// When `end` last heard anything.
+    /// When `end` last received anything.
     pub fn heard_ns(&self, end: End) -> u64 {
         self.connections[end.connection].heard_ns[end.side]
     }
 
-    /// Node `from` connects to `to`, which is listening. Nothing comes of it while either direction is
-    /// cut. Otherwise the dialler has the connection after a round trip, and the acceptor, who must
-    /// see the dialler's certificate, half a round trip later.
+    /// Connects `from` to the listening node `to`. Returns false if either direction is blocked.
+    ///
+    /// The dialler is connected after one round trip. The acceptor must see the dialler's
+    /// certificate, which takes half a round trip more.
     pub fn dial(&mut self, now_ns: u64, from: usize, to: usize, out: &mut Vec<Timed>) -> bool {
         if !self.lines.are_open(now_ns, from, to) {
             return false;
@@ -261,8 +257,8 @@ impl Network {
         Ok(())
     }
 
-    /// Closes `end`. The other end hears of it as soon as a packet can get there, which may be before
-    /// frames that are still under way; those are then lost. If `finish`, after them.
+    /// Closes `end`. With `finish`, the peer first receives all frames in transit. Otherwise the
+    /// close may overtake them, and they are lost.
     pub fn close(&mut self, now_ns: u64, end: End, finish: bool, out: &mut Vec<Timed>) {
         let (from, to) = (self.node(end), self.peer(end));
         let connection = &mut self.connections[end.connection];
@@ -275,12 +271,12 @@ impl Network {
         out.push(Timed { at_ns, end: end.other(), delivery: Delivery::Closed });
     }
 
-    /// Nobody is at `end` any more, and the other end learns nothing of it.
+    /// Closes `end` without notifying the peer.
     pub fn vanish(&mut self, end: End) {
         self.connections[end.connection].open[end.side] = false;
     }
 
-    /// `node` is gone without a word: so are its ends of all connections, standing or not yet.
+    /// Closes all ends of `node`, pending ones included, without notifying the peers.
     pub fn vanish_all(&mut self, node: usize) {
         for connection in &mut self.connections {
             for side in 0..2 {
@@ -291,7 +287,7 @@ impl Network {
         }
     }
 
-    /// A delivery arrives: whether the end is still open to take it.
+    /// Records the arrival of a delivery, and returns whether its end was still open.
     pub fn arrive(&mut self, now_ns: u64, timed: &Timed) -> bool {
         let End { connection, side } = timed.end;
         let connection = &mut self.connections[connection];
@@ -310,7 +306,7 @@ impl Network {
     fn arrival_ns(&mut self, now_ns: u64, from: usize, to: usize, bytes: u64) -> u64 {
         let mut at_ns = self.lines.open_at(now_ns, from, to);
         if at_ns > now_ns {
-            // After a cut the sender probes again within the interval of its pings.
+            // After a partition the sender retries within one heartbeat interval.
             at_ns += 20 * MS + self.rng.below(100 * MS);
         }
         let rates = [self.lines.bytes_per_s[from], self.lines.bytes_per_s[to]];
@@ -322,7 +318,7 @@ impl Network {
         at_ns + self.travel_ns(from, to)
     }
 
-    /// How long a packet is under way, with what is lost sent again.
+    /// Draws the transit time of a packet, including retransmissions.
     fn travel_ns(&mut self, from: usize, to: usize) -> u64 {
         let delay_ns = self.lines.delay_ns[from][to];
         let mut travel_ns = delay_ns + self.rng.below(self.lines.jitter_ns + 1);
@@ -336,7 +332,7 @@ impl Network {
     }
 }
 
-/// Times that a lost packet is sent again before it gets through in any case.
+/// A packet always arrives after this many retransmissions.
 const SENDS_MAX: usize = 20;
 
 fn place(channel: Channel) -> usize {
@@ -355,7 +351,7 @@ mod tests {
         Arc::from([byte].as_slice())
     }
 
-    /// A connection from node 0 to node 1, standing at both ends.
+    /// An established connection from node 0 to node 1.
     fn connected(lines: Lines) -> (Network, End, End) {
         let mut network = Network::new(lines, Rng::new(1));
         let mut out = Vec::new();

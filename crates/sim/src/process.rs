@@ -1,4 +1,4 @@
-//! One life of one node: the real limiter and the real cluster, from start to stop or crash.
+//! One incarnation of a node, with the real limiter and the real cluster state machine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::acknowledged::OpenBatches;
 use crate::network::End;
 use crate::scenario::{Scenario, endpoint};
 
-/// Checks that a node may hold at a time.
+/// The maximum number of deferred checks per node.
 pub(crate) const HELD_MAX: usize = 1_024;
 
 /// The secret that all nodes share.
@@ -19,7 +19,7 @@ const SECRET: [u8; 16] = *b"sim, all of them";
 /// A check that waits for an acknowledgement.
 #[derive(Debug)]
 pub(crate) struct Held {
-    /// The request, by its place in the scenario.
+    /// The index of the request in the scenario.
     pub(crate) arrival: usize,
     pub(crate) ticket: Ticket,
 }
@@ -30,24 +30,23 @@ pub(crate) struct Process {
     pub(crate) cluster: Cluster<usize>,
     /// Random, different for each start.
     pub(crate) life: u64,
-    /// Open connections that both sides have.
+    /// The established connections, by link id.
     pub(crate) ends: BTreeMap<u64, End>,
-    /// By peer: a connection that is being dialled.
+    /// For each peer, the connection that is being dialled, if any.
     pub(crate) dialing: Vec<Option<End>>,
-    /// It takes questions.
+    /// Whether the node accepts checks.
     pub(crate) accepting: bool,
-    /// True time at which the cluster asked to be polled.
+    /// The true time of the next scheduled poll.
     pub(crate) poll_at_ns: u64,
-    /// Times in a row at which a poll asked for another at once.
+    /// The number of consecutive polls that requested an immediate poll.
     pub(crate) restless: u32,
-    /// The last of them, or of those that did not, in true ns.
+    /// The true time of the last poll.
     pub(crate) polled_ns: u64,
-    /// Waiting checks by waiter.
+    /// The deferred checks, by waiter id.
     pub(crate) held: BTreeMap<usize, Held>,
     pub(crate) waiters: usize,
-    /// The last batch that was counted: it is sent to every peer, and counts once.
+    /// The last batch recorded. A batch goes to every peer, but must count only once.
     pub(crate) last_batch: Option<Arc<[u8]>>,
-    /// Its batches that some other node has not acknowledged.
     pub(crate) open: OpenBatches,
 }
 
@@ -91,7 +90,6 @@ impl Process {
     }
 }
 
-/// What a node is called.
 pub(crate) fn name(node: usize) -> String {
     format!("node-{node:02}")
 }
@@ -119,7 +117,7 @@ fn store() -> StoreConfig {
     }
 }
 
-/// A request of a workload, as a door would hand it on.
+/// The endpoint and key that the requests for one simulated key carry.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     endpoint: String,
@@ -135,7 +133,8 @@ impl Question {
         Request::check(self.endpoint.as_bytes(), self.key.as_bytes()).with_cost(cost)
     }
 
-    /// The bucket that it is counted in, found by asking a limiter that does nothing else.
+    /// Finds the bucket of this key, by sending one check to a scratch limiter and reading its
+    /// delta.
     pub(crate) fn bucket(&self, plan: Plan) -> Option<Bucket> {
         let scenario = Scenario::new(2, crate::scenario::Allowed::balanced(1, 1, 1), 0);
         let view = Cluster::<usize>::initial_view(&config(&scenario, 0));

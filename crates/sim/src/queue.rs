@@ -1,4 +1,4 @@
-//! What happens next: events in the order of time, and of being put in where times are equal.
+//! The event queue, ordered by time and then by insertion.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -6,26 +6,25 @@ use std::collections::BinaryHeap;
 use crate::network::Timed;
 use crate::workload::Arrival;
 
-/// Something that happens.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A connection or a frame arrives, or an end learns that it is closed.
     Delivery(Timed),
-    /// The cluster of a node asked to be polled.
+    /// A node polls its cluster.
     Poll(Life),
-    /// A node sends its signs of life.
+    /// A node sends heartbeats.
     Ping(Life),
-    /// A node dials whom it has no connection to.
+    /// A node dials its unconnected peers.
     Dial(Life),
-    /// A node drops entries at rest.
+    /// A node drops idle buckets.
     Sweep(Life),
     /// A node reads its wall clock.
     Wall(Life),
-    /// The time of a held check is over: its waiter.
+    /// The deferred check with this waiter id reaches its deadline.
     HoldEnds(Life, usize),
-    /// A client that waited asks.
+    /// A client sends its next request.
     Request(Arrival),
-    /// The act at this place of the script.
+    /// The action at this index of the script is due.
     Act(usize),
     /// All levels of the first key are read.
     Probe,
@@ -33,7 +32,7 @@ pub(crate) enum Event {
     Inspect,
 }
 
-/// A node in one of its lives: what was meant for an earlier one is void.
+/// The addressee of an event. A restarted node ignores the events of its earlier incarnations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Life {
     pub(crate) node: usize,
@@ -67,7 +66,6 @@ impl Ord for Queued {
     }
 }
 
-/// The queue of events.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     heap: BinaryHeap<Reverse<Queued>>,

@@ -1,29 +1,29 @@
-//! One key on one node, as it is read between two events.
+//! The state of one key on one node, read between two events.
 
 use limiter::{Bucket, BucketState};
 
 use crate::process::Process;
 
-/// What a node knows of a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reading {
-    /// Ticks left of the level that all nodes should agree on; negative in debt.
+    /// The level that all nodes should agree on, in ticks. It is negative in debt.
     pub(crate) level: i128,
-    /// Ticks of it that were spent and that missing members may not know.
+    /// The unreplicated usage, in ticks.
     pub(crate) charge: i128,
-    /// Units that some peer may not know; negative when more was given back.
+    /// The units that some peer may not have received, minus refunds. It can be negative.
     pub(crate) unknown: i64,
-    /// The same without what was given back.
+    /// The units that some peer may not have received, ignoring refunds.
     pub(crate) untold: i64,
-    /// Units that are in flight: what was given back is this node's own until it is in a batch.
+    /// The units in flight that count against the share. A refund lowers them until it is in a
+    /// batch.
     pub(crate) flying: i64,
-    /// Units that peers may know as reserved here, spent or not.
+    /// The units, used or not, that peers may regard as reserved by this node.
     pub(crate) reserved: i64,
     /// Batches that are not acknowledged by all.
     pub(crate) open_batches: u16,
-    /// Units that may be in flight, reservations aside.
+    /// The node's share: the units that may be in flight, excluding reservations.
     pub(crate) allowance: i64,
-    /// Reserved units were spent lately. Such a spend needs no allowance.
+    /// Whether the node recently used reserved units, which need no share.
     has_spent_reserved: bool,
 }
 
@@ -46,7 +46,7 @@ impl Reading {
         }
     }
 
-    /// What is in flight above what may be.
+    /// Describes the violation if the units in flight exceed the share.
     pub(crate) fn beyond_allowance(&self) -> Option<String> {
         let flying = self.flying;
         (flying > self.allowance && !self.has_spent_reserved)

@@ -1,4 +1,4 @@
-//! What a run leaves behind: every decision, every probe, every count. Reports are made from it.
+//! The raw results of a run: decisions, probes and counters. Reports derive from them.
 
 use std::collections::BTreeMap;
 
@@ -11,25 +11,25 @@ use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::workload::Arrival;
 
-/// What became of a request.
+/// The decision on one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// It was let through.
+    /// Whether the request was admitted.
     pub allowed: bool,
-    /// When that was decided, in true ns of the run.
+    /// The true time of the decision, in ns.
     pub at_ns: u64,
-    /// It was held before.
+    /// Whether the check was deferred.
     pub held: bool,
-    /// It was denied although units were left in the cluster.
+    /// Whether the node's share caused a denial, although the cluster had units left.
     pub share: bool,
-    /// How long the client was told to wait, in ns.
+    /// The decision's `retry_after`, in ns.
     pub retry_ns: u64,
-    /// How long after that whoever asked has to wait its turn, in ns.
+    /// The queue delay before the caller may proceed, in ns.
     pub delay_ns: u64,
 }
 
 impl Outcome {
-    /// Nobody took the question.
+    /// The outcome of a request that no node answered.
     pub(crate) fn unasked(at_ns: u64) -> Self {
         Self { at_ns, ..Self::default() }
     }
@@ -38,38 +38,38 @@ impl Outcome {
 /// The levels of the first key at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
-    /// When, in ns of the scenario.
+    /// The scenario time, in ns.
     pub at_ns: u64,
-    /// Ticks left after everything that was admitted.
+    /// The true level, in ticks.
     pub truth: i128,
-    /// What each node that takes questions believes, in ticks.
+    /// The level on each node that accepts checks, in ticks.
     pub levels: Vec<i128>,
-    /// How the bucket stands on each of them.
+    /// The state of the bucket on each of those nodes.
     pub states: Vec<BucketState>,
 }
 
-/// The deepest debt of the truth of one key.
+/// The overshoot of one key: the deepest debt of its exact model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Excess {
-    /// Ticks.
+    /// The overshoot, in ticks. It is never negative.
     pub ticks: i128,
-    /// Ticks that were left of the truth at least: the debt's, or how far it was from one.
+    /// The lowest true level, in ticks. A positive value is the margin that remained.
     pub least: i128,
     /// Ticks in a unit.
     pub per_unit: u64,
     /// Capacity, in units.
     pub burst: u64,
-    /// When, in ns of the scenario.
+    /// The scenario time of the overshoot, in ns.
     pub at_ns: u64,
 }
 
 impl Excess {
-    /// In units, rounded up: a request of one unit that passed too early is one.
+    /// The overshoot in units, rounded up: a unit that was admitted too early counts in full.
     pub fn units(&self) -> u64 {
         rounded_up(self.ticks, i128::from(self.per_unit))
     }
 
-    /// In thousandths of the capacity, rounded up.
+    /// The overshoot in thousandths of the capacity, rounded up.
     pub fn permille(&self) -> u64 {
         rounded_up(self.ticks * 1_000, i128::from(self.per_unit) * i128::from(self.burst))
     }
@@ -80,41 +80,35 @@ fn rounded_up(part: i128, of: i128) -> u64 {
     u64::try_from((part + of - 1) / of).unwrap_or(0)
 }
 
-/// What a run leaves behind.
+/// The raw results of a run.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// What clients asked, at times of the scenario.
+    /// The requests of the scenario's clients, in scenario time.
     pub requests: Vec<Arrival>,
-    /// What became of each of the scenario's arrivals, and then of each of those requests.
+    /// The outcomes of the scenario's arrivals, followed by those of `requests`.
     pub outcomes: Vec<Outcome>,
-    /// The node that decided it.
+    /// The node that decided each outcome.
     pub deciders: Vec<usize>,
-    /// How long each held request waited, in ns.
+    /// How long each deferred check waited, in ns.
     pub waits_ns: Vec<u64>,
-    /// Batches of a node in a second of the run.
+    /// The number of batches, by node and second of the run.
     pub batches: BTreeMap<(usize, u64), u64>,
-    /// Bytes of all batches, each counted once.
-    pub batch_bytes: u64,
-    /// Levels that were asked for.
+    /// The results of the scenario's probes.
     pub probes: Vec<Probe>,
-    /// Connections that a cluster refused by name.
-    pub refusals: u64,
-    /// Connections that were closed because their queue was full.
-    pub queues_full: u64,
     /// When each node became ready, in true ns of the run: node, time.
     pub ready_ns: Vec<(usize, u64)>,
-    /// What clusters noted, if the run keeps notes: true ns, node, text.
+    /// The true time, node and text of each cluster note, if the scenario keeps notes.
     pub notes: Vec<(u64, usize, String)>,
-    /// Excess of each key.
+    /// The overshoot of each key.
     pub excess: Vec<Excess>,
-    /// Times that a node lost peers, or counted some again, after the warm-up.
+    /// How often a peer became unreachable or reachable after the warm-up.
     pub changes: u64,
-    /// Longest time that a batch took to be acknowledged by every other node, in ns; of batches that
-    /// were not, up to the end of the run. Counts from the end of the warm-up on.
+    /// The longest time until all peers acknowledged a batch sent after the warm-up, in ns. An
+    /// unacknowledged batch counts until the end of the run.
     pub acknowledged_ns: u64,
-    /// What was not at rest at the end.
+    /// Descriptions of everything that had not settled at the end.
     pub stuck: Vec<String>,
-    /// Invariants that did not hold: ns of the scenario, what.
+    /// The scenario time in ns and the description of each invariant violation.
     pub broken: Vec<(i64, String)>,
     /// The fingerprint of the run.
     pub trace: Trace,
@@ -122,7 +116,6 @@ pub struct Record {
     warm_up_ns: u64,
 }
 
-/// Notes that are kept of a run.
 const NOTES_MAX: usize = 10_000;
 
 impl Record {
@@ -134,10 +127,7 @@ impl Record {
             deciders: vec![0; requests],
             waits_ns: Vec::new(),
             batches: BTreeMap::new(),
-            batch_bytes: 0,
             probes: Vec::new(),
-            refusals: 0,
-            queues_full: 0,
             ready_ns: Vec::new(),
             notes: Vec::new(),
             excess: Vec::new(),
@@ -151,7 +141,7 @@ impl Record {
         }
     }
 
-    /// The time of the scenario at the true time `at_ns`; negative while the cluster forms.
+    /// Converts true time to scenario time, which is negative during the warm-up.
     pub fn scenario_ns(&self, at_ns: u64) -> i64 {
         at_ns.cast_signed() - self.warm_up_ns.cast_signed()
     }
@@ -170,11 +160,9 @@ impl Record {
         }
     }
 
-    pub(crate) fn batch(&mut self, node: usize, now_ns: u64, bytes: usize) {
-        // Of the forming nothing is counted.
+    pub(crate) fn batch(&mut self, node: usize, now_ns: u64) {
         if now_ns >= self.warm_up_ns {
             *self.batches.entry((node, now_ns / SECOND)).or_default() += 1;
-            self.batch_bytes += bytes as u64;
         }
     }
 
@@ -182,7 +170,7 @@ impl Record {
         self.ready_ns.push((node, now_ns));
     }
 
-    /// A batch was acknowledged by every other node, or never was, `within_ns` after it was sent.
+    /// Records that a batch stayed unacknowledged for `within_ns`.
     pub(crate) fn acknowledged(&mut self, within_ns: u64) {
         self.acknowledged_ns = self.acknowledged_ns.max(within_ns);
     }

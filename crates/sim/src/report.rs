@@ -1,4 +1,4 @@
-//! What a run shows: excess, utilisation, fairness, waits, and what levels were worth.
+//! The figures of a run: overshoot, utilisation, fairness, waits and level errors.
 #![expect(clippy::float_arithmetic, reason = "figures for people, made when a run is over")]
 
 use crate::clock::{MS, SECOND};
@@ -10,55 +10,53 @@ use crate::world::World;
 /// The figures of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Most that was admitted above capacity and refill in any window, in units, of the key for which
-    /// it is the largest part of the capacity.
+    /// The overshoot in units, for the key where it is the largest fraction of the capacity.
     pub excess_units: f64,
-    /// The same in percent of the capacity.
+    /// That overshoot as a percentage of the capacity.
     pub excess_percent: f64,
-    /// When, in seconds of the scenario.
+    /// The scenario time of that overshoot, in seconds.
     pub excess_at_s: f64,
-    /// Most above capacity and refill in any ten seconds, in percent of both; of the first key, if it is
-    /// a bucket.
+    /// The first key's worst overshoot in any ten seconds, as a percentage of capacity plus refill.
+    /// It is 0 for windows and logs.
     pub ten_s_percent: f64,
-    /// Units admitted, in percent of what the exact central bucket admits.
+    /// The admitted units, as a percentage of `central`.
     pub utilisation_percent: f64,
-    /// Jain's index of what the nodes admitted: 1 is even.
+    /// Jain's fairness index of the units admitted per node. 1 means equal amounts.
     pub jain: f64,
-    /// Units that the central bucket admits.
+    /// The units that an exact central limiter admits.
     pub central: u64,
     /// Requests denied.
     pub rejected: u64,
-    /// Requests held, in percent.
+    /// The percentage of checks that were deferred.
     pub held_percent: f64,
-    /// Median of the waits of held requests, in ms.
+    /// The median wait of deferred checks, in ms.
     pub wait_p50_ms: f64,
-    /// The wait that 99 of 100 held requests do not exceed, in ms.
+    /// The 99th percentile of those waits, in ms.
     pub wait_p99_ms: f64,
-    /// Most that left queues in any time above what their rate brings in it and one call, in units: of
-    /// leaky buckets that are queues.
+    /// For leaky queues: the units that left above rate × time plus one call, in the worst window.
     pub departures_units: f64,
-    /// Calls that left a node's queue before one that came earlier there.
+    /// The calls that left a node's queue before an earlier call of that node.
     pub overtakes: u64,
-    /// Longest that a call had to wait its turn, in ms.
+    /// The longest queue delay, in ms.
     pub delay_max_ms: f64,
-    /// Most batches of a node in a second.
+    /// The most batches that one node sent in one second.
     pub batches_max: u64,
     /// Units admitted by each node.
     pub admitted: Vec<u64>,
-    /// Units asked of each node.
+    /// Units requested from each node.
     pub offered: Vec<u64>,
-    /// Lowest of all levels at the probes, less the truth, in units.
+    /// The minimum of level minus truth over all probes, in units.
     pub level_low: f64,
-    /// Highest of all levels at the probes, less the truth, in units.
+    /// The maximum of level minus truth over all probes, in units.
     pub level_high: f64,
-    /// Probes at which a node took no questions.
+    /// The probes at which some node did not accept checks.
     pub probes_missed: u64,
 }
 
-/// Runs `scenario` and makes its figures.
+/// Runs `scenario` and computes its figures.
 ///
 /// # Errors
-/// Numbers that the limiter refuses.
+/// Fails if the limiter rejects the parameters.
 pub fn simulate(scenario: &Scenario) -> Result<(Record, Report), String> {
     let record = World::run(scenario.clone())?;
     let mut asked = scenario.clone();
@@ -68,7 +66,7 @@ pub fn simulate(scenario: &Scenario) -> Result<(Record, Report), String> {
 }
 
 impl Report {
-    /// The figures of `record`, which `scenario` left.
+    /// Computes the figures from the `record` of `scenario`.
     pub fn of(scenario: &Scenario, record: &Record) -> Self {
         let mut report = Self::default();
         report.flow(scenario, record);
@@ -135,8 +133,7 @@ impl Report {
         (self.wait_p50_ms, self.wait_p99_ms) = (at(50), at(99));
     }
 
-    /// Of calls that wait their turn: whether they leave evenly, and each node's in the order in which
-    /// they came.
+    /// Measures whether queued calls leave evenly, and in arrival order on each node.
     fn departures(&mut self, scenario: &Scenario, record: &Record) {
         for (key, limit) in scenario.keys.iter().enumerate() {
             let allowed = &scenario.truth[*limit];
@@ -183,12 +180,11 @@ impl Report {
     }
 }
 
-/// `part` of `whole` in percent; 100 of nothing.
+/// `part` as a percentage of `whole`, or 100 if `whole` is zero.
 pub fn percent(part: f64, whole: f64) -> f64 {
     if whole > 0.0 { part / whole * 100.0 } else { 100.0 }
 }
 
-/// Most of the first key's admissions in any ten seconds above capacity and refill, in percent of both.
 fn ten_s_percent(scenario: &Scenario, record: &Record) -> f64 {
     let mut admitted: Vec<(u64, u64)> = Vec::new();
     for (arrival, outcome) in scenario.arrivals.iter().zip(&record.outcomes) {
@@ -225,7 +221,7 @@ mod tests {
     use crate::scenario::Allowed;
     use crate::workload::{Load, Spread, Workload};
 
-    /// A scenario of a flow and a record in which every request passed when it was made.
+    /// A Poisson load, and a record in which every request was admitted at once.
     fn all_passed(per_s: f64, burst: u64, seconds: u64) -> (Scenario, Record) {
         let mut scenario = Scenario::new(2, Allowed::balanced(burst, 100, SECOND), 1);
         let mut workload = Workload::new(1);
@@ -263,13 +259,13 @@ mod tests {
         assert!(report.departures_units.abs() < 1e-9, "no queue is looked at");
         scenario = scenario.by(Algorithm::LeakyQueue);
         record.deciders.fill(0);
-        // One every 10 ms: nothing above the rate.
+        // One departure every 10 ms matches the rate.
         for (place, outcome) in record.outcomes.iter_mut().enumerate() {
             outcome.delay_ns = place as u64 * 10 * MS + SECOND - outcome.at_ns;
         }
         let report = Report::of(&scenario, &record);
         assert!(report.departures_units.abs() < 1e-9 && report.overtakes == 0);
-        // One leaves half a step early, and so two are within 5 ms.
+        // One call leaves half a step early, 5 ms after its predecessor.
         record.outcomes[7].delay_ns -= 5 * MS;
         let report = Report::of(&scenario, &record);
         assert!((report.departures_units - 0.5).abs() < 1e-9 && report.overtakes == 0);

@@ -1,4 +1,4 @@
-//! A run, written down: how many nodes, which limits, what is asked, and what goes wrong.
+//! The description of a run: nodes, limits, requests and faults.
 
 use limiter::{Accuracy, Limit, Plan, PlanError, Quota, Rate, Selector, Unmatched, Window};
 
@@ -8,7 +8,7 @@ use crate::exact::Exact;
 use crate::network::Lines;
 use crate::workload::Arrival;
 
-/// How a limit counts.
+/// A rate limiting algorithm, without its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Algorithm {
     /// A token bucket.
@@ -19,9 +19,9 @@ pub enum Algorithm {
     LeakyQueue,
     /// Windows counted from the Unix epoch.
     FixedWindow,
-    /// The same with the weighted window before.
+    /// Windows that also count the weighted previous window.
     SlidingWindow,
-    /// The time of every unit.
+    /// A log of the time of every unit.
     SlidingLog,
 }
 
@@ -36,7 +36,7 @@ impl Algorithm {
         Self::SlidingLog,
     ];
 
-    /// The word for it.
+    /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::TokenBucket => "token-bucket",
@@ -48,67 +48,69 @@ impl Algorithm {
         }
     }
 
-    /// The algorithm of that word.
+    /// Parses the name of an algorithm.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|algorithm| algorithm.as_str() == word)
     }
 
-    /// What is spent comes back evenly, as time goes by.
+    /// Whether the algorithm refills continuously.
     pub fn is_bucket(self) -> bool {
         matches!(self, Self::TokenBucket | Self::LeakyBucket | Self::LeakyQueue)
     }
 
-    /// Spends belong to windows of the wall clock.
+    /// Whether the algorithm assigns usage to windows of the wall clock.
     pub fn has_windows(self) -> bool {
         matches!(self, Self::FixedWindow | Self::SlidingWindow)
     }
 }
 
-/// The Unix time of a midnight in 2027: a run begins with a window of any usual length.
+/// A midnight in 2027, so that a run starts at the edge of any window of a usual length.
 const MIDNIGHT_NS: u64 = 20_833 * 86_400 * SECOND;
 
-/// The numbers of one limit.
+/// The settings of one simulated limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowed {
-    /// How it counts.
+    /// The algorithm.
     pub algorithm: Algorithm,
-    /// Capacity, in units: what a window or a period allows.
+    /// The capacity in units: the burst of a bucket, or the count of a window or log.
     pub burst: u64,
-    /// Refill. Windows and periods are as long as an empty bucket takes to fill.
+    /// The refill rate. The period of a window or log is the time that an empty bucket takes to
+    /// fill.
     pub rate: Rate,
-    /// How the nodes hold it together.
+    /// The accuracy mode.
     pub accuracy: Accuracy,
-    /// Longest time for which a request may be held, in ns.
+    /// The longest wait of a deferred check, in ns.
     pub max_wait_ns: u64,
 }
 
 impl Allowed {
-    /// `burst` units and `count` units per `period_ns`, balanced, held at most 5 ms.
+    /// A `balanced` token bucket that refills `count` units per `period_ns`, with a `max_wait` of 5
+    /// ms.
     pub fn balanced(burst: u64, count: u64, period_ns: u64) -> Self {
         let rate = Rate { count, period_ns };
         let (algorithm, accuracy) = (Algorithm::TokenBucket, Accuracy::Balanced);
         Self { algorithm, burst, rate, accuracy, max_wait_ns: 5 * MS }
     }
 
-    /// The same, fast: never held.
+    /// A `fast` token bucket, which never defers a check.
     pub fn fast(burst: u64, count: u64, period_ns: u64) -> Self {
         let balanced = Self::balanced(burst, count, period_ns);
         Self { accuracy: Accuracy::Fast, max_wait_ns: 0, ..balanced }
     }
 
-    /// The same, held for another time.
+    /// Replaces `max_wait`.
     #[must_use]
     pub fn held(self, max_wait_ns: u64) -> Self {
         Self { max_wait_ns, ..self }
     }
 
-    /// The same numbers, counted by another algorithm.
+    /// Replaces the algorithm and keeps the parameters.
     #[must_use]
     pub fn by(self, algorithm: Algorithm) -> Self {
         Self { algorithm, ..self }
     }
 
-    /// What a node's file says of it.
+    /// The quota that a node's configuration would have.
     pub fn quota(&self) -> Quota {
         let Self { burst, rate, .. } = *self;
         match self.algorithm {
@@ -127,7 +129,7 @@ impl Allowed {
         }
     }
 
-    /// The same in one exact place, whose time 0 is `unix_ns` after the Unix epoch.
+    /// Builds the exact model of this limit. `unix_ns` is the Unix time at time 0.
     pub fn exact(&self, unix_ns: u64) -> Exact {
         match self.algorithm {
             Algorithm::FixedWindow => Exact::fixed_window(self.burst, self.window_ns(), unix_ns),
@@ -146,74 +148,76 @@ impl Allowed {
     }
 }
 
-/// What is done to a node.
+/// A scripted action. The first field is the index of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Killed: it says nothing and remembers nothing.
+    /// Kills the node. It notifies no peer and loses its state.
     Crash(usize),
-    /// Started, with the numbers at this place of [`Scenario::versions`].
+    /// Starts the node with the limits at this index of [`Scenario::versions`].
     Boot(usize, usize),
-    /// Told to stop: it hands over and leaves.
+    /// Shuts the node down gracefully. It hands over its usage and leaves.
     Leave(usize),
-    /// Stopped as by SIGSTOP until the time, in ns: its clock goes on.
+    /// Suspends the node until this time in ns, like SIGSTOP. Its clock keeps running.
     Pause(usize, u64),
-    /// An operator tells the first node that the second is gone for good.
+    /// An operator removes the second node from the members of the first.
     Forget(usize, usize),
     /// The first node dials the second, whether or not they have a connection.
     Dial(usize, usize),
-    /// An operator tells the node to reset the key at this place, which is counted in a bucket.
+    /// An operator resets the key with this index. Its limit must be a token bucket or leaky
+    /// bucket.
     Reset(usize, usize),
 }
 
-/// A run. Times are counted from the moment when the cluster has formed and is calm.
+/// The description of a run. Its times are *scenario times*, which count from the end of the
+/// warm-up.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// Where all chance comes from.
+    /// The seed of all randomness.
     pub seed: u64,
-    /// Nodes, all started at once.
+    /// The number of nodes. They all start at once.
     pub nodes: usize,
-    /// What the files of the nodes say; all start with the first.
+    /// The versions of the configuration. All nodes start with the first.
     pub versions: Vec<Vec<Allowed>>,
-    /// The numbers to which admissions are compared.
+    /// The limits against which the run measures admissions.
     pub truth: Vec<Allowed>,
-    /// For each key, the limit that it is counted in.
+    /// For each key, the index of its limit.
     pub keys: Vec<usize>,
-    /// Time between two ticks of a node, in ns.
+    /// The time between two sync rounds, in ns.
     pub sync_interval_ns: u64,
-    /// After which time a silent member is forgotten, in ns.
+    /// The time after which nodes forget a silent member, in ns.
     pub forget_after_ns: u64,
-    /// The lines between nodes.
+    /// The links between nodes.
     pub lines: Lines,
-    /// Clocks of the nodes.
+    /// The monotonic clock of each node.
     pub clocks: Vec<Clock>,
-    /// Their wall clocks.
+    /// The wall clock of each node.
     pub walls: Vec<Wall>,
     /// The true Unix time when the run begins, in ns.
     pub unix_ns: u64,
-    /// What is done to nodes, and when, in ns.
+    /// The scripted actions, with their times in ns.
     pub script: Vec<(u64, Act)>,
-    /// What is asked, in the order of time.
+    /// The requests, in time order.
     pub arrivals: Vec<Arrival>,
-    /// Clients that ask until `end_ns`, each on a key of its own. Only for runs without faults.
+    /// Clients that send checks until `end_ns`, each for its own key. Only for runs without faults.
     pub clients: Vec<Client>,
     /// When all levels of the first key are read, in ns.
     pub probes: Vec<u64>,
-    /// Millionths of dials that are made although there is a connection.
+    /// The probability that a node dials a connected peer again, in parts per million.
     pub extra_dials_ppm: u64,
-    /// Earliest end of what happens, in ns.
+    /// The earliest start of the final quiet time, in ns.
     pub end_ns: u64,
-    /// Quiet time after everything, in ns.
+    /// The length of the final quiet time, in ns.
     pub settle_ns: u64,
     /// Time between two inspections of all nodes, in ns.
     pub inspect_every_ns: u64,
     /// Time that the cluster has for forming before the run begins, in ns.
     pub warm_up_ns: u64,
-    /// The record keeps what clusters note.
+    /// Whether the record keeps the clusters' notes.
     pub keep_notes: bool,
 }
 
 impl Scenario {
-    /// `nodes` nodes with one limit and one key, lines of 1 ms, and no trouble.
+    /// `nodes` nodes with one limit, one key, 1 ms links and no faults.
     pub fn new(nodes: usize, allowed: Allowed, seed: u64) -> Self {
         Self {
             seed,
@@ -240,7 +244,7 @@ impl Scenario {
         }
     }
 
-    /// The same with another limit, and one key that is counted in it.
+    /// Adds a limit, and one key for it.
     pub fn add_limit(&mut self, allowed: Allowed) {
         for version in &mut self.versions {
             version.push(allowed);
@@ -249,7 +253,7 @@ impl Scenario {
         self.keys.push(self.truth.len() - 1);
     }
 
-    /// Sets how far the clock of `node` is off, in millionths.
+    /// Sets the drift of the monotonic clock of `node`, in parts per million.
     pub fn drift(&mut self, node: usize, rate_ppm: i32) {
         self.clocks[node] = clock_of(node, rate_ppm);
     }
@@ -259,12 +263,12 @@ impl Scenario {
         self.walls[node].ahead_ms = ahead_ms;
     }
 
-    /// What the wall clock of `node` shows at `now_ns`, in ns of Unix time.
+    /// The Unix time in ns on the wall clock of `node`.
     pub(crate) fn wall_ns(&self, node: usize, now_ns: u64) -> u64 {
         (self.unix_ns + now_ns).saturating_add_signed(self.walls[node].ahead_ns(now_ns))
     }
 
-    /// The same run with every limit counted by another algorithm.
+    /// Replaces the algorithm of every limit.
     #[must_use]
     pub fn by(mut self, algorithm: Algorithm) -> Self {
         let limits = self.versions.iter_mut().flatten().chain(&mut self.truth);
@@ -272,7 +276,7 @@ impl Scenario {
         self
     }
 
-    /// When the last thing happens, without the quiet after it.
+    /// The time of the last scheduled event, at which the final quiet time starts.
     pub fn last_ns(&self) -> u64 {
         let asked = self.arrivals.last().map_or(0, |arrival| arrival.at_ns);
         let done = self.script.iter().map(|(at_ns, act)| match act {
@@ -285,10 +289,10 @@ impl Scenario {
         self.end_ns.max(asked).max(done).max(probed).max(self.lines.cuts_end_ns())
     }
 
-    /// The limits of one version, compiled.
+    /// Compiles the limits of one version.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn plan(&self, version: usize) -> Result<Plan, PlanError> {
         let limit = |(place, allowed): (usize, &Allowed)| {
             let endpoint = Some(endpoint(place));
@@ -308,17 +312,17 @@ pub(crate) fn endpoint(place: usize) -> String {
     format!("/limit/{place}")
 }
 
-/// Nodes read clocks that have nothing in common: each is some days further than the one before.
+/// Monotonic clocks are days apart, so that code which compares them across nodes fails.
 fn clock_of(node: usize, rate_ppm: i32) -> Clock {
     Clock { offset_ns: (node as u64 * 977_777 + 3) * SECOND, rate_ppm }
 }
 
-/// All of `nodes` nodes, by bits.
+/// The bit mask of all `nodes` nodes.
 pub fn everyone(nodes: usize) -> u64 {
     (1 << nodes) - 1
 }
 
-/// The first half of the nodes, rounded down, and the others.
+/// The bit masks of the first half of the nodes, rounded down, and of the rest.
 pub fn halves(nodes: usize) -> (u64, u64) {
     let first = everyone(nodes / 2);
     (first, everyone(nodes) & !first)
@@ -351,7 +355,7 @@ mod tests {
             let (allowed, mut exact) = (allowed.by(algorithm), allowed.by(algorithm).exact(0));
             assert!(exact.try_spend(0, 50) && !exact.try_spend(0, 1), "{algorithm:?}");
             assert_eq!(exact.capacity(), 50);
-            // Of a sliding window the one before counts whole as the next begins.
+            // At the start of a sliding window, the previous one still counts in full.
             let back_ns =
                 allowed.window_ns() * if algorithm == Algorithm::SlidingWindow { 2 } else { 1 };
             assert!(!exact.try_spend(back_ns - 1, 50), "{algorithm:?}");

@@ -1,5 +1,6 @@
-//! Random trouble: segments of load and bursts on random sets of nodes, on random lines, with random
-//! faults. Every run is named by the cluster's size, its class and its seed.
+//! The random search: loads and bursts on random sets of nodes, with random links and faults.
+//!
+//! The cluster size, the class and the seed identify a run.
 #![expect(clippy::float_arithmetic, reason = "what a run is made of is drawn before it begins")]
 
 use crate::client::Client;
@@ -13,18 +14,18 @@ use rng::Rng;
 /// An hour, in nanoseconds.
 const HOUR: u64 = 3_600 * SECOND;
 
-/// What may go wrong in a run.
+/// The conditions of a random run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// Nothing.
+    /// No faults.
     FaultFree,
-    /// Delays up to 20 ms, jitter, loss, clocks that run apart.
+    /// Delays of up to 20 ms, jitter, loss and clock drift.
     Delays,
-    /// Nothing, but requests that cost much.
+    /// No faults, but requests with large costs.
     LargeCosts,
-    /// Delays, and cuts, crashes, restarts, pauses, slow lines or full queues.
+    /// Delays, plus partitions, crashes, restarts, pauses, slow links or full queues.
     Faults,
-    /// Nothing, but clients that want every unit and wait as they are told.
+    /// No faults, but clients that want every unit and obey `retry_after`.
     Clients,
 }
 
@@ -33,7 +34,7 @@ impl Class {
     pub const ALL: [Self; 5] =
         [Self::FaultFree, Self::Delays, Self::LargeCosts, Self::Faults, Self::Clients];
 
-    /// The word for it.
+    /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::FaultFree => "fault-free",
@@ -44,43 +45,43 @@ impl Class {
         }
     }
 
-    /// The class of that word.
+    /// Parses the name of a class.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|class| class.as_str() == word)
     }
 }
 
-/// What a run of a search showed.
+/// The result of one random run.
 #[derive(Clone, Debug)]
 pub struct Finding {
     /// The figures.
     pub report: Report,
     /// Capacity, in units.
     pub burst: u64,
-    /// What broke or got stuck.
+    /// The invariant violations, and everything that had not settled at the end.
     pub faults: Vec<String>,
     /// The fingerprint of the run.
     pub trace: u64,
 }
 
-/// What runs of a search have in common.
+/// The options that apply to all runs of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Common {
-    /// How the limit counts.
+    /// The algorithm of the limit.
     pub algorithm: Algorithm,
-    /// Wall clocks are up to so far ahead, in ms, and not more than half a window: what is spent in a
-    /// window that others are not near counts in the one that they are in.
+    /// The maximum wall clock skew, in ms. Runs cap it at half a window, because a node counts
+    /// usage from a distant window in its current one.
     pub skew_ms: u64,
 }
 
 impl Common {
-    /// The same with wall clocks that agree.
+    /// The options for `algorithm`, without skew.
     pub fn of(algorithm: Algorithm) -> Self {
         Self { algorithm, skew_ms: 0 }
     }
 
-    /// The scenario of a size, a class and a seed: what is asked and what goes wrong is the same for
-    /// every algorithm. Where there are windows, the run begins anywhere in one.
+    /// Generates a scenario. Its requests and faults are the same for every algorithm. With
+    /// windows, the run starts at a random point of a window.
     pub fn scenario(&self, nodes: usize, class: Class, seed: u64) -> Scenario {
         let mut scenario = scenario(nodes, class, seed).by(self.algorithm);
         if self.algorithm.has_windows() {
@@ -95,19 +96,19 @@ impl Common {
         scenario
     }
 
-    /// Makes and runs the scenario of a size, a class and a seed.
+    /// Generates and runs a scenario.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn run(&self, nodes: usize, class: Class, seed: u64) -> Result<Finding, String> {
         finding(&self.scenario(nodes, class, seed))
     }
 }
 
-/// Makes and runs the scenario of a size, a class and a seed, of a token bucket.
+/// Generates and runs a scenario with a token bucket.
 ///
 /// # Errors
-/// Numbers that the limiter refuses.
+/// Fails if the limiter rejects the parameters.
 pub fn run(nodes: usize, class: Class, seed: u64) -> Result<Finding, String> {
     finding(&scenario(nodes, class, seed))
 }
@@ -125,7 +126,7 @@ fn finding(scenario: &Scenario) -> Result<Finding, String> {
     })
 }
 
-/// The scenario of a size, a class and a seed, of a token bucket.
+/// Generates a scenario with a token bucket.
 pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     let mut rng = Rng::new(seed).fork(nodes as u64 * 16 + class as u64);
     if class == Class::Clients {
@@ -167,13 +168,13 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     }
     scenario.inspect_every_ns = 5 * MS;
     scenario.end_ns = end_ns.max(scenario.last_ns() + SECOND);
-    // A link that flapped is not counted before it has lasted for ten seconds.
+    // A flapping peer becomes reachable only after its link has been stable for ten seconds.
     let counted_ns = if class == Class::Faults { 14 * SECOND } else { 4 * SECOND };
     scenario.settle_ns = counted_ns + (2 * allowed.window_ns()).min(10 * SECOND);
     scenario
 }
 
-/// One client or many, of small and large limits and costs, that may wait or not, with peers near or far.
+/// Generates clients with a random limit, cost, `max_wait` and link delay.
 fn clients(nodes: usize, rng: &mut Rng) -> Scenario {
     let burst = rng.one_of(&[1, 2, 5, 10, 20, 100, 1000]);
     let period_ns = rng.one_of(&[SECOND, 5 * SECOND, 60 * SECOND, HOUR]);
@@ -191,8 +192,8 @@ fn clients(nodes: usize, rng: &mut Rng) -> Scenario {
     scenario
 }
 
-/// A limit, and how many units a second are a load of 1 for it: its rate; of a slow one, which a run is
-/// too short to see refilled, a part of its capacity.
+/// Draws a limit and its nominal load in units per second. That load is the rate, or a fraction of
+/// the capacity if the limit refills too slowly for a short run.
 fn limit(rng: &mut Rng) -> (Allowed, f64) {
     let burst = rng.one_of(&[50, 100, 300, 1000, 1000, 3000]);
     if rng.below(5) == 0 {
@@ -203,7 +204,7 @@ fn limit(rng: &mut Rng) -> (Allowed, f64) {
     (Allowed::balanced(burst, count, SECOND), count as f64)
 }
 
-/// Segments of load and bursts; returns when they are over.
+/// Adds segments of load and bursts, and returns their end time.
 fn load(scenario: &mut Scenario, class: Class, pace: f64, rng: &mut Rng) -> u64 {
     let allowed = scenario.truth[0];
     let mut workload = Workload::new(rng.next_u64());
@@ -251,7 +252,7 @@ fn some_nodes(nodes: usize, rng: &mut Rng) -> Vec<usize> {
     }
 }
 
-/// One kind of trouble, again and again until `end_ns`.
+/// Injects one kind of fault, repeatedly until `end_ns`.
 fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
     let nodes = scenario.nodes;
     let every_ns = seconds(1.0) + rng.below(2 * SECOND);
@@ -290,12 +291,12 @@ fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
             scenario.script.extend(times().map(pause));
         }
         5 => {
-            // A slow peer, and so little room for what waits for it that connections are closed.
+            // A slow peer, and send queues so small that they overflow and close connections.
             scenario.lines.bytes_per_s[nodes - 1] = Some(rng.one_of(&[2_000, 20_000]));
             scenario.lines.queue_bytes_max = rng.one_of(&[4_000, 64_000]);
         }
         _ => {
-            // Everything at once: a crash and a pause in the middle of flapping cuts.
+            // Partitions alternate with pauses and crashes.
             for (place, at_ns) in times().enumerate() {
                 let cut = Cut { from_ns: at_ns, to_ns: at_ns + down_ns, a, b, one_way };
                 match place % 4 {
@@ -309,15 +310,14 @@ fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
             }
         }
     }
-    // A node that is down at the end is up again before the quiet.
     scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
 }
 
-/// Searches `seeds` seeds from `first` for every size and class that is asked for, and hands one line of
-/// figures per pair, and one per run that broke something, to `say`. Returns how many broke.
+/// Runs `seeds` seeds from `first` for each size and class. Passes `say` one summary line per pair
+/// and one line per failed run. Returns the number of failed runs.
 ///
 /// # Errors
-/// Numbers that the limiter refuses.
+/// Fails if the limiter rejects the parameters.
 pub fn search(
     common: Common,
     sizes: &[usize],
@@ -346,7 +346,7 @@ pub fn search(
     Ok(broken)
 }
 
-/// One line: worst excess, its seed, the 99th of a hundred, and what was left unused.
+/// Formats the worst case and the percentiles of the overshoot and of the unused quota.
 fn summary(nodes: usize, class: Class, findings: &[(u64, Finding)]) -> String {
     let mut excess: Vec<(f64, u64)> =
         findings.iter().map(|(seed, finding)| (finding.report.excess_percent, *seed)).collect();

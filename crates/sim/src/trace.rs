@@ -1,8 +1,8 @@
-//! The fingerprint of a run: two runs with the same one did the same things in the same order.
+//! The fingerprint of a run. Runs with equal fingerprints had the same events in the same order.
 
 use rng::mix;
 
-/// A fingerprint in the making.
+/// A running hash of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     hash: u64,
@@ -10,7 +10,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Notes one event by what identifies it.
+    /// Adds the event that `words` identify.
     pub fn note(&mut self, words: &[u64]) {
         self.events += 1;
         for word in words {
@@ -23,13 +23,13 @@ impl Trace {
         self.hash
     }
 
-    /// Events noted.
+    /// The number of events.
     pub fn events(&self) -> u64 {
         self.events
     }
 }
 
-/// What stands for `bytes` in a trace.
+/// The FNV-1a hash of `bytes`.
 pub(crate) fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)

@@ -1,4 +1,4 @@
-//! Workloads: who asks what, where and when.
+//! Generates the requests of a scenario.
 #![expect(
     clippy::float_arithmetic,
     reason = "loads are drawn before a run; nothing here decides a request"
@@ -10,31 +10,31 @@ use rng::Rng;
 /// A request of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Arrival {
-    /// When it is made, in ns.
+    /// The time of the request, in ns.
     pub at_ns: u64,
-    /// Node that is asked. While it takes no questions, the next one that does.
+    /// The target node. If it does not accept checks, the request goes to the next node that does.
     pub node: usize,
-    /// Key, by its place in the scenario.
+    /// The index of the key in the scenario.
     pub key: usize,
-    /// Units that it costs.
+    /// The cost, in units.
     pub cost: u64,
 }
 
-/// A workload in the making.
+/// Builds a list of requests.
 #[derive(Clone, Debug)]
 pub struct Workload {
     rng: Rng,
     arrivals: Vec<Arrival>,
 }
 
-/// How a load lies on the nodes.
+/// How a load is distributed over the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Spread {
-    /// Evenly on the nodes named.
+    /// Evenly over the listed nodes.
     Even(Vec<usize>),
-    /// On the node at place k of so many, as 1/k.
+    /// Over this many nodes, with a weight of 1/k for the k-th.
     Zipf(usize),
-    /// On one of so many nodes at a time, two seconds each.
+    /// Over this many nodes in turn, for two seconds each.
     Rotating(usize),
 }
 
@@ -72,17 +72,17 @@ impl Spread {
 }
 
 impl Workload {
-    /// No requests; `seed` is for what is drawn.
+    /// An empty workload that draws from `seed`.
     pub fn new(seed: u64) -> Self {
         Self { rng: Rng::new(seed).fork(0x10ad), arrivals: Vec::new() }
     }
 
-    /// The chance that the workload is drawn from.
+    /// The workload's random number generator.
     pub fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }
 
-    /// Independent requests (Poisson) of `cost` units at `per_s` a second, from `from_ns` to `to_ns`.
+    /// Adds Poisson arrivals from `from_ns` to `to_ns`.
     pub fn poisson(&mut self, spread: &Spread, load: Load, from_ns: u64, to_ns: u64) -> &mut Self {
         let mean_ns = SECOND as f64 / load.per_s;
         let mut at = from_ns as f64;
@@ -97,12 +97,12 @@ impl Workload {
         }
     }
 
-    /// `count` requests of `cost` units on `node` within `within_ns` from `from_ns`.
+    /// Adds `count` requests of one unit, at random times within `within_ns` after `from_ns`.
     pub fn burst(&mut self, node: usize, key: usize, count: u64, from_ns: u64, within_ns: u64) {
         self.costly_burst((node, key), (count, 1), from_ns, within_ns);
     }
 
-    /// The same with requests of so many units: (node, key), (count, cost).
+    /// Like [`Self::burst`], with `cost` units per request.
     pub fn costly_burst(
         &mut self,
         (node, key): (usize, usize),
@@ -116,8 +116,7 @@ impl Workload {
         }
     }
 
-    /// `size` calls on a random one of `nodes` nodes within a millisecond, each `every_ns` until
-    /// `to_ns`.
+    /// Adds a page load every `every_ns` until `to_ns`: `size` calls to a random node within 1 ms.
     pub fn page_loads(&mut self, nodes: usize, size: u64, every_ns: u64, to_ns: u64) -> &mut Self {
         let mut at_ns = SECOND;
         while at_ns < to_ns {
@@ -128,12 +127,12 @@ impl Workload {
         self
     }
 
-    /// One request.
+    /// Adds one request.
     pub fn one(&mut self, at_ns: u64, node: usize, key: usize, cost: u64) {
         self.arrivals.push(Arrival { at_ns, node, key, cost });
     }
 
-    /// The requests in the order of their time.
+    /// Takes the requests, sorted by time.
     pub fn done(&mut self) -> Vec<Arrival> {
         let mut arrivals = std::mem::take(&mut self.arrivals);
         arrivals.sort_by_key(|arrival| arrival.at_ns);
@@ -141,14 +140,14 @@ impl Workload {
     }
 }
 
-/// What an even flow of requests is made of.
+/// A steady stream of requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Load {
-    /// Key, by its place in the scenario.
+    /// The index of the key in the scenario.
     pub key: usize,
-    /// Requests a second.
+    /// Requests per second.
     pub per_s: f64,
-    /// Units that each costs.
+    /// The cost of each request, in units.
     pub cost: u64,
 }
 
@@ -164,12 +163,12 @@ pub fn seconds(seconds: f64) -> u64 {
     to_u64(seconds * SECOND as f64)
 }
 
-/// A number from 0 to below 1.
+/// Draws a number in `0.0..1.0`.
 fn unit(rng: &mut Rng) -> f64 {
     (rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
-/// The whole part of a number that is not negative.
+/// Truncates a non-negative number.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,7 +1,7 @@
-//! The world of a run: nodes on their clocks, the network between them, and one queue of events.
+//! The event loop of a run: the nodes, their clocks, the network and one event queue.
 //!
-//! Everything is single-threaded and drawn from the scenario's seed, so that a scenario replays to the
-//! same trace. What nodes do is in `drive.rs`.
+//! It is single-threaded and draws only from the scenario's seed, so a scenario always replays with
+//! the same fingerprint. `drive.rs` has the behaviour of a node.
 
 use std::ops::Range;
 
@@ -17,13 +17,13 @@ use crate::scenario::{Act, Scenario};
 use crate::trace::{Trace, digest};
 use rng::Rng;
 
-/// Time between the dials of a node to a peer that it has no connection to.
+/// How often a node dials an unconnected peer.
 const DIAL_EVERY_NS: u64 = 200 * MS;
-/// Time between two signs of life on a connection.
+/// The heartbeat interval.
 const PING_EVERY_NS: u64 = 100 * MS;
-/// Silence after which the transport closes a connection of its own accord.
+/// The transport closes a connection that is silent for this long.
 const IDLE_NS: u64 = 3 * SECOND;
-/// Time between two sweeps of a node, and the part of its store that each visits.
+/// Each sweep visits 1/`SWEEP_PART` of the store.
 const SWEEP_EVERY_NS: u64 = 500 * MS;
 const SWEEP_PART: usize = 10;
 /// Time between two readings of the wall clock.
@@ -32,11 +32,11 @@ const WALL_EVERY_NS: u64 = SECOND;
 /// One node, running or not.
 pub(crate) struct Node {
     pub(crate) process: Option<Process>,
-    /// Stopped as by SIGSTOP until then.
+    /// The node is suspended until this time, as by SIGSTOP.
     pub(crate) paused_until_ns: u64,
 }
 
-/// A run under way.
+/// A run in progress.
 pub struct World {
     pub(crate) scenario: Scenario,
     pub(crate) now_ns: u64,
@@ -48,17 +48,18 @@ pub struct World {
     pub(crate) record: Record,
     pub(crate) inspector: Inspector,
     pub(crate) trace: Trace,
-    /// By key: what its client was told.
+    /// For each key, what the nodes have promised its client.
     pub(crate) told: Vec<Told>,
-    /// The planned requests that are still to come, by their places. Those of clients follow them.
+    /// The indices of the scheduled requests that are still to come. Clients append theirs after
+    /// them.
     planned: Range<usize>,
 }
 
 impl World {
-    /// The world of `scenario`, before anything has happened.
+    /// Boots the nodes of `scenario` and schedules its events.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn new(mut scenario: Scenario) -> Result<Self, String> {
         shift(&mut scenario);
         let rng = Rng::new(scenario.seed);
@@ -101,17 +102,17 @@ impl World {
         Ok(world)
     }
 
-    /// Runs `scenario` from its beginning to its end.
+    /// Runs `scenario` to its end.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn run(scenario: Scenario) -> Result<Record, String> {
         let mut world = Self::new(scenario)?;
         world.run_to(world.scenario.last_ns() + world.scenario.settle_ns);
         Ok(world.end())
     }
 
-    /// Lets everything happen up to `end_ns`.
+    /// Processes all events up to `end_ns`.
     fn run_to(&mut self, end_ns: u64) {
         loop {
             let asked = self.scenario.arrivals[self.planned.clone()].first().map(|it| it.at_ns);
@@ -145,7 +146,7 @@ impl World {
         self.record
     }
 
-    /// A request of the workload comes to its node, or to the next one that takes questions.
+    /// Routes a scheduled request to its node, or to the next one that accepts checks.
     fn arrive(&mut self, place: usize) {
         let first = self.scenario.arrivals[place].node;
         let nodes = self.scenario.nodes;
@@ -162,8 +163,8 @@ impl World {
 
     fn happen(&mut self, event: Event) {
         if let Some(until_ns) = self.paused(&event) {
-            // What waits for a stopped node meets it in the order in which it waited, but the node's
-            // own timers may be late by a moment: other threads of it run first.
+            // A resumed node gets its events in their original order. Its poll timer may fire
+            // slightly late, because its other threads can run first.
             let late_ns = if matches!(event, Event::Poll(_)) { self.rng.below(MS) } else { 0 };
             if let Event::Poll(life) = event
                 && let Some(process) = self.process(life)
@@ -205,7 +206,7 @@ impl World {
         }
     }
 
-    /// The node of `event`, if it is stopped: until when.
+    /// The end of the pause, if `event` is for a suspended node.
     fn paused(&self, event: &Event) -> Option<u64> {
         let node = match event {
             Event::Delivery(timed) => self.network.node(timed.end),
@@ -217,7 +218,7 @@ impl World {
         (until_ns > self.now_ns).then_some(until_ns)
     }
 
-    /// The process that is meant, if that life is not over.
+    /// The process of this incarnation, if it still runs.
     pub(crate) fn process(&mut self, life: Life) -> Option<&mut Process> {
         let process = self.nodes[life.node].process.as_mut()?;
         (process.life == life.life).then_some(process)
@@ -267,7 +268,7 @@ impl World {
         self.settle(node);
     }
 
-    /// Signs of life on every connection; one that has been silent for long is closed.
+    /// Sends a heartbeat on every connection, and closes those that have timed out.
     fn ping(&mut self, life: Life) {
         let now_ns = self.now_ns;
         let Some(process) = self.process(life) else { return };
@@ -282,7 +283,7 @@ impl World {
         self.queue.push(now_ns + PING_EVERY_NS, Event::Ping(life));
     }
 
-    /// Dials every peer that there is no connection to, and now and then one to whom there is.
+    /// Dials every unconnected peer, and occasionally a connected one.
     fn dial(&mut self, life: Life) {
         if self.process(life).is_none() {
             return;
@@ -299,7 +300,7 @@ impl World {
         }
     }
 
-    /// Dials `peer`; nothing comes of it if it does not run.
+    /// Dials `peer`, unless it is down or suspended.
     fn dial_peer(&mut self, node: usize, peer: usize) {
         let Node { process, paused_until_ns } = &self.nodes[peer];
         if process.is_none() || *paused_until_ns > self.now_ns {
@@ -322,7 +323,7 @@ impl World {
         self.queue.push(self.now_ns + SWEEP_EVERY_NS, Event::Sweep(life));
     }
 
-    /// A node tells its limiter what its wall clock says.
+    /// Passes the node's wall clock to its limiter.
     fn read_wall(&mut self, life: Life) {
         let local_ns = self.scenario.clocks[life.node].local(self.now_ns);
         let unix_ns = self.scenario.wall_ns(life.node, self.now_ns);
@@ -363,7 +364,6 @@ impl World {
         let life = self.rng.next_u64() | 1;
         let process = Process::start(&self.scenario, node, version, life, local_ns)?;
         self.nodes[node].process = Some(process);
-        self.inspector.booted(node);
         let life = Life { node, life };
         self.queue.push(self.now_ns + self.rng.below(PING_EVERY_NS), Event::Ping(life));
         self.queue.push(self.now_ns + self.rng.below(20 * MS), Event::Dial(life));
@@ -387,7 +387,7 @@ impl World {
     }
 }
 
-/// Moves all times of a scenario to after the warm-up.
+/// Converts all scenario times to true times, which include the warm-up.
 fn shift(scenario: &mut Scenario) {
     let by_ns = scenario.warm_up_ns;
     scenario.arrivals.iter_mut().for_each(|arrival| arrival.at_ns += by_ns);

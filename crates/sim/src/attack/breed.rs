@@ -1,4 +1,4 @@
-//! Attacks drawn from chance, each of parts that were found to hurt, and small changes to them.
+//! Generates random attacks from patterns that are known to cause overshoot, and mutates them.
 
 use limiter::Accuracy;
 
@@ -12,9 +12,10 @@ use rng::Rng;
 /// A millisecond and a second, in µs.
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
-/// Latest time of a move or a fault that is drawn, in µs.
+/// The latest start of a generated move or fault.
 const DRAWN_US_MAX: u64 = 12 * SECOND;
-/// Longest delay, jitter and loss of an attack in which nobody may be lost.
+/// Link delays that are short enough for all peers to stay reachable. In these tables, a repeated
+/// value is drawn more often.
 const DELAYS_US: [u64; 7] = [200, 1_000, 1_000, 1_000, 1_000, 5_000, 20_000];
 const SLOW_US: [u64; 4] = [3_000, 8_000, 20_000, 50_000];
 const BURSTS_LARGE: [u64; 6] = [100, 200, 300, 1000, 1000, 1000];
@@ -22,7 +23,7 @@ const BURSTS_SMALL: [u64; 9] = [1, 2, 3, 5, 10, 20, 20, 50, 99];
 const WINDOWS_MS: [u64; 9] = [50, 100, 300, 1_000, 1_000, 3_000, 10_000, 60_000, 3_600_000];
 const WAITS_MS: [u64; 5] = [0, 5, 5, 5, 20];
 
-/// An attack with `aim` drawn from `rng`.
+/// Generates a random attack for `aim`.
 pub(super) fn draw(aim: &Aim, rng: &mut Rng) -> Attack {
     let is_slow = rng.below(4) == 0;
     let mut attack = Attack {
@@ -48,7 +49,7 @@ pub(super) fn draw(aim: &Aim, rng: &mut Rng) -> Attack {
     let mut at_us = rng.below(300 * MS);
     for _ in 0..rng.between(2, 9) {
         let step = a_move(&attack, at_us, rng);
-        // What takes long is accompanied, or waited for.
+        // The next move either overlaps this one or follows it.
         at_us += if rng.below(2) == 0 { step.within_us } else { 0 } + a_gap(&attack, rng);
         attack.moves.push(step);
     }
@@ -69,7 +70,6 @@ fn a_burst(scale: Scale, rng: &mut Rng) -> u64 {
     }
 }
 
-/// One of the things that attacks are made of.
 fn a_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
     let (nodes, burst) = (some_nodes(attack.nodes, rng), attack.burst);
     let share = burst.div_ceil(attack.nodes as u64);
@@ -77,28 +77,28 @@ fn a_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
     let step_us = rng.one_of(&[0, 0, 0, 60, -60, 400, -400, 2_000, -2_000]);
     let step = Move { at_us, nodes, key: 0, count: 1, cost: 1, within_us, step_us };
     match rng.below(8) {
-        // A whole allowance or more, at one instant.
+        // A whole share or more, almost at once.
         0 | 1 => Move { count: rng.one_of(&[share, burst / 2, burst, burst + burst / 2]), ..step },
-        // Just under what asks for an early flush.
+        // Just below the threshold of an early flush.
         2 => Move { count: share * 24 / 100, ..step },
-        // A share is earned.
+        // Sustained demand, which earns a large share.
         3 => {
             let within_us = rng.between(100, 2_000) * MS;
             Move { count: burst * rng.between(1, 4) / 2, within_us, step_us: 0, ..step }
         }
-        // Claims too small for a peer to publish for.
+        // Claims that are too small to make a peer publish.
         4 => {
             let (count, within_us) = (rng.between(1, 20), rng.between(10, 300) * MS);
             Move { count, within_us, ..step }
         }
-        // Hot keys eat the budget of early flushes.
+        // Other hot keys use up the flush budget.
         5 => {
             let key = 1 + rng.index(KEYS_MAX - 1);
             let length_ms = rng.between(20, 400);
             let within_us = length_ms * MS;
             Move { key, count: length_ms * rng.between(1, 3), within_us, step_us: 0, ..step }
         }
-        // Costs above any share are reserved.
+        // A cost above any share needs a reservation.
         _ => {
             let cost = (burst * rng.between(2, 100) / 100).max(1);
             Move { cost, count: rng.between(1, 4), ..step }
@@ -106,23 +106,23 @@ fn a_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
     }
 }
 
-/// Time to the next move, in µs.
+/// Draws the time until the next move, in µs.
 fn a_gap(attack: &Attack, rng: &mut Rng) -> u64 {
     match rng.below(6) {
-        // Before anything of the move is told.
+        // Before the node replicates the usage.
         0 => rng.below(500),
-        // While it is told.
+        // While the usage is in flight.
         1 => 500 + rng.below(2 * attack.delay_us),
         // Around an acknowledgement.
         2 => 2 * attack.delay_us + rng.below(2 * MS),
-        // Around the deadline of a hold.
+        // Around the deadline of a deferred check.
         3 => attack.wait_ms * MS + rng.below(2 * MS),
         4 => wide(SECOND / 4, rng),
         _ => wide(2 * SECOND, rng),
     }
 }
 
-/// A number up to `most` of which every magnitude is as likely.
+/// Draws a number up to `most`. Every order of magnitude is about equally likely.
 fn wide(most: u64, rng: &mut Rng) -> u64 {
     let bits = u64::from(u64::BITS - most.leading_zeros());
     (rng.next_u64() >> (u64::BITS as u64 - 1 - rng.below(bits))).min(most)
@@ -139,7 +139,7 @@ fn some_nodes(nodes: usize, rng: &mut Rng) -> u64 {
     }
 }
 
-/// A fault around a move.
+/// Draws a fault near the time of a move.
 fn a_fault(attack: &Attack, rng: &mut Rng) -> Fault {
     let around_us = attack.moves[rng.index(attack.moves.len())].at_us;
     let from_us = (around_us + wide(SECOND, rng)).saturating_sub(wide(SECOND, rng));
@@ -156,7 +156,7 @@ fn a_fault(attack: &Attack, rng: &mut Rng) -> Fault {
     }
 }
 
-/// `attack` with one to three small changes.
+/// Returns `attack` with one to three mutations.
 pub(super) fn vary(attack: &Attack, aim: &Aim, rng: &mut Rng) -> Attack {
     let mut attack = attack.clone();
     for _ in 0..rng.between(1, 3) {
@@ -223,7 +223,7 @@ fn vary_faults(attack: &mut Attack, rng: &mut Rng) {
     }
 }
 
-/// Everything from a move on comes earlier or later.
+/// Shifts a random move, and everything after it, in time.
 fn shift_from(attack: &mut Attack, rng: &mut Rng) {
     let from_us = attack.moves[rng.index(attack.moves.len())].at_us;
     let by_us = wide(SECOND / 4, rng);
@@ -246,7 +246,7 @@ fn shift_from(attack: &mut Attack, rng: &mut Rng) {
     }
 }
 
-/// A move more or less.
+/// Removes, repeats or adds a move.
 fn vary_moves(attack: &mut Attack, rng: &mut Rng) {
     let place = rng.index(attack.moves.len());
     let is_room = attack.moves.len() < MOVES_MAX;
@@ -281,7 +281,7 @@ fn vary_move(attack: &mut Attack, rng: &mut Rng) {
         6 => step.within_us = moved(step.within_us, SECOND / 4, rng),
         7 => step.step_us = rng.one_of(&[0, 60, -60, 400, -400, 2_000, -2_000, 10_000]),
         _ => {
-            // The same units in other requests.
+            // Keep the total units, but change the cost per request.
             let units = (step.count * step.cost).max(1);
             step.cost = (burst * rng.between(0, 60) / 100).max(1);
             step.count = units.div_ceil(step.cost);
@@ -289,19 +289,19 @@ fn vary_move(attack: &mut Attack, rng: &mut Rng) {
     }
 }
 
-/// `number` made greater or smaller: by a little as often as by a half.
+/// Raises or lowers `number` by a random step, from 1 to about its own size.
 fn scaled(number: u64, rng: &mut Rng) -> u64 {
     let by = 1 + number * rng.one_of(&[0, 2, 10, 30, 50, 100]) / 100;
     if rng.below(2) == 0 { number + by } else { number.saturating_sub(by).max(1) }
 }
 
-/// `time_us` moved by up to `most_us`.
+/// Shifts `time_us` by up to `most_us` in either direction.
 fn moved(time_us: u64, most_us: u64, rng: &mut Rng) -> u64 {
     let by_us = wide(most_us, rng);
     if rng.below(2) == 0 { time_us + by_us } else { time_us.saturating_sub(by_us) }
 }
 
-/// Makes the burst that is attacked `most` at most, and what is asked of it fit.
+/// Caps the burst at `most`, and fits the moves to the new burst.
 pub(super) fn bound_burst(attack: &mut Attack, most: u64) {
     if attack.burst > most {
         attack.burst = most;
@@ -309,7 +309,7 @@ pub(super) fn bound_burst(attack: &mut Attack, most: u64) {
     }
 }
 
-/// What an attack may be made of, whatever chance has made of it.
+/// Clamps all values of a generated or mutated attack to their valid ranges.
 fn in_bounds(attack: &mut Attack) {
     let all = everyone(attack.nodes);
     for line in &mut attack.lines {
@@ -337,9 +337,10 @@ fn in_bounds(attack: &mut Attack) {
     apart(&mut attack.faults);
 }
 
-/// All faults that stop a node stop the same one, and do not overlap: the later is put off. Where every
-/// node may be stopped in turn before the last is back, all counts can be made to be forgotten, which
-/// needs no search.
+/// Makes all crashes, pauses and restarts hit the same node, and postpones those that overlap.
+///
+/// An attack that stops every node before the first is back erases all usage. That result needs no
+/// search.
 fn apart(faults: &mut [Fault]) {
     faults.sort_by_key(Fault::from_us);
     let (mut free_us, mut stopped) = (0, None);

@@ -1,39 +1,40 @@
-//! From attacks drawn from chance to worse ones, by small changes: a few of the worst are kept, and
-//! varied again and again. A climb is named by its aim, its seed and its effort, and replays from them.
+//! Hill climbing: keeps the most damaging of some random attacks and mutates them repeatedly.
+//!
+//! The target, the seed and the effort determine a climb completely.
 
 use super::breed::{bound_burst, draw, vary};
 use super::{Aim, Attack, Damage, Family};
 use rng::Rng;
 
-/// Attacks that are kept of a climb.
+/// The size of the population.
 const KEPT: usize = 6;
 
-/// How long a climb is.
+/// The bounds of a climb.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effort {
-    /// Attacks drawn from chance.
+    /// The number of random attacks to start from.
     pub draws: u64,
-    /// Changes that are tried after them.
+    /// The number of mutations to try.
     pub steps: u64,
-    /// Largest burst that is attacked.
+    /// The largest burst to attack.
     pub burst_max: u64,
 }
 
-/// Where a climb came to.
+/// The result of a climb.
 #[derive(Clone, Debug)]
 pub struct Best {
-    /// The worst attack; none if no drawn attack was one of its family.
+    /// The most damaging attack. `None` means that no attack stayed within the target's family.
     pub attack: Option<(Attack, Damage)>,
-    /// Attacks that were run.
+    /// The number of attacks that ran.
     pub runs: u64,
-    /// Attacks in which an invariant did not hold: the attack, what.
+    /// Each attack that violated an invariant, with its first violation.
     pub broken: Vec<(String, String)>,
 }
 
-/// Climbs from attacks drawn from `seed`, and from `known` ones.
+/// Climbs from the `known` attacks and from random ones that `seed` generates.
 ///
 /// # Errors
-/// Numbers that the limiter refuses.
+/// Fails if the limiter rejects the parameters.
 pub fn climb(aim: &Aim, seed: u64, effort: Effort, known: &[Attack]) -> Result<Best, String> {
     let cell = [aim.nodes as u64, aim.accuracy as u64, aim.family as u64, aim.scale as u64];
     let part = cell.into_iter().fold(0, |part, number| part * 64 + number);
@@ -50,7 +51,7 @@ pub fn climb(aim: &Aim, seed: u64, effort: Effort, known: &[Attack]) -> Result<B
         if climb.kept.is_empty() {
             break;
         }
-        // The worst is varied most.
+        // The minimum of two draws favours the most damaging attacks.
         let place = rng.index(climb.kept.len()).min(rng.index(climb.kept.len()));
         climb.meet(vary(&climb.kept[place].0, aim, &mut rng))?;
     }
@@ -69,7 +70,7 @@ struct Climb {
 }
 
 impl Climb {
-    /// Takes from the worst attack what it does as well without, for as long as there is something.
+    /// Removes every part of the worst attack that does not add to its damage.
     fn simplify(&mut self) -> Result<(), String> {
         if self.kept.first().is_none_or(|(_, damage)| damage.figure(self.aim.scale) == 0) {
             return Ok(());
@@ -106,7 +107,8 @@ impl Climb {
         if self.aim.family == Family::Undisturbed && damage.changes > 0 {
             return Ok(());
         }
-        // Of two that are as bad the newer is kept: it may lead on. None is kept twice.
+        // On a tie the newer attack replaces the older. The climb can then cross plateaus, and
+        // keeps no duplicates.
         if let Some(same) = self.kept.iter_mut().find(|(_, kept)| kept.score == damage.score) {
             *same = (attack, damage);
             return Ok(());
@@ -118,8 +120,10 @@ impl Climb {
     }
 }
 
-/// `attack` without the part at `place` of those that it may be without: a move, a line, a fault that is
-/// not the only one, jitter, loss. None when there is no such part.
+/// Returns `attack` without the optional part at `place`, or `None` past the last part.
+///
+/// The optional parts are moves, link delays, faults, jitter and loss. The only move and the only
+/// fault must stay.
 fn simpler(attack: &Attack, place: usize) -> Option<Attack> {
     let mut simpler = attack.clone();
     let moves = if attack.moves.len() > 1 { attack.moves.len() } else { 0 };

@@ -1,7 +1,7 @@
-//! The worst that was found, as text in `finds.txt`: what the figures of `cluster::found` are made
-//! from. A run of the random search is named by its class and seed, an attack is written out.
+//! The *finds*: the worst known runs, which `finds.txt` stores and `cluster::found` summarises.
 //!
-//! `rlnode-sim attack SEEDS --as-data` makes the text anew, `rlnode-sim found` the code.
+//! The file identifies a run of the random search by class and seed, and spells out an attack.
+//! `rlnode-sim attack SEEDS --as-data` regenerates the file, and `rlnode-sim found` the code.
 
 use std::fmt::{self, Display, Write as _};
 
@@ -13,52 +13,51 @@ use crate::scenario::Scenario;
 use crate::search::{self, Class};
 use crate::world::World;
 
-/// Sizes of clusters that are attacked.
+/// The cluster sizes that the search covers.
 pub const SIZES: [usize; 6] = [2, 3, 5, 7, 10, 50];
 
-/// The text.
 const TEXT: &str = include_str!("finds.txt");
 
-/// How a find is made again.
+/// How to reproduce a find.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// An attack that the climb of this seed came to.
+    /// The seed of a climb, and the attack that it produced.
     Climb(u64, Attack),
     /// A run of the random search: nodes, class, seed.
     Search(usize, Class, u64),
 }
 
-/// One find.
+/// A run and the overshoot that it causes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Find {
-    /// Excess in thousandths of the burst; in units if it is small.
+    /// The overshoot, in thousandths of a large burst or in units of a small one.
     pub figure: u64,
-    /// How it is made again.
+    /// How to reproduce the run.
     pub origin: Origin,
 }
 
-/// What was searched.
+/// The provenance of the finds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Searched {
-    /// Day.
+    /// The day of the search.
     pub date: String,
     /// Commit of the code that was searched.
     pub commit: String,
-    /// Runs.
+    /// The number of simulated runs.
     pub runs: u64,
 }
 
-/// What the text says.
+/// The contents of `finds.txt`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finds {
-    /// When, on what code, how long.
+    /// The provenance of the finds.
     pub searched: Searched,
     /// The finds.
     pub finds: Vec<Find>,
 }
 
 impl Find {
-    /// The run.
+    /// Builds the scenario of this find.
     pub fn scenario(&self) -> Scenario {
         match &self.origin {
             Origin::Climb(_, attack) => attack.scenario(),
@@ -66,16 +65,16 @@ impl Find {
         }
     }
 
-    /// Runs it.
+    /// Simulates this find.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn run(&self) -> Result<Damage, String> {
         let scenario = self.scenario();
         World::run(scenario.clone()).map(|record| Damage::of(&scenario, &record))
     }
 
-    /// What it is a find for.
+    /// The target that this find belongs to.
     pub fn aim(&self) -> Aim {
         match &self.origin {
             Origin::Climb(_, attack) => attack.aim(),
@@ -89,7 +88,7 @@ impl Find {
         }
     }
 
-    /// The class by which `rlnode-sim replay` knows it.
+    /// The class that identifies this find in `rlnode-sim replay`.
     pub fn class(&self) -> &'static str {
         match &self.origin {
             Origin::Climb(_, attack) => attack.aim().family.as_str(),
@@ -97,7 +96,7 @@ impl Find {
         }
     }
 
-    /// The seed by which `rlnode-sim replay` knows it.
+    /// The seed that identifies this find in `rlnode-sim replay`.
     pub fn seed(&self) -> u64 {
         match &self.origin {
             Origin::Climb(seed, _) | Origin::Search(_, _, seed) => *seed,
@@ -136,18 +135,18 @@ impl Display for Find {
 }
 
 impl Finds {
-    /// The finds that are committed.
+    /// Parses the committed `finds.txt`.
     ///
     /// # Errors
-    /// A line that is none.
+    /// Fails on a malformed line.
     pub fn committed() -> Result<Self, String> {
         Self::parse(TEXT)
     }
 
-    /// The finds that `text` says: one a line, beside comments and what was searched.
+    /// Parses one find per line, plus comments and a `searched` line.
     ///
     /// # Errors
-    /// A line that is none.
+    /// Fails on a malformed line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut all = Self::default();
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -179,18 +178,18 @@ impl Finds {
         self.finds.iter().filter(|find| find.aim() == *aim).max_by_key(|find| find.figure)
     }
 
-    /// The find that `rlnode-sim replay` knows by size, class and seed: of two, the first.
+    /// The first find with this cluster size, class and seed.
     pub fn named(&self, nodes: usize, class: &str, seed: u64) -> Option<&Find> {
         let is_named =
             |find: &&Find| (find.aim().nodes, find.class(), find.seed()) == (nodes, class, seed);
         self.finds.iter().find(is_named)
     }
 
-    /// Runs every find anew, and keeps the worst for each aim, in the order of aims. An attack that is
-    /// no longer one of its family is dropped.
+    /// Reruns every find and keeps the worst for each target, sorted by target. Drops undisturbed
+    /// attacks in which a node loses a peer.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn measured(mut self) -> Result<Self, String> {
         let mut finds: Vec<Find> = Vec::new();
         for mut find in std::mem::take(&mut self.finds) {
@@ -212,10 +211,10 @@ impl Finds {
         Ok(Self { finds, ..self })
     }
 
-    /// The code of `cluster::found`.
+    /// Generates the source of `cluster::found`.
     ///
     /// # Errors
-    /// A size for which nothing was found.
+    /// Fails if a target has no find.
     pub fn code(&self) -> Result<String, String> {
         let mut rows = String::new();
         for nodes in SIZES {
@@ -230,14 +229,14 @@ impl Finds {
         }
         let Searched { date, commit, runs } = &self.searched;
         let tail = format!(
-            "\n/// How that was searched.\npub const SEARCHED: Searched =\n    Searched {{ date: \
+            "\n/// The provenance of [`WORST`].\npub const SEARCHED: Searched =\n    Searched {{ date: \
              \"{date}\", commit: \"{commit}\", runs: {} }};\n",
             grouped(*runs)
         );
         Ok(CODE.replace("{rows}", &rows).replace("{searched}", &tail))
     }
 
-    /// The code of one find, of the two scales.
+    /// Generates one struct literal, which covers both the large and the small burst.
     fn row(&self, nodes: usize, accuracy: Accuracy, family: Family) -> Result<String, String> {
         let find = |scale| {
             let aim = Aim { nodes, accuracy, family, scale };
@@ -258,7 +257,7 @@ impl Finds {
     }
 }
 
-/// `number` as code has it, in groups of three digits.
+/// Formats `number` as a Rust literal, in groups of three digits.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let group = |(place, digit): (usize, char)| {
@@ -268,7 +267,6 @@ fn grouped(number: u64) -> String {
     digits.chars().enumerate().flat_map(group).collect()
 }
 
-/// Who was not searched yet says so.
 impl Default for Searched {
     fn default() -> Self {
         Self { date: "never".into(), commit: "none".into(), runs: 0 }

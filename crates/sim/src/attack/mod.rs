@@ -1,5 +1,7 @@
-//! Attacks: schedules that try to let through more than a limit allows, and a search that makes them
-//! worse. An attack is one line of text; whoever has the line can run it again.
+//! Attacks: schedules that try to make a cluster overshoot, and a search for the most damaging
+//! ones.
+//!
+//! An attack is one line of text, which is enough to reproduce the run.
 
 mod breed;
 mod climb;
@@ -19,20 +21,20 @@ use crate::record::{Excess, Record};
 use crate::scenario::Scenario;
 use crate::world::World;
 
-/// Whether nodes may lose each other.
+/// Whether an attack may inject faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
-    /// All nodes reach each other all the time, on lines of whatever delay.
+    /// All nodes always reach each other. Links may have any delay.
     Undisturbed,
-    /// Cuts, crashes, pauses and restarts.
+    /// The attack includes partitions, crashes, pauses or restarts.
     Disturbed,
 }
 
 impl Family {
-    /// Both.
+    /// Both families.
     pub const ALL: [Self; 2] = [Self::Undisturbed, Self::Disturbed];
 
-    /// The word for it.
+    /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Undisturbed => "undisturbed",
@@ -40,28 +42,28 @@ impl Family {
         }
     }
 
-    /// The family of that word.
+    /// Parses the name of a family.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|family| family.as_str() == word)
     }
 }
 
-/// Bursts that are measured alike.
+/// The size class of a burst, which selects the unit of the overshoot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scale {
-    /// 100 units and more: excess is counted in parts of the burst.
+    /// 100 units or more. The overshoot is a fraction of the burst.
     Large,
-    /// Less: it is counted in whole units.
+    /// Fewer than 100 units. The overshoot is in whole units.
     Small,
 }
 
 /// The smallest burst that is large.
 const LARGE_UNITS: u64 = 100;
-/// The largest burst that is drawn.
+/// The largest burst that the search generates.
 const LARGE_UNITS_MAX: u64 = 3_000;
 
 impl Scale {
-    /// Both.
+    /// Both scales.
     pub const ALL: [Self; 2] = [Self::Large, Self::Small];
 
     /// The scale of a burst.
@@ -69,7 +71,7 @@ impl Scale {
         if burst < LARGE_UNITS { Self::Small } else { Self::Large }
     }
 
-    /// The nearest burst to `burst` that is of this scale.
+    /// Clamps `burst` to this scale.
     fn fit(self, burst: u64) -> u64 {
         match self {
             Self::Large => burst.clamp(LARGE_UNITS, LARGE_UNITS_MAX),
@@ -77,7 +79,7 @@ impl Scale {
         }
     }
 
-    /// The word for it.
+    /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Large => "large",
@@ -85,43 +87,44 @@ impl Scale {
         }
     }
 
-    /// The scale of that word.
+    /// Parses the name of a scale.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scale| scale.as_str() == word)
     }
 }
 
-/// What an attack is made for.
+/// The kind of cluster and limit that an attack targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aim {
-    /// Nodes.
+    /// The cluster size.
     pub nodes: usize,
     /// Whether a limit is balanced or fast.
     pub accuracy: Accuracy,
-    /// Whether nodes may lose each other.
+    /// Whether the attack may inject faults.
     pub family: Family,
-    /// How large its burst is.
+    /// The size class of the burst.
     pub scale: Scale,
 }
 
-/// What an attack came to.
+/// The result of an attack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Excess in thousandths of the burst, rounded up.
+    /// The overshoot in thousandths of the burst, rounded up.
     pub permille: u64,
-    /// Excess in units, rounded up: requests of one unit that should not have passed.
+    /// The overshoot in units, rounded up.
     pub units: u64,
-    /// The most that was let through above what was there, in millionths of the burst, for a small
-    /// burst of a unit; below 0 what was left at least.
+    /// The overshoot in millionths of a large burst, or in millionths of a unit for a small burst.
+    /// A negative score is the smallest margin that remained, which guides the search towards an
+    /// overshoot.
     pub score: i64,
-    /// Times that nodes lost each other, or counted each other again.
+    /// How often a peer became unreachable or reachable.
     pub changes: u64,
-    /// Invariants that did not hold.
+    /// The invariant violations.
     pub broken: Vec<String>,
 }
 
 impl Damage {
-    /// The damage that `record`, which `scenario` left, shows to the first limit.
+    /// Measures the damage to the first limit of `scenario`.
     pub fn of(scenario: &Scenario, record: &Record) -> Self {
         let of_first = record.excess.iter().zip(&scenario.keys).filter(|(_, limit)| **limit == 0);
         let excess = of_first.map(|(excess, _)| *excess).max_by_key(score).unwrap_or_default();
@@ -135,7 +138,7 @@ impl Damage {
         }
     }
 
-    /// The figure that counts for a burst of `scale`.
+    /// The overshoot in the unit that `scale` uses.
     pub fn figure(&self, scale: Scale) -> u64 {
         match scale {
             Scale::Large => self.permille,
@@ -154,16 +157,16 @@ fn score(excess: &Excess) -> i64 {
 }
 
 impl Attack {
-    /// Runs it.
+    /// Simulates the attack.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn run(&self) -> Result<Damage, String> {
         let scenario = self.scenario();
         World::run(scenario.clone()).map(|record| Damage::of(&scenario, &record))
     }
 
-    /// What it is made for.
+    /// The target that this attack belongs to.
     pub fn aim(&self) -> Aim {
         let family = if self.faults.is_empty() { Family::Undisturbed } else { Family::Disturbed };
         let (nodes, accuracy) = (self.nodes, self.accuracy);

@@ -1,4 +1,4 @@
-//! An attack, written down: one limit, what is asked of which nodes when, and what goes wrong.
+//! The description of an attack: one limit, a schedule of requests, and faults.
 
 use limiter::Accuracy;
 
@@ -7,133 +7,129 @@ use crate::network::Cut;
 use crate::scenario::{Act, Allowed, Scenario, everyone};
 use crate::workload::Arrival;
 
-/// A microsecond, in nanoseconds: times of an attack are counted in it.
+/// A microsecond, the time unit of attacks, in nanoseconds.
 const US: u64 = 1_000;
-/// Time for forming before an attack, in ns: nodes that start together need two seconds, and levels
-/// are compared two seconds after.
+/// Nodes that start together need two seconds to form a cluster, and compare their levels two
+/// seconds later.
 const WARM_UP_NS: u64 = 4 * SECOND;
-/// Quiet time after an attack in which what is held is decided, in ns.
+/// The quiet time after an attack, in which nodes decide their deferred checks.
 const SETTLE_NS: u64 = SECOND / 4;
-/// Quiet time after which everything must be at rest, in ns.
+/// The quiet time after which nothing may be pending.
 const REST_NS: u64 = 16 * SECOND;
-/// Keys of an attack: the first is attacked, the others are hot beside it.
+/// The first key is the target. The others only add load.
 pub(super) const KEYS_MAX: usize = 6;
-/// Moves of an attack.
 pub(super) const MOVES_MAX: usize = 40;
-/// Faults of an attack. More of them would find no other ways, only the same again: each crash forgets
-/// what was in flight.
+/// More faults would only repeat the same effect: each crash loses the usage in flight.
 pub(super) const FAULTS_MAX: usize = 4;
-/// Lines with a delay of their own.
 pub(super) const LINES_MAX: usize = 4;
-/// Requests of an attack.
 pub(super) const REQUESTS_MAX: u64 = 30_000;
 /// Latest time in an attack, in µs.
 pub(super) const END_US_MAX: u64 = 30_000_000;
 
-/// One kind of request: each node of a set is asked so many times, evenly in a time.
+/// A series of evenly spaced requests to each node of a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// When the first is asked, in µs.
+    /// The time of the first request, in µs.
     pub at_us: u64,
-    /// The nodes, by bits.
+    /// The nodes, as a bit mask.
     pub nodes: u64,
-    /// Which key: the first is attacked.
+    /// The index of the key. Key 0 is the target.
     pub key: usize,
     /// Requests to each node.
     pub count: u64,
-    /// Units that each costs.
+    /// The cost of each request, in units.
     pub cost: u64,
-    /// Time that the requests to one node take, in µs.
+    /// The duration of the series on one node, in µs.
     pub within_us: u64,
-    /// Time from one node to the next, in µs; below 0 they come in the other order.
+    /// The offset from one node's series to the next, in µs. A negative value reverses the order.
     pub step_us: i64,
 }
 
-/// A line with a delay of its own.
+/// A delay that replaces the default on some links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Line {
-    /// Senders, by bits.
+    /// The senders, as a bit mask.
     pub from: u64,
-    /// Receivers, by bits.
+    /// The receivers, as a bit mask.
     pub to: u64,
-    /// One way, in µs.
+    /// The one-way delay, in µs.
     pub delay_us: u64,
 }
 
-/// Something that goes wrong.
+/// A fault that an attack injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A set of nodes and the others do not reach each other; or only the others do not hear the set.
+    /// A partition between a set of nodes and the rest.
     Cut {
-        /// From when, in µs.
+        /// The start, in µs.
         from_us: u64,
-        /// Until when, in µs.
+        /// The end, in µs.
         to_us: u64,
-        /// The set, by bits.
+        /// The set, as a bit mask.
         nodes: u64,
-        /// Only what the set sends is cut.
+        /// Whether only the traffic from the set is blocked.
         one_way: bool,
     },
     /// A node is killed, and started again.
     Crash {
-        /// When, in µs.
+        /// The time of the crash, in µs.
         from_us: u64,
-        /// When it is started, in µs.
+        /// The time of the restart, in µs.
         to_us: u64,
-        /// Which.
+        /// The index of the node.
         node: usize,
     },
-    /// A node stands still.
+    /// A node is suspended.
     Pause {
-        /// From when, in µs.
+        /// The start, in µs.
         from_us: u64,
-        /// Until when, in µs.
+        /// The end, in µs.
         to_us: u64,
-        /// Which.
+        /// The index of the node.
         node: usize,
     },
-    /// A node is told to stop, and started again.
+    /// A node shuts down gracefully, and starts again.
     Restart {
-        /// When, in µs.
+        /// The time of the shutdown, in µs.
         from_us: u64,
-        /// When it is started, in µs.
+        /// The time of the restart, in µs.
         to_us: u64,
-        /// Which.
+        /// The index of the node.
         node: usize,
     },
 }
 
-/// An attack.
+/// A schedule of requests and faults that tries to make a cluster overshoot one limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attack {
-    /// Nodes.
+    /// The cluster size.
     pub nodes: usize,
-    /// What chance in the run comes from: the phases of the ticks, above all.
+    /// The seed of the run. It mainly sets the phases of the sync rounds.
     pub seed: u64,
-    /// How the limit is held together.
+    /// The accuracy mode of the limit.
     pub accuracy: Accuracy,
     /// Capacity, in units.
     pub burst: u64,
     /// Time in which an empty bucket fills, in ms.
     pub window_ms: u64,
-    /// Longest hold, in ms.
+    /// The limit's `max_wait`, in ms.
     pub wait_ms: u64,
-    /// One way from any node to any other, in µs.
+    /// The default one-way delay, in µs.
     pub delay_us: u64,
-    /// Most that chance adds to it, in µs.
+    /// The maximum random addition to a delay, in µs.
     pub jitter_us: u64,
     /// Millionths of frames that are lost.
     pub loss_ppm: u64,
-    /// Lines with other delays.
+    /// Links with other delays.
     pub lines: Vec<Line>,
-    /// What is asked.
+    /// The requests.
     pub moves: Vec<Move>,
-    /// What goes wrong.
+    /// The injected faults.
     pub faults: Vec<Fault>,
 }
 
 impl Fault {
-    /// From when, in µs.
+    /// The start, in µs.
     pub fn from_us(&self) -> u64 {
         match self {
             Self::Cut { from_us, .. }
@@ -143,7 +139,7 @@ impl Fault {
         }
     }
 
-    /// From when and until when, in µs, to be changed.
+    /// Mutable references to the start and the end, in µs.
     pub fn times_mut(&mut self) -> (&mut u64, &mut u64) {
         match self {
             Self::Cut { from_us, to_us, .. }
@@ -166,7 +162,7 @@ impl Attack {
         }
     }
 
-    /// The run that it is. What is asked above `REQUESTS_MAX` is not.
+    /// Builds the scenario. Drops the requests beyond `REQUESTS_MAX`.
     pub fn scenario(&self) -> Scenario {
         let mut scenario = Scenario::new(self.nodes, self.allowed(), self.seed);
         let hot = Allowed::balanced(50, 1000, SECOND);
@@ -187,7 +183,7 @@ impl Attack {
         scenario
     }
 
-    /// The same run with enough quiet after it that nothing may be left open.
+    /// Builds the scenario with so much quiet time at the end that nothing may be left pending.
     pub fn scenario_to_rest(&self) -> Scenario {
         let mut scenario = self.scenario();
         scenario.settle_ns = REST_NS;
@@ -254,7 +250,7 @@ impl Attack {
     }
 }
 
-/// The nodes in `bits`, of `nodes`.
+/// Iterates over the nodes in the mask `bits`.
 fn each(bits: u64, nodes: usize) -> impl Iterator<Item = usize> {
     (0..nodes).filter(move |node| bits >> node & 1 == 1)
 }

@@ -1,4 +1,4 @@
-//! A search for attacks: climbs for every aim, one after another, and what they came to as text.
+//! A search for attacks: runs the climbs for each target in turn and reports their results.
 
 use limiter::Accuracy;
 
@@ -7,28 +7,28 @@ use super::finds::{Find, Finds, Origin};
 use super::text::mode_word;
 use super::{Aim, Family, Scale};
 
-/// What is searched.
+/// The scope of a search for attacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Sizes of clusters.
+    /// The cluster sizes.
     pub sizes: Vec<usize>,
-    /// Families.
+    /// The families of attacks.
     pub families: Vec<Family>,
     /// Accuracies of limits.
     pub accuracies: Vec<Accuracy>,
     /// Scales of bursts.
     pub scales: Vec<Scale>,
-    /// First seed, and how many.
+    /// The first seed and the number of seeds.
     pub seeds: (u64, u64),
-    /// How long a climb is.
+    /// The bounds of each climb.
     pub effort: Effort,
-    /// Climbs begin at the finds that are committed, too.
+    /// Whether climbs also start from the committed finds.
     pub is_from_known: bool,
 }
 
 impl Aim {
-    /// What the climb of `seed` aims at. Four seeds that follow each other are one for each accuracy and
-    /// scale, so that size, family and seed name a climb.
+    /// The target of the climb with `seed`. Four consecutive seeds cover every accuracy and scale,
+    /// so size, family and seed identify a climb.
     pub fn of_seed(nodes: usize, family: Family, seed: u64) -> Self {
         let accuracy = if seed & 2 == 0 { Accuracy::Balanced } else { Accuracy::Fast };
         let scale = if seed & 1 == 0 { Scale::Large } else { Scale::Small };
@@ -37,11 +37,11 @@ impl Aim {
 }
 
 impl Session {
-    /// Climbs from every seed, adds what was worse than what is in `finds`, and hands lines about it to
-    /// `say`. Returns how often an invariant did not hold.
+    /// Runs one climb per seed, adds each new worst case to `finds`, and reports to `say`. Returns
+    /// the number of attacks that violated an invariant.
     ///
     /// # Errors
-    /// Numbers that the limiter refuses.
+    /// Fails if the limiter rejects the parameters.
     pub fn run(&self, finds: &mut Finds, mut say: impl FnMut(&str)) -> Result<u64, String> {
         let mut broken = 0;
         let (first, seeds) = self.seeds;
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(run(), (finds.clone(), lines, broken));
         assert_eq!((finds.finds.len(), broken), (1, 0));
         assert!(finds.searched.runs >= 16, "draws, steps, and what made the worst simpler");
-        // What was found can be said, and does the same again.
+        // The finds survive a round trip through text, and reproduce their figures.
         assert_eq!(Finds::parse(&finds.to_string()).as_ref(), Ok(&finds));
         assert_eq!(finds.clone().measured().unwrap().finds, finds.finds);
     }

@@ -1,6 +1,7 @@
-//! An attack as one line of text, which names it: `N=2 seed=7 mode=balanced burst=100 …`.
+//! The one-line text format of an attack: `N=2 seed=7 mode=balanced burst=100 …`.
 //!
-//! Words are separated by spaces, numbers of a word by colons; sets of nodes are bits in hexadecimal.
+//! Spaces separate fields, and colons separate the values of a field. Sets of nodes are hexadecimal
+//! bit masks.
 
 use std::fmt::{self, Display};
 
@@ -11,16 +12,15 @@ use super::plan::{
 };
 use crate::scenario::everyone;
 
-/// Nodes of a cluster that can be attacked.
 const NODES_MAX: usize = 50;
-/// Longest delay and jitter, in µs, hold, in ms, and window, in ms: a day.
+/// Bounds both delay and jitter.
 const DELAY_US_MAX: u64 = 200_000;
 const WAIT_MS_MAX: u64 = 1_000;
 const WINDOW_MS_MAX: u64 = 86_400_000;
-/// Largest burst, and most that one request may cost.
+/// Bounds both the burst and the cost of a request.
 const UNITS_MAX: u64 = 1_000_000;
 
-/// The word of a mode.
+/// The name of an accuracy mode.
 pub fn mode_word(accuracy: Accuracy) -> &'static str {
     match accuracy {
         Accuracy::Balanced => "balanced",
@@ -28,7 +28,7 @@ pub fn mode_word(accuracy: Accuracy) -> &'static str {
     }
 }
 
-/// The mode of a word.
+/// Parses the name of an accuracy mode.
 pub fn mode_of(word: &str) -> Option<Accuracy> {
     [Accuracy::Balanced, Accuracy::Fast].into_iter().find(|mode| mode_word(*mode) == word)
 }
@@ -66,10 +66,10 @@ impl Display for Attack {
 }
 
 impl Attack {
-    /// The attack that `text` says.
+    /// Parses the text format.
     ///
     /// # Errors
-    /// A word that is none, a number that is out of its bounds, or one that is missing.
+    /// Fails on an unknown field, or on a value that is missing or out of range.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut attack = Self {
             nodes: 0,
@@ -134,7 +134,7 @@ impl Attack {
         numbers.next().is_none().then_some(())
     }
 
-    /// Whether every number is within its bounds.
+    /// Checks that every value is in range.
     fn check(&self) -> Result<(), String> {
         let within = |what: &str, number: u64, least: u64, most: u64| {
             let is_within = (least..=most).contains(&number);
@@ -187,7 +187,7 @@ fn number<T: std::str::FromStr>(text: Option<&str>) -> Option<T> {
     text?.parse().ok()
 }
 
-/// A set of nodes.
+/// Parses a bit mask of nodes.
 fn set(text: Option<&str>) -> Option<u64> {
     u64::from_str_radix(text?, 16).ok()
 }

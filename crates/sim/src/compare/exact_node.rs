@@ -1,17 +1,17 @@
-//! One node alone, on virtual time: the real limiter, asked by Unix time.
+//! A standalone node: the real limiter, driven by virtual Unix time.
 
 use limiter::{Decision, Limiter, Plan, Request, RequestError, StoreConfig};
 
 use crate::clock::{MS, SECOND};
 
-/// What the monotonic clock shows at the start: enough for a call that is told of too late.
+/// The monotonic clock at the start. The offset allows for calls that a trace lists out of order.
 const BEGIN_NS: u64 = 86_400 * SECOND;
 
-/// Time between two sweeps, and the part of the store that each visits.
+/// Each sweep visits 1/`SWEEP_PART` of the store.
 const SWEEP_EVERY_NS: u64 = 500 * MS;
 const SWEEP_PART: usize = 10;
 
-/// A node whose two clocks run alike.
+/// A standalone node whose monotonic clock and wall clock run in step.
 #[derive(Debug)]
 pub struct ExactNode {
     limiter: Limiter,
@@ -27,10 +27,10 @@ impl ExactNode {
         Self { limiter, start_unix_ns, swept_ns: BEGIN_NS }
     }
 
-    /// Decides `request` at `unix_ns`, or at the time of the last if that is later.
+    /// Decides `request` at `unix_ns`, or at the time of the previous request if that is later.
     ///
     /// # Errors
-    /// A request outside the limiter's bounds; nothing is changed.
+    /// Fails without changing anything if the request exceeds the limiter's bounds.
     pub fn decide(
         &mut self,
         unix_ns: u64,
@@ -45,7 +45,7 @@ impl ExactNode {
         self.limiter.decide(now_ns, request)
     }
 
-    /// The limiter, to be looked at.
+    /// The limiter, for inspection.
     pub fn limiter(&self) -> &Limiter {
         &self.limiter
     }

@@ -1,5 +1,4 @@
-//! One algorithm on a simulated cluster that is asked the same calls at the same times, each at a node
-//! that the seed chooses.
+//! Runs the traffic of a comparison on a simulated cluster. The seed picks the node of each call.
 
 use super::judge::{Judge, Worst};
 use super::numbers::Numbers;
@@ -9,29 +8,29 @@ use crate::clock::SECOND;
 use crate::scenario::{Algorithm, Scenario};
 use crate::world::World;
 
-/// Most nodes: what is simulated grows with their square.
+/// The largest simulated cluster. The work grows with the square of the size.
 pub const NODES_MAX: usize = 10;
-/// Longest traffic that is run through a cluster, in nanoseconds: half an hour, for some seconds of work.
+/// The longest traffic for a cluster, in nanoseconds. Half an hour takes a few seconds to simulate.
 pub const DURATION_NS_MAX: u64 = 1_800 * SECOND;
 
-/// What a cluster let through.
+/// What a cluster admitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FleetJudgement {
-    /// Calls that passed.
+    /// The admitted calls.
     pub allowed: u64,
-    /// Units that passed.
+    /// The admitted units.
     pub units: u64,
-    /// The fullest two seconds.
+    /// The two seconds with the most admitted units.
     pub worst_two_seconds: Worst,
-    /// The fullest period of the limit.
+    /// The period of the limit with the most admitted units.
     pub worst_period: Worst,
 }
 
-/// Runs the traffic of `setup` through `algorithm` on `nodes` nodes with lines of a millisecond, where a
-/// call waits up to 5 ms to be told of. All clocks are right.
+/// Runs the traffic of `setup` through `algorithm` on `nodes` nodes, with 1 ms links, a `max_wait`
+/// of 5 ms and exact clocks.
 ///
 /// # Errors
-/// Numbers for which it cannot be run, and what to do.
+/// Fails with a message for the user if the parameters cannot be simulated.
 pub fn run_on_cluster(
     setup: &Setup,
     algorithm: Algorithm,
@@ -45,14 +44,15 @@ pub fn run_on_cluster(
             DURATION_NS_MAX / SECOND
         ));
     }
-    // The same refusal, in the same words, as on the exact node.
+    // Reject invalid parameters with the same message as the standalone node.
     numbers.plan(algorithm)?;
     let mut scenario = scenario(algorithm, numbers, setup.seed, nodes);
     scenario.arrivals = setup.traffic.arrivals(numbers, setup.seed, nodes)?;
     let arrivals = scenario.arrivals.clone();
     let record = World::run(scenario)?;
     let start_ns = start_unix_ns(numbers.rate.period_ns);
-    // Held calls pass later than they came, what a queue delays acts later still, and neither in order.
+    // Deferred checks and queue delays change the order, so sort by the time at which calls
+    // proceed.
     let mut passed: Vec<(u64, u64)> = Vec::new();
     for (arrival, outcome) in arrivals.iter().zip(&record.outcomes).filter(|(_, it)| it.allowed) {
         let at_ns = u64::try_from(record.scenario_ns(outcome.at_ns)).unwrap_or(0);
@@ -74,11 +74,11 @@ pub fn run_on_cluster(
     })
 }
 
-/// The cluster, calm and without anything asked.
+/// A cluster without faults or requests.
 fn scenario(algorithm: Algorithm, numbers: &Numbers, seed: u64, nodes: usize) -> Scenario {
     let mut scenario = Scenario::new(nodes, numbers.allowed(algorithm), seed);
     scenario.unix_ns = start_unix_ns(numbers.rate.period_ns);
-    // Nobody looks at the invariants here; the simulator's own runs do.
+    // Inspect rarely: a comparison ignores the invariants, which the simulator's own runs check.
     scenario.inspect_every_ns = SECOND;
     scenario
 }

@@ -1,5 +1,5 @@
-//! What an algorithm did with the calls that it was asked: totals, the fullest windows of any key, the
-//! longest denial, the added delay.
+//! Measures the decisions of an algorithm: totals, peak windows, the longest denial and queue
+//! delay.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,62 +9,62 @@ use super::memory::Memory;
 use super::series::Series;
 use crate::clock::SECOND;
 
-/// Passings that are kept at a time for measuring windows: about 64 MB.
+/// The maximum number of admissions kept for measuring windows. They take about 64 MB.
 const PASSINGS_MAX: usize = 2_000_000;
 
-/// The fullest window of one length, of any key.
+/// The window of a given length in which one key had the most admitted units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Worst {
-    /// Units that were let through in it.
+    /// The units admitted in the window.
     pub units: u64,
-    /// Unix time of the first of them, in nanoseconds.
+    /// The Unix time of the first admission, in nanoseconds.
     pub from_unix_ns: u64,
 }
 
-/// What waiting in the queue came to.
+/// The delays that a queue added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delays {
-    /// Calls that had to wait before they acted.
+    /// The calls that had to wait.
     pub delayed: u64,
     /// The sum of all waits, in nanoseconds.
     pub total_ns: u128,
-    /// The longest, in nanoseconds.
+    /// The longest wait, in nanoseconds.
     pub longest_ns: u64,
 }
 
-/// What an algorithm did.
+/// The measurements of one algorithm.
 #[derive(Clone, Debug)]
 pub struct Judgement {
-    /// Calls that were let through.
+    /// The admitted calls.
     pub allowed: u64,
-    /// Calls that were denied.
+    /// The denied calls.
     pub denied: u64,
-    /// Units that were let through.
+    /// The admitted units.
     pub units: u64,
-    /// The fullest second, half-open: what is a whole second apart is not in one.
+    /// The peak second. Windows are half-open: calls exactly one second apart do not share one.
     pub worst_second: Worst,
-    /// The fullest two seconds.
+    /// The peak two seconds.
     pub worst_two_seconds: Worst,
-    /// The fullest period of the limit.
+    /// The peak period of the limit.
     pub worst_period: Worst,
-    /// Longest time from a denied call to the next call of the same key that passed, or to its last that
-    /// was denied, in nanoseconds.
+    /// The longest run of denials of one key, in nanoseconds. A run lasts until the key's next
+    /// admission, or else until its last denial.
     pub longest_denial_ns: u64,
-    /// The longest wait that a denied call was told, [`Wait::NEVER`] aside.
+    /// The longest `retry_after`, other than [`Wait::NEVER`].
     pub longest_wait: Wait,
-    /// Calls that were told that no wait helps.
+    /// The calls denied with [`Wait::NEVER`].
     pub never: u64,
-    /// What waiting in the queue came to.
+    /// The delays that a queue added.
     pub delays: Delays,
     /// Units over time.
     pub series: Series,
     /// Memory of the tables.
     pub memory: Memory,
-    /// Calls of keys that were too many to measure their windows and denials.
+    /// The calls left out of the window and denial figures, because there were too many to track.
     pub unmeasured: u64,
 }
 
-/// Counts what is let through.
+/// Accumulates the measurements of one algorithm.
 #[derive(Clone, Debug)]
 pub(super) struct Judge {
     judgement: Judgement,
@@ -72,21 +72,20 @@ pub(super) struct Judge {
     keys: BTreeMap<Box<[u8]>, Key>,
     keys_max: usize,
     passings: usize,
-    /// When keys of which nothing counts may be sought again.
+    /// The earliest time of the next sweep for idle keys.
     sweep_at_ns: u64,
 }
 
-/// What is known of one key.
 #[derive(Clone, Debug, Default)]
 struct Key {
-    /// When what was let through, as far back as the longest window reaches.
+    /// The time and units of each admission within the longest window.
     passings: VecDeque<(u64, u64)>,
     windows: [Window; 3],
     denied_since_ns: Option<u64>,
     seen_ns: u64,
 }
 
-/// The last passings of a key that are in one window.
+/// The suffix of a key's admissions that lies within one window.
 #[derive(Clone, Copy, Debug, Default)]
 struct Window {
     first: usize,
@@ -94,7 +93,7 @@ struct Window {
 }
 
 impl Judge {
-    /// Judges by windows of one second, two, and `period_ns`, those of at most `keys_max` keys at a time.
+    /// Measures windows of 1 s, 2 s and `period_ns`, for at most `keys_max` keys at a time.
     pub(super) fn new(period_ns: u64, keys_max: usize, series: Series) -> Self {
         let judgement = Judgement {
             allowed: 0,
@@ -115,7 +114,7 @@ impl Judge {
         Self { judgement, lengths_ns, keys: BTreeMap::new(), keys_max, passings: 0, sweep_at_ns: 0 }
     }
 
-    /// A call of `key` at `at_ns` that costs `cost` was answered with `verdict`.
+    /// Records the `verdict` on one call.
     pub(super) fn handle(&mut self, at_ns: u64, key: &[u8], cost: u64, verdict: &Verdict<'_>) {
         self.judgement.series.asked(at_ns, cost);
         if verdict.allowed {
@@ -130,7 +129,7 @@ impl Judge {
         }
     }
 
-    /// A call of `key` at `at_ns` that costs `cost` was let through, to act `delay_ns` later.
+    /// Records an admitted call that proceeds after `delay_ns`.
     pub(super) fn pass(&mut self, at_ns: u64, key: &[u8], cost: u64, delay_ns: u64) {
         let leaves_ns = at_ns.saturating_add(delay_ns);
         self.judgement.allowed += 1;
@@ -143,7 +142,6 @@ impl Judge {
         self.measure(at_ns, key, Some((leaves_ns, cost)));
     }
 
-    /// Where the memory is filled in.
     pub(super) fn memory(&mut self) -> &mut Memory {
         &mut self.judgement.memory
     }
@@ -152,7 +150,7 @@ impl Judge {
         self.judgement
     }
 
-    /// Counts a passing, or else a denial, in the windows of `key`.
+    /// Updates the windows of `key`. `passing` has the time and units, or is `None` for a denial.
     fn measure(&mut self, at_ns: u64, key: &[u8], passing: Option<(u64, u64)>) {
         let is_new = !self.keys.contains_key(key);
         if !self.has_room(is_new) && at_ns >= self.sweep_at_ns {
@@ -192,7 +190,8 @@ impl Judge {
         self.passings < PASSINGS_MAX && (!for_new_key || self.keys.len() < self.keys_max)
     }
 
-    /// Forgets keys of which nothing counts any more. Visits all, so not for every call.
+    /// Drops the keys that were idle for the longest window. This visits every key, so it runs
+    /// rarely.
     fn drop_idle(&mut self, now_ns: u64) {
         let longest_ns = self.lengths_ns.iter().copied().max().unwrap_or(0);
         self.sweep_at_ns = now_ns.saturating_add(longest_ns / 16);
@@ -213,7 +212,7 @@ impl Judge {
 
 impl Key {
     fn pass(&mut self, at_ns: u64, units: u64, lengths_ns: &[u64; 3]) {
-        // What waits in a queue leaves in the order in which it came.
+        // Queued calls leave in arrival order.
         let at_ns = at_ns.max(self.passings.back().map_or(0, |last| last.0));
         match self.passings.back_mut() {
             Some(last) if last.0 == at_ns => last.1 = last.1.saturating_add(units),

@@ -1,4 +1,4 @@
-//! One algorithm on one exact node, asked call by call.
+//! Feeds calls to one algorithm on a standalone node, and measures the decisions.
 
 use limiter::{Request, RequestError, StoreConfig, WhenFull};
 
@@ -8,28 +8,28 @@ use super::judge::{Judge, Judgement};
 use super::numbers::Numbers;
 use super::series::Series;
 
-/// Most keys at a time whose windows and denials are measured.
+/// The maximum number of keys whose windows and denials are tracked at one time.
 pub const MEASURED_KEYS_MAX: usize = 200_000;
 
-/// Bounds of the tables: a million keys in more memory than they take with any algorithm but the log.
+/// Enough for `ENTRIES_MAX` keys with any algorithm except the sliding log.
 const MEMORY_BYTES: u64 = 1 << 30;
 const ENTRIES_MAX: u64 = 1_000_000;
 
-/// Calls between two looks at the memory.
+/// The number of calls between two samples of the memory.
 const USAGE_EVERY: u64 = 1_024;
 
-/// A call that somebody makes.
+/// One call of the compared traffic.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// When, as Unix time in nanoseconds.
+    /// The Unix time of the call, in nanoseconds.
     pub unix_ns: u64,
-    /// Who calls.
+    /// The identity of the caller.
     pub key: &'a [u8],
-    /// What it costs, in units.
+    /// The cost, in units.
     pub cost: u64,
 }
 
-/// One algorithm under way.
+/// One algorithm's run in a comparison.
 #[derive(Debug)]
 pub struct Lane {
     node: ExactNode,
@@ -38,10 +38,10 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// A node that has just started, at `start_unix_ns`. Its series begins with slots of `slot_ns`.
+    /// Starts a node at `start_unix_ns`. The slots of its series are initially `slot_ns` wide.
     ///
     /// # Errors
-    /// Numbers that this algorithm cannot have, and what to do.
+    /// Fails with a message for the user if the algorithm does not support the parameters.
     pub fn new(
         algorithm: Algorithm,
         numbers: &Numbers,
@@ -54,11 +54,11 @@ impl Lane {
         Ok(Self { node, judge, calls: 0 })
     }
 
-    /// Asks for `call`; calls come in the order of their time, and one that does not is decided at the time
-    /// of the last. True if it passes.
+    /// Decides `call` and returns whether it is admitted. A call that is out of order is decided at
+    /// the time of the previous one.
     ///
     /// # Errors
-    /// A key outside the limiter's bounds; the call counts nowhere.
+    /// Fails without counting the call if its key exceeds the limiter's bounds.
     pub fn handle_call(&mut self, call: &Call<'_>) -> Result<bool, RequestError> {
         let Call { unix_ns, key, cost } = *call;
         let request = Request::check(b"", key).with_cost(cost);
@@ -72,7 +72,7 @@ impl Lane {
         Ok(allowed)
     }
 
-    /// What it came to.
+    /// Ends the run and returns its measurements.
     pub fn finish(mut self) -> Judgement {
         self.look_at_memory();
         self.judge.memory().overflowed = self.node.limiter().counts().full;
@@ -84,7 +84,7 @@ impl Lane {
     }
 }
 
-/// Tables of at most so many entries; keys beyond share one bucket.
+/// A store of at most `entries_max` entries. Further keys share one bucket.
 pub(super) fn store(entries_max: u64) -> StoreConfig {
     StoreConfig {
         memory_bytes: MEMORY_BYTES,

@@ -8,12 +8,11 @@ use super::lane::store;
 use super::numbers::Numbers;
 use crate::workload::Arrival;
 
-/// Keys that make the same calls when the memory of a key is measured: a table of 2,048 places is then
-/// about as full as tables are on average. A quarter of them, and so on, fill smaller tables as much.
+/// The number of keys that make the same calls. They fill a table of 2,048 slots to about the
+/// average load factor. Dividing by four keeps that load factor in a smaller table.
 const KEYS: usize = 1_500;
-/// Fewest keys.
 const KEYS_MIN: usize = 20;
-/// Most decisions for one measurement; with more calls there are fewer keys.
+/// Bounds the work of one measurement: more calls mean fewer keys.
 const DECISIONS_MAX: usize = 100_000;
 
 /// The memory of the tables when they were largest.
@@ -21,19 +20,19 @@ const DECISIONS_MAX: usize = 100_000;
 pub struct Memory {
     /// Bytes of the tables.
     pub bytes: u64,
-    /// Keys that they held then.
+    /// The keys in the tables at that time.
     pub keys: u64,
-    /// Calls whose key found no room: they shared one bucket.
+    /// The calls that shared the overflow bucket because the store was full.
     pub overflowed: u64,
 }
 
 impl Memory {
-    /// Bytes for a key, rounded up.
+    /// Bytes per key, rounded up.
     pub fn bytes_per_key(&self) -> u64 {
         self.bytes.div_ceil(self.keys.max(1))
     }
 
-    /// Takes `usage` over if it is more, or as much for more keys.
+    /// Keeps `usage` if it has more bytes, or the same bytes and more keys.
     pub(super) fn look(&mut self, usage: Usage) {
         if (usage.table_bytes, usage.entries) > (self.bytes, self.keys) {
             (self.bytes, self.keys) = (usage.table_bytes, usage.entries);
@@ -41,8 +40,8 @@ impl Memory {
     }
 }
 
-/// Measures with the fullest period of `arrivals`, made by many keys at once: tables have a smallest size,
-/// so that one key would tell nothing.
+/// Replays the busiest period of `arrivals` for many keys. A single key would only measure the
+/// minimum size of a table.
 pub(super) fn measure(
     algorithm: Algorithm,
     numbers: &Numbers,
@@ -69,7 +68,7 @@ pub(super) fn measure(
     Ok(memory)
 }
 
-/// Those of the period in which there are most.
+/// The arrivals of the busiest period.
 fn fullest(arrivals: &[Arrival], period_ns: u64) -> &[Arrival] {
     let (mut first, mut fullest) = (0, 0..0);
     for (place, arrival) in arrivals.iter().enumerate() {

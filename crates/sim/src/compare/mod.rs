@@ -1,8 +1,8 @@
-//! The same traffic through every algorithm, on virtual time: what each lets through, when, and in how
-//! much memory.
+//! Runs the same traffic through every algorithm on virtual time, and measures admissions and
+//! memory.
 //!
-//! Every algorithm is the real limiter with a plan of one limit, all of the same numbers. Nothing here
-//! reads a file or draws a picture.
+//! Each algorithm runs in the real limiter, as a single limit with the same parameters. This module
+//! reads no files and draws no pictures.
 
 mod exact_node;
 mod fleet;
@@ -29,40 +29,40 @@ pub use traffic::{LIMIT_MAX, Traffic};
 pub use crate::scenario::Algorithm;
 use crate::workload::Arrival;
 
-/// What is compared.
+/// The input of a comparison.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The numbers that all algorithms have.
+    /// The parameters that all algorithms share.
     pub numbers: Numbers,
     /// The traffic.
     pub traffic: Traffic,
-    /// Where chance in the traffic comes from.
+    /// The seed of the traffic.
     pub seed: u64,
-    /// The algorithms, in the order of the answer.
+    /// The algorithms, in the order of the results.
     pub algorithms: Vec<Algorithm>,
 }
 
-/// What a comparison found.
+/// The results of a comparison.
 #[derive(Clone, Debug)]
 pub struct Comparison {
     /// Unix time at which the traffic begins, in nanoseconds: a whole number of periods.
     pub start_unix_ns: u64,
-    /// Time from there to the end of the traffic, in nanoseconds.
+    /// The duration of the traffic, in nanoseconds.
     pub duration_ns: u64,
-    /// Calls that were made.
+    /// The number of calls.
     pub calls: u64,
-    /// What each algorithm did with them, or why it cannot have these numbers.
+    /// Each algorithm's measurements, or the reason why it does not support the parameters.
     pub lanes: Vec<(Algorithm, Result<Judgement, String>)>,
 }
 
-/// The key of all calls that are made here.
+/// The key of all generated calls.
 const KEY: &[u8] = b"client-1";
 
-/// Runs the traffic of `setup` through each of its algorithms, each on one exact node.
+/// Runs the traffic of `setup` through each of its algorithms, on a standalone node.
 ///
 /// # Errors
-/// Numbers for which no traffic can be made; what to do is said. Numbers that one algorithm alone cannot
-/// have are in its place of the answer.
+/// Fails with a message for the user if no traffic can be generated for the parameters. If only one
+/// algorithm rejects them, its entry in the results has the error.
 pub fn compare(setup: &Setup) -> Result<Comparison, String> {
     let arrivals = setup.traffic.arrivals(&setup.numbers, setup.seed, 1)?;
     let start_unix_ns = start_unix_ns(setup.numbers.rate.period_ns);
@@ -81,7 +81,6 @@ pub fn compare(setup: &Setup) -> Result<Comparison, String> {
     })
 }
 
-/// What one exact node with this algorithm does with `arrivals`.
 fn run(
     algorithm: Algorithm,
     numbers: &Numbers,
@@ -98,14 +97,14 @@ fn run(
     Ok(lane.finish())
 }
 
-/// Where a traffic begins: at the first whole period from Monday, 5 January 2026, 0:00 UTC on, so that
-/// windows begin with it.
+/// The first multiple of the period from Monday, 5 January 2026, 0:00 UTC. The traffic starts then,
+/// so that it is aligned with the windows.
 fn start_unix_ns(period_ns: u64) -> u64 {
     const BASE_NS: u64 = 1_767_571_200 * crate::clock::SECOND;
     BASE_NS.checked_next_multiple_of(period_ns.max(1)).unwrap_or(BASE_NS)
 }
 
-/// Width of a slot of a series: there are 48 in a period, so that a picture shows what happens in one.
+/// A period has 48 slots, so that a picture shows the detail within it.
 fn slot_ns(rate: Rate) -> u64 {
     (rate.period_ns / 48).max(crate::clock::MS)
 }

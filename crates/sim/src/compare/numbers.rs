@@ -4,28 +4,27 @@ use limiter::{Limit, Plan, Rate, Unmatched};
 
 use crate::scenario::{Algorithm, Allowed};
 
-/// The numbers that all algorithms have.
+/// The parameters that all compared algorithms share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Numbers {
-    /// Units in a period. Windows and logs allow so many in one.
+    /// The refill rate of a bucket, or the count and period of a window or log.
     pub rate: Rate,
     /// Capacity of the buckets, in units.
     pub burst: u64,
 }
 
 impl Numbers {
-    /// The limit of these numbers by `algorithm`.
     pub(super) fn allowed(&self, algorithm: Algorithm) -> Allowed {
         let Self { rate, burst } = *self;
-        // Windows and logs have no burst: it is what a period allows.
+        // Windows and logs have no burst. Their capacity is the count per period.
         let burst = if algorithm.is_bucket() { burst } else { rate.count };
         Allowed::balanced(burst, rate.count, rate.period_ns).by(algorithm)
     }
 
-    /// A plan of this one limit, one bucket for each key.
+    /// Compiles a plan with this one limit and one bucket per key.
     ///
     /// # Errors
-    /// The algorithm cannot have these numbers, and what to do.
+    /// Fails with a message for the user if the algorithm does not support the parameters.
     pub(super) fn plan(&self, algorithm: Algorithm) -> Result<Plan, String> {
         let limit = Limit::new("compared", self.allowed(algorithm).quota());
         Plan::compile(vec![limit], Unmatched::Deny).map_err(|error| error.message)

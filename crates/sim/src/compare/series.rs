@@ -1,18 +1,18 @@
-//! Counts over time, in a bounded number of slots: when there is no room they become twice as wide.
+//! A time series with a bounded number of slots, which double in width when the series is full.
 
-/// Most slots of a series.
+/// The maximum number of slots in a series.
 pub const SLOTS_MAX: usize = 480;
 
-/// What happened in a slot, in units.
+/// The counts of one time slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Slot {
-    /// Units that were asked for.
+    /// The requested units.
     pub asked: u64,
-    /// Units that were let through; of a queue, when they left it.
+    /// The admitted units. Queued units count when they leave the queue.
     pub passed: u64,
 }
 
-/// Slots of one width, from a time on.
+/// Consecutive time slots of equal width.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Series {
     start_ns: u64,
@@ -21,7 +21,7 @@ pub struct Series {
 }
 
 impl Series {
-    /// An empty series from `start_ns` on, in slots of `slot_ns` at first.
+    /// An empty series that starts at `start_ns`, with an initial slot width of `slot_ns`.
     pub fn new(start_ns: u64, slot_ns: u64) -> Self {
         Self { start_ns, slot_ns: slot_ns.max(1), slots: Vec::new() }
     }
@@ -36,12 +36,12 @@ impl Series {
         self.slot_ns
     }
 
-    /// The slots up to the last in which something happened.
+    /// The slots, up to the last one in use.
     pub fn slots(&self) -> &[Slot] {
         &self.slots
     }
 
-    /// The same in slots of at least this width.
+    /// Merges slots until they are at least `slot_ns` wide.
     #[must_use]
     pub fn widened(mut self, slot_ns: u64) -> Self {
         while self.slot_ns < slot_ns {
@@ -50,13 +50,13 @@ impl Series {
         self
     }
 
-    /// Counts units that were asked for.
+    /// Counts requested units.
     pub fn asked(&mut self, at_ns: u64, units: u64) {
         let slot = self.slot(at_ns);
         slot.asked = slot.asked.saturating_add(units);
     }
 
-    /// Counts units that were let through.
+    /// Counts admitted units.
     pub fn passed(&mut self, at_ns: u64, units: u64) {
         let slot = self.slot(at_ns);
         slot.passed = slot.passed.saturating_add(units);

@@ -1,5 +1,4 @@
-//! What the comparison must show: exact values on the made traffics, against models that share nothing
-//! with the limiter.
+//! Checks comparisons against exact values, and against models that share no code with the limiter.
 
 use limiter::{Rate, Wait};
 
@@ -31,13 +30,13 @@ fn at_the_edge_of_a_window_the_fixed_window_lets_through_twice_its_limit() {
     assert_eq!(
         found,
         [
-            // Of the second hundred 1.99 s bring back three units.
+            // The refill of 1.99 s admits three calls of the second hundred.
             ("token-bucket", (103, 103, 103)),
             ("leaky-bucket", (103, 103, 103)),
-            // They leave 600 ms apart.
+            // Calls leave the queue 600 ms apart.
             ("leaky-queue", (103, 4, 100)),
             ("fixed-window", (200, 200, 200)),
-            // 600 ms into the window 99 of the hundred before still count.
+            // 600 ms into the window, 99 of the previous 100 units still count.
             ("sliding-window", (101, 101, 101)),
             ("sliding-log", (100, 100, 100)),
         ]
@@ -46,7 +45,7 @@ fn at_the_edge_of_a_window_the_fixed_window_lets_through_twice_its_limit() {
 
 #[test]
 fn the_queue_spreads_a_burst_and_the_others_let_it_through_at_once() {
-    // 200 calls within 100 ms: half of them pass, and of the queue 20 ms apart.
+    // Half of a burst of 200 calls is admitted. The queue releases them 20 ms apart.
     for (algorithm, judgement) in judgements(Traffic::Burst, 100, 2 * SECOND) {
         let (fullest, longest_ms) =
             (judgement.worst_second.units, judgement.delays.longest_ns / MS);
@@ -59,7 +58,7 @@ fn the_queue_spreads_a_burst_and_the_others_let_it_through_at_once() {
                 assert_eq!((fullest, longest_ms), (100, 0), "{}", algorithm.as_str());
             }
             Algorithm::TokenBucket | Algorithm::LeakyBucket => {
-                // What comes back within the 20 ms of a burst is one unit.
+                // The bucket refills one unit during the 20 ms of a burst.
                 assert!((100..=101).contains(&fullest), "{fullest}");
                 assert_eq!(longest_ms, 0);
             }
@@ -67,7 +66,7 @@ fn the_queue_spreads_a_burst_and_the_others_let_it_through_at_once() {
     }
 }
 
-/// What passes of calls at `times` by the model of `algorithm`.
+/// Counts the calls at `times` that a model of `algorithm` admits.
 fn model(algorithm: Algorithm, count: u64, period_ns: u64, times: &[u64]) -> u64 {
     let mut bucket = ExactBucket::new(count, Rate { count, period_ns });
     let mut passed: Vec<u64> = Vec::new();

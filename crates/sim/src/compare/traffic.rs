@@ -1,38 +1,38 @@
-//! The traffics that are made: each is written down for a limit, so that it meets what is particular to
-//! an algorithm whatever the numbers are.
+//! Synthetic traffic. Each pattern scales with the limit, so that it shows the differences between
+//! algorithms for any parameters.
 
 use super::numbers::Numbers;
 use crate::clock::{MS, SECOND};
 use crate::workload::Arrival;
 use rng::Rng;
 
-/// Largest limit and burst for which traffic is made: it is made call by call.
+/// The largest limit for synthetic traffic, which is generated call by call.
 pub const LIMIT_MAX: u64 = 50_000;
 
-/// Chance for the node that a call comes to is apart from that for its time.
+/// A separate random stream picks the nodes, so that the times do not depend on the cluster size.
 const NODES_PART: u64 = 0x40de;
 
-/// A kind of traffic, of one key.
+/// A pattern of calls for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
-    /// Even, at one and a half times the limit, for five periods.
+    /// Evenly spaced calls at 1.5 times the limit, for five periods.
     Steady,
-    /// Twice the limit at once, three times, with one and a half periods between.
+    /// Three bursts of twice the limit, 1.5 periods apart.
     Burst,
     /// The limit just before a period begins, and again just after.
     WindowEdge,
-    /// Pages that make a tenth of the limit in calls within some milliseconds, at 1.2 times the limit.
+    /// Page loads at 1.2 times the limit. Each uses a tenth of the limit within a few milliseconds.
     PageLoad,
     /// Independent calls, at 1.2 times the limit, for five periods.
     Poisson,
 }
 
 impl Traffic {
-    /// Every traffic.
+    /// Every pattern.
     pub const ALL: [Self; 5] =
         [Self::Steady, Self::Burst, Self::WindowEdge, Self::PageLoad, Self::Poisson];
 
-    /// Its name.
+    /// The name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Steady => "steady",
@@ -43,32 +43,21 @@ impl Traffic {
         }
     }
 
-    /// The one of this name.
+    /// Parses the name of a pattern.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|traffic| traffic.name() == name)
     }
 
-    /// What it is, in words.
-    pub fn in_words(self) -> &'static str {
-        match self {
-            Self::Steady => "even calls at one and a half times the limit",
-            Self::Burst => "twice the limit at once, three times, one and a half periods apart",
-            Self::WindowEdge => "the limit just before a period begins, and again just after",
-            Self::PageLoad => "pages of a tenth of the limit each, at 1.2 times the limit",
-            Self::Poisson => "independent calls at 1.2 times the limit",
-        }
-    }
-
-    /// Time from its begin to its end, in nanoseconds.
+    /// The duration of the traffic, in nanoseconds.
     pub fn duration_ns(self, numbers: &Numbers) -> u64 {
         let periods = if self == Self::WindowEdge { 2 } else { 5 };
         numbers.rate.period_ns.saturating_mul(periods)
     }
 
-    /// The calls for a limit of these numbers, in the order of time, spread over `nodes` nodes by `seed`.
+    /// Generates the calls in time order, and spreads them randomly over `nodes` nodes.
     ///
     /// # Errors
-    /// Numbers for which it cannot be made, and what to do.
+    /// Fails with a message for the user if the limit or the period is out of range.
     pub fn arrivals(
         self,
         numbers: &Numbers,
@@ -100,7 +89,7 @@ impl Traffic {
     }
 }
 
-/// `count` calls from `from_ns` to before `to_ns`, as even as they can be.
+/// Spaces `count` calls evenly over `from_ns..to_ns`.
 fn even(from_ns: u64, to_ns: u64, count: u64) -> Vec<u64> {
     let length_ns = u128::from(to_ns - from_ns);
     let at_ns = |call: u64| {
@@ -110,8 +99,8 @@ fn even(from_ns: u64, to_ns: u64, count: u64) -> Vec<u64> {
     (0..count).map(at_ns).collect()
 }
 
-/// The last second of the first period and the first of the second, or a quarter of each if the period is
-/// short: the limit in each, so that all calls lie within two seconds.
+/// Sends the limit in the second before a window edge, and again in the second after it. A short
+/// period uses a quarter of its length instead of a second.
 fn window_edge(limit: u64, period_ns: u64) -> Vec<u64> {
     let within_ns = SECOND.min(period_ns / 4);
     let mut times = even(period_ns - within_ns, period_ns, limit);
@@ -119,7 +108,7 @@ fn window_edge(limit: u64, period_ns: u64) -> Vec<u64> {
     times
 }
 
-/// Within a hundredth of the period, at most 100 ms.
+/// Each burst lasts a hundredth of the period, and at most 100 ms.
 fn bursts(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     let within_ns = (period_ns / 100).clamp(1, 100 * MS);
     let mut times = Vec::new();
@@ -130,8 +119,8 @@ fn bursts(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     times
 }
 
-/// Each page begins at a random time of its turn, and makes its calls within 5 ms, or a thousandth of a
-/// short period.
+/// Each page starts at a random time in its turn. Its calls take 5 ms, or a thousandth of a short
+/// period.
 fn page_loads(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     let size = limit.div_ceil(10);
     let pages = (limit * 6).div_ceil(size);
@@ -145,7 +134,7 @@ fn page_loads(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     times
 }
 
-/// Independent calls of which the number is given are evenly distributed over the time.
+/// Given their number, the arrivals of a Poisson process are uniformly distributed.
 fn poisson(limit: u64, period_ns: u64, rng: &mut Rng) -> Vec<u64> {
     (0..limit * 6).map(|_| rng.below(5 * period_ns)).collect()
 }
@@ -210,7 +199,7 @@ mod tests {
             |seed, nodes| Traffic::Poisson.arrivals(&numbers(100, SECOND), seed, nodes).unwrap();
         assert_eq!(draw(7, 3), draw(7, 3));
         assert_ne!(draw(7, 1), draw(8, 1));
-        // More nodes are asked the same at the same times.
+        // The cluster size does not change the times.
         let times = |nodes| draw(7, nodes).into_iter().map(|it| it.at_ns).collect::<Vec<_>>();
         assert_eq!(times(1), times(3));
         assert!((0..3).all(|node| draw(7, 3).iter().any(|it| it.node == node)));

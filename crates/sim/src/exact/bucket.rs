@@ -1,9 +1,11 @@
-//! One central bucket, exact.
+//! An exact central token bucket.
 
 use limiter::{Numbers, Rate};
 
-/// A bucket in ticks, in true time. It can be asked (then it never goes below empty), or charged with
-/// what a cluster admitted (then its debt is the cluster's excess over the worst window so far).
+/// A bucket that counts ticks in true time.
+///
+/// With [`Self::try_spend`] it acts as a limiter and never goes into debt. With [`Self::charge`] it
+/// follows a cluster's admissions, and its deepest debt is the cluster's overshoot.
 #[derive(Clone, Debug)]
 pub struct ExactBucket {
     numbers: Numbers,
@@ -13,7 +15,7 @@ pub struct ExactBucket {
     /// Deepest debt so far, in ticks, and when.
     debt_max: i128,
     debt_max_at_ns: u64,
-    /// Fewest ticks left so far.
+    /// The lowest level so far.
     least: i128,
     /// When it was last full.
     full_at_ns: u64,
@@ -37,7 +39,7 @@ impl ExactBucket {
         }
     }
 
-    /// Its numbers, as a limiter has them.
+    /// The parameters, in the limiter's representation.
     pub fn numbers(&self) -> Numbers {
         self.numbers
     }
@@ -47,17 +49,17 @@ impl ExactBucket {
         i128::from(self.numbers.burst) * i128::from(self.numbers.per_unit)
     }
 
-    /// Ticks of `units`.
+    /// Converts `units` to ticks.
     pub fn ticks(&self, units: u64) -> i128 {
         i128::from(units) * i128::from(self.numbers.per_unit)
     }
 
-    /// Ticks that refill brings in `elapsed_ns`.
+    /// The ticks refilled in `elapsed_ns`.
     pub fn refill(&self, elapsed_ns: u64) -> i128 {
         i128::from(elapsed_ns) * i128::from(self.numbers.per_ns)
     }
 
-    /// Ticks left at `now_ns`, which never goes back.
+    /// Advances to `now_ns` and returns the level in ticks. Time never moves backwards.
     pub fn level_at(&mut self, now_ns: u64) -> i128 {
         self.level += self.refill(now_ns.saturating_sub(self.at_ns));
         self.at_ns = self.at_ns.max(now_ns);
@@ -68,12 +70,12 @@ impl ExactBucket {
         self.level
     }
 
-    /// When the bucket was last full, as far as it was asked.
+    /// The last time at which the bucket was observed to be full.
     pub fn full_at_ns(&self) -> u64 {
         self.full_at_ns
     }
 
-    /// Takes `cost` units if they are there.
+    /// Takes `cost` units if they are available.
     pub fn try_spend(&mut self, now_ns: u64, cost: u64) -> bool {
         let fits = self.level_at(now_ns) >= self.ticks(cost);
         if fits {
@@ -82,7 +84,7 @@ impl ExactBucket {
         fits
     }
 
-    /// Takes `cost` units whether or not they are there.
+    /// Takes `cost` units, going into debt if necessary.
     pub fn charge(&mut self, now_ns: u64, cost: u64) {
         let left = self.level_at(now_ns) - self.ticks(cost);
         self.level = left;
@@ -93,19 +95,18 @@ impl ExactBucket {
         }
     }
 
-    /// Gives `units` back.
+    /// Refunds `units`, up to the capacity.
     pub fn give_back(&mut self, now_ns: u64, units: u64) {
         self.level = self.level_at(now_ns) + self.ticks(units);
         self.level_at(now_ns);
     }
 
-    /// Fewest ticks left so far after what was charged; full if nothing was.
+    /// The lowest level after any charge, in ticks, or the capacity if there was no charge.
     pub fn least(&self) -> i128 {
         self.least
     }
 
-    /// Deepest debt so far, in ticks, and when: what was admitted above capacity and refill, over the
-    /// worst of all windows.
+    /// The deepest debt in ticks, which is the overshoot, and its time.
     pub fn debt_max(&self) -> (i128, u64) {
         (self.debt_max, self.debt_max_at_ns)
     }

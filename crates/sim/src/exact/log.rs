@@ -1,4 +1,4 @@
-//! One central sliding log, exact: it keeps when every unit was spent.
+//! An exact central sliding log, which stores the time of every unit.
 
 use std::collections::VecDeque;
 
@@ -9,9 +9,10 @@ use super::Worst;
 pub struct ExactLog {
     limit: u64,
     period_ns: u64,
-    /// When, and how many units: for two periods, so that what came back lately is known.
+    /// The time and units of each admission. Two periods are kept, so that recent expiries are
+    /// known.
     spends: VecDeque<(u64, u64)>,
-    /// Place of the first that counts, and the units from there on.
+    /// The index of the first unexpired entry. `counting` is the sum of the units from there on.
     first: usize,
     counting: u64,
     full_at_ns: u64,
@@ -62,12 +63,12 @@ impl ExactLog {
         i128::from(self.limit) - i128::from(self.counting)
     }
 
-    /// When nothing counted last, as far as it was looked at.
+    /// The last time at which the log was observed to be idle.
     pub fn full_at_ns(&self) -> u64 {
         self.full_at_ns
     }
 
-    /// Notes `cost` units if they fit.
+    /// Records `cost` units if they fit.
     pub fn try_spend(&mut self, now_ns: u64, cost: u64) -> bool {
         let fits = self.level_at(now_ns) >= i128::from(cost);
         if fits {
@@ -76,7 +77,7 @@ impl ExactLog {
         fits
     }
 
-    /// Notes `cost` units whether or not they fit.
+    /// Records `cost` units whether or not they fit.
     pub fn charge(&mut self, now_ns: u64, cost: u64) {
         self.note(now_ns, cost);
         let left = self.level_at(now_ns);
@@ -98,7 +99,7 @@ impl ExactLog {
         counting.take_while(|(at_ns, _)| at_ns + self.period_ns <= later_ns).map(units).sum()
     }
 
-    /// What was left at worst.
+    /// The lowest level after any charge.
     pub fn worst(&self) -> &Worst {
         &self.worst
     }

@@ -1,6 +1,7 @@
-//! The yardsticks: for every algorithm one central limiter, exact, that is asked the same questions at
-//! the same moments. Each is written from what its algorithm means, and shares no line with the limiter
-//! that it judges.
+//! Reference models: an exact central limiter for each algorithm.
+//!
+//! Each model follows the definition of its algorithm, and shares no logic with the limiter under
+//! test.
 
 mod bucket;
 mod log;
@@ -12,16 +13,20 @@ pub use window::ExactWindow;
 
 use limiter::Rate;
 
-/// A yardstick. It can be asked (then it never goes below empty), or charged with what a cluster
-/// admitted (then its debt is the cluster's excess so far). Amounts are ticks: of a window or a log a
-/// tick is a unit, or, where windows slide, a unit for a millisecond. Times never go back.
+/// The reference model of one bucket.
+///
+/// With [`Self::try_spend`] it acts as a limiter and never goes into debt. With [`Self::charge`] it
+/// follows a cluster's admissions, and its deepest debt is the cluster's overshoot.
+///
+/// Amounts are in ticks. A tick is one unit for a fixed window or a log, and one unit-millisecond
+/// for a sliding window. Time must not move backwards.
 #[derive(Clone, Debug)]
 pub enum Exact {
-    /// A token bucket, or a leaky one: what is spent comes back evenly.
+    /// A token bucket or leaky bucket, which refills continuously.
     Bucket(ExactBucket),
-    /// A fixed window, or a sliding one: what is spent belongs to a window of the wall clock.
+    /// A fixed or sliding window, which assigns usage to windows of the wall clock.
     Window(ExactWindow),
-    /// A sliding log: what is spent counts for a period.
+    /// A sliding log, in which usage counts for one period.
     Log(ExactLog),
 }
 
@@ -31,13 +36,14 @@ impl Exact {
         Self::Bucket(ExactBucket::new(burst, rate))
     }
 
-    /// At most `limit` units in each window of `period_ns` from the Unix epoch on; at its time 0 it is
-    /// `unix_ns` after that.
+    /// Admits `limit` units per window of `period_ns`, aligned to the Unix epoch. `unix_ns` is the
+    /// Unix time at time 0.
     pub fn fixed_window(limit: u64, period_ns: u64, unix_ns: u64) -> Self {
         Self::Window(ExactWindow::fixed(limit, period_ns, unix_ns))
     }
 
-    /// The same, where the window before counts by the part of it that lies within one period.
+    /// Like [`Self::fixed_window`], but the previous window also counts, weighted by its overlap
+    /// with the last period.
     pub fn sliding_window(limit: u64, period_ns: u64, unix_ns: u64) -> Self {
         Self::Window(ExactWindow::sliding(limit, period_ns, unix_ns))
     }
@@ -65,12 +71,12 @@ impl Exact {
         }
     }
 
-    /// Ticks of `units`.
+    /// Converts `units` to ticks.
     pub fn ticks(&self, units: u64) -> i128 {
         i128::from(units) * i128::from(self.per_unit())
     }
 
-    /// Ticks that are left where nothing counts.
+    /// The capacity, in ticks.
     pub fn full(&self) -> i128 {
         self.ticks(self.capacity())
     }
@@ -80,7 +86,7 @@ impl Exact {
         self.level_seen(now_ns, 0)
     }
 
-    /// The same by a wall clock that is `ahead_ns` ahead of the true one.
+    /// Ticks left at `now_ns`, for a wall clock that is `ahead_ns` ahead.
     pub fn level_seen(&mut self, now_ns: u64, ahead_ns: i64) -> i128 {
         match self {
             Self::Bucket(bucket) => bucket.level_at(now_ns),
@@ -89,7 +95,7 @@ impl Exact {
         }
     }
 
-    /// When nothing counted last, as far as it was looked at.
+    /// The last time at which the bucket was observed to be idle.
     pub fn full_at_ns(&self) -> u64 {
         match self {
             Self::Bucket(bucket) => bucket.full_at_ns(),
@@ -98,7 +104,7 @@ impl Exact {
         }
     }
 
-    /// Takes `cost` units if they are there.
+    /// Takes `cost` units if they are available.
     pub fn try_spend(&mut self, now_ns: u64, cost: u64) -> bool {
         match self {
             Self::Bucket(bucket) => bucket.try_spend(now_ns, cost),
@@ -107,12 +113,12 @@ impl Exact {
         }
     }
 
-    /// Takes `cost` units whether or not they are there.
+    /// Takes `cost` units, going into debt if necessary.
     pub fn charge(&mut self, now_ns: u64, cost: u64) {
         self.charge_seen(now_ns, 0, cost);
     }
 
-    /// The same in the window of a wall clock that is `ahead_ns` ahead of the true one.
+    /// Like [`Self::charge`], for a wall clock that is `ahead_ns` ahead.
     pub fn charge_seen(&mut self, now_ns: u64, ahead_ns: i64, cost: u64) {
         match self {
             Self::Bucket(bucket) => bucket.charge(now_ns, cost),
@@ -121,14 +127,14 @@ impl Exact {
         }
     }
 
-    /// Gives `units` back to a bucket, which is never fuller than full. Windows and logs are given nothing.
+    /// Refunds `units` to a bucket, up to its capacity. Windows and logs ignore refunds.
     pub fn give_back(&mut self, now_ns: u64, units: u64) {
         if let Self::Bucket(bucket) = self {
             bucket.give_back(now_ns, units);
         }
     }
 
-    /// Ticks that may have come back in the `elapsed_ns` before `now_ns`, by a wall clock that is
+    /// The most ticks refilled in the `elapsed_ns` before `now_ns`, for a wall clock that is
     /// `ahead_ns` ahead.
     pub fn came(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         match self {
@@ -138,7 +144,7 @@ impl Exact {
         }
     }
 
-    /// Ticks that may come back in the `elapsed_ns` after `now_ns`, if nothing more is spent.
+    /// The most ticks refilled in the `elapsed_ns` after `now_ns`, without further usage.
     pub fn coming(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         match self {
             Self::Bucket(bucket) => bucket.refill(elapsed_ns),
@@ -147,7 +153,7 @@ impl Exact {
         }
     }
 
-    /// Ticks that come back in `elapsed_ns` in the long run.
+    /// The ticks refilled in `elapsed_ns` at the long-term rate.
     pub fn on_average(&self, elapsed_ns: u64) -> i128 {
         let per_ns = |period_ns: u64| {
             let ticks = self.full() * i128::from(elapsed_ns);
@@ -160,7 +166,8 @@ impl Exact {
         }
     }
 
-    /// After which time a spend counts no more, in ns; none where that depends on what is spent after it.
+    /// The time after which usage expires, in ns. `None` for a bucket, where it depends on later
+    /// usage.
     pub fn forgets_after_ns(&self) -> Option<u64> {
         match self {
             Self::Bucket(_) => None,
@@ -169,8 +176,8 @@ impl Exact {
         }
     }
 
-    /// How far the wall clock that is `ahead_ns` ahead is from the nearest edge of a window, in ns; none
-    /// where there are no windows.
+    /// The distance in ns to the nearest window edge, for a wall clock that is `ahead_ns` ahead.
+    /// `None` means that the algorithm has no windows.
     pub fn from_edge_ns(&self, now_ns: u64, ahead_ns: i64) -> Option<u64> {
         match self {
             Self::Window(window) => Some(window.from_edge_ns(now_ns, ahead_ns)),
@@ -178,7 +185,7 @@ impl Exact {
         }
     }
 
-    /// Fewest ticks left so far after what was charged; full if nothing was.
+    /// The lowest level after any charge, in ticks, or the capacity if there was no charge.
     pub fn least(&self) -> i128 {
         match self {
             Self::Bucket(bucket) => bucket.least(),
@@ -187,8 +194,8 @@ impl Exact {
         }
     }
 
-    /// Deepest debt so far, in ticks, and when. Of a bucket: what was admitted above capacity and refill,
-    /// over the worst of all windows. Of windows and logs: what counted above the limit, at worst.
+    /// The deepest debt in ticks, and its time. For a bucket this is the usage above capacity plus
+    /// refill in the worst window. For windows and logs it is the peak count above the limit.
     pub fn debt_max(&self) -> (i128, u64) {
         match self {
             Self::Bucket(bucket) => bucket.debt_max(),
@@ -198,7 +205,7 @@ impl Exact {
     }
 }
 
-/// The least that was left after a charge.
+/// The lowest level after any charge, and its time.
 #[derive(Clone, Copy, Debug)]
 pub struct Worst {
     least: i128,
@@ -216,12 +223,12 @@ impl Worst {
         }
     }
 
-    /// Fewest ticks left.
+    /// The level, in ticks.
     pub fn least(&self) -> i128 {
         self.least
     }
 
-    /// Deepest debt, in ticks, and when.
+    /// The deepest debt in ticks and its time, or zeros if there was no debt.
     pub fn debt_max(&self) -> (i128, u64) {
         if self.least < 0 { (-self.least, self.at_ns) } else { (0, 0) }
     }

@@ -1,12 +1,11 @@
-//! One central counter of windows, fixed or sliding, exact: it keeps what was spent in each window by
-//! its number since the Unix epoch.
+//! An exact central fixed or sliding window. Windows are numbered from the Unix epoch.
 
 use std::collections::BTreeMap;
 
 use super::Worst;
 use crate::clock::MS;
 
-/// Windows that are kept: no clock is so far ahead that more of them lie between two that are asked for.
+/// The number of windows kept. No simulated clock skew spans more.
 const WINDOWS_MAX: usize = 64;
 
 /// Windows in true time.
@@ -14,7 +13,7 @@ const WINDOWS_MAX: usize = 64;
 pub struct ExactWindow {
     limit: u64,
     period_ns: u64,
-    /// The window before counts too, by the part of it that lies within one period.
+    /// Whether the previous window also counts, weighted by its overlap with the last period.
     slides: bool,
     /// Unix time at the time 0.
     unix_ns: u64,
@@ -25,13 +24,13 @@ pub struct ExactWindow {
 }
 
 impl ExactWindow {
-    /// At most `limit` units in each window of `period_ns`, counted from the Unix epoch, which is
-    /// `unix_ns` before the time 0.
+    /// Admits `limit` units per window of `period_ns`, aligned to the Unix epoch. `unix_ns` is the
+    /// Unix time at time 0.
     pub fn fixed(limit: u64, period_ns: u64, unix_ns: u64) -> Self {
         Self::new(limit, period_ns, unix_ns, false)
     }
 
-    /// The same, with the weighted window before.
+    /// Like [`Self::fixed`], but also counts the weighted previous window.
     pub fn sliding(limit: u64, period_ns: u64, unix_ns: u64) -> Self {
         Self::new(limit, period_ns, unix_ns, true)
     }
@@ -54,7 +53,7 @@ impl ExactWindow {
         self.period_ns
     }
 
-    /// Ticks in a unit: one, or the milliseconds of a window that slides.
+    /// Ticks per unit: 1 for a fixed window, or the period in ms for a sliding window.
     pub fn per_unit(&self) -> u64 {
         if self.slides { self.period_ns / MS } else { 1 }
     }
@@ -72,7 +71,7 @@ impl ExactWindow {
         level
     }
 
-    /// When nothing counted last, as far as it was looked at.
+    /// The last time at which the window was observed to be idle.
     pub fn full_at_ns(&self) -> u64 {
         self.full_at_ns
     }
@@ -87,7 +86,7 @@ impl ExactWindow {
         fits
     }
 
-    /// Counts `cost` units whether or not they fit, in the window of a wall clock that is `ahead_ns` ahead.
+    /// Counts `cost` units whether or not they fit, for a wall clock that is `ahead_ns` ahead.
     pub fn charge_seen(&mut self, now_ns: u64, ahead_ns: i64, cost: u64) {
         let wall_ns = self.wall_ns(now_ns, ahead_ns);
         self.count(wall_ns, cost);
@@ -95,19 +94,19 @@ impl ExactWindow {
         self.worst.note(left, now_ns);
     }
 
-    /// Ticks that came back in the `elapsed_ns` before `now_ns`.
+    /// The ticks that expired in the `elapsed_ns` before `now_ns`.
     pub fn came(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         let wall_ns = self.wall_ns(now_ns, ahead_ns);
         self.counting(wall_ns.saturating_sub(elapsed_ns)) - self.counting(wall_ns)
     }
 
-    /// Ticks that come back in the `elapsed_ns` after `now_ns`.
+    /// The ticks that expire in the `elapsed_ns` after `now_ns`.
     pub fn coming(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         let wall_ns = self.wall_ns(now_ns, ahead_ns);
         self.counting(wall_ns) - self.counting(wall_ns.saturating_add(elapsed_ns))
     }
 
-    /// After which time a spend counts no more, in ns.
+    /// The time after which usage has expired, in ns.
     pub fn forgets_after_ns(&self) -> u64 {
         if self.slides { 2 * self.period_ns } else { self.period_ns }
     }
@@ -118,7 +117,7 @@ impl ExactWindow {
         into_ns.min(self.period_ns - into_ns)
     }
 
-    /// What was left at worst.
+    /// The lowest level after any charge.
     pub fn worst(&self) -> &Worst {
         &self.worst
     }
@@ -131,7 +130,7 @@ impl ExactWindow {
         wall_ns / self.period_ns
     }
 
-    /// Milliseconds of the window at `wall_ns` that are left, a part of one as a whole one.
+    /// The time left in the window at `wall_ns`, in ms, rounded up.
     fn rest_ms(&self, wall_ns: u64) -> u64 {
         (self.period_ns - wall_ns % self.period_ns).div_ceil(MS)
     }
@@ -147,7 +146,7 @@ impl ExactWindow {
         }
     }
 
-    /// The limit by its formula: what of it is left at `wall_ns`.
+    /// The level at `wall_ns`, by the algorithm's formula.
     fn left(&self, wall_ns: u64) -> i128 {
         let number = self.number(wall_ns);
         let current = self.used(number) * i128::from(self.per_unit());
@@ -158,7 +157,7 @@ impl ExactWindow {
         self.full() - current - previous
     }
 
-    /// Ticks of all that was ever counted that count at `wall_ns`, as if none lay after that.
+    /// The ticks that have not expired at `wall_ns`. Later windows count in full.
     fn counting(&self, wall_ns: u64) -> i128 {
         let number = self.number(wall_ns);
         let weight = |of: u64| match of {
@@ -196,14 +195,16 @@ mod tests {
 
     #[test]
     fn a_sliding_window_weighs_the_one_before() {
-        // 80 in the minute before, 30 in this one, 15 s of it gone: 80 x 45 / 60 + 30 = 90.
+        // 80 units in the previous minute and 30 in this one count 80 x 45 / 60 + 30 = 90 after 15
+        // s.
         let mut window = ExactWindow::sliding(100, MINUTE, 0);
         window.charge_seen(30 * SECOND, 0, 80);
         window.charge_seen(MINUTE + SECOND, 0, 30);
         assert_eq!(window.level_seen(MINUTE + 15 * SECOND, 0), 10 * 60_000);
         assert!(window.try_spend(MINUTE + 15 * SECOND, 10));
         assert!(!window.try_spend(MINUTE + 15 * SECOND, 1));
-        // 80 x 44,250 ms are the first that leave a unit more, and a part of a millisecond is a whole one.
+        // The next unit is free when 44,250 ms are left. A partial millisecond counts as a whole
+        // one.
         assert!(!window.try_spend(MINUTE + 15 * SECOND + 750 * MS - 1, 1));
         assert!(window.try_spend(MINUTE + 15 * SECOND + 750 * MS, 1));
     }
@@ -216,7 +217,7 @@ mod tests {
         window.charge_seen(2 * SECOND, 0, 13);
         window.charge_seen(3 * SECOND, 0, 11);
         assert_eq!(window.worst().debt_max(), (3, 2 * SECOND));
-        // By the clock of one who is half a second ahead it lies in the next window.
+        // A clock that is half a second ahead puts this usage into the next window.
         window.charge_seen(4 * SECOND - MS, 500_000_000, 10);
         assert_eq!(window.worst().debt_max(), (3, 2 * SECOND));
         assert_eq!(window.level_seen(4 * SECOND - MS, 0), -1);

@@ -1,20 +1,20 @@
-//! What must hold when all is over: every node believes the same, and what it believes is true.
+//! The final invariant: at the end of a run, all nodes agree on the true level.
 
 use super::Key;
 use crate::clock::{MS, SECOND};
 use crate::reading::Reading;
 use crate::world::World;
 
-/// Time after the last trouble and the last request in which nodes find that they differ, and agree: two
-/// seconds until they are calm, one to take the counts anew, and two until they are calm again.
+/// The time that nodes need to converge after the last fault and request: two seconds to become
+/// quiet and compare levels, one to take a new snapshot, and two to become quiet again, plus slack.
 const AGREED_NS: u64 = 7 * SECOND;
-/// A level that is full again so soon is left to itself.
+/// Nodes do not repair a level that refills within this time.
 const SOON_NS: u64 = 6 * SECOND;
-/// Refill of so long may lie between two levels: they are told and read at different moments.
+/// Levels may differ by this much refill, because they are sent and read at different times.
 const LATE_NS: u64 = 300 * MS;
 
 impl World {
-    /// The keys of which two nodes believe different things for good, or something that is not true.
+    /// Describes each key whose final levels differ from each other or from the truth.
     pub(super) fn disagreements(&self) -> Vec<String> {
         let (inspector, now_ns) = (&self.inspector, self.now_ns);
         let is_over = |at_ns: u64| at_ns == 0 || now_ns - at_ns >= AGREED_NS;
@@ -41,8 +41,8 @@ impl World {
         }
         let apart_ns = (now_ns - key.truth.full_at_ns()) / 1_000_000 * inspector.drift_ppm;
         let apart = key.truth.ticks(1) + key.truth.on_average(LATE_NS + apart_ns);
-        // A group whose level is full pays only its part of the refill back while members are missing; two
-        // groups that overlap pay more than the whole together.
+        // While members are missing, a group with a full level repays only at its partition quota
+        // of the rate. Overlapping groups together repay faster than the rate.
         let troubled_ns = inspector.troubled_ns - key.troubled_ns;
         let overlapped_ns = inspector.overlapped_ns - key.overlapped_ns;
         let above = apart + key.lost + key.truth.on_average(overlapped_ns);

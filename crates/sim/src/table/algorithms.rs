@@ -1,5 +1,5 @@
-//! The same workloads under every algorithm, with the same numbers: what a cluster lets through above the
-//! same algorithm in one exact place, and what of that it uses.
+//! The table of algorithms: the overshoot and utilisation of each, for the same workloads and
+//! parameters.
 #![expect(clippy::float_arithmetic, reason = "figures for people")]
 
 use limiter::Accuracy;
@@ -16,17 +16,15 @@ use crate::workload::{Load, Spread, Workload};
 
 const HOUR: u64 = 3_600 * SECOND;
 
-/// How far the wall clocks of every second node are ahead in the columns that say so, in ms.
+/// How far every second node's wall clock is ahead in the columns with skew.
 const SKEW_MS: i64 = 250;
 
-/// A column: an algorithm, on wall clocks that agree or do not.
 #[derive(Clone, Copy)]
 struct Column {
     algorithm: Algorithm,
     skew_ms: i64,
 }
 
-/// A line: a workload.
 struct Row {
     name: &'static str,
     figures: &'static str,
@@ -34,7 +32,6 @@ struct Row {
 }
 
 impl Column {
-    /// Every column.
     fn all() -> impl Iterator<Item = Self> {
         Algorithm::ALL.into_iter().flat_map(|algorithm| {
             let skews: &[i64] = if algorithm.has_windows() { &[0, SKEW_MS] } else { &[0] };
@@ -49,7 +46,7 @@ impl Column {
         }
     }
 
-    /// `scenario` as it is in this column.
+    /// Applies this column's algorithm and skew to `scenario`.
     fn of(self, scenario: Scenario) -> Scenario {
         let mut scenario = scenario.by(self.algorithm);
         for node in (1..scenario.nodes).step_by(2) {
@@ -102,10 +99,10 @@ const ROWS: &[Row] = &[
 
 const EXCESS_AND_USE: &str = "excess in % of B; use in %";
 
-/// Prints every line for each of `sizes`. Returns how many findings there were.
+/// Prints every row for each of `sizes`, and returns the number of violations.
 ///
 /// # Errors
-/// Numbers that the limiter refuses.
+/// Fails if the limiter rejects the parameters.
 pub(super) fn print(sizes: &[usize], say: &mut impl FnMut(&str)) -> Result<usize, String> {
     let names: Vec<String> = Column::all().map(Column::name).collect();
     say(&format!("| workload | figures | N | {} |", names.join(" | ")));
@@ -128,7 +125,7 @@ pub(super) fn print(sizes: &[usize], say: &mut impl FnMut(&str)) -> Result<usize
     Ok(findings)
 }
 
-/// The worst of some runs.
+/// The worst figures of several runs.
 struct Worst {
     excess_percent: f64,
     excess_units: f64,
@@ -175,7 +172,7 @@ fn flood(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, Stri
     Ok(worst(bench, column, flows(nodes, &[Spread::all(nodes)], 20_000.0, 12))?.to_string())
 }
 
-/// The whole burst on every node, from each of `at_ns` on within `within_ns`; by seed.
+/// Ten scenarios that request the whole burst from every node, within `within_ns` of each `at_ns`.
 fn bursts(nodes: usize, at_ns: &[u64], within_ns: u64) -> Vec<Scenario> {
     let scenario = |seed| {
         let mut scenario = Scenario::new(nodes, usual(), seed);
@@ -257,7 +254,7 @@ fn after_heal(bench: &mut Bench, nodes: usize, column: Column) -> Result<String,
 
 fn earned_share(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, String> {
     let scenario = |seed| {
-        // A window of ten seconds that begins before the cut, and ends long after it.
+        // The ten-second window begins before the partition and ends long after it.
         let mut scenario = Scenario::new(nodes, Allowed::balanced(1000, 100, SECOND), seed);
         scenario.lines.cuts = vec![cut(4 * SECOND, 6 * SECOND, first(nodes))];
         let mut workload = Workload::new(41 + seed);
@@ -311,10 +308,10 @@ fn blips(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, Stri
     Ok(format!("{over:.1}; {used:.1}; {error:.2}"))
 }
 
-/// What was found against the token bucket with as many nodes, asked of this algorithm.
+/// Runs the committed attacks on the token bucket against this column's algorithm.
 fn finds(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, String> {
     if column.skew_ms != 0 {
-        // Windows of attacks are shorter than clocks are apart here.
+        // The windows of attacks can be shorter than the skew.
         return Ok("–".into());
     }
     let finds = Finds::committed()?;
@@ -326,7 +323,7 @@ fn finds(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, Stri
             (aim.nodes, aim.family, aim.accuracy) == (nodes, family, Accuracy::Balanced)
         });
         for find in wanted {
-            // An attack ends soon after its last move; here everything must come to rest.
+            // An attack ends soon after its last move, but the table requires everything to settle.
             let scenario = Scenario { settle_ns: 16 * SECOND, ..find.scenario() };
             let (record, _) = bench.record(&column.of(scenario))?;
             let Some(excess) = record.excess.first() else { continue };

@@ -1,4 +1,4 @@
-//! Lines of the table about bursts, small buckets, large costs and waits.
+//! Table rows for bursts, small buckets, large costs and waits.
 #![expect(clippy::float_arithmetic, reason = "figures for people")]
 
 use super::steady::{flow, usual};
@@ -289,7 +289,7 @@ fn logins(bench: &mut Bench, nodes: usize) -> Result<String, String> {
     for seed in 1..=4 {
         let mut scenario = Scenario::new(nodes, allowed, seed);
         let mut workload = Workload::new(seed * 13 + 11);
-        // One honest login after another: 185 s at least, 485 s on average.
+        // Honest logins are at least 185 s apart, and 485 s on average.
         let mut at_ns = SECOND;
         while at_ns < 20_000 * SECOND {
             at_ns += 185 * SECOND + workload.rng().below(600 * SECOND);

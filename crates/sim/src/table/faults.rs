@@ -1,4 +1,4 @@
-//! Lines of the table about cuts, crashes, restarts, pauses, loss and eviction.
+//! Table rows for partitions, crashes, restarts, pauses, loss and eviction.
 #![expect(clippy::float_arithmetic, reason = "figures for people")]
 
 use super::steady::{flow, usual};
@@ -109,12 +109,12 @@ pub(super) const LINES: &[Line] = &[
     },
 ];
 
-/// A cut between two sets for a time.
+/// A two-way partition between two sets of nodes.
 pub(super) fn cut(from_ns: u64, to_ns: u64, (a, b): (u64, u64)) -> Cut {
     Cut { from_ns, to_ns, a, b, one_way: false }
 }
 
-/// The first node, and all others.
+/// The bit masks of the first node and of all others.
 pub(super) fn first(nodes: usize) -> (u64, u64) {
     (1, everyone(nodes) & !1)
 }
@@ -163,8 +163,8 @@ fn one_sided(bench: &mut Bench, nodes: usize) -> Result<String, String> {
     Ok(format!("{:.2} / {:.2}", sides[0].1 / sides[0].0, sides[1].1 / sides[1].0))
 }
 
-/// Half of the nodes cut off from the others for 6 s, then one and a half bursts on all of them, a while
-/// after they are back, for each of `seeds`.
+/// Scenarios that split the cluster in half for 6 s, and then request 1.5 bursts from every node at
+/// various times after the partition ends.
 pub(super) fn heal_and_burst(nodes: usize, seeds: u64) -> Vec<Scenario> {
     let mut scenarios = Vec::new();
     for seed in 0..seeds {
@@ -204,7 +204,7 @@ fn flaps(bench: &mut Bench, nodes: usize) -> Result<String, String> {
         let others = Spread::Even((1..nodes).collect());
         workload.poisson(&others, Load::of(5000.0), 4_050 * MS, 16 * SECOND);
         scenario.arrivals = workload.done();
-        // A peer that was lost often is not counted before it was quiet for ten seconds.
+        // A flapping peer becomes reachable only after its link has been stable for ten seconds.
         scenario.settle_ns = 15 * SECOND;
         worse(&mut worst, bench.simulate(&scenario)?.excess_percent);
     }

@@ -1,5 +1,7 @@
-//! The table of what the cluster must show, every line that a simulation can show: the figures of the
-//! real code beside those of the float simulation that the method was designed with.
+//! The table of the cluster's accuracy requirements.
+//!
+//! Each row shows the figures of the real code next to those of an independent floating-point
+//! model.
 
 mod algorithms;
 mod bursts;
@@ -14,27 +16,26 @@ use crate::scenario::Scenario;
 /// The sizes of clusters that the table has columns for.
 pub const SIZES: [usize; 5] = [2, 3, 5, 10, 50];
 
-/// Findings that are kept of one line.
+/// The number of violations kept per row.
 const FINDINGS_MAX: usize = 5;
 
-/// Makes the figures of a line for a cluster of so many nodes.
+/// Computes the cell of a row for one cluster size.
 type Figure = fn(&mut Bench, usize) -> Result<String, String>;
 
-/// A line of the table.
 #[derive(Clone, Copy)]
 struct Line {
-    /// Number of the demand, and what it asks for.
+    /// The number and the text of the requirement.
     demand: &'static str,
-    /// What the figures are.
+    /// The legend of the cells.
     figures: &'static str,
-    /// What the float simulation shows, by size; empty: was not run.
+    /// The figures of the floating-point model, by size. An empty string means that it did not run.
     reference: [&'static str; 5],
     /// Sizes that are run.
     sizes: &'static [usize],
     make: Figure,
 }
 
-/// Runs scenarios for a line and keeps what broke in them.
+/// Runs the scenarios of a row and collects their violations.
 #[derive(Debug, Default)]
 struct Bench {
     findings: Vec<String>,
@@ -60,14 +61,16 @@ impl Bench {
     }
 }
 
-/// The word for the table that has a column for each algorithm, in the place of a demand's number.
+/// The argument that selects the table of algorithms instead of a requirement.
 const ALGORITHMS: &str = "algorithms";
 
-/// Prints the lines whose demand begins with one of `demands` and a dot, and `algorithms` (all: none
-/// given), for the `sizes` asked for, each as soon as it is known. Returns how many findings there were.
+/// Prints each row for `sizes` as soon as it is computed, and returns the number of violations.
+///
+/// `demands` selects requirements by number, and the table of algorithms by `algorithms`. An empty
+/// list selects everything.
 ///
 /// # Errors
-/// Numbers that the limiter refuses.
+/// Fails if the limiter rejects the parameters.
 pub fn print(
     demands: &[String],
     sizes: &[usize],
@@ -117,7 +120,7 @@ fn print_demands(
 fn lines() -> impl Iterator<Item = Line> {
     let all = [steady::LINES, bursts::LINES, faults::LINES, slow::LINES];
     let mut lines: Vec<Line> = all.concat();
-    // In the order of the demands' numbers; lines of one demand stay in the order of their file.
+    // The sort is stable, so the rows of one requirement keep their order.
     lines.sort_by_key(|line| {
         let number = line.demand.split('.').next().unwrap_or_default();
         number.parse::<u32>().unwrap_or(u32::MAX)
@@ -125,7 +128,6 @@ fn lines() -> impl Iterator<Item = Line> {
     lines.into_iter()
 }
 
-/// The greater and the lesser of figures, for folding.
 fn worse(worst: &mut f64, figure: f64) {
     *worst = worst.max(figure);
 }

@@ -1,4 +1,4 @@
-//! Lines of the table about slow limits: short blips and long cuts.
+//! Table rows for slow limits: short outages and long partitions.
 #![expect(clippy::float_arithmetic, reason = "figures for people")]
 
 use super::faults::cut;
@@ -145,7 +145,8 @@ fn blips(bench: &mut Bench, nodes: usize, allowed: Allowed, times: u64) -> Resul
     Ok(format!("{used:.2} %; {over:.1}; {error:.2}"))
 }
 
-/// Half/half for two hours on 100/h, nobody forgotten, `times` the rate on both sides or on one.
+/// Splits the cluster in half for two hours, without forgetting members. One side or both get
+/// `times` the rate of a limit of 100/h.
 fn long_cut(bench: &mut Bench, nodes: usize, one_side: bool, times: f64) -> Result<String, String> {
     let for_ns = 2 * HOUR;
     let mut scenario = Scenario::new(nodes, Allowed::balanced(100, 100, HOUR), 3);

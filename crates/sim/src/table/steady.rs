@@ -1,4 +1,4 @@
-//! Lines of the table about steady loads: rejections, utilisation, fairness, messages, drift.
+//! Table rows for steady loads: rejections, utilisation, fairness, messages and drift.
 #![expect(clippy::float_arithmetic, reason = "figures for people")]
 
 use super::{Bench, Line, SIZES, least, worse};
@@ -72,12 +72,12 @@ pub(super) const LINES: &[Line] = &[
     },
 ];
 
-/// 1000 units, 1000 a second.
+/// A burst of 1000 units, refilled at 1000 per second.
 pub(super) fn usual() -> Allowed {
     Allowed::balanced(1000, 1000, SECOND)
 }
 
-/// `spread` at `per_s` for so many seconds on a limit.
+/// A Poisson load of `per_s` requests per second, for `for_s` seconds.
 pub(super) fn flow(
     nodes: usize,
     allowed: Allowed,

@@ -1,5 +1,7 @@
-//! Every algorithm under the loads and the trouble that the token bucket is held to: every spend counts
-//! once, in the window or at the time of whoever let it through, and excess is within the token bucket's.
+//! Runs every algorithm under the same loads and faults as the token bucket.
+//!
+//! All usage must count once, at the time of the admitting node, and the overshoot must stay within
+//! the token bucket's bounds.
 
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
@@ -10,7 +12,7 @@ use sim::{Act, Algorithm, Allowed, Scenario};
 
 use crate::{flow, hold, usual};
 
-/// All but the token bucket, which every other test is about.
+/// All algorithms but the token bucket, which the other tests cover.
 const OTHERS: [Algorithm; 5] = [
     Algorithm::LeakyBucket,
     Algorithm::LeakyQueue,
@@ -83,7 +85,7 @@ fn halves_keep_their_parts_of_a_window_and_of_a_log() {
 #[test]
 fn what_a_crash_has_told_counts_to_the_end_of_the_window() {
     for algorithm in OTHERS {
-        // 40 of 100 in an hour, told; then all of it is asked of a node that started again.
+        // A node admits and replicates 40 of 100 units. After a crash it gets requests for all 100.
         let mut scenario = Scenario::new(3, Allowed::balanced(100, 100, 3_600 * SECOND), 1);
         scenario = scenario.by(algorithm);
         let mut workload = Workload::new(1);
@@ -130,6 +132,6 @@ fn calls_of_a_burst_leave_a_queue_on_one_node_evenly_and_in_order() {
     assert_eq!(report.overtakes, 0);
     assert!(report.departures_units < 0.001, "{report:?}");
     let longest = record.outcomes.iter().map(|outcome| outcome.delay_ns).max().unwrap();
-    // The last of a hundred leaves 1980 ms after the first; it came up to 400 ms later.
+    // The last of 100 calls leaves 1980 ms after the first, and arrived up to 400 ms after it.
     assert!((1_570 * MS..=1_980 * MS).contains(&longest), "{longest}");
 }

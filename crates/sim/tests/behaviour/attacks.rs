@@ -1,9 +1,9 @@
-//! The worst that the search for attacks found: every find does again what is committed of it. And what
-//! attacks broke, each with what it was.
+//! Checks that every committed find reproduces its figure, and bounds the damage of specific
+//! attacks.
 //!
-//! When the code changes, figures do: `cargo run --release -p rlnode-sim -- attack 4 known --as-data
-//! date=D commit=C > crates/sim/src/attack/finds.txt` climbs on from what is known and makes the figures
-//! anew, `-- found > crates/cluster/src/found.rs` the code from them.
+//! If a change to the code changes the figures, regenerate both files with `rlnode-sim`:
+//! - `attack 4 known --as-data date=D commit=C` prints `crates/sim/src/attack/finds.txt`.
+//! - `found` then prints `crates/cluster/src/found.rs`.
 
 use cluster::found::{SEARCHED, WORST, Worst};
 use limiter::Accuracy;
@@ -101,9 +101,9 @@ fn damage(attack: &str) -> Damage {
     Damage::of(&scenario, &World::run(scenario.clone()).unwrap())
 }
 
-/// Every node reserves the whole bucket, and must give it back: one line is too slow. While that was
-/// on its way it counted below nothing in flight, and each node could spend the whole bucket beside
-/// peers that had heard of it and did so too: 36 units above 4.
+/// Ten nodes each get a request for the whole bucket, while one link is too slow for a reservation
+/// to complete within `max_wait`. Then each gets requests for single units. The overshoot must not
+/// exceed one burst, and every invariant must hold.
 #[test]
 fn what_is_given_back_is_not_spent_here_and_there() {
     let damage = damage(
@@ -115,10 +115,9 @@ fn what_is_given_back_is_not_spent_here_and_there() {
     assert!(damage.broken.is_empty(), "{damage:?}");
 }
 
-/// Reservations of more than the bucket wait in a group that loses another node: a part of them is
-/// relieved, there is something to spend, and the level less all of them lies a burst in debt. What was
-/// spent there was charged nothing: 35 bursts in a second. And what was given back just before the cut, and known
-/// to some of the others, each group took for its own: 5 bursts.
+/// Seven overloaded nodes get large requests that together exceed the bucket. Two overlapping
+/// partitions begin, the first while those checks may still wait. Each group must count all that it
+/// admits, so that the overshoot does not exceed one burst.
 #[test]
 fn what_a_group_spends_of_what_is_relieved_is_charged() {
     let damage = damage(
@@ -131,9 +130,9 @@ fn what_a_group_spends_of_what_is_relieved_is_charged() {
     assert!(damage.permille <= 1_000, "{damage:?}");
 }
 
-/// Four nodes of five are refilled for what the fifth, which stands still, keeps them from settling,
-/// and get it back when they give up. While members are missing that was kept beyond a full level, for
-/// later: 129 units above 99.
+/// One of five nodes is paused for a second and cannot acknowledge reservations, while the others
+/// get requests for most or all of the bucket. The overshoot must not exceed 40 units of the burst
+/// of 99.
 #[test]
 fn what_is_given_back_while_members_are_missing_fills_the_level_and_no_more() {
     let damage = damage(
@@ -144,9 +143,9 @@ fn what_is_given_back_while_members_are_missing_fills_the_level_and_no_more() {
     assert!(damage.units <= 40, "{damage:?}");
 }
 
-/// A node is cut off while it gives back what it had reserved; another crashes and starts again with the
-/// counts of the third, which had just heard of that. It was given back once more to the node that had
-/// started again, whose level stayed a whole burst too high: 1,328 units above 999.
+/// Three nodes get requests for the whole bucket. One is then partitioned, and another crashes and
+/// takes a snapshot from the third. Under continued load the overshoot must not exceed 65 % of the
+/// burst, and every invariant must hold.
 #[test]
 fn what_the_counts_of_another_contain_is_not_given_back_again() {
     let damage = damage(
@@ -159,9 +158,8 @@ fn what_the_counts_of_another_contain_is_not_given_back_again() {
     assert!(damage.broken.is_empty(), "{damage:?}");
 }
 
-/// A node that had linked a peer, and then heard that it had been given up, joined anew with the time
-/// from which it waited for others to be counted with that peer. When that had passed it asked to be
-/// polled at once until it had joined.
+/// Two nodes restart during overlapping partitions, one of them one-way, so that nodes must rejoin.
+/// No node may request polls in a busy loop, and the cluster must settle.
 #[test]
 fn a_node_that_joins_anew_is_not_polled_all_the_time() {
     let attack = Attack::parse(

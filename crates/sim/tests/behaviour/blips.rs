@@ -1,4 +1,4 @@
-//! A slow limit and a node that is gone for two seconds, once and twenty times.
+//! A slow limit, and a node that has one or twenty outages of two seconds.
 
 use sim::blip::{Gone, blip};
 use sim::clock::SECOND;
@@ -8,8 +8,8 @@ use crate::hold;
 
 const HOUR: u64 = 3_600 * SECOND;
 
-/// Nothing is forgotten and nothing refilled for free: every level is right to one unit a second after
-/// every return, and in the end all can be spent and no more than `over` units above.
+/// Asserts that every level is within one unit of the truth a second after each return, and that
+/// the cluster finally admits the whole limit plus at most `over` units.
 fn assert_nothing_lost(scenario: &Scenario, over: f64, what: &str) {
     let (_, report) = hold(scenario);
     assert!(report.level_error() <= 1.0, "{what}: a level is {} units off", report.level_error());

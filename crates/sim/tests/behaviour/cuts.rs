@@ -1,4 +1,4 @@
-//! Cuts: of half the cluster, one way, and again and again.
+//! Partitions: into halves, one-way and flapping.
 
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
@@ -18,7 +18,7 @@ fn two_halves_spend_their_parts_and_heal_within_a_second() {
         let (record, report) = hold(&scenario);
         assert!(report.excess_percent <= 2.0, "N = {nodes}: {} % over", report.excess_percent);
         assert!(report.utilisation_percent >= 98.0, "N = {nodes}: {report:?}");
-        // A second after the heal the full rate is used again.
+        // One second after the partition ends, the cluster admits the full rate again.
         let mut admitted = 0;
         for (arrival, outcome) in scenario.arrivals.iter().zip(&record.outcomes) {
             let after = (16 * SECOND..20 * SECOND).contains(&arrival.at_ns);

@@ -1,4 +1,4 @@
-//! Faults that the simulation found while the code was written, each as a scenario of its kind.
+//! Regression scenarios with narrow timing. Every invariant must hold in each.
 
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
@@ -7,7 +7,8 @@ use sim::{Act, Allowed, Scenario};
 
 use crate::{hold, usual};
 
-/// Levels were compared with a peer's at every tick, and a level in debt was lifted to empty by that.
+/// Bursts on both nodes exhaust a bucket under load. Drift correction must not raise a level that
+/// is in debt to zero.
 #[test]
 fn a_debt_is_not_forgiven_when_levels_are_compared() {
     for seed in 0..8 {
@@ -24,7 +25,8 @@ fn a_debt_is_not_forgiven_when_levels_are_compared() {
     }
 }
 
-/// Two nodes dialled each other in step, each gave the other's connection up, and never linked.
+/// Nodes start together and dial each other at the same time. They must keep one of the two
+/// connections, and become ready within three seconds.
 #[test]
 fn nodes_that_dial_each_other_at_once_are_linked() {
     for seed in 0..60 {
@@ -38,8 +40,8 @@ fn nodes_that_dial_each_other_at_once_are_linked() {
     }
 }
 
-/// Who is cut off in one direction only is told so by the others' closing. It had heard them to the
-/// end, and took what its side had spent meanwhile for known to them: both sides refilled it.
+/// Two of five nodes can receive but not send, while the load moves from their side to the other.
+/// They must treat their usage as unreplicated, so that the two sides do not both refill it.
 #[test]
 fn a_one_way_cut_of_several_nodes_refills_nothing_twice() {
     for seed in 0..4 {
@@ -56,8 +58,8 @@ fn a_one_way_cut_of_several_nodes_refills_nothing_twice() {
     }
 }
 
-/// A dial that reached a process just before it ended kept the next process of that name out for two
-/// seconds; that one took the counts without this node's, and missed what it spent until they linked.
+/// A busy node dials a peer just before that peer restarts. The stale connection must not lock out
+/// the new incarnation, which must receive all of the busy node's usage.
 #[test]
 fn a_node_that_comes_back_misses_nobodys_spends() {
     for seed in 0..6 {
@@ -76,17 +78,17 @@ fn a_node_that_comes_back_misses_nobodys_spends() {
     }
 }
 
-/// A node that started again beside a cut forgot what the snapshot contained of the node that was cut off,
-/// and was told once more what had just reached the others. Was that given back, as here, it had that
-/// twice: its level was above what was left until the bucket was full.
+/// One node is partitioned while reservations end. Another crashes and takes a snapshot from the
+/// third. It must apply each update from the partitioned node once, so that its level does not
+/// exceed the truth.
 #[test]
 fn a_node_that_starts_again_beside_a_cut_is_given_nothing_back_twice() {
     for seed in 0..20 {
         let mut scenario = Scenario::new(3, Allowed::balanced(1_000, 1_000, 3_600 * SECOND), seed);
         scenario.lines.delay_ns.iter_mut().flatten().for_each(|delay_ns| *delay_ns = 20 * MS);
         let mut workload = Workload::new(seed);
-        // The whole bucket is reserved on all nodes; what none of them gets is given back, on its way
-        // when the first is cut off.
+        // All nodes compete for the whole bucket. The seed shifts the partition across the time in
+        // which they reserve and release it.
         let asked_ns = 2 * SECOND;
         (0..3).for_each(|node| workload.one(asked_ns, node, 0, 1_000));
         let from_ns = asked_ns + 5 * MS + seed * 10 * MS;

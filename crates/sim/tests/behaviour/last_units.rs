@@ -6,18 +6,18 @@ use sim::{Algorithm, Allowed, Outcome, Scenario};
 
 use crate::hold;
 
-/// A client that asks until this time.
+/// The client stops at this time.
 const END_NS: u64 = 4 * SECOND;
 
-/// Which node a client asks after it was denied.
+/// The node on which a client retries after a denial.
 #[derive(Clone, Copy, Debug)]
 enum Then {
     Same,
     Next,
 }
 
-/// What comes of the requests of a client that asks one node after the other, 50 ms after each answer that lets
-/// it through, and waits as long as it is told where it is denied.
+/// Simulates a client that moves to the next node 50 ms after each admission, and waits for
+/// `retry_after` after each denial.
 fn in_turn(scenario: &Scenario, then: Then) -> Vec<Outcome> {
     let key = scenario.keys.len() - 1;
     let (mut at_ns, mut node, mut asked) = (SECOND, 0, Vec::new());
@@ -43,17 +43,16 @@ fn in_turn(scenario: &Scenario, then: Then) -> Vec<Outcome> {
     }
 }
 
-/// What a client had of a limit.
 struct Had {
-    /// Units before it was denied for the first time.
+    /// The units admitted before the first denial.
     at_once: u64,
     units: usize,
-    /// Most denials between two units.
+    /// The longest run of denials.
     denials: usize,
 }
 
-/// Asks for every unit of small limits, by every algorithm and on clusters of several sizes, whose peers are
-/// `delay_ns` away. A check may wait for `max_wait_ns`.
+/// Requests every unit of small limits, for several algorithms and cluster sizes. Links have a
+/// delay of `delay_ns`, and a check may wait for `max_wait_ns`.
 fn for_each_limit(max_wait_ns: u64, delay_ns: u64, then: Then, check: impl Fn(&str, Allowed, Had)) {
     use Algorithm::{FixedWindow, SlidingLog, SlidingWindow, TokenBucket};
     for algorithm in [TokenBucket, FixedWindow, SlidingWindow, SlidingLog] {
@@ -100,7 +99,8 @@ fn where_peers_are_slow_a_client_has_every_unit_when_it_asks_again() {
     for_each_limit(25 * MS, 15 * MS, Then::Same, has_every_unit);
 }
 
-/// One denial says when there is a unit, and one that it is with another node.
+/// Allows two denials in a row: one until the limit has a unit, and one until this node may admit
+/// it.
 fn has_every_unit(limit: &str, allowed: Allowed, had: Had) {
     assert!(had.units as u64 >= allowed.burst, "{limit}: {} units", had.units);
     assert!(had.denials <= 2, "{limit}: {} denials in a row", had.denials);

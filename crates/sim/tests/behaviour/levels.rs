@@ -1,4 +1,4 @@
-//! All nodes believe the same when trouble is over, and it is true.
+//! After the faults end, all nodes agree on the true level.
 
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
@@ -18,7 +18,7 @@ fn monthly(nodes: usize, seed: u64, end_s: u64) -> Scenario {
     scenario
 }
 
-/// Units left in truth, and on every node.
+/// The true level and each node's level at the last probe, in units.
 fn left(record: &Record) -> (i128, Vec<i128>) {
     let unit = i128::from(record.excess[0].per_unit);
     let probe = record.probes.last().unwrap();
@@ -28,7 +28,7 @@ fn left(record: &Record) -> (i128, Vec<i128>) {
 
 #[test]
 fn a_node_that_joins_anew_beside_others_counts_nothing_twice() {
-    // A node restarts while another is paused, so that the other does not know it for a member.
+    // A node restarts while another is paused, so the paused node does not know it as a member.
     for seed in 0..8 {
         let mut scenario = monthly(5, seed, 12);
         let mut workload = Workload::new(seed);
@@ -48,8 +48,8 @@ fn a_node_that_joins_anew_beside_others_counts_nothing_twice() {
 
 #[test]
 fn what_a_snapshot_of_a_third_had_is_not_counted_twice() {
-    // The first two lose each other for long; the second starts again meanwhile, and takes the counts
-    // of the third, with what the first spent until then.
+    // Nodes 0 and 1 are partitioned. Node 1 restarts and takes a snapshot from node 2, which
+    // includes the usage of node 0 so far.
     for seed in 0..8 {
         let mut scenario = monthly(3, seed, 16);
         let mut workload = Workload::new(seed);
@@ -67,7 +67,7 @@ fn what_a_snapshot_of_a_third_had_is_not_counted_twice() {
 
 #[test]
 fn what_a_crash_left_with_one_node_alone_is_known_to_all() {
-    // The first node spends, and is gone before the third has heard of it.
+    // Node 0 admits a burst, and crashes before node 2 has received the usage.
     for algorithm in Algorithm::ALL {
         let mut scenario = monthly(3, 1, 12).by(algorithm);
         let (from_ns, to_ns) = (2 * SECOND, 3 * SECOND);

@@ -1,4 +1,4 @@
-//! Loads without faults: many hot keys at once, large costs, and quiet nodes beside a flood.
+//! Loads without faults: steady loads, floods, many hot keys, large costs and bursts.
 
 use sim::clock::{MS, SECOND};
 use sim::workload::{Load, Spread, Workload};
@@ -43,8 +43,8 @@ fn many_hot_keys_share_the_budget_of_early_flushes() {
     let (_, report) = hold(&scenario);
     assert!(report.excess_percent <= 10.0, "{} % over", report.excess_percent);
     assert!(report.utilisation_percent >= 97.0, "{} %", report.utilisation_percent);
-    // The budget is a hundred a second. What must be published before a peer's claim is acknowledged
-    // is outside it: at most one batch for each that comes.
+    // The flush budget is 100 batches per second. It excludes the batches that a node must publish
+    // before it acknowledges a peer's claim: at most one per batch received.
     assert!(report.batches_max <= 300, "{} batches in a second", report.batches_max);
 }
 

@@ -1,5 +1,4 @@
-//! Whole clusters: what they promise, through every kind of trouble. A failure prints the seed that
-//! replays it.
+//! Tests the guarantees of whole clusters under injected faults. A failure prints its seed.
 #![expect(clippy::unwrap_used, reason = "a test that fails to make its scenario has failed")]
 
 mod algorithms;
@@ -21,7 +20,7 @@ use sim::clock::SECOND;
 use sim::workload::{Load, Spread, Workload};
 use sim::{Allowed, Record, Report, Scenario, simulate};
 
-/// Runs a scenario in which every invariant must hold and nothing may be left over.
+/// Runs a scenario, and asserts that every invariant holds and that the cluster settles.
 fn hold(scenario: &Scenario) -> (Record, Report) {
     let (record, report) = simulate(scenario).unwrap();
     let what = format!("N = {}, seed {}", scenario.nodes, scenario.seed);
@@ -30,12 +29,12 @@ fn hold(scenario: &Scenario) -> (Record, Report) {
     (record, report)
 }
 
-/// 1000 units, 1000 a second.
+/// A burst of 1000 units, refilled at 1000 per second.
 fn usual() -> Allowed {
     Allowed::balanced(1000, 1000, SECOND)
 }
 
-/// An even flow on all nodes.
+/// A Poisson load, spread evenly over all nodes.
 fn flow(nodes: usize, allowed: Allowed, per_s: f64, for_s: u64, seed: u64) -> Scenario {
     let mut scenario = Scenario::new(nodes, allowed, seed);
     let mut workload = Workload::new(seed);

@@ -1,4 +1,4 @@
-//! What operators do to keys while the network does what it can.
+//! Operator commands under network faults.
 
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
@@ -11,8 +11,8 @@ use crate::hold;
 const HOUR: u64 = 3_600 * SECOND;
 const NODES: usize = 5;
 
-/// Ten thousand units, of which hardly one comes back while a run lasts; asked for on all nodes in three bursts
-/// of two seconds. Frames are late by chance and lost.
+/// A bucket of 10,000 units with almost no refill. All nodes get three bursts of two seconds, over
+/// links with jitter and loss.
 fn scenario(seed: u64) -> Scenario {
     let mut scenario = Scenario::new(NODES, Allowed::balanced(10_000, 1, HOUR), seed);
     scenario.lines.jitter_ns = 60 * MS;
@@ -26,7 +26,7 @@ fn scenario(seed: u64) -> Scenario {
     scenario
 }
 
-/// A number below `bound`, as the seed has it.
+/// Derives a number below `bound` from `seed` and `turn`.
 fn rng(seed: u64, turn: u64, bound: u64) -> u64 {
     let word = limiter::rendezvous(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15), turn);
     word % bound
@@ -36,7 +36,7 @@ fn node(seed: u64, turn: u64) -> usize {
     usize::try_from(rng(seed, turn, NODES as u64)).unwrap()
 }
 
-/// Levels at the probes are the truth, to a unit.
+/// Asserts that every probed level is within one unit of the truth.
 fn levels_are_true(scenario: &Scenario) {
     let (record, _) = hold(scenario);
     let unit = i128::from(HOUR);
@@ -54,9 +54,8 @@ fn levels_are_true(scenario: &Scenario) {
     }
 }
 
-/// In the middle of each burst, so that spends are on their way that the operator's node knows of and others do not,
-/// and the other way round: a second after the last spend every node has exactly what is left in truth, and nothing
-/// that comes late changes that.
+/// Resets happen during each burst, while usage is in flight to and from the operator's node. One
+/// second after the burst every node must have the true level, and late usage must not change it.
 #[test]
 fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
     for seed in 0..40 {
@@ -74,7 +73,7 @@ fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
     }
 }
 
-/// The same while some do not reach others, for a moment or for long: when all is mended.
+/// Resets happen during short and long partitions. Every node must have the true level afterwards.
 #[test]
 fn a_reset_in_a_cut_holds_everywhere_when_it_is_mended() {
     for seed in 0..40 {
@@ -99,7 +98,7 @@ fn a_reset_in_a_cut_holds_everywhere_when_it_is_mended() {
     }
 }
 
-/// Whoever starts takes the counts with the resets in them, and what waits there.
+/// The snapshot of a starting node includes the resets and their pending credits.
 #[test]
 fn a_reset_while_a_node_starts_is_in_what_it_takes() {
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! The parts of a limit: whatever groups a cluster falls into, they sum to it in whole units.
+//! Partition quotas are whole units that sum to the limit, however the cluster splits.
 
 use limiter::{Members, View, ViewMember, member_id};
 use rng::Rng;

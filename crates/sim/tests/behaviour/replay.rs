@@ -1,4 +1,4 @@
-//! A seed is a run: the same every time, in every detail.
+//! A seed determines every detail of a run.
 
 use sim::search::{Class, run, scenario};
 use sim::simulate;

@@ -1,4 +1,5 @@
-//! A node is lost at any moment of a reservation: before peers know of it, before it is spent, before they know that.
+//! A node fails at each stage of a reservation: before its peers know of it, before the node uses
+//! it, and before the peers learn of the usage.
 
 use sim::clock::{MS, SECOND};
 use sim::network::Cut;
@@ -7,8 +8,9 @@ use sim::{Act, Algorithm, Allowed, Scenario};
 
 use crate::hold;
 
-/// The first of three nodes is asked for 90 of 100 units, and gets into `trouble` at some moment soon after. The
-/// second is asked for 20 meanwhile, and for all that is left when the trouble is over. Gives the units that passed.
+/// Node 0 of three gets a request for 90 of 100 units, and `trouble` hits it shortly afterwards.
+/// Node 1 gets requests for 20 units during the fault, and for the rest after it. Returns the
+/// admitted units of each run.
 fn passed(trouble: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
     let mut passed = Vec::new();
     for algorithm in Algorithm::ALL {

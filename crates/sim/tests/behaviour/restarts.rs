@@ -1,4 +1,4 @@
-//! Starts, restarts, crashes, and files that change from host to host.
+//! Starts, restarts, crashes and rolling changes of the configuration.
 
 use sim::clock::{MS, SECOND};
 use sim::workload::{Load, Spread, Workload};
@@ -21,7 +21,7 @@ fn nodes_that_start_together_form_a_cluster_within_two_seconds() {
 
 #[test]
 fn a_rolling_restart_forgets_nothing() {
-    // 4 of 10 are used; every node leaves and comes back; then 6 more pass, and no seventh.
+    // The cluster admits 4 of 10 units. After every node has restarted, it admits exactly 6 more.
     let mut scenario = Scenario::new(3, Allowed::balanced(10, 10, 24 * HOUR), 4);
     let mut workload = Workload::new(4);
     (0..4).for_each(|k| workload.one(SECOND + k * 200 * MS, 0, 0, 1));
@@ -81,8 +81,8 @@ fn a_missing_node_is_forgotten_and_the_others_have_all() {
     assert!((3_900..4_100).contains(&admitted), "{admitted} of 4000");
 }
 
-/// Units that a pair admits in four seconds of the run, of which one node is killed after four seconds
-/// and forgotten after five more, and, by hand, after 14.
+/// The units that a pair admits in the four seconds from `from_s`. Node `gone` crashes at 4 s and
+/// may be forgotten 5 s later. With `by_hand`, an operator removes it at 14 s.
 fn admitted_by_the_rest(gone: usize, from_s: u64, by_hand: bool) -> usize {
     let rest = 1 - gone;
     let mut scenario = flow(2, usual(), 1500.0, 20, 14);
@@ -101,7 +101,7 @@ fn admitted_by_the_rest(gone: usize, from_s: u64, by_hand: bool) -> usize {
 #[test]
 fn the_first_of_a_pair_forgets_the_other_and_has_the_whole_limit() {
     let admitted = admitted_by_the_rest(1, 10, false);
-    // At the full rate, and with what the other half of the bucket held.
+    // The survivor gets the full rate, plus the other half of the bucket.
     assert!((3_900..4_500).contains(&admitted), "{admitted} of 4000");
 }
 
@@ -113,7 +113,7 @@ fn the_second_of_a_pair_keeps_to_its_half_until_an_operator_says_so() {
     assert!((3_900..4_500).contains(&whole), "{whole} of 4000");
 }
 
-/// Every host in turn is restarted with other numbers, under load.
+/// Restarts each host in turn with new parameters, under load.
 fn host_by_host(from: Allowed, to: Allowed, truth: Allowed) {
     let mut scenario = Scenario::new(3, from, 21);
     scenario.versions.push(vec![to]);

@@ -1,10 +1,10 @@
-//! A fixed set of seeds of mixed trouble. The search runs as many more as there is time for:
+//! A fixed set of seeds of the random search. To run more:
 //! `cargo run --release -p rlnode-sim -- search 1000`.
 
 use sim::search::{Class, Common, run};
 
-/// Runs `seeds` seeds of every class on `nodes` nodes: no invariant breaks, nothing is stuck, and the
-/// excess is within what the class may show.
+/// Runs `seeds` of every class on `nodes` nodes. Every invariant must hold, the cluster must
+/// settle, and the overshoot must stay within the bound of the class.
 fn search(nodes: usize, seeds: std::ops::Range<u64>) {
     for class in Class::ALL {
         for seed in seeds.clone() {
@@ -17,8 +17,9 @@ fn search(nodes: usize, seeds: std::ops::Range<u64>) {
     }
 }
 
-/// The worst that a class may show, as a part of the capacity. A cut costs most: until it is noticed, a
-/// node may spend the share of the level that its demand has earned, and the others have their part.
+/// The allowed overshoot, as a percentage of the capacity. Partitions cost most: until a node
+/// notices one, it may use the share that its demand earned, while the others use their partition
+/// quota.
 fn excess_percent_max(class: Class) -> f64 {
     match class {
         Class::FaultFree => 10.0,
