@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use rng::{Rng, mix, scale};
+
 use crate::Weather;
 
 /// A reordered datagram waits up to the link's delay plus this, so that links without delay can
@@ -14,8 +16,8 @@ const HELD_BACK: Duration = Duration::from_millis(1);
 const DRAWS: u64 = 5;
 
 /// The random stream of one direction, indexed by datagram number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stream(u64);
+#[derive(Debug)]
+pub(crate) struct Stream(Rng);
 
 /// The faults of one datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,16 +32,13 @@ pub(crate) struct Fate {
 
 impl Stream {
     pub(crate) fn new(seed: u64, from: usize, to: usize) -> Self {
-        let place = |node: usize| u64::try_from(node).unwrap_or(u64::MAX);
-        Self(mix(mix(mix(seed).wrapping_add(place(from))).wrapping_add(place(to))))
+        let sender = mix(mix(seed).wrapping_add(from as u64));
+        Self(Rng::new(mix(sender.wrapping_add(to as u64))))
     }
 
     /// Draws the faults of datagram `number`, counted from 0.
-    pub(crate) fn fate(self, number: u64, weather: &Weather) -> Fate {
-        let draw = |which: u64| {
-            let place = number.wrapping_mul(DRAWS).wrapping_add(which + 1);
-            mix(self.0.wrapping_add(place.wrapping_mul(GOLDEN_GAMMA)))
-        };
+    pub(crate) fn fate(&self, number: u64, weather: &Weather) -> Fate {
+        let draw = |which: u64| self.0.at(number.wrapping_mul(DRAWS).wrapping_add(which));
         let longest_hold = weather.delay.saturating_add(HELD_BACK);
         Fate {
             is_lost: happens(draw(0), weather.loss_ppm),
@@ -52,22 +51,13 @@ impl Stream {
 
 /// Returns true for `share_ppm` of a million draws.
 fn happens(draw: u64, share_ppm: u32) -> bool {
-    (u128::from(draw) * 1_000_000) >> 64 < u128::from(share_ppm)
+    scale(draw, 999_999) < u64::from(share_ppm)
 }
 
 /// Maps a draw evenly to a time from zero to `most`, which saturates at `u64::MAX` ns.
 fn up_to(draw: u64, most: Duration) -> Duration {
     let most_ns = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX);
-    let ns = (u128::from(draw) * (u128::from(most_ns) + 1)) >> 64;
-    Duration::from_nanos(u64::try_from(ns).unwrap_or(most_ns))
-}
-
-const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-
-fn mix(state: u64) -> u64 {
-    let state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    state ^ (state >> 31)
+    Duration::from_nanos(scale(draw, most_ns))
 }
 
 #[cfg(test)]

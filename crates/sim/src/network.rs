@@ -9,9 +9,9 @@
 use std::sync::Arc;
 
 use cluster::LinkId;
+use rng::Rng;
 
 use crate::clock::{MS, SECOND};
-use rng::Rng;
 
 /// A stream of a connection, in each direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,13 +3,14 @@
 //! The cluster size, the class and the seed identify a run.
 #![expect(clippy::float_arithmetic, reason = "what a run is made of is drawn before it begins")]
 
+use rng::Rng;
+
 use crate::client::Client;
 use crate::clock::{MS, SECOND};
 use crate::network::{Cut, Lines};
 use crate::report::{Report, simulate};
 use crate::scenario::{Act, Algorithm, Allowed, Scenario, everyone, halves};
 use crate::workload::{Arrival, Load, Spread, Workload, seconds, to_u64};
-use rng::Rng;
 
 /// An hour, in nanoseconds.
 const HOUR: u64 = 3_600 * SECOND;

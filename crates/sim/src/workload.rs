@@ -4,8 +4,9 @@
     reason = "loads are drawn before a run; nothing here decides a request"
 )]
 
-use crate::clock::{MS, SECOND};
 use rng::Rng;
+
+use crate::clock::{MS, SECOND};
 
 /// A request of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

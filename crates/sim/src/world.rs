@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use rng::Rng;
+
 use crate::ceiling;
 use crate::client::Told;
 use crate::clock::{MS, SECOND};
@@ -15,7 +17,6 @@ use crate::queue::{Event, Life, Queue};
 use crate::record::{Outcome, Probe, Record};
 use crate::scenario::{Act, Scenario};
 use crate::trace::{Trace, digest};
-use rng::Rng;
 
 /// How often a node dials an unconnected peer.
 const DIAL_EVERY_NS: u64 = 200 * MS;

@@ -1,13 +1,13 @@
 //! Generates random attacks from patterns that are known to cause overshoot, and mutates them.
 
 use limiter::Accuracy;
+use rng::Rng;
 
 use super::plan::{
     Attack, END_US_MAX, FAULTS_MAX, Fault, KEYS_MAX, LINES_MAX, Line, MOVES_MAX, Move,
 };
 use super::{Aim, Family, Scale};
 use crate::scenario::everyone;
-use rng::Rng;
 
 /// A millisecond and a second, in µs.
 const MS: u64 = 1_000;

@@ -2,9 +2,10 @@
 //!
 //! The target, the seed and the effort determine a climb completely.
 
+use rng::Rng;
+
 use super::breed::{bound_burst, draw, vary};
 use super::{Aim, Attack, Damage, Family};
-use rng::Rng;
 
 /// The size of the population.
 const KEPT: usize = 6;

@@ -1,10 +1,11 @@
 //! Synthetic traffic. Each pattern scales with the limit, so that it shows the differences between
 //! algorithms for any parameters.
 
+use rng::Rng;
+
 use super::numbers::Numbers;
 use crate::clock::{MS, SECOND};
 use crate::workload::Arrival;
-use rng::Rng;
 
 /// The largest limit for synthetic traffic, which is generated call by call.
 pub const LIMIT_MAX: u64 = 50_000;
