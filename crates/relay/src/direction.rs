@@ -119,7 +119,7 @@ impl Direction {
     /// Records that a queued datagram was sent or dropped.
     pub(crate) fn finish_waiting(&mut self, passage: Passage) {
         if !passage.is_held_back {
-            self.in_order = self.in_order.saturating_sub(1);
+            self.in_order -= 1;
         }
     }
 
@@ -129,7 +129,7 @@ impl Direction {
 
     pub(crate) fn count_forwarded(&mut self, length: usize) {
         self.counts.forwarded += 1;
-        self.counts.bytes += u64::try_from(length).unwrap_or(0);
+        self.counts.bytes += length as u64;
     }
 
     /// Counts the faults of a datagram, once the relay has decided to send or queue it.

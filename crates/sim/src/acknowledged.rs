@@ -38,7 +38,7 @@ impl OpenBatches {
             return None;
         };
         self.next[peer] = self.next[peer].max(next);
-        let by_all = self.next.iter().copied().min().unwrap_or(0);
+        let by_all = self.next.iter().copied().min().expect("the list includes this node");
         let mut longest_ns = None;
         while let Some((_, at_ns)) = self.sent.front().filter(|(seq, _)| *seq < by_all) {
             longest_ns = longest_ns.max(Some(now_ns - at_ns));

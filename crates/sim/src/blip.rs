@@ -34,7 +34,7 @@ pub fn blip(nodes: usize, gone: Gone, times: u64, allowed: Allowed, seed: u64) -
     let mut workload = Workload::new(seed * 7 + 1);
     let hundredth = allowed.burst / 100;
     for place in 0..40 * hundredth {
-        let node = usize::try_from(place).unwrap_or(0) % nodes;
+        let node = usize::try_from(place).expect("the requests fit in memory") % nodes;
         workload.one(SECOND + place * 2 * SECOND / (40 * hundredth), node, 0, 1);
     }
     let mut at_ns = 6 * SECOND;

@@ -57,6 +57,7 @@ fn circumstances(scenario: &Scenario, record: &Record, allowed: &Allowed) -> Cir
 /// The extra units that the fastest clock refills during a run, compared with true time.
 fn apart_units(scenario: &Scenario, allowed: &Allowed) -> u64 {
     let fastest = scenario.clocks.iter().map(|clock| clock.rate_ppm).max().unwrap_or(0);
+    // A slow clock refills nothing extra.
     let fastest = u128::try_from(fastest).unwrap_or(0);
     let run_ns = u128::from(scenario.warm_up_ns + scenario.last_ns() + scenario.settle_ns);
     let units = run_ns * u128::from(allowed.rate.count) * fastest;

@@ -18,7 +18,7 @@ impl Clock {
     /// The reading at the true time `now_ns`.
     pub fn local(&self, now_ns: u64) -> u64 {
         let drift = i128::from(now_ns) * i128::from(self.rate_ppm) / 1_000_000;
-        let drift = i64::try_from(drift).unwrap_or(i64::MAX);
+        let drift = i64::try_from(drift).expect("a clock drifts by less than 50 %");
         (self.offset_ns + now_ns).saturating_add_signed(drift)
     }
 

@@ -27,7 +27,7 @@ impl World {
         let arrival = self.scenario.arrivals[place];
         self.inspector.asked(self.now_ns, arrival.key);
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        let Some(process) = self.nodes[node].process.as_ref() else { return };
+        let process = self.nodes[node].process.as_ref().expect("checks go to running nodes");
         let max_wait_ns = self.scenario.truth[self.scenario.keys[arrival.key]].max_wait_ns;
         let may_hold = max_wait_ns > 0 && process.held.len() < HELD_MAX;
         let answer = {
@@ -55,7 +55,7 @@ impl World {
     /// Defers the check at `place` until an acknowledgement arrives, for at most `max_wait_ns`.
     fn hold(&mut self, node: usize, place: usize, ticket: Ticket, max_wait_ns: u64) {
         self.trace.note(&[4, self.now_ns, node as u64, place as u64]);
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
+        let process = self.nodes[node].process.as_mut().expect("a running node deferred it");
         let waiter = process.waiters;
         process.waiters += 1;
         let bucket = ticket.bucket();
@@ -128,7 +128,7 @@ impl World {
     /// Polls the cluster of `node` when its own clock shows `local_ns`.
     fn poll_at(&mut self, node: usize, local_ns: u64) {
         let at_ns = self.scenario.clocks[node].true_at(local_ns).max(self.now_ns + 1);
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
+        let process = self.nodes[node].process.as_mut().expect("only running nodes poll");
         let life = Life { node, life: process.life };
         let is_restless = at_ns == self.now_ns + 1;
         // Count each instant once: many checks can expire together, and each causes a poll.
@@ -276,7 +276,7 @@ impl World {
 
     /// Counts a batch once, however many peers it is sent to.
     fn count_batch(&mut self, node: usize, frame: &Arc<[u8]>) {
-        let Some(process) = self.nodes[node].process.as_mut() else { return };
+        let process = self.nodes[node].process.as_mut().expect("only running nodes send");
         let Process { last_batch, open, .. } = process;
         if last_batch.as_ref().is_some_and(|last| Arc::ptr_eq(last, frame)) {
             return;

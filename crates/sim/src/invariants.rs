@@ -413,7 +413,7 @@ impl World {
 
     /// Checks right after an admission that the node's usage in flight is within its share.
     pub(crate) fn inspect_spend(&mut self, node: usize, key: usize) {
-        let Some(process) = self.nodes[node].process.as_ref() else { return };
+        let process = self.nodes[node].process.as_ref().expect("only running nodes admit");
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let reading = Reading::of(process, self.inspector.keys[key].bucket, local_ns);
         if let Some(what) = reading.beyond_allowance() {

@@ -88,8 +88,7 @@ fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
             say(finds.code()?.trim_end());
             Ok(0)
         }
-        "replay" if words.iter().any(|word| word.contains(' ')) => {
-            let text = words.iter().find(|word| word.contains(' ')).ok_or("say an attack")?;
+        "replay" if let Some(text) = words.iter().find(|word| word.contains(' ')) => {
             replay(Attack::parse(text)?.scenario_to_rest().by(common.algorithm), say)
         }
         "replay" => {
@@ -216,7 +215,7 @@ fn replay(mut scenario: Scenario, say: &mut impl FnMut(&str)) -> Result<u64, Str
         };
         say(&format!("{} ms node {node}: key {key}, cost {cost}: {answer}", at_ns / MS));
     }
-    let per_unit = record.excess.first().map_or(1, |excess| i128::from(excess.per_unit.max(1)));
+    let per_unit = i128::from(record.excess[0].per_unit);
     for probe in &record.probes {
         let levels: Vec<i128> = probe.levels.iter().map(|level| level / per_unit).collect();
         let at_ms = probe.at_ns / 1_000_000;

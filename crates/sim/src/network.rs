@@ -265,7 +265,8 @@ impl Network {
         if !std::mem::replace(&mut connection.open[end.side], false) {
             return;
         }
-        let last_ns = connection.last_ns[end.side].into_iter().max().unwrap_or(0);
+        let last_ns =
+            connection.last_ns[end.side].into_iter().max().expect("there are three channels");
         let at_ns = self.arrival_ns(now_ns, from, to, 0);
         let at_ns = if finish { at_ns.max(last_ns + 1) } else { at_ns };
         out.push(Timed { at_ns, end: end.other(), delivery: Delivery::Closed });

@@ -77,7 +77,7 @@ impl Excess {
 
 fn rounded_up(part: i128, of: i128) -> u64 {
     let of = of.max(1);
-    u64::try_from((part + of - 1) / of).unwrap_or(0)
+    u64::try_from((part + of - 1) / of).expect("an overshoot is small and not negative")
 }
 
 /// The raw results of a run.

@@ -166,6 +166,7 @@ impl Report {
     }
 
     fn levels(&mut self, scenario: &Scenario, record: &Record) {
+        // A record has no overshoots until its run has ended.
         let Some(per_unit) = record.excess.first().map(|excess| excess.per_unit) else { return };
         let mut errors = Vec::new();
         for probe in &record.probes {

@@ -160,7 +160,7 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     }
     if class == Class::Delays {
         for node in 0..nodes {
-            let rate_ppm = i32::try_from(rng.below(201)).unwrap_or(0) - 100;
+            let rate_ppm = i32::try_from(rng.below(201)).expect("the draw is at most 200") - 100;
             scenario.drift(node, rate_ppm);
         }
     }

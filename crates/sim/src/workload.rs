@@ -54,8 +54,8 @@ impl Spread {
         match self {
             Self::Even(nodes) => rng.one_of(nodes),
             Self::Rotating(nodes) => {
-                let turn = usize::try_from(at_ns / (2 * SECOND)).unwrap_or(0);
-                turn % nodes
+                let node = at_ns / (2 * SECOND) % *nodes as u64;
+                usize::try_from(node).expect("the remainder is below a usize")
             }
             Self::Zipf(nodes) => {
                 let weight = |place: usize| 1.0 / (place + 1) as f64;

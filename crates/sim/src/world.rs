@@ -118,7 +118,8 @@ impl World {
         loop {
             let asked = self.scenario.arrivals[self.planned.clone()].first().map(|it| it.at_ns);
             let next = self.queue.next_ns();
-            let at_ns = asked.into_iter().chain(next).min().unwrap_or(u64::MAX);
+            let at_ns =
+                asked.into_iter().chain(next).min().expect("an inspection is always queued");
             if at_ns > end_ns {
                 self.now_ns = end_ns;
                 return;
@@ -293,7 +294,7 @@ impl World {
         for peer in (0..self.scenario.nodes).filter(|peer| *peer != life.node) {
             let extra =
                 self.scenario.extra_dials_ppm > 0 && self.rng.chance(self.scenario.extra_dials_ppm);
-            let Some(process) = self.nodes[life.node].process.as_ref() else { return };
+            let process = self.nodes[life.node].process.as_ref().expect("dialling stops no node");
             let is_connected = process.ends.values().any(|end| self.network.peer(*end) == peer);
             if extra || !(is_connected || process.dialing[peer].is_some()) {
                 self.dial_peer(life.node, peer);

@@ -127,7 +127,10 @@ impl Damage {
     /// Measures the damage to the first limit of `scenario`.
     pub fn of(scenario: &Scenario, record: &Record) -> Self {
         let of_first = record.excess.iter().zip(&scenario.keys).filter(|(_, limit)| **limit == 0);
-        let excess = of_first.map(|(excess, _)| *excess).max_by_key(score).unwrap_or_default();
+        let excess = of_first
+            .map(|(excess, _)| *excess)
+            .max_by_key(score)
+            .expect("the first limit has a key");
         let broken = record.broken.iter().map(|(at_ns, what)| format!("{at_ns} ns: {what}"));
         Self {
             permille: excess.permille(),
@@ -153,7 +156,8 @@ fn score(excess: &Excess) -> i64 {
         Scale::Large => per_unit * i128::from(excess.burst),
         Scale::Small => per_unit,
     };
-    i64::try_from(-excess.least * 1_000_000 / whole).unwrap_or(i64::MIN)
+    i64::try_from(-excess.least * 1_000_000 / whole)
+        .expect("an attack admits a bounded number of units")
 }
 
 impl Attack {

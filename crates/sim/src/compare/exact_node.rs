@@ -37,6 +37,7 @@ impl ExactNode {
         request: &Request<'_>,
     ) -> Result<Decision<'_>, RequestError> {
         let since_ns = i128::from(unix_ns) - i128::from(self.start_unix_ns);
+        // A trace may have any time. The limiter treats 0 as a call that is out of order.
         let now_ns = u64::try_from(i128::from(BEGIN_NS) + since_ns).unwrap_or(0);
         if now_ns.saturating_sub(self.swept_ns) >= SWEEP_EVERY_NS {
             self.limiter.sweep(now_ns, self.limiter.sweep_round() / SWEEP_PART);

@@ -55,7 +55,8 @@ pub fn run_on_cluster(
     // proceed.
     let mut passed: Vec<(u64, u64)> = Vec::new();
     for (arrival, outcome) in arrivals.iter().zip(&record.outcomes).filter(|(_, it)| it.allowed) {
-        let at_ns = u64::try_from(record.scenario_ns(outcome.at_ns)).unwrap_or(0);
+        let at_ns = u64::try_from(record.scenario_ns(outcome.at_ns))
+            .expect("requests arrive after the warm-up");
         let at_ns = at_ns.saturating_add(outcome.delay_ns);
         passed.push((start_ns.saturating_add(at_ns), arrival.cost));
     }

@@ -163,7 +163,7 @@ impl Judge {
         if is_new {
             self.keys.insert(key.into(), Key::default());
         }
-        let Some(key) = self.keys.get_mut(key) else { return };
+        let key = self.keys.get_mut(key).expect("a new key was just inserted");
         key.seen_ns = key.seen_ns.max(at_ns);
         let denied_ns = at_ns.saturating_sub(*key.denied_since_ns.get_or_insert(at_ns));
         let longest_ns = &mut self.judgement.longest_denial_ns;
@@ -172,15 +172,14 @@ impl Judge {
         key.denied_since_ns = None;
         let before = key.passings.len();
         key.pass(leaves_ns, units, &self.lengths_ns);
-        self.passings = self.passings + key.passings.len() - before.min(self.passings);
+        self.passings = self.passings + key.passings.len() - before;
         let Judgement { worst_second, worst_two_seconds, worst_period, .. } = &mut self.judgement;
         for (worst, window) in
             [worst_second, worst_two_seconds, worst_period].into_iter().zip(key.windows)
         {
             let units = u64::try_from(window.units).unwrap_or(u64::MAX);
             if units > worst.units {
-                let from_unix_ns =
-                    key.passings.get(window.first).map_or(leaves_ns, |first| first.0);
+                let from_unix_ns = key.passings[window.first].0;
                 *worst = Worst { units, from_unix_ns };
             }
         }
@@ -193,7 +192,7 @@ impl Judge {
     /// Drops the keys that were idle for the longest window. This visits every key, so it runs
     /// rarely.
     fn drop_idle(&mut self, now_ns: u64) {
-        let longest_ns = self.lengths_ns.iter().copied().max().unwrap_or(0);
+        let longest_ns = self.lengths_ns.iter().copied().max().expect("there are three windows");
         self.sweep_at_ns = now_ns.saturating_add(longest_ns / 16);
         let is_idle = |key: &Key| {
             let last_ns = key.passings.back().map_or(0, |passing| passing.0).max(key.seen_ns);
@@ -203,7 +202,7 @@ impl Judge {
         self.keys.retain(|_, key| {
             let is_idle = is_idle(key);
             if is_idle {
-                *passings = passings.saturating_sub(key.passings.len());
+                *passings -= key.passings.len();
             }
             !is_idle
         });
@@ -227,7 +226,8 @@ impl Key {
                 window.first += 1;
             }
         }
-        let gone = self.windows.iter().map(|window| window.first).min().unwrap_or(0);
+        let gone =
+            self.windows.iter().map(|window| window.first).min().expect("there are three windows");
         self.passings.drain(..gone);
         self.windows.iter_mut().for_each(|window| window.first -= gone);
     }

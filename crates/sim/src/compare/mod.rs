@@ -101,7 +101,8 @@ fn run(
 /// so that it is aligned with the windows.
 fn start_unix_ns(period_ns: u64) -> u64 {
     const BASE_NS: u64 = 1_767_571_200 * crate::clock::SECOND;
-    BASE_NS.checked_next_multiple_of(period_ns.max(1)).unwrap_or(BASE_NS)
+    // This cannot overflow: the result is either the period itself or below twice the base.
+    BASE_NS.next_multiple_of(period_ns.max(1))
 }
 
 /// A period has 48 slots, so that a picture shows the detail within it.

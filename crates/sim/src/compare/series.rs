@@ -67,7 +67,7 @@ impl Series {
         while since_ns / self.slot_ns >= SLOTS_MAX as u64 {
             self.widen();
         }
-        let place = usize::try_from(since_ns / self.slot_ns).unwrap_or(SLOTS_MAX - 1);
+        let place = usize::try_from(since_ns / self.slot_ns).expect("the index is below SLOTS_MAX");
         if place >= self.slots.len() {
             self.slots.resize(place + 1, Slot::default());
         }

@@ -95,7 +95,7 @@ fn even(from_ns: u64, to_ns: u64, count: u64) -> Vec<u64> {
     let length_ns = u128::from(to_ns - from_ns);
     let at_ns = |call: u64| {
         let since_ns = length_ns * u128::from(call) / u128::from(count.max(1));
-        from_ns + u64::try_from(since_ns).unwrap_or(0)
+        from_ns + u64::try_from(since_ns).expect("the offset is below the length")
     };
     (0..count).map(at_ns).collect()
 }

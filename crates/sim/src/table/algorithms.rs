@@ -326,7 +326,7 @@ fn finds(bench: &mut Bench, nodes: usize, column: Column) -> Result<String, Stri
             // An attack ends soon after its last move, but the table requires everything to settle.
             let scenario = Scenario { settle_ns: 16 * SECOND, ..find.scenario() };
             let (record, _) = bench.record(&column.of(scenario))?;
-            let Some(excess) = record.excess.first() else { continue };
+            let excess = &record.excess[0];
             match excess.burst {
                 100.. => worse(&mut large, excess.permille() as f64 / 10.0),
                 _ => worse(&mut small, excess.units() as f64),

@@ -35,6 +35,13 @@ struct Line {
     make: Figure,
 }
 
+impl Line {
+    fn number(&self) -> u32 {
+        let number = self.demand.split_once('.').and_then(|(number, _)| number.parse().ok());
+        number.expect("a requirement starts with its number")
+    }
+}
+
 /// Runs the scenarios of a row and collects their violations.
 #[derive(Debug, Default)]
 struct Bench {
@@ -95,8 +102,8 @@ fn print_demands(
     say("| demand | figures | | N=2 | 3 | 5 | 10 | 50 |\n|---|---|---|---|---|---|---|---|");
     let mut findings = 0;
     for line in lines() {
-        let number = line.demand.split('.').next().unwrap_or_default();
-        if !demands.is_empty() && !demands.iter().any(|demand| demand == number) {
+        let number = line.number().to_string();
+        if !demands.is_empty() && !demands.contains(&number) {
             continue;
         }
         let mut bench = Bench::default();
@@ -121,10 +128,7 @@ fn lines() -> impl Iterator<Item = Line> {
     let all = [steady::LINES, bursts::LINES, faults::LINES, slow::LINES];
     let mut lines: Vec<Line> = all.concat();
     // The sort is stable, so the rows of one requirement keep their order.
-    lines.sort_by_key(|line| {
-        let number = line.demand.split('.').next().unwrap_or_default();
-        number.parse::<u32>().unwrap_or(u32::MAX)
-    });
+    lines.sort_by_key(Line::number);
     lines.into_iter()
 }
 

@@ -162,7 +162,7 @@ fn messages(bench: &mut Bench, nodes: usize) -> Result<String, String> {
 fn drift(bench: &mut Bench, nodes: usize) -> Result<String, String> {
     let mut scenario = flow(nodes, usual(), 1, (&Spread::all(nodes), 1500.0, 1500));
     for node in 0..nodes {
-        let rate_ppm = i32::try_from(100 * node / (nodes - 1)).unwrap_or(0) - 50;
+        let rate_ppm = i32::try_from(100 * node / (nodes - 1)).expect("it is at most 100") - 50;
         scenario.drift(node, rate_ppm);
     }
     scenario.inspect_every_ns = SECOND;
