@@ -100,7 +100,7 @@ impl Relay {
         for node in nodes {
             relay.spawn(&format!("relay-{node}"), move |net| net.serve_front(node))?;
         }
-        relay.spawn("relay-waiting", Net::serve_waiting)?;
+        relay.spawn("relay-delay", Net::serve_waiting)?;
         Ok(relay)
     }
 
@@ -297,13 +297,13 @@ fn loopback_of(address: SocketAddr) -> IpAddr {
 fn check_addresses(real: &[SocketAddr]) -> io::Result<()> {
     let refuse = |why| Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     if real.len() > NODES_MAX {
-        return refuse("more nodes than a relay carries for");
+        return refuse("too many nodes for one relay");
     }
     if real.iter().enumerate().any(|(place, address)| real[..place].contains(address)) {
-        return refuse("two nodes have one address");
+        return refuse("two nodes have the same address");
     }
     if real.iter().any(|address| address.is_ipv4() != real[0].is_ipv4()) {
-        return refuse("some nodes have addresses of IPv4 and some of IPv6");
+        return refuse("the nodes mix IPv4 and IPv6 addresses");
     }
     Ok(())
 }

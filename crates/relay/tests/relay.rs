@@ -29,7 +29,7 @@ impl Ends {
 
     fn receive(&self, at: usize) -> (Vec<u8>, SocketAddr) {
         let mut buffer = [0; 2_000];
-        let (length, source) = self.sockets[at].recv_from(&mut buffer).expect("it comes");
+        let (length, source) = self.sockets[at].recv_from(&mut buffer).expect("a datagram arrives");
         (buffer[..length].to_vec(), source)
     }
 
@@ -77,7 +77,7 @@ impl Ends {
 
 fn socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a time");
+    socket.set_read_timeout(Some(PATIENCE)).expect("the timeout is valid");
     socket
 }
 
@@ -248,7 +248,7 @@ fn a_relay_that_is_dropped_has_ended_its_threads_and_closed_its_fronts() {
     ends.send(0, 1, b"late");
     drop(ends.relay);
     for front in fronts {
-        UdpSocket::bind(front).expect("nobody holds the address");
+        UdpSocket::bind(front).expect("the address is free");
     }
 }
 

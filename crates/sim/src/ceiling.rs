@@ -36,7 +36,7 @@ fn above(
         // The proof assumes clocks without drift.
         let most = most.saturating_add(apart_units(scenario, &allowed));
         (excess.units() > most).then(|| {
-            format!("key {key} is {} units over its limit, {most} are proven", excess.units())
+            format!("key {key} overshoots by {} units; the ceiling is {most}", excess.units())
         })
     };
     keys.filter_map(above).collect()
@@ -82,7 +82,7 @@ mod tests {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
         let record = World::run(scenario.clone()).unwrap();
         let units = record.excess[0].units();
-        assert!(units > 0, "the attack does nothing any more: replace it by another find");
+        assert!(units > 0, "the attack causes no overshoot: replace it with another find");
         assert_eq!(above(&scenario, &record, |_| units), Vec::<String>::new());
         assert_eq!(above(&scenario, &record, |_| units - 1).len(), 1);
         assert_eq!(record.broken, []);

@@ -68,13 +68,14 @@ impl World {
         // wait.
         let before = self.told[key];
         if !matches!((before, told), (Told::Nothing, _) | (Told::Limit, Told::Share)) {
-            let what = format!("untrue wait: node {node} denies key {key}: {before:?}, {told:?}");
+            let what =
+                format!("wait too short: node {node} denies key {key}: {before:?}, {told:?}");
             self.inspector.broken(now_ns, what);
         }
         let early_ns = outcome.retry_ns.checked_sub(self.exchange_ns());
         if early_ns.is_some_and(|ns| self.inspector.covers(key, cost, now_ns.saturating_add(ns))) {
             let wait_ms = outcome.retry_ns / MS;
-            let what = format!("unused quota: node {node} lets key {key} wait for {wait_ms} ms");
+            let what = format!("unused quota: node {node} makes key {key} wait for {wait_ms} ms");
             self.inspector.broken(now_ns, what);
         }
         // A node cannot account for usage that is still in flight to it.

@@ -42,7 +42,7 @@ impl World {
             Ok(Ok(outcome)) => self.finish(node, place, outcome),
             Ok(Err(ticket)) => self.hold(node, place, ticket, max_wait_ns),
             Err(error) => {
-                self.inspector.broken(self.now_ns, format!("a request is refused: {error}"));
+                self.inspector.broken(self.now_ns, format!("invalid request: {error}"));
             }
         }
         let wanted =
@@ -84,7 +84,8 @@ impl World {
                 let bucket = ticket.bucket();
                 process.held.insert(waiter, Held { arrival, ticket });
                 if last || process.cluster.hold(bucket, waiter).is_err() {
-                    self.inspector.broken(self.now_ns, format!("node {node}: held for ever"));
+                    self.inspector
+                        .broken(self.now_ns, format!("node {node}: a check stays deferred"));
                 }
             }
         }
@@ -122,7 +123,7 @@ impl World {
                 self.obey(node, output);
             }
         }
-        self.inspector.broken(self.now_ns, format!("node {node}: its cluster never comes to rest"));
+        self.inspector.broken(self.now_ns, format!("node {node}: its cluster never settles"));
     }
 
     /// Polls the cluster of `node` when its own clock shows `local_ns`.
@@ -138,8 +139,7 @@ impl World {
         }
         let at_ns = if process.restless > RESTLESS_MAX { self.now_ns + MS } else { at_ns };
         if process.restless == RESTLESS_MAX {
-            self.inspector
-                .broken(self.now_ns, format!("node {node} asks to be polled all the time"));
+            self.inspector.broken(self.now_ns, format!("node {node} polls in a busy loop"));
         }
         // If an earlier poll is queued, it will schedule the next one.
         if local_ns < u64::MAX && at_ns < process.poll_at_ns {
@@ -237,7 +237,7 @@ impl World {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         if let Err(error) = process.cluster.forget(local_ns, &name(gone)) {
-            self.inspector.broken(self.now_ns, format!("node {node} forgets not: {error:?}"));
+            self.inspector.broken(self.now_ns, format!("node {node}: forget failed: {error:?}"));
         }
         self.settle(node);
     }
@@ -250,7 +250,7 @@ impl World {
         match process.cluster.operate(local_ns, &Operation::Reset { request, limit: None }) {
             Ok(operated) => self.inspector.given(self.now_ns, key, operated.units),
             Err(error) => {
-                self.inspector.broken(self.now_ns, format!("node {node} resets not: {error}"));
+                self.inspector.broken(self.now_ns, format!("node {node}: reset failed: {error}"));
             }
         }
         self.settle(node);

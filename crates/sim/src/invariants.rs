@@ -301,7 +301,7 @@ impl World {
         for (node, reading) in readings {
             if reading.level < least {
                 let what = format!(
-                    "node {node}: key {key} has {} ticks, below its debt's bound {least}",
+                    "node {node}: key {key} has {} ticks, below the debt bound {least}",
                     reading.level
                 );
                 self.inspector.broken(self.now_ns, what);
@@ -389,15 +389,15 @@ impl World {
             let most = level + unknown + lost + slack + overlap;
             if reading.level > most {
                 found.push(format!(
-                    "node {node}: key {key} is at {} ticks, {level} are left and {} may be unknown: \
-                     {readings:?}",
+                    "node {node}: key {key} is at {} ticks, but the true level is {level} and \
+                     the tolerance is {}: {readings:?}",
                     reading.level,
                     most - level
                 ));
             }
             let is_unasked = is_quiet && now_ns - *asked_ns > QUIET_NS + OPEN_NS + way_ns;
             if is_unasked && reading.open_batches > 0 {
-                found.push(format!("node {node}: key {key} has an open batch in the quiet"));
+                found.push(format!("node {node}: key {key} is quiet but has an open batch"));
             }
             deviations.push((*node, reading.level - level));
             let came = truth.came(now_ns, ahead_ns, late_ns + way_ns);
@@ -432,11 +432,12 @@ impl World {
                 stuck.push(format!("node {node} is not ready"));
             }
             if counted != running || members < counted {
-                stuck
-                    .push(format!("node {node} counts {counted} of {running} ({members} members)"));
+                stuck.push(format!(
+                    "node {node} reaches {counted} of {running} ({members} members)"
+                ));
             }
             if !process.held.is_empty() {
-                stuck.push(format!("node {node} holds {} checks", process.held.len()));
+                stuck.push(format!("node {node} has {} deferred checks", process.held.len()));
             }
             for (key, known) in self.inspector.keys.iter().enumerate() {
                 let local_ns = self.scenario.clocks[node].local(self.now_ns);
@@ -457,7 +458,8 @@ fn unequal(deviations: &[(usize, i128)], apart: i128) -> Option<String> {
     let least = deviations.iter().min_by_key(|(_, ticks)| *ticks)?;
     (most.1 - least.1 > apart).then(|| {
         format!(
-            "node {} is {} ticks above the truth and node {} {} after a quiet second, {apart} may differ",
+            "after a quiet second, node {} is {} ticks above the true level and node {} is {}; \
+             they may differ by {apart}",
             most.0, most.1, least.0, least.1
         )
     })

@@ -16,29 +16,32 @@ const PROBE_EVERY_NS: u64 = 1_000_000;
 
 const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virtual network.
 
-  rlnode-sim table [DEMAND...] [N=SIZE...]    every line of the table, or those of some demands and sizes;
-                                              the demand `algorithms`: the same workloads under each
+  rlnode-sim table [REQUIREMENT...] [N=SIZE...]
+      Print the accuracy tables, or only the requirements with these numbers.
+      `algorithms` selects the table that runs the same workloads under each algorithm.
   rlnode-sim search SEEDS [FIRST] [N=SIZE...] [CLASS...] [--algorithm NAME] [--skew MS]
-                                              random trouble: every size and class, or some; of a token
-                                              bucket, or another algorithm; with wall clocks up to so
-                                              far apart
-  rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [WORD...]
-                                              climbs to the worst schedules that it finds; words:
-                                              balanced fast, undisturbed disturbed, large small,
-                                              draws=K steps=K (effort of a climb), burst=K (the largest
-                                              that is attacked), known (begin at
-                                              the committed finds), --as-data date=D commit=C
-                                              (print crates/sim/src/attack/finds.txt made anew)
-  rlnode-sim found                            prints crates/cluster/src/found.rs, from the finds
+      Check the invariants in random scenarios: by default every size and class, with a token
+      bucket. --skew sets the largest offset between wall clocks.
+  rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [OPTION...]
+      Search for the schedules with the worst overshoot, by hill climbing. Options:
+        balanced, fast              only this accuracy
+        undisturbed, disturbed      only without or with faults
+        large, small                only this size of burst
+        draws=K steps=K             random attacks and mutations per climb
+        burst=K                     the largest burst to attack
+        known                       also start from the committed finds
+        --as-data date=D commit=C   print a new crates/sim/src/attack/finds.txt
+  rlnode-sim found
+      Print crates/cluster/src/found.rs, generated from the committed finds.
   rlnode-sim replay SIZE CLASS SEED [--algorithm NAME] [--skew MS]
-                                              one run of the search, or a committed find, with what
-                                              its nodes noted
+      Replay a run of the search or a committed find, and print the events of its nodes.
   rlnode-sim replay 'N=...' [--algorithm NAME]
-                                              an attack, written out
+      Replay an attack from its text.
 
-sizes of a search are 2, 3, 5, 7, 10 and 50; classes are fault-free, delays, large-costs, faults and clients;
-classes of attacks are undisturbed and disturbed; algorithms are token-bucket, leaky-bucket, leaky-queue,
-fixed-window, sliding-window and sliding-log
+Default sizes:   2, 3, 5, 7, 10, 50 (tables omit 7)
+Search classes:  fault-free, delays, large-costs, faults, clients
+Attack classes:  undisturbed, disturbed
+Algorithms:      token-bucket, leaky-bucket, leaky-queue, fixed-window, sliding-window, sliding-log
 ";
 
 fn main() -> ExitCode {
@@ -63,7 +66,7 @@ fn main() -> ExitCode {
 
 /// Runs the command in `words` and returns the number of violations.
 fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
-    let (command, words) = words.split_first().ok_or("say what to do")?;
+    let (command, words) = words.split_first().ok_or("missing command")?;
     let (common, words) = common(words)?;
     let sizes: Vec<usize> = words.iter().filter_map(|word| size(word)).collect();
     let rest: Vec<String> = words.iter().filter(|word| size(word).is_none()).cloned().collect();
@@ -78,7 +81,7 @@ fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
             let classes: Vec<Class> = words.map(|word| class(word)).collect::<Result<_, _>>()?;
             let classes = if classes.is_empty() { Class::ALL.to_vec() } else { classes };
             let sizes = if sizes.is_empty() { SIZES.to_vec() } else { sizes };
-            let seeds = *numbers.first().ok_or("say how many seeds")?;
+            let seeds = *numbers.first().ok_or("missing number of seeds")?;
             let first = numbers.get(1).copied().unwrap_or(0);
             search::search(common, &sizes, &classes, (first, seeds), say)
         }
@@ -93,19 +96,19 @@ fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
         }
         "replay" => {
             let [size, word, seed] = rest.as_slice() else {
-                return Err("say a size, a class and a seed".into());
+                return Err("`replay` needs a size, a class and a seed".into());
             };
-            let size = size.parse().map_err(|_| format!("`{size}` is no size"))?;
-            let seed = seed.parse().map_err(|_| format!("`{seed}` is no seed"))?;
+            let size = size.parse().map_err(|_| format!("`{size}` is not a cluster size"))?;
+            let seed = seed.parse().map_err(|_| format!("`{seed}` is not a seed"))?;
             if Family::from_word(word).is_none() {
                 return replay(common.scenario(size, class(word)?, seed), say);
             }
             let finds = Finds::committed()?;
-            let none = || format!("no find is `{size} {word} {seed}`");
+            let none = || format!("no committed find matches `{size} {word} {seed}`");
             let find = finds.named(size, word, seed).ok_or_else(none)?;
             replay(find.scenario().by(common.algorithm), say)
         }
-        other => Err(format!("there is no command `{other}`")),
+        other => Err(format!("unknown command `{other}`")),
     }
 }
 
@@ -120,11 +123,11 @@ fn common(words: &[String]) -> Result<(Common, Vec<String>), String> {
             "--algorithm" => {
                 let name = value()?;
                 common.algorithm = Algorithm::from_word(name)
-                    .ok_or_else(|| format!("there is no algorithm `{name}`"))?;
+                    .ok_or_else(|| format!("unknown algorithm `{name}`"))?;
             }
             "--skew" => {
                 let ms = value()?;
-                common.skew_ms = ms.parse().map_err(|_| format!("`{ms}` is no time in ms"))?;
+                common.skew_ms = ms.parse().map_err(|_| format!("`{ms}` is not a time in ms"))?;
             }
             _ => rest.push(word.clone()),
         }
@@ -138,7 +141,7 @@ fn size(word: &str) -> Option<usize> {
 }
 
 fn class(word: &str) -> Result<Class, String> {
-    Class::from_word(word).ok_or_else(|| format!("there is no class `{word}`"))
+    Class::from_word(word).ok_or_else(|| format!("unknown class `{word}`"))
 }
 
 fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Result<u64, String> {
@@ -155,7 +158,7 @@ fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Re
     let (mut numbers, mut is_data) = (Vec::new(), false);
     for word in words {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
-        let number = || value.parse().map_err(|_| format!("`{word}` has no number"));
+        let number = || value.parse().map_err(|_| format!("`{word}` needs a number"));
         match name {
             "draws" => session.effort.draws = number()?,
             "steps" => session.effort.steps = number()?,
@@ -168,13 +171,13 @@ fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Re
             _ if let Some(family) = Family::from_word(name) => session.families.push(family),
             _ if let Some(mode) = mode_of(name) => session.accuracies.push(mode),
             _ if let Some(scale) = Scale::from_word(name) => session.scales.push(scale),
-            _ => return Err(format!("an attack has no `{word}`")),
+            _ => return Err(format!("unknown attack option `{word}`")),
         }
     }
     all_if_none(&mut session.families, &Family::ALL);
     all_if_none(&mut session.accuracies, &[Accuracy::Balanced, Accuracy::Fast]);
     all_if_none(&mut session.scales, &Scale::ALL);
-    let seeds = *numbers.first().ok_or("say how many seeds")?;
+    let seeds = *numbers.first().ok_or("missing number of seeds")?;
     session.seeds = (numbers.get(1).copied().unwrap_or(0), seeds);
     let broken = session.run(&mut finds, |line| {
         // Progress lines become comments in the data.
@@ -209,7 +212,7 @@ fn replay(mut scenario: Scenario, say: &mut impl FnMut(&str)) -> Result<u64, Str
     {
         let Arrival { at_ns, node, key, cost } = request;
         let answer = match (outcome.allowed, outcome.share) {
-            (true, _) => "passes".into(),
+            (true, _) => "admitted".into(),
             (false, true) => format!("share, wait {} ms", outcome.retry_ns / MS),
             (false, false) => format!("limit, wait {} ms", outcome.retry_ns / MS),
         };
@@ -219,13 +222,13 @@ fn replay(mut scenario: Scenario, say: &mut impl FnMut(&str)) -> Result<u64, Str
     for probe in &record.probes {
         let levels: Vec<i128> = probe.levels.iter().map(|level| level / per_unit).collect();
         let at_ms = probe.at_ns / 1_000_000;
-        say(&format!("{at_ms} ms: {} left, believed: {levels:?}", probe.truth / per_unit));
+        say(&format!("{at_ms} ms: {} left, nodes have {levels:?}", probe.truth / per_unit));
         for (node, state) in probe.states.iter().enumerate().filter(|(_, it)| it.has_entry) {
             let BucketState { flying, allowance, unpublished, in_flight, reserved, .. } = state;
             let (own, others) = (state.demand, state.demand_of_peers);
             say(&format!(
-                "  node {node}: {flying} of {allowance} in flight ({unpublished} untold, {in_flight} open, \
-                 {reserved} reserved), demand {own} and {others}"
+                "  node {node}: {flying} of {allowance} in flight ({unpublished} unpublished, \
+                 {in_flight} unacknowledged, {reserved} reserved), demand {own}, of peers {others}"
             ));
         }
     }

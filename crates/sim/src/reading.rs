@@ -50,6 +50,6 @@ impl Reading {
     pub(crate) fn beyond_allowance(&self) -> Option<String> {
         let flying = self.flying;
         (flying > self.allowance && !self.has_spent_reserved)
-            .then(|| format!("has {flying} units in flight, {} may be", self.allowance))
+            .then(|| format!("has {flying} units in flight, but its share is {}", self.allowance))
     }
 }

@@ -1,5 +1,5 @@
 //! The figures of a run: overshoot, utilisation, fairness, waits and level errors.
-#![expect(clippy::float_arithmetic, reason = "figures for people, made when a run is over")]
+#![expect(clippy::float_arithmetic, reason = "floats only summarise a finished run")]
 
 use crate::clock::{MS, SECOND};
 use crate::exact::Exact;
@@ -257,7 +257,7 @@ mod tests {
     fn calls_that_wait_their_turn_leave_evenly_and_in_order() {
         let (mut scenario, mut record) = all_passed(300.0, 100, 1);
         let report = Report::of(&scenario, &record);
-        assert!(report.departures_units.abs() < 1e-9, "no queue is looked at");
+        assert!(report.departures_units.abs() < 1e-9, "a token bucket has no queue");
         scenario = scenario.by(Algorithm::LeakyQueue);
         record.deciders.fill(0);
         // One departure every 10 ms matches the rate.

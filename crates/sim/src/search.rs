@@ -1,7 +1,7 @@
 //! The random search: loads and bursts on random sets of nodes, with random links and faults.
 //!
 //! The cluster size, the class and the seed identify a run.
-#![expect(clippy::float_arithmetic, reason = "what a run is made of is drawn before it begins")]
+#![expect(clippy::float_arithmetic, reason = "floats only generate scenarios and summaries")]
 
 use rng::Rng;
 
@@ -365,8 +365,9 @@ fn summary(nodes: usize, class: Class, findings: &[(u64, Finding)]) -> String {
     let (p99, p90) = (at(&excess, 99).unwrap_or_default().0, at(&excess, 90).unwrap_or_default().0);
     let (unused, unused_seed) = at(&lost, 100).unwrap_or_default();
     format!(
-        "N = {nodes}, {}, {} runs: excess worst {worst:.1} % of B (seed {seed}; B >= 300: {large:.1} %), \
-         p99 {p99:.1}, p90 {p90:.1}; unused worst {unused:.1} % (seed {unused_seed}), p90 {:.1}, median {:.1}",
+        "N = {nodes}, {}, {} runs: overshoot worst {worst:.1} % of B \
+         (seed {seed}; B >= 300: {large:.1} %), p99 {p99:.1}, p90 {p90:.1}; \
+         unused worst {unused:.1} % (seed {unused_seed}), p90 {:.1}, median {:.1}",
         class.as_str(),
         findings.len(),
         at(&lost, 90).unwrap_or_default().0,

@@ -173,7 +173,7 @@ fn unit(rng: &mut Rng) -> f64 {
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a float is cut at the bounds of the integer, which is what is wanted"
+    reason = "the cast saturates, as intended"
 )]
 pub(crate) fn to_u64(number: f64) -> u64 {
     number as u64

@@ -352,7 +352,8 @@ impl World {
             Act::Reset(node, key) => self.reset(node, key),
             Act::Boot(node, version) => {
                 if let Err(error) = self.boot(node, version) {
-                    self.inspector.broken(self.now_ns, format!("node {node} starts not: {error}"));
+                    self.inspector
+                        .broken(self.now_ns, format!("node {node} failed to start: {error}"));
                 }
             }
         }

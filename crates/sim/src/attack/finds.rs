@@ -153,12 +153,14 @@ impl Finds {
             if let Some(rest) = line.strip_prefix("searched ") {
                 let words: Vec<&str> = rest.split(' ').collect();
                 let [date, commit, runs] = words.as_slice() else {
-                    return Err(format!("`{line}` does not say what was searched"));
+                    return Err(format!("`{line}` is not `searched DATE COMMIT RUNS`"));
                 };
-                let runs = runs.parse().map_err(|_| format!("`{runs}` is no number of runs"))?;
+                let runs = runs.parse().map_err(|_| format!("`{runs}` is not a number of runs"))?;
                 all.searched = Searched { date: (*date).into(), commit: (*commit).into(), runs };
             } else {
-                all.finds.push(Find::parse(line).ok_or_else(|| format!("`{line}` is no find"))?);
+                all.finds.push(
+                    Find::parse(line).ok_or_else(|| format!("`{line}` is not a valid find"))?,
+                );
             }
         }
         Ok(all)

@@ -76,7 +76,7 @@ impl Session {
             say(&format!("# BROKEN, and {more} more: {what}: {fault}\n# {attack}"));
         }
         let Some((attack, damage)) = best.attack else {
-            say(&format!("# {what}: no attack without a lost node"));
+            say(&format!("# {what}: every attack made a peer unreachable"));
             return Ok(best.broken.len() as u64);
         };
         let find = Find { figure: damage.figure(scale), origin: Origin::Climb(seed, attack) };
@@ -120,7 +120,7 @@ mod tests {
         let (finds, lines, broken) = run();
         assert_eq!(run(), (finds.clone(), lines, broken));
         assert_eq!((finds.finds.len(), broken), (1, 0));
-        assert!(finds.searched.runs >= 16, "draws, steps, and what made the worst simpler");
+        assert!(finds.searched.runs >= 16, "the runs include draws, steps and simplifications");
         // The finds survive a round trip through text, and reproduce their figures.
         assert_eq!(Finds::parse(&finds.to_string()).as_ref(), Ok(&finds));
         assert_eq!(finds.clone().measured().unwrap().finds, finds.finds);

@@ -86,7 +86,9 @@ impl Attack {
             faults: Vec::new(),
         };
         for word in text.split_whitespace() {
-            attack.word(word).ok_or_else(|| format!("`{word}` is no part of an attack"))?;
+            attack
+                .word(word)
+                .ok_or_else(|| format!("`{word}` is not a valid field of an attack"))?;
         }
         attack.check()?;
         Ok(attack)
@@ -140,7 +142,7 @@ impl Attack {
             let is_within = (least..=most).contains(&number);
             is_within
                 .then_some(())
-                .ok_or_else(|| format!("{what} of `{number}` is not within {least} to {most}"))
+                .ok_or_else(|| format!("{what} of `{number}` is not between {least} and {most}"))
         };
         within("N", self.nodes as u64, 2, NODES_MAX as u64)?;
         within("a burst", self.burst, 1, UNITS_MAX)?;

@@ -39,8 +39,8 @@ pub fn run_on_cluster(
     let numbers = &setup.numbers;
     if setup.traffic.duration_ns(numbers) > DURATION_NS_MAX {
         return Err(format!(
-            "a cluster is simulated for {} s at most; write a shorter period, such as a tenth with a \
-             tenth of the limit",
+            "a cluster is simulated for {} s at most; use a shorter period, such as a tenth of \
+             the period with a tenth of the limit",
             DURATION_NS_MAX / SECOND
         ));
     }

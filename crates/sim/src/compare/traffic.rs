@@ -68,12 +68,12 @@ impl Traffic {
         let (limit, period_ns) = (numbers.rate.count, numbers.rate.period_ns);
         if limit == 0 || limit > LIMIT_MAX {
             return Err(format!(
-                "traffic is made call by call for limits of 1 to {LIMIT_MAX}, not of {limit}; write one of \
-                 the same shape, such as a tenth of it per tenth of the time"
+                "generated traffic supports limits of 1 to {LIMIT_MAX}, not {limit}; scale the \
+                 limit, for example to a tenth of the count in a tenth of the period"
             ));
         }
         if !(MS..=u64::MAX / 16).contains(&period_ns) {
-            return Err("traffic is made for periods of 1 ms to 36 years; write another".into());
+            return Err("generated traffic needs a period of 1 ms to 36 years".into());
         }
         let mut rng = Rng::new(seed).fork(0x7ea0);
         let mut times = match self {

@@ -48,16 +48,16 @@ impl World {
         let above = apart + key.lost + key.truth.on_average(overlapped_ns);
         let below = apart + key.presumed + key.truth.on_average(SECOND + troubled_ns);
         let what = if most - least > apart {
-            "nodes disagree for good"
+            "the levels do not converge"
         } else if most > truth + above {
-            "nodes believe in more than is left"
+            "the levels are too high"
         } else if least < truth - below {
-            "nodes believe in less than is left"
+            "the levels are too low"
         } else {
             return None;
         };
         let unit = key.truth.ticks(1);
         let levels: Vec<_> = levels.iter().map(|(node, level)| (*node, *level / unit)).collect();
-        Some(format!("key {place}: {what}: {} units are, {levels:?} believed", truth / unit))
+        Some(format!("key {place}: {what}: true level {}, nodes have {levels:?}", truth / unit))
     }
 }

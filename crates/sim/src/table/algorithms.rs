@@ -1,6 +1,6 @@
 //! The table of algorithms: the overshoot and utilisation of each, for the same workloads and
 //! parameters.
-#![expect(clippy::float_arithmetic, reason = "figures for people")]
+#![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
 use limiter::Accuracy;
 
@@ -62,42 +62,46 @@ const ROWS: &[Row] = &[
     Row { name: "20x", figures: EXCESS_AND_USE, make: flood },
     Row { name: "B on every node within 5 ms", figures: EXCESS_AND_USE, make: burst },
     Row {
-        name: "B on every node in the 20 ms before an edge of windows, and in the 20 ms after it",
+        name: "B on every node in the 20 ms before a window edge, and in the 20 ms after it",
         figures: EXCESS_AND_USE,
         make: at_edge,
     },
-    Row { name: "20 per s: 1.5x; 20x", figures: "use; excess in units", make: small },
-    Row { name: "8 calls in 1 ms of 20 per 20 s", figures: "use", make: pages },
+    Row { name: "20 per s: 1.5x; 20x", figures: "utilisation; overshoot in units", make: small },
+    Row { name: "8 calls in 1 ms of 20 per 20 s", figures: "utilisation", make: pages },
     Row {
         name: "5 per 15 min: two guesses on every node every minute",
-        figures: "units over; use",
+        figures: "units over; utilisation",
         make: guesses,
     },
-    Row { name: "half/half cut of 30 s at 1.5x", figures: EXCESS_AND_USE, make: half_cut },
-    Row { name: "20 cuts of 2 s at 1.5x", figures: EXCESS_AND_USE, make: twenty_cuts },
-    Row { name: "1.5 B on all nodes after a heal", figures: EXCESS_AND_USE, make: after_heal },
-    Row { name: "earned share, cut, two bursts", figures: EXCESS_AND_USE, make: earned_share },
+    Row { name: "half/half partition of 30 s at 1.5x", figures: EXCESS_AND_USE, make: half_cut },
+    Row { name: "20 partitions of 2 s at 1.5x", figures: EXCESS_AND_USE, make: twenty_cuts },
+    Row { name: "1.5 B on all nodes after a resync", figures: EXCESS_AND_USE, make: after_heal },
+    Row {
+        name: "earned share, partition, two bursts",
+        figures: EXCESS_AND_USE,
+        make: earned_share,
+    },
     Row { name: "crash at 1.5x, back after 10 s", figures: EXCESS_AND_USE, make: crash },
     Row { name: "rolling restart at 1.5x", figures: EXCESS_AND_USE, make: rolling_restart },
     Row { name: "10 %; 30 % loss at 1.5x", figures: EXCESS_AND_USE, make: loss },
     Row {
-        name: "100 per hour, 40 used, one node silent 2 s by pause, cut, crash, then the rest",
-        figures: "units over; use; level error",
+        name: "100 per hour, 40 used, one node silent 2 s by pause, partition, crash, then the rest",
+        figures: "units over; utilisation; level error",
         make: blips,
     },
     Row {
         name: "attacks on the token bucket, undisturbed; disturbed",
-        figures: "excess of B >= 100; units of smaller ones",
+        figures: "overshoot of B >= 100; units of smaller ones",
         make: finds,
     },
     Row {
         name: "leaving the queue, at 1.5x, at 20x, of a burst on every node",
-        figures: "units above the rate and one; overtakes; longest delay in ms",
+        figures: "units above the rate plus one call; overtakes; longest delay in ms",
         make: queue,
     },
 ];
 
-const EXCESS_AND_USE: &str = "excess in % of B; use in %";
+const EXCESS_AND_USE: &str = "overshoot in % of B; utilisation in %";
 
 /// Prints every row for each of `sizes`, and returns the number of violations.
 ///

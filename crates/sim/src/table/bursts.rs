@@ -1,5 +1,5 @@
 //! Table rows for bursts, small buckets, large costs and waits.
-#![expect(clippy::float_arithmetic, reason = "figures for people")]
+#![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
 use super::steady::{flow, usual};
 use super::{Bench, Line, SIZES, worse};
@@ -12,7 +12,7 @@ const HOUR: u64 = 3_600 * SECOND;
 pub(super) const LINES: &[Line] = &[
     Line {
         demand: "4. B on every node in 5 / 100 ms after quiet; in 3 ms after two nodes at 0.95x: <= 5",
-        figures: "excess, 20 seeds",
+        figures: "overshoot, 20 seeds",
         reference: [
             "0.0 / 0.7; 0.0",
             "0.0 / 2.0; 0.0",
@@ -24,15 +24,15 @@ pub(super) const LINES: &[Line] = &[
         make: everywhere_at_once,
     },
     Line {
-        demand: "5. just under theta, then a burst; beside a hot key that eats the flush budget: <= 20",
-        figures: "excess, 40 seeds",
+        demand: "5. just under the flush threshold, then a burst; next to a hot key that eats the flush budget: <= 20",
+        figures: "overshoot, 40 seeds",
         reference: ["0.7; 0.5", "0.7; 5.0", "2.6; 3.6", "1.4; 13.3", ""],
         sizes: &[2, 3, 5, 10],
         make: under_theta,
     },
     Line {
         demand: "8. 8 calls in 1 ms, burst 20, 1/s: >= 99 %, p99 <= 5 ms",
-        figures: "admitted; held; p50/p99 ms",
+        figures: "admitted; deferred; p50/p99 ms",
         reference: [
             "100.0 %; 0 %; 0.0/0.0",
             "100.0 %; 25 %; 1.9/2.3",
@@ -155,8 +155,8 @@ pub(super) const LINES: &[Line] = &[
         make: logins,
     },
     Line {
-        demand: "15. costs of 200 / 400 of 1000 beside 0.5x / 0.3x: all admitted",
-        figures: "admitted, excess, utilisation",
+        demand: "15. costs of 200 / 400 of 1000 next to 0.5x / 0.3x: all admitted",
+        figures: "admitted, overshoot, utilisation",
         reference: ["28/28, 0.0, 100.0 %; 28/28, 0.0, 100.0 %"; 5],
         sizes: &SIZES,
         make: large_costs,

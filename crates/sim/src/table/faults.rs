@@ -1,5 +1,5 @@
 //! Table rows for partitions, crashes, restarts, pauses, loss and eviction.
-#![expect(clippy::float_arithmetic, reason = "figures for people")]
+#![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
 use super::steady::{flow, usual};
 use super::{Bench, Line, SIZES, least, worse};
@@ -12,57 +12,57 @@ const SOME: [usize; 4] = [2, 3, 5, 10];
 
 pub(super) const LINES: &[Line] = &[
     Line {
-        demand: "11. half/half cut of 30 s at 1.5x: excess <= 2, utilisation >= 98 %",
-        figures: "excess; utilisation",
+        demand: "11. half/half partition of 30 s at 1.5x: overshoot <= 2, utilisation >= 98 %",
+        figures: "overshoot; utilisation",
         reference: ["0.0; 99.9 %", "0.0; 99.9 %", "0.0; 99.8 %", "0.0; 99.6 %", "0.0; 99.6 %"],
         sizes: &SIZES,
         make: half_cut,
     },
     Line {
-        demand: "11. 20 cuts of 2 s at 1.5x: the same",
+        demand: "11. 20 partitions of 2 s at 1.5x: the same",
         figures: "the same",
         reference: ["0.0; 99.2 %", "0.0; 99.5 %", "0.0; 99.2 %", "0.0; 99.4 %", ""],
         sizes: &SOME,
         make: twenty_cuts,
     },
     Line {
-        demand: "11. load on one side, then on all: shares within 0.15 within 5 s of the heal",
+        demand: "11. load on one side, then on all: shares within 0.15 within 5 s of the resync",
         figures: "A / B",
         reference: ["0.71 / 0.61", "0.67 / 0.66", "0.63 / 0.68", "0.64 / 0.68", ""],
         sizes: &SOME,
         make: one_sided,
     },
     Line {
-        demand: "11. 1.5 B on all nodes 0.1 to 2.5 s after a heal: <= 10",
-        figures: "excess, 10 seeds",
+        demand: "11. 1.5 B on all nodes 0.1 to 2.5 s after a resync: <= 10",
+        figures: "overshoot, 10 seeds",
         reference: ["0.0", "6.1", "5.0", "0.0", ""],
         sizes: &SOME,
         make: burst_after_heal,
     },
     Line {
         demand: "11. flaps of 0.6 s at 5x, B = 50: <= 10",
-        figures: "excess, 20 seeds",
+        figures: "overshoot, 20 seeds",
         reference: ["0", "0", "0", "0", ""],
         sizes: &SOME,
         make: flaps,
     },
     Line {
-        demand: "11. earned share, cut, two bursts: reported, <= w - n/N",
+        demand: "11. earned share, partition, two bursts: reported, <= w - n/N",
         figures: "r = 1000; r = 100",
         reference: ["0; 33", "0; 46", "0; 57", "0; 60", ""],
         sizes: &SOME,
         make: earned_share,
     },
     Line {
-        demand: "12. crash, back after 10 s, at 1.5x: excess <= 2; survivors at (N-1)/N meanwhile",
-        figures: "excess; utilisation",
+        demand: "12. crash, back after 10 s, at 1.5x: overshoot <= 2; survivors at (N-1)/N meanwhile",
+        figures: "overshoot; utilisation",
         reference: ["0.0; 88.9 %", "0.0; 92.6 %", "0.0; 95.6 %", "0.0; 97.6 %", "0.0; 99.2 %"],
         sizes: &SIZES,
         make: crash,
     },
     Line {
-        demand: "12. rolling restart at 0.9x; 1.5x; 20x: excess <= 2; 2; 9",
-        figures: "excess / utilisation",
+        demand: "12. rolling restart at 0.9x; 1.5x; 20x: overshoot <= 2; 2; 9",
+        figures: "overshoot / utilisation",
         reference: [
             "0.0/100.0; 0.0/99.8; 2.9/100.0",
             "0.0/100.0; 0.0/99.8; 3.7/100.0",
@@ -75,14 +75,14 @@ pub(super) const LINES: &[Line] = &[
     },
     Line {
         demand: "12. nine crashes of 300 ms at 20x: reported",
-        figures: "excess",
+        figures: "overshoot",
         reference: ["32.5", "21.1", "15.9", "19.9", ""],
         sizes: &SOME,
         make: nine_crashes,
     },
     Line {
-        demand: "12. 10 % / 30 % loss; pauses of 0.4 s: excess <= 2, utilisation >= 98 %",
-        figures: "excess / utilisation",
+        demand: "12. 10 % / 30 % loss; pauses of 0.4 s: overshoot <= 2, utilisation >= 98 %",
+        figures: "overshoot / utilisation",
         reference: [
             "0.0/99.9; 0.0/99.7; 0.0/99.9",
             "0.0/99.8; 0.0/99.6; 0.0/99.9",
@@ -94,15 +94,15 @@ pub(super) const LINES: &[Line] = &[
         make: loss_and_pauses,
     },
     Line {
-        demand: "18. evicted on one side, drained on the other, heal, burst: 0",
-        figures: "excess",
+        demand: "18. evicted on one side, drained on the other, resync, burst: 0",
+        figures: "overshoot",
         reference: ["0.0", "0.0", "0.0", "0.0", ""],
         sizes: &SOME,
         make: evicted,
     },
     Line {
-        demand: "18. one node cut for 40 s, the rest split 10 s of it: excess <= 2, utilisation >= 98 %",
-        figures: "excess; utilisation",
+        demand: "18. one node isolated for 40 s, the rest split 10 s of it: overshoot <= 2, utilisation >= 98 %",
+        figures: "overshoot; utilisation",
         reference: ["", "0.0; 99.3 %", "0.0; 99.2 %", "0.0; 99.0 %", ""],
         sizes: &[3, 5, 10],
         make: nested,

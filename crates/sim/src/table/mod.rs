@@ -99,7 +99,7 @@ fn print_demands(
     sizes: &[usize],
     say: &mut impl FnMut(&str),
 ) -> Result<usize, String> {
-    say("| demand | figures | | N=2 | 3 | 5 | 10 | 50 |\n|---|---|---|---|---|---|---|---|");
+    say("| requirement | figures | | N=2 | 3 | 5 | 10 | 50 |\n|---|---|---|---|---|---|---|---|");
     let mut findings = 0;
     for line in lines() {
         let number = line.number().to_string();

@@ -1,5 +1,5 @@
 //! Table rows for slow limits: short outages and long partitions.
-#![expect(clippy::float_arithmetic, reason = "figures for people")]
+#![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
 use super::faults::cut;
 use super::{Bench, Line, SIZES, least, worse};
@@ -13,11 +13,11 @@ const DAY: u64 = 24 * HOUR;
 const SOME: [usize; 4] = [2, 3, 5, 10];
 
 const BLIP: &str = "utilisation; units over; level error";
-const ON_BOTH: &str = "excess; utilisation; level error";
+const ON_BOTH: &str = "overshoot; utilisation; level error";
 
 pub(super) const LINES: &[Line] = &[
     Line {
-        demand: "13. 100/h, 40 used, one node silent 2 s by pause, cut, crash, then the rest: nothing over, \
+        demand: "13. 100/h, 40 used, one node silent 2 s by pause, partition, crash, then the rest: nothing over, \
                  level right to 1 unit 1 s after the return",
         figures: BLIP,
         reference: [
@@ -91,7 +91,7 @@ pub(super) const LINES: &[Line] = &[
         make: |bench, nodes| long_cut(bench, nodes, false, 0.4),
     },
     Line {
-        demand: "13. the same at 1.5x: excess 0, error between -5 and 0",
+        demand: "13. the same at 1.5x: overshoot 0, error between -5 and 0",
         figures: ON_BOTH,
         reference: [
             "0.0; 97 %; -1.7 .. -1.7",

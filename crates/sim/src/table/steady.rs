@@ -1,5 +1,5 @@
 //! Table rows for steady loads: rejections, utilisation, fairness, messages and drift.
-#![expect(clippy::float_arithmetic, reason = "figures for people")]
+#![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
 use super::{Bench, Line, SIZES, least, worse};
 use crate::clock::SECOND;
@@ -9,22 +9,22 @@ use crate::workload::{Load, Spread, Workload};
 
 pub(super) const LINES: &[Line] = &[
     Line {
-        demand: "1. at 0.95x, any spread: no rejection, excess 0",
-        figures: "rejected of 3 x 57,000; excess",
+        demand: "1. at 0.95x, any spread: no rejection, overshoot 0",
+        figures: "rejected of 3 x 57,000; overshoot",
         reference: ["0; 0.0", "0; 0.0", "0; 0.0", "0; 0.0", "0; 0.0"],
         sizes: &SIZES,
         make: within,
     },
     Line {
-        demand: "2. 1.5x: utilisation >= 99 %, excess <= 2",
-        figures: "least utilisation; excess",
+        demand: "2. 1.5x: utilisation >= 99 %, overshoot <= 2",
+        figures: "least utilisation; overshoot",
         reference: ["99.71 %; 0.0", "99.69 %; 0.0", "99.50 %; 0.0", "99.38 %; 0.0", "99.30 %; 0.0"],
         sizes: &SIZES,
         make: above,
     },
     Line {
-        demand: "3. 20x: excess <= 9 in all windows, <= 1 in any 10 s",
-        figures: "excess; 10 s; utilisation",
+        demand: "3. 20x: overshoot <= 9 in all windows, <= 1 in any 10 s",
+        figures: "overshoot; 10 s; utilisation",
         reference: [
             "0.8; 0.00; 100.0 %",
             "1.5; 0.00; 100.0 %",
@@ -43,7 +43,7 @@ pub(super) const LINES: &[Line] = &[
         make: fairness,
     },
     Line {
-        demand: "7. quiet nodes beside a 20x flooder: >= 98.5 % admitted",
+        demand: "7. quiet nodes next to a 20x flooder: >= 98.5 % admitted",
         figures: "least",
         reference: ["99.16 %", "99.49 %", "100.00 %", "100.00 %", "100.00 %"],
         sizes: &SIZES,
@@ -58,7 +58,7 @@ pub(super) const LINES: &[Line] = &[
     },
     Line {
         demand: "16. 100 ppm between clocks, 1.5x for 1500 s: least share >= 0.4 of 0.67",
-        figures: "least / most; excess",
+        figures: "least / most; overshoot",
         reference: ["0.62 / 0.71", "0.55 / 0.76", "0.46 / 0.78", "", ""],
         sizes: &[2, 3, 5],
         make: drift,

@@ -13,7 +13,7 @@ use sim::attack::{Aim, Attack, Damage, Family, Scale};
 
 use crate::hold;
 
-const AGAIN: &str = "make the finds anew: rlnode-sim attack 4 known --as-data";
+const AGAIN: &str = "regenerate the finds: rlnode-sim attack 4 known --as-data";
 
 /// Runs the finds for clusters of `nodes` again.
 fn run_again(nodes: usize) {

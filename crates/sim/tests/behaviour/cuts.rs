@@ -24,7 +24,7 @@ fn two_halves_spend_their_parts_and_heal_within_a_second() {
             let after = (16 * SECOND..20 * SECOND).contains(&arrival.at_ns);
             admitted += u64::from(after && outcome.allowed);
         }
-        assert!(admitted >= 3_900, "N = {nodes}: {admitted} of 4000 after the heal");
+        assert!(admitted >= 3_900, "N = {nodes}: {admitted} of 4000 after the resync");
     }
 }
 

@@ -77,7 +77,7 @@ fn for_each_limit(max_wait_ns: u64, delay_ns: u64, then: Then, check: impl Fn(&s
 fn every_unit_can_be_had_at_once_from_any_node() {
     for_each_limit(5 * MS, MS, Then::Same, |limit, allowed, had| {
         assert!(had.at_once >= allowed.burst, "{limit}: {} units at once", had.at_once);
-        assert_eq!(had.denials, 1, "{limit}: a client waited as told, and was denied");
+        assert_eq!(had.denials, 1, "{limit}: a client was denied after `retry_after`");
     });
 }
 

@@ -1,5 +1,5 @@
 //! Tests the guarantees of whole clusters under injected faults. A failure prints its seed.
-#![expect(clippy::unwrap_used, reason = "a test that fails to make its scenario has failed")]
+#![expect(clippy::unwrap_used, reason = "an invalid scenario should fail the test")]
 
 mod algorithms;
 mod attacks;
