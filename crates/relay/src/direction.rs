@@ -4,64 +4,64 @@
 
 use std::time::Duration;
 
-use crate::fate::Stream;
-use crate::{Counts, Weather};
+use crate::faults::FaultStream;
+use crate::{DirectionCounts, Weather};
 
 #[derive(Debug)]
 pub(crate) struct Direction {
-    stream: Stream,
-    weather: Weather,
-    is_cut: bool,
+    stream: FaultStream,
+    profile: Weather,
+    is_blocked: bool,
     /// Whether the sender and the receiver are isolated from all other nodes.
     isolated: [bool; 2],
     /// Datagrams received, dropped ones included.
-    came: u64,
+    arrived: u64,
     /// Queued datagrams that must leave in arrival order.
     in_order: usize,
     /// When the last in-order datagram leaves.
     last_due: Duration,
-    counts: Counts,
+    counts: DirectionCounts,
 }
 
 /// What the relay must do with a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Forwarding {
     Drop,
     /// Send it now.
-    Now(Passage),
-    /// Queue it until this time, and call [`Direction::admit_waiting`] if the queue takes it.
-    At(Duration, Passage),
+    Now(ForwardFlags),
+    /// Queue it until this time, and call [`Direction::record_queued`] if the queue takes it.
+    At(Duration, ForwardFlags),
 }
 
 /// The faults that apply to a forwarded datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Passage {
+pub(crate) struct ForwardFlags {
     /// The relay sends it twice.
     pub(crate) is_duplicated: bool,
     /// Later datagrams may overtake it.
-    pub(crate) is_held_back: bool,
+    pub(crate) is_reordered: bool,
 }
 
 impl Direction {
-    pub(crate) fn new(stream: Stream) -> Self {
+    pub(crate) fn new(stream: FaultStream) -> Self {
         Self {
             stream,
-            weather: Weather::default(),
-            is_cut: false,
+            profile: Weather::default(),
+            is_blocked: false,
             isolated: [false; 2],
-            came: 0,
+            arrived: 0,
             in_order: 0,
             last_due: Duration::ZERO,
-            counts: Counts::default(),
+            counts: DirectionCounts::default(),
         }
     }
 
-    pub(crate) fn set_weather(&mut self, weather: Weather) {
-        self.weather = weather;
+    pub(crate) fn set_weather(&mut self, profile: Weather) {
+        self.profile = profile;
     }
 
-    pub(crate) fn set_cut(&mut self, is_cut: bool) {
-        self.is_cut = is_cut;
+    pub(crate) fn set_blocked(&mut self, is_blocked: bool) {
+        self.is_blocked = is_blocked;
     }
 
     /// Sets whether the sender (`end` 0) or the receiver (`end` 1) is isolated.
@@ -70,61 +70,61 @@ impl Direction {
     }
 
     fn is_closed(&self) -> bool {
-        self.is_cut || self.isolated.contains(&true)
+        self.is_blocked || self.isolated.contains(&true)
     }
 
-    pub(crate) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> DirectionCounts {
         self.counts
     }
 
     /// Decides what to do with the datagram that arrives at `now`.
-    pub(crate) fn handle_datagram(&mut self, now: Duration) -> Verdict {
-        let number = self.came;
-        self.came += 1;
+    pub(crate) fn handle_datagram(&mut self, now: Duration) -> Forwarding {
+        let number = self.arrived;
+        self.arrived += 1;
         if self.is_closed() {
-            self.counts.cut += 1;
-            return Verdict::Drop;
+            self.counts.blocked += 1;
+            return Forwarding::Drop;
         }
-        let fate = self.stream.fate(number, &self.weather);
-        if fate.is_lost {
+        let faults = self.stream.draw(number, &self.profile);
+        if faults.is_lost {
             self.counts.lost += 1;
-            return Verdict::Drop;
+            return Forwarding::Drop;
         }
-        let is_held_back = fate.held_back.is_some();
-        let passage = Passage { is_duplicated: fate.is_duplicated, is_held_back };
+        let is_reordered = faults.reorder_delay.is_some();
+        let flags = ForwardFlags { is_duplicated: faults.is_duplicated, is_reordered };
         // An in-order datagram must not overtake one that is still queued.
         let earliest = if self.in_order > 0 { self.last_due.max(now) } else { now };
-        let in_order = now.saturating_add(fate.takes).max(earliest);
-        match fate.held_back {
-            Some(held) => Verdict::At(in_order.saturating_add(held), passage),
-            None if in_order > now || self.in_order > 0 => Verdict::At(in_order, passage),
-            None => Verdict::Now(passage),
+        let in_order = now.saturating_add(faults.delay).max(earliest);
+        match faults.reorder_delay {
+            Some(extra) => Forwarding::At(in_order.saturating_add(extra), flags),
+            None if in_order > now || self.in_order > 0 => Forwarding::At(in_order, flags),
+            None => Forwarding::Now(flags),
         }
     }
 
     /// Records that a datagram entered the queue.
-    pub(crate) fn admit_waiting(&mut self, due: Duration, passage: Passage) {
-        if !passage.is_held_back {
+    pub(crate) fn record_queued(&mut self, due: Duration, flags: ForwardFlags) {
+        if !flags.is_reordered {
             self.in_order += 1;
             self.last_due = due;
         }
     }
 
     /// Returns whether a queued datagram that is due may be sent. Counts the drop if not.
-    pub(crate) fn release_waiting(&mut self) -> bool {
-        self.counts.cut += u64::from(self.is_closed());
+    pub(crate) fn release_queued(&mut self) -> bool {
+        self.counts.blocked += u64::from(self.is_closed());
         !self.is_closed()
     }
 
     /// Records that a queued datagram was sent or dropped.
-    pub(crate) fn finish_waiting(&mut self, passage: Passage) {
-        if !passage.is_held_back {
+    pub(crate) fn record_dequeued(&mut self, flags: ForwardFlags) {
+        if !flags.is_reordered {
             self.in_order -= 1;
         }
     }
 
-    pub(crate) fn count_crowded_out(&mut self) {
-        self.counts.crowded_out += 1;
+    pub(crate) fn count_overflow(&mut self) {
+        self.counts.overflowed += 1;
     }
 
     pub(crate) fn count_forwarded(&mut self, length: usize) {
@@ -133,9 +133,9 @@ impl Direction {
     }
 
     /// Counts the faults of a datagram, once the relay has decided to send or queue it.
-    pub(crate) fn count_passage(&mut self, passage: Passage) {
-        self.counts.duplicated += u64::from(passage.is_duplicated);
-        self.counts.reordered += u64::from(passage.is_held_back);
+    pub(crate) fn count_faults(&mut self, flags: ForwardFlags) {
+        self.counts.duplicated += u64::from(flags.is_duplicated);
+        self.counts.reordered += u64::from(flags.is_reordered);
     }
 }
 
@@ -145,9 +145,9 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn direction(weather: Weather) -> Direction {
-        let mut direction = Direction::new(Stream::new(7, 0, 1));
-        direction.set_weather(weather);
+    fn direction(profile: Weather) -> Direction {
+        let mut direction = Direction::new(FaultStream::new(7, 0, 1));
+        direction.set_weather(profile);
         direction
     }
 
@@ -157,10 +157,10 @@ mod tests {
             .filter_map(|number| {
                 let now = number * MS / 10;
                 match direction.handle_datagram(now) {
-                    Verdict::Drop => None,
-                    Verdict::Now(_) => Some(now),
-                    Verdict::At(due, passage) => {
-                        direction.admit_waiting(due, passage);
+                    Forwarding::Drop => None,
+                    Forwarding::Now(_) => Some(now),
+                    Forwarding::At(due, flags) => {
+                        direction.record_queued(due, flags);
                         Some(due)
                     }
                 }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn fair_weather_lets_everything_pass_at_once() {
+    fn the_default_profile_forwards_at_once() {
         let left = departures(&mut direction(Weather::default()));
         assert_eq!(left, (0..1_000).map(|number| number * MS / 10).collect::<Vec<_>>());
     }
@@ -182,15 +182,15 @@ mod tests {
         let left = departures(&mut direction(jitter));
         assert!(left.is_sorted());
         assert!((0..1_000).zip(&left).all(|(number, due)| {
-            let came = number * MS / 10;
-            (came + 5 * MS..=came + 9 * MS).contains(due)
+            let arrived = number * MS / 10;
+            (arrived + 5 * MS..=arrived + 9 * MS).contains(due)
         }));
     }
 
     #[test]
-    fn order_is_lost_only_where_that_is_asked_for() {
-        let weather = Weather { delay: 2 * MS, reorder_ppm: 100_000, ..Weather::default() };
-        let mut direction = direction(weather);
+    fn only_the_selected_datagrams_are_reordered() {
+        let profile = Weather { delay: 2 * MS, reorder_ppm: 100_000, ..Weather::default() };
+        let mut direction = direction(profile);
         let left = departures(&mut direction);
         assert!(!left.is_sorted());
         // A reordered datagram does not delay the others.
@@ -200,36 +200,39 @@ mod tests {
     }
 
     #[test]
-    fn nobody_overtakes_what_waits_when_the_weather_clears() {
+    fn removing_the_delay_does_not_reorder_queued_datagrams() {
         let mut direction = direction(Weather { delay: 5 * MS, ..Weather::default() });
-        let Verdict::At(due, first) = direction.handle_datagram(MS) else {
+        let Forwarding::At(due, first) = direction.handle_datagram(MS) else {
             panic!("it is delayed");
         };
-        direction.admit_waiting(due, first);
+        direction.record_queued(due, first);
         direction.set_weather(Weather::default());
-        let Verdict::At(later, second) = direction.handle_datagram(2 * MS) else {
+        let Forwarding::At(later, second) = direction.handle_datagram(2 * MS) else {
             panic!("the first has not left");
         };
         assert_eq!((due, later), (6 * MS, 6 * MS));
-        direction.admit_waiting(later, second);
-        assert!(direction.release_waiting());
-        direction.finish_waiting(first);
+        direction.record_queued(later, second);
+        assert!(direction.release_queued());
+        direction.record_dequeued(first);
         // The second datagram is due but still queued, so the third must queue behind it.
-        assert!(matches!(direction.handle_datagram(7 * MS), Verdict::At(..)));
-        direction.finish_waiting(second);
-        assert!(matches!(direction.handle_datagram(7 * MS), Verdict::Now(_)));
+        assert!(matches!(direction.handle_datagram(7 * MS), Forwarding::At(..)));
+        direction.record_dequeued(second);
+        assert!(matches!(direction.handle_datagram(7 * MS), Forwarding::Now(_)));
     }
 
     #[test]
-    fn a_cut_drops_what_comes_and_what_is_under_way_until_it_is_mended() {
+    fn a_blocked_direction_drops_new_and_queued_datagrams() {
         let mut direction = direction(Weather { delay: MS, ..Weather::default() });
-        assert!(matches!(direction.handle_datagram(MS), Verdict::At(..)));
-        direction.set_cut(true);
-        assert!(!direction.release_waiting());
-        assert_eq!(direction.handle_datagram(2 * MS), Verdict::Drop);
-        assert_eq!(direction.counts(), Counts { cut: 2, ..Counts::default() });
-        direction.set_cut(false);
-        assert!(direction.release_waiting());
-        assert!(matches!(direction.handle_datagram(3 * MS), Verdict::At(..)));
+        assert!(matches!(direction.handle_datagram(MS), Forwarding::At(..)));
+        direction.set_blocked(true);
+        assert!(!direction.release_queued());
+        assert_eq!(direction.handle_datagram(2 * MS), Forwarding::Drop);
+        assert_eq!(
+            direction.counts(),
+            DirectionCounts { blocked: 2, ..DirectionCounts::default() }
+        );
+        direction.set_blocked(false);
+        assert!(direction.release_queued());
+        assert!(matches!(direction.handle_datagram(3 * MS), Forwarding::At(..)));
     }
 }

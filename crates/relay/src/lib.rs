@@ -15,10 +15,10 @@
 //!
 //! The relay does not read payloads, and relays share no state.
 
+mod delay;
 mod direction;
-mod fate;
-mod waiting;
-mod weather;
+mod faults;
+mod profile;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -27,11 +27,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-use direction::{Direction, Passage, Verdict};
-use fate::Stream;
-use waiting::{Queue, Waiting};
+use delay::{DelayQueue, DelayedDatagram};
+use direction::{Direction, ForwardFlags, Forwarding};
+use faults::FaultStream;
 
-pub use weather::{Counts, Weather};
+pub use profile::{DirectionCounts, Weather};
 
 /// The maximum number of nodes, which equals the maximum size of a cluster.
 pub const NODES_MAX: usize = 64;
@@ -49,23 +49,23 @@ const DATAGRAM_BYTES_MAX: usize = 65_535;
 /// index is out of range.
 #[derive(Debug)]
 pub struct Relay {
-    net: Arc<Net>,
+    state: Arc<RelayState>,
     fronts: Vec<SocketAddr>,
     threads: Vec<JoinHandle<()>>,
 }
 
 /// The state that the threads share.
 #[derive(Debug)]
-struct Net {
-    begun: Instant,
+struct RelayState {
+    started: Instant,
     real: Vec<SocketAddr>,
     fronts: Vec<UdpSocket>,
     /// The direction from `a` to `b` has the index `a * nodes + b`.
     directions: Vec<Mutex<Direction>>,
-    waiting: Mutex<Queue>,
+    delayed: Mutex<DelayQueue>,
     /// Signalled when the queue has a new earliest datagram, or the relay stops.
-    is_sooner: Condvar,
-    strangers: AtomicU64,
+    wakeup: Condvar,
+    unknown_sources: AtomicU64,
     is_stopping: AtomicBool,
 }
 
@@ -84,29 +84,33 @@ impl Relay {
         let nodes = 0..real.len();
         let pairs = nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to)));
         let directions =
-            pairs.map(|(from, to)| Mutex::new(Direction::new(Stream::new(seed, from, to))));
-        let net = Arc::new(Net {
-            begun: begin(),
+            pairs.map(|(from, to)| Mutex::new(Direction::new(FaultStream::new(seed, from, to))));
+        let state = Arc::new(RelayState {
+            started: begin(),
             real: real.to_vec(),
             fronts: sockets,
             directions: directions.collect(),
-            waiting: Mutex::default(),
-            is_sooner: Condvar::new(),
-            strangers: AtomicU64::new(0),
+            delayed: Mutex::default(),
+            wakeup: Condvar::new(),
+            unknown_sources: AtomicU64::new(0),
             is_stopping: AtomicBool::new(false),
         });
         // From here on a failure drops the relay, which ends the threads that were started.
-        let mut relay = Self { net, fronts, threads: Vec::new() };
+        let mut relay = Self { state, fronts, threads: Vec::new() };
         for node in nodes {
-            relay.spawn(&format!("relay-{node}"), move |net| net.serve_front(node))?;
+            relay.spawn(&format!("relay-{node}"), move |state| state.serve_front(node))?;
         }
-        relay.spawn("relay-delay", Net::serve_waiting)?;
+        relay.spawn("relay-delay", RelayState::serve_delayed)?;
         Ok(relay)
     }
 
-    fn spawn(&mut self, name: &str, serve: impl FnOnce(&Net) + Send + 'static) -> io::Result<()> {
-        let net = Arc::clone(&self.net);
-        self.threads.push(Builder::new().name(name.to_owned()).spawn(move || serve(&net))?);
+    fn spawn(
+        &mut self,
+        name: &str,
+        serve: impl FnOnce(&RelayState) + Send + 'static,
+    ) -> io::Result<()> {
+        let state = Arc::clone(&self.state);
+        self.threads.push(Builder::new().name(name.to_owned()).spawn(move || serve(&state))?);
         Ok(())
     }
 
@@ -116,22 +120,22 @@ impl Relay {
     }
 
     /// Sets the link profile of one direction. Queued datagrams keep their departure times.
-    pub fn set_weather(&self, from: usize, to: usize, weather: Weather) {
-        self.net.direction(from, to).set_weather(weather);
+    pub fn set_weather(&self, from: usize, to: usize, profile: Weather) {
+        self.state.direction(from, to).set_weather(profile);
     }
 
     /// Blocks one direction: drops every datagram that arrives or becomes due until
     /// [`Relay::mend`]. The opposite direction is not affected.
     pub fn cut(&self, from: usize, to: usize) {
-        self.net.direction(from, to).set_cut(true);
+        self.state.direction(from, to).set_blocked(true);
     }
 
     /// Undoes [`Relay::cut`]. The link profile does not change.
     pub fn mend(&self, from: usize, to: usize) {
-        self.net.direction(from, to).set_cut(false);
+        self.state.direction(from, to).set_blocked(false);
     }
 
-    /// Blocks both directions between `node` and every other node, independently of [`Relay::cut`].
+    /// Blocks both directions between `node` and every peer, independently of [`Relay::cut`].
     pub fn isolate(&self, node: usize) {
         self.set_isolated(node, true);
     }
@@ -143,30 +147,30 @@ impl Relay {
 
     fn set_isolated(&self, node: usize, is_isolated: bool) {
         for other in (0..self.fronts.len()).filter(|other| *other != node) {
-            self.net.direction(node, other).set_isolated(0, is_isolated);
-            self.net.direction(other, node).set_isolated(1, is_isolated);
+            self.state.direction(node, other).set_isolated(0, is_isolated);
+            self.state.direction(other, node).set_isolated(1, is_isolated);
         }
     }
 
     /// The datagram counters of one direction.
-    pub fn counts(&self, from: usize, to: usize) -> Counts {
-        self.net.direction(from, to).counts()
+    pub fn counts(&self, from: usize, to: usize) -> DirectionCounts {
+        self.state.direction(from, to).counts()
     }
 
     /// The number of datagrams dropped because their source address belongs to no node.
-    pub fn strangers(&self) -> u64 {
-        self.net.strangers.load(Ordering::Relaxed)
+    pub fn unknown_sources(&self) -> u64 {
+        self.state.unknown_sources.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        self.net.is_stopping.store(true, Ordering::SeqCst);
+        self.state.is_stopping.store(true, Ordering::SeqCst);
         // Taking the lock prevents a lost wakeup: the delay thread has either not checked the flag
         // yet, or waits already.
-        drop(lock(&self.net.waiting));
-        self.net.is_sooner.notify_all();
-        for (socket, front) in self.net.fronts.iter().zip(&self.fronts) {
+        drop(lock(&self.state.delayed));
+        self.state.wakeup.notify_all();
+        for (socket, front) in self.state.fronts.iter().zip(&self.fronts) {
             // An empty datagram wakes the thread of this front. If the buffer is too full to take
             // it, the thread wakes for another datagram and sees the flag then.
             let _ = socket.send_to(&[], front);
@@ -178,7 +182,7 @@ impl Drop for Relay {
     }
 }
 
-impl Net {
+impl RelayState {
     /// Forwards the datagrams that arrive at the front of `to`, until the relay stops.
     fn serve_front(&self, to: usize) {
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
@@ -190,61 +194,61 @@ impl Net {
             // A receive error only reports that an earlier datagram was not delivered.
             let Ok((length, source)) = received else { continue };
             match self.real.iter().position(|real| *real == source) {
-                Some(from) => self.carry(from, to, &buffer[..length]),
-                None => drop(self.strangers.fetch_add(1, Ordering::Relaxed)),
+                Some(from) => self.forward(from, to, &buffer[..length]),
+                None => drop(self.unknown_sources.fetch_add(1, Ordering::Relaxed)),
             }
         }
     }
 
-    fn carry(&self, from: usize, to: usize, bytes: &[u8]) {
+    fn forward(&self, from: usize, to: usize, bytes: &[u8]) {
         let mut direction = self.direction(from, to);
         match direction.handle_datagram(self.now()) {
-            Verdict::Drop => {}
-            Verdict::Now(passage) => {
-                direction.count_passage(passage);
-                self.send(&mut direction, from, to, passage, bytes);
+            Forwarding::Drop => {}
+            Forwarding::Now(flags) => {
+                direction.count_faults(flags);
+                self.send(&mut direction, from, to, flags, bytes);
             }
-            Verdict::At(due, passage) => {
+            Forwarding::At(due, flags) => {
                 // The direction stays locked, so that it counts the datagram before it can leave.
                 // This cannot deadlock: no thread locks a direction while it holds the queue.
-                let waiting = Waiting { due, from, to, passage, bytes: bytes.into() };
-                let Some(is_soonest) = lock(&self.waiting).push(waiting) else {
-                    return direction.count_crowded_out();
+                let delayed = DelayedDatagram { due, from, to, flags, bytes: bytes.into() };
+                let Some(is_soonest) = lock(&self.delayed).push(delayed) else {
+                    return direction.count_overflow();
                 };
-                direction.count_passage(passage);
-                direction.admit_waiting(due, passage);
+                direction.count_faults(flags);
+                direction.record_queued(due, flags);
                 if is_soonest {
-                    self.is_sooner.notify_one();
+                    self.wakeup.notify_one();
                 }
             }
         }
     }
 
     /// Sends queued datagrams when they are due, until the relay stops.
-    fn serve_waiting(&self) {
-        let mut queue = lock(&self.waiting);
+    fn serve_delayed(&self) {
+        let mut queue = lock(&self.delayed);
         while !self.is_stopping.load(Ordering::SeqCst) {
             let now = self.now();
-            if let Some(waiting) = queue.pop_due(now) {
+            if let Some(delayed) = queue.pop_due(now) {
                 drop(queue);
-                self.release(&waiting);
-                queue = lock(&self.waiting);
+                self.release(&delayed);
+                queue = lock(&self.delayed);
             } else if let Some(due) = queue.next_due() {
-                let woken = self.is_sooner.wait_timeout(queue, due.saturating_sub(now));
+                let woken = self.wakeup.wait_timeout(queue, due.saturating_sub(now));
                 (queue, _) = woken.unwrap_or_else(PoisonError::into_inner);
             } else {
-                queue = self.is_sooner.wait(queue).unwrap_or_else(PoisonError::into_inner);
+                queue = self.wakeup.wait(queue).unwrap_or_else(PoisonError::into_inner);
             }
         }
     }
 
-    fn release(&self, waiting: &Waiting) {
-        let Waiting { from, to, passage, .. } = *waiting;
+    fn release(&self, delayed: &DelayedDatagram) {
+        let DelayedDatagram { from, to, flags, .. } = *delayed;
         let mut direction = self.direction(from, to);
-        if direction.release_waiting() {
-            self.send(&mut direction, from, to, passage, &waiting.bytes);
+        if direction.release_queued() {
+            self.send(&mut direction, from, to, flags, &delayed.bytes);
         }
-        direction.finish_waiting(passage);
+        direction.record_dequeued(flags);
     }
 
     fn send(
@@ -252,13 +256,13 @@ impl Net {
         direction: &mut Direction,
         from: usize,
         to: usize,
-        passage: Passage,
+        flags: ForwardFlags,
         bytes: &[u8],
     ) {
-        for _ in 0..1 + usize::from(passage.is_duplicated) {
+        for _ in 0..1 + usize::from(flags.is_duplicated) {
             match self.fronts[from].send_to(bytes, self.real[to]) {
                 Ok(length) => direction.count_forwarded(length),
-                Err(_) => direction.count_crowded_out(),
+                Err(_) => direction.count_overflow(),
             }
         }
     }
@@ -270,7 +274,7 @@ impl Net {
 
     /// Time since the relay was started.
     fn now(&self) -> Duration {
-        self.begun.elapsed()
+        self.started.elapsed()
     }
 }
 
@@ -299,7 +303,7 @@ fn check_addresses(real: &[SocketAddr]) -> io::Result<()> {
     if real.len() > NODES_MAX {
         return refuse("too many nodes for one relay");
     }
-    if real.iter().enumerate().any(|(place, address)| real[..place].contains(address)) {
+    if real.iter().enumerate().any(|(index, address)| real[..index].contains(address)) {
         return refuse("two nodes have the same address");
     }
     if real.iter().any(|address| address.is_ipv4() != real[0].is_ipv4()) {

@@ -4,10 +4,10 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use relay::{Counts, Relay, Weather};
+use relay::{DirectionCounts, Relay, Weather};
 
 /// The receive timeout. Only a failing test reaches it.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 
 /// One socket per node, and a relay between them.
 struct Ends {
@@ -47,13 +47,13 @@ impl Ends {
 
     /// Sends `count` numbered datagrams and returns the numbers that arrived. Sends in batches, so
     /// that the socket buffers do not overflow.
-    fn send_numbers(&self, from: usize, to: usize, count: u32, weather: Weather) -> Vec<u32> {
+    fn send_numbers(&self, from: usize, to: usize, count: u32, profile: Weather) -> Vec<u32> {
         let mut arrived = Vec::new();
         for number in 0..count {
-            self.relay.set_weather(from, to, weather);
+            self.relay.set_weather(from, to, profile);
             self.send(from, to, &number.to_be_bytes());
             if number % 50 == 49 {
-                self.await_carried(from, to, u64::from(number) + 1 + u64::from(number / 50));
+                self.await_handled(from, to, u64::from(number) + 1 + u64::from(number / 50));
                 self.relay.set_weather(from, to, Weather::default());
                 self.send(from, to, b"end");
                 arrived.extend(self.receive_numbers(to));
@@ -63,10 +63,10 @@ impl Ends {
     }
 
     /// Waits until the relay has forwarded or dropped `count` datagrams.
-    fn await_carried(&self, from: usize, to: usize, count: u64) {
+    fn await_handled(&self, from: usize, to: usize, count: u64) {
         let decided = || {
             let counts = self.relay.counts(from, to);
-            counts.forwarded - counts.duplicated + counts.lost + counts.cut
+            counts.forwarded - counts.duplicated + counts.lost + counts.blocked
         };
         while decided() < count {
             std::thread::yield_now();
@@ -77,7 +77,7 @@ impl Ends {
 
 fn socket() -> UdpSocket {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("the timeout is valid");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");
     socket
 }
 
@@ -86,7 +86,7 @@ fn address_of(socket: &UdpSocket) -> SocketAddr {
 }
 
 #[test]
-fn each_hears_from_the_front_of_the_sender_and_can_answer_there() {
+fn datagrams_and_replies_come_from_the_front_of_the_sender() {
     let ends = Ends::new(1, 3);
     ends.send(0, 1, b"question");
     let (bytes, source) = ends.receive(1);
@@ -97,9 +97,9 @@ fn each_hears_from_the_front_of_the_sender_and_can_answer_there() {
     // A node that dials its own front reaches itself.
     ends.send(2, 2, b"me");
     assert_eq!(ends.receive(2), (b"me".to_vec(), ends.relay.front(2)));
-    let once = |bytes| Counts { forwarded: 1, bytes, ..Counts::default() };
+    let once = |bytes| DirectionCounts { forwarded: 1, bytes, ..DirectionCounts::default() };
     assert_eq!((ends.relay.counts(0, 1), ends.relay.counts(1, 0)), (once(8), once(6)));
-    assert_eq!(ends.relay.counts(0, 2), Counts::default());
+    assert_eq!(ends.relay.counts(0, 2), DirectionCounts::default());
 }
 
 #[test]
@@ -113,28 +113,28 @@ fn an_empty_and_a_large_datagram_pass_as_they_are() {
 }
 
 #[test]
-fn a_cut_is_one_way_and_is_mended() {
+fn a_block_is_one_way_and_reversible() {
     let ends = Ends::new(1, 2);
     ends.relay.cut(0, 1);
     ends.send(0, 1, b"unheard");
-    ends.await_carried(0, 1, 1);
+    ends.await_handled(0, 1, 1);
     ends.send(1, 0, b"heard");
     assert_eq!(ends.receive(0).0, b"heard");
     ends.relay.mend(0, 1);
     ends.send(0, 1, b"again");
     assert_eq!(ends.receive(1).0, b"again");
-    assert_eq!(ends.relay.counts(0, 1).cut, 1);
-    assert_eq!(ends.relay.counts(1, 0).cut, 0);
+    assert_eq!(ends.relay.counts(0, 1).blocked, 1);
+    assert_eq!(ends.relay.counts(1, 0).blocked, 0);
 }
 
 #[test]
-fn who_is_isolated_neither_hears_nor_is_heard_and_the_rest_goes_on() {
+fn isolation_blocks_both_directions_of_one_node_only() {
     let ends = Ends::new(1, 3);
     ends.relay.isolate(2);
     for (from, to) in [(0, 2), (2, 0), (1, 2), (2, 1)] {
         ends.send(from, to, b"unheard");
-        ends.await_carried(from, to, 1);
-        assert_eq!(ends.relay.counts(from, to).cut, 1);
+        ends.await_handled(from, to, 1);
+        assert_eq!(ends.relay.counts(from, to).blocked, 1);
     }
     for (from, to) in [(0, 1), (1, 0), (2, 2)] {
         ends.send(from, to, b"heard");
@@ -148,7 +148,7 @@ fn who_is_isolated_neither_hears_nor_is_heard_and_the_rest_goes_on() {
 }
 
 #[test]
-fn who_comes_back_ends_neither_anothers_isolation_nor_a_cut() {
+fn rejoining_keeps_other_isolations_and_blocks() {
     let ends = Ends::new(1, 4);
     ends.relay.isolate(2);
     ends.relay.isolate(3);
@@ -156,32 +156,32 @@ fn who_comes_back_ends_neither_anothers_isolation_nor_a_cut() {
     ends.relay.rejoin(3);
     for (from, to) in [(2, 3), (3, 2), (3, 0)] {
         ends.send(from, to, b"unheard");
-        ends.await_carried(from, to, 1);
-        assert_eq!(ends.relay.counts(from, to).cut, 1, "{from} to {to}");
+        ends.await_handled(from, to, 1);
+        assert_eq!(ends.relay.counts(from, to).blocked, 1, "{from} to {to}");
     }
     ends.send(0, 3, b"heard");
     assert_eq!(ends.receive(3).0, b"heard");
 }
 
 #[test]
-fn a_stranger_is_dropped_and_counted() {
+fn a_datagram_from_an_unknown_source_is_dropped_and_counted() {
     let ends = Ends::new(1, 2);
     let stranger = socket();
     stranger.send_to(b"let me in", ends.relay.front(1)).unwrap();
-    while ends.relay.strangers() == 0 {
+    while ends.relay.unknown_sources() == 0 {
         std::thread::yield_now();
     }
     ends.send(0, 1, b"known");
     assert_eq!(ends.receive(1).0, b"known");
-    assert_eq!(ends.relay.strangers(), 1);
+    assert_eq!(ends.relay.unknown_sources(), 1);
 }
 
 #[test]
-fn what_is_lost_is_the_same_for_the_same_seed_and_about_its_share() {
-    let weather = Weather { loss_ppm: 200_000, ..Weather::default() };
+fn loss_follows_the_seed_and_the_probability() {
+    let profile = Weather { loss_ppm: 200_000, ..Weather::default() };
     let arrived = |seed| {
         let ends = Ends::new(seed, 2);
-        let arrived = ends.send_numbers(0, 1, 2_000, weather);
+        let arrived = ends.send_numbers(0, 1, 2_000, profile);
         let lost = 2_000 - u64::try_from(arrived.len()).unwrap();
         assert_eq!(ends.relay.counts(0, 1).lost, lost);
         assert!(arrived.is_sorted());
@@ -197,8 +197,8 @@ fn what_is_lost_is_the_same_for_the_same_seed_and_about_its_share() {
 #[test]
 fn copies_follow_and_are_counted() {
     let ends = Ends::new(1, 2);
-    let weather = Weather { duplicate_ppm: 1_000_000, ..Weather::default() };
-    let arrived = ends.send_numbers(0, 1, 100, weather);
+    let profile = Weather { duplicate_ppm: 1_000_000, ..Weather::default() };
+    let arrived = ends.send_numbers(0, 1, 100, profile);
     let twice: Vec<_> = (0..100).flat_map(|number| [number, number]).collect();
     assert_eq!(arrived, twice);
     let counts = ends.relay.counts(0, 1);
@@ -206,7 +206,7 @@ fn copies_follow_and_are_counted() {
 }
 
 #[test]
-fn order_is_kept_through_delay_and_jitter_and_lost_where_asked_for() {
+fn only_reordering_changes_the_order() {
     let delay = Duration::from_millis(2);
     let jitter = Weather { delay, jitter: delay, ..Weather::default() };
     let ends = Ends::new(1, 2);
@@ -224,16 +224,16 @@ fn order_is_kept_through_delay_and_jitter_and_lost_where_asked_for() {
 /// An infinite delay fills the queue. The relay drops and counts the overflow, and can still stop.
 #[test]
 fn a_full_queue_drops_and_counts() {
-    const ROOM: u64 = 16_384;
+    const CAPACITY: u64 = 16_384;
     let ends = Ends::new(1, 2);
     let stuck = Weather { delay: Duration::MAX, ..Weather::default() };
     ends.relay.set_weather(0, 1, stuck);
     let mut sent = 0;
-    while ends.relay.counts(0, 1).crowded_out == 0 {
+    while ends.relay.counts(0, 1).overflowed == 0 {
         ends.send(0, 1, b"late");
         sent += 1;
     }
-    assert!(sent > ROOM);
+    assert!(sent > CAPACITY);
     assert_eq!(ends.relay.counts(0, 1).forwarded, 0);
     // The opposite direction has no delay, so it bypasses the queue.
     ends.send(1, 0, b"in time");
@@ -253,7 +253,7 @@ fn a_relay_that_is_dropped_has_ended_its_threads_and_closed_its_fronts() {
 }
 
 #[test]
-fn addresses_that_it_cannot_tell_apart_or_serve_are_refused() {
+fn invalid_address_lists_are_refused() {
     let refused = |addresses: &[&str]| {
         let real: Vec<SocketAddr> = addresses.iter().map(|it| it.parse().unwrap()).collect();
         Relay::start(1, &real).expect_err("it is refused").kind()

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_acknowledgement_is_looked_into() {
+    fn the_longest_acknowledgement_is_decoded() {
         assert!(ack(u64::MAX).len() <= ACK_BYTES_MAX);
     }
 }

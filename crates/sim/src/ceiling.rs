@@ -3,65 +3,65 @@
 
 use limiter::bound::{Circumstances, ceiling};
 
-use crate::record::{Excess, Record};
+use crate::record::{KeyOvershoot, RunRecord};
 use crate::scenario::{Allowed, Scenario};
 
 /// Describes each key whose overshoot exceeds the ceiling. Returns nothing if the run does not meet
 /// the assumptions of the proof.
-pub(crate) fn broken(scenario: &Scenario, record: &Record) -> Vec<String> {
+pub(crate) fn violations(scenario: &Scenario, record: &RunRecord) -> Vec<String> {
     above(scenario, record, ceiling)
 }
 
 /// Takes the `ceiling` as an argument, so that tests can pass a wrong one.
 fn above(
     scenario: &Scenario,
-    record: &Record,
+    record: &RunRecord,
     ceiling: impl Fn(&Circumstances) -> u64,
 ) -> Vec<String> {
     let is_undisturbed = scenario.script.is_empty()
-        && scenario.lines.cuts.is_empty()
+        && scenario.links.partitions.is_empty()
         && scenario.versions.len() == 1
         && record.changes == 0;
     if !is_undisturbed {
         return Vec::new();
     }
-    let keys = scenario.keys.iter().zip(&record.excess).enumerate();
-    let above = |(key, (limit, excess)): (usize, (&usize, &Excess))| {
-        let allowed = scenario.truth[*limit];
+    let keys = scenario.keys.iter().zip(&record.overshoot).enumerate();
+    let above = |(key, (limit, overshoot)): (usize, (&usize, &KeyOvershoot))| {
+        let spec = scenario.truth[*limit];
         // The proof covers only algorithms with a continuous refill.
-        if !allowed.algorithm.is_bucket() {
+        if !spec.algorithm.is_bucket() {
             return None;
         }
-        let most = ceiling(&circumstances(scenario, record, &allowed));
+        let most = ceiling(&circumstances(scenario, record, &spec));
         // The proof assumes clocks without drift.
-        let most = most.saturating_add(apart_units(scenario, &allowed));
-        (excess.units() > most).then(|| {
-            format!("key {key} overshoots by {} units; the ceiling is {most}", excess.units())
+        let most = most.saturating_add(drift_units(scenario, &spec));
+        (overshoot.units() > most).then(|| {
+            format!("key {key} overshoots by {} units; the ceiling is {most}", overshoot.units())
         })
     };
     keys.filter_map(above).collect()
 }
 
-fn circumstances(scenario: &Scenario, record: &Record, allowed: &Allowed) -> Circumstances {
+fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &Allowed) -> Circumstances {
     Circumstances {
         members: scenario.nodes,
-        accuracy: allowed.accuracy,
-        rate: allowed.rate,
-        burst: allowed.burst,
+        accuracy: spec.accuracy,
+        rate: spec.rate,
+        burst: spec.burst,
         sync_interval_ns: scenario.sync_interval_ns,
         acknowledged_within_ns: record.acknowledged_ns,
-        held_ns: allowed.max_wait_ns,
+        held_ns: spec.max_wait_ns,
     }
 }
 
 /// The extra units that the fastest clock refills during a run, compared with true time.
-fn apart_units(scenario: &Scenario, allowed: &Allowed) -> u64 {
+fn drift_units(scenario: &Scenario, spec: &Allowed) -> u64 {
     let fastest = scenario.clocks.iter().map(|clock| clock.rate_ppm).max().unwrap_or(0);
     // A slow clock refills nothing extra.
     let fastest = u128::try_from(fastest).unwrap_or(0);
     let run_ns = u128::from(scenario.warm_up_ns + scenario.last_ns() + scenario.settle_ns);
-    let units = run_ns * u128::from(allowed.rate.count) * fastest;
-    let units = units.div_ceil(u128::from(allowed.rate.period_ns.max(1)) * 1_000_000);
+    let units = run_ns * u128::from(spec.rate.count) * fastest;
+    let units = units.div_ceil(u128::from(spec.rate.period_ns.max(1)) * 1_000_000);
     u64::try_from(units).unwrap_or(u64::MAX)
 }
 
@@ -70,38 +70,38 @@ mod tests {
     use super::*;
     use crate::attack::Attack;
     use crate::scenario::Algorithm;
-    use crate::world::World;
+    use crate::simulation::Simulation;
 
     /// Makes three nodes overshoot slightly.
-    const ATTACK: &str = "N=3 seed=749379 mode=balanced burst=1000 window=3600000 wait=5 delay=1000 \
-                          jitter=500 loss=0 ask=273116:7:0:56:10:10000:10000 \
+    const ATTACK: &str = "N=3 seed=749379 mode=balanced burst=1000 window=3600000 wait=5 \
+                          delay=1000 jitter=500 loss=0 ask=273116:7:0:56:10:10000:10000 \
                           ask=273129:7:0:1001:2:1284:-2000 ask=274833:7:0:1000:1:0:-2000";
 
     #[test]
-    fn an_excess_above_a_ceiling_is_found_and_one_below_it_is_not() {
+    fn only_an_overshoot_above_the_ceiling_is_a_violation() {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
-        let record = World::run(scenario.clone()).unwrap();
-        let units = record.excess[0].units();
+        let record = Simulation::run(scenario.clone()).unwrap();
+        let units = record.overshoot[0].units();
         assert!(units > 0, "the attack causes no overshoot: replace it with another find");
         assert_eq!(above(&scenario, &record, |_| units), Vec::<String>::new());
         assert_eq!(above(&scenario, &record, |_| units - 1).len(), 1);
-        assert_eq!(record.broken, []);
+        assert_eq!(record.violations, []);
         // The ceiling of a single node is too low for this cluster.
         let of_one = |it: &Circumstances| ceiling(&Circumstances { members: 1, ..*it });
         assert_eq!(above(&scenario, &record, of_one).len(), 1);
     }
 
     #[test]
-    fn nothing_is_proven_of_windows_and_logs() {
+    fn the_ceiling_does_not_cover_windows_and_logs() {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
-        let record = World::run(scenario.clone()).unwrap();
+        let record = Simulation::run(scenario.clone()).unwrap();
         assert!(above(&scenario.by(Algorithm::SlidingLog), &record, |_| 0).is_empty());
     }
 
     #[test]
-    fn nothing_is_proven_of_a_run_in_which_somebody_was_lost() {
+    fn the_ceiling_does_not_cover_runs_with_an_unreachable_peer() {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
-        let mut record = World::run(scenario.clone()).unwrap();
+        let mut record = Simulation::run(scenario.clone()).unwrap();
         record.changes = 1;
         assert!(above(&scenario, &record, |_| 0).is_empty());
     }
@@ -110,7 +110,7 @@ mod tests {
     fn the_time_of_the_slowest_acknowledgement_is_measured() {
         let attack = Attack::parse(ATTACK).unwrap();
         let slow = |delay_us| {
-            let record = World::run(Attack { delay_us, ..attack.clone() }.scenario()).unwrap();
+            let record = Simulation::run(Attack { delay_us, ..attack.clone() }.scenario()).unwrap();
             record.acknowledged_ns
         };
         let (fast_ns, slow_ns) = (slow(1_000), slow(20_000));
@@ -121,11 +121,11 @@ mod tests {
     #[test]
     fn a_fast_clock_refills_more() {
         let mut scenario = Attack::parse(ATTACK).unwrap().scenario();
-        let allowed = Allowed::balanced(1000, 1000, 1_000_000_000);
-        assert_eq!(apart_units(&scenario, &allowed), 0);
+        let spec = Allowed::balanced(1000, 1000, 1_000_000_000);
+        assert_eq!(drift_units(&scenario, &spec), 0);
         scenario.drift(0, -100);
-        assert_eq!(apart_units(&scenario, &allowed), 0);
+        assert_eq!(drift_units(&scenario, &spec), 0);
         scenario.drift(1, 100);
-        assert_eq!(apart_units(&scenario, &allowed), 1);
+        assert_eq!(drift_units(&scenario, &spec), 1);
     }
 }

@@ -7,14 +7,14 @@ pub const SECOND: u64 = 1_000 * MS;
 
 /// One node's monotonic clock, as a function of the true time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Clock {
+pub struct DriftingClock {
     /// The reading at true time 0, in ns.
     pub offset_ns: u64,
     /// The drift in parts per million. A positive value means that the clock is fast.
     pub rate_ppm: i32,
 }
 
-impl Clock {
+impl DriftingClock {
     /// The reading at the true time `now_ns`.
     pub fn local(&self, now_ns: u64) -> u64 {
         let drift = i128::from(now_ns) * i128::from(self.rate_ppm) / 1_000_000;
@@ -59,8 +59,8 @@ mod tests {
 
     #[test]
     fn a_fast_clock_gains_and_a_slow_one_loses() {
-        let fast = Clock { offset_ns: 5, rate_ppm: 50 };
-        let slow = Clock { offset_ns: 5, rate_ppm: -50 };
+        let fast = DriftingClock { offset_ns: 5, rate_ppm: 50 };
+        let slow = DriftingClock { offset_ns: 5, rate_ppm: -50 };
         assert_eq!(fast.local(1_000 * SECOND), 5 + 1_000 * SECOND + 50 * MS);
         assert_eq!(slow.local(1_000 * SECOND), 5 + 1_000 * SECOND - 50 * MS);
     }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn finds_the_first_time_at_which_a_clock_shows_a_time() {
         for rate_ppm in [-500, -1, 0, 1, 77, 500] {
-            let clock = Clock { offset_ns: 1 << 40, rate_ppm };
+            let clock = DriftingClock { offset_ns: 1 << 40, rate_ppm };
             for at in [0, 1, 999, SECOND, 7_777_777_777_777] {
                 let local = clock.local(at);
                 let found = clock.true_at(local);
@@ -86,6 +86,6 @@ mod tests {
 
     #[test]
     fn a_time_before_the_clock_began_is_the_beginning() {
-        assert_eq!(Clock { offset_ns: 9, rate_ppm: 0 }.true_at(3), 0);
+        assert_eq!(DriftingClock { offset_ns: 9, rate_ppm: 0 }.true_at(3), 0);
     }
 }

@@ -8,41 +8,41 @@ use limiter::{Answer, Decision, Operation, Reason, Ticket};
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
 use crate::clock::MS;
-use crate::network::{Channel, End};
-use crate::process::{HELD_MAX, Held, Process, name};
-use crate::queue::{Event, Life};
-use crate::record::Outcome;
-use crate::world::World;
+use crate::network::{ConnectionEnd, SimChannel};
+use crate::process::{DEFERRED_MAX, DeferredArrival, SimProcess, name};
+use crate::queue::{ProcessId, SimEvent};
+use crate::record::SimOutcome;
+use crate::simulation::Simulation;
 
 /// A cluster that still has output after this many polls is in a livelock.
 const ROUNDS_MAX: usize = 1_000;
 
 /// A cluster that requests this many immediate polls in a row is spinning on a deadline that
 /// polling does not clear.
-const RESTLESS_MAX: u32 = 100;
+const BUSY_POLLS_MAX: u32 = 100;
 
-impl World {
-    /// Sends the request at `place` to `node`, which must be running.
-    pub(crate) fn ask(&mut self, node: usize, place: usize) {
-        let arrival = self.scenario.arrivals[place];
-        self.inspector.asked(self.now_ns, arrival.key);
+impl Simulation {
+    /// Sends the request at `index` to `node`, which must be running.
+    pub(crate) fn check(&mut self, node: usize, index: usize) {
+        let arrival = self.scenario.arrivals[index];
+        self.inspector.requested(self.now_ns, arrival.key);
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let process = self.nodes[node].process.as_ref().expect("checks go to running nodes");
         let max_wait_ns = self.scenario.truth[self.scenario.keys[arrival.key]].max_wait_ns;
-        let may_hold = max_wait_ns > 0 && process.held.len() < HELD_MAX;
+        let may_defer = max_wait_ns > 0 && process.deferred.len() < DEFERRED_MAX;
         let answer = {
-            let request = self.questions[arrival.key].costing(arrival.cost);
-            match process.limiter.check(local_ns, &request, may_hold) {
+            let request = self.key_requests[arrival.key].costing(arrival.cost);
+            match process.limiter.check(local_ns, &request, may_defer) {
                 Ok(Answer::Decided(decision)) => Ok(Ok(decided(&decision, self.now_ns, false))),
                 Ok(Answer::Held(ticket)) => Ok(Err(ticket)),
                 Err(error) => Err(error),
             }
         };
         match answer {
-            Ok(Ok(outcome)) => self.finish(node, place, outcome),
-            Ok(Err(ticket)) => self.hold(node, place, ticket, max_wait_ns),
+            Ok(Ok(outcome)) => self.finish(node, index, outcome),
+            Ok(Err(ticket)) => self.defer(node, index, ticket, max_wait_ns),
             Err(error) => {
-                self.inspector.broken(self.now_ns, format!("invalid request: {error}"));
+                self.inspector.violated(self.now_ns, format!("invalid request: {error}"));
             }
         }
         let wanted =
@@ -52,17 +52,17 @@ impl World {
         }
     }
 
-    /// Defers the check at `place` until an acknowledgement arrives, for at most `max_wait_ns`.
-    fn hold(&mut self, node: usize, place: usize, ticket: Ticket, max_wait_ns: u64) {
-        self.trace.note(&[4, self.now_ns, node as u64, place as u64]);
+    /// Defers the check at `index` until an acknowledgement arrives, for at most `max_wait_ns`.
+    fn defer(&mut self, node: usize, index: usize, ticket: Ticket, max_wait_ns: u64) {
+        self.fingerprint.note(&[4, self.now_ns, node as u64, index as u64]);
         let process = self.nodes[node].process.as_mut().expect("a running node deferred it");
         let waiter = process.waiters;
         process.waiters += 1;
         let bucket = ticket.bucket();
-        process.held.insert(waiter, Held { arrival: place, ticket });
-        let life = Life { node, life: process.life };
+        process.deferred.insert(waiter, DeferredArrival { arrival: index, ticket });
+        let id = ProcessId { node, incarnation: process.incarnation };
         if process.cluster.hold(bucket, waiter).is_ok() {
-            self.queue.push(self.now_ns + max_wait_ns, Event::HoldEnds(life, waiter));
+            self.queue.push(self.now_ns + max_wait_ns, SimEvent::WaitExpired(id, waiter));
         } else {
             self.retry(node, waiter, true);
         }
@@ -73,7 +73,9 @@ impl World {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         // Both the deadline and the cluster wake a waiter, so the check may be decided already.
-        let Some(Held { arrival, ticket }) = process.held.remove(&waiter) else { return };
+        let Some(DeferredArrival { arrival, ticket }) = process.deferred.remove(&waiter) else {
+            return;
+        };
         let limiter = Arc::clone(&process.limiter);
         match limiter.retry(local_ns, ticket, last) {
             Answer::Decided(decision) => {
@@ -82,25 +84,25 @@ impl World {
             }
             Answer::Held(ticket) => {
                 let bucket = ticket.bucket();
-                process.held.insert(waiter, Held { arrival, ticket });
+                process.deferred.insert(waiter, DeferredArrival { arrival, ticket });
                 if last || process.cluster.hold(bucket, waiter).is_err() {
                     self.inspector
-                        .broken(self.now_ns, format!("node {node}: a check stays deferred"));
+                        .violated(self.now_ns, format!("node {node}: a check stays deferred"));
                 }
             }
         }
     }
 
     /// Records the decision on a request.
-    pub(crate) fn finish(&mut self, node: usize, place: usize, outcome: Outcome) {
-        let arrival = self.scenario.arrivals[place];
+    pub(crate) fn finish(&mut self, node: usize, index: usize, outcome: SimOutcome) {
+        let arrival = self.scenario.arrivals[index];
         let allowed = u64::from(outcome.allowed);
-        self.trace.note(&[5, self.now_ns, node as u64, place as u64, allowed]);
-        self.record.decided(node, place, arrival.at_ns, outcome);
+        self.fingerprint.note(&[5, self.now_ns, node as u64, index as u64, allowed]);
+        self.record.decided(node, index, arrival.at_ns, outcome);
         if outcome.allowed {
             let ahead_ns = self.scenario.walls[node].ahead_ns(self.now_ns);
             self.inspector.admitted((self.now_ns, ahead_ns), arrival.key, arrival.cost);
-            self.inspect_spend(node, arrival.key);
+            self.inspect_admission(node, arrival.key);
         }
         self.answer(arrival, outcome);
     }
@@ -120,42 +122,42 @@ impl World {
                 continue;
             }
             for output in outputs {
-                self.obey(node, output);
+                self.handle_output(node, output);
             }
         }
-        self.inspector.broken(self.now_ns, format!("node {node}: its cluster never settles"));
+        self.inspector.violated(self.now_ns, format!("node {node}: its cluster never settles"));
     }
 
     /// Polls the cluster of `node` when its own clock shows `local_ns`.
     fn poll_at(&mut self, node: usize, local_ns: u64) {
         let at_ns = self.scenario.clocks[node].true_at(local_ns).max(self.now_ns + 1);
         let process = self.nodes[node].process.as_mut().expect("only running nodes poll");
-        let life = Life { node, life: process.life };
-        let is_restless = at_ns == self.now_ns + 1;
+        let id = ProcessId { node, incarnation: process.incarnation };
+        let is_busy = at_ns == self.now_ns + 1;
         // Count each instant once: many checks can expire together, and each causes a poll.
         if process.polled_ns != self.now_ns {
-            process.restless = if is_restless { process.restless + 1 } else { 0 };
+            process.busy_polls = if is_busy { process.busy_polls + 1 } else { 0 };
             process.polled_ns = self.now_ns;
         }
-        let at_ns = if process.restless > RESTLESS_MAX { self.now_ns + MS } else { at_ns };
-        if process.restless == RESTLESS_MAX {
-            self.inspector.broken(self.now_ns, format!("node {node} polls in a busy loop"));
+        let at_ns = if process.busy_polls > BUSY_POLLS_MAX { self.now_ns + MS } else { at_ns };
+        if process.busy_polls == BUSY_POLLS_MAX {
+            self.inspector.violated(self.now_ns, format!("node {node} polls in a busy loop"));
         }
         // If an earlier poll is queued, it will schedule the next one.
         if local_ns < u64::MAX && at_ns < process.poll_at_ns {
             process.poll_at_ns = at_ns;
-            self.queue.push(at_ns, Event::Poll(life));
+            self.queue.push(at_ns, SimEvent::Poll(id));
         }
     }
 
-    fn obey(&mut self, node: usize, output: Output<usize>) {
+    fn handle_output(&mut self, node: usize, output: Output<usize>) {
         match output {
             Output::Send { link, channel, frame } => {
                 let Some(process) = self.nodes[node].process.as_ref() else { return };
                 let Some(end) = process.end(link) else { return };
                 let channel = match channel {
-                    cluster::Channel::Ordered => Channel::Ordered,
-                    cluster::Channel::Bulk => Channel::Bulk,
+                    cluster::Channel::Ordered => SimChannel::Ordered,
+                    cluster::Channel::Bulk => SimChannel::Bulk,
                 };
                 self.count_batch(node, &frame);
                 self.send(end, channel, frame);
@@ -183,7 +185,7 @@ impl World {
     }
 
     /// Sends `frame` from `end`, or closes the connection if its queue is full.
-    pub(crate) fn send(&mut self, end: End, channel: Channel, frame: Arc<[u8]>) {
+    pub(crate) fn send(&mut self, end: ConnectionEnd, channel: SimChannel, frame: Arc<[u8]>) {
         let mut out = Vec::new();
         if !self.network.is_open(end) {
             return;
@@ -196,7 +198,7 @@ impl World {
     }
 
     /// Closes `end` on the transport's initiative, and notifies the cluster.
-    pub(crate) fn close(&mut self, node: usize, end: End, finish: bool) {
+    pub(crate) fn close(&mut self, node: usize, end: ConnectionEnd, finish: bool) {
         self.close_end(node, end, finish);
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let link = self.network.link(end);
@@ -207,7 +209,7 @@ impl World {
         }
     }
 
-    fn close_end(&mut self, node: usize, end: End, finish: bool) {
+    fn close_end(&mut self, node: usize, end: ConnectionEnd, finish: bool) {
         let mut out = Vec::new();
         self.network.close(self.now_ns, end, finish, &mut out);
         self.schedule(out);
@@ -223,7 +225,7 @@ impl World {
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         process.accepting = false;
         // Decide the deferred checks first. Usage after the handover would reach no peer.
-        for waiter in process.held.keys().copied().collect::<Vec<_>>() {
+        for waiter in process.deferred.keys().copied().collect::<Vec<_>>() {
             self.retry(node, waiter, true);
         }
         if let Some(process) = self.nodes[node].process.as_mut() {
@@ -237,7 +239,7 @@ impl World {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         if let Err(error) = process.cluster.forget(local_ns, &name(gone)) {
-            self.inspector.broken(self.now_ns, format!("node {node}: forget failed: {error:?}"));
+            self.inspector.violated(self.now_ns, format!("node {node}: forget failed: {error:?}"));
         }
         self.settle(node);
     }
@@ -245,39 +247,39 @@ impl World {
     /// Resets `key` on `node`, as an operator would.
     pub(crate) fn reset(&mut self, node: usize, key: usize) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        let request = self.questions[key].costing(0);
+        let request = self.key_requests[key].costing(0);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
         match process.cluster.operate(local_ns, &Operation::Reset { request, limit: None }) {
-            Ok(operated) => self.inspector.given(self.now_ns, key, operated.units),
+            Ok(operated) => self.inspector.refunded(self.now_ns, key, operated.units),
             Err(error) => {
-                self.inspector.broken(self.now_ns, format!("node {node}: reset failed: {error}"));
+                self.inspector.violated(self.now_ns, format!("node {node}: reset failed: {error}"));
             }
         }
         self.settle(node);
     }
 
-    /// Ends the process of `node`. If `in_order`, it flushes and closes its connections. Otherwise
-    /// its peers get no notice.
-    pub(crate) fn stop(&mut self, node: usize, in_order: bool) {
+    /// Ends the process of `node`. If `is_graceful`, it flushes and closes its connections.
+    /// Otherwise its peers get no notice.
+    pub(crate) fn stop(&mut self, node: usize, is_graceful: bool) {
         let Some(process) = self.nodes[node].process.take() else { return };
         // Even a graceful shutdown can lose usage, because a partitioned node cannot hand it over.
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        self.inspector.lost(&process, self.now_ns, local_ns);
+        self.inspector.exited(&process, self.now_ns, local_ns);
         self.nodes[node].paused_until_ns = 0;
-        if in_order {
-            let ends: Vec<End> = process.ends.values().copied().collect();
+        if is_graceful {
+            let ends: Vec<ConnectionEnd> = process.ends.values().copied().collect();
             ends.into_iter().for_each(|end| self.close_end(node, end, true));
         }
         self.network.vanish_all(node);
-        for held in process.held.into_values() {
-            self.finish(node, held.arrival, Outcome::unasked(self.now_ns));
+        for deferred in process.deferred.into_values() {
+            self.finish(node, deferred.arrival, SimOutcome::unanswered(self.now_ns));
         }
     }
 
     /// Counts a batch once, however many peers it is sent to.
     fn count_batch(&mut self, node: usize, frame: &Arc<[u8]>) {
         let process = self.nodes[node].process.as_mut().expect("only running nodes send");
-        let Process { last_batch, open, .. } = process;
+        let SimProcess { last_batch, open, .. } = process;
         if last_batch.as_ref().is_some_and(|last| Arc::ptr_eq(last, frame)) {
             return;
         }
@@ -291,12 +293,12 @@ impl World {
     }
 }
 
-fn decided(decision: &Decision<'_>, now_ns: u64, held: bool) -> Outcome {
+fn decided(decision: &Decision<'_>, now_ns: u64, deferred: bool) -> SimOutcome {
     let verdict = &decision.verdict;
-    Outcome {
+    SimOutcome {
         allowed: verdict.allowed,
         at_ns: now_ns,
-        held,
+        deferred,
         share: verdict.reason == Reason::Share,
         retry_ns: verdict.retry_after.to_ns(),
         delay_ns: verdict.delay.to_ns(),

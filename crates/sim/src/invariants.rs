@@ -9,14 +9,14 @@ use limiter::{Bucket, BucketState};
 
 use crate::clock::{MS, SECOND, Wall};
 use crate::exact::Exact;
-use crate::process::Process;
-use crate::reading::Reading;
-use crate::record::Excess;
+use crate::process::SimProcess;
+use crate::reading::BucketReading;
+use crate::record::KeyOvershoot;
 use crate::scenario::Scenario;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// The number of violations kept per run. The first ones show the cause.
-const FOUND_MAX: usize = 20;
+const VIOLATIONS_MAX: usize = 20;
 /// The quiet time after which all nodes know all usage.
 const QUIET_NS: u64 = SECOND;
 /// The units of a `fast` limit that a node may have in flight, however small its share is.
@@ -33,7 +33,7 @@ const CLASSES: u64 = 16;
 const UNNOTICED_NS: u64 = 700 * MS;
 
 #[derive(Clone, Debug)]
-struct Key {
+struct KeyTruth {
     bucket: Bucket,
     /// All usage, in the windows of the node that admitted it.
     truth: Exact,
@@ -49,14 +49,14 @@ struct Key {
     /// The time of the last admission.
     admitted_ns: u64,
     /// The time of the last request.
-    asked_ns: u64,
-    /// The inspector's `troubled_ns` when the truth and every level were last full.
-    troubled_ns: u64,
+    requested_ns: u64,
+    /// The inspector's `degraded_ns` when the truth and every level were last full.
+    degraded_ns: u64,
     /// The inspector's `overlapped_ns` at the same time.
     overlapped_ns: u64,
 }
 
-impl Key {
+impl KeyTruth {
     /// Whether a wall clock that is `ahead_ns` ahead is so close to an edge that its window is
     /// uncertain.
     fn is_at_edge(&self, now_ns: u64, ahead_ns: i64, slew_ppm: u64) -> bool {
@@ -78,10 +78,10 @@ impl Key {
 /// Keeps the truth of every key and collects invariant violations.
 #[derive(Clone, Debug)]
 pub(crate) struct Inspector {
-    keys: Vec<Key>,
-    found: Vec<(u64, String)>,
+    keys: Vec<KeyTruth>,
+    violations: Vec<(u64, String)>,
     /// The longest time that published usage takes to reach a linked peer.
-    way_ns: u64,
+    transit_ns: u64,
     /// Greatest drift between two clocks, in millionths.
     drift_ppm: u64,
     /// The greatest drift between a node's monotonic clock and its wall clock. One of them ends a
@@ -90,9 +90,9 @@ pub(crate) struct Inspector {
     /// Whether to check levels, which requires the same parameters on all nodes.
     compares: bool,
     /// The last time at which the cluster was degraded.
-    trouble_ns: u64,
+    degraded_at_ns: u64,
     /// The total time for which the cluster was degraded.
-    troubled_ns: u64,
+    degraded_ns: u64,
     /// The total time for which groups overlapped.
     overlapped_ns: u64,
     inspected_ns: u64,
@@ -101,11 +101,11 @@ pub(crate) struct Inspector {
 impl Inspector {
     pub(crate) fn new(scenario: &Scenario, buckets: Vec<Bucket>) -> Self {
         let key = |(limit, bucket): (&usize, Bucket)| {
-            let allowed = &scenario.truth[*limit];
-            let truth = allowed.exact(scenario.unix_ns);
+            let spec = &scenario.truth[*limit];
+            let truth = spec.exact(scenario.unix_ns);
             let is_skewed = scenario.walls.iter().any(|wall| *wall != Wall::default());
-            let by_true = (is_skewed && allowed.algorithm.has_windows()).then(|| truth.clone());
-            Key {
+            let by_true = (is_skewed && spec.algorithm.has_windows()).then(|| truth.clone());
+            KeyTruth {
                 bucket,
                 truth,
                 by_true,
@@ -113,40 +113,40 @@ impl Inspector {
                 lost_ns: 0,
                 presumed: 0,
                 admitted_ns: 0,
-                asked_ns: 0,
-                troubled_ns: 0,
+                requested_ns: 0,
+                degraded_ns: 0,
                 overlapped_ns: 0,
             }
         };
-        let slowest = scenario.lines.delay_ns.iter().flatten().max().copied().unwrap_or(0);
-        let resent = if scenario.lines.loss_ppm > 0 { 3 * (2 * slowest + 25 * MS) } else { 0 };
+        let slowest = scenario.links.delay_ns.iter().flatten().max().copied().unwrap_or(0);
+        let resent = if scenario.links.loss_ppm > 0 { 3 * (2 * slowest + 25 * MS) } else { 0 };
         let rates = scenario.clocks.iter().map(|clock| i64::from(clock.rate_ppm));
         let (slow, fast) = (rates.clone().min().unwrap_or(0), rates.max().unwrap_or(0));
         let own = scenario.clocks.iter().zip(&scenario.walls);
         let slew_ppm = own.map(|(clock, wall)| clock.rate_ppm.abs_diff(wall.rate_ppm).into()).max();
         Self {
             keys: scenario.keys.iter().zip(buckets).map(key).collect(),
-            found: Vec::new(),
-            way_ns: slowest + scenario.lines.jitter_ns + resent,
+            violations: Vec::new(),
+            transit_ns: slowest + scenario.links.jitter_ns + resent,
             drift_ppm: (fast - slow).unsigned_abs(),
             slew_ppm: slew_ppm.unwrap_or(0),
             compares: scenario.versions.len() == 1,
-            trouble_ns: 0,
-            troubled_ns: 0,
+            degraded_at_ns: 0,
+            degraded_ns: 0,
             overlapped_ns: 0,
             inspected_ns: 0,
         }
     }
 
-    pub(crate) fn broken(&mut self, now_ns: u64, what: String) {
-        if self.found.len() < FOUND_MAX {
-            self.found.push((now_ns, what));
+    pub(crate) fn violated(&mut self, now_ns: u64, what: String) {
+        if self.violations.len() < VIOLATIONS_MAX {
+            self.violations.push((now_ns, what));
         }
     }
 
     /// The true time and the description of each violation.
-    pub(crate) fn found(&self) -> &[(u64, String)] {
-        &self.found
+    pub(crate) fn violations(&self) -> &[(u64, String)] {
+        &self.violations
     }
 
     /// The true level of `key`, in ticks.
@@ -159,24 +159,24 @@ impl Inspector {
         self.keys[key].truth.clone().try_spend(at_ns, cost)
     }
 
-    pub(crate) fn way_ns(&self) -> u64 {
-        self.way_ns
+    pub(crate) fn transit_ns(&self) -> u64 {
+        self.transit_ns
     }
 
     /// The level of `key` on `process`, in ticks.
-    pub(crate) fn level(&self, process: &Process, key: usize, local_ns: u64) -> i128 {
-        let Key { bucket, .. } = &self.keys[key];
-        Reading::of(process, *bucket, local_ns).level
+    pub(crate) fn level(&self, process: &SimProcess, key: usize, local_ns: u64) -> i128 {
+        let KeyTruth { bucket, .. } = &self.keys[key];
+        BucketReading::of(process, *bucket, local_ns).level
     }
 
-    pub(crate) fn state(&self, process: &Process, key: usize, local_ns: u64) -> BucketState {
-        let Key { bucket, .. } = &self.keys[key];
+    pub(crate) fn state(&self, process: &SimProcess, key: usize, local_ns: u64) -> BucketState {
+        let KeyTruth { bucket, .. } = &self.keys[key];
         process.limiter.bucket_state(local_ns, *bucket).unwrap_or_default()
     }
 
     /// Records a request. Peers learn of the demand even if it is denied.
-    pub(crate) fn asked(&mut self, now_ns: u64, key: usize) {
-        self.keys[key].asked_ns = now_ns;
+    pub(crate) fn requested(&mut self, now_ns: u64, key: usize) {
+        self.keys[key].requested_ns = now_ns;
     }
 
     /// Records an admission by a node whose wall clock is `ahead_ns` ahead.
@@ -194,41 +194,41 @@ impl Inspector {
     }
 
     /// Records that an operator's reset refunded `units`.
-    pub(crate) fn given(&mut self, now_ns: u64, key: usize, units: u64) {
+    pub(crate) fn refunded(&mut self, now_ns: u64, key: usize, units: u64) {
         let key = &mut self.keys[key];
-        key.truth.give_back(now_ns, units);
+        key.truth.refund(now_ns, units);
         // A reset takes as long to replicate as usage does.
         key.admitted_ns = now_ns;
     }
 
     /// Records the exit of `process`, which may lose its unreplicated usage.
-    pub(crate) fn lost(&mut self, process: &Process, now_ns: u64, local_ns: u64) {
+    pub(crate) fn exited(&mut self, process: &SimProcess, now_ns: u64, local_ns: u64) {
         for key in &mut self.keys {
-            let reading = Reading::of(process, key.bucket, local_ns);
-            let in_flight = u64::try_from(reading.untold).unwrap_or(0);
-            key.lose(now_ns, key.truth.ticks(in_flight) + reading.charge.max(0));
+            let reading = BucketReading::of(process, key.bucket, local_ns);
+            let in_flight = u64::try_from(reading.unacknowledged).unwrap_or(0);
+            key.lose(now_ns, key.truth.ticks(in_flight) + reading.unreplicated.max(0));
             key.presumed += key.truth.ticks(reading.reserved.unsigned_abs());
         }
-        self.trouble_ns = now_ns;
+        self.degraded_at_ns = now_ns;
     }
 
-    pub(crate) fn excess(&self, key: usize) -> Excess {
-        let Key { truth, by_true, .. } = &self.keys[key];
+    pub(crate) fn overshoot(&self, key: usize) -> KeyOvershoot {
+        let KeyTruth { truth, by_true, .. } = &self.keys[key];
         let truth = by_true.as_ref().unwrap_or(truth);
         let (ticks, at_ns) = truth.debt_max();
         let (per_unit, burst) = (truth.per_unit(), truth.capacity());
-        Excess { ticks, least: truth.least(), per_unit, burst, at_ns }
+        KeyOvershoot { ticks, least: truth.least(), per_unit, burst, at_ns }
     }
 }
 
-impl World {
+impl Simulation {
     /// Checks every key on every node.
     pub(crate) fn inspect(&mut self) {
-        let is_whole = self.is_whole();
+        let is_healthy = self.is_healthy();
         let now_ns = self.now_ns;
-        if !is_whole {
-            self.inspector.trouble_ns = now_ns;
-            self.inspector.troubled_ns += now_ns - self.inspector.inspected_ns;
+        if !is_healthy {
+            self.inspector.degraded_at_ns = now_ns;
+            self.inspector.degraded_ns += now_ns - self.inspector.inspected_ns;
             if self.is_overlapped() {
                 self.inspector.overlapped_ns += now_ns - self.inspector.inspected_ns;
             }
@@ -238,39 +238,41 @@ impl World {
             let readings = self.readings(key);
             if readings.iter().any(|(_, reading)| reading.reserved > 0) {
                 // A reservation causes another batch later, when the node uses or releases it.
-                self.inspector.asked(now_ns, key);
+                self.inspector.requested(now_ns, key);
             }
             self.check_debts(key, &readings);
             if self.inspector.compares {
-                self.check_levels(key, &readings, is_whole);
+                self.check_levels(key, &readings, is_healthy);
             }
         }
     }
 
     /// Reads `key` on every node that accepts checks.
-    fn readings(&self, key: usize) -> Vec<(usize, Reading)> {
-        let Key { bucket, .. } = &self.inspector.keys[key];
+    fn readings(&self, key: usize) -> Vec<(usize, BucketReading)> {
+        let KeyTruth { bucket, .. } = &self.inspector.keys[key];
         let running = self.nodes.iter().enumerate().filter_map(|(node, at)| {
             let process = at.process.as_ref().filter(|process| process.accepting)?;
             let local_ns = self.scenario.clocks[node].local(self.now_ns);
-            Some((node, Reading::of(process, *bucket, local_ns)))
+            Some((node, BucketReading::of(process, *bucket, local_ns)))
         });
         running.collect()
     }
 
     /// Whether `node` has received all of its peers' usage of `key`.
-    pub(crate) fn knows_every_spend(&self, node: usize, key: usize) -> bool {
-        self.readings(key).iter().all(|(other, reading)| *other == node || reading.untold == 0)
+    pub(crate) fn knows_all_usage(&self, node: usize, key: usize) -> bool {
+        self.readings(key)
+            .iter()
+            .all(|(other, reading)| *other == node || reading.unacknowledged == 0)
     }
 
     /// Whether all nodes run and reach each other.
-    fn is_whole(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         // An unnoticed partition still delays frames by more than the link's delay.
-        let is_cut = self.scenario.lines.cuts.iter().any(|cut| {
-            let is_short = cut.to_ns - cut.from_ns < UNNOTICED_NS;
-            is_short && (cut.from_ns..cut.to_ns + UNNOTICED_NS).contains(&self.now_ns)
+        let is_partitioned = self.scenario.links.partitions.iter().any(|partition| {
+            let is_short = partition.to_ns - partition.from_ns < UNNOTICED_NS;
+            is_short && (partition.from_ns..partition.to_ns + UNNOTICED_NS).contains(&self.now_ns)
         });
-        !is_cut
+        !is_partitioned
             && self.nodes.iter().all(|node| {
                 let process = node.process.as_ref();
                 node.paused_until_ns <= self.now_ns
@@ -292,7 +294,7 @@ impl World {
     }
 
     /// Debt is bounded: twice what all nodes can have in flight, and ten seconds of refill.
-    fn check_debts(&mut self, key: usize, readings: &[(usize, Reading)]) {
+    fn check_debts(&mut self, key: usize, readings: &[(usize, BucketReading)]) {
         let truth = &self.inspector.keys[key].truth;
         let units = truth.capacity().max(FAST_UNITS) * self.nodes.len() as u64;
         let missing = 2 * truth.ticks(units) + truth.on_average(10 * SECOND);
@@ -304,33 +306,33 @@ impl World {
                     "node {node}: key {key} has {} ticks, below the debt bound {least}",
                     reading.level
                 );
-                self.inspector.broken(self.now_ns, what);
+                self.inspector.violated(self.now_ns, what);
             }
         }
     }
 
     /// Checks that the cluster neither creates units nor loses usage. No level may exceed the truth
     /// plus the peers' usage in flight, and all levels must agree after a quiet second.
-    fn check_levels(&mut self, key: usize, readings: &[(usize, Reading)], is_whole: bool) {
+    fn check_levels(&mut self, key: usize, readings: &[(usize, BucketReading)], is_healthy: bool) {
         let now_ns = self.now_ns;
         let inspector = &mut self.inspector;
-        let (way_ns, drift_ppm) = (inspector.way_ns, inspector.drift_ppm);
-        let (trouble_ns, all_troubled_ns) = (inspector.trouble_ns, inspector.troubled_ns);
+        let (transit_ns, drift_ppm) = (inspector.transit_ns, inspector.drift_ppm);
+        let (degraded_at_ns, all_degraded_ns) = (inspector.degraded_at_ns, inspector.degraded_ns);
         let all_overlapped_ns = inspector.overlapped_ns;
         let interval_ns = self.scenario.sync_interval_ns;
-        let is_at_edge = |(node, _): &&(usize, Reading)| {
+        let is_at_edge = |(node, _): &&(usize, BucketReading)| {
             let ahead_ns = self.scenario.walls[*node].ahead_ns(now_ns);
             inspector.keys[key].is_at_edge(now_ns, ahead_ns, inspector.slew_ppm)
         };
         let readings: Vec<_> = readings.iter().filter(|it| !is_at_edge(it)).copied().collect();
-        let Key {
+        let KeyTruth {
             truth,
             lost,
             lost_ns,
             presumed,
             admitted_ns,
-            asked_ns,
-            troubled_ns,
+            requested_ns,
+            degraded_ns,
             overlapped_ns,
             ..
         } = &mut inspector.keys[key];
@@ -342,29 +344,28 @@ impl World {
         }
         // A level that is too low recovers when it is full. One that is too high recovers when the
         // truth is full.
-        let is_rested =
-            is_full && readings.iter().all(|(_, reading)| reading.level == truth.full());
-        if is_rested || forgets_ns.is_some_and(|ns| now_ns - trouble_ns > ns) {
-            *troubled_ns = all_troubled_ns;
+        let is_idle = is_full && readings.iter().all(|(_, reading)| reading.level == truth.full());
+        if is_idle || forgets_ns.is_some_and(|ns| now_ns - degraded_at_ns > ns) {
+            *degraded_ns = all_degraded_ns;
             *overlapped_ns = all_overlapped_ns;
         }
         // During a resync, usage on its way to a returning member does not count as in flight.
-        if !is_whole || (trouble_ns > 0 && now_ns - trouble_ns < QUIET_NS) {
+        if !is_healthy || (degraded_at_ns > 0 && now_ns - degraded_at_ns < QUIET_NS) {
             return;
         }
-        let is_crowd = readings.len() > 2;
+        let has_third_node = readings.len() > 2;
         // Clock drift accumulates for as long as the bucket is not full.
-        let unrested_ns = now_ns - truth.full_at_ns();
-        let apart_ns =
-            forgets_ns.map_or(unrested_ns, |ns| ns.min(unrested_ns)) / 1_000_000 * drift_ppm;
-        let troubled_ns = all_troubled_ns - *troubled_ns;
+        let since_full_ns = now_ns - truth.full_at_ns();
+        let drift_ns =
+            forgets_ns.map_or(since_full_ns, |ns| ns.min(since_full_ns)) / 1_000_000 * drift_ppm;
+        let degraded_ns = all_degraded_ns - *degraded_ns;
         // Drift correction also lowers a level for a third node's usage that only one side has
         // received.
         let band = truth.ticks(2 + truth.capacity() / 100);
-        let echo = if is_crowd { 2 * band + truth.full() / 50 } else { 0 };
-        let untold: i64 = readings.iter().map(|(_, reading)| reading.untold).sum();
-        let quiet_ns = now_ns - trouble_ns.max(*admitted_ns);
-        let is_quiet = quiet_ns > QUIET_NS + way_ns;
+        let correction = if has_third_node { 2 * band + truth.full() / 50 } else { 0 };
+        let unacknowledged: i64 = readings.iter().map(|(_, reading)| reading.unacknowledged).sum();
+        let quiet_ns = now_ns - degraded_at_ns.max(*admitted_ns);
+        let is_quiet = quiet_ns > QUIET_NS + transit_ns;
         let (lost, presumed) = (*lost, *presumed);
         // Overlapping groups together repay unreplicated usage faster than the limit's rate.
         let overlap = truth.on_average(all_overlapped_ns - *overlapped_ns);
@@ -373,51 +374,52 @@ impl World {
         // of the rate. A log dates usage at its arrival minus the reported age, which is that of
         // the newest entry in its grain or class.
         let late_ns = match forgets_ns {
-            Some(ns) if troubled_ns > 0 => ns / CLASSES,
+            Some(ns) if degraded_ns > 0 => ns / CLASSES,
             Some(ns) => (ns / GRAINS).max(MS),
-            None if troubled_ns > 0 => SECOND + troubled_ns,
+            None if degraded_ns > 0 => SECOND + degraded_ns,
             None => 2 * interval_ns,
         };
-        let mut found = Vec::new();
+        let mut violations = Vec::new();
         let mut deviations = Vec::new();
         let mut apart = 0;
         for (node, reading) in &readings {
             let ahead_ns = self.scenario.walls[*node].ahead_ns(now_ns);
             let level = truth.level_seen(now_ns, ahead_ns);
-            let slack = truth.ticks(1) + truth.coming(now_ns, ahead_ns, way_ns + apart_ns);
-            let unknown = i128::from(untold - reading.untold) * truth.ticks(1);
+            let slack =
+                truth.ticks(1) + truth.refilled_after(now_ns, ahead_ns, transit_ns + drift_ns);
+            let unknown = i128::from(unacknowledged - reading.unacknowledged) * truth.ticks(1);
             let most = level + unknown + lost + slack + overlap;
             if reading.level > most {
-                found.push(format!(
+                violations.push(format!(
                     "node {node}: key {key} is at {} ticks, but the true level is {level} and \
                      the tolerance is {}: {readings:?}",
                     reading.level,
                     most - level
                 ));
             }
-            let is_unasked = is_quiet && now_ns - *asked_ns > QUIET_NS + OPEN_NS + way_ns;
-            if is_unasked && reading.open_batches > 0 {
-                found.push(format!("node {node}: key {key} is quiet but has an open batch"));
+            let is_silent = is_quiet && now_ns - *requested_ns > QUIET_NS + OPEN_NS + transit_ns;
+            if is_silent && reading.open_batches > 0 {
+                violations.push(format!("node {node}: key {key} is quiet but has an open batch"));
             }
             deviations.push((*node, reading.level - level));
-            let came = truth.came(now_ns, ahead_ns, late_ns + way_ns);
-            apart = apart.max(slack + came + lost + presumed + echo);
+            let refilled_before = truth.refilled_before(now_ns, ahead_ns, late_ns + transit_ns);
+            apart = apart.max(slack + refilled_before + lost + presumed + correction);
         }
         if is_quiet && let Some(what) = unequal(&deviations, apart) {
-            found.push(format!("key {key}: {what}: {readings:?}"));
+            violations.push(format!("key {key}: {what}: {readings:?}"));
         }
-        for what in found {
-            inspector.broken(now_ns, what);
+        for what in violations {
+            inspector.violated(now_ns, what);
         }
     }
 
     /// Checks right after an admission that the node's usage in flight is within its share.
-    pub(crate) fn inspect_spend(&mut self, node: usize, key: usize) {
+    pub(crate) fn inspect_admission(&mut self, node: usize, key: usize) {
         let process = self.nodes[node].process.as_ref().expect("only running nodes admit");
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        let reading = Reading::of(process, self.inspector.keys[key].bucket, local_ns);
+        let reading = BucketReading::of(process, self.inspector.keys[key].bucket, local_ns);
         if let Some(what) = reading.beyond_allowance() {
-            self.inspector.broken(self.now_ns, format!("node {node}: key {key} {what}"));
+            self.inspector.violated(self.now_ns, format!("node {node}: key {key} {what}"));
         }
     }
 
@@ -436,12 +438,12 @@ impl World {
                     "node {node} reaches {counted} of {running} ({members} members)"
                 ));
             }
-            if !process.held.is_empty() {
-                stuck.push(format!("node {node} has {} deferred checks", process.held.len()));
+            if !process.deferred.is_empty() {
+                stuck.push(format!("node {node} has {} deferred checks", process.deferred.len()));
             }
             for (key, known) in self.inspector.keys.iter().enumerate() {
                 let local_ns = self.scenario.clocks[node].local(self.now_ns);
-                let reading = Reading::of(process, known.bucket, local_ns);
+                let reading = BucketReading::of(process, known.bucket, local_ns);
                 if reading.open_batches > 0 || reading.unknown != 0 {
                     stuck.push(format!("node {node} key {key}: {reading:?}"));
                 }

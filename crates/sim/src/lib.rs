@@ -1,15 +1,16 @@
 //! A deterministic simulator of whole clusters.
 //!
 //! Every node runs the real limiter and the real cluster state machine, on a virtual clock and a
-//! virtual network. A [`Scenario`] describes a run, which always produces the same [`Record`]. The
-//! simulator uses no threads and no real time, and all randomness comes from the scenario's seed.
+//! virtual network. A [`Scenario`] describes a run, which always produces the same [`RunRecord`].
+//! The simulator uses no threads and no real time, and all randomness comes from the scenario's
+//! seed.
 
 pub mod attack;
-pub mod blip;
 pub mod clock;
 pub mod compare;
 pub mod exact;
 pub mod network;
+pub mod outage;
 pub mod report;
 pub mod scenario;
 pub mod search;
@@ -20,17 +21,17 @@ mod acknowledged;
 mod ceiling;
 mod client;
 mod drive;
+mod fingerprint;
 mod invariants;
 mod process;
 mod queue;
 mod reading;
 mod record;
-mod trace;
-mod world;
+mod simulation;
 
-pub use client::Client;
-pub use record::{Excess, Outcome, Probe, Record};
-pub use report::{Report, simulate};
-pub use scenario::{Act, Algorithm, Allowed, Scenario};
-pub use trace::Trace;
-pub use world::World;
+pub use client::RetryingClient;
+pub use fingerprint::RunFingerprint;
+pub use record::{KeyOvershoot, Probe, RunRecord, SimOutcome};
+pub use report::{SimReport, simulate};
+pub use scenario::{Algorithm, Allowed, Scenario, ScriptAction};
+pub use simulation::Simulation;

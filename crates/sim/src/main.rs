@@ -4,10 +4,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use limiter::{Accuracy, BucketState};
-use sim::attack::finds::{Finds, SIZES};
-use sim::attack::{Attack, Effort, Family, Scale, Session, mode_of};
+use sim::attack::finds::{AttackFinds, SIZES};
+use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family, mode_of};
 use sim::clock::{MS, SECOND};
-use sim::search::{self, Class, Common};
+use sim::search::{self, Class, SearchOptions};
 use sim::workload::Arrival;
 use sim::{Algorithm, Scenario, simulate, table};
 
@@ -47,33 +47,33 @@ Algorithms:      token-bucket, leaky-bucket, leaky-queue, fixed-window, sliding-
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let mut out = std::io::stdout();
-    let mut say = |line: &str| {
+    let mut emit = |line: &str| {
         // The reader may have closed the pipe, which is not a failure.
         let _gone = writeln!(out, "{line}").and_then(|()| out.flush());
     };
-    match run(&words, &mut say) {
+    match run(&words, &mut emit) {
         Ok(0) => ExitCode::SUCCESS,
-        Ok(broken) => {
-            say(&format!("{broken} broken"));
+        Ok(violations) => {
+            emit(&format!("{violations} broken"));
             ExitCode::FAILURE
         }
         Err(message) => {
-            say(&format!("{message}\n\n{USAGE}"));
+            emit(&format!("{message}\n\n{USAGE}"));
             ExitCode::from(2)
         }
     }
 }
 
 /// Runs the command in `words` and returns the number of violations.
-fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
+fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
     let (command, words) = words.split_first().ok_or("missing command")?;
-    let (common, words) = common(words)?;
+    let (options, words) = options(words)?;
     let sizes: Vec<usize> = words.iter().filter_map(|word| size(word)).collect();
     let rest: Vec<String> = words.iter().filter(|word| size(word).is_none()).cloned().collect();
     match command.as_str() {
         "table" => {
             let sizes = if sizes.is_empty() { table::SIZES.to_vec() } else { sizes };
-            table::print(&rest, &sizes, say).map(|findings| findings as u64)
+            table::print(&rest, &sizes, emit).map(|findings| findings as u64)
         }
         "search" => {
             let numbers: Vec<u64> = rest.iter().filter_map(|word| word.parse().ok()).collect();
@@ -83,16 +83,16 @@ fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
             let sizes = if sizes.is_empty() { SIZES.to_vec() } else { sizes };
             let seeds = *numbers.first().ok_or("missing number of seeds")?;
             let first = numbers.get(1).copied().unwrap_or(0);
-            search::search(common, &sizes, &classes, (first, seeds), say)
+            search::search(options, &sizes, &classes, (first, seeds), emit)
         }
-        "attack" => attack(&rest, sizes, say),
+        "attack" => attack(&rest, sizes, emit),
         "found" => {
-            let finds = Finds::committed()?;
-            say(finds.code()?.trim_end());
+            let finds = AttackFinds::committed()?;
+            emit(finds.code()?.trim_end());
             Ok(0)
         }
         "replay" if let Some(text) = words.iter().find(|word| word.contains(' ')) => {
-            replay(Attack::parse(text)?.scenario_to_rest().by(common.algorithm), say)
+            replay(Attack::parse(text)?.settling_scenario().by(options.algorithm), emit)
         }
         "replay" => {
             let [size, word, seed] = rest.as_slice() else {
@@ -101,20 +101,20 @@ fn run(words: &[String], say: &mut impl FnMut(&str)) -> Result<u64, String> {
             let size = size.parse().map_err(|_| format!("`{size}` is not a cluster size"))?;
             let seed = seed.parse().map_err(|_| format!("`{seed}` is not a seed"))?;
             if Family::from_word(word).is_none() {
-                return replay(common.scenario(size, class(word)?, seed), say);
+                return replay(options.scenario(size, class(word)?, seed), emit);
             }
-            let finds = Finds::committed()?;
+            let finds = AttackFinds::committed()?;
             let none = || format!("no committed find matches `{size} {word} {seed}`");
             let find = finds.named(size, word, seed).ok_or_else(none)?;
-            replay(find.scenario().by(common.algorithm), say)
+            replay(find.scenario().by(options.algorithm), emit)
         }
         other => Err(format!("unknown command `{other}`")),
     }
 }
 
 /// Parses `--algorithm` and `--skew`, and returns the remaining arguments too.
-fn common(words: &[String]) -> Result<(Common, Vec<String>), String> {
-    let mut common = Common::of(Algorithm::TokenBucket);
+fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
+    let mut options = SearchOptions::of(Algorithm::TokenBucket);
     let mut rest = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -122,17 +122,17 @@ fn common(words: &[String]) -> Result<(Common, Vec<String>), String> {
         match word.as_str() {
             "--algorithm" => {
                 let name = value()?;
-                common.algorithm = Algorithm::from_word(name)
+                options.algorithm = Algorithm::from_word(name)
                     .ok_or_else(|| format!("unknown algorithm `{name}`"))?;
             }
             "--skew" => {
                 let ms = value()?;
-                common.skew_ms = ms.parse().map_err(|_| format!("`{ms}` is not a time in ms"))?;
+                options.skew_ms = ms.parse().map_err(|_| format!("`{ms}` is not a time in ms"))?;
             }
             _ => rest.push(word.clone()),
         }
     }
-    Ok((common, rest))
+    Ok((options, rest))
 }
 
 /// The size in `N=SIZE`.
@@ -144,9 +144,9 @@ fn class(word: &str) -> Result<Class, String> {
     Class::from_word(word).ok_or_else(|| format!("unknown class `{word}`"))
 }
 
-fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Result<u64, String> {
-    let mut finds = Finds::committed()?;
-    let mut session = Session {
+fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> Result<u64, String> {
+    let mut finds = AttackFinds::committed()?;
+    let mut session = AttackSearch {
         sizes: if sizes.is_empty() { SIZES.to_vec() } else { sizes },
         families: Vec::new(),
         accuracies: Vec::new(),
@@ -170,23 +170,23 @@ fn attack(words: &[String], sizes: Vec<usize>, say: &mut impl FnMut(&str)) -> Re
             _ if let Ok(number) = name.parse() => numbers.push(number),
             _ if let Some(family) = Family::from_word(name) => session.families.push(family),
             _ if let Some(mode) = mode_of(name) => session.accuracies.push(mode),
-            _ if let Some(scale) = Scale::from_word(name) => session.scales.push(scale),
+            _ if let Some(scale) = BurstScale::from_word(name) => session.scales.push(scale),
             _ => return Err(format!("unknown attack option `{word}`")),
         }
     }
     all_if_none(&mut session.families, &Family::ALL);
     all_if_none(&mut session.accuracies, &[Accuracy::Balanced, Accuracy::Fast]);
-    all_if_none(&mut session.scales, &Scale::ALL);
+    all_if_none(&mut session.scales, &BurstScale::ALL);
     let seeds = *numbers.first().ok_or("missing number of seeds")?;
     session.seeds = (numbers.get(1).copied().unwrap_or(0), seeds);
-    let broken = session.run(&mut finds, |line| {
+    let violations = session.run(&mut finds, |line| {
         // Progress lines become comments in the data.
-        say(&if is_data { format!("# {line}") } else { line.to_owned() });
+        emit(&if is_data { format!("# {line}") } else { line.to_owned() });
     })?;
     if is_data {
-        say(finds.measured()?.to_string().trim_end());
+        emit(finds.measured()?.to_string().trim_end());
     }
-    Ok(broken)
+    Ok(violations)
 }
 
 fn all_if_none<T: Copy>(some: &mut Vec<T>, all: &[T]) {
@@ -195,17 +195,17 @@ fn all_if_none<T: Copy>(some: &mut Vec<T>, all: &[T]) {
     }
 }
 
-fn replay(mut scenario: Scenario, say: &mut impl FnMut(&str)) -> Result<u64, String> {
+fn replay(mut scenario: Scenario, emit: &mut impl FnMut(&str)) -> Result<u64, String> {
     scenario.keep_notes = true;
     scenario.probes =
         (1..scenario.last_ns() / PROBE_EVERY_NS).map(|k| k * PROBE_EVERY_NS).collect();
-    say(&format!("{:?}", scenario.truth));
-    say(&format!("{:?}", scenario.script));
-    say(&format!("{:?}", scenario.lines));
+    emit(&format!("{:?}", scenario.truth));
+    emit(&format!("{:?}", scenario.script));
+    emit(&format!("{:?}", scenario.links));
     let (record, report) = simulate(&scenario)?;
     for (at_ns, node, note) in &record.notes {
         let at_ms = record.scenario_ns(*at_ns) / (SECOND.cast_signed() / 1000);
-        say(&format!("{at_ms} ms node {node}: {note}"));
+        emit(&format!("{at_ms} ms node {node}: {note}"));
     }
     for (request, outcome) in
         record.requests.iter().zip(&record.outcomes[scenario.arrivals.len()..])
@@ -216,28 +216,28 @@ fn replay(mut scenario: Scenario, say: &mut impl FnMut(&str)) -> Result<u64, Str
             (false, true) => format!("share, wait {} ms", outcome.retry_ns / MS),
             (false, false) => format!("limit, wait {} ms", outcome.retry_ns / MS),
         };
-        say(&format!("{} ms node {node}: key {key}, cost {cost}: {answer}", at_ns / MS));
+        emit(&format!("{} ms node {node}: key {key}, cost {cost}: {answer}", at_ns / MS));
     }
-    let per_unit = i128::from(record.excess[0].per_unit);
+    let per_unit = i128::from(record.overshoot[0].per_unit);
     for probe in &record.probes {
         let levels: Vec<i128> = probe.levels.iter().map(|level| level / per_unit).collect();
         let at_ms = probe.at_ns / 1_000_000;
-        say(&format!("{at_ms} ms: {} left, nodes have {levels:?}", probe.truth / per_unit));
+        emit(&format!("{at_ms} ms: {} left, nodes have {levels:?}", probe.truth / per_unit));
         for (node, state) in probe.states.iter().enumerate().filter(|(_, it)| it.has_entry) {
             let BucketState { flying, allowance, unpublished, in_flight, reserved, .. } = state;
             let (own, others) = (state.demand, state.demand_of_peers);
-            say(&format!(
+            emit(&format!(
                 "  node {node}: {flying} of {allowance} in flight ({unpublished} unpublished, \
                  {in_flight} unacknowledged, {reserved} reserved), demand {own}, of peers {others}"
             ));
         }
     }
-    for (at_ns, what) in &record.broken {
-        say(&format!("BROKEN at {} ms: {what}", at_ns / 1_000_000));
+    for (at_ns, what) in &record.violations {
+        emit(&format!("BROKEN at {} ms: {what}", at_ns / 1_000_000));
     }
     for what in &record.stuck {
-        say(&format!("STUCK: {what}"));
+        emit(&format!("STUCK: {what}"));
     }
-    say(&format!("{report:#?}\ntrace {:016x}", record.trace.hash()));
-    Ok((record.broken.len() + record.stuck.len()) as u64)
+    emit(&format!("{report:#?}\ntrace {:016x}", record.fingerprint.hash()));
+    Ok((record.violations.len() + record.stuck.len()) as u64)
 }

@@ -7,56 +7,56 @@ use cluster::{Cluster, Config, LinkId};
 use limiter::{Bucket, Limiter, Plan, Request, ShareConfig, StoreConfig, Ticket, WhenFull};
 
 use crate::acknowledged::OpenBatches;
-use crate::network::End;
+use crate::network::ConnectionEnd;
 use crate::scenario::{Scenario, endpoint};
 
 /// The maximum number of deferred checks per node.
-pub(crate) const HELD_MAX: usize = 1_024;
+pub(crate) const DEFERRED_MAX: usize = 1_024;
 
 /// The secret that all nodes share.
 const SECRET: [u8; 16] = *b"sim, all of them";
 
 /// A check that waits for an acknowledgement.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct DeferredArrival {
     /// The index of the request in the scenario.
     pub(crate) arrival: usize,
     pub(crate) ticket: Ticket,
 }
 
 /// A running node.
-pub(crate) struct Process {
+pub(crate) struct SimProcess {
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) cluster: Cluster<usize>,
     /// Random, different for each start.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// The established connections, by link id.
-    pub(crate) ends: BTreeMap<u64, End>,
+    pub(crate) ends: BTreeMap<u64, ConnectionEnd>,
     /// For each peer, the connection that is being dialled, if any.
-    pub(crate) dialing: Vec<Option<End>>,
+    pub(crate) dialing: Vec<Option<ConnectionEnd>>,
     /// Whether the node accepts checks.
     pub(crate) accepting: bool,
     /// The true time of the next scheduled poll.
     pub(crate) poll_at_ns: u64,
     /// The number of consecutive polls that requested an immediate poll.
-    pub(crate) restless: u32,
+    pub(crate) busy_polls: u32,
     /// The true time of the last poll.
     pub(crate) polled_ns: u64,
     /// The deferred checks, by waiter id.
-    pub(crate) held: BTreeMap<usize, Held>,
+    pub(crate) deferred: BTreeMap<usize, DeferredArrival>,
     pub(crate) waiters: usize,
     /// The last batch recorded. A batch goes to every peer, but must count only once.
     pub(crate) last_batch: Option<Arc<[u8]>>,
     pub(crate) open: OpenBatches,
 }
 
-impl Process {
+impl SimProcess {
     /// Starts `node` at its own time `local_ns`.
     pub(crate) fn start(
         scenario: &Scenario,
         node: usize,
         version: usize,
-        life: u64,
+        incarnation: u64,
         local_ns: u64,
     ) -> Result<Self, String> {
         let plan = scenario.plan(version).map_err(|error| format!("{error:?}"))?;
@@ -66,18 +66,18 @@ impl Process {
             view: Cluster::<usize>::initial_view(&config),
         };
         let limiter = Arc::new(Limiter::new_member(plan, store(), share));
-        let cluster = Cluster::new(config, Arc::clone(&limiter), life, local_ns);
+        let cluster = Cluster::new(config, Arc::clone(&limiter), incarnation, local_ns);
         Ok(Self {
             limiter,
             cluster,
-            life,
+            incarnation,
             ends: BTreeMap::new(),
             dialing: vec![None; scenario.nodes],
             accepting: false,
             poll_at_ns: u64::MAX,
-            restless: 0,
+            busy_polls: 0,
             polled_ns: 0,
-            held: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             waiters: 0,
             last_batch: None,
             open: OpenBatches::new(node, scenario.nodes),
@@ -85,7 +85,7 @@ impl Process {
     }
 
     /// The open end that its cluster calls `link`.
-    pub(crate) fn end(&self, link: LinkId) -> Option<End> {
+    pub(crate) fn end(&self, link: LinkId) -> Option<ConnectionEnd> {
         self.ends.get(&link.0).copied()
     }
 }
@@ -119,12 +119,12 @@ fn store() -> StoreConfig {
 
 /// The endpoint and key that the requests for one simulated key carry.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct KeyRequest {
     endpoint: String,
     key: String,
 }
 
-impl Question {
+impl KeyRequest {
     pub(crate) fn new(limit: usize, key: usize) -> Self {
         Self { endpoint: endpoint(limit), key: format!("key-{key}") }
     }

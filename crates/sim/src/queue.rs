@@ -3,29 +3,29 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::network::Timed;
+use crate::network::TimedDelivery;
 use crate::workload::Arrival;
 
 #[derive(Clone, Debug)]
-pub(crate) enum Event {
+pub(crate) enum SimEvent {
     /// A connection or a frame arrives, or an end learns that it is closed.
-    Delivery(Timed),
+    Delivery(TimedDelivery),
     /// A node polls its cluster.
-    Poll(Life),
+    Poll(ProcessId),
     /// A node sends heartbeats.
-    Ping(Life),
+    Ping(ProcessId),
     /// A node dials its unconnected peers.
-    Dial(Life),
+    Dial(ProcessId),
     /// A node drops idle buckets.
-    Sweep(Life),
+    Sweep(ProcessId),
     /// A node reads its wall clock.
-    Wall(Life),
+    Wall(ProcessId),
     /// The deferred check with this waiter id reaches its deadline.
-    HoldEnds(Life, usize),
+    WaitExpired(ProcessId, usize),
     /// A client sends its next request.
     Request(Arrival),
     /// The action at this index of the script is due.
-    Act(usize),
+    ScriptAction(usize),
     /// All levels of the first key are read.
     Probe,
     /// All nodes are inspected.
@@ -34,16 +34,16 @@ pub(crate) enum Event {
 
 /// The addressee of an event. A restarted node ignores the events of its earlier incarnations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct ProcessId {
     pub(crate) node: usize,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
 }
 
 #[derive(Debug)]
 struct Queued {
     at_ns: u64,
     serial: u64,
-    event: Event,
+    event: SimEvent,
 }
 
 impl PartialEq for Queued {
@@ -67,13 +67,13 @@ impl Ord for Queued {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Queue {
+pub(crate) struct SimEventQueue {
     heap: BinaryHeap<Reverse<Queued>>,
     serial: u64,
 }
 
-impl Queue {
-    pub(crate) fn push(&mut self, at_ns: u64, event: Event) {
+impl SimEventQueue {
+    pub(crate) fn push(&mut self, at_ns: u64, event: SimEvent) {
         self.serial += 1;
         self.heap.push(Reverse(Queued { at_ns, serial: self.serial, event }));
     }
@@ -83,7 +83,7 @@ impl Queue {
         self.heap.peek().map(|Reverse(queued)| queued.at_ns)
     }
 
-    pub(crate) fn pop(&mut self) -> Option<(u64, Event)> {
+    pub(crate) fn pop(&mut self) -> Option<(u64, SimEvent)> {
         self.heap.pop().map(|Reverse(queued)| (queued.at_ns, queued.event))
     }
 }
@@ -93,15 +93,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_in_the_order_of_time_then_of_being_put_in() {
-        let mut queue = Queue::default();
-        for (at_ns, place) in [(5, 0), (3, 1), (5, 2), (3, 3)] {
-            queue.push(at_ns, Event::Act(place));
+    fn events_are_ordered_by_time_then_by_insertion() {
+        let mut queue = SimEventQueue::default();
+        for (at_ns, index) in [(5, 0), (3, 1), (5, 2), (3, 3)] {
+            queue.push(at_ns, SimEvent::ScriptAction(index));
         }
         assert_eq!(queue.next_ns(), Some(3));
         let mut order = Vec::new();
-        while let Some((_, Event::Act(place))) = queue.pop() {
-            order.push(place);
+        while let Some((_, SimEvent::ScriptAction(index))) = queue.pop() {
+            order.push(index);
         }
         assert_eq!(order, [1, 3, 0, 2]);
     }

@@ -2,18 +2,18 @@
 
 use limiter::{Bucket, BucketState};
 
-use crate::process::Process;
+use crate::process::SimProcess;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct BucketReading {
     /// The level that all nodes should agree on, in ticks. It is negative in debt.
     pub(crate) level: i128,
     /// The unreplicated usage, in ticks.
-    pub(crate) charge: i128,
+    pub(crate) unreplicated: i128,
     /// The units that some peer may not have received, minus refunds. It can be negative.
     pub(crate) unknown: i64,
     /// The units that some peer may not have received, ignoring refunds.
-    pub(crate) untold: i64,
+    pub(crate) unacknowledged: i64,
     /// The units in flight that count against the share. A refund lowers them until it is in a
     /// batch.
     pub(crate) flying: i64,
@@ -27,17 +27,17 @@ pub(crate) struct Reading {
     has_spent_reserved: bool,
 }
 
-impl Reading {
+impl BucketReading {
     /// Reads `bucket` on `process` at its own time `local_ns`.
-    pub(crate) fn of(process: &Process, bucket: Bucket, local_ns: u64) -> Self {
+    pub(crate) fn of(process: &SimProcess, bucket: Bucket, local_ns: u64) -> Self {
         let state: BucketState = process.limiter.bucket_state(local_ns, bucket).unwrap_or_default();
         let in_flight = state.in_flight.saturating_add(state.returned);
         let of_reservations = state.unpublished + in_flight - state.flying;
         Self {
             level: state.level,
-            charge: i128::from(state.charge),
+            unreplicated: i128::from(state.charge),
             unknown: state.unpublished.saturating_add(state.in_flight),
-            untold: state.unpublished.max(0).saturating_add(in_flight),
+            unacknowledged: state.unpublished.max(0).saturating_add(in_flight),
             flying: state.flying,
             reserved: of_reservations.saturating_add_unsigned(state.reserved),
             open_batches: state.open_batches,

@@ -6,20 +6,20 @@ use cluster::Note;
 use limiter::BucketState;
 
 use crate::clock::SECOND;
+use crate::fingerprint::RunFingerprint;
 use crate::invariants::Inspector;
 use crate::scenario::Scenario;
-use crate::trace::Trace;
 use crate::workload::Arrival;
 
 /// The decision on one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct SimOutcome {
     /// Whether the request was admitted.
     pub allowed: bool,
     /// The true time of the decision, in ns.
     pub at_ns: u64,
     /// Whether the check was deferred.
-    pub held: bool,
+    pub deferred: bool,
     /// Whether the node's share caused a denial, although the cluster had units left.
     pub share: bool,
     /// The decision's `retry_after`, in ns.
@@ -28,9 +28,9 @@ pub struct Outcome {
     pub delay_ns: u64,
 }
 
-impl Outcome {
+impl SimOutcome {
     /// The outcome of a request that no node answered.
-    pub(crate) fn unasked(at_ns: u64) -> Self {
+    pub(crate) fn unanswered(at_ns: u64) -> Self {
         Self { at_ns, ..Self::default() }
     }
 }
@@ -50,7 +50,7 @@ pub struct Probe {
 
 /// The overshoot of one key: the deepest debt of its exact model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Excess {
+pub struct KeyOvershoot {
     /// The overshoot, in ticks. It is never negative.
     pub ticks: i128,
     /// The lowest true level, in ticks. A positive value is the margin that remained.
@@ -63,7 +63,7 @@ pub struct Excess {
     pub at_ns: u64,
 }
 
-impl Excess {
+impl KeyOvershoot {
     /// The overshoot in units, rounded up: a unit that was admitted too early counts in full.
     pub fn units(&self) -> u64 {
         rounded_up(self.ticks, i128::from(self.per_unit))
@@ -82,11 +82,11 @@ fn rounded_up(part: i128, of: i128) -> u64 {
 
 /// The raw results of a run.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub struct RunRecord {
     /// The requests of the scenario's clients, in scenario time.
     pub requests: Vec<Arrival>,
     /// The outcomes of the scenario's arrivals, followed by those of `requests`.
-    pub outcomes: Vec<Outcome>,
+    pub outcomes: Vec<SimOutcome>,
     /// The node that decided each outcome.
     pub deciders: Vec<usize>,
     /// How long each deferred check waited, in ns.
@@ -100,7 +100,7 @@ pub struct Record {
     /// The true time, node and text of each cluster note, if the scenario keeps notes.
     pub notes: Vec<(u64, usize, String)>,
     /// The overshoot of each key.
-    pub excess: Vec<Excess>,
+    pub overshoot: Vec<KeyOvershoot>,
     /// How often a peer became unreachable or reachable after the warm-up.
     pub changes: u64,
     /// The longest time until all peers acknowledged a batch sent after the warm-up, in ns. An
@@ -109,33 +109,33 @@ pub struct Record {
     /// Descriptions of everything that had not settled at the end.
     pub stuck: Vec<String>,
     /// The scenario time in ns and the description of each invariant violation.
-    pub broken: Vec<(i64, String)>,
+    pub violations: Vec<(i64, String)>,
     /// The fingerprint of the run.
-    pub trace: Trace,
+    pub fingerprint: RunFingerprint,
     keep_notes: bool,
     warm_up_ns: u64,
 }
 
 const NOTES_MAX: usize = 10_000;
 
-impl Record {
+impl RunRecord {
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let requests = scenario.arrivals.len();
         Self {
             requests: Vec::new(),
-            outcomes: vec![Outcome::default(); requests],
+            outcomes: vec![SimOutcome::default(); requests],
             deciders: vec![0; requests],
             waits_ns: Vec::new(),
             batches: BTreeMap::new(),
             probes: Vec::new(),
             ready_ns: Vec::new(),
             notes: Vec::new(),
-            excess: Vec::new(),
+            overshoot: Vec::new(),
             changes: 0,
             acknowledged_ns: 0,
             stuck: Vec::new(),
-            broken: Vec::new(),
-            trace: Trace::default(),
+            violations: Vec::new(),
+            fingerprint: RunFingerprint::default(),
             keep_notes: scenario.keep_notes,
             warm_up_ns: scenario.warm_up_ns,
         }
@@ -148,15 +148,21 @@ impl Record {
 
     pub(crate) fn requested(&mut self, request: Arrival) {
         self.requests.push(Arrival { at_ns: request.at_ns - self.warm_up_ns, ..request });
-        self.outcomes.push(Outcome::default());
+        self.outcomes.push(SimOutcome::default());
         self.deciders.push(request.node);
     }
 
-    pub(crate) fn decided(&mut self, node: usize, place: usize, asked_ns: u64, outcome: Outcome) {
-        self.outcomes[place] = outcome;
-        self.deciders[place] = node;
-        if outcome.held {
-            self.waits_ns.push(outcome.at_ns - asked_ns);
+    pub(crate) fn decided(
+        &mut self,
+        node: usize,
+        index: usize,
+        requested_ns: u64,
+        outcome: SimOutcome,
+    ) {
+        self.outcomes[index] = outcome;
+        self.deciders[index] = node;
+        if outcome.deferred {
+            self.waits_ns.push(outcome.at_ns - requested_ns);
         }
     }
 
@@ -186,17 +192,17 @@ impl Record {
     pub(crate) fn close(
         &mut self,
         scenario: &Scenario,
-        trace: Trace,
+        fingerprint: RunFingerprint,
         stuck: Vec<String>,
         inspector: &Inspector,
     ) {
-        (self.trace, self.stuck) = (trace, stuck);
-        self.excess = (0..scenario.keys.len()).map(|key| inspector.excess(key)).collect();
-        for excess in &mut self.excess {
-            excess.at_ns = excess.at_ns.saturating_sub(self.warm_up_ns);
+        (self.fingerprint, self.stuck) = (fingerprint, stuck);
+        self.overshoot = (0..scenario.keys.len()).map(|key| inspector.overshoot(key)).collect();
+        for overshoot in &mut self.overshoot {
+            overshoot.at_ns = overshoot.at_ns.saturating_sub(self.warm_up_ns);
         }
-        let broken = inspector.found().iter();
-        self.broken =
-            broken.map(|(at_ns, what)| (self.scenario_ns(*at_ns), what.clone())).collect();
+        let violations = inspector.violations().iter();
+        self.violations =
+            violations.map(|(at_ns, what)| (self.scenario_ns(*at_ns), what.clone())).collect();
     }
 }

@@ -3,19 +3,19 @@
 
 use crate::clock::{MS, SECOND};
 use crate::exact::Exact;
-use crate::record::{Outcome, Record};
+use crate::record::{RunRecord, SimOutcome};
 use crate::scenario::{Algorithm, Scenario};
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// The figures of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub struct SimReport {
     /// The overshoot in units, for the key where it is the largest fraction of the capacity.
-    pub excess_units: f64,
+    pub overshoot_units: f64,
     /// That overshoot as a percentage of the capacity.
-    pub excess_percent: f64,
+    pub overshoot_percent: f64,
     /// The scenario time of that overshoot, in seconds.
-    pub excess_at_s: f64,
+    pub overshoot_at_s: f64,
     /// The first key's worst overshoot in any ten seconds, as a percentage of capacity plus refill.
     /// It is 0 for windows and logs.
     pub ten_s_percent: f64,
@@ -28,7 +28,7 @@ pub struct Report {
     /// Requests denied.
     pub rejected: u64,
     /// The percentage of checks that were deferred.
-    pub held_percent: f64,
+    pub deferred_percent: f64,
     /// The median wait of deferred checks, in ms.
     pub wait_p50_ms: f64,
     /// The 99th percentile of those waits, in ms.
@@ -57,20 +57,20 @@ pub struct Report {
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
-pub fn simulate(scenario: &Scenario) -> Result<(Record, Report), String> {
-    let record = World::run(scenario.clone())?;
-    let mut asked = scenario.clone();
-    asked.arrivals.extend(&record.requests);
-    let report = Report::of(&asked, &record);
+pub fn simulate(scenario: &Scenario) -> Result<(RunRecord, SimReport), String> {
+    let record = Simulation::run(scenario.clone())?;
+    let mut with_clients = scenario.clone();
+    with_clients.arrivals.extend(&record.requests);
+    let report = SimReport::of(&with_clients, &record);
     Ok((record, report))
 }
 
-impl Report {
+impl SimReport {
     /// Computes the figures from the `record` of `scenario`.
-    pub fn of(scenario: &Scenario, record: &Record) -> Self {
+    pub fn of(scenario: &Scenario, record: &RunRecord) -> Self {
         let mut report = Self::default();
         report.flow(scenario, record);
-        report.excess(record);
+        report.overshoot(record);
         report.ten_s_percent = ten_s_percent(scenario, record);
         report.waits(record);
         report.departures(scenario, record);
@@ -84,18 +84,18 @@ impl Report {
         if self.probes_missed > 0 { f64::INFINITY } else { self.level_high.max(-self.level_low) }
     }
 
-    fn flow(&mut self, scenario: &Scenario, record: &Record) {
+    fn flow(&mut self, scenario: &Scenario, record: &RunRecord) {
         let central = |limit: &usize| scenario.truth[*limit].exact(scenario.unix_ns);
         let mut centrals: Vec<Exact> = scenario.keys.iter().map(central).collect();
         self.admitted = vec![0; scenario.nodes];
         self.offered = vec![0; scenario.nodes];
-        for (place, arrival) in scenario.arrivals.iter().enumerate() {
+        for (index, arrival) in scenario.arrivals.iter().enumerate() {
             if centrals[arrival.key].try_spend(arrival.at_ns, arrival.cost) {
                 self.central += arrival.cost;
             }
-            let node = record.deciders[place];
+            let node = record.deciders[index];
             self.offered[node] += arrival.cost;
-            if record.outcomes[place].allowed {
+            if record.outcomes[index].allowed {
                 self.admitted[node] += arrival.cost;
             } else {
                 self.rejected += 1;
@@ -110,64 +110,66 @@ impl Report {
         self.jain = if squares > 0.0 { sum * sum / (shares.len() as f64 * squares) } else { 1.0 };
     }
 
-    fn excess(&mut self, record: &Record) {
-        for excess in &record.excess {
-            let units = excess.ticks as f64 / excess.per_unit.max(1) as f64;
-            let of_burst = percent(units, excess.burst as f64);
-            if of_burst > self.excess_percent {
-                self.excess_units = units;
-                self.excess_percent = of_burst;
-                self.excess_at_s = excess.at_ns as f64 / SECOND as f64;
+    fn overshoot(&mut self, record: &RunRecord) {
+        for overshoot in &record.overshoot {
+            let units = overshoot.ticks as f64 / overshoot.per_unit.max(1) as f64;
+            let of_burst = percent(units, overshoot.burst as f64);
+            if of_burst > self.overshoot_percent {
+                self.overshoot_units = units;
+                self.overshoot_percent = of_burst;
+                self.overshoot_at_s = overshoot.at_ns as f64 / SECOND as f64;
             }
         }
     }
 
-    fn waits(&mut self, record: &Record) {
+    fn waits(&mut self, record: &RunRecord) {
         let mut waits_ns = record.waits_ns.clone();
         waits_ns.sort_unstable();
-        self.held_percent = percent(waits_ns.len() as f64, record.outcomes.len() as f64);
+        self.deferred_percent = percent(waits_ns.len() as f64, record.outcomes.len() as f64);
         let at = |share: usize| {
-            let place = (waits_ns.len() * share / 100).min(waits_ns.len().saturating_sub(1));
-            waits_ns.get(place).map_or(0.0, |wait_ns| *wait_ns as f64 / MS as f64)
+            let index = (waits_ns.len() * share / 100).min(waits_ns.len().saturating_sub(1));
+            waits_ns.get(index).map_or(0.0, |wait_ns| *wait_ns as f64 / MS as f64)
         };
         (self.wait_p50_ms, self.wait_p99_ms) = (at(50), at(99));
     }
 
     /// Measures whether queued calls leave evenly, and in arrival order on each node.
-    fn departures(&mut self, scenario: &Scenario, record: &Record) {
+    fn departures(&mut self, scenario: &Scenario, record: &RunRecord) {
         for (key, limit) in scenario.keys.iter().enumerate() {
-            let allowed = &scenario.truth[*limit];
-            if allowed.algorithm != Algorithm::LeakyQueue {
+            let spec = &scenario.truth[*limit];
+            if spec.algorithm != Algorithm::LeakyQueue {
                 continue;
             }
             let mut leaving = Vec::new();
             let mut last_ns = vec![0; scenario.nodes];
             let mut passed: Vec<usize> = (0..record.outcomes.len())
-                .filter(|place| scenario.arrivals[*place].key == key)
-                .filter(|place| record.outcomes[*place].allowed)
+                .filter(|index| scenario.arrivals[*index].key == key)
+                .filter(|index| record.outcomes[*index].allowed)
                 .collect();
-            passed.sort_by_key(|place| record.outcomes[*place].at_ns);
-            for place in passed {
-                let Outcome { at_ns, delay_ns, .. } = record.outcomes[place];
+            passed.sort_by_key(|index| record.outcomes[*index].at_ns);
+            for index in passed {
+                let SimOutcome { at_ns, delay_ns, .. } = record.outcomes[index];
                 let leaves_ns = at_ns + delay_ns;
-                leaving.push((leaves_ns, scenario.arrivals[place].cost));
-                let last_ns = &mut last_ns[record.deciders[place]];
+                leaving.push((leaves_ns, scenario.arrivals[index].cost));
+                let last_ns = &mut last_ns[record.deciders[index]];
                 self.overtakes += u64::from(leaves_ns < *last_ns);
                 *last_ns = leaves_ns.max(*last_ns);
                 self.delay_max_ms = self.delay_max_ms.max(delay_ns as f64 / MS as f64);
             }
             leaving.sort_unstable();
             let one = leaving.iter().map(|(_, cost)| *cost).max().unwrap_or(1);
-            let mut exact = Exact::bucket(one, allowed.rate);
+            let mut exact = Exact::bucket(one, spec.rate);
             leaving.iter().for_each(|(at_ns, cost)| exact.charge(*at_ns, *cost));
             let units = exact.debt_max().0 as f64 / exact.per_unit() as f64;
             self.departures_units = self.departures_units.max(units);
         }
     }
 
-    fn levels(&mut self, scenario: &Scenario, record: &Record) {
+    fn levels(&mut self, scenario: &Scenario, record: &RunRecord) {
         // A record has no overshoots until its run has ended.
-        let Some(per_unit) = record.excess.first().map(|excess| excess.per_unit) else { return };
+        let Some(per_unit) = record.overshoot.first().map(|overshoot| overshoot.per_unit) else {
+            return;
+        };
         let mut errors = Vec::new();
         for probe in &record.probes {
             self.probes_missed += u64::from(probe.levels.len() < scenario.nodes);
@@ -186,7 +188,7 @@ pub fn percent(part: f64, whole: f64) -> f64 {
     if whole > 0.0 { part / whole * 100.0 } else { 100.0 }
 }
 
-fn ten_s_percent(scenario: &Scenario, record: &Record) -> f64 {
+fn ten_s_percent(scenario: &Scenario, record: &RunRecord) -> f64 {
     let mut admitted: Vec<(u64, u64)> = Vec::new();
     for (arrival, outcome) in scenario.arrivals.iter().zip(&record.outcomes) {
         if arrival.key == 0 && outcome.allowed {
@@ -195,12 +197,12 @@ fn ten_s_percent(scenario: &Scenario, record: &Record) -> f64 {
     }
     admitted.sort_unstable();
     let Some((first_ns, _)) = admitted.first().copied() else { return 0.0 };
-    let allowed = &scenario.truth[scenario.keys[0]];
-    if !allowed.algorithm.is_bucket() {
+    let spec = &scenario.truth[scenario.keys[0]];
+    if !spec.algorithm.is_bucket() {
         return 0.0;
     }
-    let refill = 10.0 * SECOND as f64 * allowed.rate.count as f64 / allowed.rate.period_ns as f64;
-    let most = allowed.burst as f64 + refill;
+    let refill = 10.0 * SECOND as f64 * spec.rate.count as f64 / spec.rate.period_ns as f64;
+    let most = spec.burst as f64 + refill;
     let (mut from, mut units, mut worst) = (0, 0, 0.0_f64);
     for (at_ns, cost) in &admitted {
         units += cost;
@@ -218,21 +220,22 @@ fn ten_s_percent(scenario: &Scenario, record: &Record) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Outcome;
+    use crate::record::SimOutcome;
     use crate::scenario::Allowed;
-    use crate::workload::{Load, Spread, Workload};
+    use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
     /// A Poisson load, and a record in which every request was admitted at once.
-    fn all_passed(per_s: f64, burst: u64, seconds: u64) -> (Scenario, Record) {
+    fn all_passed(per_s: f64, burst: u64, seconds: u64) -> (Scenario, RunRecord) {
         let mut scenario = Scenario::new(2, Allowed::balanced(burst, 100, SECOND), 1);
-        let mut workload = Workload::new(1);
-        workload.poisson(&Spread::all(2), Load::of(per_s), 0, seconds * SECOND);
+        let mut workload = WorkloadBuilder::new(1);
+        workload.poisson(&NodeSpread::all(2), PoissonLoad::of(per_s), 0, seconds * SECOND);
         scenario.arrivals = workload.done();
-        let mut record = Record::new(&scenario);
-        for (place, arrival) in scenario.arrivals.iter().enumerate() {
-            let outcome = Outcome { allowed: true, at_ns: arrival.at_ns, ..Outcome::default() };
-            record.outcomes[place] = outcome;
-            record.deciders[place] = arrival.node;
+        let mut record = RunRecord::new(&scenario);
+        for (index, arrival) in scenario.arrivals.iter().enumerate() {
+            let outcome =
+                SimOutcome { allowed: true, at_ns: arrival.at_ns, ..SimOutcome::default() };
+            record.outcomes[index] = outcome;
+            record.deciders[index] = arrival.node;
         }
         (scenario, record)
     }
@@ -240,7 +243,7 @@ mod tests {
     #[test]
     fn a_flow_that_fits_has_full_utilisation_and_is_even() {
         let (scenario, record) = all_passed(80.0, 1000, 60);
-        let report = Report::of(&scenario, &record);
+        let report = SimReport::of(&scenario, &record);
         assert!((report.utilisation_percent - 100.0).abs() < 1e-9);
         assert!(report.jain > 0.999 && report.rejected == 0);
         assert!(report.ten_s_percent <= 0.0);
@@ -249,29 +252,29 @@ mod tests {
     #[test]
     fn a_flow_that_does_not_fit_shows_in_ten_seconds() {
         let (scenario, record) = all_passed(200.0, 100, 60);
-        let report = Report::of(&scenario, &record);
+        let report = SimReport::of(&scenario, &record);
         assert!(report.utilisation_percent > 180.0 && report.ten_s_percent > 70.0);
     }
 
     #[test]
     fn calls_that_wait_their_turn_leave_evenly_and_in_order() {
         let (mut scenario, mut record) = all_passed(300.0, 100, 1);
-        let report = Report::of(&scenario, &record);
+        let report = SimReport::of(&scenario, &record);
         assert!(report.departures_units.abs() < 1e-9, "a token bucket has no queue");
         scenario = scenario.by(Algorithm::LeakyQueue);
         record.deciders.fill(0);
         // One departure every 10 ms matches the rate.
-        for (place, outcome) in record.outcomes.iter_mut().enumerate() {
-            outcome.delay_ns = place as u64 * 10 * MS + SECOND - outcome.at_ns;
+        for (index, outcome) in record.outcomes.iter_mut().enumerate() {
+            outcome.delay_ns = index as u64 * 10 * MS + SECOND - outcome.at_ns;
         }
-        let report = Report::of(&scenario, &record);
+        let report = SimReport::of(&scenario, &record);
         assert!(report.departures_units.abs() < 1e-9 && report.overtakes == 0);
         // One call leaves half a step early, 5 ms after its predecessor.
         record.outcomes[7].delay_ns -= 5 * MS;
-        let report = Report::of(&scenario, &record);
+        let report = SimReport::of(&scenario, &record);
         assert!((report.departures_units - 0.5).abs() < 1e-9 && report.overtakes == 0);
         record.outcomes[9].delay_ns -= 25 * MS;
-        let report = Report::of(&scenario, &record);
+        let report = SimReport::of(&scenario, &record);
         assert!(report.departures_units > 1.0 && report.overtakes > 0);
     }
 }

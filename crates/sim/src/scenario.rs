@@ -2,10 +2,10 @@
 
 use limiter::{Accuracy, Limit, Plan, PlanError, Quota, Rate, Selector, Unmatched, Window};
 
-use crate::client::Client;
-use crate::clock::{Clock, MS, SECOND, Wall};
+use crate::client::RetryingClient;
+use crate::clock::{DriftingClock, MS, SECOND, Wall};
 use crate::exact::Exact;
-use crate::network::Lines;
+use crate::network::LinkMatrix;
 use crate::workload::Arrival;
 
 /// A rate limiting algorithm, without its parameters.
@@ -100,7 +100,7 @@ impl Allowed {
 
     /// Replaces `max_wait`.
     #[must_use]
-    pub fn held(self, max_wait_ns: u64) -> Self {
+    pub fn with_max_wait(self, max_wait_ns: u64) -> Self {
         Self { max_wait_ns, ..self }
     }
 
@@ -150,7 +150,7 @@ impl Allowed {
 
 /// A scripted action. The first field is the index of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum ScriptAction {
     /// Kills the node. It notifies no peer and loses its state.
     Crash(usize),
     /// Starts the node with the limits at this index of [`Scenario::versions`].
@@ -187,19 +187,19 @@ pub struct Scenario {
     /// The time after which nodes forget a silent member, in ns.
     pub forget_after_ns: u64,
     /// The links between nodes.
-    pub lines: Lines,
+    pub links: LinkMatrix,
     /// The monotonic clock of each node.
-    pub clocks: Vec<Clock>,
+    pub clocks: Vec<DriftingClock>,
     /// The wall clock of each node.
     pub walls: Vec<Wall>,
     /// The true Unix time when the run begins, in ns.
     pub unix_ns: u64,
     /// The scripted actions, with their times in ns.
-    pub script: Vec<(u64, Act)>,
+    pub script: Vec<(u64, ScriptAction)>,
     /// The requests, in time order.
     pub arrivals: Vec<Arrival>,
     /// Clients that send checks until `end_ns`, each for its own key. Only for runs without faults.
-    pub clients: Vec<Client>,
+    pub clients: Vec<RetryingClient>,
     /// When all levels of the first key are read, in ns.
     pub probes: Vec<u64>,
     /// The probability that a node dials a connected peer again, in parts per million.
@@ -218,16 +218,16 @@ pub struct Scenario {
 
 impl Scenario {
     /// `nodes` nodes with one limit, one key, 1 ms links and no faults.
-    pub fn new(nodes: usize, allowed: Allowed, seed: u64) -> Self {
+    pub fn new(nodes: usize, spec: Allowed, seed: u64) -> Self {
         Self {
             seed,
             nodes,
-            versions: vec![vec![allowed]],
-            truth: vec![allowed],
+            versions: vec![vec![spec]],
+            truth: vec![spec],
             keys: vec![0],
             sync_interval_ns: 200 * MS,
             forget_after_ns: 60 * SECOND,
-            lines: Lines::even(nodes, MS),
+            links: LinkMatrix::even(nodes, MS),
             clocks: (0..nodes).map(|node| clock_of(node, 0)).collect(),
             walls: vec![Wall::default(); nodes],
             unix_ns: MIDNIGHT_NS,
@@ -245,11 +245,11 @@ impl Scenario {
     }
 
     /// Adds a limit, and one key for it.
-    pub fn add_limit(&mut self, allowed: Allowed) {
+    pub fn add_limit(&mut self, spec: Allowed) {
         for version in &mut self.versions {
-            version.push(allowed);
+            version.push(spec);
         }
-        self.truth.push(allowed);
+        self.truth.push(spec);
         self.keys.push(self.truth.len() - 1);
     }
 
@@ -272,21 +272,21 @@ impl Scenario {
     #[must_use]
     pub fn by(mut self, algorithm: Algorithm) -> Self {
         let limits = self.versions.iter_mut().flatten().chain(&mut self.truth);
-        limits.for_each(|allowed| *allowed = allowed.by(algorithm));
+        limits.for_each(|spec| *spec = spec.by(algorithm));
         self
     }
 
     /// The time of the last scheduled event, at which the final quiet time starts.
     pub fn last_ns(&self) -> u64 {
-        let asked = self.arrivals.last().map_or(0, |arrival| arrival.at_ns);
-        let done = self.script.iter().map(|(at_ns, act)| match act {
-            Act::Pause(_, to_ns) => *to_ns,
-            Act::Crash(_) | Act::Boot(..) | Act::Leave(_) => *at_ns,
-            Act::Forget(..) | Act::Dial(..) | Act::Reset(..) => *at_ns,
+        let last_arrival_ns = self.arrivals.last().map_or(0, |arrival| arrival.at_ns);
+        let done = self.script.iter().map(|(at_ns, action)| match action {
+            ScriptAction::Pause(_, to_ns) => *to_ns,
+            ScriptAction::Crash(_) | ScriptAction::Boot(..) | ScriptAction::Leave(_) => *at_ns,
+            ScriptAction::Forget(..) | ScriptAction::Dial(..) | ScriptAction::Reset(..) => *at_ns,
         });
         let probed = self.probes.last().copied().unwrap_or(0);
         let done = done.max().unwrap_or(0);
-        self.end_ns.max(asked).max(done).max(probed).max(self.lines.cuts_end_ns())
+        self.end_ns.max(last_arrival_ns).max(done).max(probed).max(self.links.partitions_end_ns())
     }
 
     /// Compiles the limits of one version.
@@ -294,12 +294,12 @@ impl Scenario {
     /// # Errors
     /// Fails if the limiter rejects the parameters.
     pub fn plan(&self, version: usize) -> Result<Plan, PlanError> {
-        let limit = |(place, allowed): (usize, &Allowed)| {
-            let endpoint = Some(endpoint(place));
+        let limit = |(index, spec): (usize, &Allowed)| {
+            let endpoint = Some(endpoint(index));
             Limit {
                 selector: Selector { endpoint, ..Selector::default() },
-                accuracy: allowed.accuracy,
-                ..Limit::new(format!("limit-{place}"), allowed.quota())
+                accuracy: spec.accuracy,
+                ..Limit::new(format!("limit-{index}"), spec.quota())
             }
         };
         let limits = self.versions[version].iter().enumerate().map(limit).collect();
@@ -307,25 +307,25 @@ impl Scenario {
     }
 }
 
-/// The endpoint whose requests the limit at `place` counts.
-pub(crate) fn endpoint(place: usize) -> String {
-    format!("/limit/{place}")
+/// The endpoint whose requests the limit at `index` counts.
+pub(crate) fn endpoint(index: usize) -> String {
+    format!("/limit/{index}")
 }
 
 /// Monotonic clocks are days apart, so that code which compares them across nodes fails.
-fn clock_of(node: usize, rate_ppm: i32) -> Clock {
-    Clock { offset_ns: (node as u64 * 977_777 + 3) * SECOND, rate_ppm }
+fn clock_of(node: usize, rate_ppm: i32) -> DriftingClock {
+    DriftingClock { offset_ns: (node as u64 * 977_777 + 3) * SECOND, rate_ppm }
 }
 
 /// The bit mask of all `nodes` nodes.
-pub fn everyone(nodes: usize) -> u64 {
+pub fn all_nodes(nodes: usize) -> u64 {
     (1 << nodes) - 1
 }
 
 /// The bit masks of the first half of the nodes, rounded down, and of the rest.
 pub fn halves(nodes: usize) -> (u64, u64) {
-    let first = everyone(nodes / 2);
-    (first, everyone(nodes) & !first)
+    let first = all_nodes(nodes / 2);
+    (first, all_nodes(nodes) & !first)
 }
 
 #[cfg(test)]
@@ -333,10 +333,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn halves_are_disjoint_and_are_all() {
+    fn halves_are_disjoint_and_cover_all_nodes() {
         for nodes in [2, 3, 5, 10, 50] {
             let (a, b) = halves(nodes);
-            assert_eq!((a & b, a | b), (0, everyone(nodes)));
+            assert_eq!((a & b, a | b), (0, all_nodes(nodes)));
         }
     }
 
@@ -350,14 +350,14 @@ mod tests {
 
     #[test]
     fn a_window_is_as_long_as_an_empty_bucket_takes_to_fill() {
-        let allowed = Allowed::balanced(50, 1000, SECOND);
+        let spec = Allowed::balanced(50, 1000, SECOND);
         for algorithm in Algorithm::ALL {
-            let (allowed, mut exact) = (allowed.by(algorithm), allowed.by(algorithm).exact(0));
+            let (spec, mut exact) = (spec.by(algorithm), spec.by(algorithm).exact(0));
             assert!(exact.try_spend(0, 50) && !exact.try_spend(0, 1), "{algorithm:?}");
             assert_eq!(exact.capacity(), 50);
             // At the start of a sliding window, the previous one still counts in full.
             let back_ns =
-                allowed.window_ns() * if algorithm == Algorithm::SlidingWindow { 2 } else { 1 };
+                spec.window_ns() * if algorithm == Algorithm::SlidingWindow { 2 } else { 1 };
             assert!(!exact.try_spend(back_ns - 1, 50), "{algorithm:?}");
             assert!(exact.try_spend(back_ns, 50), "{algorithm:?}");
         }

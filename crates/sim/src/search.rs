@@ -5,12 +5,12 @@
 
 use rng::Rng;
 
-use crate::client::Client;
+use crate::client::RetryingClient;
 use crate::clock::{MS, SECOND};
-use crate::network::{Cut, Lines};
-use crate::report::{Report, simulate};
-use crate::scenario::{Act, Algorithm, Allowed, Scenario, everyone, halves};
-use crate::workload::{Arrival, Load, Spread, Workload, seconds, to_u64};
+use crate::network::{LinkMatrix, Partition};
+use crate::report::{SimReport, simulate};
+use crate::scenario::{Algorithm, Allowed, Scenario, ScriptAction, all_nodes, halves};
+use crate::workload::{Arrival, NodeSpread, PoissonLoad, WorkloadBuilder, seconds, to_u64};
 
 /// An hour, in nanoseconds.
 const HOUR: u64 = 3_600 * SECOND;
@@ -54,20 +54,20 @@ impl Class {
 
 /// The result of one random run.
 #[derive(Clone, Debug)]
-pub struct Finding {
+pub struct SearchRun {
     /// The figures.
-    pub report: Report,
+    pub report: SimReport,
     /// Capacity, in units.
     pub burst: u64,
     /// The invariant violations, and everything that had not settled at the end.
-    pub faults: Vec<String>,
+    pub violations: Vec<String>,
     /// The fingerprint of the run.
-    pub trace: u64,
+    pub fingerprint: u64,
 }
 
 /// The options that apply to all runs of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Common {
+pub struct SearchOptions {
     /// The algorithm of the limit.
     pub algorithm: Algorithm,
     /// The maximum wall clock skew, in ms. Runs cap it at half a window, because a node counts
@@ -75,7 +75,7 @@ pub struct Common {
     pub skew_ms: u64,
 }
 
-impl Common {
+impl SearchOptions {
     /// The options for `algorithm`, without skew.
     pub fn of(algorithm: Algorithm) -> Self {
         Self { algorithm, skew_ms: 0 }
@@ -101,7 +101,7 @@ impl Common {
     ///
     /// # Errors
     /// Fails if the limiter rejects the parameters.
-    pub fn run(&self, nodes: usize, class: Class, seed: u64) -> Result<Finding, String> {
+    pub fn run(&self, nodes: usize, class: Class, seed: u64) -> Result<SearchRun, String> {
         finding(&self.scenario(nodes, class, seed))
     }
 }
@@ -110,19 +110,20 @@ impl Common {
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
-pub fn run(nodes: usize, class: Class, seed: u64) -> Result<Finding, String> {
+pub fn run(nodes: usize, class: Class, seed: u64) -> Result<SearchRun, String> {
     finding(&scenario(nodes, class, seed))
 }
 
-fn finding(scenario: &Scenario) -> Result<Finding, String> {
+fn finding(scenario: &Scenario) -> Result<SearchRun, String> {
     let (record, report) = simulate(scenario)?;
     let at = |at_ns: i64| at_ns as f64 / SECOND as f64;
-    let broken = record.broken.iter().map(|(at_ns, what)| format!("{:.4} s: {what}", at(*at_ns)));
+    let violations =
+        record.violations.iter().map(|(at_ns, what)| format!("{:.4} s: {what}", at(*at_ns)));
     let stuck = record.stuck.iter().map(|what| format!("at the end: {what}"));
-    Ok(Finding {
+    Ok(SearchRun {
         burst: scenario.truth[0].burst,
-        faults: broken.chain(stuck).collect(),
-        trace: record.trace.hash(),
+        violations: violations.chain(stuck).collect(),
+        fingerprint: record.fingerprint.hash(),
         report,
     })
 }
@@ -133,30 +134,30 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     if class == Class::Clients {
         return clients(nodes, &mut rng);
     }
-    let troubled = matches!(class, Class::Delays | Class::Faults);
-    let (mut allowed, pace) = limit(&mut rng);
-    let delay_max_us = if troubled { rng.one_of(&[1_000, 5_000, 20_000]) } else { 1_000 };
-    let is_slow = troubled && rng.below(3) == 0;
+    let has_delays = matches!(class, Class::Delays | Class::Faults);
+    let (mut spec, pace) = limit(&mut rng);
+    let delay_max_us = if has_delays { rng.one_of(&[1_000, 5_000, 20_000]) } else { 1_000 };
+    let is_slow = has_delays && rng.below(3) == 0;
     if delay_max_us > 1_000 || is_slow {
-        allowed = allowed.held(20 * MS);
+        spec = spec.with_max_wait(20 * MS);
     }
-    let mut scenario = Scenario::new(nodes, allowed, rng.next_u64());
+    let mut scenario = Scenario::new(nodes, spec, rng.next_u64());
     scenario.keys = vec![0; rng.one_of(&[1, 1, 1, 6])];
     let end_ns = load(&mut scenario, class, pace, &mut rng);
     if delay_max_us > 1_000 {
-        for delay_ns in scenario.lines.delay_ns.iter_mut().flatten() {
+        for delay_ns in scenario.links.delay_ns.iter_mut().flatten() {
             *delay_ns = rng.between(200, delay_max_us) * 1_000;
         }
     }
     if is_slow {
         for node in 0..nodes {
-            scenario.lines.delay_ns[node][nodes - 1] = 15 * MS;
-            scenario.lines.delay_ns[nodes - 1][node] = 15 * MS;
+            scenario.links.delay_ns[node][nodes - 1] = 15 * MS;
+            scenario.links.delay_ns[nodes - 1][node] = 15 * MS;
         }
     }
-    if troubled {
-        scenario.lines.loss_ppm = rng.one_of(&[0, 0, 20_000, 100_000]);
-        scenario.lines.jitter_ns = rng.one_of(&[0, MS / 2, 5 * MS]);
+    if has_delays {
+        scenario.links.loss_ppm = rng.one_of(&[0, 0, 20_000, 100_000]);
+        scenario.links.jitter_ns = rng.one_of(&[0, MS / 2, 5 * MS]);
     }
     if class == Class::Delays {
         for node in 0..nodes {
@@ -171,7 +172,7 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     scenario.end_ns = end_ns.max(scenario.last_ns() + SECOND);
     // A flapping peer becomes reachable only after its link has been stable for ten seconds.
     let counted_ns = if class == Class::Faults { 14 * SECOND } else { 4 * SECOND };
-    scenario.settle_ns = counted_ns + (2 * allowed.window_ns()).min(10 * SECOND);
+    scenario.settle_ns = counted_ns + (2 * spec.window_ns()).min(10 * SECOND);
     scenario
 }
 
@@ -179,14 +180,15 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
 fn clients(nodes: usize, rng: &mut Rng) -> Scenario {
     let burst = rng.one_of(&[1, 2, 5, 10, 20, 100, 1000]);
     let period_ns = rng.one_of(&[SECOND, 5 * SECOND, 60 * SECOND, HOUR]);
-    let allowed = Allowed::balanced(burst, burst, period_ns).held(rng.one_of(&[0, 5, 5, 25]) * MS);
-    let mut scenario = Scenario::new(nodes, allowed, rng.next_u64());
-    scenario.lines = Lines::even(nodes, rng.one_of(&[MS / 5, MS, MS, 15 * MS]));
+    let spec =
+        Allowed::balanced(burst, burst, period_ns).with_max_wait(rng.one_of(&[0, 5, 5, 25]) * MS);
+    let mut scenario = Scenario::new(nodes, spec, rng.next_u64());
+    scenario.links = LinkMatrix::even(nodes, rng.one_of(&[MS / 5, MS, MS, 15 * MS]));
     scenario.keys = vec![0; rng.one_of(&[1, 1, 1, 4, 30])];
     for key in 0..scenario.keys.len() {
         let cost = if rng.below(3) == 0 { rng.between(1, burst) } else { burst.div_ceil(100) };
         let first = Arrival { at_ns: rng.below(100 * MS), node: rng.index(nodes), key, cost };
-        scenario.clients.push(Client { first, pause_ns: rng.one_of(&[1, 10, 50]) * MS });
+        scenario.clients.push(RetryingClient { first, pause_ns: rng.one_of(&[1, 10, 50]) * MS });
     }
     scenario.end_ns = 7 * SECOND;
     scenario.inspect_every_ns = 100 * MS;
@@ -207,8 +209,8 @@ fn limit(rng: &mut Rng) -> (Allowed, f64) {
 
 /// Adds segments of load and bursts, and returns their end time.
 fn load(scenario: &mut Scenario, class: Class, pace: f64, rng: &mut Rng) -> u64 {
-    let allowed = scenario.truth[0];
-    let mut workload = Workload::new(rng.next_u64());
+    let spec = scenario.truth[0];
+    let mut workload = WorkloadBuilder::new(rng.next_u64());
     let mut at_ns = SECOND / 2;
     for _ in 0..rng.between(3, 12) {
         let nodes = some_nodes(scenario.nodes, rng);
@@ -224,14 +226,14 @@ fn load(scenario: &mut Scenario, class: Class, pace: f64, rng: &mut Rng) -> u64 
         let part = if rng.below(3) == 0 { rng.one_of(&[0.1, 0.24, 0.5, 1.0, 1.5]) } else { 0.0 };
         let within_ns = rng.one_of(&[MS / 2, 3 * MS, 10 * MS, 100 * MS]);
         let is_large = class == Class::LargeCosts && rng.below(3) == 0;
-        let cost = if is_large { rng.between(1, allowed.burst / 20 + 1) } else { 1 };
+        let cost = if is_large { rng.between(1, spec.burst / 20 + 1) } else { 1 };
         for node in &nodes {
-            let count = to_u64(allowed.burst as f64 * part) / cost;
+            let count = to_u64(spec.burst as f64 * part) / cost;
             workload.costly_burst((*node, key), (count, cost), at_ns, within_ns);
         }
         if times > 0.0 {
-            let load = Load { key, per_s: pace * times / cost as f64, cost };
-            workload.poisson(&Spread::Even(nodes), load, at_ns, at_ns + length_ns);
+            let load = PoissonLoad { key, per_s: pace * times / cost as f64, cost };
+            workload.poisson(&NodeSpread::Even(nodes), load, at_ns, at_ns + length_ns);
         }
         // Segments of different keys overlap.
         at_ns += if scenario.keys.len() > 1 { length_ns / 2 } else { length_ns };
@@ -258,12 +260,12 @@ fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
     let nodes = scenario.nodes;
     let every_ns = seconds(1.0) + rng.below(2 * SECOND);
     let down_ns = every_ns * rng.between(20, 80) / 100;
-    let (a, b) = if rng.below(2) == 0 { halves(nodes) } else { (1, everyone(nodes) & !1) };
+    let (a, b) = if rng.below(2) == 0 { halves(nodes) } else { (1, all_nodes(nodes) & !1) };
     let one_way = rng.below(3) == 0;
     scenario.extra_dials_ppm = rng.one_of(&[0, 0, 50_000]);
     let times = || (1..).map(move |k| SECOND + (k - 1) * every_ns).take_while(|at| *at < end_ns);
     match rng.below(7) {
-        0 => scenario.lines.cuts.extend(times().map(|from_ns| Cut {
+        0 => scenario.links.partitions.extend(times().map(|from_ns| Partition {
             from_ns,
             to_ns: from_ns + down_ns,
             a,
@@ -273,39 +275,39 @@ fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
         1 => {
             let from_ns = SECOND + end_ns / 5;
             let to_ns = from_ns + end_ns * 2 / 5;
-            scenario.lines.cuts.push(Cut { from_ns, to_ns, a, b, one_way });
+            scenario.links.partitions.push(Partition { from_ns, to_ns, a, b, one_way });
         }
         2 => {
             for (node, at_ns) in times().enumerate().take(nodes.min(5)) {
-                scenario.script.push((at_ns, Act::Leave(node)));
-                scenario.script.push((at_ns + every_ns * 2 / 5, Act::Boot(node, 0)));
+                scenario.script.push((at_ns, ScriptAction::Leave(node)));
+                scenario.script.push((at_ns + every_ns * 2 / 5, ScriptAction::Boot(node, 0)));
             }
         }
         3 => {
             for (node, at_ns) in times().enumerate().take(nodes.min(3)) {
-                scenario.script.push((at_ns, Act::Crash(node)));
-                scenario.script.push((at_ns + down_ns, Act::Boot(node, 0)));
+                scenario.script.push((at_ns, ScriptAction::Crash(node)));
+                scenario.script.push((at_ns + down_ns, ScriptAction::Boot(node, 0)));
             }
         }
         4 => {
-            let pause = |at_ns| (at_ns, Act::Pause(0, at_ns + down_ns));
+            let pause = |at_ns| (at_ns, ScriptAction::Pause(0, at_ns + down_ns));
             scenario.script.extend(times().map(pause));
         }
         5 => {
             // A slow peer, and send queues so small that they overflow and close connections.
-            scenario.lines.bytes_per_s[nodes - 1] = Some(rng.one_of(&[2_000, 20_000]));
-            scenario.lines.queue_bytes_max = rng.one_of(&[4_000, 64_000]);
+            scenario.links.bytes_per_s[nodes - 1] = Some(rng.one_of(&[2_000, 20_000]));
+            scenario.links.queue_bytes_max = rng.one_of(&[4_000, 64_000]);
         }
         _ => {
             // Partitions alternate with pauses and crashes.
-            for (place, at_ns) in times().enumerate() {
-                let cut = Cut { from_ns: at_ns, to_ns: at_ns + down_ns, a, b, one_way };
-                match place % 4 {
-                    0 | 2 => scenario.lines.cuts.push(cut),
-                    1 => scenario.script.push((at_ns, Act::Pause(0, at_ns + down_ns))),
+            for (index, at_ns) in times().enumerate() {
+                let partition = Partition { from_ns: at_ns, to_ns: at_ns + down_ns, a, b, one_way };
+                match index % 4 {
+                    0 | 2 => scenario.links.partitions.push(partition),
+                    1 => scenario.script.push((at_ns, ScriptAction::Pause(0, at_ns + down_ns))),
                     _ => {
-                        scenario.script.push((at_ns, Act::Crash(nodes - 1)));
-                        scenario.script.push((at_ns + down_ns, Act::Boot(nodes - 1, 0)));
+                        scenario.script.push((at_ns, ScriptAction::Crash(nodes - 1)));
+                        scenario.script.push((at_ns + down_ns, ScriptAction::Boot(nodes - 1, 0)));
                     }
                 }
             }
@@ -314,55 +316,56 @@ fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
     scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
 }
 
-/// Runs `seeds` seeds from `first` for each size and class. Passes `say` one summary line per pair
+/// Runs `seeds` seeds from `first` for each size and class. Passes `emit` one summary line per pair
 /// and one line per failed run. Returns the number of failed runs.
 ///
 /// # Errors
 /// Fails if the limiter rejects the parameters.
 pub fn search(
-    common: Common,
+    options: SearchOptions,
     sizes: &[usize],
     classes: &[Class],
     (first, seeds): (u64, u64),
-    mut say: impl FnMut(&str),
+    mut emit: impl FnMut(&str),
 ) -> Result<u64, String> {
-    let mut broken = 0;
+    let mut violations = 0;
     for nodes in sizes {
         for class in classes {
             let mut findings = Vec::new();
             for seed in first..first + seeds {
-                let finding = common.run(*nodes, *class, seed)?;
-                if let Some(fault) = finding.faults.first() {
-                    broken += 1;
-                    let (class, more) = (class.as_str(), finding.faults.len() - 1);
-                    say(&format!(
+                let finding = options.run(*nodes, *class, seed)?;
+                if let Some(fault) = finding.violations.first() {
+                    violations += 1;
+                    let (class, more) = (class.as_str(), finding.violations.len() - 1);
+                    emit(&format!(
                         "BROKEN: N = {nodes}, {class}, seed {seed}: {fault} (and {more} more)"
                     ));
                 }
                 findings.push((seed, finding));
             }
-            say(&summary(*nodes, *class, &findings));
+            emit(&summary(*nodes, *class, &findings));
         }
     }
-    Ok(broken)
+    Ok(violations)
 }
 
 /// Formats the worst case and the percentiles of the overshoot and of the unused quota.
-fn summary(nodes: usize, class: Class, findings: &[(u64, Finding)]) -> String {
-    let mut excess: Vec<(f64, u64)> =
-        findings.iter().map(|(seed, finding)| (finding.report.excess_percent, *seed)).collect();
+fn summary(nodes: usize, class: Class, findings: &[(u64, SearchRun)]) -> String {
+    let mut overshoot: Vec<(f64, u64)> =
+        findings.iter().map(|(seed, finding)| (finding.report.overshoot_percent, *seed)).collect();
     let large = findings.iter().filter(|(_, finding)| finding.burst >= 300);
-    let large = large.map(|(_, finding)| finding.report.excess_percent).fold(0.0, f64::max);
+    let large = large.map(|(_, finding)| finding.report.overshoot_percent).fold(0.0, f64::max);
     let used = findings.iter().filter(|(_, finding)| finding.report.central >= 500);
     let mut lost: Vec<(f64, u64)> =
         used.map(|(seed, f)| (100.0 - f.report.utilisation_percent, *seed)).collect();
-    excess.sort_by(|a, b| a.0.total_cmp(&b.0));
+    overshoot.sort_by(|a, b| a.0.total_cmp(&b.0));
     lost.sort_by(|a, b| a.0.total_cmp(&b.0));
     let at = |sorted: &[(f64, u64)], share: usize| {
         sorted.get((sorted.len() * share / 100).min(sorted.len().saturating_sub(1))).copied()
     };
-    let (worst, seed) = at(&excess, 100).unwrap_or_default();
-    let (p99, p90) = (at(&excess, 99).unwrap_or_default().0, at(&excess, 90).unwrap_or_default().0);
+    let (worst, seed) = at(&overshoot, 100).unwrap_or_default();
+    let (p99, p90) =
+        (at(&overshoot, 99).unwrap_or_default().0, at(&overshoot, 90).unwrap_or_default().0);
     let (unused, unused_seed) = at(&lost, 100).unwrap_or_default();
     format!(
         "N = {nodes}, {}, {} runs: overshoot worst {worst:.1} % of B \
@@ -389,10 +392,10 @@ mod tests {
     }
 
     #[test]
-    fn an_algorithm_changes_nothing_of_what_is_asked_and_of_what_goes_wrong() {
+    fn requests_and_faults_do_not_depend_on_the_algorithm() {
         let bucket = scenario(3, Class::Faults, 7);
         for algorithm in Algorithm::ALL {
-            let other = Common { algorithm, skew_ms: 250 }.scenario(3, Class::Faults, 7);
+            let other = SearchOptions { algorithm, skew_ms: 250 }.scenario(3, Class::Faults, 7);
             assert_eq!(other.arrivals, bucket.arrivals);
             assert_eq!(format!("{:?}", other.script), format!("{:?}", bucket.script));
             assert_eq!(other.truth[0], bucket.truth[0].by(algorithm));
@@ -405,11 +408,14 @@ mod tests {
     fn every_node_is_up_when_a_scenario_ends() {
         for seed in 0..200 {
             let mut down = std::collections::BTreeSet::new();
-            for (_, act) in scenario(3, Class::Faults, seed).script {
-                match act {
-                    Act::Crash(node) | Act::Leave(node) => down.insert(node),
-                    Act::Boot(node, _) => down.remove(&node),
-                    Act::Pause(..) | Act::Forget(..) | Act::Dial(..) | Act::Reset(..) => false,
+            for (_, action) in scenario(3, Class::Faults, seed).script {
+                match action {
+                    ScriptAction::Crash(node) | ScriptAction::Leave(node) => down.insert(node),
+                    ScriptAction::Boot(node, _) => down.remove(&node),
+                    ScriptAction::Pause(..)
+                    | ScriptAction::Forget(..)
+                    | ScriptAction::Dial(..)
+                    | ScriptAction::Reset(..) => false,
                 };
             }
             assert!(down.is_empty(), "seed {seed} leaves {down:?}");

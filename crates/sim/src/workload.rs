@@ -23,14 +23,14 @@ pub struct Arrival {
 
 /// Builds a list of requests.
 #[derive(Clone, Debug)]
-pub struct Workload {
+pub struct WorkloadBuilder {
     rng: Rng,
     arrivals: Vec<Arrival>,
 }
 
 /// How a load is distributed over the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Spread {
+pub enum NodeSpread {
     /// Evenly over the listed nodes.
     Even(Vec<usize>),
     /// Over this many nodes, with a weight of 1/k for the k-th.
@@ -39,7 +39,7 @@ pub enum Spread {
     Rotating(usize),
 }
 
-impl Spread {
+impl NodeSpread {
     /// Evenly on nodes 0 to `nodes` - 1.
     pub fn all(nodes: usize) -> Self {
         Self::Even((0..nodes).collect())
@@ -58,12 +58,12 @@ impl Spread {
                 usize::try_from(node).expect("the remainder is below a usize")
             }
             Self::Zipf(nodes) => {
-                let weight = |place: usize| 1.0 / (place + 1) as f64;
+                let weight = |index: usize| 1.0 / (index + 1) as f64;
                 let mut left = unit(rng) * (0..*nodes).map(weight).sum::<f64>();
-                for place in 0..*nodes {
-                    left -= weight(place);
+                for index in 0..*nodes {
+                    left -= weight(index);
                     if left <= 0.0 {
-                        return place;
+                        return index;
                     }
                 }
                 nodes - 1
@@ -72,7 +72,7 @@ impl Spread {
     }
 }
 
-impl Workload {
+impl WorkloadBuilder {
     /// An empty workload that draws from `seed`.
     pub fn new(seed: u64) -> Self {
         Self { rng: Rng::new(seed).fork(0x10ad), arrivals: Vec::new() }
@@ -84,7 +84,13 @@ impl Workload {
     }
 
     /// Adds Poisson arrivals from `from_ns` to `to_ns`.
-    pub fn poisson(&mut self, spread: &Spread, load: Load, from_ns: u64, to_ns: u64) -> &mut Self {
+    pub fn poisson(
+        &mut self,
+        spread: &NodeSpread,
+        load: PoissonLoad,
+        from_ns: u64,
+        to_ns: u64,
+    ) -> &mut Self {
         let mean_ns = SECOND as f64 / load.per_s;
         let mut at = from_ns as f64;
         loop {
@@ -143,7 +149,7 @@ impl Workload {
 
 /// A steady stream of requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Load {
+pub struct PoissonLoad {
     /// The index of the key in the scenario.
     pub key: usize,
     /// Requests per second.
@@ -152,7 +158,7 @@ pub struct Load {
     pub cost: u64,
 }
 
-impl Load {
+impl PoissonLoad {
     /// Requests of one unit for the first key.
     pub fn of(per_s: f64) -> Self {
         Self { key: 0, per_s, cost: 1 }
@@ -185,8 +191,8 @@ mod tests {
 
     #[test]
     fn a_flow_has_its_rate_and_its_bounds() {
-        let mut workload = Workload::new(1);
-        workload.poisson(&Spread::all(4), Load::of(1000.0), SECOND, 11 * SECOND);
+        let mut workload = WorkloadBuilder::new(1);
+        workload.poisson(&NodeSpread::all(4), PoissonLoad::of(1000.0), SECOND, 11 * SECOND);
         let arrivals = workload.done();
         assert!((9_500..10_500).contains(&arrivals.len()));
         assert!(arrivals.iter().all(|a| (SECOND..11 * SECOND).contains(&a.at_ns)));
@@ -195,8 +201,8 @@ mod tests {
 
     #[test]
     fn a_skewed_flow_is_heaviest_on_the_first_node() {
-        let mut workload = Workload::new(1);
-        workload.poisson(&Spread::Zipf(3), Load::of(1000.0), 0, 11 * SECOND);
+        let mut workload = WorkloadBuilder::new(1);
+        workload.poisson(&NodeSpread::Zipf(3), PoissonLoad::of(1000.0), 0, 11 * SECOND);
         let arrivals = workload.done();
         let on = |node| arrivals.iter().filter(|a| a.node == node).count();
         assert!(on(0) > on(1) && on(1) > on(2) && on(2) > 1_000);
@@ -204,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_rotating_flow_is_on_one_node_at_a_time() {
-        let mut workload = Workload::new(1);
-        workload.poisson(&Spread::Rotating(3), Load::of(100.0), 0, 9 * SECOND);
+        let mut workload = WorkloadBuilder::new(1);
+        workload.poisson(&NodeSpread::Rotating(3), PoissonLoad::of(100.0), 0, 9 * SECOND);
         for arrival in workload.done() {
             assert_eq!(arrival.node as u64, arrival.at_ns / (2 * SECOND) % 3);
         }
@@ -213,7 +219,7 @@ mod tests {
 
     #[test]
     fn the_same_seed_is_the_same_workload() {
-        let draw = |seed| Workload::new(seed).page_loads(5, 8, SECOND, 9 * SECOND).done();
+        let draw = |seed| WorkloadBuilder::new(seed).page_loads(5, 8, SECOND, 9 * SECOND).done();
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
     }

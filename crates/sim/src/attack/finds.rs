@@ -7,11 +7,11 @@ use std::fmt::{self, Display, Write as _};
 
 use limiter::Accuracy;
 
-use super::text::mode_word;
-use super::{Aim, Attack, Damage, Family, Scale};
+use super::text::mode_name;
+use super::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 use crate::scenario::Scenario;
 use crate::search::{self, Class};
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// The cluster sizes that the search covers.
 pub const SIZES: [usize; 6] = [2, 3, 5, 7, 10, 50];
@@ -29,7 +29,7 @@ pub enum Origin {
 
 /// A run and the overshoot that it causes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Find {
+pub struct AttackFind {
     /// The overshoot, in thousandths of a large burst or in units of a small one.
     pub figure: u64,
     /// How to reproduce the run.
@@ -38,7 +38,7 @@ pub struct Find {
 
 /// The provenance of the finds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Searched {
+pub struct SearchProvenance {
     /// The day of the search.
     pub date: String,
     /// Commit of the code that was searched.
@@ -49,14 +49,14 @@ pub struct Searched {
 
 /// The contents of `finds.txt`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Finds {
+pub struct AttackFinds {
     /// The provenance of the finds.
-    pub searched: Searched,
+    pub searched: SearchProvenance,
     /// The finds.
-    pub finds: Vec<Find>,
+    pub finds: Vec<AttackFind>,
 }
 
-impl Find {
+impl AttackFind {
     /// Builds the scenario of this find.
     pub fn scenario(&self) -> Scenario {
         match &self.origin {
@@ -69,21 +69,21 @@ impl Find {
     ///
     /// # Errors
     /// Fails if the limiter rejects the parameters.
-    pub fn run(&self) -> Result<Damage, String> {
+    pub fn run(&self) -> Result<AttackDamage, String> {
         let scenario = self.scenario();
-        World::run(scenario.clone()).map(|record| Damage::of(&scenario, &record))
+        Simulation::run(scenario.clone()).map(|record| AttackDamage::of(&scenario, &record))
     }
 
     /// The target that this find belongs to.
-    pub fn aim(&self) -> Aim {
+    pub fn target(&self) -> AttackTarget {
         match &self.origin {
-            Origin::Climb(_, attack) => attack.aim(),
+            Origin::Climb(_, attack) => attack.target(),
             Origin::Search(nodes, class, _) => {
                 let is_disturbed = *class == Class::Faults;
                 let family = if is_disturbed { Family::Disturbed } else { Family::Undisturbed };
-                let allowed = self.scenario().truth[0];
-                let (accuracy, scale) = (allowed.accuracy, Scale::of(allowed.burst));
-                Aim { nodes: *nodes, accuracy, family, scale }
+                let spec = self.scenario().truth[0];
+                let (accuracy, scale) = (spec.accuracy, BurstScale::of(spec.burst));
+                AttackTarget { nodes: *nodes, accuracy, family, scale }
             }
         }
     }
@@ -91,7 +91,7 @@ impl Find {
     /// The class that identifies this find in `rlnode-sim replay`.
     pub fn class(&self) -> &'static str {
         match &self.origin {
-            Origin::Climb(_, attack) => attack.aim().family.as_str(),
+            Origin::Climb(_, attack) => attack.target().family.as_str(),
             Origin::Search(_, class, _) => class.as_str(),
         }
     }
@@ -123,7 +123,7 @@ impl Find {
     }
 }
 
-impl Display for Find {
+impl Display for AttackFind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
             Origin::Climb(seed, attack) => write!(f, "attack {} {seed} {attack}", self.figure),
@@ -134,7 +134,7 @@ impl Display for Find {
     }
 }
 
-impl Finds {
+impl AttackFinds {
     /// Parses the committed `finds.txt`.
     ///
     /// # Errors
@@ -156,34 +156,37 @@ impl Finds {
                     return Err(format!("`{line}` is not `searched DATE COMMIT RUNS`"));
                 };
                 let runs = runs.parse().map_err(|_| format!("`{runs}` is not a number of runs"))?;
-                all.searched = Searched { date: (*date).into(), commit: (*commit).into(), runs };
+                all.searched =
+                    SearchProvenance { date: (*date).into(), commit: (*commit).into(), runs };
             } else {
                 all.finds.push(
-                    Find::parse(line).ok_or_else(|| format!("`{line}` is not a valid find"))?,
+                    AttackFind::parse(line)
+                        .ok_or_else(|| format!("`{line}` is not a valid find"))?,
                 );
             }
         }
         Ok(all)
     }
 
-    /// The attacks among the finds for `aim`.
-    pub fn attacks(&self, aim: &Aim) -> Vec<Attack> {
-        let attack = |find: &Find| match &find.origin {
-            Origin::Climb(_, attack) if attack.aim() == *aim => Some(attack.clone()),
+    /// The attacks among the finds for `target`.
+    pub fn attacks(&self, target: &AttackTarget) -> Vec<Attack> {
+        let attack = |find: &AttackFind| match &find.origin {
+            Origin::Climb(_, attack) if attack.target() == *target => Some(attack.clone()),
             Origin::Climb(..) | Origin::Search(..) => None,
         };
         self.finds.iter().filter_map(attack).collect()
     }
 
-    /// The worst find for `aim`.
-    pub fn worst(&self, aim: &Aim) -> Option<&Find> {
-        self.finds.iter().filter(|find| find.aim() == *aim).max_by_key(|find| find.figure)
+    /// The worst find for `target`.
+    pub fn worst(&self, target: &AttackTarget) -> Option<&AttackFind> {
+        self.finds.iter().filter(|find| find.target() == *target).max_by_key(|find| find.figure)
     }
 
     /// The first find with this cluster size, class and seed.
-    pub fn named(&self, nodes: usize, class: &str, seed: u64) -> Option<&Find> {
-        let is_named =
-            |find: &&Find| (find.aim().nodes, find.class(), find.seed()) == (nodes, class, seed);
+    pub fn named(&self, nodes: usize, class: &str, seed: u64) -> Option<&AttackFind> {
+        let is_named = |find: &&AttackFind| {
+            (find.target().nodes, find.class(), find.seed()) == (nodes, class, seed)
+        };
         self.finds.iter().find(is_named)
     }
 
@@ -193,21 +196,21 @@ impl Finds {
     /// # Errors
     /// Fails if the limiter rejects the parameters.
     pub fn measured(mut self) -> Result<Self, String> {
-        let mut finds: Vec<Find> = Vec::new();
+        let mut finds: Vec<AttackFind> = Vec::new();
         for mut find in std::mem::take(&mut self.finds) {
-            let (aim, damage) = (find.aim(), find.run()?);
-            if aim.family == Family::Undisturbed && damage.changes > 0 {
+            let (target, damage) = (find.target(), find.run()?);
+            if target.family == Family::Undisturbed && damage.changes > 0 {
                 continue;
             }
-            find.figure = damage.figure(aim.scale);
-            match finds.iter_mut().find(|other| other.aim() == aim) {
+            find.figure = damage.figure(target.scale);
+            match finds.iter_mut().find(|other| other.target() == target) {
                 Some(other) if other.figure < find.figure => *other = find,
                 Some(_) => {}
                 None => finds.push(find),
             }
         }
         finds.sort_by_key(|find| {
-            let Aim { nodes, accuracy, family, scale } = find.aim();
+            let AttackTarget { nodes, accuracy, family, scale } = find.target();
             (nodes, accuracy as u8, family, scale)
         });
         Ok(Self { finds, ..self })
@@ -229,9 +232,10 @@ impl Finds {
             }
             rows.push_str("    },\n");
         }
-        let Searched { date, commit, runs } = &self.searched;
+        let SearchProvenance { date, commit, runs } = &self.searched;
         let tail = format!(
-            "\n/// The provenance of [`WORST`].\npub const SEARCHED: Searched =\n    Searched {{ date: \
+            "\n/// The provenance of [`WORST`].\n\
+             pub const SEARCHED: Searched = Searched {{ date: \
              \"{date}\", commit: \"{commit}\", runs: {} }};\n",
             grouped(*runs)
         );
@@ -241,14 +245,15 @@ impl Finds {
     /// Generates one struct literal, which covers both the large and the small burst.
     fn row(&self, nodes: usize, accuracy: Accuracy, family: Family) -> Result<String, String> {
         let find = |scale| {
-            let aim = Aim { nodes, accuracy, family, scale };
+            let target = AttackTarget { nodes, accuracy, family, scale };
             let none = || format!("nothing was found for N={nodes} {}", family.as_str());
-            self.worst(&aim).ok_or_else(none)
+            self.worst(&target).ok_or_else(none)
         };
-        let (large, small) = (find(Scale::Large)?, find(Scale::Small)?);
+        let (large, small) = (find(BurstScale::Large)?, find(BurstScale::Small)?);
         Ok(format!(
-            "Find {{\n            permille: {},\n            class: \"{}\",\n            seed: {},\n            \
-             units: {},\n            units_class: \"{}\",\n            units_seed: {},\n        }}",
+            "Find {{\n            permille: {},\n            class: \"{}\",\n            \
+             seed: {},\n            units: {},\n            units_class: \"{}\",\n            \
+             units_seed: {},\n        }}",
             large.figure,
             large.class(),
             large.seed(),
@@ -262,26 +267,26 @@ impl Finds {
 /// Formats `number` as a Rust literal, in groups of three digits.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
-    let group = |(place, digit): (usize, char)| {
-        let is_first_of_group = place > 0 && (digits.len() - place).is_multiple_of(3);
+    let group = |(index, digit): (usize, char)| {
+        let is_first_of_group = index > 0 && (digits.len() - index).is_multiple_of(3);
         is_first_of_group.then_some('_').into_iter().chain([digit])
     };
     digits.chars().enumerate().flat_map(group).collect()
 }
 
-impl Default for Searched {
+impl Default for SearchProvenance {
     fn default() -> Self {
         Self { date: "never".into(), commit: "none".into(), runs: 0 }
     }
 }
 
-impl Display for Finds {
+impl Display for AttackFinds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Searched { date, commit, runs } = &self.searched;
+        let SearchProvenance { date, commit, runs } = &self.searched;
         writeln!(f, "searched {date} {commit} {runs}")?;
         for find in &self.finds {
-            let Aim { nodes, accuracy, family, scale } = find.aim();
-            let (mode, family, scale) = (mode_word(accuracy), family.as_str(), scale.as_str());
+            let AttackTarget { nodes, accuracy, family, scale } = find.target();
+            let (mode, family, scale) = (mode_name(accuracy), family.as_str(), scale.as_str());
             writeln!(f, "# N={nodes}, {mode}, {family}, a {scale} burst\n{find}")?;
         }
         Ok(())
@@ -297,24 +302,24 @@ mod tests {
 
     #[test]
     fn the_committed_finds_can_be_read_and_written() {
-        let finds = Finds::committed().unwrap();
-        assert_eq!(Finds::parse(&finds.to_string()).as_ref(), Ok(&finds));
+        let finds = AttackFinds::committed().unwrap();
+        assert_eq!(AttackFinds::parse(&finds.to_string()).as_ref(), Ok(&finds));
         assert_eq!(finds.to_string(), TEXT);
     }
 
     #[test]
-    fn there_is_a_find_for_every_aim() {
-        let finds = Finds::committed().unwrap();
+    fn there_is_a_find_for_every_target() {
+        let finds = AttackFinds::committed().unwrap();
         for nodes in SIZES {
             for family in Family::ALL {
                 for (accuracy, scale) in [
-                    (Accuracy::Balanced, Scale::Large),
-                    (Accuracy::Balanced, Scale::Small),
-                    (Accuracy::Fast, Scale::Large),
-                    (Accuracy::Fast, Scale::Small),
+                    (Accuracy::Balanced, BurstScale::Large),
+                    (Accuracy::Balanced, BurstScale::Small),
+                    (Accuracy::Fast, BurstScale::Large),
+                    (Accuracy::Fast, BurstScale::Small),
                 ] {
-                    let aim = Aim { nodes, accuracy, family, scale };
-                    let find = finds.worst(&aim).expect("a find");
+                    let target = AttackTarget { nodes, accuracy, family, scale };
+                    let find = finds.worst(&target).expect("a find");
                     let named = finds.named(nodes, find.class(), find.seed()).unwrap();
                     assert_eq!((named.class(), named.seed()), (find.class(), find.seed()));
                 }
@@ -323,9 +328,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_find_is_refused() {
+    fn malformed_finds_are_refused() {
         for text in ["attack 1 2 N=99", "search 1 3 faults x", "found 1 2", "searched today x"] {
-            assert!(Finds::parse(text).is_err(), "{text}");
+            assert!(AttackFinds::parse(text).is_err(), "{text}");
         }
     }
 

@@ -3,23 +3,23 @@
 //!
 //! An attack is one line of text, which is enough to reproduce the run.
 
-mod breed;
 mod climb;
 pub mod finds;
+mod mutate;
 mod plan;
 mod session;
 mod text;
 
-pub use climb::{Best, Effort, climb};
-pub use plan::{Attack, Fault, Line, Move};
-pub use session::Session;
-pub use text::{mode_of, mode_word};
+pub use climb::{ClimbResult, Effort, climb};
+pub use plan::{Attack, AttackFault, LinkDelay, Move};
+pub use session::AttackSearch;
+pub use text::{mode_name, mode_of};
 
 use limiter::Accuracy;
 
-use crate::record::{Excess, Record};
+use crate::record::{KeyOvershoot, RunRecord};
 use crate::scenario::Scenario;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// Whether an attack may inject faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ impl Family {
 
 /// The size class of a burst, which selects the unit of the overshoot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Scale {
+pub enum BurstScale {
     /// 100 units or more. The overshoot is a fraction of the burst.
     Large,
     /// Fewer than 100 units. The overshoot is in whole units.
@@ -62,7 +62,7 @@ const LARGE_UNITS: u64 = 100;
 /// The largest burst that the search generates.
 const LARGE_UNITS_MAX: u64 = 3_000;
 
-impl Scale {
+impl BurstScale {
     /// Both scales.
     pub const ALL: [Self; 2] = [Self::Large, Self::Small];
 
@@ -95,7 +95,7 @@ impl Scale {
 
 /// The kind of cluster and limit that an attack targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Aim {
+pub struct AttackTarget {
     /// The cluster size.
     pub nodes: usize,
     /// Whether a limit is balanced or fast.
@@ -103,12 +103,12 @@ pub struct Aim {
     /// Whether the attack may inject faults.
     pub family: Family,
     /// The size class of the burst.
-    pub scale: Scale,
+    pub scale: BurstScale,
 }
 
 /// The result of an attack.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct AttackDamage {
     /// The overshoot in thousandths of the burst, rounded up.
     pub permille: u64,
     /// The overshoot in units, rounded up.
@@ -120,43 +120,45 @@ pub struct Damage {
     /// How often a peer became unreachable or reachable.
     pub changes: u64,
     /// The invariant violations.
-    pub broken: Vec<String>,
+    pub violations: Vec<String>,
 }
 
-impl Damage {
+impl AttackDamage {
     /// Measures the damage to the first limit of `scenario`.
-    pub fn of(scenario: &Scenario, record: &Record) -> Self {
-        let of_first = record.excess.iter().zip(&scenario.keys).filter(|(_, limit)| **limit == 0);
-        let excess = of_first
-            .map(|(excess, _)| *excess)
+    pub fn of(scenario: &Scenario, record: &RunRecord) -> Self {
+        let of_first =
+            record.overshoot.iter().zip(&scenario.keys).filter(|(_, limit)| **limit == 0);
+        let overshoot = of_first
+            .map(|(overshoot, _)| *overshoot)
             .max_by_key(score)
             .expect("the first limit has a key");
-        let broken = record.broken.iter().map(|(at_ns, what)| format!("{at_ns} ns: {what}"));
+        let violations =
+            record.violations.iter().map(|(at_ns, what)| format!("{at_ns} ns: {what}"));
         Self {
-            permille: excess.permille(),
-            units: excess.units(),
-            score: score(&excess),
+            permille: overshoot.permille(),
+            units: overshoot.units(),
+            score: score(&overshoot),
             changes: record.changes,
-            broken: broken.collect(),
+            violations: violations.collect(),
         }
     }
 
     /// The overshoot in the unit that `scale` uses.
-    pub fn figure(&self, scale: Scale) -> u64 {
+    pub fn figure(&self, scale: BurstScale) -> u64 {
         match scale {
-            Scale::Large => self.permille,
-            Scale::Small => self.units,
+            BurstScale::Large => self.permille,
+            BurstScale::Small => self.units,
         }
     }
 }
 
-fn score(excess: &Excess) -> i64 {
-    let per_unit = i128::from(excess.per_unit.max(1));
-    let whole = match Scale::of(excess.burst) {
-        Scale::Large => per_unit * i128::from(excess.burst),
-        Scale::Small => per_unit,
+fn score(overshoot: &KeyOvershoot) -> i64 {
+    let per_unit = i128::from(overshoot.per_unit.max(1));
+    let whole = match BurstScale::of(overshoot.burst) {
+        BurstScale::Large => per_unit * i128::from(overshoot.burst),
+        BurstScale::Small => per_unit,
     };
-    i64::try_from(-excess.least * 1_000_000 / whole)
+    i64::try_from(-overshoot.least * 1_000_000 / whole)
         .expect("an attack admits a bounded number of units")
 }
 
@@ -165,16 +167,16 @@ impl Attack {
     ///
     /// # Errors
     /// Fails if the limiter rejects the parameters.
-    pub fn run(&self) -> Result<Damage, String> {
+    pub fn run(&self) -> Result<AttackDamage, String> {
         let scenario = self.scenario();
-        World::run(scenario.clone()).map(|record| Damage::of(&scenario, &record))
+        Simulation::run(scenario.clone()).map(|record| AttackDamage::of(&scenario, &record))
     }
 
     /// The target that this attack belongs to.
-    pub fn aim(&self) -> Aim {
+    pub fn target(&self) -> AttackTarget {
         let family = if self.faults.is_empty() { Family::Undisturbed } else { Family::Disturbed };
         let (nodes, accuracy) = (self.nodes, self.accuracy);
-        Aim { nodes, accuracy, family, scale: Scale::of(self.burst) }
+        AttackTarget { nodes, accuracy, family, scale: BurstScale::of(self.burst) }
     }
 }
 
@@ -187,16 +189,17 @@ mod tests {
         for family in Family::ALL {
             assert_eq!(Family::from_word(family.as_str()), Some(family));
         }
-        for scale in Scale::ALL {
-            assert_eq!(Scale::from_word(scale.as_str()), Some(scale));
+        for scale in BurstScale::ALL {
+            assert_eq!(BurstScale::from_word(scale.as_str()), Some(scale));
         }
     }
 
     #[test]
-    fn a_score_grows_with_what_is_let_through_and_knows_how_near_it_was() {
-        let excess = |least| Excess { ticks: 0, least, per_unit: 10, burst: 100, at_ns: 0 };
-        assert_eq!([score(&excess(500)), score(&excess(-20))], [-500_000, 20_000]);
-        let small = Excess { burst: 10, ..excess(-20) };
+    fn the_score_measures_both_overshoot_and_margin() {
+        let overshoot =
+            |least| KeyOvershoot { ticks: 0, least, per_unit: 10, burst: 100, at_ns: 0 };
+        assert_eq!([score(&overshoot(500)), score(&overshoot(-20))], [-500_000, 20_000]);
+        let small = KeyOvershoot { burst: 10, ..overshoot(-20) };
         assert_eq!(score(&small), 2_000_000);
     }
 }

@@ -3,8 +3,8 @@
 use limiter::Accuracy;
 
 use crate::clock::{MS, SECOND};
-use crate::network::Cut;
-use crate::scenario::{Act, Allowed, Scenario, everyone};
+use crate::network::Partition;
+use crate::scenario::{Allowed, Scenario, ScriptAction, all_nodes};
 use crate::workload::Arrival;
 
 /// A microsecond, the time unit of attacks, in nanoseconds.
@@ -15,13 +15,13 @@ const WARM_UP_NS: u64 = 4 * SECOND;
 /// The quiet time after an attack, in which nodes decide their deferred checks.
 const SETTLE_NS: u64 = SECOND / 4;
 /// The quiet time after which nothing may be pending.
-const REST_NS: u64 = 16 * SECOND;
+const FULL_SETTLE_NS: u64 = 16 * SECOND;
 /// The first key is the target. The others only add load.
 pub(super) const KEYS_MAX: usize = 6;
 pub(super) const MOVES_MAX: usize = 40;
 /// More faults would only repeat the same effect: each crash loses the usage in flight.
 pub(super) const FAULTS_MAX: usize = 4;
-pub(super) const LINES_MAX: usize = 4;
+pub(super) const LINK_DELAYS_MAX: usize = 4;
 pub(super) const REQUESTS_MAX: u64 = 30_000;
 /// Latest time in an attack, in µs.
 pub(super) const END_US_MAX: u64 = 30_000_000;
@@ -47,7 +47,7 @@ pub struct Move {
 
 /// A delay that replaces the default on some links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct LinkDelay {
     /// The senders, as a bit mask.
     pub from: u64,
     /// The receivers, as a bit mask.
@@ -58,9 +58,9 @@ pub struct Line {
 
 /// A fault that an attack injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum AttackFault {
     /// A partition between a set of nodes and the rest.
-    Cut {
+    Partition {
         /// The start, in µs.
         from_us: u64,
         /// The end, in µs.
@@ -121,18 +121,18 @@ pub struct Attack {
     /// Millionths of frames that are lost.
     pub loss_ppm: u64,
     /// Links with other delays.
-    pub lines: Vec<Line>,
+    pub links: Vec<LinkDelay>,
     /// The requests.
     pub moves: Vec<Move>,
     /// The injected faults.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<AttackFault>,
 }
 
-impl Fault {
+impl AttackFault {
     /// The start, in µs.
     pub fn from_us(&self) -> u64 {
         match self {
-            Self::Cut { from_us, .. }
+            Self::Partition { from_us, .. }
             | Self::Crash { from_us, .. }
             | Self::Pause { from_us, .. }
             | Self::Restart { from_us, .. } => *from_us,
@@ -142,7 +142,7 @@ impl Fault {
     /// Mutable references to the start and the end, in µs.
     pub fn times_mut(&mut self) -> (&mut u64, &mut u64) {
         match self {
-            Self::Cut { from_us, to_us, .. }
+            Self::Partition { from_us, to_us, .. }
             | Self::Crash { from_us, to_us, .. }
             | Self::Pause { from_us, to_us, .. }
             | Self::Restart { from_us, to_us, .. } => (from_us, to_us),
@@ -152,11 +152,11 @@ impl Fault {
 
 impl Attack {
     /// The limit that is attacked.
-    pub fn allowed(&self) -> Allowed {
+    pub fn spec(&self) -> Allowed {
         let (burst, period_ns) = (self.burst, self.window_ms * MS);
         match self.accuracy {
             Accuracy::Balanced => {
-                Allowed::balanced(burst, burst, period_ns).held(self.wait_ms * MS)
+                Allowed::balanced(burst, burst, period_ns).with_max_wait(self.wait_ms * MS)
             }
             Accuracy::Fast => Allowed::fast(burst, burst, period_ns),
         }
@@ -164,14 +164,14 @@ impl Attack {
 
     /// Builds the scenario. Drops the requests beyond `REQUESTS_MAX`.
     pub fn scenario(&self) -> Scenario {
-        let mut scenario = Scenario::new(self.nodes, self.allowed(), self.seed);
+        let mut scenario = Scenario::new(self.nodes, self.spec(), self.seed);
         let hot = Allowed::balanced(50, 1000, SECOND);
         let keys = self.moves.iter().map(|step| step.key + 1).max().unwrap_or(1);
         if keys > 1 {
             scenario.add_limit(hot);
             scenario.keys.resize(keys, 1);
         }
-        self.lay_lines(&mut scenario);
+        self.configure_links(&mut scenario);
         scenario.arrivals = self.arrivals();
         for fault in &self.faults {
             self.plan(&mut scenario, fault);
@@ -184,22 +184,22 @@ impl Attack {
     }
 
     /// Builds the scenario with so much quiet time at the end that nothing may be left pending.
-    pub fn scenario_to_rest(&self) -> Scenario {
+    pub fn settling_scenario(&self) -> Scenario {
         let mut scenario = self.scenario();
-        scenario.settle_ns = REST_NS;
+        scenario.settle_ns = FULL_SETTLE_NS;
         scenario.inspect_every_ns = 5 * MS;
         scenario
     }
 
-    fn lay_lines(&self, scenario: &mut Scenario) {
-        let lines = &mut scenario.lines;
-        lines.jitter_ns = self.jitter_us * US;
-        lines.loss_ppm = self.loss_ppm;
-        lines.delay_ns.iter_mut().flatten().for_each(|delay_ns| *delay_ns = self.delay_us * US);
-        for line in &self.lines {
-            for from in each(line.from, self.nodes) {
-                for to in each(line.to, self.nodes).filter(|to| *to != from) {
-                    lines.delay_ns[from][to] = line.delay_us * US;
+    fn configure_links(&self, scenario: &mut Scenario) {
+        let links = &mut scenario.links;
+        links.jitter_ns = self.jitter_us * US;
+        links.loss_ppm = self.loss_ppm;
+        links.delay_ns.iter_mut().flatten().for_each(|delay_ns| *delay_ns = self.delay_us * US);
+        for line in &self.links {
+            for from in nodes_in(line.from, self.nodes) {
+                for to in nodes_in(line.to, self.nodes).filter(|to| *to != from) {
+                    links.delay_ns[from][to] = line.delay_us * US;
                 }
             }
         }
@@ -209,10 +209,10 @@ impl Attack {
         let mut arrivals = Vec::new();
         let mut left = REQUESTS_MAX;
         for step in &self.moves {
-            let nodes: Vec<usize> = each(step.nodes, self.nodes).collect();
-            for (place, node) in nodes.iter().enumerate() {
-                let place = if step.step_us < 0 { nodes.len() - 1 - place } else { place } as u64;
-                let from_us = step.at_us + place * step.step_us.unsigned_abs();
+            let nodes: Vec<usize> = nodes_in(step.nodes, self.nodes).collect();
+            for (index, node) in nodes.iter().enumerate() {
+                let index = if step.step_us < 0 { nodes.len() - 1 - index } else { index } as u64;
+                let from_us = step.at_us + index * step.step_us.unsigned_abs();
                 let count = step.count.min(left);
                 left -= count;
                 for k in 0..count {
@@ -227,31 +227,31 @@ impl Attack {
         arrivals
     }
 
-    fn plan(&self, scenario: &mut Scenario, fault: &Fault) {
+    fn plan(&self, scenario: &mut Scenario, fault: &AttackFault) {
         let script = &mut scenario.script;
         match *fault {
-            Fault::Cut { from_us, to_us, nodes, one_way } => {
-                let (a, b) = (nodes, everyone(self.nodes) & !nodes);
+            AttackFault::Partition { from_us, to_us, nodes, one_way } => {
+                let (a, b) = (nodes, all_nodes(self.nodes) & !nodes);
                 let (from_ns, to_ns) = (from_us * US, to_us * US);
-                scenario.lines.cuts.push(Cut { from_ns, to_ns, a, b, one_way });
+                scenario.links.partitions.push(Partition { from_ns, to_ns, a, b, one_way });
             }
-            Fault::Crash { from_us, to_us, node } => {
-                script.push((from_us * US, Act::Crash(node)));
-                script.push((to_us * US, Act::Boot(node, 0)));
+            AttackFault::Crash { from_us, to_us, node } => {
+                script.push((from_us * US, ScriptAction::Crash(node)));
+                script.push((to_us * US, ScriptAction::Boot(node, 0)));
             }
-            Fault::Pause { from_us, to_us, node } => {
-                script.push((from_us * US, Act::Pause(node, to_us * US)));
+            AttackFault::Pause { from_us, to_us, node } => {
+                script.push((from_us * US, ScriptAction::Pause(node, to_us * US)));
             }
-            Fault::Restart { from_us, to_us, node } => {
-                script.push((from_us * US, Act::Leave(node)));
-                script.push((to_us * US, Act::Boot(node, 0)));
+            AttackFault::Restart { from_us, to_us, node } => {
+                script.push((from_us * US, ScriptAction::Leave(node)));
+                script.push((to_us * US, ScriptAction::Boot(node, 0)));
             }
         }
     }
 }
 
 /// Iterates over the nodes in the mask `bits`.
-fn each(bits: u64, nodes: usize) -> impl Iterator<Item = usize> {
+fn nodes_in(bits: u64, nodes: usize) -> impl Iterator<Item = usize> {
     (0..nodes).filter(move |node| bits >> node & 1 == 1)
 }
 
@@ -270,7 +270,7 @@ mod tests {
             delay_us: 1_000,
             jitter_us: 0,
             loss_ppm: 0,
-            lines: vec![Line { from: 0b1, to: 0b110, delay_us: 9_000 }],
+            links: vec![LinkDelay { from: 0b1, to: 0b110, delay_us: 9_000 }],
             moves,
             faults: Vec::new(),
         }
@@ -290,8 +290,8 @@ mod tests {
     }
 
     #[test]
-    fn a_line_of_its_own_is_one_way() {
-        let delay_ns = attack(vec![MOVE]).scenario().lines.delay_ns;
+    fn a_link_delay_is_one_way() {
+        let delay_ns = attack(vec![MOVE]).scenario().links.delay_ns;
         assert_eq!((delay_ns[0][2], delay_ns[2][0]), (9 * MS, MS));
     }
 

@@ -8,9 +8,10 @@ use std::fmt::{self, Display};
 use limiter::Accuracy;
 
 use super::plan::{
-    Attack, END_US_MAX, FAULTS_MAX, Fault, KEYS_MAX, LINES_MAX, Line, MOVES_MAX, Move,
+    Attack, AttackFault, END_US_MAX, FAULTS_MAX, KEYS_MAX, LINK_DELAYS_MAX, LinkDelay, MOVES_MAX,
+    Move,
 };
-use crate::scenario::everyone;
+use crate::scenario::all_nodes;
 
 const NODES_MAX: usize = 50;
 /// Bounds both delay and jitter.
@@ -21,7 +22,7 @@ const WINDOW_MS_MAX: u64 = 86_400_000;
 const UNITS_MAX: u64 = 1_000_000;
 
 /// The name of an accuracy mode.
-pub fn mode_word(accuracy: Accuracy) -> &'static str {
+pub fn mode_name(accuracy: Accuracy) -> &'static str {
     match accuracy {
         Accuracy::Balanced => "balanced",
         Accuracy::Fast => "fast",
@@ -30,15 +31,15 @@ pub fn mode_word(accuracy: Accuracy) -> &'static str {
 
 /// Parses the name of an accuracy mode.
 pub fn mode_of(word: &str) -> Option<Accuracy> {
-    [Accuracy::Balanced, Accuracy::Fast].into_iter().find(|mode| mode_word(*mode) == word)
+    [Accuracy::Balanced, Accuracy::Fast].into_iter().find(|mode| mode_name(*mode) == word)
 }
 
 impl Display for Attack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "N={} seed={} mode={}", self.nodes, self.seed, mode_word(self.accuracy))?;
+        write!(f, "N={} seed={} mode={}", self.nodes, self.seed, mode_name(self.accuracy))?;
         write!(f, " burst={} window={} wait={}", self.burst, self.window_ms, self.wait_ms)?;
         write!(f, " delay={} jitter={} loss={}", self.delay_us, self.jitter_us, self.loss_ppm)?;
-        for Line { from, to, delay_us } in &self.lines {
+        for LinkDelay { from, to, delay_us } in &self.links {
             write!(f, " line={from:x}:{to:x}:{delay_us}")?;
         }
         for step in &self.moves {
@@ -47,16 +48,16 @@ impl Display for Attack {
         }
         for fault in &self.faults {
             match fault {
-                Fault::Cut { from_us, to_us, nodes, one_way } => {
+                AttackFault::Partition { from_us, to_us, nodes, one_way } => {
                     write!(f, " cut={from_us}:{to_us}:{nodes:x}:{}", u8::from(*one_way))?;
                 }
-                Fault::Crash { from_us, to_us, node } => {
+                AttackFault::Crash { from_us, to_us, node } => {
                     write!(f, " crash={from_us}:{to_us}:{node}")?;
                 }
-                Fault::Pause { from_us, to_us, node } => {
+                AttackFault::Pause { from_us, to_us, node } => {
                     write!(f, " pause={from_us}:{to_us}:{node}")?;
                 }
-                Fault::Restart { from_us, to_us, node } => {
+                AttackFault::Restart { from_us, to_us, node } => {
                     write!(f, " restart={from_us}:{to_us}:{node}")?;
                 }
             }
@@ -81,7 +82,7 @@ impl Attack {
             delay_us: 0,
             jitter_us: 0,
             loss_ppm: 0,
-            lines: Vec::new(),
+            links: Vec::new(),
             moves: Vec::new(),
             faults: Vec::new(),
         };
@@ -110,7 +111,7 @@ impl Attack {
             "loss" => self.loss_ppm = number(next())?,
             "line" => {
                 let (from, to, delay_us) = (set(next())?, set(next())?, number(next())?);
-                self.lines.push(Line { from, to, delay_us });
+                self.links.push(LinkDelay { from, to, delay_us });
             }
             "ask" => {
                 let (at_us, nodes, key) = (number(next())?, set(next())?, number(next())?);
@@ -121,14 +122,14 @@ impl Attack {
             "cut" => {
                 let (from_us, to_us, nodes) = (number(next())?, number(next())?, set(next())?);
                 let one_way = number::<u8>(next())? == 1;
-                self.faults.push(Fault::Cut { from_us, to_us, nodes, one_way });
+                self.faults.push(AttackFault::Partition { from_us, to_us, nodes, one_way });
             }
             "crash" | "pause" | "restart" => {
                 let (from_us, to_us, node) = (number(next())?, number(next())?, number(next())?);
                 self.faults.push(match name {
-                    "crash" => Fault::Crash { from_us, to_us, node },
-                    "pause" => Fault::Pause { from_us, to_us, node },
-                    _ => Fault::Restart { from_us, to_us, node },
+                    "crash" => AttackFault::Crash { from_us, to_us, node },
+                    "pause" => AttackFault::Pause { from_us, to_us, node },
+                    _ => AttackFault::Restart { from_us, to_us, node },
                 });
             }
             _ => return None,
@@ -151,11 +152,11 @@ impl Attack {
         within("a delay in µs", self.delay_us, 1, DELAY_US_MAX)?;
         within("a jitter in µs", self.jitter_us, 0, DELAY_US_MAX)?;
         within("a loss in ppm", self.loss_ppm, 0, 500_000)?;
-        within("a number of lines", self.lines.len() as u64, 0, LINES_MAX as u64)?;
+        within("a number of links", self.links.len() as u64, 0, LINK_DELAYS_MAX as u64)?;
         within("a number of moves", self.moves.len() as u64, 0, MOVES_MAX as u64)?;
         within("a number of faults", self.faults.len() as u64, 0, FAULTS_MAX as u64)?;
-        let all = everyone(self.nodes);
-        for line in &self.lines {
+        let all = all_nodes(self.nodes);
+        for line in &self.links {
             within("a set of nodes", line.from | line.to, 1, all)?;
             within("a delay in µs", line.delay_us, 1, DELAY_US_MAX)?;
         }
@@ -169,12 +170,12 @@ impl Attack {
         }
         for fault in &self.faults {
             let mut fault = *fault;
-            if let Fault::Cut { nodes, .. } = fault {
+            if let AttackFault::Partition { nodes, .. } = fault {
                 within("a set of nodes", nodes, 1, all - 1)?;
             }
-            if let Fault::Crash { node, .. }
-            | Fault::Pause { node, .. }
-            | Fault::Restart { node, .. } = fault
+            if let AttackFault::Crash { node, .. }
+            | AttackFault::Pause { node, .. }
+            | AttackFault::Restart { node, .. } = fault
             {
                 within("a node", node as u64, 0, self.nodes as u64 - 1)?;
             }
@@ -198,20 +199,20 @@ fn set(text: Option<&str>) -> Option<u64> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "N=3 seed=7 mode=fast burst=100 window=1000 wait=5 delay=1000 jitter=0 loss=0 \
-                        line=4:3:15000 ask=250:7:0:24:1:2000:-10 cut=9:700000:1:1 crash=5:6:2 \
-                        pause=5:7:1 restart=1:2:0";
+    const TEXT: &str = "N=3 seed=7 mode=fast burst=100 window=1000 wait=5 delay=1000 jitter=0 \
+                        loss=0 line=4:3:15000 ask=250:7:0:24:1:2000:-10 cut=9:700000:1:1 \
+                        crash=5:6:2 pause=5:7:1 restart=1:2:0";
 
     #[test]
-    fn a_line_of_text_is_an_attack_and_the_other_way_round() {
+    fn an_attack_round_trips_through_text() {
         let attack = Attack::parse(TEXT).unwrap();
         assert_eq!(attack.to_string(), TEXT);
         assert_eq!((attack.moves[0].nodes, attack.moves[0].step_us), (0b111, -10));
     }
 
     #[test]
-    fn what_is_no_attack_is_refused() {
-        let broken = [
+    fn malformed_attacks_are_refused() {
+        let violations = [
             ("N=3", "N=64"),
             ("mode=fast", "mode=exact"),
             ("burst=100", "burst=0"),
@@ -225,7 +226,7 @@ mod tests {
             ("seed=7", "seed=x"),
             ("seed=7", "sead=7"),
         ];
-        for (good, bad) in broken {
+        for (good, bad) in violations {
             assert!(Attack::parse(&TEXT.replacen(good, bad, 1)).is_err(), "{bad}");
         }
         assert!(Attack::parse("").is_err());

@@ -1,12 +1,12 @@
 //! Runs the traffic of a comparison on a simulated cluster. The seed picks the node of each call.
 
-use super::judge::{Judge, Worst};
-use super::numbers::Numbers;
+use super::meter::{DecisionMeter, Worst};
+use super::parameters::Numbers;
 use super::series::Series;
 use super::{KEY, Setup, slot_ns, start_unix_ns};
 use crate::clock::SECOND;
 use crate::scenario::{Algorithm, Scenario};
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// The largest simulated cluster. The work grows with the square of the size.
 pub const NODES_MAX: usize = 10;
@@ -49,7 +49,7 @@ pub fn run_on_cluster(
     let mut scenario = scenario(algorithm, numbers, setup.seed, nodes);
     scenario.arrivals = setup.traffic.arrivals(numbers, setup.seed, nodes)?;
     let arrivals = scenario.arrivals.clone();
-    let record = World::run(scenario)?;
+    let record = Simulation::run(scenario)?;
     let start_ns = start_unix_ns(numbers.rate.period_ns);
     // Deferred checks and queue delays change the order, so sort by the time at which calls
     // proceed.
@@ -62,22 +62,22 @@ pub fn run_on_cluster(
     }
     passed.sort_unstable();
     let series = Series::new(start_ns, slot_ns(numbers.rate));
-    let mut judge = Judge::new(numbers.rate.period_ns, 1, series);
+    let mut meter = DecisionMeter::new(numbers.rate.period_ns, 1, series);
     for (at_ns, cost) in passed {
-        judge.pass(at_ns, KEY, cost, 0);
+        meter.admit(at_ns, KEY, cost, 0);
     }
-    let judgement = judge.finish();
+    let measurements = meter.finish();
     Ok(FleetJudgement {
-        allowed: judgement.allowed,
-        units: judgement.units,
-        worst_two_seconds: judgement.worst_two_seconds,
-        worst_period: judgement.worst_period,
+        allowed: measurements.allowed,
+        units: measurements.units,
+        worst_two_seconds: measurements.worst_two_seconds,
+        worst_period: measurements.worst_period,
     })
 }
 
 /// A cluster without faults or requests.
 fn scenario(algorithm: Algorithm, numbers: &Numbers, seed: u64, nodes: usize) -> Scenario {
-    let mut scenario = Scenario::new(nodes, numbers.allowed(algorithm), seed);
+    let mut scenario = Scenario::new(nodes, numbers.spec(algorithm), seed);
     scenario.unix_ns = start_unix_ns(numbers.rate.period_ns);
     // Inspect rarely: a comparison ignores the invariants, which the simulator's own runs check.
     scenario.inspect_every_ns = SECOND;
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_lets_through_nearly_what_one_node_does_by_every_algorithm() {
+    fn a_cluster_admits_about_as_much_as_one_node_with_every_algorithm() {
         for traffic in [Traffic::Steady, Traffic::WindowEdge] {
             let setup = setup(200, 4 * SECOND, traffic);
             let alone = crate::compare::compare(&setup).unwrap();

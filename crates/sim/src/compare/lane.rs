@@ -4,8 +4,8 @@ use limiter::{Request, RequestError, StoreConfig, WhenFull};
 
 use super::Algorithm;
 use super::exact_node::ExactNode;
-use super::judge::{Judge, Judgement};
-use super::numbers::Numbers;
+use super::meter::{DecisionMeter, Judgement};
+use super::parameters::Numbers;
 use super::series::Series;
 
 /// The maximum number of keys whose windows and denials are tracked at one time.
@@ -33,7 +33,7 @@ pub struct Call<'a> {
 #[derive(Debug)]
 pub struct Lane {
     node: ExactNode,
-    judge: Judge,
+    meter: DecisionMeter,
     calls: u64,
 }
 
@@ -50,8 +50,8 @@ impl Lane {
     ) -> Result<Self, String> {
         let node = ExactNode::new(numbers.plan(algorithm)?, store(ENTRIES_MAX), start_unix_ns);
         let series = Series::new(start_unix_ns, slot_ns);
-        let judge = Judge::new(numbers.rate.period_ns, MEASURED_KEYS_MAX, series);
-        Ok(Self { node, judge, calls: 0 })
+        let meter = DecisionMeter::new(numbers.rate.period_ns, MEASURED_KEYS_MAX, series);
+        Ok(Self { node, meter, calls: 0 })
     }
 
     /// Decides `call` and returns whether it is admitted. A call that is out of order is decided at
@@ -63,10 +63,10 @@ impl Lane {
         let Call { unix_ns, key, cost } = *call;
         let request = Request::check(b"", key).with_cost(cost);
         let decision = self.node.decide(unix_ns, &request)?;
-        self.judge.handle(unix_ns, key, cost, &decision.verdict);
+        self.meter.handle(unix_ns, key, cost, &decision.verdict);
         let allowed = decision.verdict.allowed;
         if self.calls.is_multiple_of(USAGE_EVERY) {
-            self.look_at_memory();
+            self.sample_memory();
         }
         self.calls += 1;
         Ok(allowed)
@@ -74,13 +74,13 @@ impl Lane {
 
     /// Ends the run and returns its measurements.
     pub fn finish(mut self) -> Judgement {
-        self.look_at_memory();
-        self.judge.memory().overflowed = self.node.limiter().counts().full;
-        self.judge.finish()
+        self.sample_memory();
+        self.meter.memory().overflowed = self.node.limiter().counts().full;
+        self.meter.finish()
     }
 
-    fn look_at_memory(&mut self) {
-        self.judge.memory().look(self.node.limiter().usage());
+    fn sample_memory(&mut self) {
+        self.meter.memory().sample(self.node.limiter().usage());
     }
 }
 

@@ -5,7 +5,7 @@ use limiter::{Request, Usage};
 use super::Algorithm;
 use super::exact_node::ExactNode;
 use super::lane::store;
-use super::numbers::Numbers;
+use super::parameters::Numbers;
 use crate::workload::Arrival;
 
 /// The number of keys that make the same calls. They fill a table of 2,048 slots to about the
@@ -17,7 +17,7 @@ const DECISIONS_MAX: usize = 100_000;
 
 /// The memory of the tables when they were largest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct TableMemory {
     /// Bytes of the tables.
     pub bytes: u64,
     /// The keys in the tables at that time.
@@ -26,14 +26,14 @@ pub struct Memory {
     pub overflowed: u64,
 }
 
-impl Memory {
+impl TableMemory {
     /// Bytes per key, rounded up.
     pub fn bytes_per_key(&self) -> u64 {
         self.bytes.div_ceil(self.keys.max(1))
     }
 
     /// Keeps `usage` if it has more bytes, or the same bytes and more keys.
-    pub(super) fn look(&mut self, usage: Usage) {
+    pub(super) fn sample(&mut self, usage: Usage) {
         if (usage.table_bytes, usage.entries) > (self.bytes, self.keys) {
             (self.bytes, self.keys) = (usage.table_bytes, usage.entries);
         }
@@ -47,7 +47,7 @@ pub(super) fn measure(
     numbers: &Numbers,
     start_unix_ns: u64,
     arrivals: &[Arrival],
-) -> Result<Memory, String> {
+) -> Result<TableMemory, String> {
     let arrivals = fullest(arrivals, numbers.rate.period_ns);
     let mut keys = KEYS;
     while keys > KEYS_MIN && keys * arrivals.len() > DECISIONS_MAX {
@@ -56,14 +56,14 @@ pub(super) fn measure(
     let names: Vec<String> = (0..keys).map(|key| format!("client-{key}")).collect();
     let store = store(keys as u64 * 2);
     let mut node = ExactNode::new(numbers.plan(algorithm)?, store, start_unix_ns);
-    let mut memory = Memory::default();
+    let mut memory = TableMemory::default();
     for arrival in arrivals {
         let unix_ns = start_unix_ns.saturating_add(arrival.at_ns);
         for name in &names {
             let request = Request::check(b"", name.as_bytes()).with_cost(arrival.cost);
             node.decide(unix_ns, &request).map_err(|error| error.to_string())?;
         }
-        memory.look(node.limiter().usage());
+        memory.sample(node.limiter().usage());
     }
     Ok(memory)
 }
@@ -71,12 +71,12 @@ pub(super) fn measure(
 /// The arrivals of the busiest period.
 fn fullest(arrivals: &[Arrival], period_ns: u64) -> &[Arrival] {
     let (mut first, mut fullest) = (0, 0..0);
-    for (place, arrival) in arrivals.iter().enumerate() {
+    for (index, arrival) in arrivals.iter().enumerate() {
         while arrival.at_ns - arrivals[first].at_ns >= period_ns {
             first += 1;
         }
-        if place + 1 - first > fullest.len() {
-            fullest = first..place + 1;
+        if index + 1 - first > fullest.len() {
+            fullest = first..index + 1;
         }
     }
     &arrivals[fullest]
@@ -97,9 +97,9 @@ mod tests {
     #[test]
     fn the_largest_tables_count() {
         let usage = |entries, table_bytes| Usage { entries, entries_max: 9, table_bytes };
-        let mut memory = Memory::default();
+        let mut memory = TableMemory::default();
         for seen in [usage(1, 100), usage(3, 100), usage(2, 100), usage(2, 80)] {
-            memory.look(seen);
+            memory.sample(seen);
         }
         assert_eq!((memory.bytes, memory.keys, memory.bytes_per_key()), (100, 3, 34));
     }

@@ -6,10 +6,10 @@
 
 mod exact_node;
 mod fleet;
-mod judge;
 mod lane;
 mod memory;
-mod numbers;
+mod meter;
+mod parameters;
 mod series;
 #[cfg(test)]
 mod tests;
@@ -19,10 +19,10 @@ use limiter::Rate;
 
 pub use exact_node::ExactNode;
 pub use fleet::{DURATION_NS_MAX, FleetJudgement, NODES_MAX, run_on_cluster};
-pub use judge::{Delays, Judgement, Worst};
 pub use lane::{Call, Lane, MEASURED_KEYS_MAX};
-pub use memory::Memory;
-pub use numbers::Numbers;
+pub use memory::TableMemory;
+pub use meter::{Delays, Judgement, Worst};
+pub use parameters::Numbers;
 pub use series::{SLOTS_MAX, Series, Slot};
 pub use traffic::{LIMIT_MAX, Traffic};
 
@@ -68,9 +68,9 @@ pub fn compare(setup: &Setup) -> Result<Comparison, String> {
     let start_unix_ns = start_unix_ns(setup.numbers.rate.period_ns);
     let numbers = &setup.numbers;
     let run = |algorithm: Algorithm| {
-        let mut judgement = run(algorithm, numbers, start_unix_ns, &arrivals)?;
-        judgement.memory = memory::measure(algorithm, numbers, start_unix_ns, &arrivals)?;
-        Ok(judgement)
+        let mut measurements = run(algorithm, numbers, start_unix_ns, &arrivals)?;
+        measurements.memory = memory::measure(algorithm, numbers, start_unix_ns, &arrivals)?;
+        Ok(measurements)
     };
     let lanes = setup.algorithms.iter().map(|algorithm| (*algorithm, run(*algorithm)));
     Ok(Comparison {

@@ -67,11 +67,11 @@ impl Series {
         while since_ns / self.slot_ns >= SLOTS_MAX as u64 {
             self.widen();
         }
-        let place = usize::try_from(since_ns / self.slot_ns).expect("the index is below SLOTS_MAX");
-        if place >= self.slots.len() {
-            self.slots.resize(place + 1, Slot::default());
+        let index = usize::try_from(since_ns / self.slot_ns).expect("the index is below SLOTS_MAX");
+        if index >= self.slots.len() {
+            self.slots.resize(index + 1, Slot::default());
         }
-        &mut self.slots[place]
+        &mut self.slots[index]
     }
 
     fn widen(&mut self) {
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_stand_in_their_slots() {
+    fn units_are_counted_in_their_slots() {
         let mut series = Series::new(100, 10);
         series.asked(100, 1);
         series.passed(109, 2);

@@ -13,19 +13,19 @@ fn setup(traffic: Traffic, count: u64, period_ns: u64) -> Setup {
     Setup { numbers, traffic, seed: 1, algorithms: Algorithm::ALL.to_vec() }
 }
 
-fn judgements(traffic: Traffic, count: u64, period_ns: u64) -> Vec<(Algorithm, Judgement)> {
+fn measure_all(traffic: Traffic, count: u64, period_ns: u64) -> Vec<(Algorithm, Judgement)> {
     let found = compare(&setup(traffic, count, period_ns)).unwrap();
     found.lanes.into_iter().map(|(algorithm, lane)| (algorithm, lane.unwrap())).collect()
 }
 
 #[test]
 fn at_the_edge_of_a_window_the_fixed_window_lets_through_twice_its_limit() {
-    let units = |judgement: &Judgement| {
-        (judgement.units, judgement.worst_two_seconds.units, judgement.worst_period.units)
+    let units = |measurements: &Judgement| {
+        (measurements.units, measurements.worst_two_seconds.units, measurements.worst_period.units)
     };
-    let found: Vec<_> = judgements(Traffic::WindowEdge, 100, MINUTE)
+    let found: Vec<_> = measure_all(Traffic::WindowEdge, 100, MINUTE)
         .iter()
-        .map(|(algorithm, judgement)| (algorithm.as_str(), units(judgement)))
+        .map(|(algorithm, measurements)| (algorithm.as_str(), units(measurements)))
         .collect();
     assert_eq!(
         found,
@@ -46,9 +46,9 @@ fn at_the_edge_of_a_window_the_fixed_window_lets_through_twice_its_limit() {
 #[test]
 fn the_queue_spreads_a_burst_and_the_others_let_it_through_at_once() {
     // Half of a burst of 200 calls is admitted. The queue releases them 20 ms apart.
-    for (algorithm, judgement) in judgements(Traffic::Burst, 100, 2 * SECOND) {
+    for (algorithm, measurements) in measure_all(Traffic::Burst, 100, 2 * SECOND) {
         let (fullest, longest_ms) =
-            (judgement.worst_second.units, judgement.delays.longest_ns / MS);
+            (measurements.worst_second.units, measurements.delays.longest_ns / MS);
         match algorithm {
             Algorithm::LeakyQueue => {
                 assert_eq!(fullest, 50);
@@ -99,7 +99,7 @@ fn model(algorithm: Algorithm, count: u64, period_ns: u64, times: &[u64]) -> u64
 }
 
 #[test]
-fn every_algorithm_lets_through_what_its_model_does() {
+fn every_algorithm_matches_its_model() {
     for traffic in Traffic::ALL {
         for (count, period_ns) in [(100, MINUTE), (7, SECOND), (1, 3_600 * SECOND)] {
             let setup = setup(traffic, count, period_ns);
@@ -107,25 +107,28 @@ fn every_algorithm_lets_through_what_its_model_does() {
             let times: Vec<u64> = arrivals.iter().map(|arrival| arrival.at_ns).collect();
             let start_ns = start_unix_ns(period_ns);
             for algorithm in Algorithm::ALL {
-                let judgement = run(algorithm, &setup.numbers, start_ns, &arrivals).unwrap();
+                let measurements = run(algorithm, &setup.numbers, start_ns, &arrivals).unwrap();
                 let want = model(algorithm, count, period_ns, &times);
                 let what = format!("{} {} {count}", traffic.name(), algorithm.as_str());
-                assert_eq!(judgement.allowed, want, "{what}");
-                assert_eq!(judgement.denied, times.len() as u64 - want, "{what}");
+                assert_eq!(measurements.allowed, want, "{what}");
+                assert_eq!(measurements.denied, times.len() as u64 - want, "{what}");
                 let bound = match algorithm {
                     Algorithm::SlidingLog => count,
                     Algorithm::FixedWindow => 2 * count,
                     _ => 2 * count + 1,
                 };
-                assert!(judgement.worst_period.units <= bound, "{what}");
-                assert!(judgement.longest_wait < Wait::NEVER && judgement.never == 0, "{what}");
+                assert!(measurements.worst_period.units <= bound, "{what}");
+                assert!(
+                    measurements.longest_wait < Wait::NEVER && measurements.never == 0,
+                    "{what}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn numbers_that_one_algorithm_cannot_have_leave_the_others() {
+fn parameters_that_one_algorithm_rejects_do_not_stop_the_others() {
     let found = compare(&setup(Traffic::WindowEdge, 10_001, SECOND)).unwrap();
     for (algorithm, lane) in found.lanes {
         match algorithm {
@@ -140,14 +143,14 @@ fn numbers_that_one_algorithm_cannot_have_leave_the_others() {
 
 #[test]
 fn the_memory_of_a_key_is_that_of_its_state_and_little_more() {
-    for (algorithm, judgement) in judgements(Traffic::WindowEdge, 100, MINUTE) {
-        let bytes = judgement.memory.bytes_per_key();
+    for (algorithm, measurements) in measure_all(Traffic::WindowEdge, 100, MINUTE) {
+        let bytes = measurements.memory.bytes_per_key();
         let state = match algorithm {
             Algorithm::TokenBucket | Algorithm::LeakyBucket | Algorithm::LeakyQueue => 16,
             Algorithm::FixedWindow | Algorithm::SlidingWindow => 24,
             Algorithm::SlidingLog => 800,
         };
-        assert_eq!(judgement.memory.keys, 375, "{}", algorithm.as_str());
+        assert_eq!(measurements.memory.keys, 375, "{}", algorithm.as_str());
         assert!((state..state * 5).contains(&bytes), "{} {bytes}", algorithm.as_str());
     }
 }

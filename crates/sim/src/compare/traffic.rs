@@ -3,7 +3,7 @@
 
 use rng::Rng;
 
-use super::numbers::Numbers;
+use super::parameters::Numbers;
 use crate::clock::{MS, SECOND};
 use crate::workload::Arrival;
 
@@ -11,7 +11,7 @@ use crate::workload::Arrival;
 pub const LIMIT_MAX: u64 = 50_000;
 
 /// A separate random stream picks the nodes, so that the times do not depend on the cluster size.
-const NODES_PART: u64 = 0x40de;
+const NODES_STREAM: u64 = 0x40de;
 
 /// A pattern of calls for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Traffic {
             Self::Poisson => poisson(limit, period_ns, &mut rng),
         };
         times.sort_unstable();
-        let mut rng = Rng::new(seed).fork(NODES_PART);
+        let mut rng = Rng::new(seed).fork(NODES_STREAM);
         let arrival = |at_ns| Arrival { at_ns, node: rng.index(nodes.max(1)), key: 0, cost: 1 };
         Ok(times.into_iter().map(arrival).collect())
     }

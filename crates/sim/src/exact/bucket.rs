@@ -8,7 +8,7 @@ use limiter::{Numbers, Rate};
 /// follows a cluster's admissions, and its deepest debt is the cluster's overshoot.
 #[derive(Clone, Debug)]
 pub struct ExactBucket {
-    numbers: Numbers,
+    parameters: Numbers,
     /// Ticks left; negative in debt.
     level: i128,
     at_ns: u64,
@@ -25,11 +25,11 @@ impl ExactBucket {
     /// A full bucket of `burst` units, refilled at `rate`.
     pub fn new(burst: u64, rate: Rate) -> Self {
         let divisor = gcd(rate.count, rate.period_ns).max(1);
-        let numbers =
+        let parameters =
             Numbers { burst, per_ns: rate.count / divisor, per_unit: rate.period_ns / divisor };
-        let level = i128::from(burst) * i128::from(numbers.per_unit);
+        let level = i128::from(burst) * i128::from(parameters.per_unit);
         Self {
-            numbers,
+            parameters,
             level,
             at_ns: 0,
             debt_max: 0,
@@ -40,23 +40,23 @@ impl ExactBucket {
     }
 
     /// The parameters, in the limiter's representation.
-    pub fn numbers(&self) -> Numbers {
-        self.numbers
+    pub fn parameters(&self) -> Numbers {
+        self.parameters
     }
 
     /// Ticks of a full bucket.
     pub fn full(&self) -> i128 {
-        i128::from(self.numbers.burst) * i128::from(self.numbers.per_unit)
+        i128::from(self.parameters.burst) * i128::from(self.parameters.per_unit)
     }
 
     /// Converts `units` to ticks.
     pub fn ticks(&self, units: u64) -> i128 {
-        i128::from(units) * i128::from(self.numbers.per_unit)
+        i128::from(units) * i128::from(self.parameters.per_unit)
     }
 
     /// The ticks refilled in `elapsed_ns`.
     pub fn refill(&self, elapsed_ns: u64) -> i128 {
-        i128::from(elapsed_ns) * i128::from(self.numbers.per_ns)
+        i128::from(elapsed_ns) * i128::from(self.parameters.per_ns)
     }
 
     /// Advances to `now_ns` and returns the level in ticks. Time never moves backwards.
@@ -96,7 +96,7 @@ impl ExactBucket {
     }
 
     /// Refunds `units`, up to the capacity.
-    pub fn give_back(&mut self, now_ns: u64, units: u64) {
+    pub fn refund(&mut self, now_ns: u64, units: u64) {
         self.level = self.level_at(now_ns) + self.ticks(units);
         self.level_at(now_ns);
     }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_the_excess_of_the_worst_window() {
+    fn counts_the_overshoot_of_the_worst_window() {
         let mut bucket = bucket();
         bucket.charge(SECOND, 7);
         bucket.charge(2 * SECOND, 3);

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::Worst;
+use super::LowWaterMark;
 
 /// A log in true time. A unit spent at s counts at t if s > t - period.
 #[derive(Clone, Debug)]
@@ -16,7 +16,7 @@ pub struct ExactLog {
     first: usize,
     counting: u64,
     full_at_ns: u64,
-    worst: Worst,
+    worst: LowWaterMark,
 }
 
 impl ExactLog {
@@ -29,7 +29,7 @@ impl ExactLog {
             first: 0,
             counting: 0,
             full_at_ns: 0,
-            worst: Worst::new(limit.into()),
+            worst: LowWaterMark::new(limit.into()),
         }
     }
 
@@ -85,7 +85,7 @@ impl ExactLog {
     }
 
     /// Units that left the log in the `elapsed_ns` before `now_ns`, up to a period.
-    pub fn came(&self, now_ns: u64, elapsed_ns: u64) -> i128 {
+    pub fn refilled_before(&self, now_ns: u64, elapsed_ns: u64) -> i128 {
         let Some(end_ns) = now_ns.checked_sub(self.period_ns) else { return 0 };
         let begin_ns = end_ns.saturating_sub(elapsed_ns.min(self.period_ns));
         let counted = self.spends.iter().filter(|(at_ns, _)| *at_ns <= end_ns);
@@ -93,14 +93,14 @@ impl ExactLog {
     }
 
     /// Units that leave the log in the `elapsed_ns` after `now_ns`.
-    pub fn coming(&self, now_ns: u64, elapsed_ns: u64) -> i128 {
+    pub fn refilled_after(&self, now_ns: u64, elapsed_ns: u64) -> i128 {
         let later_ns = now_ns.saturating_add(elapsed_ns);
         let counting = self.spends.iter().skip(self.first);
         counting.take_while(|(at_ns, _)| at_ns + self.period_ns <= later_ns).map(units).sum()
     }
 
     /// The lowest level after any charge.
-    pub fn worst(&self) -> &Worst {
+    pub fn worst(&self) -> &LowWaterMark {
         &self.worst
     }
 
@@ -146,14 +146,24 @@ mod tests {
     }
 
     #[test]
-    fn tells_what_left_the_log_and_what_will() {
+    fn reports_past_and_future_expiries() {
         let mut log = ExactLog::new(10, SECOND);
         log.charge(5, 1);
         log.charge(7, 2);
         log.charge(SECOND / 2, 4);
-        assert_eq!((log.coming(SECOND / 2, SECOND / 2 + 4), log.coming(9, SECOND - 2)), (0, 3));
+        assert_eq!(
+            (log.refilled_after(SECOND / 2, SECOND / 2 + 4), log.refilled_after(9, SECOND - 2)),
+            (0, 3)
+        );
         let now_ns = SECOND + 7;
         assert_eq!(log.level_at(now_ns), 6);
-        assert_eq!((log.came(now_ns, 1), log.came(now_ns, 2), log.came(now_ns, SECOND)), (2, 3, 3));
+        assert_eq!(
+            (
+                log.refilled_before(now_ns, 1),
+                log.refilled_before(now_ns, 2),
+                log.refilled_before(now_ns, SECOND)
+            ),
+            (2, 3, 3)
+        );
     }
 }

@@ -56,7 +56,7 @@ impl Exact {
     /// Ticks in a unit.
     pub fn per_unit(&self) -> u64 {
         match self {
-            Self::Bucket(bucket) => bucket.numbers().per_unit,
+            Self::Bucket(bucket) => bucket.parameters().per_unit,
             Self::Window(window) => window.per_unit(),
             Self::Log(_) => 1,
         }
@@ -65,7 +65,7 @@ impl Exact {
     /// Capacity, in units.
     pub fn capacity(&self) -> u64 {
         match self {
-            Self::Bucket(bucket) => bucket.numbers().burst,
+            Self::Bucket(bucket) => bucket.parameters().burst,
             Self::Window(window) => window.limit(),
             Self::Log(log) => log.limit(),
         }
@@ -128,28 +128,28 @@ impl Exact {
     }
 
     /// Refunds `units` to a bucket, up to its capacity. Windows and logs ignore refunds.
-    pub fn give_back(&mut self, now_ns: u64, units: u64) {
+    pub fn refund(&mut self, now_ns: u64, units: u64) {
         if let Self::Bucket(bucket) = self {
-            bucket.give_back(now_ns, units);
+            bucket.refund(now_ns, units);
         }
     }
 
     /// The most ticks refilled in the `elapsed_ns` before `now_ns`, for a wall clock that is
     /// `ahead_ns` ahead.
-    pub fn came(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
+    pub fn refilled_before(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         match self {
             Self::Bucket(bucket) => bucket.refill(elapsed_ns),
-            Self::Window(window) => window.came(now_ns, ahead_ns, elapsed_ns),
-            Self::Log(log) => log.came(now_ns, elapsed_ns),
+            Self::Window(window) => window.refilled_before(now_ns, ahead_ns, elapsed_ns),
+            Self::Log(log) => log.refilled_before(now_ns, elapsed_ns),
         }
     }
 
     /// The most ticks refilled in the `elapsed_ns` after `now_ns`, without further usage.
-    pub fn coming(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
+    pub fn refilled_after(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         match self {
             Self::Bucket(bucket) => bucket.refill(elapsed_ns),
-            Self::Window(window) => window.coming(now_ns, ahead_ns, elapsed_ns),
-            Self::Log(log) => log.coming(now_ns, elapsed_ns),
+            Self::Window(window) => window.refilled_after(now_ns, ahead_ns, elapsed_ns),
+            Self::Log(log) => log.refilled_after(now_ns, elapsed_ns),
         }
     }
 
@@ -207,12 +207,12 @@ impl Exact {
 
 /// The lowest level after any charge, and its time.
 #[derive(Clone, Copy, Debug)]
-pub struct Worst {
+pub struct LowWaterMark {
     least: i128,
     at_ns: u64,
 }
 
-impl Worst {
+impl LowWaterMark {
     fn new(full: i128) -> Self {
         Self { least: full, at_ns: 0 }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Worst;
+use super::LowWaterMark;
 use crate::clock::MS;
 
 /// The number of windows kept. No simulated clock skew spans more.
@@ -20,7 +20,7 @@ pub struct ExactWindow {
     /// Units by the number of their window.
     used: BTreeMap<u64, u64>,
     full_at_ns: u64,
-    worst: Worst,
+    worst: LowWaterMark,
 }
 
 impl ExactWindow {
@@ -36,10 +36,10 @@ impl ExactWindow {
     }
 
     fn new(limit: u64, period_ns: u64, unix_ns: u64, slides: bool) -> Self {
-        let worst = Worst::new(0);
+        let worst = LowWaterMark::new(0);
         let used = BTreeMap::new();
         let mut window = Self { limit, period_ns, slides, unix_ns, used, full_at_ns: 0, worst };
-        window.worst = Worst::new(window.full());
+        window.worst = LowWaterMark::new(window.full());
         window
     }
 
@@ -95,13 +95,13 @@ impl ExactWindow {
     }
 
     /// The ticks that expired in the `elapsed_ns` before `now_ns`.
-    pub fn came(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
+    pub fn refilled_before(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         let wall_ns = self.wall_ns(now_ns, ahead_ns);
         self.counting(wall_ns.saturating_sub(elapsed_ns)) - self.counting(wall_ns)
     }
 
     /// The ticks that expire in the `elapsed_ns` after `now_ns`.
-    pub fn coming(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
+    pub fn refilled_after(&self, now_ns: u64, ahead_ns: i64, elapsed_ns: u64) -> i128 {
         let wall_ns = self.wall_ns(now_ns, ahead_ns);
         self.counting(wall_ns) - self.counting(wall_ns.saturating_add(elapsed_ns))
     }
@@ -118,7 +118,7 @@ impl ExactWindow {
     }
 
     /// The lowest level after any charge.
-    pub fn worst(&self) -> &Worst {
+    pub fn worst(&self) -> &LowWaterMark {
         &self.worst
     }
 
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn debt_is_what_counts_above_the_limit_in_the_worst_window() {
+    fn debt_is_the_overshoot_of_the_worst_window() {
         let mut window = ExactWindow::fixed(10, SECOND, 0);
         window.charge_seen(0, 0, 12);
         window.charge_seen(SECOND, 0, 9);
@@ -225,15 +225,21 @@ mod tests {
     }
 
     #[test]
-    fn tells_what_came_back_and_what_will() {
+    fn reports_past_and_future_refill() {
         let mut fixed = ExactWindow::fixed(10, SECOND, 0);
         fixed.charge_seen(SECOND / 2, 0, 4);
-        assert_eq!(fixed.coming(SECOND / 2, 0, SECOND / 2 - 1), 0);
-        assert_eq!(fixed.coming(SECOND / 2, 0, SECOND / 2), 4);
-        assert_eq!((fixed.came(SECOND, 0, 1), fixed.came(3 * SECOND / 2, 0, SECOND / 4)), (4, 0));
+        assert_eq!(fixed.refilled_after(SECOND / 2, 0, SECOND / 2 - 1), 0);
+        assert_eq!(fixed.refilled_after(SECOND / 2, 0, SECOND / 2), 4);
+        assert_eq!(
+            (
+                fixed.refilled_before(SECOND, 0, 1),
+                fixed.refilled_before(3 * SECOND / 2, 0, SECOND / 4)
+            ),
+            (4, 0)
+        );
         let mut sliding = ExactWindow::sliding(10, SECOND, 0);
         sliding.charge_seen(SECOND / 2, 0, 4);
-        assert_eq!(sliding.coming(SECOND, 0, 10 * MS), 40);
-        assert_eq!(sliding.came(SECOND + 30 * MS, 0, 10 * MS), 40);
+        assert_eq!(sliding.refilled_after(SECOND, 0, 10 * MS), 40);
+        assert_eq!(sliding.refilled_before(SECOND + 30 * MS, 0, 10 * MS), 40);
     }
 }

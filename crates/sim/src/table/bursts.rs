@@ -1,17 +1,18 @@
 //! Table rows for bursts, small buckets, large costs and waits.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
-use super::steady::{flow, usual};
-use super::{Bench, Line, SIZES, worse};
+use super::steady::{default_limit, flow};
+use super::{RequirementRow, RowRunner, SIZES, keep_max};
 use crate::clock::{MS, SECOND};
 use crate::scenario::{Allowed, Scenario};
-use crate::workload::{Load, Spread, Workload, seconds};
+use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder, seconds};
 
 const HOUR: u64 = 3_600 * SECOND;
 
-pub(super) const LINES: &[Line] = &[
-    Line {
-        demand: "4. B on every node in 5 / 100 ms after quiet; in 3 ms after two nodes at 0.95x: <= 5",
+pub(super) const ROWS: &[RequirementRow] = &[
+    RequirementRow {
+        requirement: "4. B on every node in 5 / 100 ms after quiet; in 3 ms after two nodes \
+                      at 0.95x: <= 5",
         figures: "overshoot, 20 seeds",
         reference: [
             "0.0 / 0.7; 0.0",
@@ -23,15 +24,16 @@ pub(super) const LINES: &[Line] = &[
         sizes: &SIZES,
         make: everywhere_at_once,
     },
-    Line {
-        demand: "5. just under the flush threshold, then a burst; next to a hot key that eats the flush budget: <= 20",
+    RequirementRow {
+        requirement: "5. just under the flush threshold, then a burst; next to a hot key that \
+                      eats the flush budget: <= 20",
         figures: "overshoot, 40 seeds",
         reference: ["0.7; 0.5", "0.7; 5.0", "2.6; 3.6", "1.4; 13.3", ""],
         sizes: &[2, 3, 5, 10],
-        make: under_theta,
+        make: under_flush_threshold,
     },
-    Line {
-        demand: "8. 8 calls in 1 ms, burst 20, 1/s: >= 99 %, p99 <= 5 ms",
+    RequirementRow {
+        requirement: "8. 8 calls in 1 ms, burst 20, 1/s: >= 99 %, p99 <= 5 ms",
         figures: "admitted; deferred; p50/p99 ms",
         reference: [
             "100.0 %; 0 %; 0.0/0.0",
@@ -41,10 +43,10 @@ pub(super) const LINES: &[Line] = &[
             "100.0 %; 96 %; 2.1/2.5",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| page_loads(bench, nodes, 8),
+        make: |runner, nodes| page_loads(runner, nodes, 8),
     },
-    Line {
-        demand: "8. 16 calls: >= 99 %",
+    RequirementRow {
+        requirement: "8. 16 calls: >= 99 %",
         figures: "the same",
         reference: [
             "100.0 %; 38 %; 1.9/2.2",
@@ -54,10 +56,10 @@ pub(super) const LINES: &[Line] = &[
             "100.0 %; 98 %; 2.3/4.4",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| page_loads(bench, nodes, 16),
+        make: |runner, nodes| page_loads(runner, nodes, 16),
     },
-    Line {
-        demand: "8. 20 calls (the whole bucket): >= 80 % within 5 ms",
+    RequirementRow {
+        requirement: "8. 20 calls (the whole bucket): >= 80 % within 5 ms",
         figures: "the same",
         reference: [
             "95.0 %; 50 %; 2.0/5.0",
@@ -67,17 +69,18 @@ pub(super) const LINES: &[Line] = &[
             "85.0 %; 98 %; 2.4/5.0",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| page_loads(bench, nodes, 20),
+        make: |runner, nodes| page_loads(runner, nodes, 20),
     },
-    Line {
-        demand: "8. 30 each minute of 100/min: >= 99 %",
+    RequirementRow {
+        requirement: "8. 30 each minute of 100/min: >= 99 %",
         figures: "admitted",
         reference: ["100.0 %"; 5],
         sizes: &SIZES,
         make: minute_bursts,
     },
-    Line {
-        demand: "9. B = 50, 1000/s: utilisation >= 98 % (N <= 10); 20x <= 10; 3 per node in 1 ms: 0 over",
+    RequirementRow {
+        requirement: "9. B = 50, 1000/s: utilisation >= 98 % (N <= 10); 20x <= 10; 3 per node \
+                      in 1 ms: 0 over",
         figures: "0.9x / 1.5x; 20x; units over",
         reference: [
             "100 / 100 %; 2 %; 0",
@@ -87,10 +90,10 @@ pub(super) const LINES: &[Line] = &[
             "92 / 100 %; 9 %; 0",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| small(bench, nodes, Allowed::balanced(50, 1000, SECOND)),
+        make: |runner, nodes| small(runner, nodes, Allowed::balanced(50, 1000, SECOND)),
     },
-    Line {
-        demand: "9. B = 20, 20/s: the same, 20x <= 12",
+    RequirementRow {
+        requirement: "9. B = 20, 20/s: the same, 20x <= 12",
         figures: "the same",
         reference: [
             "100 / 100 %; 4 %; 0",
@@ -100,10 +103,10 @@ pub(super) const LINES: &[Line] = &[
             "74 / 78 %; 3 %; 0",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| small(bench, nodes, Allowed::balanced(20, 20, SECOND)),
+        make: |runner, nodes| small(runner, nodes, Allowed::balanced(20, 20, SECOND)),
     },
-    Line {
-        demand: "9. B = 5, 5/s: within the limit; utilisation is the price",
+    RequirementRow {
+        requirement: "9. B = 5, 5/s: within the limit; utilisation is the price",
         figures: "the same",
         reference: [
             "99 / 99 %; 0 %; 0",
@@ -113,10 +116,10 @@ pub(super) const LINES: &[Line] = &[
             "19 / 17 %; 0 %; 0",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| small(bench, nodes, Allowed::balanced(5, 5, SECOND)),
+        make: |runner, nodes| small(runner, nodes, Allowed::balanced(5, 5, SECOND)),
     },
-    Line {
-        demand: "9. the same in `fast`: <= 8 units per node over",
+    RequirementRow {
+        requirement: "9. the same in `fast`: <= 8 units per node over",
         figures: "the same",
         reference: [
             "100 / 100 %; 20 %; 0",
@@ -126,10 +129,10 @@ pub(super) const LINES: &[Line] = &[
             "100 / 100 %; 192 %; 95",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| small(bench, nodes, Allowed::fast(5, 5, SECOND)),
+        make: |runner, nodes| small(runner, nodes, Allowed::fast(5, 5, SECOND)),
     },
-    Line {
-        demand: "9. B = 5, 5 per 15 min: >= 95 %, 0 over",
+    RequirementRow {
+        requirement: "9. B = 5, 5 per 15 min: >= 95 %, 0 over",
         figures: "the same (N <= 5: for a twentieth of the time)",
         reference: [
             "100 / 100 %; 0 %; 0",
@@ -139,10 +142,10 @@ pub(super) const LINES: &[Line] = &[
             "96 / 98 %; 0 %; 0",
         ],
         sizes: &[2, 3, 5, 10],
-        make: |bench, nodes| small(bench, nodes, Allowed::balanced(5, 5, HOUR / 4)),
+        make: |runner, nodes| small(runner, nodes, Allowed::balanced(5, 5, HOUR / 4)),
     },
-    Line {
-        demand: "10. parallel guesses on all nodes, 5/15 min: 0 over; honest: >= 99.9 %",
+    RequirementRow {
+        requirement: "10. parallel guesses on all nodes, 5/15 min: 0 over; honest: >= 99.9 %",
         figures: "units over, 10 seeds; refused, 4 seeds",
         reference: [
             "0.0; 0 of 1693",
@@ -154,15 +157,15 @@ pub(super) const LINES: &[Line] = &[
         sizes: &[2, 3, 5, 10],
         make: logins,
     },
-    Line {
-        demand: "15. costs of 200 / 400 of 1000 next to 0.5x / 0.3x: all admitted",
+    RequirementRow {
+        requirement: "15. costs of 200 / 400 of 1000 next to 0.5x / 0.3x: all admitted",
         figures: "admitted, overshoot, utilisation",
         reference: ["28/28, 0.0, 100.0 %; 28/28, 0.0, 100.0 %"; 5],
         sizes: &SIZES,
         make: large_costs,
     },
-    Line {
-        demand: "17. page loads with one peer at 22 ms, max_wait 5 / 40 ms: >= 99 % with 40",
+    RequirementRow {
+        requirement: "17. page loads with one peer at 22 ms, max_wait 5 / 40 ms: >= 99 % with 40",
         figures: "admitted",
         reference: ["", "75 % / 100 %", "50 % / 100 %", "25 % / 100 %", "5 % / 100 %"],
         sizes: &[3, 5, 10, 50],
@@ -170,41 +173,41 @@ pub(super) const LINES: &[Line] = &[
     },
 ];
 
-fn everywhere_at_once(bench: &mut Bench, nodes: usize) -> Result<String, String> {
+fn everywhere_at_once(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut worst = [0.0; 3];
     let count = if nodes > 10 { 200 } else { 1000 };
     for seed in 1..=20 {
-        for (place, within_ns) in [5 * MS, 100 * MS, 3 * MS].into_iter().enumerate() {
-            let mut scenario = Scenario::new(nodes, usual(), seed);
-            let mut workload = Workload::new(seed * 31 + place as u64);
+        for (index, within_ns) in [5 * MS, 100 * MS, 3 * MS].into_iter().enumerate() {
+            let mut scenario = Scenario::new(nodes, default_limit(), seed);
+            let mut workload = WorkloadBuilder::new(seed * 31 + index as u64);
             let at_ns = 3 * SECOND + SECOND / 2;
-            if place == 2 {
-                let two = Spread::Even(vec![0, nodes - 1]);
-                workload.poisson(&two, Load::of(950.0), SECOND / 2, at_ns);
+            if index == 2 {
+                let two = NodeSpread::Even(vec![0, nodes - 1]);
+                workload.poisson(&two, PoissonLoad::of(950.0), SECOND / 2, at_ns);
             }
             for node in 0..nodes {
                 workload.burst(node, 0, count, at_ns, within_ns);
             }
             scenario.arrivals = workload.done();
             scenario.settle_ns = 2 * SECOND;
-            worse(&mut worst[place], bench.simulate(&scenario)?.excess_percent);
+            keep_max(&mut worst[index], runner.simulate(&scenario)?.overshoot_percent);
         }
     }
     Ok(format!("{:.1} / {:.1}; {:.1}", worst[0], worst[1], worst[2]))
 }
 
-fn under_theta(bench: &mut Bench, nodes: usize) -> Result<String, String> {
+fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut worst = [0.0; 2];
     for seed in 0..40 {
-        for (place, worst) in worst.iter_mut().enumerate() {
-            let mut scenario = Scenario::new(nodes, usual(), seed);
+        for (index, worst) in worst.iter_mut().enumerate() {
+            let mut scenario = Scenario::new(nodes, default_limit(), seed);
             scenario.add_limit(Allowed::balanced(50, 1000, SECOND));
-            let mut workload = Workload::new(130 + seed);
+            let mut workload = WorkloadBuilder::new(130 + seed);
             let late_ns = workload.rng().below(4 * MS);
             let at_ns = 3 * SECOND;
-            if place == 1 {
-                let hot = Load { key: 1, per_s: 3000.0, cost: 1 };
-                let others = Spread::Even((1..nodes).collect());
+            if index == 1 {
+                let hot = PoissonLoad { key: 1, per_s: 3000.0, cost: 1 };
+                let others = NodeSpread::Even((1..nodes).collect());
                 workload.poisson(&others, hot, 0, at_ns + SECOND / 5);
             }
             for node in 1..nodes {
@@ -214,68 +217,68 @@ fn under_theta(bench: &mut Bench, nodes: usize) -> Result<String, String> {
             workload.burst(0, 0, 1000, at_ns + late_ns, 20 * MS);
             scenario.arrivals = workload.done();
             scenario.settle_ns = 2 * SECOND;
-            let (record, _) = bench.record(&scenario)?;
-            let of_first = &record.excess[0];
+            let (record, _) = runner.record(&scenario)?;
+            let of_first = &record.overshoot[0];
             let full = of_first.burst as f64 * of_first.per_unit as f64;
-            worse(worst, of_first.ticks as f64 / full * 100.0);
+            keep_max(worst, of_first.ticks as f64 / full * 100.0);
         }
     }
     Ok(format!("{:.1}; {:.1}", worst[0], worst[1]))
 }
 
-fn page_loads(bench: &mut Bench, nodes: usize, size: u64) -> Result<String, String> {
+fn page_loads(runner: &mut RowRunner, nodes: usize, size: u64) -> Result<String, String> {
     let mut scenario = Scenario::new(nodes, Allowed::balanced(20, 1, SECOND), 1);
     let loads = if nodes > 10 { 20 } else { 100 };
     scenario.arrivals =
-        Workload::new(9).page_loads(nodes, size, 30 * SECOND, loads * 30 * SECOND).done();
+        WorkloadBuilder::new(9).page_loads(nodes, size, 30 * SECOND, loads * 30 * SECOND).done();
     scenario.inspect_every_ns = SECOND;
-    let report = bench.simulate(&scenario)?;
+    let report = runner.simulate(&scenario)?;
     Ok(format!(
         "{:.1} %; {:.0} %; {:.1}/{:.1}",
-        report.utilisation_percent, report.held_percent, report.wait_p50_ms, report.wait_p99_ms
+        report.utilisation_percent, report.deferred_percent, report.wait_p50_ms, report.wait_p99_ms
     ))
 }
 
-fn minute_bursts(bench: &mut Bench, nodes: usize) -> Result<String, String> {
+fn minute_bursts(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut scenario = Scenario::new(nodes, Allowed::balanced(100, 100, 60 * SECOND), 1);
     let loads = if nodes > 10 { 10 } else { 60 };
     scenario.arrivals =
-        Workload::new(9).page_loads(nodes, 30, 60 * SECOND, loads * 60 * SECOND).done();
+        WorkloadBuilder::new(9).page_loads(nodes, 30, 60 * SECOND, loads * 60 * SECOND).done();
     scenario.inspect_every_ns = SECOND;
-    Ok(format!("{:.1} %", bench.simulate(&scenario)?.utilisation_percent))
+    Ok(format!("{:.1} %", runner.simulate(&scenario)?.utilisation_percent))
 }
 
-fn small(bench: &mut Bench, nodes: usize, allowed: Allowed) -> Result<String, String> {
-    let per_s = allowed.rate.count as f64 * SECOND as f64 / allowed.rate.period_ns as f64;
+fn small(runner: &mut RowRunner, nodes: usize, spec: Allowed) -> Result<String, String> {
+    let per_s = spec.rate.count as f64 * SECOND as f64 / spec.rate.period_ns as f64;
     let for_s = if per_s < 1.0 { 20_000.0 } else { (4000.0 / per_s).clamp(15.0, 200.0) };
-    let spread = Spread::all(nodes);
+    let spread = NodeSpread::all(nodes);
     let mut at = |times: f64, for_s: f64| {
         let for_s = seconds(for_s) / SECOND;
-        let mut scenario = flow(nodes, allowed, 3, (&spread, per_s * times, for_s));
+        let mut scenario = flow(nodes, spec, 3, (&spread, per_s * times, for_s));
         scenario.inspect_every_ns = SECOND / 5;
-        bench.simulate(&scenario)
+        runner.simulate(&scenario)
     };
     let (within, above, flood) = (at(0.9, for_s)?, at(1.5, for_s)?, at(20.0, for_s / 5.0)?);
     let mut over = 0.0;
     for seed in 0..40 {
-        let mut scenario = Scenario::new(nodes, allowed, seed);
-        let mut workload = Workload::new(seed);
+        let mut scenario = Scenario::new(nodes, spec, seed);
+        let mut workload = WorkloadBuilder::new(seed);
         (0..nodes).for_each(|node| workload.burst(node, 0, 3, 5 * SECOND, MS));
         scenario.arrivals = workload.done();
-        worse(&mut over, bench.simulate(&scenario)?.excess_units);
+        keep_max(&mut over, runner.simulate(&scenario)?.overshoot_units);
     }
     Ok(format!(
         "{:.0} / {:.0} %; {:.0} %; {over:.0}",
-        within.utilisation_percent, above.utilisation_percent, flood.excess_percent
+        within.utilisation_percent, above.utilisation_percent, flood.overshoot_percent
     ))
 }
 
-fn logins(bench: &mut Bench, nodes: usize) -> Result<String, String> {
-    let allowed = Allowed::balanced(5, 5, HOUR / 4);
+fn logins(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
+    let spec = Allowed::balanced(5, 5, HOUR / 4);
     let mut over = 0.0;
     for seed in 1..=10 {
-        let mut scenario = Scenario::new(nodes, allowed, seed);
-        let mut workload = Workload::new(seed * 13 + 10);
+        let mut scenario = Scenario::new(nodes, spec, seed);
+        let mut workload = WorkloadBuilder::new(seed * 13 + 10);
         for minute in 0..30 {
             for node in 0..nodes {
                 workload.burst(node, 0, 2, SECOND + minute * 60 * SECOND, MS);
@@ -283,12 +286,12 @@ fn logins(bench: &mut Bench, nodes: usize) -> Result<String, String> {
         }
         scenario.arrivals = workload.done();
         scenario.inspect_every_ns = SECOND;
-        worse(&mut over, bench.simulate(&scenario)?.excess_units);
+        keep_max(&mut over, runner.simulate(&scenario)?.overshoot_units);
     }
-    let (mut refused, mut asked) = (0, 0);
+    let (mut refused, mut requested) = (0, 0);
     for seed in 1..=4 {
-        let mut scenario = Scenario::new(nodes, allowed, seed);
-        let mut workload = Workload::new(seed * 13 + 11);
+        let mut scenario = Scenario::new(nodes, spec, seed);
+        let mut workload = WorkloadBuilder::new(seed * 13 + 11);
         // Honest logins are at least 185 s apart, and 485 s on average.
         let mut at_ns = SECOND;
         while at_ns < 20_000 * SECOND {
@@ -298,50 +301,51 @@ fn logins(bench: &mut Bench, nodes: usize) -> Result<String, String> {
         }
         scenario.arrivals = workload.done();
         scenario.inspect_every_ns = 10 * SECOND;
-        asked += scenario.arrivals.len();
-        refused += bench.simulate(&scenario)?.rejected;
+        requested += scenario.arrivals.len();
+        refused += runner.simulate(&scenario)?.rejected;
     }
-    Ok(format!("{over:.1}; {refused} of {asked}"))
+    Ok(format!("{over:.1}; {refused} of {requested}"))
 }
 
-fn large_costs(bench: &mut Bench, nodes: usize) -> Result<String, String> {
+fn large_costs(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut figures = Vec::new();
     for (cost, times) in [(200, 0.5), (400, 0.3)] {
-        let mut scenario = Scenario::new(nodes, usual(), 1);
-        let mut workload = Workload::new(10);
-        workload.poisson(&Spread::all(nodes), Load::of(1000.0 * times), 0, 60 * SECOND);
+        let mut scenario = Scenario::new(nodes, default_limit(), 1);
+        let mut workload = WorkloadBuilder::new(10);
+        workload.poisson(&NodeSpread::all(nodes), PoissonLoad::of(1000.0 * times), 0, 60 * SECOND);
         for turn in 0..28 {
             let node = workload.rng().index(nodes);
             workload.one((5 + 2 * turn) * SECOND, node, 0, cost);
         }
         scenario.arrivals = workload.done();
-        let (record, report) = bench.record(&scenario)?;
+        let (record, report) = runner.record(&scenario)?;
         let costly = scenario.arrivals.iter().zip(&record.outcomes).filter(|(a, _)| a.cost > 1);
         let admitted = costly.clone().filter(|(_, outcome)| outcome.allowed).count();
         figures.push(format!(
             "{admitted}/{}, {:.1}, {:.1} %",
             costly.count(),
-            report.excess_percent,
+            report.overshoot_percent,
             report.utilisation_percent
         ));
     }
     Ok(figures.join("; "))
 }
 
-fn far_peer(bench: &mut Bench, nodes: usize) -> Result<String, String> {
+fn far_peer(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut figures = Vec::new();
     for wait_ms in [5, 40] {
-        let allowed = Allowed::balanced(20, 1, SECOND).held(wait_ms * MS);
-        let mut scenario = Scenario::new(nodes, allowed, 1);
+        let spec = Allowed::balanced(20, 1, SECOND).with_max_wait(wait_ms * MS);
+        let mut scenario = Scenario::new(nodes, spec, 1);
         let loads = if nodes > 10 { 20 } else { 100 };
-        scenario.arrivals =
-            Workload::new(9).page_loads(nodes - 1, 8, 30 * SECOND, loads * 30 * SECOND).done();
+        scenario.arrivals = WorkloadBuilder::new(9)
+            .page_loads(nodes - 1, 8, 30 * SECOND, loads * 30 * SECOND)
+            .done();
         for node in 0..nodes - 1 {
-            scenario.lines.delay_ns[node][nodes - 1] = 11 * MS;
-            scenario.lines.delay_ns[nodes - 1][node] = 11 * MS;
+            scenario.links.delay_ns[node][nodes - 1] = 11 * MS;
+            scenario.links.delay_ns[nodes - 1][node] = 11 * MS;
         }
         scenario.inspect_every_ns = SECOND;
-        figures.push(format!("{:.0} %", bench.simulate(&scenario)?.utilisation_percent));
+        figures.push(format!("{:.0} %", runner.simulate(&scenario)?.utilisation_percent));
     }
     Ok(figures.join(" / "))
 }
@@ -353,8 +357,8 @@ mod tests {
 
     #[test]
     fn a_login_bucket_refills_in_a_quarter_of_an_hour() {
-        let allowed = Allowed::balanced(5, 5, HOUR / 4);
-        let bucket = Exact::bucket(allowed.burst, allowed.rate);
-        assert_eq!(bucket.coming(0, 0, allowed.window_ns()), bucket.full());
+        let spec = Allowed::balanced(5, 5, HOUR / 4);
+        let bucket = Exact::bucket(spec.burst, spec.rate);
+        assert_eq!(bucket.refilled_after(0, 0, spec.window_ns()), bucket.full());
     }
 }

@@ -1,25 +1,25 @@
 //! Table rows for slow limits: short outages and long partitions.
 #![expect(clippy::float_arithmetic, reason = "floats only summarise finished runs")]
 
-use super::faults::cut;
-use super::{Bench, Line, SIZES, least, worse};
-use crate::blip::{Gone, blip};
+use super::faults::partition;
+use super::{RequirementRow, RowRunner, SIZES, keep_max, keep_min};
 use crate::clock::{MS, SECOND};
+use crate::outage::{OutageKind, outage};
 use crate::scenario::{Allowed, Scenario, halves};
-use crate::workload::{Load, Spread, Workload};
+use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
 const HOUR: u64 = 3_600 * SECOND;
 const DAY: u64 = 24 * HOUR;
 const SOME: [usize; 4] = [2, 3, 5, 10];
 
-const BLIP: &str = "utilisation; units over; level error";
+const OUTAGE: &str = "utilisation; units over; level error";
 const ON_BOTH: &str = "overshoot; utilisation; level error";
 
-pub(super) const LINES: &[Line] = &[
-    Line {
-        demand: "13. 100/h, 40 used, one node silent 2 s by pause, partition, crash, then the rest: nothing over, \
-                 level right to 1 unit 1 s after the return",
-        figures: BLIP,
+pub(super) const ROWS: &[RequirementRow] = &[
+    RequirementRow {
+        requirement: "13. 100/h, 40 used, one node silent 2 s by pause, partition, crash, \
+                      then the rest: nothing over, level right to 1 unit 1 s after the return",
+        figures: OUTAGE,
         reference: [
             "100.00 %; 0.0; 0.00",
             "100.00 %; 0.0; 0.00",
@@ -28,11 +28,11 @@ pub(super) const LINES: &[Line] = &[
             "94.00 %; 0.0; 0.00",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| blips(bench, nodes, Allowed::balanced(100, 100, HOUR), 1),
+        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(100, 100, HOUR), 1),
     },
-    Line {
-        demand: "13. the same 20 times",
-        figures: BLIP,
+    RequirementRow {
+        requirement: "13. the same 20 times",
+        figures: OUTAGE,
         reference: [
             "100.00 %; 0.0; 0.00",
             "100.00 %; 0.0; 0.00",
@@ -41,11 +41,11 @@ pub(super) const LINES: &[Line] = &[
             "94.17 %; 0.0; 0.00",
         ],
         sizes: &SOME,
-        make: |bench, nodes| blips(bench, nodes, Allowed::balanced(100, 100, HOUR), 20),
+        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(100, 100, HOUR), 20),
     },
-    Line {
-        demand: "13. 10,000/day: over <= 0.1 % of B, level right to 1 unit",
-        figures: BLIP,
+    RequirementRow {
+        requirement: "13. 10,000/day: over <= 0.1 % of B, level right to 1 unit",
+        figures: OUTAGE,
         reference: [
             "100.00 %; 3.6; 0.00",
             "100.00 %; 2.6; 0.00",
@@ -54,11 +54,11 @@ pub(super) const LINES: &[Line] = &[
             "100.00 %; 2.6; 0.00",
         ],
         sizes: &SIZES,
-        make: |bench, nodes| blips(bench, nodes, Allowed::balanced(10_000, 10_000, DAY), 1),
+        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(10_000, 10_000, DAY), 1),
     },
-    Line {
-        demand: "13. the same 20 times",
-        figures: BLIP,
+    RequirementRow {
+        requirement: "13. the same 20 times",
+        figures: OUTAGE,
         reference: [
             "100.00 %; 4.6; 0.00",
             "100.01 %; 4.6; 0.00",
@@ -67,31 +67,31 @@ pub(super) const LINES: &[Line] = &[
             "100.00 %; 2.6; 0.00",
         ],
         sizes: &SOME,
-        make: |bench, nodes| blips(bench, nodes, Allowed::balanced(10_000, 10_000, DAY), 20),
+        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(10_000, 10_000, DAY), 20),
     },
-    Line {
-        demand: "13. 1000/s",
-        figures: BLIP,
+    RequirementRow {
+        requirement: "13. 1000/s",
+        figures: OUTAGE,
         reference: ["100.00 %; 0.0; 0.00"; 5],
         sizes: &SIZES,
-        make: |bench, nodes| blips(bench, nodes, Allowed::balanced(1000, 1000, SECOND), 1),
+        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(1000, 1000, SECOND), 1),
     },
-    Line {
-        demand: "13. the same 20 times",
-        figures: BLIP,
+    RequirementRow {
+        requirement: "13. the same 20 times",
+        figures: OUTAGE,
         reference: ["100.00 %; 0.0; 0.00"; 5],
         sizes: &SOME,
-        make: |bench, nodes| blips(bench, nodes, Allowed::balanced(1000, 1000, SECOND), 20),
+        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(1000, 1000, SECOND), 20),
     },
-    Line {
-        demand: "13. 100/h, half/half for 2 h, 0.4x on both sides: level error 0",
+    RequirementRow {
+        requirement: "13. 100/h, half/half for 2 h, 0.4x on both sides: level error 0",
         figures: ON_BOTH,
         reference: ["0.0; 100 %; 0.0 .. 0.0"; 5],
         sizes: &SOME,
-        make: |bench, nodes| long_cut(bench, nodes, false, 0.4),
+        make: |runner, nodes| long_partition(runner, nodes, false, 0.4),
     },
-    Line {
-        demand: "13. the same at 1.5x: overshoot 0, error between -5 and 0",
+    RequirementRow {
+        requirement: "13. the same at 1.5x: overshoot 0, error between -5 and 0",
         figures: ON_BOTH,
         reference: [
             "0.0; 97 %; -1.7 .. -1.7",
@@ -101,10 +101,10 @@ pub(super) const LINES: &[Line] = &[
             "0.0; 95 %; -2.0 .. -2.0",
         ],
         sizes: &SOME,
-        make: |bench, nodes| long_cut(bench, nodes, false, 1.5),
+        make: |runner, nodes| long_partition(runner, nodes, false, 1.5),
     },
-    Line {
-        demand: "13. 0.4x on one side: error never above 0",
+    RequirementRow {
+        requirement: "13. 0.4x on one side: error never above 0",
         figures: ON_BOTH,
         reference: [
             "0.0; 100 %; -1.0 .. -1.0",
@@ -114,10 +114,10 @@ pub(super) const LINES: &[Line] = &[
             "0.0; 100 %; -1.0 .. -1.0",
         ],
         sizes: &SOME,
-        make: |bench, nodes| long_cut(bench, nodes, true, 0.4),
+        make: |runner, nodes| long_partition(runner, nodes, true, 0.4),
     },
-    Line {
-        demand: "13. 1.5x on one side: never above 0",
+    RequirementRow {
+        requirement: "13. 1.5x on one side: never above 0",
         figures: ON_BOTH,
         reference: [
             "0.0; 50 %; -49.0 .. -49.0",
@@ -127,19 +127,24 @@ pub(super) const LINES: &[Line] = &[
             "0.0; 50 %; -47.3 .. -47.3",
         ],
         sizes: &SOME,
-        make: |bench, nodes| long_cut(bench, nodes, true, 1.5),
+        make: |runner, nodes| long_partition(runner, nodes, true, 1.5),
     },
 ];
 
-fn blips(bench: &mut Bench, nodes: usize, allowed: Allowed, times: u64) -> Result<String, String> {
+fn outages(
+    runner: &mut RowRunner,
+    nodes: usize,
+    spec: Allowed,
+    times: u64,
+) -> Result<String, String> {
     let (mut used, mut over, mut error) = (f64::INFINITY, 0.0, 0.0);
-    let seeds = if nodes > 10 || allowed.burst > 1_000 { 1 } else { 3 };
-    for gone in Gone::ALL {
+    let seeds = if nodes > 10 || spec.burst > 1_000 { 1 } else { 3 };
+    for kind in OutageKind::ALL {
         for seed in 1..=seeds {
-            let report = bench.simulate(&blip(nodes, gone, times, allowed, seed))?;
-            least(&mut used, report.utilisation_percent);
-            worse(&mut over, report.excess_units);
-            worse(&mut error, report.level_error());
+            let report = runner.simulate(&outage(nodes, kind, times, spec, seed))?;
+            keep_min(&mut used, report.utilisation_percent);
+            keep_max(&mut over, report.overshoot_units);
+            keep_max(&mut error, report.level_error());
         }
     }
     Ok(format!("{used:.2} %; {over:.1}; {error:.2}"))
@@ -147,22 +152,27 @@ fn blips(bench: &mut Bench, nodes: usize, allowed: Allowed, times: u64) -> Resul
 
 /// Splits the cluster in half for two hours, without forgetting members. One side or both get
 /// `times` the rate of a limit of 100/h.
-fn long_cut(bench: &mut Bench, nodes: usize, one_side: bool, times: f64) -> Result<String, String> {
+fn long_partition(
+    runner: &mut RowRunner,
+    nodes: usize,
+    one_side: bool,
+    times: f64,
+) -> Result<String, String> {
     let for_ns = 2 * HOUR;
     let mut scenario = Scenario::new(nodes, Allowed::balanced(100, 100, HOUR), 3);
     scenario.forget_after_ns = DAY;
-    scenario.lines.cuts = vec![cut(10 * SECOND, 10 * SECOND + for_ns, halves(nodes))];
-    let mut workload = Workload::new(5);
+    scenario.links.partitions = vec![partition(10 * SECOND, 10 * SECOND + for_ns, halves(nodes))];
+    let mut workload = WorkloadBuilder::new(5);
     let side = if one_side { (nodes / 2).max(1) } else { nodes };
-    let load = Load::of(100.0 / 3600.0 * times);
-    workload.poisson(&Spread::all(side), load, 0, for_ns + 10 * SECOND);
+    let load = PoissonLoad::of(100.0 / 3600.0 * times);
+    workload.poisson(&NodeSpread::all(side), load, 0, for_ns + 10 * SECOND);
     scenario.arrivals = workload.done();
     scenario.probes.push(for_ns + 11_500 * MS);
     scenario.end_ns = for_ns + 20 * SECOND;
     scenario.inspect_every_ns = 5 * SECOND;
-    let report = bench.simulate(&scenario)?;
+    let report = runner.simulate(&scenario)?;
     Ok(format!(
         "{:.1}; {:.0} %; {:.1} .. {:.1}",
-        report.excess_percent, report.utilisation_percent, report.level_low, report.level_high
+        report.overshoot_percent, report.utilisation_percent, report.level_low, report.level_high
     ))
 }

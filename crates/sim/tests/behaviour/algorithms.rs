@@ -4,13 +4,13 @@
 //! the token bucket's bounds.
 
 use sim::clock::{MS, SECOND};
-use sim::network::Cut;
+use sim::network::Partition;
 use sim::scenario::halves;
-use sim::search::{Class, Common};
-use sim::workload::Workload;
-use sim::{Act, Algorithm, Allowed, Scenario};
+use sim::search::{Class, SearchOptions};
+use sim::workload::WorkloadBuilder;
+use sim::{Algorithm, Allowed, Scenario, ScriptAction};
 
-use crate::{flow, hold, usual};
+use crate::{default_limit, flow, run_checked};
 
 /// All algorithms but the token bucket, which the other tests cover.
 const OTHERS: [Algorithm; 5] = [
@@ -22,18 +22,18 @@ const OTHERS: [Algorithm; 5] = [
 ];
 
 #[test]
-fn mixed_trouble_counts_every_spend_once() {
+fn usage_counts_once_under_mixed_faults() {
     for algorithm in OTHERS {
         for (nodes, seeds) in [(2, 0..4), (3, 0..4), (5, 0..2)] {
             for class in Class::ALL {
                 for seed in seeds.clone() {
-                    let finding = Common::of(algorithm).run(nodes, class, seed).unwrap();
+                    let finding = SearchOptions::of(algorithm).run(nodes, class, seed).unwrap();
                     let name = algorithm.as_str();
                     let replay =
                         format!("replay {nodes} {} {seed} --algorithm {name}", class.as_str());
-                    assert!(finding.faults.is_empty(), "{replay}: {:#?}", finding.faults);
-                    let excess = finding.report.excess_percent;
-                    assert!(excess <= 25.0, "{replay}: {excess} % over");
+                    assert!(finding.violations.is_empty(), "{replay}: {:#?}", finding.violations);
+                    let overshoot = finding.report.overshoot_percent;
+                    assert!(overshoot <= 25.0, "{replay}: {overshoot} % over");
                 }
             }
         }
@@ -41,18 +41,18 @@ fn mixed_trouble_counts_every_spend_once() {
 }
 
 #[test]
-fn wall_clocks_that_are_apart_make_nobody_count_twice_or_never() {
+fn usage_counts_once_under_wall_clock_skew() {
     for algorithm in [Algorithm::FixedWindow, Algorithm::SlidingWindow] {
         for class in Class::ALL {
             for seed in 0..3 {
-                let common = Common { algorithm, skew_ms: 250 };
-                let finding = common.run(3, class, seed).unwrap();
+                let options = SearchOptions { algorithm, skew_ms: 250 };
+                let finding = options.run(3, class, seed).unwrap();
                 let replay = format!(
                     "replay 3 {} {seed} --algorithm {} --skew 250",
                     class.as_str(),
                     algorithm.as_str()
                 );
-                assert!(finding.faults.is_empty(), "{replay}: {:#?}", finding.faults);
+                assert!(finding.violations.is_empty(), "{replay}: {:#?}", finding.violations);
             }
         }
     }
@@ -62,39 +62,41 @@ fn wall_clocks_that_are_apart_make_nobody_count_twice_or_never() {
 fn an_even_flood_is_let_through_at_the_limit() {
     for algorithm in OTHERS {
         for nodes in [2, 3] {
-            let (_, report) = hold(&flow(nodes, usual(), 20_000.0, 4, 1).by(algorithm));
+            let (_, report) =
+                run_checked(&flow(nodes, default_limit(), 20_000.0, 4, 1).by(algorithm));
             let what = format!("N = {nodes}, {algorithm:?}: {report:?}");
-            assert!(report.excess_percent <= 9.0, "{what}");
+            assert!(report.overshoot_percent <= 9.0, "{what}");
             assert!(report.utilisation_percent >= 95.0, "{what}");
         }
     }
 }
 
 #[test]
-fn halves_keep_their_parts_of_a_window_and_of_a_log() {
+fn halves_keep_to_their_partition_quotas() {
     for algorithm in OTHERS {
-        let mut scenario = flow(3, usual(), 1500.0, 16, 3).by(algorithm);
+        let mut scenario = flow(3, default_limit(), 1500.0, 16, 3).by(algorithm);
         let (a, b) = halves(3);
-        let cut = Cut { from_ns: 4 * SECOND, to_ns: 10 * SECOND, a, b, one_way: false };
-        scenario.lines.cuts = vec![cut];
-        let (_, report) = hold(&scenario);
-        assert!(report.excess_percent <= 3.0, "{algorithm:?}: {report:?}");
+        let partition = Partition { from_ns: 4 * SECOND, to_ns: 10 * SECOND, a, b, one_way: false };
+        scenario.links.partitions = vec![partition];
+        let (_, report) = run_checked(&scenario);
+        assert!(report.overshoot_percent <= 3.0, "{algorithm:?}: {report:?}");
     }
 }
 
 #[test]
-fn what_a_crash_has_told_counts_to_the_end_of_the_window() {
+fn replicated_usage_survives_a_crash() {
     for algorithm in OTHERS {
         // A node admits and replicates 40 of 100 units. After a crash it gets requests for all 100.
         let mut scenario = Scenario::new(3, Allowed::balanced(100, 100, 3_600 * SECOND), 1);
         scenario = scenario.by(algorithm);
-        let mut workload = Workload::new(1);
+        let mut workload = WorkloadBuilder::new(1);
         workload.burst(0, 0, 40, SECOND, SECOND);
         workload.burst(0, 0, 100, 12 * SECOND, 2 * SECOND);
         scenario.arrivals = workload.done();
-        scenario.script = vec![(5 * SECOND, Act::Crash(0)), (7 * SECOND, Act::Boot(0, 0))];
-        let (_, report) = hold(&scenario);
-        assert!(report.excess_units.abs() < 1e-9, "{algorithm:?}: {report:?}");
+        scenario.script =
+            vec![(5 * SECOND, ScriptAction::Crash(0)), (7 * SECOND, ScriptAction::Boot(0, 0))];
+        let (_, report) = run_checked(&scenario);
+        assert!(report.overshoot_units.abs() < 1e-9, "{algorithm:?}: {report:?}");
         let admitted: u64 = report.admitted.iter().sum();
         assert!((98..=100).contains(&admitted), "{algorithm:?}: {admitted}");
     }
@@ -103,19 +105,19 @@ fn what_a_crash_has_told_counts_to_the_end_of_the_window() {
 #[test]
 fn a_window_that_begins_is_shared_at_once() {
     let around = |at_ns| {
-        let mut workload = Workload::new(7);
+        let mut workload = WorkloadBuilder::new(7);
         for node in 0..3 {
             workload.burst(node, 0, 1000, at_ns - 20 * MS, 20 * MS);
             workload.burst(node, 0, 1000, at_ns, 20 * MS);
         }
         workload.done()
     };
-    let mut scenario = Scenario::new(3, usual(), 7).by(Algorithm::FixedWindow);
+    let mut scenario = Scenario::new(3, default_limit(), 7).by(Algorithm::FixedWindow);
     scenario.arrivals = around(3 * SECOND);
-    let (_, report) = hold(&scenario);
+    let (_, report) = run_checked(&scenario);
     let admitted: u64 = report.admitted.iter().sum();
     assert!((1980..=2200).contains(&admitted), "{admitted} of twice a thousand: {report:?}");
-    let (_, report) = hold(&scenario.by(Algorithm::SlidingLog));
+    let (_, report) = run_checked(&scenario.by(Algorithm::SlidingLog));
     let admitted: u64 = report.admitted.iter().sum();
     assert!((980..=1050).contains(&admitted), "{admitted} of a thousand: {report:?}");
 }
@@ -124,10 +126,10 @@ fn a_window_that_begins_is_shared_at_once() {
 fn calls_of_a_burst_leave_a_queue_on_one_node_evenly_and_in_order() {
     let mut scenario = Scenario::new(3, Allowed::balanced(100, 50, SECOND), 2);
     scenario = scenario.by(Algorithm::LeakyQueue);
-    let mut workload = Workload::new(2);
+    let mut workload = WorkloadBuilder::new(2);
     workload.burst(1, 0, 100, 3 * SECOND, 400 * MS);
     scenario.arrivals = workload.done();
-    let (record, report) = hold(&scenario);
+    let (record, report) = run_checked(&scenario);
     assert_eq!(report.rejected, 0, "{report:?}");
     assert_eq!(report.overtakes, 0);
     assert!(report.departures_units < 0.001, "{report:?}");

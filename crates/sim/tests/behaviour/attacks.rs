@@ -7,63 +7,64 @@
 
 use cluster::found::{SEARCHED, WORST, Worst};
 use limiter::Accuracy;
-use sim::World;
-use sim::attack::finds::{Find, Finds, SIZES};
-use sim::attack::{Aim, Attack, Damage, Family, Scale};
+use sim::Simulation;
+use sim::attack::finds::{AttackFind, AttackFinds, SIZES};
+use sim::attack::{Attack, AttackDamage, AttackTarget, BurstScale, Family};
 
-use crate::hold;
+use crate::run_checked;
 
 const AGAIN: &str = "regenerate the finds: rlnode-sim attack 4 known --as-data";
 
 /// Runs the finds for clusters of `nodes` again.
 fn run_again(nodes: usize) {
-    let finds = Finds::committed().unwrap();
-    let of_size: Vec<&Find> = finds.finds.iter().filter(|find| find.aim().nodes == nodes).collect();
+    let finds = AttackFinds::committed().unwrap();
+    let of_size: Vec<&AttackFind> =
+        finds.finds.iter().filter(|find| find.target().nodes == nodes).collect();
     assert_eq!(of_size.len(), 8, "N = {nodes}: families, accuracies and scales");
     for find in of_size {
-        let (aim, damage) = (find.aim(), find.run().unwrap());
+        let (target, damage) = (find.target(), find.run().unwrap());
         let name = format!("replay {nodes} {} {}", find.class(), find.seed());
-        assert_eq!(damage.figure(aim.scale), find.figure, "{name}: {AGAIN}");
-        if aim.family == Family::Undisturbed {
+        assert_eq!(damage.figure(target.scale), find.figure, "{name}: {AGAIN}");
+        if target.family == Family::Undisturbed {
             assert_eq!(damage.changes, 0, "{name}: nodes were lost: {AGAIN}");
-            assert_eq!(damage.broken, Vec::<String>::new(), "{name}");
+            assert_eq!(damage.violations, Vec::<String>::new(), "{name}");
         }
     }
 }
 
 #[test]
-fn the_worst_of_two_nodes_is_what_is_committed() {
+fn the_finds_for_two_nodes_reproduce() {
     run_again(2);
 }
 
 #[test]
-fn the_worst_of_three_nodes_is_what_is_committed() {
+fn the_finds_for_three_nodes_reproduce() {
     run_again(3);
 }
 
 #[test]
-fn the_worst_of_five_nodes_is_what_is_committed() {
+fn the_finds_for_five_nodes_reproduce() {
     run_again(5);
 }
 
 #[test]
-fn the_worst_of_seven_nodes_is_what_is_committed() {
+fn the_finds_for_seven_nodes_reproduce() {
     run_again(7);
 }
 
 #[test]
-fn the_worst_of_ten_nodes_is_what_is_committed() {
+fn the_finds_for_ten_nodes_reproduce() {
     run_again(10);
 }
 
 #[test]
-fn the_worst_of_fifty_nodes_is_what_is_committed() {
+fn the_finds_for_fifty_nodes_reproduce() {
     run_again(50);
 }
 
 #[test]
-fn what_nodes_say_of_themselves_is_what_was_found() {
-    let finds = Finds::committed().unwrap();
+fn the_published_figures_match_the_finds() {
+    let finds = AttackFinds::committed().unwrap();
     assert_eq!(WORST.map(|worst| worst.members), SIZES, "rlnode-sim found");
     let searched = &finds.searched;
     assert_eq!(
@@ -72,23 +73,24 @@ fn what_nodes_say_of_themselves_is_what_was_found() {
         "rlnode-sim found"
     );
     for Worst { members, undisturbed, disturbed, fast_undisturbed, fast_disturbed } in WORST {
-        let said = [
+        let published = [
             (Accuracy::Balanced, Family::Undisturbed, undisturbed),
             (Accuracy::Balanced, Family::Disturbed, disturbed),
             (Accuracy::Fast, Family::Undisturbed, fast_undisturbed),
             (Accuracy::Fast, Family::Disturbed, fast_disturbed),
         ];
-        for (accuracy, family, said) in said {
-            let worst =
-                |scale| finds.worst(&Aim { nodes: members, accuracy, family, scale }).unwrap();
-            let (large, small) = (worst(Scale::Large), worst(Scale::Small));
+        for (accuracy, family, published) in published {
+            let worst = |scale| {
+                finds.worst(&AttackTarget { nodes: members, accuracy, family, scale }).unwrap()
+            };
+            let (large, small) = (worst(BurstScale::Large), worst(BurstScale::Small));
             assert_eq!(
-                (u64::from(said.permille), said.class, said.seed),
+                (u64::from(published.permille), published.class, published.seed),
                 (large.figure, large.class(), large.seed()),
                 "N = {members}: rlnode-sim found"
             );
             assert_eq!(
-                (u64::from(said.units), said.units_class, said.units_seed),
+                (u64::from(published.units), published.units_class, published.units_seed),
                 (small.figure, small.class(), small.seed()),
                 "N = {members}: rlnode-sim found"
             );
@@ -96,35 +98,35 @@ fn what_nodes_say_of_themselves_is_what_was_found() {
     }
 }
 
-fn damage(attack: &str) -> Damage {
+fn damage(attack: &str) -> AttackDamage {
     let scenario = Attack::parse(attack).unwrap().scenario();
-    Damage::of(&scenario, &World::run(scenario.clone()).unwrap())
+    AttackDamage::of(&scenario, &Simulation::run(scenario.clone()).unwrap())
 }
 
 /// Ten nodes each get a request for the whole bucket, while one link is too slow for a reservation
 /// to complete within `max_wait`. Then each gets requests for single units. The overshoot must not
 /// exceed one burst, and every invariant must hold.
 #[test]
-fn what_is_given_back_is_not_spent_here_and_there() {
+fn competing_reservations_on_a_slow_link_stay_bounded() {
     let damage = damage(
         "N=10 seed=1004190 mode=balanced burst=4 window=10000 wait=5 delay=1000 jitter=0 loss=0 \
          line=20:3ff:3000 line=3ff:20:3000 ask=207260:3ff:0:1:4:10000:0 \
          ask=219417:3ff:0:4:1:0:60",
     );
     assert!(damage.units <= 4, "{damage:?}");
-    assert!(damage.broken.is_empty(), "{damage:?}");
+    assert!(damage.violations.is_empty(), "{damage:?}");
 }
 
 /// Seven overloaded nodes get large requests that together exceed the bucket. Two overlapping
 /// partitions begin, the first while those checks may still wait. Each group must count all that it
 /// admits, so that the overshoot does not exceed one burst.
 #[test]
-fn what_a_group_spends_of_what_is_relieved_is_charged() {
+fn large_requests_in_overlapping_partitions_stay_bounded() {
     let damage = damage(
         "N=7 seed=113728 mode=balanced burst=200 window=1000 wait=20 delay=1000 jitter=500 loss=0 \
          line=7f:77:3000 ask=240285:7f:0:279:1:1132000:0 ask=241486:7f:0:400:2:1132000:0 \
-         ask=245872:26:0:1:106:100000:0 ask=245887:2b:0:300:1:979000:0 ask=247050:7f:2:29:1:16743:0 \
-         ask=247089:7f:0:1:174:0:0 ask=253603:7f:0:351:2:1644000:-60 \
+         ask=245872:26:0:1:106:100000:0 ask=245887:2b:0:300:1:979000:0 \
+         ask=247050:7f:2:29:1:16743:0 ask=247089:7f:0:1:174:0:0 ask=253603:7f:0:351:2:1644000:-60 \
          ask=279111:7f:0:391:1:1633277:0 cut=254104:829094:1b:0 cut=287533:1964666:2:0",
     );
     assert!(damage.permille <= 1_000, "{damage:?}");
@@ -134,7 +136,7 @@ fn what_a_group_spends_of_what_is_relieved_is_charged() {
 /// get requests for most or all of the bucket. The overshoot must not exceed 40 units of the burst
 /// of 99.
 #[test]
-fn what_is_given_back_while_members_are_missing_fills_the_level_and_no_more() {
+fn large_requests_during_a_pause_stay_bounded() {
     let damage = damage(
         "N=5 seed=355468 mode=balanced burst=99 window=1000 wait=20 delay=1000 jitter=0 loss=0 \
          line=7:1f:50000 line=1e:1f:3000 ask=588620:1f:0:5:99:99573:60 \
@@ -147,7 +149,7 @@ fn what_is_given_back_while_members_are_missing_fills_the_level_and_no_more() {
 /// takes a snapshot from the third. Under continued load the overshoot must not exceed 65 % of the
 /// burst, and every invariant must hold.
 #[test]
-fn what_the_counts_of_another_contain_is_not_given_back_again() {
+fn a_crash_during_a_partition_stays_bounded() {
     let damage = damage(
         "N=3 seed=151358 mode=balanced burst=999 window=3600000 wait=5 delay=5000 jitter=0 \
          loss=0 ask=20934:7:0:2:999:0:-400 ask=29588:7:0:2000:1:1223000:-400 \
@@ -155,18 +157,18 @@ fn what_the_counts_of_another_contain_is_not_given_back_again() {
          cut=36691:1703260:1:0 crash=112359:223977:2",
     );
     assert!(damage.permille <= 650, "{damage:?}");
-    assert!(damage.broken.is_empty(), "{damage:?}");
+    assert!(damage.violations.is_empty(), "{damage:?}");
 }
 
 /// Two nodes restart during overlapping partitions, one of them one-way, so that nodes must rejoin.
 /// No node may request polls in a busy loop, and the cluster must settle.
 #[test]
-fn a_node_that_joins_anew_is_not_polled_all_the_time() {
+fn a_rejoining_node_does_not_poll_in_a_busy_loop() {
     let attack = Attack::parse(
         "N=5 seed=640414 mode=fast burst=3 window=50 wait=0 delay=1000 jitter=0 loss=0 \
          ask=280421:4:0:1:2:2000:0 ask=282426:1b:3:963:1:321000:0 ask=606158:1f:0:4:1:2000:0 \
          ask=608589:1e:0:1:1:0:-60 cut=0:1283337:f:0 restart=236892:634091:1 \
          restart=644091:796916:0 cut=282407:4159274:1e:1",
     );
-    hold(&attack.unwrap().scenario_to_rest());
+    run_checked(&attack.unwrap().settling_scenario());
 }

@@ -3,42 +3,42 @@
 
 mod algorithms;
 mod attacks;
-mod blips;
-mod cuts;
 mod found;
 mod last_units;
 mod levels;
 mod loads;
 mod operations;
-mod parts;
+mod outages;
+mod partition_quotas;
+mod partitions;
 mod replay;
 mod reservations;
 mod restarts;
 mod seeds;
 
 use sim::clock::SECOND;
-use sim::workload::{Load, Spread, Workload};
-use sim::{Allowed, Record, Report, Scenario, simulate};
+use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
+use sim::{Allowed, RunRecord, Scenario, SimReport, simulate};
 
 /// Runs a scenario, and asserts that every invariant holds and that the cluster settles.
-fn hold(scenario: &Scenario) -> (Record, Report) {
+fn run_checked(scenario: &Scenario) -> (RunRecord, SimReport) {
     let (record, report) = simulate(scenario).unwrap();
     let what = format!("N = {}, seed {}", scenario.nodes, scenario.seed);
-    assert!(record.broken.is_empty(), "{what}: {:#?}", record.broken);
+    assert!(record.violations.is_empty(), "{what}: {:#?}", record.violations);
     assert!(record.stuck.is_empty(), "{what}: {:#?}", record.stuck);
     (record, report)
 }
 
 /// A burst of 1000 units, refilled at 1000 per second.
-fn usual() -> Allowed {
+fn default_limit() -> Allowed {
     Allowed::balanced(1000, 1000, SECOND)
 }
 
 /// A Poisson load, spread evenly over all nodes.
-fn flow(nodes: usize, allowed: Allowed, per_s: f64, for_s: u64, seed: u64) -> Scenario {
-    let mut scenario = Scenario::new(nodes, allowed, seed);
-    let mut workload = Workload::new(seed);
-    workload.poisson(&Spread::all(nodes), Load::of(per_s), 0, for_s * SECOND);
+fn flow(nodes: usize, spec: Allowed, per_s: f64, for_s: u64, seed: u64) -> Scenario {
+    let mut scenario = Scenario::new(nodes, spec, seed);
+    let mut workload = WorkloadBuilder::new(seed);
+    workload.poisson(&NodeSpread::all(nodes), PoissonLoad::of(per_s), 0, for_s * SECOND);
     scenario.arrivals = workload.done();
     scenario
 }

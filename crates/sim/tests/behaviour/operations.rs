@@ -1,12 +1,12 @@
 //! Operator commands under network faults.
 
 use sim::clock::{MS, SECOND};
-use sim::network::Cut;
-use sim::scenario::everyone;
-use sim::workload::{Load, Spread, Workload};
-use sim::{Act, Allowed, Scenario};
+use sim::network::Partition;
+use sim::scenario::all_nodes;
+use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
+use sim::{Allowed, Scenario, ScriptAction};
 
-use crate::hold;
+use crate::run_checked;
 
 const HOUR: u64 = 3_600 * SECOND;
 const NODES: usize = 5;
@@ -15,12 +15,12 @@ const NODES: usize = 5;
 /// links with jitter and loss.
 fn scenario(seed: u64) -> Scenario {
     let mut scenario = Scenario::new(NODES, Allowed::balanced(10_000, 1, HOUR), seed);
-    scenario.lines.jitter_ns = 60 * MS;
-    scenario.lines.loss_ppm = 100_000;
-    let mut workload = Workload::new(seed);
+    scenario.links.jitter_ns = 60 * MS;
+    scenario.links.loss_ppm = 100_000;
+    let mut workload = WorkloadBuilder::new(seed);
     for from_s in [0, 6, 12] {
         let span = from_s * SECOND..(from_s + 2) * SECOND;
-        workload.poisson(&Spread::all(NODES), Load::of(400.0), span.start, span.end);
+        workload.poisson(&NodeSpread::all(NODES), PoissonLoad::of(400.0), span.start, span.end);
     }
     scenario.arrivals = workload.done();
     scenario
@@ -38,7 +38,7 @@ fn node(seed: u64, turn: u64) -> usize {
 
 /// Asserts that every probed level is within one unit of the truth.
 fn levels_are_true(scenario: &Scenario) {
-    let (record, _) = hold(scenario);
+    let (record, _) = run_checked(scenario);
     let unit = i128::from(HOUR);
     assert!(!record.probes.is_empty());
     for probe in &record.probes {
@@ -64,7 +64,7 @@ fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
         for burst in 0..3 {
             for turn in 0..2 {
                 let at_ns = burst * 6 * SECOND + rng(seed, 1 + 2 * burst + turn, 2_000) * MS;
-                scenario.script.push((at_ns, Act::Reset(operator, 0)));
+                scenario.script.push((at_ns, ScriptAction::Reset(operator, 0)));
             }
         }
         scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
@@ -75,21 +75,27 @@ fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
 
 /// Resets happen during short and long partitions. Every node must have the true level afterwards.
 #[test]
-fn a_reset_in_a_cut_holds_everywhere_when_it_is_mended() {
+fn a_reset_in_a_partition_applies_everywhere_after_the_resync() {
     for seed in 0..40 {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         for turn in 0..3 {
             let at_ns = 200 * MS + rng(seed, 10 + turn, 13_800) * MS;
-            scenario.script.push((at_ns, Act::Reset(operator, 0)));
+            scenario.script.push((at_ns, ScriptAction::Reset(operator, 0)));
             let from_ns = at_ns.saturating_sub(rng(seed, 20 + turn, 600) * MS);
             let to_ns = at_ns + (50 + rng(seed, 30 + turn, 1_500)) * MS;
-            let a = 1 + rng(seed, 40 + turn, everyone(NODES) - 1);
+            let a = 1 + rng(seed, 40 + turn, all_nodes(NODES) - 1);
             let b = match rng(seed, 50 + turn, 2) {
-                0 => everyone(NODES) & !a,
+                0 => all_nodes(NODES) & !a,
                 _ => 1 << node(seed, 60 + turn),
             };
-            scenario.lines.cuts.push(Cut { from_ns, to_ns, a: a & !b, b, one_way: false });
+            scenario.links.partitions.push(Partition {
+                from_ns,
+                to_ns,
+                a: a & !b,
+                b,
+                one_way: false,
+            });
         }
         scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
         scenario.end_ns = 26 * SECOND;
@@ -100,17 +106,17 @@ fn a_reset_in_a_cut_holds_everywhere_when_it_is_mended() {
 
 /// The snapshot of a starting node includes the resets and their pending credits.
 #[test]
-fn a_reset_while_a_node_starts_is_in_what_it_takes() {
+fn a_reset_reaches_a_starting_node() {
     for seed in 0..20 {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         let joiner = (operator + 1 + node(seed, 1) % (NODES - 1)) % NODES;
         for turn in 0..2 {
             let back_ns = (3 + 6 * turn) * SECOND;
-            scenario.script.push((back_ns - SECOND, Act::Leave(joiner)));
-            scenario.script.push((back_ns, Act::Boot(joiner, 0)));
+            scenario.script.push((back_ns - SECOND, ScriptAction::Leave(joiner)));
+            scenario.script.push((back_ns, ScriptAction::Boot(joiner, 0)));
             let at_ns = back_ns + rng(seed, 10 + turn, 1_000) * MS;
-            scenario.script.push((at_ns, Act::Reset(operator, 0)));
+            scenario.script.push((at_ns, ScriptAction::Reset(operator, 0)));
         }
         scenario.script.sort_by_key(|(at_ns, _)| *at_ns);
         scenario.probes = vec![17 * SECOND, 18 * SECOND];

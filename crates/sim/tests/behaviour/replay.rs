@@ -9,7 +9,7 @@ fn a_run_replays_from_its_seed() {
         for (nodes, seed) in [(3, 1), (5, 2)] {
             let first = run(nodes, class, seed).unwrap();
             let again = run(nodes, class, seed).unwrap();
-            assert_eq!(first.trace, again.trace, "N = {nodes}, {class:?}, seed {seed}");
+            assert_eq!(first.fingerprint, again.fingerprint, "N = {nodes}, {class:?}, seed {seed}");
         }
     }
 }
@@ -17,6 +17,6 @@ fn a_run_replays_from_its_seed() {
 #[test]
 fn another_seed_is_another_run() {
     let (first, other) = (scenario(3, Class::Faults, 1), scenario(3, Class::Faults, 2));
-    let trace = |scenario| simulate(scenario).unwrap().0.trace.hash();
-    assert_ne!(trace(&first), trace(&other));
+    let fingerprint = |scenario| simulate(scenario).unwrap().0.fingerprint.hash();
+    assert_ne!(fingerprint(&first), fingerprint(&other));
 }

@@ -2,38 +2,38 @@
 //! it, and before the peers learn of the usage.
 
 use sim::clock::{MS, SECOND};
-use sim::network::Cut;
-use sim::workload::Workload;
-use sim::{Act, Algorithm, Allowed, Scenario};
+use sim::network::Partition;
+use sim::workload::WorkloadBuilder;
+use sim::{Algorithm, Allowed, Scenario, ScriptAction};
 
-use crate::hold;
+use crate::run_checked;
 
-/// Node 0 of three gets a request for 90 of 100 units, and `trouble` hits it shortly afterwards.
+/// Node 0 of three gets a request for 90 of 100 units, and `fault` hits it shortly afterwards.
 /// Node 1 gets requests for 20 units during the fault, and for the rest after it. Returns the
 /// admitted units of each run.
-fn passed(trouble: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
+fn passed(fault: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
     let mut passed = Vec::new();
     for algorithm in Algorithm::ALL {
         for step in 0..10 {
-            let allowed = Allowed::balanced(100, 100, 86_400 * SECOND).by(algorithm);
-            let mut scenario = Scenario::new(3, allowed, step);
-            let mut workload = Workload::new(step);
+            let spec = Allowed::balanced(100, 100, 86_400 * SECOND).by(algorithm);
+            let mut scenario = Scenario::new(3, spec, step);
+            let mut workload = WorkloadBuilder::new(step);
             workload.one(0, 0, 0, 90);
             workload.costly_burst((1, 0), (20, 1), SECOND, SECOND / 2);
             workload.costly_burst((1, 0), (110, 1), 8 * SECOND, 4 * SECOND);
             scenario.arrivals = workload.done();
-            trouble(&mut scenario, MS / 4 + step * MS / 2);
+            fault(&mut scenario, MS / 4 + step * MS / 2);
             scenario.settle_ns = 8 * SECOND;
-            passed.push(hold(&scenario).1.admitted.iter().sum());
+            passed.push(run_checked(&scenario).1.admitted.iter().sum());
         }
     }
     passed
 }
 
 #[test]
-fn a_cut_neither_loses_reserved_units_nor_gives_them_out_twice() {
+fn a_partition_neither_loses_reserved_units_nor_admits_them_twice() {
     let passed = passed(|scenario, from_ns| {
-        scenario.lines.cuts.push(Cut {
+        scenario.links.partitions.push(Partition {
             from_ns,
             to_ns: 3 * SECOND,
             a: 0b001,
@@ -45,9 +45,10 @@ fn a_cut_neither_loses_reserved_units_nor_gives_them_out_twice() {
 }
 
 #[test]
-fn what_a_node_had_reserved_at_its_crash_counts_as_spent() {
+fn the_reservations_of_a_crashed_node_count_as_usage() {
     let mut passed = passed(|scenario, at_ns| {
-        scenario.script = vec![(at_ns, Act::Crash(0)), (3 * SECOND, Act::Boot(0, 0))];
+        scenario.script =
+            vec![(at_ns, ScriptAction::Crash(0)), (3 * SECOND, ScriptAction::Boot(0, 0))];
     });
     passed.sort_unstable();
     passed.dedup();
@@ -56,15 +57,16 @@ fn what_a_node_had_reserved_at_its_crash_counts_as_spent() {
 
 #[test]
 fn units_that_a_paused_node_kept_are_not_lost_with_a_snapshot() {
-    let mut scenario = Scenario::new(3, Allowed::balanced(100, 100, 86_400 * SECOND).held(0), 1);
-    let mut workload = Workload::new(1);
+    let mut scenario =
+        Scenario::new(3, Allowed::balanced(100, 100, 86_400 * SECOND).with_max_wait(0), 1);
+    let mut workload = WorkloadBuilder::new(1);
     workload.one(0, 0, 0, 90);
     workload.costly_burst((2, 0), (90, 1), 12 * SECOND, 9 * SECOND);
     scenario.arrivals = workload.done();
     scenario.script = vec![
-        (100 * MS, Act::Pause(0, 5 * SECOND)),
-        (SECOND, Act::Leave(2)),
-        (2 * SECOND, Act::Boot(2, 0)),
+        (100 * MS, ScriptAction::Pause(0, 5 * SECOND)),
+        (SECOND, ScriptAction::Leave(2)),
+        (2 * SECOND, ScriptAction::Boot(2, 0)),
     ];
-    assert_eq!(hold(&scenario).1.admitted, [0, 0, 90]);
+    assert_eq!(run_checked(&scenario).1.admitted, [0, 0, 90]);
 }

@@ -1,7 +1,7 @@
 //! A fixed set of seeds of the random search. To run more:
 //! `cargo run --release -p rlnode-sim -- search 1000`.
 
-use sim::search::{Class, Common, run};
+use sim::search::{Class, SearchOptions, run};
 
 /// Runs `seeds` of every class on `nodes` nodes. Every invariant must hold, the cluster must
 /// settle, and the overshoot must stay within the bound of the class.
@@ -10,9 +10,9 @@ fn search(nodes: usize, seeds: std::ops::Range<u64>) {
         for seed in seeds.clone() {
             let finding = run(nodes, class, seed).unwrap();
             let replay = format!("replay {nodes} {} {seed}", class.as_str());
-            assert!(finding.faults.is_empty(), "{replay}: {:#?}", finding.faults);
-            let excess = finding.report.excess_percent;
-            assert!(excess <= excess_percent_max(class), "{replay}: {excess} % over");
+            assert!(finding.violations.is_empty(), "{replay}: {:#?}", finding.violations);
+            let overshoot = finding.report.overshoot_percent;
+            assert!(overshoot <= overshoot_percent_max(class), "{replay}: {overshoot} % over");
         }
     }
 }
@@ -20,7 +20,7 @@ fn search(nodes: usize, seeds: std::ops::Range<u64>) {
 /// The allowed overshoot, as a percentage of the capacity. Partitions cost most: until a node
 /// notices one, it may use the share that its demand earned, while the others use their partition
 /// quota.
-fn excess_percent_max(class: Class) -> f64 {
+fn overshoot_percent_max(class: Class) -> f64 {
     match class {
         Class::FaultFree => 10.0,
         Class::Delays | Class::LargeCosts => 15.0,
@@ -29,11 +29,14 @@ fn excess_percent_max(class: Class) -> f64 {
 }
 
 #[test]
-fn clients_have_every_unit_and_true_waits_by_every_algorithm() {
+fn clients_get_every_unit_and_accurate_waits_with_every_algorithm() {
     for algorithm in sim::Algorithm::ALL {
         for (nodes, seeds) in [(2, 30), (3, 20), (10, 5)] {
             for seed in 0..seeds {
-                let faults = Common::of(algorithm).run(nodes, Class::Clients, seed).unwrap().faults;
+                let faults = SearchOptions::of(algorithm)
+                    .run(nodes, Class::Clients, seed)
+                    .unwrap()
+                    .violations;
                 let name = algorithm.as_str();
                 assert!(
                     faults.is_empty(),
@@ -45,21 +48,21 @@ fn clients_have_every_unit_and_true_waits_by_every_algorithm() {
 }
 
 #[test]
-fn two_nodes_in_mixed_trouble() {
+fn two_nodes_under_mixed_faults() {
     search(2, 0..12);
 }
 
 #[test]
-fn three_nodes_in_mixed_trouble() {
+fn three_nodes_under_mixed_faults() {
     search(3, 0..10);
 }
 
 #[test]
-fn five_nodes_in_mixed_trouble() {
+fn five_nodes_under_mixed_faults() {
     search(5, 0..6);
 }
 
 #[test]
-fn ten_nodes_in_mixed_trouble() {
+fn ten_nodes_under_mixed_faults() {
     search(10, 0..2);
 }

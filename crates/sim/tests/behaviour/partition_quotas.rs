@@ -4,7 +4,7 @@ use limiter::{Members, View, ViewMember, member_id};
 use rng::Rng;
 
 #[test]
-fn the_parts_of_disjoint_groups_sum_to_the_whole() {
+fn the_quotas_of_disjoint_groups_sum_to_the_limit() {
     let mut rng = Rng::new(1);
     for round in 0..2_000 {
         let size = rng.between(1, 12);

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use limiter::{Verdict, Wait};
 
-use super::memory::Memory;
+use super::memory::TableMemory;
 use super::series::Series;
 use crate::clock::SECOND;
 
 /// The maximum number of admissions kept for measuring windows. They take about 64 MB.
-const PASSINGS_MAX: usize = 2_000_000;
+const ADMISSIONS_MAX: usize = 2_000_000;
 
 /// The window of a given length in which one key had the most admitted units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,43 +59,43 @@ pub struct Judgement {
     /// Units over time.
     pub series: Series,
     /// Memory of the tables.
-    pub memory: Memory,
+    pub memory: TableMemory,
     /// The calls left out of the window and denial figures, because there were too many to track.
     pub unmeasured: u64,
 }
 
 /// Accumulates the measurements of one algorithm.
 #[derive(Clone, Debug)]
-pub(super) struct Judge {
-    judgement: Judgement,
+pub(super) struct DecisionMeter {
+    measurements: Judgement,
     lengths_ns: [u64; 3],
-    keys: BTreeMap<Box<[u8]>, Key>,
+    keys: BTreeMap<Box<[u8]>, KeyHistory>,
     keys_max: usize,
-    passings: usize,
+    admissions: usize,
     /// The earliest time of the next sweep for idle keys.
     sweep_at_ns: u64,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Key {
+struct KeyHistory {
     /// The time and units of each admission within the longest window.
-    passings: VecDeque<(u64, u64)>,
-    windows: [Window; 3],
+    admissions: VecDeque<(u64, u64)>,
+    windows: [WindowCursor; 3],
     denied_since_ns: Option<u64>,
     seen_ns: u64,
 }
 
 /// The suffix of a key's admissions that lies within one window.
 #[derive(Clone, Copy, Debug, Default)]
-struct Window {
+struct WindowCursor {
     first: usize,
     units: u128,
 }
 
-impl Judge {
+impl DecisionMeter {
     /// Measures windows of 1 s, 2 s and `period_ns`, for at most `keys_max` keys at a time.
     pub(super) fn new(period_ns: u64, keys_max: usize, series: Series) -> Self {
-        let judgement = Judgement {
+        let measurements = Judgement {
             allowed: 0,
             denied: 0,
             units: 0,
@@ -107,86 +107,94 @@ impl Judge {
             never: 0,
             delays: Delays::default(),
             series,
-            memory: Memory::default(),
+            memory: TableMemory::default(),
             unmeasured: 0,
         };
         let lengths_ns = [SECOND, 2 * SECOND, period_ns];
-        Self { judgement, lengths_ns, keys: BTreeMap::new(), keys_max, passings: 0, sweep_at_ns: 0 }
+        Self {
+            measurements,
+            lengths_ns,
+            keys: BTreeMap::new(),
+            keys_max,
+            admissions: 0,
+            sweep_at_ns: 0,
+        }
     }
 
     /// Records the `verdict` on one call.
     pub(super) fn handle(&mut self, at_ns: u64, key: &[u8], cost: u64, verdict: &Verdict<'_>) {
-        self.judgement.series.asked(at_ns, cost);
+        self.measurements.series.asked(at_ns, cost);
         if verdict.allowed {
-            self.pass(at_ns, key, cost, verdict.delay.to_ns());
+            self.admit(at_ns, key, cost, verdict.delay.to_ns());
         } else {
-            self.judgement.denied += 1;
+            self.measurements.denied += 1;
             match verdict.retry_after {
-                Wait::NEVER => self.judgement.never += 1,
-                wait => self.judgement.longest_wait = self.judgement.longest_wait.max(wait),
+                Wait::NEVER => self.measurements.never += 1,
+                wait => self.measurements.longest_wait = self.measurements.longest_wait.max(wait),
             }
             self.measure(at_ns, key, None);
         }
     }
 
     /// Records an admitted call that proceeds after `delay_ns`.
-    pub(super) fn pass(&mut self, at_ns: u64, key: &[u8], cost: u64, delay_ns: u64) {
+    pub(super) fn admit(&mut self, at_ns: u64, key: &[u8], cost: u64, delay_ns: u64) {
         let leaves_ns = at_ns.saturating_add(delay_ns);
-        self.judgement.allowed += 1;
-        self.judgement.units = self.judgement.units.saturating_add(cost);
-        self.judgement.series.passed(leaves_ns, cost);
-        let delays = &mut self.judgement.delays;
+        self.measurements.allowed += 1;
+        self.measurements.units = self.measurements.units.saturating_add(cost);
+        self.measurements.series.passed(leaves_ns, cost);
+        let delays = &mut self.measurements.delays;
         delays.delayed += u64::from(delay_ns > 0);
         delays.total_ns += u128::from(delay_ns);
         delays.longest_ns = delays.longest_ns.max(delay_ns);
         self.measure(at_ns, key, Some((leaves_ns, cost)));
     }
 
-    pub(super) fn memory(&mut self) -> &mut Memory {
-        &mut self.judgement.memory
+    pub(super) fn memory(&mut self) -> &mut TableMemory {
+        &mut self.measurements.memory
     }
 
     pub(super) fn finish(self) -> Judgement {
-        self.judgement
+        self.measurements
     }
 
-    /// Updates the windows of `key`. `passing` has the time and units, or is `None` for a denial.
-    fn measure(&mut self, at_ns: u64, key: &[u8], passing: Option<(u64, u64)>) {
+    /// Updates the windows of `key`. `admission` has the time and units, or is `None` for a denial.
+    fn measure(&mut self, at_ns: u64, key: &[u8], admission: Option<(u64, u64)>) {
         let is_new = !self.keys.contains_key(key);
-        if !self.has_room(is_new) && at_ns >= self.sweep_at_ns {
+        if !self.has_capacity(is_new) && at_ns >= self.sweep_at_ns {
             self.drop_idle(at_ns);
         }
-        if !self.has_room(is_new) {
-            self.judgement.unmeasured += 1;
+        if !self.has_capacity(is_new) {
+            self.measurements.unmeasured += 1;
             return;
         }
         if is_new {
-            self.keys.insert(key.into(), Key::default());
+            self.keys.insert(key.into(), KeyHistory::default());
         }
         let key = self.keys.get_mut(key).expect("a new key was just inserted");
         key.seen_ns = key.seen_ns.max(at_ns);
         let denied_ns = at_ns.saturating_sub(*key.denied_since_ns.get_or_insert(at_ns));
-        let longest_ns = &mut self.judgement.longest_denial_ns;
+        let longest_ns = &mut self.measurements.longest_denial_ns;
         *longest_ns = (*longest_ns).max(denied_ns);
-        let Some((leaves_ns, units)) = passing else { return };
+        let Some((leaves_ns, units)) = admission else { return };
         key.denied_since_ns = None;
-        let before = key.passings.len();
-        key.pass(leaves_ns, units, &self.lengths_ns);
-        self.passings = self.passings + key.passings.len() - before;
-        let Judgement { worst_second, worst_two_seconds, worst_period, .. } = &mut self.judgement;
+        let before = key.admissions.len();
+        key.admit(leaves_ns, units, &self.lengths_ns);
+        self.admissions = self.admissions + key.admissions.len() - before;
+        let Judgement { worst_second, worst_two_seconds, worst_period, .. } =
+            &mut self.measurements;
         for (worst, window) in
             [worst_second, worst_two_seconds, worst_period].into_iter().zip(key.windows)
         {
             let units = u64::try_from(window.units).unwrap_or(u64::MAX);
             if units > worst.units {
-                let from_unix_ns = key.passings[window.first].0;
+                let from_unix_ns = key.admissions[window.first].0;
                 *worst = Worst { units, from_unix_ns };
             }
         }
     }
 
-    fn has_room(&self, for_new_key: bool) -> bool {
-        self.passings < PASSINGS_MAX && (!for_new_key || self.keys.len() < self.keys_max)
+    fn has_capacity(&self, for_new_key: bool) -> bool {
+        self.admissions < ADMISSIONS_MAX && (!for_new_key || self.keys.len() < self.keys_max)
     }
 
     /// Drops the keys that were idle for the longest window. This visits every key, so it runs
@@ -194,32 +202,32 @@ impl Judge {
     fn drop_idle(&mut self, now_ns: u64) {
         let longest_ns = self.lengths_ns.iter().copied().max().expect("there are three windows");
         self.sweep_at_ns = now_ns.saturating_add(longest_ns / 16);
-        let is_idle = |key: &Key| {
-            let last_ns = key.passings.back().map_or(0, |passing| passing.0).max(key.seen_ns);
+        let is_idle = |key: &KeyHistory| {
+            let last_ns = key.admissions.back().map_or(0, |admission| admission.0).max(key.seen_ns);
             now_ns.saturating_sub(last_ns) >= longest_ns
         };
-        let passings = &mut self.passings;
+        let admissions = &mut self.admissions;
         self.keys.retain(|_, key| {
             let is_idle = is_idle(key);
             if is_idle {
-                *passings -= key.passings.len();
+                *admissions -= key.admissions.len();
             }
             !is_idle
         });
     }
 }
 
-impl Key {
-    fn pass(&mut self, at_ns: u64, units: u64, lengths_ns: &[u64; 3]) {
+impl KeyHistory {
+    fn admit(&mut self, at_ns: u64, units: u64, lengths_ns: &[u64; 3]) {
         // Queued calls leave in arrival order.
-        let at_ns = at_ns.max(self.passings.back().map_or(0, |last| last.0));
-        match self.passings.back_mut() {
+        let at_ns = at_ns.max(self.admissions.back().map_or(0, |last| last.0));
+        match self.admissions.back_mut() {
             Some(last) if last.0 == at_ns => last.1 = last.1.saturating_add(units),
-            _ => self.passings.push_back((at_ns, units)),
+            _ => self.admissions.push_back((at_ns, units)),
         }
         for (window, length_ns) in self.windows.iter_mut().zip(lengths_ns) {
             window.units += u128::from(units);
-            while let Some((first_ns, first_units)) = self.passings.get(window.first)
+            while let Some((first_ns, first_units)) = self.admissions.get(window.first)
                 && at_ns - first_ns >= *length_ns
             {
                 window.units -= u128::from(*first_units);
@@ -228,7 +236,7 @@ impl Key {
         }
         let gone =
             self.windows.iter().map(|window| window.first).min().expect("there are three windows");
-        self.passings.drain(..gone);
+        self.admissions.drain(..gone);
         self.windows.iter_mut().for_each(|window| window.first -= gone);
     }
 }
@@ -253,13 +261,13 @@ mod tests {
         }
     }
 
-    fn judge() -> Judge {
-        Judge::new(10 * SECOND, 2, Series::new(0, SECOND))
+    fn meter() -> DecisionMeter {
+        DecisionMeter::new(10 * SECOND, 2, Series::new(0, SECOND))
     }
 
     #[test]
-    fn the_fullest_windows_are_half_open_and_of_one_key() {
-        let mut judge = judge();
+    fn peak_windows_are_half_open_and_per_key() {
+        let mut meter = meter();
         for (at_ns, key) in [
             (0, b"a"),
             (SECOND - 1, b"a"),
@@ -269,64 +277,64 @@ mod tests {
             (9 * SECOND, b"a"),
             (10 * SECOND, b"a"),
         ] {
-            judge.handle(at_ns, key, 1, &verdict(true, 0, 0));
+            meter.handle(at_ns, key, 1, &verdict(true, 0, 0));
         }
-        let judgement = judge.finish();
-        assert_eq!(judgement.worst_second, Worst { units: 2, from_unix_ns: 0 });
-        assert_eq!(judgement.worst_two_seconds, Worst { units: 3, from_unix_ns: 0 });
-        assert_eq!(judgement.worst_period, Worst { units: 5, from_unix_ns: 0 });
-        assert_eq!((judgement.allowed, judgement.denied, judgement.units), (7, 0, 7));
+        let measurements = meter.finish();
+        assert_eq!(measurements.worst_second, Worst { units: 2, from_unix_ns: 0 });
+        assert_eq!(measurements.worst_two_seconds, Worst { units: 3, from_unix_ns: 0 });
+        assert_eq!(measurements.worst_period, Worst { units: 5, from_unix_ns: 0 });
+        assert_eq!((measurements.allowed, measurements.denied, measurements.units), (7, 0, 7));
     }
 
     #[test]
     fn costs_count_as_units() {
-        let mut judge = judge();
-        judge.handle(SECOND, b"a", 5, &verdict(true, 0, 0));
-        judge.handle(SECOND, b"a", 2, &verdict(true, 0, 0));
-        judge.handle(4 * SECOND, b"a", 3, &verdict(true, 0, 0));
-        let judgement = judge.finish();
-        assert_eq!(judgement.worst_second.units, 7);
-        assert_eq!(judgement.worst_period.units, 10);
-        assert_eq!((judgement.allowed, judgement.units), (3, 10));
+        let mut meter = meter();
+        meter.handle(SECOND, b"a", 5, &verdict(true, 0, 0));
+        meter.handle(SECOND, b"a", 2, &verdict(true, 0, 0));
+        meter.handle(4 * SECOND, b"a", 3, &verdict(true, 0, 0));
+        let measurements = meter.finish();
+        assert_eq!(measurements.worst_second.units, 7);
+        assert_eq!(measurements.worst_period.units, 10);
+        assert_eq!((measurements.allowed, measurements.units), (3, 10));
     }
 
     #[test]
     fn a_denial_lasts_until_the_key_passes_again() {
-        let mut judge = judge();
+        let mut meter = meter();
         for (at_s, key, allowed) in
             [(1, b"a", false), (2, b"a", false), (3, b"b", true), (7, b"a", true), (9, b"b", false)]
         {
-            judge.handle(at_s * SECOND, key, 1, &verdict(allowed, at_s * SECOND, 0));
+            meter.handle(at_s * SECOND, key, 1, &verdict(allowed, at_s * SECOND, 0));
         }
-        judge.handle(11 * SECOND, b"b", 1, &verdict(false, u64::MAX, 0));
-        let judgement = judge.finish();
-        assert_eq!(judgement.longest_denial_ns, 6 * SECOND);
-        assert_eq!(judgement.longest_wait, Wait::from_ns(9 * SECOND));
-        assert_eq!((judgement.denied, judgement.never), (4, 1));
+        meter.handle(11 * SECOND, b"b", 1, &verdict(false, u64::MAX, 0));
+        let measurements = meter.finish();
+        assert_eq!(measurements.longest_denial_ns, 6 * SECOND);
+        assert_eq!(measurements.longest_wait, Wait::from_ns(9 * SECOND));
+        assert_eq!((measurements.denied, measurements.never), (4, 1));
     }
 
     #[test]
-    fn what_waits_counts_when_it_leaves() {
-        let mut judge = judge();
+    fn a_queued_call_counts_when_it_leaves() {
+        let mut meter = meter();
         for call in 0..3 {
-            judge.handle(0, b"a", 1, &verdict(true, 0, call * SECOND));
+            meter.handle(0, b"a", 1, &verdict(true, 0, call * SECOND));
         }
-        let judgement = judge.finish();
-        assert_eq!(judgement.worst_second.units, 1);
-        let Delays { delayed, total_ns, longest_ns } = judgement.delays;
+        let measurements = meter.finish();
+        assert_eq!(measurements.worst_second.units, 1);
+        let Delays { delayed, total_ns, longest_ns } = measurements.delays;
         assert_eq!((delayed, total_ns, longest_ns), (2, 3_000_000_000, 2 * SECOND));
-        let passed: Vec<_> = judgement.series.slots().iter().map(|slot| slot.passed).collect();
+        let passed: Vec<_> = measurements.series.slots().iter().map(|slot| slot.passed).collect();
         assert_eq!(passed, [1, 1, 1]);
     }
 
     #[test]
     fn too_many_keys_are_counted_and_idle_ones_make_room() {
-        let mut judge = judge();
+        let mut meter = meter();
         for key in [b"a", b"b", b"c"] {
-            judge.handle(SECOND, key, 1, &verdict(true, 0, 0));
+            meter.handle(SECOND, key, 1, &verdict(true, 0, 0));
         }
-        assert_eq!(judge.judgement.unmeasured, 1);
-        judge.handle(20 * SECOND, b"c", 1, &verdict(true, 0, 0));
-        assert_eq!((judge.judgement.unmeasured, judge.keys.len(), judge.passings), (1, 1, 1));
+        assert_eq!(meter.measurements.unmeasured, 1);
+        meter.handle(20 * SECOND, b"c", 1, &verdict(true, 0, 0));
+        assert_eq!((meter.measurements.unmeasured, meter.keys.len(), meter.admissions), (1, 1, 1));
     }
 }

@@ -23,7 +23,7 @@ pub struct Weather {
 
 /// The datagram counters of one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct DirectionCounts {
     /// Datagrams forwarded, duplicates included.
     pub forwarded: u64,
     /// Payload bytes forwarded.
@@ -31,11 +31,11 @@ pub struct Counts {
     /// Datagrams dropped as random loss.
     pub lost: u64,
     /// Datagrams dropped because the direction was blocked when they arrived or became due.
-    pub cut: u64,
+    pub blocked: u64,
     /// Datagrams sent twice.
     pub duplicated: u64,
     /// Datagrams delayed so that others could overtake.
     pub reordered: u64,
     /// Datagrams dropped because the queue was full or the send failed.
-    pub crowded_out: u64,
+    pub overflowed: u64,
 }

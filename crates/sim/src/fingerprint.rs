@@ -4,12 +4,12 @@ use rng::mix;
 
 /// A running hash of events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Trace {
+pub struct RunFingerprint {
     hash: u64,
     events: u64,
 }
 
-impl Trace {
+impl RunFingerprint {
     /// Adds the event that `words` identify.
     pub fn note(&mut self, words: &[u64]) {
         self.events += 1;
@@ -43,9 +43,9 @@ mod tests {
     #[test]
     fn the_order_of_events_matters() {
         let traced = |events: &[u64]| {
-            let mut trace = Trace::default();
-            events.iter().for_each(|event| trace.note(&[*event]));
-            trace
+            let mut fingerprint = RunFingerprint::default();
+            events.iter().for_each(|event| fingerprint.note(&[*event]));
+            fingerprint
         };
         assert_eq!(traced(&[1, 2, 3]), traced(&[1, 2, 3]));
         assert_ne!(traced(&[1, 2, 3]).hash(), traced(&[1, 3, 2]).hash());

@@ -4,10 +4,11 @@ use limiter::Accuracy;
 use rng::Rng;
 
 use super::plan::{
-    Attack, END_US_MAX, FAULTS_MAX, Fault, KEYS_MAX, LINES_MAX, Line, MOVES_MAX, Move,
+    Attack, AttackFault, END_US_MAX, FAULTS_MAX, KEYS_MAX, LINK_DELAYS_MAX, LinkDelay, MOVES_MAX,
+    Move,
 };
-use super::{Aim, Family, Scale};
-use crate::scenario::everyone;
+use super::{AttackTarget, BurstScale, Family};
+use crate::scenario::all_nodes;
 
 /// A millisecond and a second, in µs.
 const MS: u64 = 1_000;
@@ -23,54 +24,54 @@ const BURSTS_SMALL: [u64; 9] = [1, 2, 3, 5, 10, 20, 20, 50, 99];
 const WINDOWS_MS: [u64; 9] = [50, 100, 300, 1_000, 1_000, 3_000, 10_000, 60_000, 3_600_000];
 const WAITS_MS: [u64; 5] = [0, 5, 5, 5, 20];
 
-/// Generates a random attack for `aim`.
-pub(super) fn draw(aim: &Aim, rng: &mut Rng) -> Attack {
+/// Generates a random attack for `target`.
+pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
     let is_slow = rng.below(4) == 0;
     let mut attack = Attack {
-        nodes: aim.nodes,
+        nodes: target.nodes,
         seed: rng.below(1 << 20),
-        accuracy: aim.accuracy,
-        burst: a_burst(aim.scale, rng),
+        accuracy: target.accuracy,
+        burst: draw_burst(target.scale, rng),
         window_ms: rng.one_of(&WINDOWS_MS),
-        wait_ms: if aim.accuracy == Accuracy::Fast { 0 } else { rng.one_of(&WAITS_MS) },
+        wait_ms: if target.accuracy == Accuracy::Fast { 0 } else { rng.one_of(&WAITS_MS) },
         delay_us: rng.one_of(&DELAYS_US),
         jitter_us: rng.one_of(&[0, 0, 0, 0, 500, 5_000]),
         loss_ppm: rng.one_of(&[0, 0, 0, 0, 0, 20_000]),
-        lines: Vec::new(),
+        links: Vec::new(),
         moves: Vec::new(),
         faults: Vec::new(),
     };
     if is_slow {
-        let (node, delay_us) = (1 << rng.index(aim.nodes), rng.one_of(&SLOW_US));
-        let all = everyone(aim.nodes);
-        attack.lines.push(Line { from: node, to: all, delay_us });
-        attack.lines.push(Line { from: all, to: node, delay_us });
+        let (node, delay_us) = (1 << rng.index(target.nodes), rng.one_of(&SLOW_US));
+        let all = all_nodes(target.nodes);
+        attack.links.push(LinkDelay { from: node, to: all, delay_us });
+        attack.links.push(LinkDelay { from: all, to: node, delay_us });
     }
     let mut at_us = rng.below(300 * MS);
     for _ in 0..rng.between(2, 9) {
-        let step = a_move(&attack, at_us, rng);
+        let step = draw_move(&attack, at_us, rng);
         // The next move either overlaps this one or follows it.
-        at_us += if rng.below(2) == 0 { step.within_us } else { 0 } + a_gap(&attack, rng);
+        at_us += if rng.below(2) == 0 { step.within_us } else { 0 } + draw_gap(&attack, rng);
         attack.moves.push(step);
     }
-    if aim.family == Family::Disturbed {
+    if target.family == Family::Disturbed {
         for _ in 0..rng.between(1, FAULTS_MAX as u64) {
-            let fault = a_fault(&attack, rng);
+            let fault = draw_fault(&attack, rng);
             attack.faults.push(fault);
         }
     }
-    in_bounds(&mut attack);
+    clamp_to_bounds(&mut attack);
     attack
 }
 
-fn a_burst(scale: Scale, rng: &mut Rng) -> u64 {
+fn draw_burst(scale: BurstScale, rng: &mut Rng) -> u64 {
     match scale {
-        Scale::Large => rng.one_of(&BURSTS_LARGE),
-        Scale::Small => rng.one_of(&BURSTS_SMALL),
+        BurstScale::Large => rng.one_of(&BURSTS_LARGE),
+        BurstScale::Small => rng.one_of(&BURSTS_SMALL),
     }
 }
 
-fn a_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
+fn draw_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
     let (nodes, burst) = (some_nodes(attack.nodes, rng), attack.burst);
     let share = burst.div_ceil(attack.nodes as u64);
     let within_us = rng.one_of(&[0, 0, 300, 2 * MS, 10 * MS, 100 * MS]);
@@ -107,7 +108,7 @@ fn a_move(attack: &Attack, at_us: u64, rng: &mut Rng) -> Move {
 }
 
 /// Draws the time until the next move, in µs.
-fn a_gap(attack: &Attack, rng: &mut Rng) -> u64 {
+fn draw_gap(attack: &Attack, rng: &mut Rng) -> u64 {
     match rng.below(6) {
         // Before the node replicates the usage.
         0 => rng.below(500),
@@ -117,19 +118,19 @@ fn a_gap(attack: &Attack, rng: &mut Rng) -> u64 {
         2 => 2 * attack.delay_us + rng.below(2 * MS),
         // Around the deadline of a deferred check.
         3 => attack.wait_ms * MS + rng.below(2 * MS),
-        4 => wide(SECOND / 4, rng),
-        _ => wide(2 * SECOND, rng),
+        4 => log_uniform(SECOND / 4, rng),
+        _ => log_uniform(2 * SECOND, rng),
     }
 }
 
 /// Draws a number up to `most`. Every order of magnitude is about equally likely.
-fn wide(most: u64, rng: &mut Rng) -> u64 {
+fn log_uniform(most: u64, rng: &mut Rng) -> u64 {
     let bits = u64::from(u64::BITS - most.leading_zeros());
     (rng.next_u64() >> (u64::BITS as u64 - 1 - rng.below(bits))).min(most)
 }
 
 fn some_nodes(nodes: usize, rng: &mut Rng) -> u64 {
-    let all = everyone(nodes);
+    let all = all_nodes(nodes);
     let one = 1 << rng.index(nodes);
     match rng.below(5) {
         0 | 1 => all,
@@ -140,83 +141,83 @@ fn some_nodes(nodes: usize, rng: &mut Rng) -> u64 {
 }
 
 /// Draws a fault near the time of a move.
-fn a_fault(attack: &Attack, rng: &mut Rng) -> Fault {
+fn draw_fault(attack: &Attack, rng: &mut Rng) -> AttackFault {
     let around_us = attack.moves[rng.index(attack.moves.len())].at_us;
-    let from_us = (around_us + wide(SECOND, rng)).saturating_sub(wide(SECOND, rng));
-    let to_us = from_us + 50 * MS + wide(4 * SECOND, rng);
+    let from_us = (around_us + log_uniform(SECOND, rng)).saturating_sub(log_uniform(SECOND, rng));
+    let to_us = from_us + 50 * MS + log_uniform(4 * SECOND, rng);
     let node = rng.index(attack.nodes);
     match rng.below(7) {
         0..=3 => {
             let nodes = some_nodes(attack.nodes, rng);
-            Fault::Cut { from_us, to_us, nodes, one_way: rng.below(4) == 0 }
+            AttackFault::Partition { from_us, to_us, nodes, one_way: rng.below(4) == 0 }
         }
-        4 => Fault::Crash { from_us, to_us, node },
-        5 => Fault::Pause { from_us, to_us, node },
-        _ => Fault::Restart { from_us, to_us, node },
+        4 => AttackFault::Crash { from_us, to_us, node },
+        5 => AttackFault::Pause { from_us, to_us, node },
+        _ => AttackFault::Restart { from_us, to_us, node },
     }
 }
 
 /// Returns `attack` with one to three mutations.
-pub(super) fn vary(attack: &Attack, aim: &Aim, rng: &mut Rng) -> Attack {
+pub(super) fn mutate(attack: &Attack, target: &AttackTarget, rng: &mut Rng) -> Attack {
     let mut attack = attack.clone();
     for _ in 0..rng.between(1, 3) {
         match rng.below(16) {
-            0 => vary_numbers(&mut attack, aim, rng),
-            1 => vary_lines(&mut attack, rng),
-            2 if aim.family == Family::Disturbed => vary_faults(&mut attack, rng),
-            3 if aim.family == Family::Disturbed => vary_faults(&mut attack, rng),
+            0 => mutate_parameters(&mut attack, target, rng),
+            1 => mutate_links(&mut attack, rng),
+            2 if target.family == Family::Disturbed => mutate_faults(&mut attack, rng),
+            3 if target.family == Family::Disturbed => mutate_faults(&mut attack, rng),
             4 => shift_from(&mut attack, rng),
-            5 => vary_moves(&mut attack, rng),
-            _ => vary_move(&mut attack, rng),
+            5 => mutate_moves(&mut attack, rng),
+            _ => mutate_move(&mut attack, rng),
         }
     }
-    in_bounds(&mut attack);
+    clamp_to_bounds(&mut attack);
     attack
 }
 
-fn vary_numbers(attack: &mut Attack, aim: &Aim, rng: &mut Rng) {
+fn mutate_parameters(attack: &mut Attack, target: &AttackTarget, rng: &mut Rng) {
     match rng.below(8) {
         0 => attack.seed = rng.below(1 << 20),
-        1 => attack.burst = a_burst(aim.scale, rng),
+        1 => attack.burst = draw_burst(target.scale, rng),
         2 => attack.window_ms = rng.one_of(&WINDOWS_MS),
-        3 if aim.accuracy == Accuracy::Balanced => attack.wait_ms = rng.one_of(&WAITS_MS),
+        3 if target.accuracy == Accuracy::Balanced => attack.wait_ms = rng.one_of(&WAITS_MS),
         4 => attack.delay_us = rng.one_of(&DELAYS_US),
         5 => attack.jitter_us = rng.one_of(&[0, 500, 5_000]),
         6 => attack.loss_ppm = rng.one_of(&[0, 20_000]),
-        _ => attack.burst = aim.scale.fit(scaled(attack.burst, rng)),
+        _ => attack.burst = target.scale.fit(scaled(attack.burst, rng)),
     }
 }
 
-fn vary_lines(attack: &mut Attack, rng: &mut Rng) {
-    if !attack.lines.is_empty() && rng.below(2) == 0 {
-        let place = rng.index(attack.lines.len());
+fn mutate_links(attack: &mut Attack, rng: &mut Rng) {
+    if !attack.links.is_empty() && rng.below(2) == 0 {
+        let index = rng.index(attack.links.len());
         if rng.below(3) == 0 {
-            attack.lines.remove(place);
+            attack.links.remove(index);
         } else {
-            attack.lines[place].delay_us = scaled(attack.lines[place].delay_us, rng);
+            attack.links[index].delay_us = scaled(attack.links[index].delay_us, rng);
         }
-    } else if attack.lines.len() < LINES_MAX {
+    } else if attack.links.len() < LINK_DELAYS_MAX {
         let (from, to) = (some_nodes(attack.nodes, rng), some_nodes(attack.nodes, rng));
-        attack.lines.push(Line { from, to, delay_us: rng.one_of(&SLOW_US) });
+        attack.links.push(LinkDelay { from, to, delay_us: rng.one_of(&SLOW_US) });
     }
 }
 
-fn vary_faults(attack: &mut Attack, rng: &mut Rng) {
-    let place = rng.index(attack.faults.len());
+fn mutate_faults(attack: &mut Attack, rng: &mut Rng) {
+    let index = rng.index(attack.faults.len());
     match rng.below(4) {
         0 => {
-            let fault = a_fault(attack, rng);
-            attack.faults[place] = fault;
+            let fault = draw_fault(attack, rng);
+            attack.faults[index] = fault;
         }
         1 if attack.faults.len() < FAULTS_MAX => {
-            let fault = a_fault(attack, rng);
+            let fault = draw_fault(attack, rng);
             attack.faults.push(fault);
         }
         2 if attack.faults.len() > 1 => {
-            attack.faults.remove(place);
+            attack.faults.remove(index);
         }
         _ => {
-            let (from_us, to_us) = attack.faults[place].times_mut();
+            let (from_us, to_us) = attack.faults[index].times_mut();
             let time_us = if rng.below(2) == 0 { from_us } else { to_us };
             *time_us = moved(*time_us, SECOND, rng);
         }
@@ -226,7 +227,7 @@ fn vary_faults(attack: &mut Attack, rng: &mut Rng) {
 /// Shifts a random move, and everything after it, in time.
 fn shift_from(attack: &mut Attack, rng: &mut Rng) {
     let from_us = attack.moves[rng.index(attack.moves.len())].at_us;
-    let by_us = wide(SECOND / 4, rng);
+    let by_us = log_uniform(SECOND / 4, rng);
     let is_later = rng.below(2) == 0;
     let shifted = |at_us: u64| {
         if at_us < from_us {
@@ -247,31 +248,31 @@ fn shift_from(attack: &mut Attack, rng: &mut Rng) {
 }
 
 /// Removes, repeats or adds a move.
-fn vary_moves(attack: &mut Attack, rng: &mut Rng) {
-    let place = rng.index(attack.moves.len());
-    let is_room = attack.moves.len() < MOVES_MAX;
+fn mutate_moves(attack: &mut Attack, rng: &mut Rng) {
+    let index = rng.index(attack.moves.len());
+    let may_add = attack.moves.len() < MOVES_MAX;
     match rng.below(3) {
         0 if attack.moves.len() > 1 => {
-            attack.moves.remove(place);
+            attack.moves.remove(index);
         }
-        1 if is_room => {
-            let at_us = attack.moves[place].at_us + a_gap(attack, rng);
-            let again = Move { at_us, ..attack.moves[place] };
+        1 if may_add => {
+            let at_us = attack.moves[index].at_us + draw_gap(attack, rng);
+            let again = Move { at_us, ..attack.moves[index] };
             attack.moves.push(again);
         }
-        _ if is_room => {
-            let at_us = attack.moves[place].at_us + a_gap(attack, rng);
-            let step = a_move(attack, at_us, rng);
+        _ if may_add => {
+            let at_us = attack.moves[index].at_us + draw_gap(attack, rng);
+            let step = draw_move(attack, at_us, rng);
             attack.moves.push(step);
         }
         _ => {}
     }
 }
 
-fn vary_move(attack: &mut Attack, rng: &mut Rng) {
-    let place = rng.index(attack.moves.len());
+fn mutate_move(attack: &mut Attack, rng: &mut Rng) {
+    let index = rng.index(attack.moves.len());
     let (nodes, burst) = (attack.nodes, attack.burst);
-    let step = &mut attack.moves[place];
+    let step = &mut attack.moves[index];
     match rng.below(9) {
         0 | 1 => step.at_us = moved(step.at_us, SECOND / 4, rng),
         2 => step.nodes = some_nodes(nodes, rng),
@@ -297,7 +298,7 @@ fn scaled(number: u64, rng: &mut Rng) -> u64 {
 
 /// Shifts `time_us` by up to `most_us` in either direction.
 fn moved(time_us: u64, most_us: u64, rng: &mut Rng) -> u64 {
-    let by_us = wide(most_us, rng);
+    let by_us = log_uniform(most_us, rng);
     if rng.below(2) == 0 { time_us + by_us } else { time_us.saturating_sub(by_us) }
 }
 
@@ -305,14 +306,14 @@ fn moved(time_us: u64, most_us: u64, rng: &mut Rng) -> u64 {
 pub(super) fn bound_burst(attack: &mut Attack, most: u64) {
     if attack.burst > most {
         attack.burst = most;
-        in_bounds(attack);
+        clamp_to_bounds(attack);
     }
 }
 
 /// Clamps all values of a generated or mutated attack to their valid ranges.
-fn in_bounds(attack: &mut Attack) {
-    let all = everyone(attack.nodes);
-    for line in &mut attack.lines {
+fn clamp_to_bounds(attack: &mut Attack) {
+    let all = all_nodes(attack.nodes);
+    for line in &mut attack.links {
         line.delay_us = line.delay_us.clamp(1, SLOW_US[SLOW_US.len() - 1]);
     }
     let burst = attack.burst;
@@ -325,7 +326,7 @@ fn in_bounds(attack: &mut Attack) {
     }
     attack.moves.sort_by_key(|step| step.at_us);
     for fault in &mut attack.faults {
-        if let Fault::Cut { nodes, .. } = fault
+        if let AttackFault::Partition { nodes, .. } = fault
             && (*nodes == all || *nodes == 0)
         {
             *nodes = 1;
@@ -334,20 +335,22 @@ fn in_bounds(attack: &mut Attack) {
         *from_us = (*from_us).min(DRAWN_US_MAX);
         *to_us = (*to_us).clamp(*from_us + 10 * MS, END_US_MAX);
     }
-    apart(&mut attack.faults);
+    separate_outages(&mut attack.faults);
 }
 
 /// Makes all crashes, pauses and restarts hit the same node, and postpones those that overlap.
 ///
 /// An attack that stops every node before the first is back erases all usage. That result needs no
 /// search.
-fn apart(faults: &mut [Fault]) {
-    faults.sort_by_key(Fault::from_us);
+fn separate_outages(faults: &mut [AttackFault]) {
+    faults.sort_by_key(AttackFault::from_us);
     let (mut free_us, mut stopped) = (0, None);
     for fault in faults {
         match fault {
-            Fault::Cut { .. } => continue,
-            Fault::Crash { node, .. } | Fault::Pause { node, .. } | Fault::Restart { node, .. } => {
+            AttackFault::Partition { .. } => continue,
+            AttackFault::Crash { node, .. }
+            | AttackFault::Pause { node, .. }
+            | AttackFault::Restart { node, .. } => {
                 *node = *stopped.get_or_insert(*node);
             }
         }
@@ -364,31 +367,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_drawn_and_varied_can_be_said_in_text() {
+    fn generated_and_mutated_attacks_round_trip_through_text() {
         for seed in 0..300 {
             let mut rng = Rng::new(seed);
             let nodes = rng.one_of(&[2, 3, 5, 50]);
-            let aim = Aim {
+            let target = AttackTarget {
                 nodes,
                 accuracy: rng.one_of(&[Accuracy::Balanced, Accuracy::Fast]),
                 family: rng.one_of(&Family::ALL),
-                scale: rng.one_of(&Scale::ALL),
+                scale: rng.one_of(&BurstScale::ALL),
             };
-            let mut attack = draw(&aim, &mut rng);
+            let mut attack = draw(&target, &mut rng);
             for _ in 0..50 {
                 let text = attack.to_string();
                 assert_eq!(Attack::parse(&text).as_ref(), Ok(&attack), "{text}");
-                assert_eq!(aim.family == Family::Disturbed, !attack.faults.is_empty(), "{text}");
-                assert_eq!(aim.scale, Scale::of(attack.burst), "{text}");
-                attack = vary(&attack, &aim, &mut rng);
+                assert_eq!(target.family == Family::Disturbed, !attack.faults.is_empty(), "{text}");
+                assert_eq!(target.scale, BurstScale::of(attack.burst), "{text}");
+                attack = mutate(&attack, &target, &mut rng);
             }
         }
     }
 
     #[test]
-    fn chance_is_wide_and_bounded() {
+    fn log_uniform_draws_span_magnitudes_within_the_bound() {
         let mut rng = Rng::new(1);
-        let drawn: Vec<u64> = (0..1_000).map(|_| wide(1_000_000, &mut rng)).collect();
+        let drawn: Vec<u64> = (0..1_000).map(|_| log_uniform(1_000_000, &mut rng)).collect();
         assert!(drawn.iter().all(|n| *n <= 1_000_000));
         assert!(drawn.iter().filter(|n| **n < 1_000).count() > 200);
         assert!(drawn.iter().filter(|n| **n > 100_000).count() > 100);

@@ -14,7 +14,7 @@ pub struct Numbers {
 }
 
 impl Numbers {
-    pub(super) fn allowed(&self, algorithm: Algorithm) -> Allowed {
+    pub(super) fn spec(&self, algorithm: Algorithm) -> Allowed {
         let Self { rate, burst } = *self;
         // Windows and logs have no burst. Their capacity is the count per period.
         let burst = if algorithm.is_bucket() { burst } else { rate.count };
@@ -26,7 +26,7 @@ impl Numbers {
     /// # Errors
     /// Fails with a message for the user if the algorithm does not support the parameters.
     pub(super) fn plan(&self, algorithm: Algorithm) -> Result<Plan, String> {
-        let limit = Limit::new("compared", self.allowed(algorithm).quota());
+        let limit = Limit::new("compared", self.spec(algorithm).quota());
         Plan::compile(vec![limit], Unmatched::Deny).map_err(|error| error.message)
     }
 }
@@ -42,7 +42,7 @@ mod tests {
     fn buckets_have_the_burst_and_windows_the_count_of_the_rate() {
         let rate = Rate { count: 5, period_ns: 7 * SECOND };
         let numbers = Numbers { rate, burst: 9 };
-        let quota = |algorithm| numbers.allowed(algorithm).quota();
+        let quota = |algorithm| numbers.spec(algorithm).quota();
         let period_ns = rate.period_ns;
         assert_eq!(quota(Algorithm::TokenBucket), Quota::TokenBucket { rate, burst: 9 });
         let queue = Quota::LeakyBucket { rate, burst: 9, queue: true };
