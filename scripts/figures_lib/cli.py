@@ -1,0 +1,117 @@
+"""Measures rlnode and writes docs/figures.md.
+
+Needs release binaries, redis-server, nginx and a quiet Linux machine. All sections take
+about 20 minutes. Exits with 1 if the page lacks a required measurement.
+"""
+
+import argparse
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from . import accuracy, performance, simulation
+from .page import NOT_MEASURED, Reader, Section, paragraph
+from .runner import ROOT, Runner, Store, log
+
+SECTIONS = [*performance.SECTIONS, *accuracy.SECTIONS, *simulation.SECTIONS]
+INTRODUCTION = """`scripts/figures` generates this page; do not edit it.
+[bench/README.md](../bench/README.md) explains the methods and their limits, and the
+[glossary](glossary.md) defines the terms. All processes share one machine, so no figure
+includes a real network. A dash marks a case that the script does not measure."""
+
+
+def parse_arguments() -> argparse.Namespace:
+    names = [section.name for section in SECTIONS]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument(
+        "sections",
+        nargs="*",
+        metavar="SECTION",
+        help=f"measure only these: {', '.join(names)}",
+    )
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument(
+        "--render", action="store_true", help="only write the page from stored results"
+    )
+    mode.add_argument(
+        "--resume", action="store_true", help="skip commands that have a valid result"
+    )
+    for flag, default, meaning in (
+        ("--binaries", "target/release", "folder of rlbench, rlnode and rlnode-sim"),
+        ("--results", "target/figures", "folder of the raw results"),
+        ("--output", "docs/figures.md", "page to write"),
+        ("--rateguard", "bench/rateguard/target/release/rateguard-node", "optional"),
+    ):
+        parser.add_argument(
+            flag,
+            type=Path,
+            default=ROOT / default,
+            metavar="PATH",
+            help=f"{meaning} (default: {default})",
+        )
+    parser.add_argument("--envoy", type=Path, metavar="PATH", help="also measure Envoy")
+    options = parser.parse_args()
+
+    for name in options.sections:
+        if name not in names:
+            parser.error(f"unknown section `{name}`; choose from {', '.join(names)}")
+    options.sections = [] if options.render else options.sections or names
+    for program in ("rlbench", "rlnode", "rlnode-sim"):
+        if options.sections and not (options.binaries / program).is_file():
+            parser.error(
+                f"{options.binaries / program} is missing;"
+                " run `cargo build --release --workspace`"
+            )
+    return options
+
+
+def measure(section: Section, runner: Runner, *, resume: bool) -> None:
+    commands = []
+    for command in dict.fromkeys(section.commands):
+        stored = runner.store.load(command) if resume else None
+        if stored is None or stored.problem:
+            commands.append(command)
+    started = time.monotonic()
+    if section.parallel:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(runner.measure, commands))
+    else:
+        for command in commands:
+            runner.measure(command)
+    log(f"{section.title}: {time.monotonic() - started:.0f} s")
+
+
+def machines(store: Store) -> str:
+    """Names the machines that measured, which need not be the one that renders."""
+    titles: dict[str, list[str]] = {}
+    for section in SECTIONS:
+        results = map(store.load, section.commands)
+        for machine in sorted({result.machine for result in results if result}):
+            titles.setdefault(machine, []).append(section.title)
+    if len(titles) <= 1:
+        return f"Machine: {next(iter(titles), NOT_MEASURED)}."
+    return "\n".join(
+        f"- Machine for {', '.join(names)}: {machine}."
+        for machine, names in titles.items()
+    )
+
+
+def main() -> int:
+    options = parse_arguments()
+    store = Store(options.results)
+    envoy = options.envoy.absolute() if options.envoy else None
+    runner = Runner(
+        store, options.binaries.absolute(), envoy, options.rateguard.absolute()
+    )
+    for section in SECTIONS:
+        if section.name in options.sections:
+            measure(section, runner, resume=options.resume)
+
+    reader = Reader(store)
+    parts = ["# Measured figures", paragraph(INTRODUCTION), machines(store)]
+    parts += [section.render(reader) for section in SECTIONS]
+    options.output.write_text("\n\n".join(parts) + "\n", encoding="utf-8")
+    for command in sorted(reader.gaps):
+        log(f"no figures: {command}")
+    log(f"wrote {options.output}")
+    return 1 if reader.gaps else 0

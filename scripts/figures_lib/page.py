@@ -1,0 +1,98 @@
+"""Building blocks of the Markdown page."""
+
+import json
+import textwrap
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from .runner import Store, log
+
+Json = dict[str, Any]
+NOT_MEASURED = "*not measured*"
+NOT_PLANNED = "-"
+
+
+@dataclass
+class Reader:
+    """Renders stored results, and records the commands that have no usable result."""
+
+    store: Store
+    gaps: set[str] = field(default_factory=set)
+
+    def text(self, command: str, render: Callable[[str], str]) -> str:
+        result = self.store.load(command)
+        if result is None:
+            marker = NOT_MEASURED
+        elif result.problem:
+            marker = f"*{result.problem}*"
+        else:
+            try:
+                return render(result.stdout)
+            except (LookupError, TypeError, ValueError, ZeroDivisionError) as error:
+                log(f"cannot read {self.store.path(command)}: {error!r}")
+                marker = "*unreadable result*"
+        self.gaps.add(command)
+        return marker
+
+    def report(self, command: str, render: Callable[[Json], str]) -> str:
+        return self.text(command, lambda output: render(json.loads(output)))
+
+    def block(
+        self, command: str, render: Callable[[Json], str], target: str = ""
+    ) -> str:
+        """Renders a command, its figures, and rlbench's verdict on the target."""
+        parts = [shell(command), self.report(command, render)]
+        result = self.store.load(command)
+        if target and result and command not in self.gaps:
+            verdict = "met" if result.status == 0 else "**missed**"
+            parts.append(f"Target: {target}. This run {verdict} it.")
+        return "\n\n".join(parts)
+
+
+@dataclass(frozen=True)
+class Section:
+    """A heading of the page, with the commands that measure it."""
+
+    title: str
+    method: str
+    commands: Sequence[str]
+    body: Callable[[Reader], Iterable[str]]
+    # Only commands that measure no real time may share the machine.
+    parallel: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.title.lower().replace(" ", "-")
+
+    def render(self, reader: Reader) -> str:
+        return "\n\n".join(
+            [f"## {self.title}", paragraph(self.method), *self.body(reader)]
+        )
+
+
+def paragraph(text: str) -> str:
+    return textwrap.fill(" ".join(text.split()), 120, break_on_hyphens=False)
+
+
+def shell(command: str) -> str:
+    return f"```sh\n{command}\n```"
+
+
+def cell(value: object) -> str:
+    """Formats a value. A fraction gets about three significant digits."""
+    if isinstance(value, float):
+        decimals = 0 if abs(value) >= 100 else 1 if abs(value) >= 10 else 2
+        return f"{value:,.{decimals}f}"
+    if isinstance(value, int):
+        return f"{value:,}"
+    return NOT_PLANNED if value is None else str(value)
+
+
+def table(rows: Iterable[Json]) -> str:
+    """Renders rows that map each column's heading to a value."""
+    body = list(rows)
+    headings = list(body[0])
+    lines = [headings, *([cell(row[key]) for key in headings] for row in body)]
+    header, *rest = (f"| {' | '.join(line)} |" for line in lines)
+    return "\n".join([header, "|---" * len(headings) + "|", *rest])

@@ -1,0 +1,88 @@
+"""The sections that come from the simulator."""
+
+import re
+from collections.abc import Iterator
+from itertools import product
+
+from .page import NOT_MEASURED, Json, Reader, Section, shell, table
+from .runner import ROOT
+
+FINDS = "crates/sim/src/attack/finds.txt"
+# The simulator writes the category of each find as a comment above it.
+FIND = re.compile(
+    r"^# N=(\d+), (\w+), (\w+), a (large|small) burst\n(?:attack|search) (\d+) ",
+    re.MULTILINE,
+)
+TABLES = [
+    "rlnode-sim table " + " ".join(map(str, range(1, 19))) + " N=2 N=3 N=5 N=10",
+    "rlnode-sim table algorithms N=3 N=10",
+]
+
+
+def attacks(reader: Reader) -> Iterator[str]:
+    text = (ROOT / FINDS).read_text(encoding="utf-8")
+    # A figure is in thousandths of a large burst, or in units of a small one.
+    worst: dict[tuple[int, str, str, str], int] = {}
+    for nodes, mode, family, scale, figure in FIND.findall(text):
+        key = (int(nodes), mode, family, scale)
+        worst[key] = max(int(figure), worst.get(key, 0))
+
+    rows = []
+    for size in sorted({key[0] for key in worst}):
+        row: Json = {"N": size}
+        for mode, family in product(("balanced", "fast"), ("undisturbed", "disturbed")):
+            large = worst.get((size, mode, family, "large"))
+            small = worst.get((size, mode, family, "small"), NOT_MEASURED)
+            percent = NOT_MEASURED if large is None else f"{large / 10:.1f} %"
+            row[f"`{mode}`, {family}"] = f"{percent}; {small}"
+        rows.append(row)
+
+    yield shell(
+        "rlnode-sim attack 16 N=3    # a new search; the table shows stored finds"
+    )
+    if not rows:
+        reader.gaps.add(FINDS)
+    yield table(rows) if rows else NOT_MEASURED
+
+
+def pass_through(output: str) -> str:
+    """Copies a table, with any report of a broken invariant moved below it."""
+    lines = [line for line in output.splitlines() if line]
+    rows = [line for line in lines if line.startswith("|")]
+    findings = [f"**{line}**" for line in lines if not line.startswith("|")]
+    # The simulator prints a column for 50 nodes even if it did not run that size.
+    if rows[0].endswith("50 |"):
+        rows = [row.rsplit("|", 2)[0] + "|" for row in rows]
+    return "\n\n".join(["\n".join(rows), *findings])
+
+
+def tables(reader: Reader) -> Iterator[str]:
+    for command in TABLES:
+        yield shell(command)
+        yield reader.text(command, pass_through)
+
+
+SECTIONS = [
+    Section(
+        "Attacks",
+        f"""The simulator searches for the worst overshoot without failures
+        (*undisturbed*) and with up to four (*disturbed*), and
+        [finds.txt](../{FINDS}) stores the results. A cell shows *% of the burst, for
+        bursts of 100 or more; units, for smaller bursts*. A finite search gives only
+        lower bounds, and the search for N = 50 was very short.""",
+        [],
+        attacks,
+    ),
+    Section(
+        "Simulation",
+        """The simulator runs the real code on virtual clocks and a virtual network, so
+        these figures do not depend on the machine. The defaults are a rate r of
+        1,000/s, a burst B of 1,000, a one-way delay of 1 ms, a `sync_interval` of
+        200 ms and a `max_wait` of 5 ms. Overshoot is the worst of all seeds in % of B,
+        reference rows come from an independent floating-point model, and empty cells
+        were not run.""",
+        TABLES,
+        tables,
+        parallel=True,
+    ),
+]
