@@ -11,13 +11,11 @@ mod driver;
 mod failure;
 mod flood;
 mod growth;
-mod hold;
 mod http;
 mod keys;
 mod load;
 mod memory;
 mod overshoot;
-
 mod picture;
 mod pin;
 mod process;
@@ -84,11 +82,6 @@ fn run(command: Command) -> Result<Outcome, Failure> {
             let flood = flood::run(&options)?;
             let text = if options.json { flood.to_json()? } else { flood.to_string() };
             Ok(Outcome { text, holds: flood.holds() })
-        }
-        Command::Hold(options) => {
-            let hold = hold::run(&options)?;
-            let text = if options.json { hold.to_json()? } else { hold.to_string() };
-            Ok(Outcome { text, holds: hold.holds() })
         }
         Command::Overshoot(options) => {
             let overshoot = overshoot::run(&options)?;

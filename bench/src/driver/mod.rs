@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use connection::{ANSWER_WITHIN, Endpoint};
 pub(crate) use socket::Address;
-pub(crate) use tally::{Answer, Tally, Times};
+pub(crate) use tally::{Tally, Times};
 
 use crate::clock;
 use crate::failure::Failure;
@@ -73,7 +73,6 @@ pub(crate) struct Driver {
     turn: usize,
     /// Connections that have something to receive or can send.
     ready: Vec<usize>,
-    keeps_answers: bool,
 }
 
 impl Driver {
@@ -89,20 +88,7 @@ impl Driver {
             (1, None) => None,
             _ => Some(Waiter::new(&connections)?),
         };
-        Ok(Self {
-            shape,
-            keys,
-            connections,
-            waiter,
-            turn: 0,
-            ready: Vec::new(),
-            keeps_answers: false,
-        })
-    }
-
-    /// Keeps each answer from now on, which takes memory for as long as a run lasts.
-    pub(crate) fn keep_answers(&mut self) {
-        self.keeps_answers = true;
+        Ok(Self { shape, keys, connections, waiter, turn: 0, ready: Vec::new() })
     }
 
     /// Asks at another rate from the next run on. A closed loop stays one.
@@ -119,7 +105,7 @@ impl Driver {
     pub(crate) fn run(&mut self, until: Until<'_>) -> Result<Tally, Failure> {
         let started_ns = clock::now_ns();
         let mut run = Run {
-            tally: Tally { answers: self.keeps_answers.then(Vec::new), ..Tally::new() },
+            tally: Tally::new(),
             schedule: self
                 .shape
                 .checks_per_s
@@ -349,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_kept_on_demand_with_the_times_that_they_fell_between() {
+    fn an_open_loop_can_change_its_rate() {
         let folder = Folder::new().unwrap();
         let path = folder.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
@@ -362,17 +348,7 @@ mod tests {
             let mut driver = Driver::open(&endpoint, shape, Keys::sequence(0, 1)).unwrap();
             driver.set_rate(1 << 30);
             assert_eq!(driver.shape.checks_per_s, Some(1 << 30));
-            assert_eq!(driver.run(Until::Asked(1)).unwrap().answers, None);
-            driver.keep_answers();
-            let before_ns = clock::now_ns();
-            let answers = driver.run(Until::Asked(3)).unwrap().answers.unwrap();
-            let decided: Vec<_> = answers.iter().map(|a| (a.allowed, a.denied)).collect();
-            assert_eq!(decided, [(1, 0), (0, 1), (0, 1)]);
-            let mut last_ns = before_ns;
-            for answer in answers {
-                assert!(last_ns <= answer.sent_ns && answer.sent_ns <= answer.received_ns);
-                last_ns = answer.received_ns;
-            }
+            assert_eq!(driver.run(Until::Asked(1)).unwrap().answered, 1);
         });
     }
 
