@@ -1,14 +1,14 @@
-//! The picture of limits being held or not, as SVG written by hand: beneath each other the contenders,
+//! The picture of limits being held or not, as SVG: beneath each other the contenders,
 //! each with what passed at every node in each tenth of a second, and all that passed so far beside
 //! what an exact central limiter lets through. The same answers give the same bytes.
+
+use lab::svg::{INK, PALE_INK, Svg};
 
 use super::measure::central;
 use super::report::{Run, Side};
 use super::schedule::{Ask, Brief};
 use crate::clock::NS_PER_S;
-use crate::picture::{
-    BAR_NS, INK, PALE_INK, Panel, Text, draw_card, draw_legend, grouped, push, step_of, steps,
-};
+use crate::picture::{BAR_NS, Panel, Text, draw_legend, grouped, step_of, steps};
 use crate::window::Bucket;
 
 const WIDTH: u32 = 860;
@@ -47,8 +47,10 @@ impl Picture<'_> {
         let rows: Vec<_> =
             self.sides.iter().filter_map(|side| Some((side, side.runs.first()?))).collect();
         let height = HEAD + ROW * u32::try_from(rows.len()).unwrap_or(1) + FOOT;
-        let mut svg = String::new();
-        self.draw_head(&mut svg, height);
+        let members = self.brief.members;
+        let title = format!("One limit on {members} nodes: what passed in each 100 ms, by node");
+        let mut svg = Svg::card(WIDTH.into(), height.into(), 1, &title);
+        self.draw_head(&mut svg, &title);
         // One scale for all, so that bars can be compared.
         let bars: Vec<_> = rows.iter().map(|(_, run)| self.bars(run)).collect();
         let tallest = bars.iter().flatten().map(|bar| bar.iter().sum::<u64>()).max().unwrap_or(0);
@@ -63,17 +65,14 @@ impl Picture<'_> {
             self.draw_bars(&mut svg, bars, tallest.max(1) as f64, top);
             self.draw_curves(&mut svg, curves, most, top);
         }
-        svg.push_str("</svg>\n");
-        svg
+        svg.finish()
     }
 
-    fn draw_head(&self, svg: &mut String, height: u32) {
+    fn draw_head(&self, svg: &mut Svg, title: &str) {
         let Bucket { per_s, burst } = self.brief.limit;
         let members = self.brief.members;
-        let title = format!("One limit on {members} nodes: what passed in each 100 ms, by node");
-        draw_card(svg, WIDTH, height, &title);
         let heading = Text { size: 17, weight: 600, ..Text::at(20.0, 34.0) };
-        heading.push(svg, &title);
+        heading.push(svg, title);
         let checks: u64 = self.asks.iter().map(|ask| ask.checks).sum();
         let subtitle = format!(
             "Limit {}/s, burst {}; workload {}: {} checks in {} s, the same for all. Dashed: the limit.",
@@ -89,7 +88,7 @@ impl Picture<'_> {
         draw_legend(svg, 20.0, 70.0, styles);
     }
 
-    fn draw_bars(&self, svg: &mut String, bars: &[Bar], most: f64, top: f64) {
+    fn draw_bars(&self, svg: &mut Svg, bars: &[Bar], most: f64, top: f64) {
         let (left, right) = LEFT_PANEL;
         let panel = self.panel(left, right, most, top);
         panel.draw_axes(svg);
@@ -99,33 +98,22 @@ impl Picture<'_> {
         }
         let per_bar = self.brief.limit.per_s as f64 * BAR_NS as f64 / NS_PER_S as f64;
         let y = panel.y(per_bar.min(most));
-        push(
-            svg,
-            format_args!(
-                "<path d=\"M{left:.1} {y:.1}H{right:.1}\" stroke=\"{INK}\" stroke-width=\"1.2\" \
-                 stroke-dasharray=\"5 3\"/>\n"
-            ),
-        );
+        draw_dashed(svg, &format!("M{left:.1} {y:.1}H{right:.1}"));
         let label = Text { anchor: "end", size: 11, ..Text::at(right, y - 4.0) };
         label.push(svg, &format!("{}/s", grouped(self.brief.limit.per_s)));
     }
 
     /// All that passed, filled, and what the central limiter lets through, dashed.
-    fn draw_curves(&self, svg: &mut String, curves: &[Vec<u64>; 2], most: f64, top: f64) {
+    fn draw_curves(&self, svg: &mut Svg, curves: &[Vec<u64>; 2], most: f64, top: f64) {
         let (left, right) = RIGHT_PANEL;
         let panel = self.panel(left, right, most, top);
         panel.draw_axes(svg);
         let [passed, central] = curves.each_ref().map(|points| line(&panel, points));
         let (color, bottom) = (NODE_COLORS[0], panel.bottom);
-        push(
-            svg,
-            format_args!(
-                "<path d=\"{passed}V{bottom:.1}H{left:.1}Z\" fill=\"{color}\" fill-opacity=\".12\"/>\n\
-                 <path d=\"{passed}\" fill=\"none\" stroke=\"{color}\" stroke-width=\"2\"/>\n\
-                 <path d=\"{central}\" fill=\"none\" stroke=\"{INK}\" stroke-width=\"1.2\" \
-                 stroke-dasharray=\"5 3\"/>\n"
-            ),
-        );
+        let area = format!("{passed}V{bottom:.1}H{left:.1}Z");
+        svg.path(&[("d", &area), ("fill", &color), ("fill-opacity", &".12")]);
+        svg.path(&[("d", &passed), ("fill", &"none"), ("stroke", &color), ("stroke-width", &2)]);
+        draw_dashed(svg, &central);
         let last = |points: &[u64]| grouped(points.last().copied().unwrap_or(0));
         let end = Text { anchor: "end", size: 11, ..Text::at(right - 6.0, bottom - 24.0) };
         Text { fill: color, ..end }.push(svg, &format!("{} passed", last(&curves[0])));
@@ -171,7 +159,7 @@ impl Picture<'_> {
 }
 
 /// The contender, and its fullest window.
-fn draw_row_head(svg: &mut String, side: &Side, run: &Run, top: f64) {
+fn draw_row_head(svg: &mut Svg, side: &Side, run: &Run, top: f64) {
     let y = top + 16.0;
     let name = Text { weight: 600, size: 13, ..Text::at(20.0, y) };
     name.push(svg, &format!("{} {}", side.name, side.version));
@@ -196,6 +184,16 @@ fn draw_row_head(svg: &mut String, side: &Side, run: &Run, top: f64) {
     Text { fill, anchor: "end", ..Text::at(RIGHT_PANEL.1, y) }.push(svg, &use_of);
 }
 
+fn draw_dashed(svg: &mut Svg, path: &str) {
+    svg.path(&[
+        ("d", &path),
+        ("fill", &"none"),
+        ("stroke", &INK),
+        ("stroke-width", &"1.2"),
+        ("stroke-dasharray", &"5 3"),
+    ]);
+}
+
 fn color(node: usize) -> &'static str {
     NODE_COLORS[node % NODE_COLORS.len()]
 }
@@ -204,7 +202,7 @@ fn line(panel: &Panel, points: &[u64]) -> String {
     let mut line = format!("M{:.1} {:.1}", panel.left, panel.bottom);
     for (number, &point) in (1..).zip(points) {
         let (x, y) = (panel.x_at(number * POINT_NS), panel.y(point as f64));
-        push(&mut line, format_args!("L{x:.1} {y:.1}"));
+        line.push_str(&format!("L{x:.1} {y:.1}"));
     }
     line
 }

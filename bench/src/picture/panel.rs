@@ -1,6 +1,8 @@
 //! Axes of a picture: where a time and a count are, and bars upon each other.
 
-use super::{PALE_INK, Text, grouped, push};
+use lab::svg::{PALE_INK, Svg};
+
+use super::{Text, grouped};
 use crate::clock::NS_PER_S;
 
 /// Time that a bar stands for.
@@ -53,20 +55,17 @@ impl Panel {
     }
 
     /// Lines across with their counts, and seconds below.
-    pub(crate) fn draw_axes(&self, svg: &mut String) {
+    pub(crate) fn draw_axes(&self, svg: &mut Svg) {
         let (left, right, bottom) = (self.left, self.right, self.bottom);
         let mut lines = String::new();
         let counts = Text { anchor: "end", size: 11, fill: PALE_INK, ..Text::at(left - 6.0, 0.0) };
         for count in marks(self.most) {
             let y = self.y(count);
-            push(&mut lines, format_args!("M{left:.1} {y:.1}H{right:.1}"));
+            lines.push_str(&format!("M{left:.1} {y:.1}H{right:.1}"));
             Text { y: y + 4.0, ..counts }.push(svg, &grouped_whole(count));
         }
-        push(svg, format_args!("<path d=\"{lines}\" stroke=\"#eef0f3\"/>\n"));
-        push(
-            svg,
-            format_args!("<path d=\"M{left:.1} {bottom:.1}H{right:.1}\" stroke=\"#afb8c1\"/>\n"),
-        );
+        svg.path(&[("d", &lines), ("stroke", &"#eef0f3")]);
+        svg.path(&[("d", &format!("M{left:.1} {bottom:.1}H{right:.1}")), ("stroke", &"#afb8c1")]);
         let seconds =
             Text { anchor: "middle", size: 11, fill: PALE_INK, ..Text::at(0.0, bottom + 17.0) };
         for second in marks(self.seconds) {
@@ -79,7 +78,7 @@ impl Panel {
     /// Bars of these counts upon `bottoms`, which they raise.
     pub(crate) fn draw_layer(
         &self,
-        svg: &mut String,
+        svg: &mut Svg,
         color: &str,
         bottoms: &mut [u64],
         counts: impl Iterator<Item = u64>,
@@ -91,11 +90,11 @@ impl Panel {
             if count > 0 {
                 let (x, y) = (self.x_at(number * BAR_NS) + GAP / 2.0, self.y(*bottom as f64));
                 let top = self.y((*bottom + count) as f64);
-                push(&mut bars, format_args!("M{x:.1} {y:.1}V{top:.1}h{width:.1}V{y:.1}z"));
+                bars.push_str(&format!("M{x:.1} {y:.1}V{top:.1}h{width:.1}V{y:.1}z"));
                 *bottom += count;
             }
         }
-        push(svg, format_args!("<path d=\"{bars}\" fill=\"{color}\"/>\n"));
+        svg.path(&[("d", &bars), ("fill", &color)]);
     }
 }
 
@@ -130,10 +129,12 @@ mod tests {
     fn bars_stand_upon_each_other_at_their_time() {
         let panel =
             Panel { left: 100.0, right: 120.0, top: 0.0, bottom: 50.0, seconds: 0.2, most: 10.0 };
-        let mut svg = String::new();
+        let mut svg = Svg::new(1, 1, 1, "", &[]);
         let mut bottoms = vec![0, 4];
         panel.draw_layer(&mut svg, "red", &mut bottoms, [0, 2].into_iter());
-        assert_eq!(svg, "<path d=\"M110.5 30.0V20.0h9.0V30.0z\" fill=\"red\"/>\n");
+        let svg = svg.finish();
+        let (_, body) = svg.split_once("</title>\n").unwrap();
+        assert_eq!(body, "<path d=\"M110.5 30.0V20.0h9.0V30.0z\" fill=\"red\"/>\n</svg>\n");
         assert_eq!(bottoms, [0, 6]);
     }
 

@@ -6,3 +6,4 @@ pub mod audit;
 pub mod compare;
 pub mod demo;
 pub mod import;
+pub mod svg;

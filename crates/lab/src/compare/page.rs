@@ -6,10 +6,11 @@ use std::fmt::Write;
 use limiter::Rate;
 use server::config::show_rate;
 
-use super::picture::{escaped, picture};
+use super::picture::picture;
 use super::report::Report;
 use super::text::{duration_ms, period};
 use crate::demo::words::grouped;
+use crate::svg::escape;
 
 /// The limits of the grid: short, usual and long periods.
 pub const GRID: [Rate; 3] = [
@@ -47,8 +48,8 @@ fn write_section(html: &mut String, report: &Report) {
     let _ = writeln!(
         html,
         "<section data-limit=\"{}\" data-traffic=\"{}\">",
-        escaped(&limit),
-        escaped(&report.traffic)
+        escape(&limit),
+        escape(&report.traffic)
     );
     html.push_str(&picture(report));
     let _ = writeln!(
@@ -56,10 +57,10 @@ fn write_section(html: &mut String, report: &Report) {
         "<table>\n<tr><th></th><th>passed</th><th>denied</th><th>worst 1&nbsp;s</th>\
          <th>worst 2&nbsp;s</th><th>worst {}</th><th>denied for</th><th>told to wait</th><th>delay</th>\
          <th>bytes/key</th></tr>",
-        escaped(&period(report.period_ns))
+        escape(&period(report.period_ns))
     );
     for algorithm in &report.algorithms {
-        let _ = write!(html, "<tr><th>{}</th>", escaped(algorithm.algorithm));
+        let _ = write!(html, "<tr><th>{}</th>", escape(algorithm.algorithm));
         match (&algorithm.alone, &algorithm.refused) {
             (Some(figures), _) => {
                 let delay = match figures.delayed {
@@ -77,11 +78,11 @@ fn write_section(html: &mut String, report: &Report) {
                     delay,
                     grouped(figures.bytes_per_key),
                 ] {
-                    let _ = write!(html, "<td>{}</td>", escaped(&cell));
+                    let _ = write!(html, "<td>{}</td>", escape(&cell));
                 }
             }
             (None, refused) => {
-                let why = escaped(refused.as_deref().unwrap_or_default());
+                let why = escape(refused.as_deref().unwrap_or_default());
                 let _ = write!(html, "<td colspan=\"9\" class=\"why\">cannot: {why}</td>");
             }
         }

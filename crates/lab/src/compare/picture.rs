@@ -10,6 +10,7 @@ use server::config::show_rate;
 use super::report::{Figures, Report};
 use super::text::{duration_ms, duration_ns};
 use crate::demo::words::grouped;
+use crate::svg::{INK, PALE_INK, Svg};
 
 const WIDTH: u64 = 9_600;
 const LEFT: u64 = 1_700;
@@ -19,8 +20,6 @@ const ROW: u64 = 900;
 /// Height of a row's chart, of which the rest is space.
 const CHART: u64 = 680;
 const BOTTOM: u64 = 420;
-const INK: &str = "#1f2328";
-const PALE_INK: &str = "#656d76";
 const ASKED: &str = "#d0d7de";
 const COLORS: [&str; 6] = ["#0969da", "#1a7f37", "#4d8f9e", "#cf222e", "#bc7a00", "#8250df"];
 /// Least height of what is not nothing.
@@ -33,18 +32,7 @@ pub fn picture(report: &Report) -> String {
     let rows = report.algorithms.len() as u64;
     let height = TOP + rows * ROW + BOTTOM;
     let title = format!("{} through {} algorithms", report.traffic, rows);
-    // Writing to a string does not fail.
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{}\" height=\"{}\" viewBox=\"0 0 {WIDTH} \
-         {height}\" role=\"img\" font-family=\"system-ui, -apple-system, 'Segoe UI', sans-serif\" \
-         font-size=\"120\">\n<title>{}</title>\n<rect x=\"5\" y=\"5\" width=\"{}\" height=\"{}\" \
-         rx=\"100\" fill=\"#fff\" stroke=\"#d0d7de\" stroke-width=\"10\"/>\n",
-        WIDTH / 10,
-        height / 10,
-        escaped(&title),
-        WIDTH - 10,
-        height - 10
-    );
+    let mut svg = Svg::card(WIDTH / 10, height / 10, 10, &title);
     let scale = Scale::of(report);
     draw_head(&mut svg, report, &scale);
     draw_periods(&mut svg, report, &scale, TOP + rows * ROW);
@@ -69,8 +57,7 @@ pub fn picture(report: &Report) -> String {
             }
         }
     }
-    svg.push_str("</svg>\n");
-    svg
+    svg.finish()
 }
 
 /// Where times and counts are.
@@ -120,7 +107,7 @@ impl Scale {
     }
 }
 
-fn draw_head(svg: &mut String, report: &Report, scale: &Scale) {
+fn draw_head(svg: &mut Svg, report: &Report, scale: &Scale) {
     let rate = limiter::Rate { count: report.limit, period_ns: report.period_ns };
     let head = format!(
         "{}: {} calls under {}, burst {}",
@@ -139,7 +126,7 @@ fn draw_head(svg: &mut String, report: &Report, scale: &Scale) {
 }
 
 /// Where periods of the limit begin, with the time since the begin of the traffic.
-fn draw_periods(svg: &mut String, report: &Report, scale: &Scale, bottom: u64) {
+fn draw_periods(svg: &mut Svg, report: &Report, scale: &Scale, bottom: u64) {
     let (length_ns, period_ns) =
         (u128::from(scale.slots) * u128::from(scale.slot_ns), u128::from(report.period_ns.max(1)));
     let periods = u64::try_from(length_ns / period_ns).unwrap_or(u64::MAX);
@@ -158,7 +145,7 @@ fn draw_periods(svg: &mut String, report: &Report, scale: &Scale, bottom: u64) {
         let at_ms = u64::try_from(at_ns / 1_000_000).unwrap_or(u64::MAX);
         anchored(svg, x, bottom + 150, "middle", &mark(at_ms));
     }
-    let _ = writeln!(svg, "<path d=\"{lines}\" stroke=\"#eaeef2\" stroke-width=\"10\"/>");
+    svg.path(&[("d", &lines), ("stroke", &"#eaeef2"), ("stroke-width", &10)]);
 }
 
 /// A time on the axis, in the largest unit of which it is a whole number.
@@ -172,37 +159,22 @@ fn mark(at_ms: u64) -> String {
     }
 }
 
-fn draw_row(svg: &mut String, figures: &Figures, scale: &Scale, base: u64, color: &str) {
-    let asked = scale.outline(&figures.asked, base);
-    let _ = writeln!(svg, "<path d=\"{asked}\" fill=\"{ASKED}\"/>");
-    let passed = scale.outline(&figures.passed, base);
-    let _ = writeln!(svg, "<path d=\"{passed}\" fill=\"{color}\"/>");
-    let _ = writeln!(
-        svg,
-        "<path d=\"M{LEFT} {base}H{RIGHT}\" stroke=\"#afb8c1\" stroke-width=\"10\"/>"
-    );
+fn draw_row(svg: &mut Svg, figures: &Figures, scale: &Scale, base: u64, color: &str) {
+    svg.path(&[("d", &scale.outline(&figures.asked, base)), ("fill", &ASKED)]);
+    svg.path(&[("d", &scale.outline(&figures.passed, base)), ("fill", &color)]);
+    let axis = format!("M{LEFT} {base}H{RIGHT}");
+    svg.path(&[("d", &axis), ("stroke", &"#afb8c1"), ("stroke-width", &10)]);
 }
 
-fn text(svg: &mut String, x: u64, y: u64, size: u64, fill: &str, words: &str) {
-    let words = escaped(words);
-    let _ = writeln!(
-        svg,
-        "<text x=\"{x}\" y=\"{y}\" font-size=\"{size}\" fill=\"{fill}\">{words}</text>"
-    );
+fn text(svg: &mut Svg, x: u64, y: u64, size: u64, fill: &str, label: &str) {
+    svg.text(label, &[("x", &x), ("y", &y), ("font-size", &size), ("fill", &fill)]);
 }
 
-fn anchored(svg: &mut String, x: u64, y: u64, anchor: &str, words: &str) {
-    let words = escaped(words);
-    let _ = writeln!(
-        svg,
-        "<text x=\"{x}\" y=\"{y}\" font-size=\"110\" fill=\"{PALE_INK}\" \
-         text-anchor=\"{anchor}\">{words}</text>"
+fn anchored(svg: &mut Svg, x: u64, y: u64, anchor: &str, label: &str) {
+    svg.text(
+        label,
+        &[("x", &x), ("y", &y), ("font-size", &110), ("fill", &PALE_INK), ("text-anchor", &anchor)],
     );
-}
-
-/// `text` as it stands between two tags or two quotes.
-pub(super) fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 #[cfg(test)]
@@ -224,10 +196,5 @@ mod tests {
     fn marks_are_whole_numbers() {
         let marks = [0, 1_500, 60_000, 90_000, 7_200_000].map(mark);
         assert_eq!(marks, ["0", "1500 ms", "1 min", "90 s", "2 h"]);
-    }
-
-    #[test]
-    fn text_is_escaped() {
-        assert_eq!(escaped("a<b>&\"c\""), "a&lt;b&gt;&amp;&quot;c&quot;");
     }
 }

@@ -8,6 +8,7 @@ use ratatui::style::{Color, Modifier};
 
 use super::chart::LOWER;
 use super::table::LEFT;
+use crate::svg::{Svg, SvgAttribute};
 
 /// A cell: an eighth of it is a whole number both ways.
 const WIDTH: usize = 8;
@@ -23,29 +24,17 @@ const FONT: &str = "ui-monospace, SFMono-Regular, Menlo, Consolas, 'DejaVu Sans 
 pub(super) fn svg(buffer: &Buffer, title: &str) -> String {
     let (columns, rows) = (usize::from(buffer.area.width), usize::from(buffer.area.height));
     let (width, height) = (columns * WIDTH + 2 * MARGIN, rows * HEIGHT + 2 * MARGIN);
-    let mut text = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
-         width=\"{width}\" height=\"{height}\" role=\"img\">\n<title>{}</title>\n\
-         <rect width=\"{width}\" height=\"{height}\" rx=\"8\" fill=\"{PAPER}\"/>\n",
-        escaped(title)
-    );
+    let style: &[SvgAttribute<'_>] =
+        &[("font-family", &FONT), ("font-size", &13), ("xml:space", &"preserve")];
+    let mut svg = Svg::new(width as u64, height as u64, 1, title, style);
+    svg.rect(&[("width", &width), ("height", &height), ("rx", &8), ("fill", &PAPER)]);
     for (fill, path) in paths(buffer) {
-        line(
-            &mut text,
-            &format!("<path fill=\"{fill}\" shape-rendering=\"crispEdges\" d=\"{path}\"/>"),
-        );
+        svg.path(&[("fill", &fill), ("shape-rendering", &"crispEdges"), ("d", &path)]);
     }
-    line(&mut text, &format!("<g font-family=\"{FONT}\" font-size=\"13\" xml:space=\"preserve\">"));
     for (row, cells) in buffer.content.chunks(columns.max(1)).enumerate() {
-        write_row(&mut text, row, cells);
+        write_row(&mut svg, row, cells);
     }
-    text.push_str("</g>\n</svg>\n");
-    text
-}
-
-fn line(text: &mut String, what: &str) {
-    text.push_str(what);
-    text.push('\n');
+    svg.finish()
 }
 
 /// Everything that is a block and not a letter, by colour.
@@ -87,7 +76,7 @@ fn block(cell: &Cell) -> Option<Block> {
 }
 
 /// The letters of a row, in pieces of one style.
-fn write_row(text: &mut String, row: usize, cells: &[Cell]) {
+fn write_row(svg: &mut Svg, row: usize, cells: &[Cell]) {
     let style = |cell: &Cell| (cell.fg, cell.modifier, block(cell).is_some());
     let mut column = 0;
     for piece in cells.chunk_by(|a, b| style(a) == style(b)) {
@@ -102,22 +91,17 @@ fn write_row(text: &mut String, row: usize, cells: &[Cell]) {
         };
         let (x, y) = ((start + lead) * WIDTH + MARGIN, row * HEIGHT + BASELINE + MARGIN);
         let length = letters.chars().count() * WIDTH;
-        let weight =
-            if first.modifier.contains(Modifier::BOLD) { " font-weight=\"bold\"" } else { "" };
-        let pale = if first.modifier.contains(Modifier::DIM) { " opacity=\"0.6\"" } else { "" };
-        line(
-            text,
-            &format!(
-                "<text x=\"{x}\" y=\"{y}\" fill=\"{}\"{weight}{pale} textLength=\"{length}\">{}</text>",
-                hex(first.fg),
-                escaped(letters)
-            ),
-        );
+        let fill = hex(first.fg);
+        let mut attributes: Vec<SvgAttribute<'_>> = vec![("x", &x), ("y", &y), ("fill", &fill)];
+        if first.modifier.contains(Modifier::BOLD) {
+            attributes.push(("font-weight", &"bold"));
+        }
+        if first.modifier.contains(Modifier::DIM) {
+            attributes.push(("opacity", &"0.6"));
+        }
+        attributes.push(("textLength", &length));
+        svg.text(letters, &attributes);
     }
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 /// A colour of the 256 that terminals have; every other is the ink.
