@@ -23,7 +23,6 @@ mod procfs;
 mod report;
 mod server;
 mod sync;
-mod window;
 
 use std::io::{self, Write};
 use std::process::ExitCode;

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
 use serde::Serialize;
-
 use sim::Algorithm;
 
 use super::asker::Seen;
-use super::schedule::{Ask, Brief};
+use super::schedule::{Ask, Brief, Bucket};
 use crate::clock::NS_PER_S;
-use crate::window::{Bucket, Passed};
 
 /// Lengths of the windows that are looked at by themselves, in seconds.
 const FIXED_S: [u64; 3] = [1, 10, 60];
@@ -56,7 +55,7 @@ impl Excess {
     /// Of what was seen in a run that began at the Unix time `unix_ns`, the worst of the keys.
     pub(super) fn of(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Self {
         let limit = brief.limit;
-        let over = |units: &[Passed]| match brief.algorithm {
+        let over = |units: &[DecisionInterval]| match brief.algorithm {
             Algorithm::FixedWindow | Algorithm::SlidingWindow => in_windows(brief, unix_ns, units),
             Algorithm::SlidingLog => in_periods(brief, units),
             _ => over(limit, units),
@@ -65,8 +64,10 @@ impl Excess {
         let is_of_length = |length: &u64| brief.algorithm.is_bucket() && *length <= brief.seconds;
         let mut excess = Self::default();
         for units in by_key(asks, seen).values() {
-            let received: Vec<_> =
-                units.iter().map(|unit| Passed { from_ns: unit.to_ns, ..*unit }).collect();
+            let received: Vec<_> = units
+                .iter()
+                .map(|unit| DecisionInterval { from_ns: unit.to_ns, ..*unit })
+                .collect();
             excess.certain = worse(excess.certain, over(units));
             excess.by_receipt = worse(excess.by_receipt, over(&received));
             for seconds in FIXED_S.into_iter().filter(is_of_length) {
@@ -83,24 +84,25 @@ impl Excess {
 }
 
 /// Each unit that passed, by key.
-fn by_key(asks: &[Ask], seen: &[Seen]) -> BTreeMap<u64, Vec<Passed>> {
-    let mut by_key: BTreeMap<u64, Vec<Passed>> = BTreeMap::new();
+fn by_key(asks: &[Ask], seen: &[Seen]) -> BTreeMap<u64, Vec<DecisionInterval>> {
+    let mut by_key: BTreeMap<u64, Vec<DecisionInterval>> = BTreeMap::new();
     for (ask, seen) in asks.iter().zip(seen) {
         if let (Some(from_ns), Some(to_ns)) = (seen.sent_ns, seen.received_ns) {
             let count = usize::try_from(seen.answered.allowed).unwrap_or(usize::MAX);
-            let units = std::iter::repeat_n(Passed { from_ns, to_ns }, count);
+            let units = std::iter::repeat_n(DecisionInterval { from_ns, to_ns }, count);
             by_key.entry(ask.key).or_default().extend(units);
         }
     }
     by_key
 }
 
-fn over(limit: Bucket, units: &[Passed]) -> Option<Over> {
-    let window = limit.fullest_window(units)?;
-    let units = limit.excess(&window) as f64 / NS_PER_S as f64;
+fn over(limit: Bucket, units: &[DecisionInterval]) -> Option<Over> {
+    let bound = RateBound::per_second(limit.per_s, limit.burst);
+    let window = WindowSearch::of_intervals(&bound, units)?;
+    let units = bound.overshoot(&window) as f64 / bound.ticks(1) as f64;
     Some(Over {
-        window_s: window.len_ns() as f64 / NS_PER_S as f64,
-        passed: window.passed,
+        window_s: window.length_ns() as f64 / NS_PER_S as f64,
+        passed: u64::try_from(window.units).expect("intervals have no refunds"),
         units,
         percent_of_burst: units * 100.0 / limit.burst as f64,
     })
@@ -108,7 +110,7 @@ fn over(limit: Bucket, units: &[Passed]) -> Option<Over> {
 
 /// By how much more counted in a window than may, for certain: a unit counts in the window in which it was
 /// decided wholly, from when it was on certainly, and with the weight that is left of that.
-fn in_windows(brief: &Brief, unix_ns: u64, units: &[Passed]) -> Option<Over> {
+fn in_windows(brief: &Brief, unix_ns: u64, units: &[DecisionInterval]) -> Option<Over> {
     let mut exact = brief.exact(unix_ns);
     let number = |at_ns: u64| (unix_ns + at_ns) / brief.period_ns();
     let mut certain: Vec<_> = units
@@ -122,7 +124,7 @@ fn in_windows(brief: &Brief, unix_ns: u64, units: &[Passed]) -> Option<Over> {
 }
 
 /// By how much more passed within one period than may, for certain.
-fn in_periods(brief: &Brief, units: &[Passed]) -> Option<Over> {
+fn in_periods(brief: &Brief, units: &[DecisionInterval]) -> Option<Over> {
     // A unit counts for less than a whole period after its own time.
     let most = most_within(units, brief.period_ns() - 1);
     let beyond = i128::from(most) - i128::from(brief.limit.burst);
@@ -150,7 +152,7 @@ fn worse(one: Option<Over>, other: Option<Over>) -> Option<Over> {
 }
 
 /// The fullest of the windows of this length, by what is in it for certain.
-fn fixed(limit: Bucket, units: &[Passed], seconds: u64) -> Fixed {
+fn fixed(limit: Bucket, units: &[DecisionInterval], seconds: u64) -> Fixed {
     let passed = most_within(units, seconds * NS_PER_S);
     let may_pass = limit.burst.saturating_add(limit.per_s.saturating_mul(seconds));
     let percent = (passed as f64 - may_pass as f64) * 100.0 / may_pass as f64;
@@ -159,7 +161,7 @@ fn fixed(limit: Bucket, units: &[Passed], seconds: u64) -> Fixed {
 
 /// Most units that lie wholly in one window of this length. One that lasts from a to b lies in those
 /// that begin from b - length to a.
-fn most_within(units: &[Passed], length_ns: u64) -> u64 {
+fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
     let mut edges = Vec::with_capacity(2 * units.len());
     for unit in units.iter().filter(|unit| unit.to_ns - unit.from_ns <= length_ns) {
         let (from_ns, to_ns) = (i128::from(unit.from_ns), i128::from(unit.to_ns));
@@ -284,13 +286,13 @@ mod tests {
             let units: Vec<_> = (0..1 + random.below(40))
                 .map(|_| {
                     let from_ns = random.below(100);
-                    Passed { from_ns, to_ns: from_ns + random.below(30) }
+                    DecisionInterval { from_ns, to_ns: from_ns + random.below(30) }
                 })
                 .collect();
             let length_ns = 1 + random.below(60);
             let count = |begin: i128| {
                 let end = begin + i128::from(length_ns);
-                let is_in = |unit: &&Passed| {
+                let is_in = |unit: &&DecisionInterval| {
                     i128::from(unit.from_ns) >= begin && i128::from(unit.to_ns) <= end
                 };
                 units.iter().filter(is_in).count() as u64

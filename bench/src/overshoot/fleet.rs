@@ -10,6 +10,7 @@ use relay::Relay;
 use serde::{Deserialize, Serialize};
 use sim::Algorithm;
 
+use super::schedule::Bucket;
 use super::trouble::{Deed, Step, Trouble, name};
 use crate::certificates;
 use crate::clock::{self, NS_PER_S};
@@ -19,7 +20,6 @@ use crate::failure::Failure;
 use crate::http::http_get;
 use crate::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
 use crate::server;
-use crate::window::Bucket;
 
 /// Memory of each node for its tables, in MiB: far more than the keys of a run take.
 const MEMORY_MIB: u64 = 64;

@@ -295,8 +295,8 @@ fn percent(part: u64, whole: u64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::super::line::Answered;
+    use super::super::schedule::Bucket;
     use super::*;
-    use crate::window::Bucket;
     use sim::Algorithm;
 
     fn brief(workload: Workload) -> Brief {

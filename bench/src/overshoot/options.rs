@@ -9,11 +9,10 @@ use limiter::LOG_MAX;
 use serde::Serialize;
 use sim::Algorithm;
 
-use super::schedule::Brief;
+use super::schedule::{Brief, Bucket};
 use super::trouble::{Event, Trouble, Weather, parse_event, parse_share};
 use super::workload::Workload;
 use crate::cli::{parse_algorithm, parse_duration, parse_interval};
-use crate::window::Bucket;
 
 /// Most nodes that are started: two CPUs keep no more of them in time.
 const MEMBERS_MAX: u64 = 16;

@@ -6,10 +6,9 @@ use lab::svg::{INK, PALE_INK, Svg};
 
 use super::measure::central;
 use super::report::{Run, Side};
-use super::schedule::{Ask, Brief};
+use super::schedule::{Ask, Brief, Bucket};
 use crate::clock::NS_PER_S;
 use crate::picture::{BAR_NS, Panel, Text, draw_legend, grouped, step_of, steps};
-use crate::window::Bucket;
 
 const WIDTH: u32 = 860;
 /// Height of title, subtitle and legend.

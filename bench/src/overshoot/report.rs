@@ -6,13 +6,12 @@ use super::asker::Seen;
 use super::fleet::Exchange;
 use super::measure::Figures;
 use super::options::OvershootOptions;
-use super::schedule::Brief;
+use super::schedule::{Brief, Bucket};
 use super::trouble::Trouble;
 use super::workload::Workload;
 use crate::failure::Failure;
 use crate::procfs::Machine;
 use crate::report;
-use crate::window::Bucket;
 
 /// What came of it.
 #[derive(Clone, Debug, Serialize)]

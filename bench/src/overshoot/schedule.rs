@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use serde::Serialize;
 use sim::exact::Exact;
 use sim::{Algorithm, Allowed};
 
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::keys::Random;
-use crate::window::Bucket;
 
 /// Most checks of one frame: those of a burst.
 const FRAME_CHECKS_MAX: u64 = 64;
@@ -29,6 +29,15 @@ const SNEAK_NS: u64 = 10 * NS_PER_MS;
 const EDGE_NS: u64 = 40 * NS_PER_MS;
 /// Least time between two bursts, so that what they spent is told in between.
 const BURST_EVERY_NS: u64 = NS_PER_S;
+
+/// A token bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Bucket {
+    /// Units that it gains in a second; at least 1.
+    pub(crate) per_s: u64,
+    /// Units that it holds; at least 1.
+    pub(crate) burst: u64,
+}
 
 /// What is drawn from.
 #[derive(Clone, Copy, Debug)]

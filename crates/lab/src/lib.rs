@@ -7,3 +7,4 @@ pub mod compare;
 pub mod demo;
 pub mod import;
 pub mod svg;
+pub mod worst_window;

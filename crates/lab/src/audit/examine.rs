@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 
+use limiter::Rate;
 use server::audit::record::LimitRecord;
 use server::audit::recorder::Sample;
 
@@ -13,7 +14,7 @@ use super::clocks::{Alignment, align};
 use super::reader::Damage;
 use super::survey::{Life, Survey, Unjudged};
 use super::timeline::{Event, Timeline};
-use super::worst::{Measurer, Window, Windows};
+use crate::worst_window::{RateBound, UsageWindow, WindowSearch};
 
 /// Most buckets that are looked at in one reading of the files: some 200 MB.
 pub const BUCKETS_MAX: usize = 500_000;
@@ -91,9 +92,9 @@ pub struct LimitFindings {
     /// Spends by index of the node.
     pub by_node: Vec<Totals>,
     /// The worst windows, one for each key, the worst first.
-    pub worst: Vec<(u64, Window)>,
+    pub worst: Vec<(u64, UsageWindow)>,
     /// The worst of those in which all members reached each other all the time.
-    pub worst_settled: Option<(u64, Window)>,
+    pub worst_settled: Option<(u64, UsageWindow)>,
 }
 
 /// Sums of spends.
@@ -337,8 +338,8 @@ struct PartReading<'a> {
 /// What is known of a bucket.
 #[derive(Clone, Debug, Default)]
 struct Bucket {
-    all: Windows,
-    settled: Windows,
+    all: WindowSearch,
+    settled: WindowSearch,
     /// How many unsettled times were over when `settled` was last looked at.
     over: usize,
     /// Sums by node; there are few nodes that a key meets.
@@ -352,13 +353,13 @@ impl PartReading<'_> {
         let lives: Vec<_> = cluster.lives.iter().collect();
         let node_of = |life: &&Life| cluster.nodes.iter().position(|name| *name == life.begin.node);
         let nodes: Vec<_> = lives.iter().map(|life| node_of(life).unwrap_or(0)).collect();
-        let measurers: HashMap<_, _> =
-            self.limits.iter().map(|(id, limit)| (*id, Measurer::new(limit))).collect();
+        let bounds: HashMap<_, _> =
+            self.limits.iter().map(|(id, limit)| (*id, bound_of(limit))).collect();
         let sample = Sample::one_in(cluster.sample);
         let mut timeline = Timeline::new(&lives, &cluster.alignment);
         let mut over = 0;
         for event in timeline.by_ref() {
-            let Some(by) = measurers.get(&event.limit) else { continue };
+            let Some(bound) = bounds.get(&event.limit) else { continue };
             if !sample.takes(event.hash) || !self.part.holds(event.hash) {
                 continue;
             }
@@ -369,13 +370,13 @@ impl PartReading<'_> {
                 cluster.unsettled.get(over).is_none_or(|(from, _)| event.at_ns < *from);
             let node = nodes[event.life];
             let bucket = self.buckets.entry((event.limit, event.hash)).or_default();
-            bucket.all.take(by, event.at_ns, event.units, event.is_check, node);
+            bucket.all.record(bound, event.at_ns, event.units, event.is_check, node);
             if bucket.over != over {
-                bucket.settled.cut();
+                bucket.settled.restart();
                 bucket.over = over;
             }
             if is_settled {
-                bucket.settled.take(by, event.at_ns, event.units, event.is_check, node);
+                bucket.settled.record(bound, event.at_ns, event.units, event.is_check, node);
             }
             match bucket.totals.iter_mut().find(|(of, _)| *of == node) {
                 Some((_, totals)) => totals.take(&event),
@@ -416,16 +417,17 @@ impl LimitFindings {
 
     fn take(&mut self, hash: u64, bucket: &Bucket, keys: usize) {
         self.keys += 1;
-        let by = self.measurer();
+        let bound = self.bound();
         if let Some(window) = bucket.settled.worst() {
-            let is_worse = |(_, known): &(u64, Window)| by.excess(window) > by.excess(known);
+            let is_worse =
+                |(_, known): &(u64, UsageWindow)| bound.overshoot(window) > bound.overshoot(known);
             if self.worst_settled.as_ref().is_none_or(is_worse) {
                 self.worst_settled = Some((hash, *window));
             }
         }
         if let Some(window) = bucket.all.worst() {
             let place = self.worst.partition_point(|(other, known)| {
-                (by.excess(known), *other) > (by.excess(window), hash)
+                (bound.overshoot(known), *other) > (bound.overshoot(window), hash)
             });
             if place < keys {
                 self.worst.insert(place, (hash, *window));
@@ -435,17 +437,21 @@ impl LimitFindings {
     }
 
     /// The window that is put against the ceiling: the worst of those for which one is stated.
-    pub fn judged(&self, members: usize) -> Option<&(u64, Window)> {
+    pub fn judged(&self, members: usize) -> Option<&(u64, UsageWindow)> {
         if members > 1 { self.worst_settled.as_ref() } else { self.worst.first() }
     }
 
     /// What its buckets are measured by.
-    pub fn measurer(&self) -> Measurer {
-        Measurer::new(&self.limit)
+    pub fn bound(&self) -> RateBound {
+        bound_of(&self.limit)
     }
 
     /// Sums over all nodes.
     pub fn totals(&self) -> Totals {
         self.by_node.iter().fold(Totals::default(), |sum, totals| sum.plus(*totals))
     }
+}
+
+fn bound_of(limit: &LimitRecord) -> RateBound {
+    RateBound::new(Rate { count: limit.count, period_ns: limit.period_ns }, limit.burst)
 }

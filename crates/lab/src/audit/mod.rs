@@ -10,7 +10,6 @@ pub mod report;
 pub mod survey;
 pub mod text;
 pub mod timeline;
-pub mod worst;
 
 #[cfg(test)]
 mod tests;

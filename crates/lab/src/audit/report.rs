@@ -9,7 +9,7 @@ use server::node::MAX_WAIT_MAX;
 
 use super::examine::{ClusterFindings, Findings, LimitFindings, Totals, Unrecorded};
 use super::survey::{Life, Unjudged};
-use super::worst::{Measurer, Window};
+use crate::worst_window::{RateBound, UsageWindow};
 
 /// Time within which a reachable member acknowledges: one that does not is lost.
 const ACKNOWLEDGED_WITHIN_NS: u64 = 500_000_000;
@@ -279,16 +279,19 @@ impl LimitReport {
             held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).unwrap_or(u64::MAX),
         });
         let totals = limit.totals();
-        let by = limit.measurer();
+        let bound = limit.bound();
         let judged = limit.judged(found.members);
         let has_only_checks = totals.debited == 0 && totals.refunded == 0;
         let judgement = match judged {
             None => Judgement::Nothing,
-            Some((_, window)) if by.excess(window) <= by.ticks(ceiling) => Judgement::Within,
+            Some((_, window)) if bound.overshoot(window) <= bound.ticks(ceiling) => {
+                Judgement::Within
+            }
             Some(_) if has_only_checks => Judgement::Above,
             Some(_) => Judgement::NotStated,
         };
-        let show = |(hash, window): &(u64, Window)| WindowReport::new(found, &by, *hash, window);
+        let show =
+            |(hash, window): &(u64, UsageWindow)| WindowReport::new(found, &bound, *hash, window);
         let by_node = found.nodes.iter().zip(&limit.by_node);
         Self {
             limit: numbers.name.clone(),
@@ -324,18 +327,19 @@ impl From<Totals> for TotalsReport {
 }
 
 impl WindowReport {
-    fn new(found: &ClusterFindings, by: &Measurer, hash: u64, window: &Window) -> Self {
-        let excess = by.excess(window);
+    fn new(found: &ClusterFindings, bound: &RateBound, hash: u64, window: &UsageWindow) -> Self {
+        let overshoot = bound.overshoot(window);
         let narrow = |units: i128| {
             i64::try_from(units).unwrap_or(if units < 0 { i64::MIN } else { i64::MAX })
         };
         let named = |(index, name): (usize, &String)| {
             (window.nodes >> index.min(63) & 1 == 1).then(|| name.clone())
         };
-        let error = found.alignment.between_ns().map(|ns| by.refill(ns));
+        let error = found.alignment.between_ns().map(|ns| bound.refill(ns));
         // The spends of one node are as far apart as it says.
         let is_of_one = window.nodes.count_ones() == 1;
-        let least = |error: i128| if is_of_one { excess } else { excess.saturating_sub(error) };
+        let least =
+            |error: i128| if is_of_one { overshoot } else { overshoot.saturating_sub(error) };
         Self {
             key: format!("{hash:016x}"),
             from_unix_ns: found.alignment.wall_ns(window.from_ns),
@@ -343,9 +347,10 @@ impl WindowReport {
             units: window.units,
             debited: window.debited,
             nodes: found.nodes.iter().enumerate().filter_map(named).collect(),
-            excess_milliunits: narrow(by.milliunits(excess)),
-            excess_least: error.map(|error| narrow(by.units(least(error), false))),
-            excess_most: error.map(|error| narrow(by.units(excess.saturating_add(error), true))),
+            excess_milliunits: narrow(bound.milliunits(overshoot, false)),
+            excess_least: error.map(|error| narrow(bound.units(least(error), false))),
+            excess_most: error
+                .map(|error| narrow(bound.units(overshoot.saturating_add(error), true))),
         }
     }
 }

@@ -120,8 +120,8 @@ fn what_a_limiter_let_through_is_found_again_to_the_unit() {
     assert_eq!(limit.keys, 3);
     // One node holds its limit exactly: the whole burst was spent, and what refilled, and not more.
     let (_, window) = limit.judged(cluster.members).unwrap();
-    let by = limit.measurer();
-    assert!(by.excess(window) <= 0 && window.units > 10, "{window:?}");
+    let bound = limit.bound();
+    assert!(bound.overshoot(window) <= 0 && window.units > 10, "{window:?}");
     assert_eq!(cluster.lives[0].covered.iter().count(), 1);
 }
 
@@ -391,8 +391,8 @@ fn clocks_of_machines_are_put_into_one_by_what_they_measured() {
     assert_eq!(cluster.alignment.disagreement_ns, 0);
     let (hash, window) = cluster.limits[0].judged(2).unwrap();
     assert_eq!((*hash, window.units, window.nodes), (42, 10, 0b11));
-    let by = cluster.limits[0].measurer();
-    assert_eq!(by.units(by.excess(window), true), 5);
+    let bound = cluster.limits[0].bound();
+    assert_eq!(bound.units(bound.overshoot(window), true), 5);
 }
 
 #[test]

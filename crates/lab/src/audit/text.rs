@@ -244,8 +244,8 @@ fn judgement_in_words(limit: &LimitReport) -> &'static str {
 }
 
 fn window_in_words(window: &WindowReport) -> String {
-    let excess = window.excess_milliunits;
-    let thousandths = excess.unsigned_abs();
+    let overshoot = window.excess_milliunits;
+    let thousandths = overshoot.unsigned_abs();
     let mut text = format!(
         "{} units in {} from {} by {}: {}.{:03} {}",
         window.units,
@@ -254,16 +254,16 @@ fn window_in_words(window: &WindowReport) -> String {
         window.nodes.join(", "),
         thousandths / 1_000,
         thousandths % 1_000,
-        if excess > 0 { "TOO MANY" } else { "below burst + rate * t" }
+        if overshoot > 0 { "TOO MANY" } else { "below burst + rate * t" }
     );
     if window.debited > 0 {
         let _ = write!(text, " ({} of them debited)", window.debited);
     }
     match (window.excess_least, window.excess_most) {
-        (Some(least), Some(most)) if excess > 0 => {
+        (Some(least), Some(most)) if overshoot > 0 => {
             let _ = write!(text, ", excess between {least} and {most} whatever the clocks");
         }
-        (None, _) if excess > 0 => text.push_str(", if the wall clocks are right"),
+        (None, _) if overshoot > 0 => text.push_str(", if the wall clocks are right"),
         _ => {}
     }
     text

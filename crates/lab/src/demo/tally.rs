@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use limiter::{Limiter, PlanError, Reason, Request, StoreConfig, WhenFull};
 
 use super::{ENDPOINT, KEY, MEMBERS_MAX, Offer, plan};
+use crate::worst_window::{RateBound, WindowSearch};
 
 /// Length of a slot in nanoseconds.
 pub(super) const SLOT_NS: u64 = 100_000_000;
@@ -76,7 +77,8 @@ pub(super) struct Figures {
     /// Number of the first slot that is kept.
     first: u64,
     totals: Totals,
-    worst_excess_milli: u64,
+    bound: RateBound,
+    windows: WindowSearch,
     central_admitted: u64,
     burst: Burst,
 }
@@ -85,7 +87,6 @@ pub(super) struct Figures {
 #[derive(Debug)]
 pub(super) struct Tally {
     figures: Figures,
-    excess: Excess,
     central: Limiter,
 }
 
@@ -107,12 +108,13 @@ impl Tally {
             slots: VecDeque::with_capacity(SLOTS_MAX),
             first: 0,
             totals: Totals::default(),
-            worst_excess_milli: 0,
+            bound: RateBound::per_second(offer.per_s, offer.burst),
+            windows: WindowSearch::default(),
             central_admitted: 0,
             burst: Burst::default(),
         };
         let central = Limiter::new(plan(offer)?, store);
-        Ok(Self { figures, excess: Excess::new(offer.per_s), central })
+        Ok(Self { figures, central })
     }
 
     /// What was counted so far.
@@ -152,8 +154,13 @@ impl Tally {
             Reason::Ok => {
                 self.figures.totals.admitted += 1;
                 count(&mut self.figures.slot(now_ns).admitted, node);
-                self.excess.admit(now_ns);
-                self.figures.worst_excess_milli = self.excess.worst_milli(self.figures.offer.burst);
+                self.figures.windows.record(
+                    &self.figures.bound,
+                    now_ns.cast_signed(),
+                    1,
+                    true,
+                    node,
+                );
             }
             Reason::Share => self.figures.totals.denied_share += 1,
             _ => self.figures.totals.denied_limit += 1,
@@ -212,7 +219,8 @@ impl Figures {
     /// By how much the worst of all windows lies above `burst + rate * its length`, in thousandths of
     /// a unit, rounded up; 0: none does.
     pub(super) fn worst_excess_milli(&self) -> u64 {
-        self.worst_excess_milli
+        let ticks = self.windows.worst().map_or(0, |window| self.bound.overshoot(window).max(0));
+        u64::try_from(self.bound.milliunits(ticks, true)).expect("a demo admits few units")
     }
 
     /// The slots that are over at `now_ns`, the latest last, `count` at most.
@@ -275,36 +283,6 @@ fn count(counts: &mut [u64; MEMBERS_MAX], node: usize) {
     }
 }
 
-/// The most that any window held above what the rate gives in its length. It is the highest level of
-/// a queue that every admission fills by a unit and that the rate drains: the window that begins when
-/// the queue was last empty is the worst that ends now.
-#[derive(Debug)]
-struct Excess {
-    per_s: u64,
-    /// In billionths of a unit, as the worst.
-    level: u64,
-    worst: u64,
-    at_ns: u64,
-}
-
-impl Excess {
-    fn new(per_s: u64) -> Self {
-        Self { per_s, level: 0, worst: 0, at_ns: 0 }
-    }
-
-    fn admit(&mut self, now_ns: u64) {
-        let drained = now_ns.saturating_sub(self.at_ns).saturating_mul(self.per_s);
-        self.at_ns = self.at_ns.max(now_ns);
-        self.level = self.level.saturating_sub(drained).saturating_add(NS_PER_S);
-        self.worst = self.worst.max(self.level);
-    }
-
-    /// The worst less `burst`, in thousandths of a unit.
-    fn worst_milli(&self, burst: u64) -> u64 {
-        self.worst.saturating_sub(burst.saturating_mul(NS_PER_S)).div_ceil(NS_PER_S / 1_000)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -349,10 +327,10 @@ mod tests {
                 now_ns += (noise >> 33) % 150_000_000;
                 times.push(now_ns);
             }
-            let mut excess = Excess::new(OFFER.per_s);
-            times.iter().for_each(|time| excess.admit(*time));
+            let mut tally = tally();
+            times.iter().for_each(|time| tally.answered(*time, 0, Kind::Steady, Reason::Ok, false));
             let worst = worst_milli_of(&times, OFFER.per_s, OFFER.burst);
-            assert_eq!(excess.worst_milli(OFFER.burst), worst, "round {round}");
+            assert_eq!(tally.figures.worst_excess_milli(), worst, "round {round}");
         }
     }
 
