@@ -1,6 +1,8 @@
 //! Which key each check asks about: every key of a range equally often, or by Zipf's law, or one
 //! after the other. Keys are 20 bytes, made on the fly, so that ten million take no memory here.
 
+use rng::Rng;
+
 /// Bytes of a key.
 pub(crate) const KEY_BYTES: usize = 20;
 /// Most keys of a load: what fits into the tables of a node on a usual machine.
@@ -26,7 +28,7 @@ pub(crate) fn key_text(number: u64) -> [u8; KEY_BYTES] {
 pub(crate) struct Keys {
     count: u64,
     order: Order,
-    random: Random,
+    rng: Rng,
 }
 
 #[derive(Clone, Debug)]
@@ -40,33 +42,33 @@ enum Order {
 impl Keys {
     /// Each of `count` keys, at least 1, equally often, in an order given by `seed`.
     pub(crate) fn uniform(count: u64, seed: u64) -> Self {
-        Self { count: count.max(1), order: Order::Uniform, random: Random(seed) }
+        Self { count: count.max(1), order: Order::Uniform, rng: Rng::new(seed) }
     }
 
     /// Key 0 most often, and key n by (n + 1)^-`exponent` as often as that; `exponent` above 0.
     pub(crate) fn zipf(count: u64, exponent: f64, seed: u64) -> Self {
         let count = count.max(1);
-        Self { count, order: Order::Zipf(Zipf::new(count, exponent)), random: Random(seed) }
+        Self { count, order: Order::Zipf(Zipf::new(count, exponent)), rng: Rng::new(seed) }
     }
 
     /// The keys `first` to `first + count - 1` in turn, and then again.
     pub(crate) fn sequence(first: u64, count: u64) -> Self {
         let order = Order::Sequence { first, next: first };
-        Self { count: count.max(1), order, random: Random(0) }
+        Self { count: count.max(1), order, rng: Rng::new(0) }
     }
 
     /// The key `first` `each` times, at least once, then the next as often, and so on.
     pub(crate) fn runs(first: u64, each: u64) -> Self {
         let each = each.max(1);
         let order = Order::Runs { each, asked: first.saturating_mul(each) };
-        Self { count: u64::MAX, order, random: Random(0) }
+        Self { count: u64::MAX, order, rng: Rng::new(0) }
     }
 
     /// The number of the next key.
     pub(crate) fn next_number(&mut self) -> u64 {
         match &mut self.order {
-            Order::Uniform => self.random.below(self.count),
-            Order::Zipf(zipf) => zipf.sample(&mut self.random),
+            Order::Uniform => draw_below(&mut self.rng, self.count),
+            Order::Zipf(zipf) => zipf.sample(&mut self.rng),
             Order::Sequence { first, next } => {
                 let number = *next;
                 *next = if number - *first + 1 == self.count { *first } else { number + 1 };
@@ -86,35 +88,17 @@ impl Keys {
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014): fast, and random enough to choose keys and times.
-#[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+/// Draws a number below `bound`, or 0 if `bound` is 0.
+///
+/// Unlike [`Rng::below`], it does not divide. The bench's seeded workloads depend on this mapping.
+pub(crate) fn draw_below(rng: &mut Rng, bound: u64) -> u64 {
+    rng::scale(rng.next_u64(), bound.saturating_sub(1))
+}
 
-impl Random {
-    /// Numbers that follow from `seed`.
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// A number below `bound`; the bias of less than 2^-40 for any bound used here is no matter.
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        let scaled = u128::from(self.next()) * u128::from(bound);
-        (scaled >> 64) as u64
-    }
-
-    /// A number from 0 (included) to 1 (not included), in steps of 2^-53.
-    fn unit(&mut self) -> f64 {
-        const STEPS: f64 = (1_u64 << 53) as f64;
-        (self.next() >> 11) as f64 / STEPS
-    }
+/// Draws a number from 0 (included) to 1 (excluded), in steps of 2^-53.
+fn draw_fraction(rng: &mut Rng) -> f64 {
+    const STEPS: f64 = (1_u64 << 53) as f64;
+    (rng.next_u64() >> 11) as f64 / STEPS
 }
 
 /// Zipf's law by rejection-inversion (Hörmann, Derflinger 1996): no table, constant time.
@@ -143,10 +127,10 @@ impl Zipf {
         zipf
     }
 
-    fn sample(&self, random: &mut Random) -> u64 {
+    fn sample(&self, rng: &mut Rng) -> u64 {
         loop {
             let span = self.integral_at_one - self.integral_at_count;
-            let u = self.integral_at_count + random.unit() * span;
+            let u = self.integral_at_count + draw_fraction(rng) * span;
             let x = self.inverse(u);
             let rank = x.round().clamp(1.0, self.count);
             if rank - x <= self.sure || u >= self.integral(rank + 0.5) - self.weight(rank) {

@@ -1,10 +1,11 @@
 //! Garbage: what a client sends that is broken, mistaken or malicious, several kinds for each door, some
 //! of which a node answers and goes on, and some for which it ends the connection.
 
+use rng::Rng;
+
 use super::door::AbusedDoor;
 use crate::driver::codec::grpc;
 use crate::driver::codec::resp::write_command;
-use crate::keys::Random;
 
 /// Messages that are made for a door, and sent in turn.
 const MESSAGES: usize = 64;
@@ -23,10 +24,9 @@ fn header(length: u32, count: u16) -> Vec<u8> {
 
 /// What is sent at `door`, in an order that `seed` decides the bytes of.
 pub(super) fn messages(door: AbusedDoor, seed: u64) -> Vec<Vec<u8>> {
-    let mut random = Random::new(seed);
-    let mut noise = || -> Vec<u8> {
-        (0..NOISE_BYTES).map(|_| u8::try_from(random.below(256)).unwrap_or(0)).collect()
-    };
+    let mut rng = Rng::new(seed);
+    let mut noise =
+        || -> Vec<u8> { (0..NOISE_BYTES).map(|_| rng.next_u64().to_be_bytes()[0]).collect() };
     (0..MESSAGES).map(|number| message(door, number, noise())).collect()
 }
 

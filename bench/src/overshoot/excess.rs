@@ -184,11 +184,12 @@ fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use rng::Rng;
+
     use super::super::line::Answered;
     use super::super::workload::Workload;
     use super::*;
     use crate::clock::NS_PER_MS;
-    use crate::keys::Random;
 
     fn brief(per_s: u64, burst: u64) -> Brief {
         let limit = Bucket { per_s, burst };
@@ -282,14 +283,14 @@ mod tests {
     #[test]
     fn most_within_a_length_is_what_trying_every_beginning_finds() {
         for seed in 0..200 {
-            let mut random = Random::new(seed);
-            let units: Vec<_> = (0..1 + random.below(40))
+            let mut rng = Rng::new(seed);
+            let units: Vec<_> = (0..1 + rng.below(40))
                 .map(|_| {
-                    let from_ns = random.below(100);
-                    DecisionInterval { from_ns, to_ns: from_ns + random.below(30) }
+                    let from_ns = rng.below(100);
+                    DecisionInterval { from_ns, to_ns: from_ns + rng.below(30) }
                 })
                 .collect();
-            let length_ns = 1 + random.below(60);
+            let length_ns = 1 + rng.below(60);
             let count = |begin: i128| {
                 let end = begin + i128::from(length_ns);
                 let is_in = |unit: &&DecisionInterval| {

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use rng::Rng;
 use serde::Serialize;
 use sim::exact::Exact;
 use sim::{Algorithm, Allowed};
 
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
-use crate::keys::Random;
+use crate::keys::draw_below;
 
 /// Most checks of one frame: those of a burst.
 const FRAME_CHECKS_MAX: u64 = 64;
@@ -73,7 +74,7 @@ pub(crate) struct Ask {
 
 /// Everything that is asked, in the order in which it is due.
 pub(crate) fn draw(brief: &Brief, seed: u64) -> Vec<Ask> {
-    let mut draft = Draft { brief, random: Random::new(seed), asks: Vec::new(), bursts: 0 };
+    let mut draft = Draft { brief, rng: Rng::new(seed), asks: Vec::new(), bursts: 0 };
     let (end_ns, load) = (brief.seconds * NS_PER_S, brief.load());
     match brief.workload {
         Workload::Steady | Workload::Small => draft.shared(0, end_ns, load, |_| 1),
@@ -143,7 +144,7 @@ fn scaled(rate: u64, permille: u64) -> u64 {
 /// A schedule being drawn.
 struct Draft<'b> {
     brief: &'b Brief,
-    random: Random,
+    rng: Rng,
     asks: Vec<Ask>,
     bursts: u64,
 }
@@ -154,7 +155,8 @@ impl Draft<'_> {
     }
 
     fn any_node(&mut self) -> usize {
-        let node = self.random.below(self.members());
+        let members = self.members();
+        let node = draw_below(&mut self.rng, members);
         usize::try_from(node).unwrap_or(0)
     }
 
@@ -169,7 +171,7 @@ impl Draft<'_> {
         while at_ns < to_ns {
             number += 1;
             let next_ns = from_ns.saturating_add(due_ns(number));
-            let drawn_ns = at_ns + self.random.below(next_ns - at_ns);
+            let drawn_ns = at_ns + draw_below(&mut self.rng, next_ns - at_ns);
             if drawn_ns < to_ns {
                 self.asks.push(Ask { at_ns: drawn_ns, node, key: 0, checks, burst: None });
             }
@@ -234,7 +236,7 @@ impl Draft<'_> {
         let mut at_ns = LEAD_NS;
         while at_ns < end_ns {
             // At any phase of the nodes' exchange.
-            let drawn_ns = at_ns + self.random.below(every_ns / 4);
+            let drawn_ns = at_ns + draw_below(&mut self.rng, every_ns / 4);
             if sneak > 0 {
                 for node in 0..self.brief.members {
                     let before = Ask { at_ns: drawn_ns, node, key: 0, checks: 1, burst: None };
@@ -254,9 +256,9 @@ impl Draft<'_> {
         let every = BURST_EVERY_NS.div_ceil(period_ns).max(3);
         let mut edge_ns = period_ns.saturating_mul(EDGE_NS.div_ceil(period_ns));
         while edge_ns < end_ns {
-            let before_ns = EDGE_NS - self.random.below(EDGE_NS / 2);
+            let before_ns = EDGE_NS - draw_below(&mut self.rng, EDGE_NS / 2);
             self.burst(edge_ns - before_ns, burst);
-            let after_ns = 1 + self.random.below(EDGE_NS / 2);
+            let after_ns = 1 + draw_below(&mut self.rng, EDGE_NS / 2);
             self.burst(edge_ns + after_ns, burst);
             edge_ns = edge_ns.saturating_add(every.saturating_mul(period_ns));
         }
@@ -267,7 +269,7 @@ impl Draft<'_> {
         let pages_per_s = (checks_per_s / PAGE_CALLS as u64).max(1);
         let every_ns = NS_PER_S / pages_per_s;
         for (key, at_ns) in (0..).zip((LEAD_NS..end_ns).step_by(step(every_ns))) {
-            let at_ns = at_ns + self.random.below(every_ns.max(1));
+            let at_ns = at_ns + draw_below(&mut self.rng, every_ns.max(1));
             let node = self.any_node();
             let call = Ask { at_ns, node, key, checks: 1, burst: None };
             self.asks.extend(std::iter::repeat_n(call, PAGE_CALLS));

@@ -459,7 +459,7 @@ fn parts_of_the_buckets_give_what_all_together_give() {
     let place = tempfile::tempdir().unwrap();
     let mut records = vec![state(100 * S, 2, &[])];
     for hash in 0..200_u64 {
-        let hash = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let hash = rng::mix(hash);
         records.extend((0..1 + hash % 9).map(|i| Record::Spend(spend(101 * S + i, hash, 1))));
     }
     let blocks = [(100 * S, 102 * S, records)];

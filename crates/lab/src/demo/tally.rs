@@ -318,13 +318,12 @@ mod tests {
 
     #[test]
     fn the_worst_window_is_the_worst_of_all_windows() {
-        let mut noise = 1_u64;
+        let mut rng = rng::Rng::new(1);
         for round in 0..50 {
             let mut times = Vec::new();
             let mut now_ns = BEGAN_NS;
             for _ in 0..60 {
-                noise = noise.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1 + round);
-                now_ns += (noise >> 33) % 150_000_000;
+                now_ns += rng.below(150_000_000);
                 times.push(now_ns);
             }
             let mut tally = tally();

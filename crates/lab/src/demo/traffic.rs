@@ -1,5 +1,7 @@
 //! Who calls where, and how often: uneven rates that wander from node to node, from a seed.
 
+use rng::Rng;
+
 use super::MEMBERS_MAX;
 
 /// How long the nodes' rates stay as they are, in milliseconds.
@@ -62,9 +64,9 @@ impl Traffic {
         if period == 0 {
             return order;
         }
-        let mut noise = Noise::new(self.seed, period);
+        let mut rng = stream_rng(self.seed, period);
         for last in (1..self.members).rev() {
-            order.swap(last, noise.below(last + 1));
+            order.swap(last, rng.index(last + 1));
         }
         order
     }
@@ -75,7 +77,7 @@ impl Traffic {
 pub(super) struct Caller {
     traffic: Traffic,
     node: usize,
-    noise: Noise,
+    rng: Rng,
     /// What is not yet a whole call, in parts of [`PER_CALL`].
     begun: u64,
 }
@@ -84,7 +86,7 @@ impl Caller {
     /// Those of `node`.
     pub(super) fn new(traffic: Traffic, node: usize) -> Self {
         let stream = u64::MAX - u64::try_from(node).unwrap_or(0);
-        Self { traffic, node, noise: Noise::new(traffic.seed, stream), begun: 0 }
+        Self { traffic, node, rng: stream_rng(traffic.seed, stream), begun: 0 }
     }
 
     /// How many calls come in the `step_ns` that end at `at_ms`: of the rate, but unevenly.
@@ -92,7 +94,7 @@ impl Caller {
         let rate = self.traffic.milli_per_s(self.node, at_ms, alive);
         let mean = rate.saturating_mul(step_ns.min(STEP_NS_MAX));
         // From nothing to twice the mean.
-        let drawn = mean / 512 * self.noise.next_in_1025();
+        let drawn = mean / 512 * self.rng.between(0, 1_024);
         self.begun = self.begun.saturating_add(drawn);
         let calls = self.begun / PER_CALL;
         self.begun %= PER_CALL;
@@ -100,33 +102,9 @@ impl Caller {
     }
 }
 
-/// Random numbers that repeat with the seed: splitmix64.
-#[derive(Debug)]
-struct Noise(u64);
-
-impl Noise {
-    /// The numbers of one `stream` of a seed.
-    fn new(seed: u64, stream: u64) -> Self {
-        let mut noise = Self(seed);
-        Self(noise.next() ^ stream)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        let bound = u64::try_from(bound).unwrap_or(1).max(1);
-        usize::try_from(self.next() % bound).unwrap_or(0)
-    }
-
-    /// From 0 to 1,024, 512 on average.
-    fn next_in_1025(&mut self) -> u64 {
-        self.next() % 1_025
-    }
+/// Returns the generator for one of the independent streams of `seed`.
+fn stream_rng(seed: u64, stream: u64) -> Rng {
+    Rng::new(Rng::new(seed).next_u64() ^ stream)
 }
 
 #[cfg(test)]
