@@ -3,10 +3,8 @@
 
 use std::path::Path;
 
-use member::tls::{Secret, TlsFiles};
-use rcgen::{
-    BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType,
-};
+use member::tls::TlsFiles;
+use server::certificate::{Authority, DEFAULT_NODE_DAYS, new_authority};
 
 use crate::failure::Failure;
 use crate::process::Folder;
@@ -37,31 +35,15 @@ fn key(name: &str) -> String {
 /// # Errors
 /// If one cannot be written.
 pub(crate) fn issue(folder: &Folder, names: &[String]) -> Result<(), Failure> {
-    let made = make(names).map_err(|error| Failure::because("no certificates", error))?;
-    for (file, text) in made {
-        folder.write(&file, &text)?;
+    let failed = |error| Failure::because("cannot create certificates", error);
+    let now_s = server::clock::unix_s();
+    let ca = new_authority(now_s, SECRET).map_err(failed)?;
+    let authority = Authority::read(&ca.certificate, &ca.key).map_err(failed)?;
+    folder.write(CA, &ca.certificate)?;
+    for name in names {
+        let issued = authority.issue(name, now_s, DEFAULT_NODE_DAYS).map_err(failed)?;
+        folder.write(&cert(name), &issued.certificate)?;
+        folder.write(&key(name), &issued.key)?;
     }
     Ok(())
-}
-
-/// The files by name, and what is in them.
-fn make(names: &[String]) -> Result<Vec<(String, String)>, rcgen::Error> {
-    let mut params = CertificateParams::new(Vec::new())?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority_key = KeyPair::generate()?;
-    let authority = params.self_signed(&authority_key)?;
-    let mut made = vec![(CA.to_owned(), authority.pem())];
-    let issuer = Issuer::new(params, authority_key);
-    let secret = Secret::from_bytes(SECRET).to_pem();
-    for name in names {
-        let mut params = CertificateParams::new(Vec::new())?;
-        let uri = format!("rlnode:node:{name}");
-        params.subject_alt_names.push(SanType::URI(uri.try_into()?));
-        params.extended_key_usages =
-            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let pair = KeyPair::generate()?;
-        made.push((cert(name), params.signed_by(&pair, &issuer)?.pem()));
-        made.push((key(name), format!("{}{secret}", pair.serialize_pem())));
-    }
-    Ok(made)
 }
