@@ -2,13 +2,14 @@
 //! each with what passed at every node in each tenth of a second, and all that passed so far beside
 //! what an exact central limiter lets through. The same answers give the same bytes.
 
+use lab::number::grouped;
 use lab::svg::{INK, PALE_INK, Svg};
 
 use super::measure::central;
 use super::report::{Run, Side};
 use super::schedule::{Ask, Brief, Bucket};
 use crate::clock::NS_PER_S;
-use crate::picture::{BAR_NS, Panel, Text, draw_legend, grouped, step_of, steps};
+use crate::picture::{BAR_NS, Panel, Text, draw_legend, step_of, steps};
 
 const WIDTH: u32 = 860;
 /// Height of title, subtitle and legend.

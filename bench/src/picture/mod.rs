@@ -69,19 +69,6 @@ impl Text {
     }
 }
 
-/// `number` with a comma before every three digits.
-pub(crate) fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,11 +79,5 @@ mod tests {
         Text::at(0.0, 0.0).push(&mut svg, "a < b && c > d");
         let svg = svg.finish();
         assert!(svg.contains(">a &lt; b &amp;&amp; c &gt; d</text>"), "{svg}");
-    }
-
-    #[test]
-    fn digits_stand_in_threes() {
-        let texts = [0, 999, 1000, 1_234_567].map(grouped);
-        assert_eq!(texts, ["0", "999", "1,000", "1,234,567"]);
     }
 }

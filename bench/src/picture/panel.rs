@@ -1,8 +1,9 @@
 //! Axes of a picture: where a time and a count are, and bars upon each other.
 
+use lab::number::grouped;
 use lab::svg::{PALE_INK, Svg};
 
-use super::{Text, grouped};
+use super::Text;
 use crate::clock::NS_PER_S;
 
 /// Time that a bar stands for.

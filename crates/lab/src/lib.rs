@@ -6,5 +6,6 @@ pub mod audit;
 pub mod compare;
 pub mod demo;
 pub mod import;
+pub mod number;
 pub mod svg;
 pub mod worst_window;

@@ -9,7 +9,7 @@ use server::config::show_rate;
 use super::picture::picture;
 use super::report::Report;
 use super::text::{duration_ms, period};
-use crate::demo::words::grouped;
+use crate::number::grouped;
 use crate::svg::escape;
 
 /// The limits of the grid: short, usual and long periods.

@@ -9,7 +9,7 @@ use server::config::show_rate;
 
 use super::report::{Figures, Report};
 use super::text::{duration_ms, duration_ns};
-use crate::demo::words::grouped;
+use crate::number::grouped;
 use crate::svg::{INK, PALE_INK, Svg};
 
 const WIDTH: u64 = 9_600;

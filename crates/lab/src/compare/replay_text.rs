@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::replay_report::{HourReport, LimitReport, ReplayReport};
 use super::text::{bars, duration_ms, table, trace_in_words, utc};
-use crate::demo::words::grouped;
+use crate::number::grouped;
 
 /// Most lines of the table of hours.
 const HOURS_MAX: usize = 48;

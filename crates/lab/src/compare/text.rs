@@ -8,7 +8,7 @@ use server::display;
 use time::OffsetDateTime;
 
 use super::report::{AlgorithmReport, Figures, Report, TraceReport};
-use crate::demo::words::grouped;
+use crate::number::grouped;
 
 /// With fewer keys than this the least size of a table shows in the memory of a key.
 const KEYS_FEW: u64 = 1_000;

@@ -31,7 +31,7 @@ mod table;
 mod tally;
 mod traffic;
 mod view;
-pub(crate) mod words;
+mod words;
 
 use std::fmt;
 use std::fs;

@@ -12,7 +12,8 @@ use super::story::Story;
 use super::table::Table;
 use super::tally::{Figures, SLOT_NS, SLOTS_PER_S};
 use super::view::World;
-use super::words::{grouped, letter, seconds, tenths};
+use super::words::{letter, seconds, tenths};
+use crate::number::grouped;
 
 /// From this width on a column of the chart is one slot of 100 ms, else two.
 const WIDE: u16 = 100;

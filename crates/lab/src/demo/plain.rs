@@ -7,7 +7,8 @@ use super::picture::Picture;
 use super::story::{Event, Story};
 use super::tally::Figures;
 use super::view::NodeView;
-use super::words::{grouped, letter, letters, percent, seconds, tenths};
+use super::words::{letter, letters, percent, seconds, tenths};
+use crate::number::grouped;
 
 const MS_PER_S: u64 = 1_000;
 

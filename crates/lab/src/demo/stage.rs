@@ -15,8 +15,9 @@ use super::screen::Screen;
 use super::script::{Action, Script};
 use super::story::Story;
 use super::view::{NodeView, World};
-use super::words::{grouped, letter};
+use super::words::letter;
 use super::{DemoError, Interrupt, WHOLE_WITHIN_NS, svg};
+use crate::number::grouped;
 
 /// How long the callers rest in a lull: the bucket is full before.
 const LULL_NS: u64 = 1_200_000_000;

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use super::script::Action;
 use super::tally::Burst;
 use super::view::World;
-use super::words::{duration, grouped, seconds};
+use super::words::{duration, seconds};
+use crate::number::grouped;
 
 /// Events that are kept; older ones are dropped.
 const EVENTS_MAX: usize = 100;

@@ -11,7 +11,8 @@ use super::pen::{Pen, bold, dim, right};
 use super::picture::{Look, Picture};
 use super::tally::Slot;
 use super::view::{Life, NodeView};
-use super::words::{grouped, letter, percent};
+use super::words::{letter, percent};
+use crate::number::grouped;
 
 /// Where the columns before the bars end.
 const NODE_END: u16 = 7;

@@ -1,6 +1,7 @@
 //! Numbers, names and times of the demo in words. All of it is integer arithmetic.
 
 use super::MEMBERS_MAX;
+use crate::number::grouped;
 
 /// The letters of the nodes, by index.
 const LETTERS: [&str; MEMBERS_MAX] = ["A", "B", "C", "D", "E"];
@@ -23,19 +24,6 @@ pub(super) fn seconds(ms: u64) -> String {
 /// `0.6 s`, rounded up to the tenth: how long something took.
 pub(super) fn duration(ms: u64) -> String {
     seconds(ms.div_ceil(100) * 100)
-}
-
-/// `12,345`.
-pub(crate) fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 /// Thousandths to one decimal, rounded up: `0`, `0.4`, `12`.
@@ -70,7 +58,6 @@ mod tests {
 
     #[test]
     fn numbers_are_short_and_never_rounded_in_our_favour() {
-        assert_eq!([0, 999, 1_000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
         assert_eq!([0, 1, 400, 401, 12_000].map(tenths), ["0", "0.1", "0.4", "0.5", "12"]);
         assert_eq!([0, 12_499].map(seconds), ["0.0 s", "12.4 s"]);
         assert_eq!([0, 511, 1_500].map(duration), ["0.0 s", "0.6 s", "1.5 s"]);
