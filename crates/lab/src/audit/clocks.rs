@@ -1,55 +1,55 @@
-//! By how much the clocks of a fleet differ, from what its nodes measured of each other.
+//! Estimates the offsets between the clocks of a cluster from the nodes' own measurements.
 //!
-//! A node tells its wall clock when it is linked. Who hears it measures the difference to its own, too
-//! small by the time that the hello was on its way: between nothing and a round trip. Both clocks are
-//! told in whole milliseconds. So every measure is an interval; two nodes that measured each other give
-//! two, which should meet, and the time between any two clocks is put together from the narrowest.
+//! A node sends its wall clock in the hello of each link. The offset that the receiver measures is
+//! too small by the hello's transit time, which is at most one round trip. Both readings are whole
+//! milliseconds. Each measurement is therefore an interval, and the two intervals of a pair should
+//! overlap. The offset between any two clocks follows the path with the smallest total error.
 
 use std::collections::HashMap;
 
 use super::survey::Life;
 
-/// What whole milliseconds may hide.
+/// The error caused by rounding to whole milliseconds.
 const ROUNDING_NS: i64 = 1_000_000;
-/// Most time that a hello is taken to be on its way where no round trip was measured: a peer that is
-/// silent for longer is lost.
+/// The longest transit time assumed without a measured round trip. A peer that stays silent for
+/// longer counts as unreachable.
 const RTT_UNKNOWN_NS: u64 = 500_000_000;
 
-/// The clock of a life, as against the clock that all times are put into.
+/// The offset of one incarnation's clock from the common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shift {
-    /// Its reading less the common clock's, in nanoseconds.
+    /// The clock's reading minus that of the common clock, in nanoseconds.
     pub ahead_ns: i64,
-    /// By how much that may be wrong either way; none: nobody measured it, and the wall clocks are
-    /// taken for right.
+    /// The largest error in either direction. `None` means that no node measured the offset, so the
+    /// audit trusts the wall clocks.
     pub error_ns: Option<u64>,
 }
 
-/// The clocks of several lives put into one.
+/// Maps the clocks of several incarnations to one common clock.
 #[derive(Clone, Debug)]
 pub struct Alignment {
-    /// One for each life.
+    /// The offsets, by incarnation index.
     pub shifts: Vec<Shift>,
-    /// Unix time less the common clock, in nanoseconds: the wall clock of the life it was taken from.
+    /// Unix time minus the common clock, in nanoseconds, according to the reference incarnation.
     pub wall_offset_ns: i64,
-    /// Pairs of nodes whose two measures of each other do not meet, and by how much, in nanoseconds.
+    /// The largest gap between the two intervals that a pair of nodes measured, in nanoseconds.
     pub disagreement_ns: u64,
 }
 
 impl Alignment {
-    /// `at_ns` of the life of this index in the common clock.
+    /// Converts `at_ns` from the clock of the given incarnation to the common clock.
     pub fn common(&self, life: usize, at_ns: u64) -> i64 {
         let at_ns = i64::try_from(at_ns).unwrap_or(i64::MAX);
         at_ns.saturating_sub(self.shifts[life].ahead_ns)
     }
 
-    /// Unix time at `at_ns` of the common clock, in nanoseconds.
+    /// Converts `at_ns` from the common clock to Unix nanoseconds.
     pub fn wall_ns(&self, at_ns: i64) -> i64 {
         at_ns.saturating_add(self.wall_offset_ns)
     }
 
-    /// By how much the time between two events on different lives may be wrong; none if it is not known
-    /// of all.
+    /// Returns the largest error in the time between events of two incarnations, or `None` if some
+    /// clock was not measured.
     pub fn between_ns(&self) -> Option<u64> {
         let (mut most, mut second) = (0, 0);
         for shift in &self.shifts {
@@ -73,7 +73,7 @@ struct Edge {
     error_ns: u64,
 }
 
-/// Puts the clocks of `lives` into one: that of the life with the most spends.
+/// Aligns all clocks with that of the incarnation with the most usage records.
 pub fn align(lives: &[&Life]) -> Alignment {
     let (edges, disagreement_ns) = edges(lives);
     let reference = (0..lives.len()).max_by_key(|index| (lives[*index].spends, usize::MAX - index));
@@ -111,7 +111,7 @@ pub fn align(lives: &[&Life]) -> Alignment {
     Alignment { shifts: shifts.collect(), wall_offset_ns, disagreement_ns }
 }
 
-/// What is known between pairs, each in both directions, and the largest disagreement in a pair.
+/// Returns the known offsets in both directions, and the largest disagreement within a pair.
 fn edges(lives: &[&Life]) -> (Vec<Edge>, u64) {
     let mut by_name = HashMap::new();
     let mut by_boot = HashMap::new();
@@ -119,7 +119,7 @@ fn edges(lives: &[&Life]) -> (Vec<Edge>, u64) {
     for (index, life) in lives.iter().enumerate() {
         by_name.insert((life.begin.node.as_str(), life.begin.life), index);
         if life.begin.boot != [0; 16] {
-            // Processes of one machine have one clock.
+            // Processes on one machine share a clock.
             let first = *by_boot.entry(life.begin.boot).or_insert(index);
             if first != index {
                 edges.push(Edge { from: first, to: index, ahead_ns: 0, error_ns: 0 });
@@ -153,7 +153,7 @@ fn edges(lives: &[&Life]) -> (Vec<Edge>, u64) {
     (edges, disagreement_ns)
 }
 
-/// Between which bounds the clock of `to` is ahead of that of `from`, as `from` measured it.
+/// Bounds how far the clock of `to` is ahead of that of `from`, using the measurements of `from`.
 fn interval(lives: &[&Life], from: usize, to: usize) -> Option<(i64, i64)> {
     let (measuring, measured) = (lives[from], lives[to]);
     let key = (measured.begin.node.clone(), measured.begin.life);

@@ -1,7 +1,7 @@
-//! What a fleet's records say about each of its limits: the worst window, and what it is put against.
+//! Finds the worst windows and the totals of each limit in a cluster's records.
 //!
-//! Memory is bounded: there are as many buckets in it as [`BUCKETS_MAX`]. Where the files have more,
-//! they are read several times, each time for a part of the buckets.
+//! At most [`BUCKETS_MAX`] buckets are in memory. If the files contain more, the audit makes
+//! several passes, each for a subset of the buckets.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
@@ -16,97 +16,99 @@ use super::survey::{Life, Survey, Unjudged};
 use super::timeline::{Event, Timeline};
 use crate::worst_window::{RateBound, UsageWindow, WindowSearch};
 
-/// Most buckets that are looked at in one reading of the files: some 200 MB.
+/// The most buckets in one pass over the files. They take about 200 MB.
 pub const BUCKETS_MAX: usize = 500_000;
 
-/// What is asked for.
+/// Selects the limits and buckets to report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Name of the only limit that is looked at.
+    /// The name of the only limit to examine. `None` means all limits.
     pub limit: Option<String>,
-    /// How many of the worst buckets of each limit are kept, at least one.
+    /// How many of the worst buckets to keep per limit. 0 counts as 1.
     pub keys: usize,
 }
 
-/// What the files say.
+/// The result of examining a set of audit files.
 #[derive(Debug)]
 pub struct Findings {
-    /// What is to be said about each cluster, by name.
+    /// The findings of each cluster, sorted by name.
     pub clusters: Vec<ClusterFindings>,
-    /// What cannot be read.
+    /// The files that could not be read to their end.
     pub damages: Vec<(PathBuf, Damage)>,
-    /// Files that are another's copy.
+    /// The files that were skipped as duplicates.
     pub copies: Vec<PathBuf>,
 }
 
-/// What the files of nodes that share a secret say. A node in no cluster is one of its own, and so is
-/// each of its starts, since it begins with full buckets.
+/// The findings for nodes that share a secret.
+///
+/// Each incarnation of a standalone node counts as its own cluster, because it starts with full
+/// buckets.
 #[derive(Debug)]
 pub struct ClusterFindings {
-    /// Its starts of nodes.
+    /// The incarnations that have records.
     pub lives: Vec<Life>,
-    /// The names of its nodes. Windows tell them by their index.
+    /// The node names, sorted. Windows refer to them by index.
     pub nodes: Vec<String>,
-    /// The starts of nodes that others knew, and that have no records.
+    /// The incarnations that peers saw but that have no records.
     pub unrecorded: Vec<Unrecorded>,
-    /// Members that were counted, but neither have records nor were ever met by who has.
+    /// The number of members that have no records and that no recorded node ever saw.
     pub unmet: usize,
-    /// Most members that a node counted; 1 where there is no cluster.
+    /// The largest member count that any node reported, or 1 without a cluster.
     pub members: usize,
-    /// One key in so many is looked at: the least that any node recorded.
+    /// The audit examines one key in this many: the sparsest sample of any node.
     pub sample: u32,
-    /// Their clocks in one.
+    /// The mapping to the common clock.
     pub alignment: Alignment,
-    /// When members were missing or may have been, in the common clock.
+    /// The periods of known or possible partition, on the common clock.
     pub unsettled: Vec<(i64, i64)>,
-    /// Spends that came too late to be put in order.
+    /// The number of usage records that arrived too late to be sorted.
     pub late: u64,
-    /// What is to be said about each limit, by name.
+    /// The findings of each limit, sorted by name.
     pub limits: Vec<LimitFindings>,
-    /// The limits that are no buckets, for which there is nothing to compare a window with.
+    /// The window and log limits, which have no rate and burst to judge by.
     pub unjudged: Vec<Unjudged>,
 }
 
-/// A start of a node that others knew, and that has no records.
+/// An incarnation that peers saw but that has no records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unrecorded {
     /// The node's name.
     pub node: String,
-    /// Random number of this start.
+    /// The random id of the incarnation.
     pub life: u64,
-    /// When another saw it first, in the common clock.
+    /// When a peer first saw it, on the common clock.
     pub from_ns: i64,
-    /// When another counted it last.
+    /// When a peer last reached it.
     pub until_ns: i64,
 }
 
-/// What the records say about one limit.
+/// The findings for one limit.
 #[derive(Clone, Debug)]
 pub struct LimitFindings {
-    /// Its numbers.
+    /// The name and the parameters.
     pub limit: LimitRecord,
-    /// They were not the same everywhere; these are the most generous.
+    /// Whether the parameters varied. If so, `limit` has the most generous ones.
     pub differs: bool,
-    /// Keys that were recorded.
+    /// The number of recorded keys.
     pub keys: u64,
-    /// Spends by index of the node.
+    /// The usage, by node index.
     pub by_node: Vec<Totals>,
-    /// The worst windows, one for each key, the worst first.
+    /// The worst window of each reported key, worst first.
     pub worst: Vec<(u64, UsageWindow)>,
-    /// The worst of those in which all members reached each other all the time.
+    /// The worst window outside all partitions, if any.
     pub worst_settled: Option<(u64, UsageWindow)>,
 }
 
-/// Sums of spends.
+/// Sums over usage records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// How many.
+    /// The number of records.
     pub spends: u64,
     /// Units of allowed checks.
     pub admitted: u64,
     /// Units of debits.
     pub debited: u64,
-    /// Units given back.
+    /// Units of refunds.
     pub refunded: u64,
 }
 
@@ -121,7 +123,7 @@ impl Totals {
         *sum = sum.saturating_add(event.units.unsigned_abs());
     }
 
-    /// With `other` added.
+    /// Returns the saturating sum of both.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -133,15 +135,15 @@ impl Totals {
     }
 }
 
-/// Reads the files at `paths`.
+/// Examines the files at `paths`.
 ///
 /// # Errors
-/// There is too much to be merged, or nothing of the limit that is asked for.
+/// Fails if there are too many incarnations, or if the selected limit has no records.
 pub fn examine(paths: &[PathBuf], options: &Options) -> Result<Findings, String> {
     examine_within(paths, options, BUCKETS_MAX)
 }
 
-/// The same with at most `buckets_max` buckets in memory.
+/// Like [`examine`], with at most `buckets_max` buckets in memory.
 pub(super) fn examine_within(
     paths: &[PathBuf],
     options: &Options,
@@ -221,7 +223,7 @@ impl ClusterFindings {
         }
     }
 
-    /// Finds the worst windows, part by part.
+    /// Finds the worst windows, in as many passes as `buckets_max` requires.
     fn find(&mut self, limits: &BTreeMap<u64, LimitRecord>, keys: usize, buckets_max: usize) {
         let mut found: BTreeMap<u64, LimitFindings> = BTreeMap::new();
         let mut parts = vec![Part { of: 1, index: 0 }];
@@ -256,7 +258,7 @@ impl ClusterFindings {
     }
 }
 
-/// The starts of nodes that somebody knew, and that are none of `lives`, by name and time.
+/// Lists the incarnations that peers saw but that have no records, sorted by name and time.
 fn unrecorded(lives: &[Life], alignment: &Alignment) -> Vec<Unrecorded> {
     let here: HashSet<_> =
         lives.iter().map(|life| (life.begin.node.as_str(), life.begin.life)).collect();
@@ -282,7 +284,7 @@ fn unrecorded(lives: &[Life], alignment: &Alignment) -> Vec<Unrecorded> {
     missing
 }
 
-/// The times in which not everybody reached everybody, in the common clock, in order and apart.
+/// Merges the partitions that the nodes saw into sorted, disjoint periods on the common clock.
 fn unsettled(lives: &[Life], alignment: &Alignment) -> Vec<(i64, i64)> {
     let error_ns = i64::try_from(alignment.between_ns().unwrap_or(0)).unwrap_or(i64::MAX);
     let mut spans = Vec::new();
@@ -315,39 +317,37 @@ impl Part {
         hash % self.of == self.index
     }
 
-    /// Its two halves.
     fn halves(self) -> [Self; 2] {
         let of = self.of.saturating_mul(2);
         [Self { of, index: self.index }, Self { of, index: self.index + self.of }]
     }
 }
 
-/// One reading of the files, for a part of the buckets.
+/// One pass over the files, for a subset of the buckets.
 struct PartReading<'a> {
     cluster: &'a ClusterFindings,
     limits: &'a BTreeMap<u64, LimitRecord>,
     part: Part,
     buckets_max: usize,
     buckets: HashMap<(u64, u64), Bucket>,
-    /// Parts that were left for other readings.
+    /// The subsets that did not fit and need passes of their own.
     left: Vec<Part>,
     /// Sums by limit and node.
     totals: HashMap<(u64, usize), Totals>,
 }
 
-/// What is known of a bucket.
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     all: WindowSearch,
     settled: WindowSearch,
-    /// How many unsettled times were over when `settled` was last looked at.
+    /// The number of partitions that had ended at this bucket's previous event.
     over: usize,
-    /// Sums by node; there are few nodes that a key meets.
+    /// Sums by node. A list suffices, because a key reaches few nodes.
     totals: Vec<(usize, Totals)>,
 }
 
 impl PartReading<'_> {
-    /// Reads everything, and gives how many spends came late.
+    /// Runs the pass and returns the number of late records.
     fn read(&mut self) -> u64 {
         let cluster = self.cluster;
         let lives: Vec<_> = cluster.lives.iter().collect();
@@ -436,12 +436,12 @@ impl LimitFindings {
         }
     }
 
-    /// The window that is put against the ceiling: the worst of those for which one is stated.
+    /// Returns the worst window to which the ceiling applies, if any.
     pub fn judged(&self, members: usize) -> Option<&(u64, UsageWindow)> {
         if members > 1 { self.worst_settled.as_ref() } else { self.worst.first() }
     }
 
-    /// What its buckets are measured by.
+    /// Returns the bound that an exact limiter would keep.
     pub fn bound(&self) -> RateBound {
         bound_of(&self.limit)
     }

@@ -1,37 +1,37 @@
-//! Reads one audit file block by block, up to where it is damaged.
+//! Reads an audit file block by block, up to the first damage.
 
 use std::fmt;
 use std::io::{self, Read};
 
 use server::audit::block::{BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, MAGIC, crc32};
 
-/// Why a file cannot be read on.
+/// The place where reading a file stopped, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where the part that cannot be read begins, in bytes from the start of the file.
+    /// The offset of the first unreadable byte.
     pub at_byte: u64,
-    /// What is wrong there.
+    /// The reason.
     pub what: Fault,
 }
 
-/// What is wrong with the bytes of a file.
+/// The reason why an audit file is unreadable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It does not begin as an audit file does.
+    /// The magic bytes are wrong.
     NoAudit,
-    /// It is of a version that this program does not read.
+    /// The format version is unsupported.
     Version(u8),
-    /// It ends in the middle of a block: the node, or the machine, stopped while it was written.
+    /// The file ends inside a block, because the node or the machine stopped during a write.
     CutOff,
     /// The checksum of a block is wrong.
     Checksum,
-    /// A block is longer than any is, or has no records.
+    /// A block is empty or too long.
     Length,
-    /// A block holds what is no record.
+    /// A block contains a malformed record.
     Malformed,
-    /// The first block does not say whose file it is.
+    /// The first block does not identify the node.
     NoBegin,
-    /// The system cannot read it: the reason.
+    /// An I/O error occurred.
     System(String),
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// A file that is being read.
+/// Reads and verifies the blocks of an audit file.
 #[derive(Debug)]
 pub struct BlockReader<R> {
     from: R,
@@ -65,10 +65,10 @@ pub struct BlockReader<R> {
 }
 
 impl<R: Read> BlockReader<R> {
-    /// Reads what every file begins with.
+    /// Reads the file header.
     ///
     /// # Errors
-    /// It begins otherwise, or cannot be read.
+    /// Fails on a wrong header or an I/O error.
     pub fn new(mut from: R) -> Result<Self, Damage> {
         let mut magic = [0; MAGIC.len()];
         let damage = |what| Damage { at_byte: 0, what };
@@ -86,15 +86,15 @@ impl<R: Read> BlockReader<R> {
         Ok(Self { from, at_byte: MAGIC.len() as u64, body: Vec::new() })
     }
 
-    /// Where the next block begins, in bytes from the start of the file.
+    /// Returns the offset of the next block.
     pub fn at_byte(&self) -> u64 {
         self.at_byte
     }
 
-    /// The records of the next block; none at the end of the file.
+    /// Returns the body of the next block, or `None` at the end of the file.
     ///
     /// # Errors
-    /// The block is damaged. Where the next begins is not known then.
+    /// Fails if the block is damaged. The blocks after it cannot be located.
     pub fn next_block(&mut self) -> Result<Option<&[u8]>, Damage> {
         let at_byte = self.at_byte;
         let damage = |what| Damage { at_byte, what };
@@ -129,7 +129,7 @@ fn system(error: &io::Error) -> Fault {
     Fault::System(error.to_string())
 }
 
-/// Fills `bytes` as far as there is something to read, and gives how far that was.
+/// Reads until `bytes` is full or the input ends, and returns the number of bytes read.
 fn read_up_to(from: &mut impl Read, bytes: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < bytes.len() {

@@ -1,4 +1,4 @@
-//! What `rlnode audit` says, as its JSON has it: the findings, judged.
+//! Judges the findings against each limit's ceiling. These types define `rlnode audit --json`.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ use super::examine::{ClusterFindings, Findings, LimitFindings, Totals, Unrecorde
 use super::survey::{Life, Unjudged};
 use crate::worst_window::{RateBound, UsageWindow};
 
-/// Time within which a reachable member acknowledges: one that does not is lost.
+/// A member that does not acknowledge within this time counts as unreachable.
 const ACKNOWLEDGED_WITHIN_NS: u64 = 500_000_000;
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The whole answer.
+/// The output of `rlnode audit`.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// No limit is above its ceiling.
     pub within: bool,
-    /// Each cluster whose records were read; each start of a node that was in none.
+    /// One entry per cluster, and one per incarnation of a standalone node.
     pub(super) clusters: Vec<ClusterReport>,
-    /// Files that could not be read, or not to their end.
+    /// Files that could not be read to their end.
     pub(super) damaged: Vec<DamageReport>,
-    /// Files that were left out because another is the same.
+    /// Files that were skipped as duplicates.
     pub(super) copies: Vec<String>,
 }
 
@@ -32,38 +32,38 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub(super) struct DamageReport {
     pub(super) file: String,
-    /// Where what cannot be read begins.
+    /// The offset of the first unreadable byte.
     pub(super) at_byte: u64,
     pub(super) what: String,
 }
 
-/// What the records of one cluster say.
+/// The results for one cluster.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterReport {
-    /// Its name; empty: the node was in none.
+    /// Empty for a standalone node.
     pub(super) cluster: String,
-    /// Most members that a node counted.
+    /// The largest member count that any node reported.
     pub(super) members: usize,
-    /// Starts of nodes that others knew, and that have no records here.
+    /// Incarnations that peers saw but that have no records.
     pub(super) unrecorded: Vec<UnrecordedReport>,
-    /// Members that were counted, but neither have records here nor were met by a node that has.
+    /// Members that have no records and that no recorded node ever saw.
     pub(super) unmet: usize,
-    /// Spends that were looked at: of the limits that were asked for, of keys that all nodes recorded.
+    /// The usage records examined: those of the selected limits, for keys that all nodes sampled.
     pub(super) spends: u64,
-    /// One key in so many is recorded.
+    /// One key in this many is recorded.
     pub(super) sample: u32,
     /// Unix time of the first and the last record in milliseconds.
     pub(super) from_unix_ms: i64,
     pub(super) until_unix_ms: i64,
-    /// By how much the time between two spends on different nodes may be wrong, in microseconds; none:
-    /// somebody's clock was measured by nobody, and the wall clocks are taken for right.
+    /// The largest error in the time between records of two nodes. `None` means that some clock was
+    /// not measured, so the audit trusts the wall clocks.
     pub(super) clock_error_us: Option<u64>,
-    /// By how much two measures of one difference contradict each other at most, in microseconds.
+    /// The largest contradiction between two measurements of one clock offset.
     pub(super) clock_disagreement_us: u64,
-    /// Times at which members were missing or may have been, and their sum in milliseconds.
+    /// The number of known or possible partitions. `split_ms` is their total length.
     pub(super) splits: usize,
     pub(super) split_ms: u64,
-    /// Spends that came too late to be put in order.
+    /// Usage records that arrived too late to be sorted.
     pub(super) late: u64,
     pub(super) nodes: Vec<LifeReport>,
     pub(super) limits: Vec<LimitReport>,
@@ -75,24 +75,24 @@ pub(super) struct ClusterReport {
 #[derive(Debug, Serialize)]
 pub(super) struct UnjudgedReport {
     pub(super) limit: String,
-    /// How it counts, as the configuration file says.
+    /// The algorithm's name in the configuration file.
     pub(super) algorithm: String,
     pub(super) spends: u64,
     /// Units of allowed checks.
     pub(super) admitted: u64,
 }
 
-/// A start of a node that has no records here.
+/// An incarnation that has no records.
 #[derive(Debug, Serialize)]
 pub(super) struct UnrecordedReport {
     pub(super) node: String,
     pub(super) life: String,
-    /// When others saw it first and counted it last, as Unix time in milliseconds.
+    /// When peers first saw it. `until_unix_ms` is when they last reached it.
     pub(super) from_unix_ms: i64,
     pub(super) until_unix_ms: i64,
 }
 
-/// One start of a node.
+/// One incarnation of a node.
 #[derive(Debug, Serialize)]
 pub(super) struct LifeReport {
     pub(super) node: String,
@@ -102,35 +102,36 @@ pub(super) struct LifeReport {
     pub(super) spends: u64,
     pub(super) from_unix_ms: i64,
     pub(super) until_unix_ms: i64,
-    /// Time that is covered.
+    /// The time that its files cover.
     pub(super) covered_ms: u64,
-    /// Spends that the node says are missing.
+    /// Usage records that the node reported as lost.
     pub(super) missing_spends: u64,
-    /// Files that it removed to keep within its bound.
+    /// Files that the node deleted to stay within its size limit.
     pub(super) removed_files: u64,
-    /// Numbers between the first and the last file that are not here.
+    /// Files before the last one that are absent from the input.
     pub(super) missing_files: u64,
-    /// It stopped in order: nothing is missing at the end.
+    /// Whether it shut down cleanly, so that no records are missing at the end.
     pub(super) ended: bool,
-    /// Its clock is known to be right to this, in microseconds.
+    /// The largest error of its clock offset, if measured.
     pub(super) clock_error_us: Option<u64>,
 }
 
-/// How a limit did.
+/// The result of comparing a limit's worst window with its ceiling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Judgement {
-    /// The worst window for which there is a ceiling is within it.
+    /// The worst window outside partitions is within the ceiling.
     Within,
-    /// It is above it.
+    /// The window exceeds the ceiling.
     Above,
-    /// It is above it, but debits or refunds are among the spends, and the ceiling is of checks alone.
+    /// The window exceeds the ceiling, but the limit had debits or refunds. The ceiling covers only
+    /// checks.
     NotStated,
     /// No check was allowed while all members reached each other: there is nothing to judge.
     Nothing,
 }
 
-/// What the records say about one limit.
+/// The results for one limit.
 #[derive(Debug, Serialize)]
 pub(super) struct LimitReport {
     pub(super) limit: String,
@@ -139,22 +140,22 @@ pub(super) struct LimitReport {
     pub(super) burst: u64,
     pub(super) accuracy: &'static str,
     pub(super) shadow: bool,
-    /// Nodes, or starts, had other numbers; these are the most generous.
+    /// Whether the parameters varied. If so, the report has the most generous ones.
     pub(super) numbers_differ: bool,
     pub(super) keys: u64,
     #[serde(flatten)]
     pub(super) totals: TotalsReport,
     pub(super) by_node: BTreeMap<String, TotalsReport>,
-    /// Units above `burst + rate * t` that are proven to be the most while all members reach each other.
+    /// The proven bound on units above `burst + rate * t` while all members reach each other.
     pub(super) ceiling: u64,
     pub(super) judgement: Judgement,
     /// The window that was judged.
     pub(super) judged: Option<WindowReport>,
-    /// The worst windows whatever the cluster was like, one for each key.
+    /// The worst window of each reported key, partitions included.
     pub(super) worst: Vec<WindowReport>,
 }
 
-/// Sums of spends.
+/// Sums over usage records.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct TotalsReport {
     pub(super) spends: u64,
@@ -164,20 +165,21 @@ pub(super) struct TotalsReport {
     pub(super) refunded: u64,
 }
 
-/// A window.
+/// The usage of one bucket in one window.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct WindowReport {
     /// The hash of the bucket.
     pub(super) key: String,
     pub(super) from_unix_ns: i64,
     pub(super) length_ns: u64,
-    /// Units in it, less those given back.
+    /// Units used, minus refunds.
     pub(super) units: i64,
     pub(super) debited: i64,
     pub(super) nodes: Vec<String>,
-    /// Thousandths of a unit above `burst + rate * length`; negative: so much was left.
+    /// Thousandths of a unit above `burst + rate * length`. A negative value is headroom.
     pub(super) excess_milliunits: i64,
-    /// Whole units that it is at least and at most, whatever the clocks; none: their error is not known.
+    /// With `excess_most`, the range of the overshoot in whole units, given the clock error. `None`
+    /// means that the error is unknown.
     pub(super) excess_least: Option<i64>,
     pub(super) excess_most: Option<i64>,
 }
@@ -336,7 +338,7 @@ impl WindowReport {
             (window.nodes >> index.min(63) & 1 == 1).then(|| name.clone())
         };
         let error = found.alignment.between_ns().map(|ns| bound.refill(ns));
-        // The spends of one node are as far apart as it says.
+        // The records of one node share a clock, so their distance is exact.
         let is_of_one = window.nodes.count_ones() == 1;
         let least =
             |error: i128| if is_of_one { overshoot } else { overshoot.saturating_sub(error) };

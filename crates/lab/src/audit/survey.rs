@@ -1,6 +1,6 @@
-//! The first reading of a fleet's files: whose they are, what they cover, what is damaged.
+//! The first pass over audit files: finds their nodes, the time they cover, and any damage.
 //!
-//! It keeps nothing of the single spends.
+//! It keeps no individual usage records.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
@@ -14,21 +14,21 @@ use server::audit::record::{
 
 use super::reader::{BlockReader, Damage, Fault};
 
-/// Most starts of nodes whose records are merged: their clocks are compared in pairs.
+/// The most incarnations in one audit. Aligning their clocks takes quadratic time.
 pub const LIVES_MAX: usize = 4_096;
-/// Most spans of time that are told apart for one life; later ones are taken together.
+/// The most separate spans per incarnation. Later ones merge into the last.
 const SPANS_MAX: usize = 4_096;
-/// A state may be so much older than it says, and a change so much earlier than it was told.
+/// How long a state record may lag behind the change that it reports.
 const STATE_MARGIN_NS: u64 = 1_000_000_000;
-/// Blocks that are further apart than this have something missing between them.
+/// A longer gap between two blocks means that records are missing.
 const CONTINUOUS_NS: u64 = 1_000_000;
 
-/// Spans of time in order, each from and until; what touches is one.
+/// Sorted spans of time, as (start, end). Adjacent spans merge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spans(Vec<(u64, u64)>);
 
 impl Spans {
-    /// Adds a span that does not begin before those that were added.
+    /// Adds a span, which must not start before the previous one.
     pub fn push(&mut self, from_ns: u64, until_ns: u64) {
         let is_full = self.0.len() >= SPANS_MAX;
         match self.0.last_mut() {
@@ -44,99 +44,99 @@ impl Spans {
         self.0.iter().copied()
     }
 
-    /// Nanoseconds in all.
+    /// Returns the total length in nanoseconds.
     pub fn total_ns(&self) -> u64 {
         self.iter().map(|(from, until)| until - from).sum()
     }
 
-    /// Where the first begins and the last ends.
+    /// Returns the start of the first span and the end of the last, if any.
     pub fn ends(&self) -> Option<(u64, u64)> {
         Some((self.0.first()?.0, self.0.last()?.1))
     }
 }
 
-/// What a life measured of the wall clock of another.
+/// One incarnation's measurements of a peer's wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Measure {
-    /// The other's wall clock less this life's clock, in nanoseconds, if the hello took no time: the
-    /// least and the most that was measured.
+    /// The smallest measured value of the peer's wall clock minus the local clock, in nanoseconds.
+    /// It ignores the transit time of the hello.
     pub least_ns: i64,
-    /// See `least_ns`.
+    /// The largest such value.
     pub most_ns: i64,
     /// Longest round trip that was measured between the two, in nanoseconds.
     pub rtt_ns: Option<u64>,
 }
 
-/// One file that can be read, from its start to where it is damaged.
+/// An audit file whose first block is readable.
 #[derive(Clone, Debug)]
 pub struct AuditFile {
-    /// Where it is.
+    /// The path of the file.
     pub path: PathBuf,
-    /// Its number among the files of its life.
+    /// Its sequence number within the incarnation.
     pub number: u64,
 }
 
-/// One start of a node.
+/// The summary of one incarnation's files.
 #[derive(Clone, Debug)]
 pub struct Life {
-    /// What its first file says.
+    /// The header record of the first file.
     pub begin: Begin,
     /// Its files by number.
     pub files: Vec<AuditFile>,
-    /// What the files cover, in nanoseconds of its clock.
+    /// The time that the files cover, in nanoseconds on the incarnation's clock.
     pub covered: Spans,
-    /// Its wall clock less its clock at the start, in nanoseconds.
+    /// Its wall clock minus its monotonic clock at the start, in nanoseconds.
     pub wall_offset_ns: i64,
-    /// By how much that changed later, at most: the wall clock was set.
+    /// The largest later change of that offset, caused by setting the wall clock.
     pub wall_step_ns: u64,
-    /// It stopped in order, and said so.
+    /// Whether it recorded a clean shutdown.
     pub has_end: bool,
-    /// Spends in the files.
+    /// The number of usage records.
     pub spends: u64,
-    /// The limits among them that are no buckets, by identity. They are not judged.
+    /// The window and log limits, by identity. The audit does not judge them.
     pub unjudged: BTreeMap<u64, Unjudged>,
-    /// Spends that are missing, and when.
+    /// The periods in which the node lost records.
     pub gaps: Vec<Gap>,
-    /// Number of its last file that was removed to keep within the bound; 0: none was.
+    /// The number of the last file deleted to stay within the size limit, or 0.
     pub removed: u64,
-    /// When members were missing, or may have been.
+    /// The periods of known or possible partition.
     pub unsettled: Spans,
-    /// Most members that it counted; 0: it is in no cluster, or said nothing.
+    /// The largest member count that it reported, or 0 if it reported none.
     pub members: u16,
-    /// The starts of peers that it knew, by name and life, and from when to when it counted them, in
-    /// nanoseconds of its clock.
+    /// When it first saw and last reached each peer, in nanoseconds on its clock. The key is the
+    /// peer's name and incarnation id.
     pub peers: BTreeMap<(String, u64), (u64, u64)>,
-    /// What it measured, by the name and the life of the peer.
+    /// Its clock measurements, with the same key.
     pub measures: BTreeMap<(String, u64), Measure>,
 }
 
-/// A limit that is not judged, and its spends.
+/// The totals of a limit that the audit does not judge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unjudged {
     /// `name`, or `name/override`.
     pub name: String,
-    /// How it counts.
+    /// The name of the algorithm.
     pub algorithm: String,
-    /// Spends.
+    /// The number of usage records.
     pub spends: u64,
     /// Units of allowed checks.
     pub admitted: u64,
 }
 
-/// What a fleet's files are.
+/// The summary of a set of audit files.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Every start of a node, by cluster, secret, node and time.
+    /// All incarnations, sorted by cluster, secret, node and id.
     pub lives: Vec<Life>,
-    /// The limits by their identity. Where nodes disagree, the more generous numbers.
+    /// The limits by identity. Where nodes disagree, the most generous parameters apply.
     pub limits: BTreeMap<u64, LimitRecord>,
-    /// Identities of limits that had several numbers.
+    /// The identities of limits whose parameters varied.
     pub differing: HashSet<u64>,
-    /// What cannot be read.
+    /// The files that could not be read to their end.
     pub damages: Vec<(PathBuf, Damage)>,
-    /// Files that are another's copy, and were left out.
+    /// The files that were skipped as duplicates.
     pub copies: Vec<PathBuf>,
-    /// The last file that was removed, by node and life.
+    /// The number of the last deleted file, by node and incarnation id.
     removed: HashMap<(String, u64), u64>,
 }
 
@@ -144,7 +144,7 @@ impl Survey {
     /// Reads the files at `paths`.
     ///
     /// # Errors
-    /// There are more lives than can be merged.
+    /// Fails if there are more than [`LIVES_MAX`] incarnations.
     pub fn of(paths: &[PathBuf]) -> Result<Self, String> {
         let mut survey = Self::default();
         let mut begins = Vec::new();
@@ -190,7 +190,7 @@ impl Survey {
     fn read(&mut self, life: &mut Life) {
         let mut reading = Reading::default();
         for file in life.files.clone() {
-            // Slots mean nothing in another file.
+            // Slot numbers are local to a file.
             reading.others.clear();
             let read = for_each_block(&file.path, |records| {
                 for record in records {
@@ -258,12 +258,12 @@ impl Survey {
     }
 }
 
-/// What is known in the middle of a life's files.
+/// The state carried from record to record within one incarnation.
 #[derive(Debug, Default)]
 struct Reading {
     wall_offset_ns: Option<i64>,
     state: Option<State>,
-    /// Identities of the limits of the file that are not judged, by slot.
+    /// The identities of the current file's unjudged limits, by slot.
     others: HashMap<u16, u64>,
 }
 
@@ -293,7 +293,7 @@ impl Life {
         if reading.wall_offset_ns.is_none() {
             self.wall_offset_ns = offset;
             if !self.begin.cluster.is_empty() {
-                // Until it says what it knows of its cluster, nobody knows it.
+                // The cluster may be partitioned until the first state record.
                 self.unsettled.push(span.from_ns, span.from_ns);
             }
         }
@@ -342,7 +342,8 @@ impl Life {
                 seen.1 = seen.1.max(state.at_ns);
             }
         }
-        // Who was counted in the state before was so until the look before this one.
+        // A peer that was reachable in the previous state stayed so until `since_ns`, the last poll
+        // before this state.
         for peer in last.iter().flat_map(|last| &last.peers).filter(|peer| peer.counted) {
             if let Some(seen) = self.peers.get_mut(&key(peer)) {
                 seen.1 = seen.1.max(state.since_ns);
@@ -366,7 +367,7 @@ fn signed(ns: u64) -> i64 {
     i64::try_from(ns).unwrap_or(i64::MAX)
 }
 
-/// Whose the file at `path` is.
+/// Reads the record that identifies the node.
 fn read_begin(path: &Path) -> Result<Begin, Damage> {
     let mut reader = open(path)?;
     let damage = |what| Damage { at_byte: 8, what };
@@ -382,20 +383,20 @@ fn read_begin(path: &Path) -> Result<Begin, Damage> {
     }
 }
 
-/// Opens the file at `path` for reading.
+/// Opens the audit file at `path`.
 ///
 /// # Errors
-/// It cannot be opened, or is no audit file.
+/// Fails on an I/O error or a wrong header.
 pub fn open(path: &Path) -> Result<BlockReader<BufReader<File>>, Damage> {
     let file = File::open(path)
         .map_err(|error| Damage { at_byte: 0, what: Fault::System(error.to_string()) })?;
     BlockReader::new(BufReader::with_capacity(64 << 10, file))
 }
 
-/// The records of the next block of `reader`; none at the end. A block counts as a whole or not at all.
+/// Decodes the next block, or returns `None` at the end of the file.
 ///
 /// # Errors
-/// It is damaged.
+/// Fails if any part of the block is damaged, and then returns none of its records.
 pub fn next_records(
     reader: &mut BlockReader<impl std::io::Read>,
 ) -> Result<Option<Vec<Record>>, Damage> {

@@ -1,4 +1,4 @@
-//! Tests of the record as a whole: written by the writer, damaged, merged, examined.
+//! End-to-end tests that write, damage, merge and examine audit files.
 
 use std::cell::Cell;
 use std::fs;
@@ -25,7 +25,7 @@ use super::reader::{BlockReader, Fault};
 use super::survey::{Unjudged, next_records};
 
 const S: u64 = 1_000_000_000;
-/// Unix time less the test's clock.
+/// Unix time minus the test's clock.
 const WALL_AHEAD_NS: u64 = 1_700_000_000 * S;
 /// The identity of the limit in files that tests write themselves.
 const LIMIT_ID: u64 = 77;
@@ -118,15 +118,14 @@ fn what_a_limiter_let_through_is_found_again_to_the_unit() {
     let totals = limit.totals();
     assert_eq!((totals.admitted, totals.debited, totals.refunded), (admitted, 3, 2));
     assert_eq!(limit.keys, 3);
-    // One node holds its limit exactly: the whole burst was spent, and what refilled, and not more.
+    // A single node is exact: it admits the burst plus the refill, and no more.
     let (_, window) = limit.judged(cluster.members).unwrap();
     let bound = limit.bound();
     assert!(bound.overshoot(window) <= 0 && window.units > 10, "{window:?}");
     assert_eq!(cluster.lives[0].covered.iter().count(), 1);
 }
 
-/// Windows and logs have no rate and burst to judge them by; they are named and summed up, and do not look
-/// as if nothing of them had been there.
+/// Windows and logs have no rate and burst to judge by, but the report must still show their usage.
 #[test]
 fn limits_that_are_no_buckets_are_named_with_their_sums_and_not_judged() {
     let place = tempfile::tempdir().unwrap();
@@ -278,12 +277,12 @@ fn the_oldest_files_go_and_what_is_left_says_how_many() {
     let cluster = only(&findings);
     let life = &cluster.lives[0];
     assert!(life.removed > 5 && life.files[0].number == life.removed + 1, "{life:?}");
-    // Each file says itself what its slots are.
+    // Each file defines its own slots, so the remaining files are complete.
     assert_eq!(cluster.limits[0].totals().spends, life.spends);
     assert_eq!(audit.counts().dropped.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
 
-/// A file as another program might write it, of blocks of these records.
+/// Writes an audit file from `blocks`, without the server's writer.
 fn file(
     dir: &Path,
     begin: &Begin,
@@ -363,7 +362,7 @@ fn two_machines(dir: &Path, measured: bool) -> Vec<PathBuf> {
     let (a, b) = (begin("a", 1, 1), begin("b", 2, 2));
     let peers_of_a: &[_] = if measured { &[("b", 2, 298, 4_000)] } else { &[] };
     let peers_of_b: &[_] = if measured { &[("a", 1, -302, 4_000)] } else { &[] };
-    // Each spends its five at the same moment: 110 s after the start of `a`, 60 s after that of `b`.
+    // Each admits five units at the same moment: 110 s on the clock of `a`, 60 s on that of `b`.
     let of = |start: u64, peers| {
         let mut records = vec![state(start + S, 2, peers)];
         records.extend(spends(&[start + 10 * S; 5]));
@@ -402,7 +401,7 @@ fn clocks_that_nobody_measured_are_said_to_be_so() {
     let findings = examine(&paths, &Options::default()).unwrap();
     let cluster = only(&findings);
     assert_eq!(cluster.alignment.between_ns(), None);
-    // Their wall clocks are 300 ms apart, in which three units come back.
+    // Their wall clocks are 300 ms apart, which refills three units.
     let (_, window) = cluster.limits[0].judged(2).unwrap();
     assert_eq!(window.length_ns(), 300_000_000);
 }
@@ -442,14 +441,14 @@ fn a_start_that_others_counted_and_that_has_no_records_is_named() {
     let seen = |s: u64, life| state(at(s), 2, &[("b", life, 0, 100)]);
     let records = vec![seen(1, 2), seen(4, 2), seen(9, 3), seen(12, 3)];
     file(place.path(), &begin("a", 1, 1), &[(at(0), at(20), records)], WALL_AHEAD_NS);
-    // The second start of `b` is here, and its name is: the first is missing all the same.
+    // The files of the second incarnation of `b` must not hide that the first is missing.
     let blocks = [(at(8), at(20), vec![state(at(9), 2, &[("a", 1, 0, 100)])])];
     file(place.path(), &begin("b", 3, 1), &blocks, WALL_AHEAD_NS);
     let findings = examined(place.path());
     let cluster = only(&findings);
     let [b] = cluster.unrecorded.as_slice() else { panic!("{:?}", cluster.unrecorded) };
     assert_eq!((b.node.as_str(), b.life, cluster.unmet), ("b", 2, 0));
-    // Until the look before the one that found the new start.
+    // It was reachable until the last poll before the new incarnation appeared.
     let until = at(9) - S / 2;
     assert_eq!((b.from_ns, b.until_ns), (at(1).cast_signed(), until.cast_signed()));
 }
@@ -503,7 +502,7 @@ fn sample_bytes() -> Vec<u8> {
     fs::read(file(place.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS)).unwrap()
 }
 
-/// What `bytes` as a file say: admitted units, and the damage if there is any.
+/// Examines `bytes` as a file, and returns the admitted units and any damage.
 fn read_back(bytes: &[u8]) -> (u64, Option<Fault>) {
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("a.rlaudit");
@@ -529,7 +528,7 @@ fn a_file_cut_anywhere_is_read_up_to_there() {
             Some(fault) => panic!("{length}: {fault}"),
         }
     }
-    // The end of the first block is the only place where nobody can see that something is missing.
+    // Only truncation at the end of the first block is undetectable.
     assert_eq!(whole, [2]);
 }
 
@@ -632,7 +631,7 @@ proptest! {
         let mut read = Records::new(&bytes);
         for record in &records {
             let next = read.next_record();
-            // An option that is not there is told by its flag.
+            // Flags encode absent fields, so `None` survives the round trip too.
             prop_assert_eq!(next.as_ref().ok().and_then(Option::as_ref), Some(record));
         }
         prop_assert_eq!(read.next_record(), Ok(None));

@@ -1,4 +1,4 @@
-//! What `rlnode audit` says, in words.
+//! Formats the report of `rlnode audit` as text.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 
 use super::report::{ClusterReport, Judgement, LifeReport, LimitReport, Report, WindowReport};
 
-/// The report for a person.
+/// Formats `report` for a terminal.
 pub fn in_words(report: &Report) -> String {
     let mut text = String::new();
     for cluster in &report.clusters {
@@ -35,7 +35,7 @@ pub fn in_words(report: &Report) -> String {
     text
 }
 
-/// What is not in the figures, so that the judgement is not of it.
+/// Lists the gaps in the evidence, which the verdict does not cover.
 fn missing_in_words(report: &Report) -> Vec<String> {
     let mut missing = Vec::new();
     for cluster in &report.clusters {
@@ -70,7 +70,7 @@ fn missing_in_words(report: &Report) -> Vec<String> {
     missing
 }
 
-/// Time between the first and the last record of which no block tells, in milliseconds.
+/// Returns the time between the first and the last record that no block covers.
 fn uncovered_ms(life: &LifeReport) -> u64 {
     let whole_ms = life.until_unix_ms.abs_diff(life.from_unix_ms);
     // Both ends are rounded.

@@ -1,6 +1,6 @@
-//! The spends of several lives, merged in the order of one clock.
+//! Merges the usage records of several incarnations in the order of the common clock.
 //!
-//! It holds some blocks of each life at a time, however long the files are.
+//! Only a few blocks per incarnation are in memory, however long the files are.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, VecDeque};
@@ -15,42 +15,41 @@ use super::clocks::Alignment;
 use super::reader::BlockReader;
 use super::survey::{Life, next_records, open};
 
-/// A thread may be so late to hand over what it decided, in nanoseconds: what comes within this time
-/// after a spend is put before it if it was earlier.
+/// The reordering window: a thread may submit a record this long after its decision.
 const LATE_NS: u64 = 1_000_000_000;
-/// Spends of one life that wait to be put in order, at most.
+/// The most records in one incarnation's reorder buffer.
 const WAITING_MAX: usize = 1 << 18;
 
-/// A spend in the common clock.
+/// A usage record on the common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Event {
-    /// When, in nanoseconds of the common clock. Never before the last event.
+    /// Nanoseconds on the common clock. Never less than in the previous event.
     pub at_ns: i64,
-    /// Index of the life among those merged.
+    /// The index of the incarnation.
     pub life: usize,
     /// Identity of the limit.
     pub limit: u64,
-    /// The bucket.
+    /// The hash of the bucket.
     pub hash: u64,
-    /// Units; negative: they were given back.
+    /// The units used. A refund is negative.
     pub units: i64,
-    /// An allowed check.
+    /// Whether this is an allowed check rather than a debit or refund.
     pub is_check: bool,
 }
 
-/// The merged spends.
+/// An iterator over the merged usage records.
 #[derive(Debug)]
 pub struct Timeline<'a> {
     alignment: &'a Alignment,
     streams: Vec<Stream>,
-    /// The earliest spend of each stream that has any.
+    /// The earliest event of each stream that has not ended.
     heads: BinaryHeap<Reverse<Event>>,
     last_ns: i64,
     late: u64,
 }
 
 impl<'a> Timeline<'a> {
-    /// The spends of `lives`, whose clocks are put into one by `alignment`.
+    /// Merges the records of `lives`, converting their times with `alignment`.
     pub fn new(lives: &[&Life], alignment: &'a Alignment) -> Self {
         let streams = lives.iter().map(|life| Stream::new(life)).collect();
         let mut timeline =
@@ -59,7 +58,7 @@ impl<'a> Timeline<'a> {
         timeline
     }
 
-    /// Spends that came too late to be put where they belong; they count at the time of the one before.
+    /// Returns how many records came too late to be sorted. Each took its predecessor's time.
     pub fn late(&self) -> u64 {
         self.late
     }
@@ -94,7 +93,7 @@ impl Iterator for Timeline<'_> {
     }
 }
 
-/// A spend that waits to be put in order, after its time.
+/// A record in the reorder buffer.
 #[derive(Debug, PartialEq, Eq)]
 struct Waiting {
     limit: u64,
@@ -103,7 +102,7 @@ struct Waiting {
 
 impl Ord for Waiting {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        // The heap gives the largest first. Between equal times order means nothing.
+        // Reversed, because `BinaryHeap` is a max-heap. The order of ties does not matter.
         let key = |it: &Self| (it.spend.at_ns, it.limit, it.spend.hash);
         key(other).cmp(&key(self))
     }
@@ -115,12 +114,12 @@ impl PartialOrd for Waiting {
     }
 }
 
-/// The spends of one life.
+/// The usage records of one incarnation, sorted by time.
 #[derive(Debug)]
 struct Stream {
     files: VecDeque<PathBuf>,
     reader: Option<BlockReader<BufReader<File>>>,
-    /// Identities of limits by slot, in the file that is read.
+    /// The identities of the current file's limits, by slot.
     limits: HashMap<u16, u64>,
     waiting: BinaryHeap<Waiting>,
     read_until_ns: u64,
@@ -148,7 +147,8 @@ impl Stream {
         self.waiting.pop().map(|waiting| (waiting.limit, waiting.spend))
     }
 
-    /// Reads one block more; false if there is none. What is damaged was told by the survey.
+    /// Reads one more block, or returns false at the end. The survey has already reported any
+    /// damage.
     fn read_block(&mut self) -> bool {
         loop {
             if self.reader.is_none() {

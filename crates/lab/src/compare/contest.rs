@@ -1,4 +1,4 @@
-//! A trace through every algorithm, call by call.
+//! Runs a trace through several algorithms, call by call.
 
 use std::io::{self, BufRead};
 
@@ -6,14 +6,13 @@ use sim::compare::{Algorithm, Call, Comparison, Lane, Numbers};
 
 use super::trace::Trace;
 
-/// Width of the slots of a series at first, in nanoseconds: most logs have whole seconds.
+/// The initial slot width of a series. Most logs have a resolution of one second.
 const SLOT_NS: u64 = 1_000_000_000;
 
-/// Runs all calls of `trace` through each of `algorithms` with `numbers`, each on one exact node that
-/// starts with the first call.
+/// Runs `trace` through each algorithm, on one exact node that starts at the first call.
 ///
 /// # Errors
-/// The trace cannot be read, or has no call that can.
+/// Fails if the trace is unreadable or contains no valid call.
 pub fn run_trace(
     trace: &mut Trace<impl BufRead>,
     numbers: &Numbers,
@@ -30,7 +29,7 @@ pub fn run_trace(
     while let Some(call) = next {
         let asked = Call { unix_ns: call.unix_ns, key: &call.key, cost: call.cost };
         for lane in lanes.iter_mut().filter_map(|(_, lane)| lane.as_mut().ok()) {
-            // Keys are within the limiter's bounds: the trace has seen to that.
+            // The trace reader keeps keys within the limiter's bounds.
             lane.handle_call(&asked).map_err(io::Error::other)?;
         }
         calls += 1;
@@ -42,7 +41,7 @@ pub fn run_trace(
     Ok(Comparison { start_unix_ns, duration_ns, calls, lanes: lanes.collect() })
 }
 
-/// Why there is nothing to go by in `trace`.
+/// Builds the error for a trace without valid calls.
 pub(super) fn nothing_in<R: BufRead>(trace: &Trace<R>) -> io::Error {
     let counts = trace.counts();
     let why = match counts.told.first() {
@@ -73,7 +72,7 @@ mod tests {
     fn a_trace_is_decided_in_the_order_of_time_and_by_key() {
         let found = run("100,a\n100,a\n104.9,a\n105,a\n105,b\n103,b\n").expect("calls");
         let judgement = found.lanes[0].1.as_ref().expect("a bucket");
-        // Of `a`: two at once, one that is a tenth of a second too early, one in time.
+        // Key `a` makes two calls at once, one 100 ms too early, and one on time.
         assert_eq!((judgement.allowed, judgement.denied), (5, 1));
         assert_eq!((found.calls, found.duration_ns), (6, 5_000_000_000));
         assert_eq!(judgement.worst_period.units, 3);

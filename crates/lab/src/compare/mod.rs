@@ -1,17 +1,17 @@
-//! `rlnode compare`: the same traffic through every algorithm, or yesterday's calls through tomorrow's
-//! file.
+//! `rlnode compare`: runs the same traffic through every algorithm, or replays a trace against a
+//! configuration.
 //!
-//! What decides is the real limiter on virtual time (crate `sim`). Nothing here reads a clock or asks a
-//! node; files are opened by the command.
+//! The real limiter decides, on the virtual time of the `sim` crate. This module reads no clock,
+//! contacts no node and opens no file.
 //!
-//! | file | what is there |
+//! | file | purpose |
 //! |---|---|
-//! | `trace/` | calls that were made, from access logs, CSV and JSON lines |
-//! | `contest.rs` | a trace through every algorithm |
-//! | `replay.rs` | a trace through the limits of a file |
-//! | `report.rs`, `replay_report.rs` | what is found, as its JSON has it |
-//! | `text.rs`, `replay_text.rs` | the same in words |
-//! | `picture.rs`, `page.rs` | the same as SVG, and as a page |
+//! | `trace/` | reads calls from access logs, CSV and JSON lines |
+//! | `algorithms.rs` | runs a trace through every algorithm |
+//! | `replay.rs` | runs a trace through the limits of a configuration |
+//! | `report.rs`, `replay_report.rs` | define the JSON reports |
+//! | `text.rs`, `replay_text.rs` | format the reports as text |
+//! | `picture.rs`, `page.rs` | render a comparison as SVG and HTML |
 
 mod contest;
 mod page;

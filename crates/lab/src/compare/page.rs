@@ -1,5 +1,6 @@
-//! The page: pictures and figures for a grid of limits and traffics, all in one file that asks for nothing
-//! else. Without its script the first picture is shown.
+//! Renders comparisons for a grid of limits and traffic patterns as one self-contained HTML page.
+//!
+//! Without JavaScript, the page shows only the first comparison.
 
 use std::fmt::Write;
 
@@ -22,7 +23,7 @@ pub const GRID: [Rate; 3] = [
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// The page of `reports`, of which the first is shown first.
+/// Renders `reports` as a page that initially shows the first one.
 pub fn page(reports: &[Report]) -> String {
     // Writing to a string does not fail.
     let mut html = format!(
@@ -113,7 +114,7 @@ mod tests {
         let html = page(&reports);
         assert_eq!(html.matches("<section ").count(), GRID.len() * Traffic::ALL.len());
         assert_eq!(html.matches("<svg ").count(), reports.len());
-        // A name in XML that looks like an address and is none.
+        // The XML namespace looks like a URL, but browsers do not fetch it.
         let html = html.replace("xmlns=\"http://www.w3.org/2000/svg\"", "");
         for word in ["http:", "https:", "src=", "href=", "url(", "@import", "fetch", "import("] {
             assert!(!html.contains(word), "{word}");

@@ -1,7 +1,6 @@
-//! What each algorithm let through over time, as SVG: a row for each, what was asked for in grey. The same
-//! figures give the same bytes.
+//! Draws the units that each algorithm admitted over time, on top of the requested units in grey.
 //!
-//! Lengths are tenths of a pixel, so that all of it is integer arithmetic.
+//! Equal reports give equal bytes. Lengths are tenths of a pixel, so all arithmetic uses integers.
 
 use std::fmt::Write;
 
@@ -17,17 +16,17 @@ const LEFT: u64 = 1_700;
 const RIGHT: u64 = 9_400;
 const TOP: u64 = 700;
 const ROW: u64 = 900;
-/// Height of a row's chart, of which the rest is space.
+/// The height of a chart. The rest of its row is padding.
 const CHART: u64 = 680;
 const BOTTOM: u64 = 420;
 const ASKED: &str = "#d0d7de";
 const COLORS: [&str; 6] = ["#0969da", "#1a7f37", "#4d8f9e", "#cf222e", "#bc7a00", "#8250df"];
-/// Least height of what is not nothing.
+/// The smallest height of a non-zero count.
 const HEIGHT_MIN: u64 = 12;
-/// Most lines for begins of periods.
+/// The most period boundaries that get a grid line.
 const PERIODS_MAX: u64 = 40;
 
-/// The picture of `report`, to stand by itself or in a page.
+/// Renders `report` as SVG, for a file or for embedding in HTML.
 pub fn picture(report: &Report) -> String {
     let rows = report.algorithms.len() as u64;
     let height = TOP + rows * ROW + BOTTOM;
@@ -60,7 +59,7 @@ pub fn picture(report: &Report) -> String {
     svg.finish()
 }
 
-/// Where times and counts are.
+/// Maps times and counts to coordinates.
 struct Scale {
     slots: u64,
     slot_ns: u64,
@@ -73,7 +72,7 @@ impl Scale {
         let figures = || report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
         let slot_ns = figures().map(|it| it.slot_ns).max().unwrap_or(1).max(1);
         let lengths = figures().flat_map(|it| [it.asked.len(), it.passed.len()]);
-        // What nobody asked for at the end is shown too.
+        // The chart includes idle time at the end.
         let by_time = (report.duration_ms.saturating_mul(1_000_000)).div_ceil(slot_ns);
         let slots = lengths.map(|len| len as u64).max().unwrap_or(0);
         let slots = slots.max(by_time.min(sim::compare::SLOTS_MAX as u64)).max(1);
@@ -125,7 +124,7 @@ fn draw_head(svg: &mut Svg, report: &Report, scale: &Scale) {
     text(svg, 160, 500, 110, PALE_INK, &legend);
 }
 
-/// Where periods of the limit begin, with the time since the begin of the traffic.
+/// Draws the period boundaries, labelled with the time since the traffic started.
 fn draw_periods(svg: &mut Svg, report: &Report, scale: &Scale, bottom: u64) {
     let (length_ns, period_ns) =
         (u128::from(scale.slots) * u128::from(scale.slot_ns), u128::from(report.period_ns.max(1)));
@@ -148,7 +147,7 @@ fn draw_periods(svg: &mut Svg, report: &Report, scale: &Scale, bottom: u64) {
     svg.path(&[("d", &lines), ("stroke", &"#eaeef2"), ("stroke-width", &10)]);
 }
 
-/// A time on the axis, in the largest unit of which it is a whole number.
+/// Formats an axis label in the largest unit that divides the time.
 fn mark(at_ms: u64) -> String {
     const UNITS: [(u64, &str); 4] =
         [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")];
@@ -185,7 +184,7 @@ mod tests {
     fn an_outline_goes_up_and_down_and_comes_back() {
         let scale = Scale { slots: 7, slot_ns: 1, most: 10 };
         let path = scale.outline(&[0, 10, 10, 5, 0, 1], 1_000);
-        // Seven slots of 1,100 tenths; 680 tenths are ten.
+        // Each of the seven slots is 1,100 wide, and a count of ten is 680 high.
         let want = "M1700 1000H2800V320H5000V660H6100V1000H7200V932H8300V1000z";
         assert_eq!(path, want);
         assert_eq!(scale.height(1), 68);

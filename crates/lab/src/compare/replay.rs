@@ -1,4 +1,4 @@
-//! Yesterday's calls through tomorrow's file: who would have been denied, by which limit, and when.
+//! Replays a trace against a configuration, to find which keys each limit would deny, and when.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead};
@@ -10,51 +10,51 @@ use sim::compare::{ExactNode, Series};
 use super::contest::nothing_in;
 use super::trace::{Call, Trace};
 
-/// Most pairs of limit and key whose denials are counted apart; of what comes later the sum is kept.
+/// The most (limit, key) pairs with their own denial count. Further keys share one count per limit.
 pub const DENIED_KEYS_MAX: usize = 100_000;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-/// What a file does with a trace.
+/// The result of a replay.
 #[derive(Debug)]
 pub struct Replay {
-    /// Unix time of the first call in nanoseconds, and of the last.
+    /// The Unix time of the first call, in nanoseconds.
     pub from_unix_ns: u64,
-    /// See `from_unix_ns`.
+    /// The Unix time of the last call, in nanoseconds.
     pub until_unix_ns: u64,
-    /// Calls that all deciding limits let through.
+    /// Calls that all enforcing limits allowed.
     pub allowed: u64,
     /// Calls that were denied.
     pub denied: u64,
-    /// Calls that no limit matched and that the file denies.
+    /// Calls that were denied because no limit matched.
     pub unmatched_denied: u64,
-    /// The limiter's own counts; of rules, by slot.
+    /// The limiter's own counters, with the rules indexed by slot.
     pub counts: Counts,
     /// Names of the rules, by slot, and whether each is a shadow.
     pub rules: Vec<(String, bool)>,
-    /// What was denied to whom, by the name of the rule.
+    /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
-    /// Calls and those that passed, by hour.
+    /// All calls and allowed calls, by hour.
     pub hours: Series,
-    /// Calls, and those that a shadow would have denied, by hour: `asked` and `passed`.
+    /// Like `hours`, but the second count is the calls that a shadow limit would have denied.
     pub shadow_hours: Series,
 }
 
-/// What one rule denied, or as a shadow would have.
+/// The calls that one rule denied, or would have denied if it is a shadow.
 #[derive(Clone, Debug, Default)]
 pub struct Denials {
-    /// When first, as Unix time in nanoseconds.
+    /// The Unix time of the first denial, in nanoseconds.
     pub first_unix_ns: u64,
-    /// By key: how often, and when first.
+    /// The number of denials and the time of the first, by key.
     pub keys: BTreeMap<Vec<u8>, (u64, u64)>,
-    /// Denials of keys that came when there was no room for more.
+    /// Denials of keys beyond [`DENIED_KEYS_MAX`].
     pub of_others: u64,
 }
 
-/// Runs all calls of `trace` through the limits of `config`, on one exact node that starts with the first.
+/// Runs `trace` through the limits of `config`, on one exact node that starts at the first call.
 ///
 /// # Errors
-/// The trace cannot be read, or has no call that can.
+/// Fails if the trace is unreadable or contains no valid call.
 pub fn replay(trace: &mut Trace<impl BufRead>, config: Config) -> io::Result<Replay> {
     let Some(first) = trace.next_call()? else { return Err(nothing_in(trace)) };
     let memory = config.memory;
@@ -104,7 +104,7 @@ impl Replay {
             request = request.with_attribute(b"ip", &call.address);
         }
         let at_ns = call.unix_ns;
-        // Calls are within the limiter's bounds: the trace has seen to that.
+        // The trace reader keeps calls within the limiter's bounds.
         let decision = node.decide(at_ns, &request).map_err(io::Error::other)?;
         self.until_unix_ns = at_ns;
         self.hours.asked(at_ns, 1);
@@ -180,7 +180,7 @@ mod tests {
                           3600,bob,GET /else\n\
                           3601,alice,GET /a\n");
         assert_eq!((replay.allowed, replay.denied), (4, 5));
-        // A login without an address meets no limit that decides, nor does `/else`.
+        // No enforcing limit matches `/else`, or a login without an address.
         assert_eq!((replay.counts.unmatched, replay.unmatched_denied), (2, 2));
         assert_eq!(replay.counts.missing, 1);
         let names: Vec<_> =

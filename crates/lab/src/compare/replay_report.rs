@@ -1,4 +1,4 @@
-//! What a file would have done with a trace, as the JSON of `rlnode compare --config` has it.
+//! Defines the JSON output of `rlnode compare --config`.
 
 use limiter::RuleCounts;
 use serde::Serialize;
@@ -9,79 +9,79 @@ use super::trace::shown;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The whole answer.
+/// The decisions that a configuration would have made for a trace.
 #[derive(Debug, Serialize)]
 pub struct ReplayReport {
     /// The configuration file.
     pub config: String,
     /// The file of the trace.
     pub traffic: String,
-    /// What was read of it.
+    /// Statistics from reading the trace.
     pub trace: TraceReport,
-    /// Unix time of the first and of the last call, in milliseconds.
+    /// The Unix time of the first call, in milliseconds.
     pub from_unix_ms: u64,
-    /// See `from_unix_ms`.
+    /// The Unix time of the last call, in milliseconds.
     pub until_unix_ms: u64,
     /// Calls that would have passed.
     pub allowed: u64,
     /// Calls that would have been denied.
     pub denied: u64,
-    /// Calls that no limit matched, and how many of them the file denies.
+    /// Calls that no limit matched.
     pub unmatched: u64,
-    /// See `unmatched`.
+    /// Calls that were denied because no limit matched.
     pub unmatched_denied: u64,
-    /// Times that a limit did not apply, or denied, for want of an attribute: a trace has `ip` alone.
+    /// How often a missing attribute made a limit skip or deny a call. A trace provides only `ip`.
     pub missing: u64,
-    /// Times that a new key found no room, and `when_full` answered.
+    /// How often the table was full, so that `when_full` decided for a new key.
     pub full: u64,
     /// Each limit and override.
     pub limits: Vec<LimitReport>,
-    /// What happened in each hour, or in longer spans of a long trace.
+    /// The counts per hour, or per longer span in a long trace.
     pub hours: Vec<HourReport>,
 }
 
-/// What one limit or override would have done.
+/// The decisions of one limit or override.
 #[derive(Debug, Serialize)]
 pub struct LimitReport {
-    /// Its name, `name/override` of an override.
+    /// `name`, or `name/override`.
     pub limit: String,
-    /// It is a shadow: it decides nothing.
+    /// Whether it is a shadow limit, which never denies.
     pub shadow: bool,
     /// Calls that it and every other limit allowed.
     pub allowed: u64,
     /// Calls that it denied.
     pub denied: u64,
-    /// Calls that it would have denied, were it no shadow.
+    /// Calls that this shadow limit would have denied.
     pub shadow_denied: u64,
     /// Units spent.
     pub units: u64,
     /// Unix time of the first denial, in milliseconds.
     pub first_denied_unix_ms: Option<u64>,
-    /// Keys that were denied something.
+    /// Keys with at least one denial.
     pub denied_keys: u64,
-    /// Denials of further keys, which were too many to keep apart.
+    /// Denials of further keys, which were too many to track individually.
     pub denied_others: u64,
-    /// Those that were denied most.
+    /// The keys with the most denials.
     pub most_denied: Vec<KeyReport>,
 }
 
-/// Somebody who would have been denied.
+/// The denials of one key.
 #[derive(Debug, Serialize)]
 pub struct KeyReport {
-    /// The key, as the trace has it.
+    /// The key, shortened and made printable.
     pub key: String,
-    /// How often.
+    /// The number of denials.
     pub denied: u64,
-    /// Unix time of the first time, in milliseconds.
+    /// The Unix time of the first denial, in milliseconds.
     pub first_denied_unix_ms: u64,
 }
 
-/// What happened in an hour.
+/// The counts of one span of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct HourReport {
     /// Unix time at which it begins, in milliseconds.
     pub from_unix_ms: u64,
-    /// How long it is: an hour, or more.
+    /// The length in milliseconds, at least an hour.
     pub length_ms: u64,
     /// Calls.
     pub calls: u64,
@@ -92,7 +92,7 @@ pub struct HourReport {
 }
 
 impl ReplayReport {
-    /// The report of `replay`, with so many keys for each limit.
+    /// Builds the report of `replay`, listing up to `keys` keys per limit.
     pub fn new(
         config: String,
         traffic: String,
@@ -135,7 +135,7 @@ impl LimitReport {
             .flat_map(|denials| &denials.keys)
             .map(|(key, (denied, first_ns))| (*denied, *first_ns, key))
             .collect();
-        // Of those that were denied as often, who was denied first.
+        // The earlier first denial breaks a tie.
         most_denied.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
         most_denied.truncate(keys);
         let key = |(denied, first_ns, key): (u64, u64, &Vec<u8>)| KeyReport {
@@ -159,7 +159,7 @@ impl LimitReport {
 }
 
 fn hours(replay: &Replay) -> Vec<HourReport> {
-    // Both series were asked at the same times, and so are of one width and length.
+    // Both series saw the same times, so their slots line up.
     let length_ns = replay.hours.slot_ns();
     let from_ns = replay.hours.start_ns();
     let slots = replay.hours.slots().iter().zip(replay.shadow_hours.slots());

@@ -1,4 +1,4 @@
-//! What a file would have done with a trace, in words.
+//! Formats the report of a replay as text.
 
 use std::fmt::Write;
 
@@ -6,10 +6,10 @@ use super::replay_report::{HourReport, LimitReport, ReplayReport};
 use super::text::{bars, duration_ms, table, trace_in_words, utc};
 use crate::number::grouped;
 
-/// Most lines of the table of hours.
+/// The most rows in the table of hours.
 const HOURS_MAX: usize = 48;
 
-/// The report for a person.
+/// Formats `report` for a terminal.
 pub fn replay_in_words(report: &ReplayReport) -> String {
     let mut text = String::new();
     let calls = report.allowed + report.denied;
@@ -118,7 +118,7 @@ fn hours_in_words(text: &mut String, hours: &[HourReport]) {
     table(text, &rows);
 }
 
-/// The same in spans so long that there are few.
+/// Doubles the length of the spans until at most [`HOURS_MAX`] remain.
 fn shortened(hours: &[HourReport]) -> Vec<HourReport> {
     let mut hours = hours.to_vec();
     while hours.len() > HOURS_MAX {

@@ -1,4 +1,4 @@
-//! What `rlnode compare` found of the algorithms, as its JSON has it.
+//! Defines the JSON output of `rlnode compare` for a comparison of algorithms.
 
 use serde::Serialize;
 use sim::compare::{Algorithm, Comparison, FleetJudgement, Judgement, Numbers, Series, Worst};
@@ -7,7 +7,7 @@ use super::trace::Counts;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The whole answer.
+/// The results of all algorithms for the same traffic.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// The name of the traffic, or the file of the trace.
@@ -18,28 +18,28 @@ pub struct Report {
     pub period_ns: u64,
     /// Capacity of the buckets.
     pub burst: u64,
-    /// Where chance in the traffic came from; none of a trace.
+    /// The seed of generated traffic. `None` for a trace.
     pub seed: Option<u64>,
     /// Calls that were made.
     pub calls: u64,
     /// Unix time at which the traffic begins, in milliseconds.
     pub from_unix_ms: u64,
-    /// Time from there to its end.
+    /// The length of the traffic, in milliseconds.
     pub duration_ms: u64,
-    /// Nodes of the cluster beside the exact node; none: there is no cluster.
+    /// The size of the simulated cluster, if any.
     pub nodes: Option<usize>,
     /// The algorithms.
     pub algorithms: Vec<AlgorithmReport>,
-    /// What was read of the trace.
+    /// Statistics from reading the trace, if any.
     pub trace: Option<TraceReport>,
 }
 
-/// What one algorithm did.
+/// The results of one algorithm.
 #[derive(Debug, Serialize)]
 pub struct AlgorithmReport {
     /// Its name.
     pub algorithm: &'static str,
-    /// Why it cannot have these numbers.
+    /// Why the algorithm rejects these parameters, if it does.
     pub refused: Option<String>,
     /// On one exact node.
     pub alone: Option<Figures>,
@@ -47,7 +47,7 @@ pub struct AlgorithmReport {
     pub cluster: Option<ClusterFigures>,
 }
 
-/// What it let through, and what that took.
+/// The measurements of one algorithm on one exact node.
 #[derive(Debug, Serialize)]
 pub struct Figures {
     /// Calls that passed.
@@ -56,73 +56,73 @@ pub struct Figures {
     pub denied: u64,
     /// Units that passed.
     pub units: u64,
-    /// Units in the fullest second, two seconds and period of any key.
+    /// The most units that any key got within one second.
     pub worst_second: u64,
-    /// See `worst_second`.
+    /// The most units that any key got within two seconds.
     pub worst_two_seconds: u64,
-    /// See `worst_second`.
+    /// The most units that any key got within one period.
     pub worst_period: u64,
-    /// Unix time at which the fullest two seconds begin, in milliseconds.
+    /// The Unix time at which the worst two seconds start, in milliseconds.
     pub worst_two_seconds_from_unix_ms: u64,
-    /// Longest time for which a key was denied, up to its next call that passed or its last.
+    /// The longest run of denials of one key, up to its next allowed call or its last call.
     pub longest_denial_ms: u64,
-    /// Longest wait that a denied call was told.
+    /// The longest retry-after of a denied call.
     pub longest_wait_ms: u64,
     /// Denied calls that no wait would have helped.
     pub never: u64,
-    /// Calls that passed and had to wait their turn, their mean wait, and the longest.
+    /// Allowed calls that had to wait in the queue.
     pub delayed: u64,
-    /// See `delayed`.
+    /// The mean wait of the delayed calls.
     pub mean_delay_ms: u64,
-    /// See `delayed`.
+    /// The longest wait of the delayed calls.
     pub longest_delay_ms: u64,
-    /// Memory of the tables for a key, and what it is computed from.
+    /// `table_bytes` divided by `keys`.
     pub bytes_per_key: u64,
-    /// See `bytes_per_key`.
+    /// The peak size of the tables.
     pub table_bytes: u64,
-    /// See `bytes_per_key`.
+    /// The number of keys in those tables.
     pub keys: u64,
-    /// Calls that found no room in a million entries and shared one bucket.
+    /// Calls that shared the overflow bucket, because the table of a million entries was full.
     pub overflowed: u64,
-    /// Calls of keys that were too many to measure windows and denials.
+    /// Calls omitted from the windows and denial times, because too many keys were active.
     pub unmeasured: u64,
     /// Width of a slot of the two series.
     pub slot_ns: u64,
-    /// Units asked for, by slot.
+    /// Requested units, by slot.
     pub asked: Vec<u64>,
-    /// Units that passed, by slot; of a queue when they left it.
+    /// Admitted units, by slot. Queued units count when they leave the queue.
     pub passed: Vec<u64>,
 }
 
-/// What the same algorithm let through on a cluster that was asked the same.
+/// The measurements of the same algorithm and traffic on a cluster.
 #[derive(Debug, Serialize)]
 pub struct ClusterFigures {
-    /// Why it was not run there.
+    /// Why the cluster could not run, if it could not.
     pub refused: Option<String>,
     /// Calls that passed.
     pub allowed: u64,
     /// Units that passed.
     pub units: u64,
-    /// By how many units that is more than on the exact node; negative: fewer.
+    /// The cluster's units minus those of the exact node.
     pub more_units: i64,
-    /// Units in the fullest two seconds and period.
+    /// The most units within two seconds.
     pub worst_two_seconds: u64,
-    /// See `worst_two_seconds`.
+    /// The most units within one period.
     pub worst_period: u64,
 }
 
-/// What was read of a trace.
+/// Statistics from reading a trace.
 #[derive(Debug, Serialize)]
 pub struct TraceReport {
-    /// Lines, empty ones and a header among them.
+    /// All lines, including empty lines and the header.
     pub lines: u64,
     /// Lines that could not be read.
     pub unreadable: u64,
-    /// The first of them.
+    /// The first few unreadable lines.
     pub told: Vec<UnreadableReport>,
-    /// Calls that were put in the order of their time.
+    /// Calls that were out of order.
     pub reordered: u64,
-    /// Calls that came too late for that and count at the time of the one before.
+    /// Calls that came too late to be sorted. Each took its predecessor's time.
     pub late: u64,
 }
 
@@ -131,14 +131,14 @@ pub struct TraceReport {
 pub struct UnreadableReport {
     /// Its number, from 1.
     pub line: u64,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
 impl Report {
-    /// The report of `found`, which is what `traffic` came to with `numbers`.
+    /// Builds the report of the comparison `found`.
     pub fn new(traffic: String, numbers: &Numbers, found: &Comparison) -> Self {
-        // Series that end later may have become wider: all have the width of the widest.
+        // A longer series may have wider slots. The report uses the widest for all.
         let judged = || found.lanes.iter().filter_map(|(_, lane)| lane.as_ref().ok());
         let slot_ns = judged().map(|it| it.series.slot_ns()).max().unwrap_or(1);
         let algorithm =
@@ -163,7 +163,7 @@ impl Report {
         }
     }
 
-    /// Adds what `nodes` nodes let through, in the order of the algorithms.
+    /// Adds the results of a cluster of `nodes` nodes, given in the order of the algorithms.
     pub fn add_cluster(&mut self, nodes: usize, judged: Vec<Result<FleetJudgement, String>>) {
         self.nodes = Some(nodes);
         for (algorithm, judged) in self.algorithms.iter_mut().zip(judged) {

@@ -1,4 +1,4 @@
-//! What `rlnode compare` found of the algorithms, in words: a line for each.
+//! Formats a comparison of algorithms as text, with one line per algorithm.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -10,14 +10,13 @@ use time::OffsetDateTime;
 use super::report::{AlgorithmReport, Figures, Report, TraceReport};
 use crate::number::grouped;
 
-/// With fewer keys than this the least size of a table shows in the memory of a key.
+/// With fewer keys, the minimum table size distorts the bytes per key.
 const KEYS_FEW: u64 = 1_000;
-/// Columns of the small chart in a line.
+/// The width of a sparkline, in columns.
 const CHART: usize = 32;
-/// A chart's heights, from nothing to all.
 const HEIGHTS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// The report for a person.
+/// Formats `report` for a terminal.
 pub fn in_words(report: &Report) -> String {
     let mut text = String::new();
     let rate = limiter::Rate { count: report.limit, period_ns: report.period_ns };
@@ -91,7 +90,7 @@ fn slots(report: &Report) -> usize {
     figures.map(|figures| figures.passed.len().max(figures.asked.len())).max().unwrap_or(0)
 }
 
-/// What is not as the figures look.
+/// Appends the caveats that apply to the table.
 fn notes(text: &mut String, report: &Report) {
     let figures = || report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
     if let Some(figures) = figures().next() {
@@ -165,7 +164,7 @@ fn clusters_in_words(
     table(text, &rows);
 }
 
-/// What could not be read of a trace, if anything.
+/// Appends the unreadable lines and late calls of a trace, if any.
 pub(super) fn trace_in_words(text: &mut String, trace: &TraceReport) {
     if trace.unreadable > 0 {
         let _ = writeln!(
@@ -187,8 +186,9 @@ pub(super) fn trace_in_words(text: &mut String, trace: &TraceReport) {
     }
 }
 
-/// Appends `rows` in columns: the first to the left, numbers to the right. A last cell that begins the
-/// third column or an earlier one is text and makes no column wider.
+/// Appends `rows` as a table. The first and last columns align left, and the others align right.
+///
+/// A row with fewer cells is a note: only its first cell affects the column widths.
 pub(super) fn table(text: &mut String, rows: &[Vec<String>]) {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
@@ -212,13 +212,13 @@ pub(super) fn table(text: &mut String, rows: &[Vec<String>]) {
     }
 }
 
-/// A small chart of `counts` in at most so many columns; a column is the mean of its counts.
+/// Draws `counts` as a sparkline of at most `columns` characters, summing neighbours as needed.
 pub(super) fn bars(counts: &[u64], columns: usize) -> String {
     let per_column = counts.len().div_ceil(columns.max(1)).max(1);
     let sums: Vec<u64> = counts.chunks(per_column).map(|part| part.iter().sum()).collect();
     let most = sums.iter().copied().max().unwrap_or(0).max(1);
     let height = |sum: &u64| {
-        // Rounded up, so that what is little is not nothing.
+        // Round up, so that a small count stays visible.
         let eighths = (u128::from(*sum) * 8).div_ceil(u128::from(most));
         HEIGHTS[usize::try_from(eighths).unwrap_or(8).min(8)]
     };
@@ -239,7 +239,7 @@ pub(super) fn duration_ms(ms: u64) -> String {
     display::wait(Some(Duration::from_millis(ms)))
 }
 
-/// The same of nanoseconds, rounded up.
+/// Like [`duration_ms`] for nanoseconds, rounding up from one millisecond on.
 pub(super) fn duration_ns(ns: u64) -> String {
     if ns < 1_000_000 { format!("{ns} ns") } else { duration_ms(ns.div_ceil(1_000_000)) }
 }

@@ -1,4 +1,4 @@
-//! The chart: what was let through in each stretch of time, stacked by node, under the limit as a line.
+//! Draws the admitted calls over time, stacked by node, with the limit as a line.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -6,8 +6,7 @@ use ratatui::style::{Color, Modifier, Style};
 
 use super::MEMBERS_MAX;
 
-/// Colours that people with any kind of colour vision can tell apart, after Okabe and Ito, from the
-/// 256 that terminals have.
+/// The colour-blind-safe palette of Okabe and Ito, approximated in the 256 terminal colours.
 const COLOURS: [Color; MEMBERS_MAX] = [
     Color::Indexed(32),
     Color::Indexed(214),
@@ -15,23 +14,23 @@ const COLOURS: [Color; MEMBERS_MAX] = [
     Color::Indexed(175),
     Color::Indexed(227),
 ];
-/// How the nodes are told apart where there is no colour.
+/// Shades that distinguish the nodes without colour.
 const SHADES: [&str; MEMBERS_MAX] = ["█", "▒", "░", "▓", "▚"];
 /// Blocks that fill a cell from below by eighths.
 pub(super) const LOWER: [&str; 9] = [" ", "▁", "▂", "▃", "▄", "▅", "▆", "▇", "█"];
 const EIGHTHS: u64 = 8;
 
-/// What the picture may be drawn with.
+/// The styles that the terminal may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ink {
-    /// Everything.
+    /// Colours, bold and dim.
     Colour,
-    /// Bold and dim alone.
+    /// Only bold and dim.
     Plain,
 }
 
 impl Ink {
-    /// How the node `index` is drawn.
+    /// Returns the style of node `index`.
     pub(super) fn node(self, index: usize) -> Style {
         match self {
             Self::Colour => Style::new().fg(COLOURS[index % MEMBERS_MAX]),
@@ -39,7 +38,7 @@ impl Ink {
         }
     }
 
-    /// A full cell of the node `index`.
+    /// Returns the symbol for a full cell of node `index`.
     pub(super) fn block(self, index: usize) -> &'static str {
         match self {
             Self::Colour => LOWER[8],
@@ -47,7 +46,7 @@ impl Ink {
         }
     }
 
-    /// How the limit is drawn.
+    /// Returns the style of the limit's line.
     pub(super) fn limit(self) -> Style {
         match self {
             Self::Colour => Style::new().fg(Color::Indexed(203)),
@@ -55,7 +54,7 @@ impl Ink {
         }
     }
 
-    /// How what is well is drawn.
+    /// Returns the style of a healthy value.
     pub(super) fn well(self) -> Style {
         match self {
             Self::Colour => Style::new().fg(Color::Indexed(36)),
@@ -63,7 +62,7 @@ impl Ink {
         }
     }
 
-    /// How what is not well is drawn.
+    /// Returns the style of a value that needs attention.
     pub(super) fn alarming(self) -> Style {
         match self {
             Self::Colour => Style::new().fg(Color::Indexed(203)).add_modifier(Modifier::BOLD),
@@ -75,21 +74,20 @@ impl Ink {
 /// A chart of stacked columns.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chart<'a> {
-    /// What each node let through, by column; the latest last. As many as fit are drawn.
+    /// The admitted calls per column and node, oldest first. The chart shows the newest that fit.
     pub(super) columns: &'a [[u64; MEMBERS_MAX]],
-    /// What the limit lets through in a column.
+    /// The calls that the limit allows per column.
     pub(super) limit: u64,
-    /// What it is drawn with.
     pub(super) ink: Ink,
 }
 
-/// Rows of `height` below the line of the limit: half of them.
+/// Returns the number of rows below the limit's line: half of `height`.
 pub(super) fn rows_below_limit(height: u16) -> u16 {
     height.div_ceil(2)
 }
 
 impl Chart<'_> {
-    /// Draws it with the latest column at the right edge.
+    /// Draws the chart with the newest column at the right edge.
     pub(super) fn draw(&self, area: Rect, buffer: &mut Buffer) {
         if area.is_empty() {
             return;
@@ -103,7 +101,7 @@ impl Chart<'_> {
         }
         let width = usize::from(area.width);
         let columns = &self.columns[self.columns.len().saturating_sub(width)..];
-        // Labels last: columns beside a high one shall not write over them.
+        // Draw the labels last, so that neighbouring columns do not overwrite them.
         for (x, column) in (area.left()..area.right()).rev().zip(columns.iter().rev()) {
             self.draw_column(area, x, column, buffer);
         }
@@ -116,7 +114,8 @@ impl Chart<'_> {
         }
     }
 
-    /// `units` as eighths of rows, rounded to the nearest; something is never drawn as nothing.
+    /// Converts `units` to the nearest number of eighths of a row. A non-zero count gets at least
+    /// one.
     fn eighths(&self, units: u64, height: u16) -> u64 {
         let limit = self.limit.max(1);
         let scaled = units.saturating_mul(EIGHTHS * u64::from(rows_below_limit(height)));
@@ -139,19 +138,20 @@ impl Chart<'_> {
     }
 }
 
-/// What of a stack lies in one cell.
+/// The part of a stacked column that falls into one cell.
 #[derive(Debug, PartialEq, Eq)]
 struct Cell {
     /// Eighths that are filled.
     filled: u64,
-    /// The node below, and where it ends.
+    /// The lower node and its height in eighths.
     lower: (usize, u64),
-    /// The node above it that has most of the rest, if there is one.
+    /// The upper node, if the cell shows two.
     upper: Option<usize>,
 }
 
 impl Cell {
-    /// The cell from `floor` on, of nodes that end at `tops`; none if nothing reaches into it.
+    /// Returns the cell that starts at height `floor`, where `tops` are the nodes' upper edges.
+    /// `None` means that the stack ends below it.
     fn of(tops: &[u64; MEMBERS_MAX], floor: u64) -> Option<Self> {
         let inside = |top: u64| top.clamp(floor, floor + EIGHTHS) - floor;
         let mut parts = [(0, 0); MEMBERS_MAX];
@@ -160,8 +160,7 @@ impl Cell {
             *part = (node, inside(*top).saturating_sub(below));
             below = below.max(inside(*top));
         }
-        // Two colours are what a cell can show: those of the nodes with most of it. The lower one is
-        // shown up to where it ends, without what of a third lies between.
+        // A cell has only two colours, so it shows the two nodes that fill most of it.
         let mut largest = parts;
         largest.sort_by_key(|(node, size)| (std::cmp::Reverse(*size), *node));
         let (first, second) = (largest[0], largest[1]);
@@ -178,7 +177,7 @@ impl Cell {
         let (lower, size) = self.lower;
         let block = |eighths: u64| LOWER[usize::try_from(eighths).unwrap_or(8).min(8)];
         match (ink, self.upper) {
-            // A shade fills a cell or leaves it.
+            // Shades have no partial blocks.
             (Ink::Plain, upper) => {
                 let node = upper.filter(|_| size * 2 < self.filled).unwrap_or(lower);
                 let symbol = if self.filled * 2 >= EIGHTHS { ink.block(node) } else { LOWER[1] };
@@ -189,7 +188,7 @@ impl Cell {
                 let background = COLOURS[upper % MEMBERS_MAX];
                 (block(size), ink.node(lower).bg(background))
             }
-            // The air above needs the other colour: the larger of the two is shown.
+            // The empty top needs the background colour, so only the larger node shows.
             (Ink::Colour, Some(upper)) => {
                 let node = if size * 2 < self.filled { upper } else { lower };
                 (block(self.filled), ink.node(node))
@@ -198,8 +197,8 @@ impl Cell {
     }
 }
 
-/// Writes how much a column holds that is higher than the chart, to its right, or where there is no
-/// room before `free`, to its left. Gives back what is free now.
+/// Labels a clipped column with its total: on the right if that fits before `free`, else on the
+/// left. Returns the new right edge of the free space.
 fn draw_label(area: Rect, x: u16, free: u16, total: u64, buffer: &mut Buffer) -> u16 {
     let text = total.to_string();
     let width = u16::try_from(text.len()).unwrap_or(u16::MAX);

@@ -1,4 +1,4 @@
-//! The nodes of the demo, and the network between them, which can be cut.
+//! The demo's nodes and the relay that can partition them.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -17,41 +17,40 @@ use super::view::NodeView;
 use super::words::node_name;
 use super::{BURST_CALLS, DemoError, OFFER, plan};
 
-/// For the one bucket of a node.
+/// Ample for a node's single bucket.
 const MEMORY_BYTES: u64 = 4 << 20;
-/// As nodes have them unless their file says otherwise.
+/// This and `FORGET_AFTER` are the defaults of a real node.
 const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// How often ports that somebody else took meanwhile are chosen anew.
+/// How often to try new ports if another process takes one before a node binds it.
 const ATTEMPTS_MAX: usize = 5;
 const CLOCK: Clock = Clock { now_ns: clock::boot_ns, unix_ns: clock::unix_ns };
 
-/// All nodes.
+/// The nodes and their network.
 #[derive(Debug)]
 pub(super) struct Fleet {
     board: Arc<Board>,
     relay: Relay,
     papers: Papers,
     traffic: Traffic,
-    /// Where each node listens; what the others dial is the relay.
+    /// The address that each node binds. Its peers dial the relay instead.
     real: Vec<SocketAddr>,
     nodes: Vec<Place>,
     cut: Vec<bool>,
 }
 
-/// What stands where a node may run.
 #[derive(Debug)]
 enum Place {
     Running(Running),
-    /// The thread that may not have ended yet.
+    /// Keeps the thread until it is joined.
     Killed(Option<JoinHandle<()>>),
 }
 
 impl Fleet {
-    /// Starts `members` nodes with what `seed` makes of their callers.
+    /// Starts `members` nodes, whose traffic derives from `seed`.
     ///
     /// # Errors
-    /// The system gives no ports, files or threads.
+    /// Fails if ports, files or threads are unavailable.
     pub(super) fn start(
         members: usize,
         seed: u64,
@@ -84,7 +83,7 @@ impl Fleet {
         }
     }
 
-    /// Where the nodes are counted.
+    /// Returns the state shared with the nodes' threads.
     pub(super) fn board(&self) -> &Board {
         &self.board
     }
@@ -98,7 +97,7 @@ impl Fleet {
         self.nodes.iter().enumerate().map(view).collect()
     }
 
-    /// Which nodes are cut off.
+    /// Returns whether each node is isolated.
     pub(super) fn cut_off(&self) -> &[bool] {
         &self.cut
     }
@@ -108,15 +107,15 @@ impl Fleet {
         matches!(self.nodes[index], Place::Running(_))
     }
 
-    /// A node that ended although nobody killed it.
+    /// Returns a node that stopped unexpectedly, if any.
     pub(super) fn failed(&self) -> Option<usize> {
         let has_failed =
             |place: &Place| matches!(place, Place::Running(running) if running.has_failed());
         self.nodes.iter().position(has_failed)
     }
 
-    /// Asks every node that has started for the whole bucket at once; gives back how many calls that
-    /// makes.
+    /// Sends a bucket's worth of calls to every running node, and returns the total number of
+    /// calls.
     pub(super) fn burst(&self) -> u64 {
         let running = self.nodes.iter().filter_map(|place| match place {
             Place::Running(running) => Some(running),
@@ -125,14 +124,13 @@ impl Fleet {
         running.map(|node| if node.burst(BURST_CALLS) { BURST_CALLS } else { 0 }).sum()
     }
 
-    /// From now on nothing reaches the node `index`, and nothing of it reaches others.
+    /// Drops all packets to and from node `index`.
     pub(super) fn cut(&mut self, index: usize) {
         self.relay.isolate(index);
         self.cut[index] = true;
     }
 
-    /// The network carries again what goes to the node `index` and comes from it, but for whom it
-    /// carries nothing still.
+    /// Reconnects node `index` to the nodes that are running and not isolated.
     pub(super) fn heal(&mut self, index: usize) {
         self.cut[index] = false;
         self.relay.rejoin(index);
@@ -140,7 +138,7 @@ impl Fleet {
         (0..self.cut.len()).filter(|it| is_apart(*it)).for_each(|it| self.relay.isolate(it));
     }
 
-    /// Ends the node `index` as `kill -9` does: what it might say when it ends goes nowhere.
+    /// Simulates `kill -9` on node `index`. The relay drops anything it sends while it stops.
     pub(super) fn kill(&mut self, index: usize) {
         self.relay.isolate(index);
         self.board.set_alive(index, false);
@@ -151,15 +149,15 @@ impl Fleet {
         };
     }
 
-    /// Starts the node `index` again, with a network that carries. It knows nothing of before.
+    /// Restarts node `index` with empty state and reconnects it.
     ///
     /// # Errors
-    /// The system gives no files or threads, or somebody took the port.
+    /// Fails if files or threads are unavailable, or if another process took the port.
     pub(super) fn join(&mut self, index: usize) -> Result<(), DemoError> {
         if let Place::Killed(thread) = &mut self.nodes[index]
             && let Some(thread) = thread.take()
         {
-            // A panic in it was shown when it happened.
+            // The panic hook has already printed any panic.
             let _ = thread.join();
         }
         self.heal(index);
@@ -174,11 +172,11 @@ impl Fleet {
             cluster: "demo".to_owned(),
             region: String::new(),
             listen: self.real[index],
-            // A node that others dialled behind the relay's back could not be cut off.
+            // Peers must dial through the relay, or it could not isolate this node.
             advertise: Some(self.relay.front(index)),
             peers: fronts.map(|front| front.to_string()).collect(),
             sync_interval: SYNC_INTERVAL,
-            // Who listens behind a front does not find itself in the list of peers.
+            // Behind the relay, a node does not recognise itself in the list of peers.
             expect: Some(self.real.len()),
             ready_early: false,
             tls: papers.files.clone(),
@@ -188,7 +186,7 @@ impl Fleet {
             memory_bytes: MEMORY_BYTES,
             entries_max: None,
             when_full: WhenFull::Overflow,
-            // Replaced by the cluster's.
+            // The member replaces this with the cluster's secret.
             secret: [0; 16],
         };
         let plan = plan(OFFER).map_err(DemoError::Plan)?;
@@ -203,9 +201,9 @@ impl Fleet {
         Ok(())
     }
 
-    /// Ends all nodes, and waits until they have.
+    /// Stops all nodes and joins their threads.
     fn end(&mut self) {
-        // All are told before the first is waited for.
+        // Signal all nodes first, so that they stop in parallel.
         let threads: Vec<_> = self
             .nodes
             .drain(..)

@@ -1,19 +1,19 @@
-//! `rlnode demo`: nodes in one process that hold one limit together, under uneven calls, while the
-//! network between them is cut and they crash and come back.
+//! `rlnode demo`: several nodes in one process enforce one limit under uneven load, partitions and
+//! crashes.
 //!
-//! The nodes are real members of a cluster: threads, sockets, QUIC, certificates. What lies between
-//! them is a relay, which is how the network is cut. Everything that is shown is measured where the
-//! calls are made. It needs no file, listens on loopback alone, and leaves nothing behind.
+//! The nodes are real members, with threads, sockets, QUIC and certificates. A relay between them
+//! injects the partitions. The demo counts calls on the clients' side. It needs no configuration,
+//! listens only on loopback, and leaves no files behind.
 //!
-//! | file | what is there |
+//! | file | purpose |
 //! |---|---|
-//! | `stage.rs` | the demo from its begin to its end |
-//! | `script.rs`, `traffic.rs` | what happens and when; who calls where and how often |
-//! | `papers.rs`, `fleet.rs`, `node.rs` | certificates; the nodes and the network; one node and its callers |
-//! | `tally.rs`, `view.rs`, `story.rs` | what the callers saw; what the nodes say; what happened |
-//! | `picture.rs`, `chart.rs`, `table.rs`, `pen.rs` | what is drawn |
-//! | `screen.rs`, `svg.rs` | the terminal; the picture for a page |
-//! | `plain.rs`, `words.rs` | the same in lines, and words for both |
+//! | `runner.rs` | the main loop |
+//! | `script.rs`, `traffic.rs` | scheduled actions; generated load |
+//! | `certificates.rs`, `fleet.rs`, `node.rs` | credentials; the cluster; one node and its clients |
+//! | `tally.rs`, `view.rs`, `event_log.rs` | client statistics; node status; events |
+//! | `dashboard.rs`, `chart.rs`, `table.rs`, `pen.rs` | drawing |
+//! | `screen.rs`, `svg.rs`, `plain.rs` | output to a terminal, as SVG, and as lines |
+//! | `format.rs` | formatting of numbers, names and times |
 
 mod chart;
 mod fleet;
@@ -53,87 +53,84 @@ use server::certificate::CertificateError;
 use stage::{Face, Stage};
 use words::node_name;
 
-/// Fewest nodes of a demo: one holds a limit by itself.
+/// The fewest nodes in a demo. A single node would share nothing.
 pub const MEMBERS_MIN: usize = 2;
-/// Most nodes: as many as a picture has colours.
+/// The most nodes in a demo, one per colour of the chart.
 pub const MEMBERS_MAX: usize = 5;
 
-/// What the limit of the demo lets through.
+/// The parameters of the demo's token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Offer {
-    /// Units in a second.
     per_s: u64,
-    /// Units of the bucket.
     burst: u64,
 }
 
 const OFFER: Offer = Offer { per_s: 200, burst: 200 };
-/// Calls in a second to all nodes together: half more than the limit lets through.
+/// The total load on all nodes: 150 % of the limit.
 const CALLS_PER_S: u64 = OFFER.per_s * 3 / 2;
 /// Calls to each node in a burst: the whole bucket.
 const BURST_CALLS: u64 = OFFER.burst;
-/// Everybody calls the same, so that there is one bucket.
+/// All calls use the same endpoint and key, so they share one bucket.
 const ENDPOINT: &[u8] = b"GET /";
 const KEY: &[u8] = b"everybody";
 const NS_PER_S: u64 = 1_000_000_000;
 /// How long the nodes may take to find each other.
 const WHOLE_WITHIN_NS: u64 = 20 * NS_PER_S;
 
-/// The limit of the demo.
 fn plan(offer: Offer) -> Result<Plan, PlanError> {
     let rate = Rate { count: offer.per_s, period_ns: NS_PER_S };
     let quota = Quota::TokenBucket { rate, burst: offer.burst };
     Plan::compile(vec![Limit::new("one-for-all", quota)], Unmatched::Deny)
 }
 
-/// What is shown, to whom, and for how long.
+/// The settings of one demo run.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Nodes: [`MEMBERS_MIN`] to [`MEMBERS_MAX`].
     pub members: usize,
-    /// Decides who calls where and when.
+    /// The seed of the traffic.
     pub seed: u64,
-    /// When it ends, in seconds since the calls began; none: with the script, or at a terminal when
-    /// told to.
+    /// The duration of the traffic. `None` means until the script ends or, on a terminal, until the
+    /// user quits.
     pub seconds: Option<u64>,
-    /// What happens: `auto`, `none`, or steps such as `2s burst, 4s cut c`.
+    /// The script: `auto`, `none`, or steps such as `2s burst, 4s cut c`.
     pub script: String,
-    /// How it is shown.
+    /// The kind of output.
     pub face: FaceKind,
-    /// Where the picture at the end is written to, as SVG.
+    /// The SVG file for the final dashboard, if any.
     pub picture: Option<PathBuf>,
 }
 
 /// How the demo is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaceKind {
-    /// A picture at the terminal, which takes keys.
+    /// An interactive dashboard on the terminal.
     Screen {
-        /// In colours; else in shades.
+        /// Whether to use colours instead of shades.
         colours: bool,
     },
-    /// Lines, without any codes for a terminal.
+    /// Plain lines without escape codes.
     Lines,
 }
 
-/// Why there is no demo.
+/// The reason why the demo failed.
 #[derive(Debug)]
 pub enum DemoError {
-    /// The script cannot be played.
+    /// The script is invalid.
     Script(ScriptError),
-    /// The system does not give what is needed.
+    /// The named system resource is unavailable.
     System(&'static str, io::Error),
-    /// There are no certificates.
+    /// The certificates could not be created.
     Certificate(CertificateError),
-    /// The limit is none.
+    /// The demo's limit is invalid.
     Plan(PlanError),
-    /// The node of this number does not start.
+    /// The node with this index failed to start.
     Start(usize, StartError),
-    /// The nodes do not find each other.
+    /// The nodes did not form a cluster in time.
     NotWhole,
-    /// The node of this number has failed.
+    /// The node with this index stopped unexpectedly.
     Failed(usize),
-    /// It cannot be shown.
+    /// The terminal or the output stream failed.
     Show(io::Error),
     /// The picture cannot be written to this file.
     Picture(PathBuf, io::Error),
@@ -168,7 +165,7 @@ impl fmt::Display for DemoError {
 
 impl std::error::Error for DemoError {}
 
-/// How somebody else than the keys ends the demo.
+/// Stops the demo from another thread, for example on a signal.
 #[derive(Debug, Default)]
 pub struct Interrupt {
     is_told: Mutex<bool>,
@@ -176,18 +173,17 @@ pub struct Interrupt {
 }
 
 impl Interrupt {
-    /// The demo is to end.
+    /// Requests that the demo stop.
     pub fn tell(&self) {
         *self.is_told.lock() = true;
         self.told.notify_all();
     }
 
-    /// Whether it is.
     fn is_told(&self) -> bool {
         *self.is_told.lock()
     }
 
-    /// Waits until it is, for `patience` at most.
+    /// Waits for a stop request, for at most `patience`.
     fn wait(&self, patience: Duration) {
         let mut is_told = self.is_told.lock();
         if !*is_told {
@@ -196,10 +192,10 @@ impl Interrupt {
     }
 }
 
-/// Shows the demo, and at its end writes to `out` what was measured.
+/// Runs the demo, then writes a summary to `out`.
 ///
 /// # Errors
-/// See [`DemoError`]. A reader of `out` that is gone is none.
+/// See [`DemoError`]. A broken pipe on `out` is not an error.
 pub fn run(options: &Options, out: &mut dyn Write, interrupt: &Interrupt) -> Result<(), DemoError> {
     match show(options, out, interrupt) {
         Err(DemoError::Show(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),

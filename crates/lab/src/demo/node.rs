@@ -1,4 +1,4 @@
-//! One node of the demo: a member of the cluster, and the callers who ask it, on a thread of their own.
+//! Runs one member of the demo's cluster and its clients on their own thread.
 
 use std::io;
 use std::sync::Arc;
@@ -19,32 +19,32 @@ use super::traffic::Caller;
 use super::view::NodeView;
 use super::{ENDPOINT, KEY, MEMBERS_MAX, OFFER};
 
-/// How often the callers look whether it is time for a call.
+/// How often the clients send the calls that are due.
 const STEP: Duration = Duration::from_millis(5);
-/// How often a node is asked how it is, in nanoseconds.
+/// How often the thread publishes the node's status.
 const LOOK_EVERY_NS: u64 = 50_000_000;
-/// How long a call is held for an acknowledgement of the peers: as for callers who say nothing.
+/// The longest wait of a deferred check. It equals the default `max_wait`.
 pub(super) const HOLD_MAX: Duration = Duration::from_millis(5);
-/// Bursts that a node may be behind with. More are not begun.
+/// The most queued bursts per node. Further ones are dropped.
 const BURSTS_MAX: usize = 2;
 
-/// What all nodes write to, and the demo reads.
+/// The state that the main loop shares with the nodes' threads.
 #[derive(Debug)]
 pub(super) struct Board {
     tally: Mutex<Tally>,
     views: [Mutex<NodeView>; MEMBERS_MAX],
     alive: [AtomicBool; MEMBERS_MAX],
-    /// The callers call.
+    /// Whether traffic has started and not yet stopped.
     is_open: AtomicBool,
-    /// Until then they rest.
+    /// The clients pause until this time.
     lull_until_ns: AtomicU64,
 }
 
 impl Board {
-    /// A board on which nothing happened yet.
+    /// Creates the initial state.
     ///
     /// # Errors
-    /// The limit of the demo is none.
+    /// Fails if the demo's limit is invalid.
     pub(super) fn new() -> Result<Self, PlanError> {
         Ok(Self {
             tally: Mutex::new(Tally::new(OFFER, clock::boot_ns())?),
@@ -55,47 +55,47 @@ impl Board {
         })
     }
 
-    /// The calls begin, now.
+    /// Starts the traffic.
     pub(super) fn open(&self) {
         self.tally.lock().begin(clock::boot_ns());
         self.is_open.store(true, Ordering::Release);
     }
 
-    /// No call is made any more.
+    /// Stops the traffic.
     pub(super) fn close(&self) {
         self.is_open.store(false, Ordering::Release);
     }
 
-    /// The callers rest until `until_ns`.
+    /// Pauses the traffic until `until_ns`.
     pub(super) fn rest(&self, until_ns: u64) {
         self.lull_until_ns.store(until_ns, Ordering::Relaxed);
     }
 
-    /// Whether anybody calls the node `index`.
+    /// Sets whether node `index` receives traffic.
     pub(super) fn set_alive(&self, index: usize, is_alive: bool) {
         self.alive[index].store(is_alive, Ordering::Relaxed);
     }
 
-    /// How the node `index` was when it was last asked.
+    /// Returns the latest status of node `index`.
     pub(super) fn view(&self, index: usize) -> NodeView {
         *self.views[index].lock()
     }
 
-    /// Nothing is known of the node `index` any more.
+    /// Resets the status of node `index`.
     pub(super) fn forget(&self, index: usize) {
         *self.views[index].lock() = NodeView::default();
     }
 
-    /// Does something with the count of everything, at the time that it is given: what is counted
-    /// later has a later time.
+    /// Calls `act` with the current time and the tally. Reading the clock under the lock keeps the
+    /// recorded times in order.
     pub(super) fn with_tally<T>(&self, act: impl FnOnce(u64, &mut Tally) -> T) -> T {
         let mut tally = self.tally.lock();
         act(clock::boot_ns(), &mut tally)
     }
 
-    /// What was counted, and the time until which it was.
+    /// Returns the current time and a copy of the statistics.
     pub(super) fn figures(&self) -> (u64, Figures) {
-        // Copied, so that nobody who calls waits for a terminal.
+        // The copy keeps a slow terminal from blocking the clients.
         self.with_tally(|now_ns, tally| (now_ns, tally.figures().clone()))
     }
 
@@ -117,7 +117,7 @@ impl Board {
     }
 }
 
-/// A node that runs. Dropping it leaves the thread to end by itself; [`Running::kill`] gives it.
+/// The handle of a node's thread. Dropping it stops the thread without joining it.
 #[derive(Debug)]
 pub(super) struct Running {
     bursts: mpsc::Sender<u64>,
@@ -125,10 +125,10 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Lets `caller` call `member`, which is the node `index`.
+    /// Starts the thread that sends the calls of `caller` to `member`.
     ///
     /// # Errors
-    /// The system gives no thread.
+    /// Fails if the thread or its runtime cannot be created.
     pub(super) fn start(
         index: usize,
         member: Member,
@@ -144,23 +144,24 @@ impl Running {
         Ok(Self { bursts, thread })
     }
 
-    /// Asks the node so often at once; false if it is behind with earlier bursts.
+    /// Queues a burst of `calls`. Returns false if the node's queue is full or closed.
     pub(super) fn burst(&self, calls: u64) -> bool {
         self.bursts.try_send(calls).is_ok()
     }
 
-    /// It ended although nobody killed it.
+    /// Returns whether the thread stopped unexpectedly.
     pub(super) fn has_failed(&self) -> bool {
         self.thread.is_finished()
     }
 
-    /// Ends it without a goodbye. The thread that is given back has ended when its port is free.
+    /// Stops the node without leaving the cluster. Its port is free once the returned thread has
+    /// ended.
     pub(super) fn kill(self) -> JoinHandle<()> {
         self.thread
     }
 }
 
-/// A member and its callers.
+/// A member and its clients.
 struct Desk {
     index: usize,
     member: Member,
@@ -169,7 +170,7 @@ struct Desk {
 }
 
 impl Desk {
-    /// Calls until nobody is left who could ask for a burst.
+    /// Sends calls until the handle closes `bursts`.
     async fn serve(mut self, mut bursts: mpsc::Receiver<u64>) {
         let mut held = JoinSet::new();
         let mut step = interval(STEP);
@@ -198,7 +199,7 @@ impl Desk {
                 }
             }
         }
-        // They hold the member, which is to end here.
+        // These tasks own clones of the member, which must stop with this thread.
         held.shutdown().await;
     }
 
@@ -209,11 +210,11 @@ impl Desk {
         let at_ms = self.board.elapsed_ms();
         let alive = self.board.alive();
         let calls = self.caller.due(at_ms, step_ns, &alive);
-        // Who starts is as good as not there: callers do without it.
+        // Clients skip a node that is still starting.
         if self.member.has_started() { calls } else { 0 }
     }
 
-    /// Makes one call. It is counted when it is made, and when it is answered.
+    /// Makes one call, and records both the request and the decision.
     fn call(&self, kind: Kind, held: &mut JoinSet<()>) {
         let index = self.index;
         self.board.with_tally(|now_ns, tally| tally.asked(now_ns, index, kind));
@@ -229,12 +230,11 @@ impl Desk {
                     board.answered(index, kind, decision.verdict.reason, true);
                 });
             }
-            // A request outside the bounds, which this one is not.
             Err(_) => {}
         }
     }
 
-    /// Asks the node how it is.
+    /// Publishes the node's status.
     async fn look(&self, now_ns: u64) {
         let status = self.member.status_now().await;
         let peek = Request::check(ENDPOINT, KEY).with_cost(0);

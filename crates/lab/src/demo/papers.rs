@@ -1,4 +1,4 @@
-//! Throw-away certificates: in memory, and in a private folder only while a node reads them.
+//! Temporary certificates. They are on disk, in a private directory, only while a node loads them.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -13,12 +13,12 @@ use server::{clock, environment};
 use super::DemoError;
 use super::words::node_name;
 
-/// A demo does not last longer.
+/// The validity of a certificate, longer than any demo.
 const DAYS: u32 = 2;
-/// Folders of this process that may be left by an earlier one of its number: tried one after the other.
+/// The most directory names to try. An earlier process with the same id may have left some behind.
 const FOLDERS_MAX: u32 = 100;
 
-/// What every node needs to prove who it is.
+/// The certificates and keys of all nodes.
 #[derive(Debug)]
 pub(super) struct Papers {
     authority: String,
@@ -26,10 +26,10 @@ pub(super) struct Papers {
 }
 
 impl Papers {
-    /// An authority, and a certificate for each of `members` nodes.
+    /// Creates an authority and certificates for `members` nodes.
     ///
     /// # Errors
-    /// The system gives no random numbers, or a certificate cannot be made.
+    /// Fails if the system's random source or the signing fails.
     pub(super) fn new(members: usize) -> Result<Self, DemoError> {
         let mut secret = [0; SECRET_BYTES];
         rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())
@@ -43,10 +43,10 @@ impl Papers {
         Ok(Self { authority: files.certificate, nodes: nodes.map_err(DemoError::Certificate)? })
     }
 
-    /// Lays out the files of the node `index`; they are gone when what is given back is dropped.
+    /// Writes the files of node `index` to a temporary directory.
     ///
     /// # Errors
-    /// The folder for temporary files takes none.
+    /// Fails if the directory or a file cannot be created.
     pub(super) fn lay_out(&self, index: usize) -> Result<LaidOut, DemoError> {
         let folder = Folder::new().map_err(|error| DemoError::System("a private folder", error))?;
         let write = |name: &str, text: &str| {
@@ -70,12 +70,11 @@ impl Papers {
 /// Files that a node can read. Dropping it removes them.
 #[derive(Debug)]
 pub(super) struct LaidOut {
-    /// Where they are.
     pub(super) files: TlsFiles,
     _folder: Folder,
 }
 
-/// A folder that only this user can enter, removed with all that is in it when dropped.
+/// A directory that only this user can enter. Dropping it removes it with its contents.
 #[derive(Debug)]
 struct Folder(PathBuf);
 
@@ -100,7 +99,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed is left to whoever cleans temporary files.
+        // On failure, the system's cleanup of temporary files takes over.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -1,4 +1,4 @@
-//! Writing text into a picture, from the left or up to the right, and never beyond an edge.
+//! Writes left-aligned and right-aligned text into a terminal buffer, clipped to an area.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -13,18 +13,18 @@ pub(super) struct Pen<'b> {
 }
 
 impl<'b> Pen<'b> {
-    /// At the left of the first row of `area`, which is not empty.
+    /// Starts at the top left of `area`.
     pub(super) fn new(area: Rect, buffer: &'b mut Buffer) -> Self {
         Self { x: area.x, y: area.y, end: area.right(), buffer }
     }
 
-    /// Goes on so many columns to the right.
+    /// Moves right by `columns`.
     pub(super) fn skip(&mut self, columns: u16) -> &mut Self {
         self.x = self.x.saturating_add(columns).min(self.end);
         self
     }
 
-    /// Writes `text`; where there is not room for all of it, it ends in `…`.
+    /// Writes `text`, and ends it with `…` if it does not fit.
     pub(super) fn put(&mut self, text: &str, style: Style) -> &mut Self {
         let room = usize::from(self.end - self.x);
         let is_cut = text.chars().count() > room;
@@ -38,8 +38,8 @@ impl<'b> Pen<'b> {
     }
 }
 
-/// Writes `text` so that it ends at the right edge of `area`, or as much of its begin as there is room
-/// for. Gives back what is before it, but for a column between.
+/// Right-aligns `text` in `area`, truncating its end if needed. Returns the area to its left, minus
+/// a gap of one column.
 pub(super) fn right(area: Rect, text: &str, style: Style, buffer: &mut Buffer) -> Rect {
     let width = u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
     let x = area.right().saturating_sub(width).max(area.x);
@@ -48,12 +48,12 @@ pub(super) fn right(area: Rect, text: &str, style: Style, buffer: &mut Buffer) -
     Rect { width: (x - area.x).saturating_sub(1), ..area }
 }
 
-/// What matters most.
+/// Returns the style of emphasised text.
 pub(super) fn bold() -> Style {
     Style::new().add_modifier(Modifier::BOLD).remove_modifier(Modifier::DIM)
 }
 
-/// What matters least.
+/// Returns the style of secondary text.
 pub(super) fn dim() -> Style {
     Style::new().add_modifier(Modifier::DIM)
 }

@@ -1,4 +1,4 @@
-//! The picture at the terminal: the chart, a line for each node, the sums, what happened, the keys.
+//! Lays out the dashboard: the chart, the table of nodes, the totals, the events and the keys.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -15,18 +15,18 @@ use super::view::World;
 use super::words::{letter, seconds, tenths};
 use crate::number::grouped;
 
-/// From this width on a column of the chart is one slot of 100 ms, else two.
+/// From this terminal width on, a chart column is one slot of 100 ms instead of two.
 const WIDE: u16 = 100;
-/// Narrower than this the lines say nothing.
+/// The dashboard is unreadable below this width.
 const WIDTH_MIN: u16 = 44;
-/// Columns before the chart, for what is written beside it.
+/// The width of the axis labels left of the chart.
 const GUTTER: u16 = 7;
-/// Rows that are neither chart nor nodes nor events: title, legend, marks, head and sum of the table,
-/// two of sums, two empty ones, keys.
+/// The rows that every layout has: title, legend, marks, table header and total, two summary lines,
+/// two blank lines, and keys.
 const ROWS_FIXED: u16 = 10;
-/// Fewest rows of chart and events together.
+/// The fewest rows for the chart and the events together.
 const ROWS_LEFT_MIN: u16 = 4;
-/// As many as a terminal of the usual 24 rows has for them.
+/// The rows that a 24-row terminal leaves for the chart and the events.
 const ROWS_LEFT_SMALL: u16 = 11;
 const KEYS: [(&str, &str); 8] = [
     ("b", "burst"),
@@ -39,34 +39,31 @@ const KEYS: [(&str, &str); 8] = [
     ("q", "quit"),
 ];
 
-/// Everything that is shown at a moment.
+/// The data of one frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Picture<'a> {
-    /// The moment.
     pub(super) now_ns: u64,
-    /// What the callers saw.
+    /// The clients' statistics.
     pub(super) figures: &'a Figures,
-    /// What the nodes say of themselves.
+    /// The nodes' own status.
     pub(super) world: World<'a>,
-    /// What happened.
     pub(super) story: &'a Story,
-    /// What the script does next.
+    /// The script's next action and its time in milliseconds, if any.
     pub(super) next: Option<(u64, Action)>,
-    /// The calls have begun.
+    /// Whether the traffic has started.
     pub(super) has_begun: bool,
 }
 
-/// How a picture is drawn.
+/// The presentation of the dashboard.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Look {
-    /// With what.
     pub(super) ink: Ink,
-    /// The node that keys are for; none where there are no keys.
+    /// The node that key presses apply to. `None` means that the output is not interactive.
     pub(super) selected: Option<usize>,
 }
 
 impl Picture<'_> {
-    /// Draws everything that there is room for.
+    /// Draws as much of the dashboard as fits into `area`.
     pub(super) fn draw(&self, look: Look, area: Rect, buffer: &mut Buffer) {
         let nodes = u16::try_from(self.world.nodes.len()).unwrap_or(u16::MAX);
         let fixed = ROWS_FIXED.saturating_add(nodes);
@@ -78,7 +75,7 @@ impl Picture<'_> {
             }
             return;
         }
-        // Where there is room for a line that says nothing, it is well spent here.
+        // A taller terminal gets a blank line below the chart.
         let gap = u16::from(left > ROWS_LEFT_SMALL);
         // An even number of rows, so that the top of the chart is twice the limit.
         let chart = (left - left / 3 - gap) / 2 * 2;
@@ -152,7 +149,7 @@ impl Picture<'_> {
         Chart { columns: &columns, limit: per_s * slots / SLOTS_PER_S, ink }.draw(area, buffer);
     }
 
-    /// What each node let through in each column of so many `slots` that is over; the latest last.
+    /// Sums the admitted calls into completed columns of `slots` slots each, oldest first.
     fn columns(&self, slots: u64, width: u16) -> Vec<[u64; MEMBERS_MAX]> {
         let over = self.figures.number(self.now_ns) / slots;
         let from = over.saturating_sub(u64::from(width));
@@ -167,7 +164,7 @@ impl Picture<'_> {
         if self.has_begun { (from..over).map(column).collect() } else { Vec::new() }
     }
 
-    /// What happened, under the columns of the time when it did.
+    /// Marks each event below the column of its time.
     fn draw_marks(&self, area: Rect, buffer: &mut Buffer) {
         let slots = slots_per_column(area);
         let area = chart_area(area);
@@ -184,14 +181,14 @@ impl Picture<'_> {
             else {
                 break;
             };
-            // The column of what happened just now is not over.
+            // A very recent event has no completed column yet.
             let x = x.min(area.right() - 1);
             if x < area.left() {
                 break;
             }
             let text = format!("▴{mark}");
             let width = u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
-            // Half a word says less than none.
+            // Omit the label rather than truncate it.
             let text = if width <= free.saturating_sub(x) { text.as_str() } else { "▴" };
             if x < free {
                 buffer.set_string(x, area.y, text, bold());
@@ -250,7 +247,7 @@ fn draw_keys(area: Rect, buffer: &mut Buffer) {
     }
 }
 
-/// Without the last column, beside which terminals have their edge.
+/// Returns `area` with a right margin of one column.
 fn inner(area: Rect) -> Rect {
     Rect { width: area.width.saturating_sub(1), ..area }
 }
@@ -281,8 +278,7 @@ mod tests {
     const CUT: [bool; 3] = [false, false, true];
     const LOOK: Look = Look { ink: Ink::Colour, selected: Some(2) };
 
-    /// Four seconds: 30, 60 and 120 calls a second at the three nodes, every call let through but
-    /// for one; in the second second, 90 calls at once.
+    /// Four seconds of 30, 60 and 120 calls per second, plus 90 calls at 1.5 s and one denial.
     fn tally() -> Tally {
         let mut tally = Tally::new(OFFER, BEGAN_NS).expect("a limit");
         let mut calls: Vec<(u64, usize)> = Vec::new();
@@ -307,7 +303,7 @@ mod tests {
         story
     }
 
-    /// What `act` does with the picture of these nodes after four seconds.
+    /// Calls `act` with the dashboard of `nodes` after four seconds.
     fn with_picture<T>(nodes: &[NodeView], begun: bool, act: impl FnOnce(&Picture<'_>) -> T) -> T {
         let (tally, story) = (tally(), story());
         act(&Picture {

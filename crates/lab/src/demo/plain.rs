@@ -12,22 +12,22 @@ use crate::number::grouped;
 
 const MS_PER_S: u64 = 1_000;
 
-/// What was written so far.
+/// Writes the plain output and remembers its progress.
 #[derive(Debug, Default)]
 pub(super) struct Plain {
-    /// Whole seconds that have a line.
+    /// The last second written.
     seconds: u64,
-    /// Events that have a line.
+    /// The number of events written.
     events: u64,
-    /// Numbers of events that have a line and no outcome yet.
+    /// The written events whose outcome is still pending.
     open: Vec<u64>,
 }
 
 impl Plain {
-    /// Writes what is new in `picture`.
+    /// Writes the lines that are new since the last call.
     ///
     /// # Errors
-    /// As `out`.
+    /// Fails if writing to `out` fails.
     pub(super) fn write(&mut self, picture: &Picture<'_>, out: &mut dyn Write) -> io::Result<()> {
         self.write_events(picture.story, out)?;
         let elapsed = picture.figures.elapsed_ms(picture.now_ns) / MS_PER_S;
@@ -52,15 +52,14 @@ impl Plain {
                 writeln!(out, "{line}")?;
             }
         }
-        // Of what is not kept any more nothing will come.
+        // Events that the log has dropped never get an outcome.
         let kept = story.events().next().map_or(0, |event| event.number);
         self.open.retain(|number| *number >= kept);
         Ok(())
     }
 }
 
-/// `4.0 s  asked 301/s, admitted 200/s (A 30, B 90, C 80); in all 998 of 1,000; A, B and C
-/// synced 3/3`.
+/// Formats the rates of the last second, the totals and the nodes' states.
 fn second_line(picture: &Picture<'_>) -> String {
     let figures = picture.figures;
     let last_second = figures.last_second(picture.now_ns);
@@ -86,7 +85,7 @@ fn states(nodes: &[NodeView]) -> String {
         0 => view.knows().to_owned(),
         members => format!("{} {}/{members}", view.knows(), view.reached),
     };
-    // In the order in which each state is first met.
+    // A list keeps the states in order of first appearance.
     let mut groups: Vec<(String, Vec<usize>)> = Vec::new();
     for (node, view) in nodes.iter().enumerate() {
         let state = state(view);
@@ -100,7 +99,7 @@ fn states(nodes: &[NodeView]) -> String {
     texts.join(", ")
 }
 
-/// What is said at the end: what was measured, and what came of each event.
+/// Formats the final summary: the measurements and the outcome of each event.
 pub(super) fn summary(figures: &Figures, story: &Story, now_ns: u64) -> String {
     let offer = figures.offer();
     let totals = figures.totals();
@@ -173,7 +172,7 @@ mod tests {
         tally
     }
 
-    /// What `plain` writes of the state after `ms`.
+    /// Returns the lines that `plain` writes at time `ms`.
     fn written(plain: &mut Plain, tally: &Tally, story: &Story, ms: u64) -> Vec<String> {
         let picture = Picture {
             now_ns: BEGAN_NS + ms * 1_000_000,

@@ -1,4 +1,4 @@
-//! The terminal: drawing on it, reading its keys, and giving it back as it was.
+//! Draws on the terminal, reads its keys, and restores it afterwards.
 
 use std::io;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use super::chart::Ink;
 use super::picture::{Look, Picture};
 use super::script::Action;
 
-/// A terminal that shows the demo. Dropping it gives the terminal back; a panic does too.
+/// The terminal in full-screen mode. Dropping it or panicking restores the terminal.
 #[derive(Debug)]
 pub(super) struct Screen {
     terminal: DefaultTerminal,
     ink: Ink,
-    /// The node that keys are for.
+    /// The node that key presses apply to.
     selected: usize,
     members: usize,
 }
 
 impl Screen {
-    /// Takes the terminal of standard output.
+    /// Takes over the terminal on standard output.
     ///
     /// # Errors
-    /// The terminal does not do what terminals do; it is as it was.
+    /// Fails if the terminal cannot be set up, and restores it first.
     pub(super) fn open(ink: Ink, members: usize) -> io::Result<Self> {
         let terminal = ratatui::try_init().inspect_err(|_| {
             // The first error is the one that matters.
@@ -41,7 +41,7 @@ impl Screen {
     /// The terminal is gone.
     pub(super) fn show(&mut self, picture: &Picture<'_>) -> io::Result<()> {
         let look = Look { ink: self.ink, selected: Some(self.selected) };
-        // Terminals that know of it show what lies between the two at once, without tearing.
+        // A synchronised update prevents tearing on terminals that support it.
         execute!(io::stdout(), BeginSynchronizedUpdate)?;
         self.terminal.draw(|frame| {
             let area = frame.area();
@@ -50,10 +50,10 @@ impl Screen {
         execute!(io::stdout(), EndSynchronizedUpdate)
     }
 
-    /// Waits for `patience` at most; gives back what a key asks for.
+    /// Waits up to `patience` for a key, and returns its action, if any.
     ///
     /// # Errors
-    /// The terminal is gone.
+    /// Fails if the terminal is gone.
     pub(super) fn wait(&mut self, patience: Duration) -> io::Result<Option<Action>> {
         if !event::poll(patience)? {
             return Ok(None);
@@ -75,17 +75,15 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // A terminal that is gone needs nothing back.
+        // This fails if the terminal is gone, and then there is nothing to restore.
         let _ = ratatui::try_restore();
     }
 }
 
-/// What a key means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Meaning {
-    /// Something is to happen.
     Act(Action),
-    /// The next keys are for this node.
+    /// Selects the node for later key presses.
     Select(usize),
 }
 
@@ -93,7 +91,7 @@ fn meaning(key: KeyEvent, selected: usize, members: usize) -> Option<Meaning> {
     let next = (selected + 1) % members.max(1);
     let previous = (selected + members.saturating_sub(1)) % members.max(1);
     if key.modifiers.contains(KeyModifiers::CONTROL) {
-        // The terminal sends no signals while the demo has it.
+        // In raw mode, the terminal sends these keys instead of signals.
         let ends = matches!(key.code, KeyCode::Char('c' | 'd' | '\\'));
         return ends.then_some(Meaning::Act(Action::Quit));
     }

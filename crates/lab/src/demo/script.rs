@@ -1,39 +1,37 @@
-//! What can be made to happen in the demo, and scripts that say when.
+//! The demo's actions, and the scripts that schedule them.
 
 use std::fmt;
 
 use super::words::{letter, node_name, seconds};
 
-/// Most steps of a script: more than anybody watches.
+/// The most steps in a script, ample for a demo.
 pub(super) const STEPS_MAX: usize = 64;
 /// Latest time of a step, in milliseconds.
 const AT_MS_MAX: u64 = 3_600_000;
-/// How long the demo goes on after the last step of a script, in milliseconds: what follows from the
-/// step is to be seen.
+/// How long the demo continues after the last step, to show its effect.
 const AFTER_MS: u64 = 2_500;
-/// What is played where nobody says otherwise, with the last node as the one that is cut off and the
-/// second as the one that crashes.
+/// The default script. It isolates the last node and crashes the second.
 const AUTO: &str = "3s lull, 4.5s burst, 7s cut LAST, 12s heal LAST, 14.5s kill b, 19s join b, \
                     21.5s lull, 23s burst";
-/// The words of the actions, for messages.
+/// The list of actions, for error messages.
 const WORDS: &str = "lull, burst, cut NODE, heal NODE, kill NODE, join NODE and quit";
 
-/// What can be made to happen. Nodes are given by index.
+/// An action of a script or a key. Nodes are identified by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// The callers rest, so that the bucket fills.
+    /// Pauses the traffic, so that the bucket fills.
     Lull,
-    /// Every node that runs is asked for the whole bucket at once.
+    /// Sends a bucket's worth of calls to every running node at once.
     Burst,
-    /// The network drops whatever goes to or comes from the node.
+    /// Drops all packets to and from the node.
     Cut(usize),
-    /// The network carries it again.
+    /// Reconnects the node.
     Heal(usize),
-    /// The node ends without a goodbye, as by `kill -9`.
+    /// Crashes the node, like `kill -9`.
     Kill(usize),
-    /// It starts again, knowing nothing.
+    /// Restarts the node with empty state.
     Join(usize),
-    /// The demo ends.
+    /// Ends the demo.
     Quit,
 }
 
@@ -51,7 +49,6 @@ impl fmt::Display for Action {
     }
 }
 
-/// One line of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Step {
     /// Since the calls began, in milliseconds.
@@ -66,12 +63,12 @@ pub(super) struct Script {
     done: usize,
 }
 
-/// What is wrong with a script, where, and what to do.
+/// An invalid step in a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptError {
     /// The step, counted from 1.
     number: usize,
-    /// It, as it was written.
+    /// The text of the step.
     step: String,
     fault: Fault,
 }
@@ -121,16 +118,16 @@ impl fmt::Display for ScriptError {
 impl std::error::Error for ScriptError {}
 
 impl Script {
-    /// The script that shows everything, for `members` nodes.
+    /// Returns the default script for `members` nodes, which must be a valid demo size.
     pub(super) fn auto(members: usize) -> Self {
         let last = node_name(members.saturating_sub(1));
         Self::parse(&AUTO.replace("LAST", &last), members).unwrap_or_default()
     }
 
-    /// Reads steps such as `2s burst, 4s cut c`, in any order.
+    /// Parses steps such as `2s burst, 4s cut c`, in any order.
     ///
     /// # Errors
-    /// The first step that cannot be played.
+    /// Reports the first invalid step.
     pub(super) fn parse(text: &str, members: usize) -> Result<Self, ScriptError> {
         let mut steps = Vec::new();
         for (number, step) in (1..).zip(text.split(',')) {
@@ -141,29 +138,29 @@ impl Script {
             }
             steps.push(parse_step(step, members).map_err(error)?);
         }
-        // Stable: steps of one time stay in the order in which they were written.
+        // The sort is stable, so simultaneous steps keep their written order.
         steps.sort_by_key(|step| step.at_ms);
         Ok(Self { steps, done: 0 })
     }
 
-    /// The next action whose time has come; to be asked again until there is none.
+    /// Takes the next action that is due. Call it until it returns `None`.
     pub(super) fn due(&mut self, now_ms: u64) -> Option<Action> {
         let step = self.steps.get(self.done).filter(|step| step.at_ms <= now_ms)?;
         self.done += 1;
         Some(step.action)
     }
 
-    /// What comes next, and when.
+    /// Returns the next action and its time, if any.
     pub(super) fn next(&self) -> Option<(u64, Action)> {
         self.steps.get(self.done).map(|step| (step.at_ms, step.action))
     }
 
-    /// Nothing of it is played any more.
+    /// Cancels the remaining steps.
     pub(super) fn stop(&mut self) {
         self.steps.truncate(self.done);
     }
 
-    /// When everything in it has happened and was to be seen, in milliseconds.
+    /// Returns when the demo may end, in milliseconds: shortly after the last step.
     pub(super) fn end_ms(&self) -> u64 {
         self.steps.last().map_or(0, |step| step.at_ms) + AFTER_MS
     }

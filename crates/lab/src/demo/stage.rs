@@ -1,4 +1,4 @@
-//! The demo from its begin to its end: the nodes find each other, the callers call, things happen.
+//! The demo's main loop: waits for the cluster, starts the traffic, and applies actions.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -19,22 +19,22 @@ use super::words::letter;
 use super::{DemoError, Interrupt, WHOLE_WITHIN_NS, svg};
 use crate::number::grouped;
 
-/// How long the callers rest in a lull: the bucket is full before.
+/// The length of a lull, enough to refill the bucket.
 const LULL_NS: u64 = 1_200_000_000;
-/// Time between two looks at the nodes, and between two pictures.
+/// The time between two frames.
 const FRAME: Duration = Duration::from_millis(50);
-/// How long a demo without an end of its own lasts where nobody can end it, in milliseconds.
+/// The shortest run with plain output and without `--seconds`.
 const UNATTENDED_MS_MIN: u64 = 5_000;
-/// How much longer it waits for what is yet to come of an event, in milliseconds.
+/// How much longer such a run waits for the outcome of an event.
 const OPEN_MS_MAX: u64 = 10_000;
-/// Columns and rows of a picture for a page: so wide that a column of the chart is a tenth of a second.
+/// The columns and rows of the SVG. At this width, a chart column is 100 ms.
 const PAGE_SIZE: (u16, u16) = (120, 32);
 
-/// How the demo is shown, with what that takes.
+/// The destination of the demo's output.
 pub(super) enum Face<'a> {
     /// A terminal.
     Screen(Box<Screen>),
-    /// Lines, and what ends the wait between them.
+    /// Plain lines. `interrupt` ends the wait between frames early.
     Lines { plain: Plain, out: &'a mut dyn Write, interrupt: &'a Interrupt },
 }
 
@@ -71,7 +71,7 @@ pub(super) struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    /// A demo of `fleet` that is yet to begin.
+    /// Prepares a run on `fleet`, without starting the traffic.
     pub(super) fn new(
         fleet: Fleet,
         script: Script,
@@ -104,7 +104,7 @@ impl<'a> Stage<'a> {
         world.is_settled() && nodes.iter().all(is_whole)
     }
 
-    /// Lets the callers call, and everything happen, until the end.
+    /// Runs the traffic and the script until the demo ends.
     pub(super) fn play(&mut self) -> Result<(), DemoError> {
         if self.has_ended {
             return Ok(());
@@ -119,7 +119,7 @@ impl<'a> Stage<'a> {
             self.look()?;
             if let Some(action) = self.face.wait().map_err(DemoError::Show)? {
                 if action != Action::Quit {
-                    // Whoever presses a key has the demo from then on.
+                    // A key press hands control from the script to the user.
                     self.script.stop();
                 }
                 self.act(action)?;
@@ -142,7 +142,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Looks at the nodes, and shows everything.
+    /// Polls the nodes and shows one frame.
     fn look(&mut self) -> Result<(), DemoError> {
         if let Some(index) = self.fleet.failed() {
             return Err(DemoError::Failed(index));
@@ -168,7 +168,7 @@ impl<'a> Stage<'a> {
         self.fleet.board().elapsed_ms()
     }
 
-    /// Makes something happen, or says why it cannot.
+    /// Applies `action`, or logs why it is impossible.
     fn act(&mut self, action: Action) -> Result<(), DemoError> {
         let now_ms = self.elapsed_ms();
         let is_possible = match action {
@@ -206,8 +206,8 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    /// Ends everything, and gives back what was measured in words, and the last picture as SVG;
-    /// nothing if the calls never began.
+    /// Stops the demo, and returns the summary and the last frame as SVG. `None` means that the
+    /// traffic never started.
     pub(super) fn end(self) -> Option<(String, String)> {
         if !self.has_begun {
             return None;
@@ -226,7 +226,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// `action` in words; a burst is of so many `calls`.
+/// Describes `action` for the event log. `calls` is the size of a burst.
 fn what_happens(action: Action, calls: u64) -> String {
     match action {
         Action::Lull => "lull: the callers rest, and the bucket fills".to_owned(),

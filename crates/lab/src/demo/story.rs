@@ -1,4 +1,4 @@
-//! What happened and what came of it, as it was seen.
+//! The log of the demo's events and their observed outcomes.
 
 use std::collections::VecDeque;
 
@@ -13,27 +13,27 @@ const EVENTS_MAX: usize = 100;
 /// How long a burst may take to be answered, in milliseconds.
 const BURST_MS_MAX: u64 = 2_000;
 
-/// Something that happened.
+/// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Event {
     /// Number of the event, from 0.
     pub(super) number: u64,
     /// When, in milliseconds since the calls began.
     pub(super) at_ms: u64,
-    /// What, in words.
+    /// The description.
     pub(super) what: String,
-    /// What, in a word, for the edge of the chart; none for what changed nothing.
+    /// The short label below the chart. `None` means that the event changed nothing.
     pub(super) mark: Option<String>,
-    /// What came of it; none as long as nothing did.
+    /// `None` until an outcome is observed.
     pub(super) outcome: Option<Outcome>,
 }
 
-/// What came of an event.
+/// The observed effect of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
-    /// So long after the event, in milliseconds.
+    /// The time since the event, in milliseconds.
     pub(super) after_ms: u64,
-    /// What, in words.
+    /// The description.
     pub(super) what: String,
 }
 
@@ -43,7 +43,7 @@ impl Event {
         format!("{:>7}  {}", seconds(self.at_ms), self.what)
     }
 
-    /// `7.5 s  0.6 s after cut C: A and B hold 2/3, C 1/3`; none as long as nothing came of it.
+    /// Formats the outcome, if any: `7.5 s  0.6 s after cut C: A and B hold 2/3, C 1/3`.
     pub(super) fn outcome_line(&self) -> Option<String> {
         let outcome = self.outcome.as_ref()?;
         let at = seconds(self.at_ms + outcome.after_ms);
@@ -62,25 +62,25 @@ impl Event {
     }
 }
 
-/// What happened so far.
+/// The most recent events.
 #[derive(Debug, Default)]
 pub(super) struct Story {
     events: VecDeque<Event>,
-    /// Events that ever were.
+    /// The number of events so far, including dropped ones.
     count: u64,
-    /// The number of the event after which the nodes have not found their places yet.
+    /// The event after which the cluster has not settled yet, if any.
     unsettled: Option<u64>,
     /// The number of the burst that is not answered yet.
     burst: Option<u64>,
 }
 
 impl Story {
-    /// Something is to be said that changed nothing.
+    /// Logs a message about an event that changed nothing.
     pub(super) fn tell(&mut self, at_ms: u64, what: String) {
         self.add(at_ms, what, None);
     }
 
-    /// `action` was done; what came of it will be [observed](Self::observe).
+    /// Logs `action`. [`Self::observe`] adds its outcome later.
     pub(super) fn begin(&mut self, at_ms: u64, action: Action, what: String) {
         let number = self.add(at_ms, what, Some(action.to_string()));
         match action {
@@ -104,7 +104,7 @@ impl Story {
         number
     }
 
-    /// Looks whether something came of what was begun.
+    /// Records the outcomes that have become visible.
     pub(super) fn observe(&mut self, now_ms: u64, world: &World<'_>, burst: Burst) {
         if let Some(number) = self.unsettled.filter(|_| world.is_settled()) {
             self.unsettled = None;
@@ -121,12 +121,12 @@ impl Story {
         }
     }
 
-    /// A burst is not answered yet.
+    /// Returns whether a burst still awaits decisions.
     pub(super) fn is_in_burst(&self) -> bool {
         self.burst.is_some()
     }
 
-    /// Something is yet to come of what happened.
+    /// Returns whether any event still awaits its outcome.
     pub(super) fn is_open(&self) -> bool {
         self.burst.is_some() || self.unsettled.is_some()
     }

@@ -1,4 +1,4 @@
-//! A picture of the terminal as SVG, for a page. The same picture gives the same bytes.
+//! Renders a terminal buffer as SVG. Equal buffers give equal bytes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -10,17 +10,17 @@ use super::chart::LOWER;
 use super::table::LEFT;
 use crate::svg::{Svg, SvgAttribute};
 
-/// A cell: an eighth of it is a whole number both ways.
+/// The size of a cell. Both sides divide by eight, as the partial blocks require.
 const WIDTH: usize = 8;
 const HEIGHT: usize = 16;
-/// What letters stand on, from the top of a cell.
+/// The distance from the top of a cell to the text baseline.
 const BASELINE: usize = 12;
 const MARGIN: usize = 16;
 const PAPER: &str = "#14161c";
 const INK: &str = "#d7dae0";
 const FONT: &str = "ui-monospace, SFMono-Regular, Menlo, Consolas, 'DejaVu Sans Mono', monospace";
 
-/// Draws `buffer`; `title` is what it says to who cannot see it.
+/// Renders `buffer`, with `title` for screen readers.
 pub(super) fn svg(buffer: &Buffer, title: &str) -> String {
     let (columns, rows) = (usize::from(buffer.area.width), usize::from(buffer.area.height));
     let (width, height) = (columns * WIDTH + 2 * MARGIN, rows * HEIGHT + 2 * MARGIN);
@@ -37,7 +37,7 @@ pub(super) fn svg(buffer: &Buffer, title: &str) -> String {
     svg.finish()
 }
 
-/// Everything that is a block and not a letter, by colour.
+/// Converts the block characters to one path per colour.
 fn paths(buffer: &Buffer) -> BTreeMap<String, String> {
     let mut paths: BTreeMap<String, String> = BTreeMap::new();
     let columns = usize::from(buffer.area.width).max(1);
@@ -75,7 +75,7 @@ fn block(cell: &Cell) -> Option<Block> {
     lower.or_else(|| eighths(&LEFT).map(|place| Block::Left(place + 1)))
 }
 
-/// The letters of a row, in pieces of one style.
+/// Writes the text of a row, with one element per run of equal style.
 fn write_row(svg: &mut Svg, row: usize, cells: &[Cell]) {
     let style = |cell: &Cell| (cell.fg, cell.modifier, block(cell).is_some());
     let mut column = 0;
@@ -104,7 +104,7 @@ fn write_row(svg: &mut Svg, row: usize, cells: &[Cell]) {
     }
 }
 
-/// A colour of the 256 that terminals have; every other is the ink.
+/// Converts a colour of the terminal's 6x6x6 cube. Any other colour becomes [`INK`].
 fn hex(color: Color) -> String {
     let Color::Indexed(index @ 16..=231) = color else { return INK.to_owned() };
     let place = u32::from(index) - 16;

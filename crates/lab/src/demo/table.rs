@@ -20,9 +20,9 @@ const ASKED_END: u16 = 15;
 const ADMITTED_END: u16 = 25;
 /// Where the bars begin.
 const BARS_AT: u16 = 26;
-/// Widest bar: more shows no more.
+/// A wider bar would add no information.
 const BAR_WIDTH_MAX: u16 = 40;
-/// Widths of the columns after the bars, but for the one that says whom a node reaches.
+/// The widths of the fixed columns after the bars.
 const SHARE: u16 = 6;
 const LEVEL: u16 = 6;
 const COUNTS: u16 = 10;
@@ -31,16 +31,14 @@ const HEARD: u16 = 8;
 pub(super) const LEFT: [&str; 9] = [" ", "▏", "▎", "▍", "▌", "▋", "▊", "▉", "█"];
 const EIGHTHS: u64 = 8;
 
-/// The table of a picture.
+/// The dashboard's table of nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Table<'a> {
-    /// What is shown.
     pub(super) picture: &'a Picture<'a>,
-    /// How.
     pub(super) look: Look,
 }
 
-/// Where everything of a line is. What there is no room for is empty.
+/// The cells of one row. A cell that does not fit is empty.
 #[derive(Clone, Copy, Debug)]
 struct Columns {
     node: Rect,
@@ -55,7 +53,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// Those of the line `area`, in a table of so many `nodes`.
+    /// Lays out the row `area` for a cluster of `nodes` nodes.
     fn new(area: Rect, nodes: usize) -> Self {
         let up_to = |end: u16| Rect { width: end.min(area.width), ..area };
         // `A B C 3/3`.
@@ -84,7 +82,7 @@ impl Columns {
 }
 
 impl Table<'_> {
-    /// Draws it: a head, the nodes, and their sum.
+    /// Draws the header, the nodes and their total.
     pub(super) fn draw(&self, area: Rect, buffer: &mut Buffer) {
         let Picture { now_ns, figures, world, .. } = *self.picture;
         let last_second = figures.last_second(now_ns);
@@ -168,7 +166,7 @@ impl Table<'_> {
         right(columns.share, &format!("{share} %"), style, buffer);
     }
 
-    /// A bar of `admitted` in a second, of what the limit lets through.
+    /// Draws the rate `admitted` as a bar whose full width is the limit.
     fn draw_bar(
         &self,
         area: Rect,

@@ -1,8 +1,7 @@
-//! What the callers of all nodes saw: calls and answers in slots of 100 ms, the worst window, and what
-//! a central limiter would have said to the same calls.
+//! The clients' statistics: calls per 100 ms slot, the worst window, and the decisions of an exact
+//! central limiter for the same calls.
 //!
-//! Everything is counted where the calls are made, in the order in which the answers came. Nothing is
-//! taken from what the nodes say of themselves.
+//! The clients count decisions as they arrive. No figure relies on the nodes' own counters.
 
 use std::collections::VecDeque;
 
@@ -19,56 +18,50 @@ pub(super) const SLOTS_PER_S: u64 = NS_PER_S / SLOT_NS;
 pub(super) const SLOTS_MAX: usize = 300;
 const NS_PER_S: u64 = 1_000_000_000;
 const NS_PER_MS: u64 = 1_000_000;
-/// For the one bucket of the central limiter.
+/// Ample for the central limiter's single bucket.
 const CENTRAL_BYTES: u64 = 1 << 20;
 
-/// What happened in one slot, by node.
+/// The counts of one slot, by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slot {
-    /// Calls that were made.
     pub(super) asked: [u64; MEMBERS_MAX],
-    /// Calls that were let through.
     pub(super) admitted: [u64; MEMBERS_MAX],
 }
 
-/// What happened since the calls began.
+/// The counts since the traffic started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// Calls that were made.
     pub(super) asked: u64,
-    /// Calls that were let through.
     pub(super) admitted: u64,
     /// Calls that were denied because the limit had too few units left.
     pub(super) denied_limit: u64,
-    /// Calls that were denied because what was left was not yet the node's to spend.
+    /// Calls that were denied because the node had used up its share.
     pub(super) denied_share: u64,
-    /// Calls that were held for an acknowledgement of the peers before they were decided.
+    /// Calls that waited for the peers' acknowledgement.
     pub(super) held: u64,
 }
 
-/// Calls that were all made at one moment.
+/// The counts of one burst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Burst {
-    /// Calls that are to come.
+    /// The size of the burst, or `u64::MAX` until it is known.
     pub(super) calls: u64,
-    /// Calls that were answered.
     pub(super) answered: u64,
-    /// Of them, those that were let through.
     pub(super) admitted: u64,
-    /// Those that the central limiter would have let through.
+    /// Calls that the central limiter admitted.
     pub(super) central: u64,
 }
 
-/// How a call came.
+/// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// One of many, at its time.
+    /// The regular traffic.
     Steady,
-    /// Of a burst.
+    /// A burst.
     Burst,
 }
 
-/// Everything that was counted, to be looked at while it is counted on.
+/// The statistics. The dashboard draws a copy while counting continues.
 #[derive(Clone, Debug)]
 pub(super) struct Figures {
     offer: Offer,
@@ -83,7 +76,7 @@ pub(super) struct Figures {
     burst: Burst,
 }
 
-/// The count of everything.
+/// Records calls, and repeats each one on a central limiter.
 #[derive(Debug)]
 pub(super) struct Tally {
     figures: Figures,
@@ -91,10 +84,10 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// A count of calls that begin at `began_ns`, against `offer`.
+    /// Creates a tally for traffic that starts at `began_ns`.
     ///
     /// # Errors
-    /// The offer makes no limit.
+    /// Fails if `offer` is invalid.
     pub(super) fn new(offer: Offer, began_ns: u64) -> Result<Self, PlanError> {
         let store = StoreConfig {
             memory_bytes: CENTRAL_BYTES,
@@ -117,21 +110,20 @@ impl Tally {
         Ok(Self { figures, central })
     }
 
-    /// What was counted so far.
+    /// Returns the statistics so far.
     pub(super) fn figures(&self) -> &Figures {
         &self.figures
     }
 
-    /// The calls begin only now.
+    /// Moves the start of the traffic to `now_ns`.
     pub(super) fn begin(&mut self, now_ns: u64) {
         self.figures.began_ns = now_ns;
     }
 
-    /// A call is made to `node`.
+    /// Records a call to `node`.
     pub(super) fn asked(&mut self, now_ns: u64, node: usize, kind: Kind) {
         self.figures.totals.asked += 1;
         count(&mut self.figures.slot(now_ns).asked, node);
-        // An error is a request outside the bounds, which this one is not.
         let decision = self.central.decide(now_ns, &Request::check(ENDPOINT, KEY));
         if decision.is_ok_and(|decision| decision.verdict.allowed) {
             self.figures.central_admitted += 1;
@@ -139,7 +131,7 @@ impl Tally {
         }
     }
 
-    /// A call to `node` is answered, for this reason, after it was `held` or at once.
+    /// Records a decision of `node`.
     pub(super) fn answered(
         &mut self,
         now_ns: u64,
@@ -171,13 +163,12 @@ impl Tally {
         }
     }
 
-    /// Calls are about to come at one moment. Those of an earlier burst that are not answered yet
-    /// count with them.
+    /// Starts counting a burst. Outstanding calls of an earlier burst count towards this one.
     pub(super) fn begin_burst(&mut self) {
         self.figures.burst = Burst { calls: u64::MAX, ..Burst::default() };
     }
 
-    /// They are so many.
+    /// Sets the size of the current burst.
     pub(super) fn expect_of_burst(&mut self, calls: u64) {
         self.figures.burst.calls = calls;
     }
@@ -189,7 +180,7 @@ impl Figures {
         self.burst
     }
 
-    /// What the calls are counted against.
+    /// Returns the limit's parameters.
     pub(super) fn offer(&self) -> Offer {
         self.offer
     }
@@ -199,12 +190,12 @@ impl Figures {
         now_ns.saturating_sub(self.began_ns) / NS_PER_MS
     }
 
-    /// Everything since the calls began.
+    /// Returns the counts since the traffic started.
     pub(super) fn totals(&self) -> Totals {
         self.totals
     }
 
-    /// What a central limiter would have let through of the same calls.
+    /// Returns how many of the calls the central limiter admitted.
     pub(super) fn central_admitted(&self) -> u64 {
         self.central_admitted
     }
@@ -216,21 +207,20 @@ impl Figures {
         self.offer.burst.saturating_add(u64::try_from(refilled).unwrap_or(u64::MAX))
     }
 
-    /// By how much the worst of all windows lies above `burst + rate * its length`, in thousandths of
-    /// a unit, rounded up; 0: none does.
+    /// Returns the overshoot of the worst window in thousandths of a unit, rounded up, or 0.
     pub(super) fn worst_excess_milli(&self) -> u64 {
         let ticks = self.windows.worst().map_or(0, |window| self.bound.overshoot(window).max(0));
         u64::try_from(self.bound.milliunits(ticks, true)).expect("a demo admits few units")
     }
 
-    /// The slots that are over at `now_ns`, the latest last, `count` at most.
+    /// Returns the last `count` slots completed at `now_ns`, oldest first.
     pub(super) fn latest(&self, now_ns: u64, count: usize) -> impl Iterator<Item = (u64, Slot)> {
         let current = self.number(now_ns);
         let from = current.saturating_sub(u64::try_from(count).unwrap_or(u64::MAX));
         (from..current).map(|number| (number, self.slot_at(number)))
     }
 
-    /// What happened in the slot `number`; nothing where it is not kept, or not come.
+    /// Returns slot `number`. Dropped and future slots are empty.
     pub(super) fn slot_at(&self, number: u64) -> Slot {
         let place = number.checked_sub(self.first).and_then(|place| usize::try_from(place).ok());
         place.and_then(|place| self.slots.get(place)).copied().unwrap_or_default()
@@ -241,7 +231,7 @@ impl Figures {
         now_ns.saturating_sub(self.began_ns) / SLOT_NS
     }
 
-    /// What each node was asked and let through in the last second that is over.
+    /// Sums the completed slots of the last second.
     pub(super) fn last_second(&self, now_ns: u64) -> Slot {
         let slots = usize::try_from(SLOTS_PER_S).unwrap_or(usize::MAX);
         let mut sum = Slot::default();
@@ -254,13 +244,13 @@ impl Figures {
         sum
     }
 
-    /// The slot of `now_ns`, with room made for it. An answer that is told late, after its slot was
-    /// dropped, counts in the first that is kept.
+    /// Returns the slot of `now_ns`, creating it if needed. If it was already dropped, returns the
+    /// oldest slot.
     fn slot(&mut self, now_ns: u64) -> &mut Slot {
         let number = self.number(now_ns).max(self.first);
         let mut place = usize::try_from(number - self.first).unwrap_or(usize::MAX);
         if place >= 2 * SLOTS_MAX {
-            // Nothing that is kept would stay.
+            // Every stored slot would be dropped anyway.
             self.slots.clear();
             self.first = number;
             place = 0;
@@ -303,7 +293,7 @@ mod tests {
         tally.answered(at(ms), node, Kind::Steady, Reason::Ok, false);
     }
 
-    /// The worst window of `times`, by looking at every one.
+    /// Finds the worst window of `times` by brute force.
     fn worst_milli_of(times: &[u64], per_s: u64, burst: u64) -> u64 {
         let mut worst = 0;
         for (first, from) in times.iter().enumerate() {
@@ -342,7 +332,7 @@ mod tests {
         assert_eq!(tally.figures.worst_excess_milli(), 0);
         admit(&mut tally, 0, 1);
         assert_eq!(tally.figures.worst_excess_milli(), 1_000);
-        // Long after, nothing of it is left, but the worst stays.
+        // The worst window is remembered after the bucket has refilled.
         admit(&mut tally, 60_000, 1);
         assert_eq!(tally.figures.worst_excess_milli(), 1_000);
     }

@@ -1,4 +1,4 @@
-//! Who calls where, and how often: uneven rates that wander from node to node, from a seed.
+//! Generates seeded, uneven traffic whose busiest node changes over time.
 
 use rng::Rng;
 
@@ -6,34 +6,33 @@ use super::MEMBERS_MAX;
 
 /// How long the nodes' rates stay as they are, in milliseconds.
 const STAY_MS: u64 = 4_000;
-/// How long they take from one order to the next, in milliseconds.
+/// How long the transition to the next rates takes, in milliseconds.
 const SHIFT_MS: u64 = 1_000;
 const PERIOD_MS: u64 = STAY_MS + SHIFT_MS;
-/// What the nodes are called, relative to each other: with three of them a tenth, three tenths and
-/// six tenths of all calls.
+/// The relative load of the nodes. Three nodes get 10 %, 30 % and 60 %.
 const WEIGHTS: [u64; MEMBERS_MAX] = [1, 3, 6, 10, 15];
-/// A millionth of a thousandth of a call: milli-calls in a second, times nanoseconds.
+/// One call, in the unit of millicalls per second times nanoseconds.
 const PER_CALL: u64 = 1_000 * 1_000_000_000;
-/// Longest time for which calls are made up: who was away for longer made none.
+/// A stalled thread catches up on at most this much traffic.
 const STEP_NS_MAX: u64 = 100_000_000;
 
-/// The callers of all nodes.
+/// The distribution of the load over the nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Traffic {
     seed: u64,
     members: usize,
-    /// Calls in a second, to all nodes together.
+    /// The total calls per second.
     per_s: u64,
 }
 
 impl Traffic {
-    /// Callers of `members` nodes who make `per_s` calls in a second together.
+    /// Spreads `per_s` calls per second over `members` nodes.
     pub(super) fn new(seed: u64, members: usize, per_s: u64) -> Self {
         Self { seed, members: members.min(MEMBERS_MAX), per_s }
     }
 
-    /// Calls to `node` in a thousand seconds, at `at_ms` since the calls began. Who would call a node
-    /// that is not `alive` calls the others.
+    /// Returns the rate of `node` in millicalls per second, `at_ms` after the traffic started. The
+    /// load of dead nodes moves to the others.
     pub(super) fn milli_per_s(&self, node: usize, at_ms: u64, alive: &[bool]) -> u64 {
         let is_alive = |node: usize| alive.get(node).copied().unwrap_or(false);
         if !is_alive(node) {
@@ -58,7 +57,7 @@ impl Traffic {
         weights
     }
 
-    /// Which weight each node has in a period. At first each has its own.
+    /// Assigns each node an index into [`WEIGHTS`]. The first period is not shuffled.
     fn order(&self, period: u64) -> [usize; MEMBERS_MAX] {
         let mut order = std::array::from_fn(|node| node);
         if period == 0 {
@@ -72,28 +71,28 @@ impl Traffic {
     }
 }
 
-/// The callers of one node.
+/// Generates the calls of one node.
 #[derive(Debug)]
 pub(super) struct Caller {
     traffic: Traffic,
     node: usize,
     rng: Rng,
-    /// What is not yet a whole call, in parts of [`PER_CALL`].
+    /// The fraction of a call carried to the next step, where [`PER_CALL`] is a whole call.
     begun: u64,
 }
 
 impl Caller {
-    /// Those of `node`.
+    /// Creates the generator for `node`.
     pub(super) fn new(traffic: Traffic, node: usize) -> Self {
         let stream = u64::MAX - u64::try_from(node).unwrap_or(0);
         Self { traffic, node, rng: stream_rng(traffic.seed, stream), begun: 0 }
     }
 
-    /// How many calls come in the `step_ns` that end at `at_ms`: of the rate, but unevenly.
+    /// Draws the number of calls for the `step_ns` that end at `at_ms`.
     pub(super) fn due(&mut self, at_ms: u64, step_ns: u64, alive: &[bool]) -> u64 {
         let rate = self.traffic.milli_per_s(self.node, at_ms, alive);
         let mean = rate.saturating_mul(step_ns.min(STEP_NS_MAX));
-        // From nothing to twice the mean.
+        // Uniform from zero to twice the mean.
         let drawn = mean / 512 * self.rng.between(0, 1_024);
         self.begun = self.begun.saturating_add(drawn);
         let calls = self.begun / PER_CALL;

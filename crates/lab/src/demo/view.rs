@@ -1,4 +1,4 @@
-//! What the nodes of the demo say of themselves, as the picture and the story need it.
+//! The status that the nodes report, reduced for the dashboard and the event log.
 
 use cluster::PeerState;
 use limiter::Freshness;
@@ -9,32 +9,31 @@ use super::words::{letter, letters, node_name};
 /// Whether a node runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Life {
-    /// It has not the counts of the others yet.
+    /// The node is waiting for its snapshot.
     #[default]
     Starting,
-    /// It answers.
+    /// The node decides checks.
     Up,
-    /// It was killed.
+    /// The node was killed.
     Dead,
 }
 
 /// A node as it sees itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeView {
-    /// Whether it runs.
     pub(super) life: Life,
-    /// How well it knows the counts.
+    /// How current its view of the peers' usage is.
     pub(super) freshness: Freshness,
-    /// Members that it counts, itself included.
+    /// The number of members, including itself.
     pub(super) members: usize,
-    /// Of them, those that it reaches.
+    /// The number of reachable members, including itself.
     pub(super) reached: usize,
-    /// Units that are left as it knows; while it does not reach all, of its group's part.
+    /// The bucket's level. During a partition, this is the level of the group's quota.
     pub(super) level: Option<u64>,
-    /// Time since the peer that was silent longest said something, in milliseconds; none while it
-    /// reaches nobody.
+    /// The longest silence of any reachable peer, in milliseconds. `None` means that it reaches no
+    /// peer.
     pub(super) heard_ms: Option<u64>,
-    /// Which nodes it reaches, by index. Its own place is false.
+    /// Whether it reaches each node. Its own entry is false.
     pub(super) reaches: [bool; MEMBERS_MAX],
 }
 
@@ -58,7 +57,7 @@ impl NodeView {
         Self { life: Life::Dead, ..Self::default() }
     }
 
-    /// What `status` says, with the level that the node answers.
+    /// Builds the view from a node's status and its bucket's level.
     pub(super) fn new(status: &cluster::Status, has_started: bool, level: Option<u64>) -> Self {
         let counted = || status.peers.iter().filter(|peer| peer.state == PeerState::Counted);
         let reaches = std::array::from_fn(|index| {
@@ -76,7 +75,7 @@ impl NodeView {
         }
     }
 
-    /// The word for how well it knows the counts.
+    /// Returns the node's state as one word.
     pub(super) fn knows(&self) -> &'static str {
         match self.life {
             Life::Dead => "dead",
@@ -86,18 +85,18 @@ impl NodeView {
     }
 }
 
-/// All nodes, and which the network cuts off.
+/// The views of all nodes, and the actual partitions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct World<'a> {
     /// By index.
     pub(super) nodes: &'a [NodeView],
-    /// By index: nothing reaches it, and nothing of it reaches others.
+    /// Whether the relay isolates each node.
     pub(super) cut: &'a [bool],
 }
 
 impl World<'_> {
-    /// Every node that runs knows exactly whom the network lets it reach, and where that is everybody,
-    /// has heard of everybody lately.
+    /// Returns whether every running node has detected the actual partitions, and is synced if it
+    /// reaches all members.
     pub(super) fn is_settled(&self) -> bool {
         self.nodes.iter().enumerate().all(|(node, view)| match view.life {
             Life::Dead => true,
@@ -110,7 +109,7 @@ impl World<'_> {
         })
     }
 
-    /// The network lets these two reach each other, and both run.
+    /// Returns whether both nodes run and the relay connects them.
     fn is_joined(&self, node: usize, peer: usize) -> bool {
         let is_there = |index: usize| {
             let is_cut = self.cut.get(index).copied().unwrap_or(false);
@@ -119,10 +118,10 @@ impl World<'_> {
         node != peer && is_there(node) && is_there(peer)
     }
 
-    /// Who holds how much of the limit: `A and B hold 2/3, C 1/3`.
+    /// Describes the partition quotas, as in `A and B hold 2/3, C 1/3`.
     pub(super) fn parts(&self) -> String {
         let mut groups: Vec<Vec<usize>> = Vec::new();
-        // Those who reach nobody are told together.
+        // Nodes without peers share one phrase.
         let mut alone = Vec::new();
         for (node, view) in self.nodes.iter().enumerate() {
             if view.life == Life::Dead || groups.iter().any(|group| group.contains(&node)) {
@@ -160,7 +159,7 @@ impl World<'_> {
         if texts.is_empty() { "nobody is left".to_owned() } else { texts.join(", ") }
     }
 
-    /// What `node` reaches: `A B ·`, itself included.
+    /// Lists `node` and the peers that it reaches, as in `A B ·`.
     pub(super) fn reach(&self, node: usize) -> String {
         let reaches = |it: usize| {
             self.nodes.get(node).is_some_and(|view| view.life != Life::Dead)
@@ -176,7 +175,7 @@ impl World<'_> {
 pub(super) mod tests {
     use super::*;
 
-    /// A node that runs, counts `members`, and reaches these.
+    /// A running node in a cluster of `members` that reaches the given peers.
     pub(in super::super) fn up(members: usize, reaches: &[usize]) -> NodeView {
         let reached = reaches.len() + 1;
         let is_whole = reached == members;

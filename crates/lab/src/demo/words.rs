@@ -1,4 +1,4 @@
-//! Numbers, names and times of the demo in words. All of it is integer arithmetic.
+//! Formats the demo's numbers, names and times, using only integer arithmetic.
 
 use super::MEMBERS_MAX;
 use crate::number::grouped;
@@ -6,12 +6,12 @@ use crate::number::grouped;
 /// The letters of the nodes, by index.
 const LETTERS: [&str; MEMBERS_MAX] = ["A", "B", "C", "D", "E"];
 
-/// The letter by which the node `index` is shown.
+/// Returns the display letter of node `index`.
 pub(super) fn letter(index: usize) -> &'static str {
     LETTERS.get(index).copied().unwrap_or("?")
 }
 
-/// The name of the node `index`, as its certificate and its peers have it.
+/// Returns the name of node `index` in its certificate and in the cluster.
 pub(super) fn node_name(index: usize) -> String {
     letter(index).to_ascii_lowercase()
 }
@@ -21,7 +21,7 @@ pub(super) fn seconds(ms: u64) -> String {
     format!("{}.{} s", ms / 1_000, ms % 1_000 / 100)
 }
 
-/// `0.6 s`, rounded up to the tenth: how long something took.
+/// Formats a duration as `0.6 s`, rounding up.
 pub(super) fn duration(ms: u64) -> String {
     seconds(ms.div_ceil(100) * 100)
 }
@@ -35,7 +35,7 @@ pub(super) fn tenths(milli: u64) -> String {
     }
 }
 
-/// `part` of `whole` in per cent, rounded to the nearest; 0 of nothing.
+/// Returns `part` as the nearest percentage of `whole`, or 0 if `whole` is 0.
 pub(super) fn percent(part: u64, whole: u64) -> u64 {
     part.saturating_mul(100).saturating_add(whole / 2).checked_div(whole).unwrap_or(0)
 }

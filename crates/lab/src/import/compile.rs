@@ -1,9 +1,11 @@
-//! From descriptors within descriptors to limits and the mappings that lead to them.
+//! Compiles a tree of descriptors into limits and the mappings that select them.
 //!
-//! The service goes from entry to entry: a whole value before one with stars, the first of those before the
-//! rest, and last any value; and never back. A mapping says all entries at once, and the most specific decides,
-//! entry by entry. So each way through the tree becomes a mapping, and where the service would stop although
-//! a less specific way goes on, one that leads to no limit.
+//! Envoy's service matches entry by entry and never backtracks. It prefers an exact value, then the
+//! first matching wildcard, then an entry without a value. Our mappings match all entries at once,
+//! and the most specific one wins, compared entry by entry.
+//!
+//! Each path through the tree therefore becomes a mapping. A dead end also gets one, without a
+//! limit, if a less specific path would otherwise match.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,14 +16,14 @@ use server::listener::envoy::values::{VALUES_BYTES_MAX, Values};
 use super::finding::{Findings, Place};
 use super::reference::{Amount, Descriptor, Domain, Limit};
 
-/// What endpoints of imported limits begin with, so that none is that of a descriptor that nothing maps.
+/// Keeps imported endpoints distinct from the default endpoints of unmapped descriptors.
 const ENDPOINT_PREFIX: &str = "envoy:";
 /// The endpoint that no limit has.
 const NOWHERE: &str = "nowhere";
-/// Sources of a limit's key that are no attributes as they are sent.
+/// Names with a built-in meaning in a key template, which attributes must avoid.
 const RESERVED_NAMES: [&str; 3] = ["key", "endpoint", "ip"];
 
-/// What to write.
+/// The tables of the generated configuration.
 #[derive(Debug, Default)]
 pub(super) struct Compiled {
     pub(super) limits: Vec<NamedLimit>,
@@ -47,14 +49,14 @@ pub(super) struct Mapping {
     pub(super) key: String,
     pub(super) endpoint: String,
     pub(super) attributes: Vec<(String, String)>,
-    /// It leads to no limit.
+    /// Whether the mapping selects no limit.
     pub(super) is_nothing: bool,
 }
 
 /// Compiles the descriptors of all domains.
 ///
 /// # Errors
-/// They take more mappings than a file may have.
+/// Fails if they need more mappings than a configuration allows.
 pub(super) fn compile(domains: &[Domain], findings: &mut Findings) -> Result<Compiled, String> {
     let mut compiler = Compiler::default();
     for domain in domains {
@@ -68,13 +70,14 @@ pub(super) fn compile(domains: &[Domain], findings: &mut Findings) -> Result<Com
     Ok(compiler.compiled)
 }
 
-/// A descriptor of the tree, without those that can never decide.
+/// A descriptor with the children that survived pruning.
 struct Settled<'d> {
     own: &'d Descriptor,
     within: Vec<Self>,
 }
 
-/// Leaves out what an earlier sibling with stars always takes first, and what no order of ours can say.
+/// Removes wildcards that an earlier sibling shadows, fully or in part. Our order of specificity
+/// cannot express that precedence.
 fn settle<'d>(descriptors: &'d [Descriptor], findings: &mut Findings) -> Vec<Settled<'d>> {
     let mut settled: Vec<Settled<'d>> = Vec::with_capacity(descriptors.len());
     for own in descriptors {
@@ -105,8 +108,9 @@ fn settle<'d>(descriptors: &'d [Descriptor], findings: &mut Findings) -> Vec<Set
     settled
 }
 
-/// Every list of keys that a descriptor with a limit has, each once, in the order of the file. Lists that
-/// differ by their order alone cannot be told apart.
+/// Lists the distinct key sequences that lead to a limit, in file order.
+///
+/// Mappings ignore the order of entries, so this skips permutations of an earlier sequence.
 fn shapes<'d>(descriptors: &[Settled<'d>], findings: &mut Findings) -> Vec<Vec<&'d str>> {
     let mut ends = Vec::new();
     collect(descriptors, &mut Vec::new(), &mut ends);
@@ -147,10 +151,10 @@ fn collect<'d>(
     }
 }
 
-/// All entries of a descriptor, and where the service ends with it.
+/// A path through the descriptor tree.
 struct Way<'d> {
     entries: Vec<WayEntry<'d>>,
-    /// None: without a limit.
+    /// `None` means that the path ends without a limit.
     end: Option<(&'d Descriptor, &'d Limit)>,
 }
 
@@ -162,7 +166,7 @@ struct WayEntry<'d> {
 }
 
 impl Way<'_> {
-    /// Whether some descriptor goes both ways, and this one is more specific.
+    /// Returns whether both paths can match one descriptor, and this one is more specific.
     fn goes_before(&self, other: &Self) -> bool {
         let rank = |way: &Self| way.entries.iter().map(|it| it.values.rank()).collect::<Vec<_>>();
         let mut entries = self.entries.iter().zip(&other.entries);
@@ -170,7 +174,7 @@ impl Way<'_> {
     }
 }
 
-/// Every way of descriptors with the keys `shape` from `descriptors` on.
+/// Collects all paths below `descriptors` whose keys are `shape`.
 fn follow<'d>(
     descriptors: &[Settled<'d>],
     shape: &[&'d str],
@@ -192,7 +196,7 @@ fn follow<'d>(
         }
     }
     if is_open {
-        // What is none of these ends here; with a first entry of no descriptor nothing ever began.
+        // No sibling accepts every value, so the remaining values reach a dead end here.
         let mut entries = before.to_vec();
         entries.extend(shape.iter().map(|key| any(key)));
         ways.push(Way { entries, end: None });
@@ -216,7 +220,7 @@ impl Compiler {
         for way in ways {
             let mapping = match way.end {
                 Some((own, limit)) => self.limited(domain, way, own, limit, findings),
-                // Without a way that goes on it is the same as no mapping.
+                // A dead end needs a mapping only if it hides a less specific path with a limit.
                 None if limited.iter().any(|other| way.goes_before(other)) => Some(Mapping {
                     key: NOWHERE.to_owned(),
                     ..mapping(domain, way, NOWHERE.to_owned())
@@ -264,7 +268,7 @@ impl Compiler {
                 "*".to_owned()
             }
             [_] => "{key}".to_owned(),
-            // The parts of a limit's key never run together, whatever they hold.
+            // A key template keeps its parts separate, so different values cannot collide.
             several => {
                 let named = several.iter().enumerate();
                 let attribute = named.map(|(at, key)| (attribute_name(at, key), entry(key)));
@@ -301,7 +305,7 @@ impl Compiler {
     }
 }
 
-/// Why a way cannot be said as a mapping.
+/// Returns the reason why no mapping can express `way`, if any.
 fn unsayable(way: &Way<'_>, varying: &[&str]) -> Option<&'static str> {
     let is_twice = |key: &&&str| way.entries.iter().filter(|it| it.key == **key).count() > 1;
     if varying.len() > limiter::ATTRIBUTES_MAX {
@@ -330,7 +334,7 @@ fn mapping(domain: &Domain, way: &Way<'_>, endpoint: String) -> Mapping {
     }
 }
 
-/// The attribute for the entry `key`: its name, where that can stand in the key of a limit.
+/// Names the attribute for entry `key`, using `key` itself if a key template allows it.
 fn attribute_name(at: usize, key: &str) -> String {
     let is_plain = (1..=limiter::ATTRIBUTE_NAME_BYTES_MAX).contains(&key.len())
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-'));

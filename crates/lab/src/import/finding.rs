@@ -1,21 +1,21 @@
-//! What of an imported file could not be said in ours.
+//! Records the parts of an imported file that our configuration cannot express.
 
 use std::fmt;
 
 use super::Source;
 
-/// Something that the file says and ours does not.
+/// A setting that the import skipped or changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The file.
     pub file: String,
     /// Line in it, from 1.
     pub line: usize,
-    /// The descriptor, as names and values from the outermost one; empty: none.
+    /// The descriptor's keys and values, outermost first. Empty outside descriptors.
     pub path: String,
-    /// What it is, and what became of it.
+    /// The problem and its consequence.
     pub message: String,
-    /// Calls may be decided otherwise for it.
+    /// Whether it may change decisions.
     pub decides: bool,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Where a descriptor stands.
+/// The location of a descriptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) file: String,
@@ -49,12 +49,12 @@ impl Place {
 pub(super) struct Findings(Vec<Finding>);
 
 impl Findings {
-    /// Something without which calls may be decided otherwise.
+    /// Records a difference that may change decisions.
     pub(super) fn lose(&mut self, place: &Place, message: impl Into<String>) {
         self.add(place, message.into(), true);
     }
 
-    /// Something that decides nothing.
+    /// Records a difference that changes no decision.
     pub(super) fn drop(&mut self, place: &Place, message: impl Into<String>) {
         self.add(place, message.into(), false);
     }
@@ -64,7 +64,7 @@ impl Findings {
         self.0.push(Finding { file, line, path, message, decides });
     }
 
-    /// All, by file and line.
+    /// Returns the findings sorted by file and line.
     pub(super) fn into_sorted(mut self, sources: &[Source<'_>]) -> Vec<Finding> {
         let at = |finding: &Finding| sources.iter().position(|source| source.name == finding.file);
         self.0.sort_by_key(|finding| (at(finding), finding.line));

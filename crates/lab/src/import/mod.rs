@@ -1,6 +1,6 @@
-//! Files of other limiters, turned into ours: what they decide, and what of it could not be said.
+//! Converts the configuration of other rate limiters, and reports the settings it cannot convert.
 //!
-//! Nothing here reads or writes a file.
+//! This module does no I/O.
 
 mod compile;
 mod finding;
@@ -14,7 +14,7 @@ pub use finding::Finding;
 
 use finding::Findings;
 
-/// A file of the rate limit service that Envoy's project keeps.
+/// A configuration file of Envoy's reference rate limit service.
 #[derive(Clone, Copy, Debug)]
 pub struct Source<'t> {
     /// Its name, for messages.
@@ -23,29 +23,28 @@ pub struct Source<'t> {
     pub text: &'t str,
 }
 
-/// What became of the files.
+/// The result of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Imported {
-    /// A configuration file of a node.
+    /// The text of the generated configuration.
     pub file: String,
-    /// Limits in it; without one it is no file that a node takes.
+    /// The number of limits. A node rejects a configuration without limits.
     pub limits: usize,
-    /// What it does not say, in the order of the files.
+    /// The skipped or changed settings, in file order.
     pub findings: Vec<Finding>,
 }
 
 impl Imported {
-    /// Whether it decides as the files did.
+    /// Returns whether the configuration makes the same decisions as the source files.
     pub fn is_whole(&self) -> bool {
         !self.findings.iter().any(|finding| finding.decides)
     }
 }
 
-/// Turns the files of Envoy's reference service, one for each domain, into one of a node.
+/// Converts the files of Envoy's reference service, one per domain, into one configuration.
 ///
 /// # Errors
-/// A file is not YAML or names no domain, a domain stands in two of them, or it takes more mappings
-/// than a file may have.
+/// Fails on invalid YAML, a missing or duplicate domain, or too many mappings.
 pub fn envoy(sources: &[Source<'_>]) -> Result<Imported, String> {
     let mut findings = Findings::default();
     let mut domains: Vec<reference::Domain> = Vec::with_capacity(sources.len());

@@ -1,6 +1,6 @@
-//! The YAML of Envoy's reference service: a domain, and descriptors within descriptors.
+//! Reads the YAML of Envoy's reference service: a domain and a tree of descriptors.
 //!
-//! What that service refuses is left out and said; what it knows and ours does not is said.
+//! The reader reports invalid settings and those that rlnode does not support.
 
 use std::collections::HashMap;
 
@@ -18,12 +18,12 @@ pub(super) struct Domain {
     pub(super) descriptors: Vec<Descriptor>,
 }
 
-/// One entry that a descriptor must have, and what comes of it.
+/// A node of the descriptor tree, which matches one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Descriptor {
     pub(super) key: String,
     pub(super) values: Values,
-    /// All values that are like its own have one bucket.
+    /// Whether all matching values share one bucket (`share_threshold`).
     pub(super) shares: bool,
     /// The limit of descriptors that end here.
     pub(super) limit: Option<Limit>,
@@ -32,7 +32,7 @@ pub(super) struct Descriptor {
     pub(super) place: Place,
 }
 
-/// A limit.
+/// The `rate_limit` of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Limit {
     pub(super) amount: Amount,
@@ -40,16 +40,16 @@ pub(super) struct Limit {
     pub(super) name: Option<String>,
 }
 
-/// How much passes.
+/// The number of requests that a limit admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Amount {
-    /// Everything.
+    /// All requests.
     Unlimited,
-    /// So much in each window of this length, as our file says it.
+    /// `count` requests per fixed window. `window` uses our configuration syntax.
     Per { count: u32, window: &'static str },
 }
 
-/// The units of time of the service, and how long each is there.
+/// The service's time units and the lengths that it gives them.
 const WINDOWS: [(&str, &str); 7] = [
     ("second", "1s"),
     ("minute", "1m"),
@@ -160,7 +160,7 @@ fn read_descriptor(node: &Node, parent: &Place, findings: &mut Findings) -> Opti
     Some(Descriptor { key, values, shares, limit, within, place })
 }
 
-/// Says what the setting `name` of a descriptor comes to, where that is nothing.
+/// Reports the descriptor setting `name` if the import ignores it.
 fn report(name: &str, place: &Place, findings: &mut Findings) {
     match name {
         "key" | "value" | "rate_limit" | "descriptors" | "shadow_mode" | "quota_mode"
@@ -215,7 +215,7 @@ fn read_amount(node: &Node, place: &Place, findings: &mut Findings) -> Option<Am
         return None;
     };
     let count = match text_at(node, "requests_per_unit", place, findings) {
-        // Left out it is none there.
+        // The service defaults to 0.
         None => Some(0),
         Some(text) => text.replace('_', "").parse().ok(),
     };

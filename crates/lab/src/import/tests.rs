@@ -1,4 +1,5 @@
-//! What is imported, put to the configuration file's own reader and compared with the service's walk.
+//! Loads imported configurations with the real parser and compares them with a model of the
+//! service.
 
 use std::path::Path;
 
@@ -31,7 +32,7 @@ fn said(imported: &Imported) -> Vec<String> {
     imported.findings.iter().map(ToString::to_string).collect()
 }
 
-/// The name of the limit and the bucket in it that a descriptor comes to; none: no limit.
+/// Returns the limit name and the bucket that a descriptor selects, if any.
 fn bucket(config: &Config, domain: &str, entries: &[Entry]) -> Option<(String, Vec<Vec<u8>>)> {
     let meant = config.envoy.meaning(config.paths, domain, entries);
     let limits = config.plan.limits().iter();
@@ -107,7 +108,7 @@ descriptors:
     assert_eq!(bucket(&[("tenant", "a")]), None, "not as deep as a limit");
 }
 
-/// The first entry that fits decides, and there is no way back from it.
+/// The service takes the first matching entry and never backtracks.
 #[test]
 fn a_way_that_ends_nowhere_is_not_taken_up_by_a_wider_one() {
     let text = "
@@ -130,7 +131,7 @@ descriptors:
     assert_eq!(imported.file.matches("# No limit").count(), 1);
 }
 
-/// A value with a query decides as it did there; a file without one gets the safer paths of a node.
+/// A value with a query must keep matching. Other files get the safer, normalised paths.
 #[test]
 fn paths_stay_as_they_are_sent_where_a_value_needs_it() {
     let text = |value: &str| {
@@ -149,7 +150,7 @@ fn paths_stay_as_they_are_sent_where_a_value_needs_it() {
     assert!(!import(&text("/static/*")).file.contains("paths"));
 }
 
-/// Two tokens that differ late are two callers.
+/// Tokens that differ only in their last byte get separate buckets.
 #[test]
 fn long_values_are_told_apart_to_their_end() {
     let text = "domain: d\ndescriptors:\n  - key: authorization\n    descriptors:\n      - key: path\n        \
@@ -296,7 +297,7 @@ fn more_than_a_file_may_have_is_refused() {
     assert!(error.contains("1024"), "{error}");
 }
 
-/// Where the service goes with `entries`, and how it calls the bucket.
+/// Models the service: returns the descriptor and the bucket that `entries` select.
 fn walk<'d>(domain: &'d Domain, entries: &[Entry]) -> Option<(&'d Descriptor, Vec<String>)> {
     let (mut level, mut bucket) = (&domain.descriptors, Vec::new());
     for (at, entry) in entries.iter().enumerate() {
@@ -319,7 +320,7 @@ fn walk<'d>(domain: &'d Domain, entries: &[Entry]) -> Option<(&'d Descriptor, Ve
 
 const VALUES: [&str; 7] = ["", "1", "12", "2", "1*", "*2", "*"];
 
-/// Descriptors at a depth that has keys of its own, so that none differ by their order alone.
+/// Generates descriptor trees in which no key sequence is a permutation of another.
 fn descriptors(depth: usize) -> BoxedStrategy<Vec<Value>> {
     let within = if depth == 2 { Just(Vec::new()).boxed() } else { descriptors(depth + 1) };
     let keys = [["a", "b"], ["c", "a"], ["e", "f"]];
@@ -340,7 +341,7 @@ fn descriptors(depth: usize) -> BoxedStrategy<Vec<Value>> {
 }
 
 proptest! {
-    /// Whatever stands in the file, what becomes of it is a file that a node takes, or nothing.
+    /// Any import that yields a limit yields a valid configuration.
     #[test]
     fn what_was_made_is_always_taken(
         domain in "\\PC{1,8}",
@@ -364,8 +365,8 @@ proptest! {
 proptest! {
     #![proptest_config(ProptestConfig { max_global_rejects: 100_000, ..ProptestConfig::default() })]
 
-    /// Whatever the tree, every descriptor comes to the limit that the service would take, and two share a
-    /// bucket where they do there.
+    /// Every descriptor selects the same limit as in the service, and shares a bucket with the same
+    /// other descriptors.
     #[test]
     fn descriptors_come_to_the_limits_of_the_service(descriptors in descriptors(0)) {
         let text = json!({ "domain": "d", "descriptors": descriptors }).to_string();

@@ -1,4 +1,4 @@
-//! The file of a node, as text.
+//! Writes the imported configuration as TOML.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use super::reference::Amount;
 /// Where the node listens, as in the manual.
 const LISTEN: &str = "[listen]\nenvoy = \"127.0.0.1:7481\"\n";
 
-/// Writes it.
+/// Formats the configuration, with a header comment for each finding that may change decisions.
 pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[Finding]) -> String {
     let mut text = String::new();
     comment(&mut text, &format!("Made by `rlnode import envoy {}`.", sources.join(" ")));
@@ -38,7 +38,7 @@ pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[Finding])
     text
 }
 
-/// Whether a value of `mapping` matches no path in normal form, as it did there.
+/// Returns whether path normalisation would stop a value of `mapping` from matching.
 fn names_path_as_sent(mapping: &Mapping) -> bool {
     let values = mapping.descriptor.iter().filter_map(|entry| entry.split_once('='));
     values.into_iter().any(|(_, values)| Values::parse(values).normal_path().is_some())
@@ -91,7 +91,7 @@ fn comment(text: &mut String, line: &str) {
     text.push('\n');
 }
 
-/// A basic string of TOML.
+/// Quotes `value` as a TOML basic string.
 fn quoted(value: &str) -> String {
     let mut quoted = String::with_capacity(value.len() + 2);
     quoted.push('"');

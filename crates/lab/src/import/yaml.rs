@@ -1,6 +1,6 @@
-//! YAML as a tree of texts, lists and tables with their lines, bounded in size and depth.
+//! Parses YAML into a tree with line numbers, bounded in size and depth.
 //!
-//! Anchors, aliases and merged tables (`<<`) are resolved; what a text means is left to who reads it.
+//! The parser resolves anchors, aliases and merge keys (`<<`). The caller interprets scalars.
 
 use std::collections::HashMap;
 
@@ -8,38 +8,37 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput};
 
 /// Deepest nesting.
 pub(super) const DEPTH_MAX: usize = 64;
-/// Most nodes, those that aliases repeat included: a short text could stand for more than any memory holds.
+/// The most nodes after expanding aliases. Without a bound, a short text could exhaust memory.
 pub(super) const NODES_MAX: usize = 200_000;
 
-/// The name under which a table takes over what another has.
+/// The key that merges another mapping into this one.
 const MERGE: &str = "<<";
 
-/// A part of a document.
+/// A value and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
     /// Line where it begins, from 1.
     pub(super) line: usize,
-    /// What it is.
     pub(super) kind: Kind,
-    /// Nodes of it, itself included.
+    /// The number of nodes in this subtree, including itself.
     size: usize,
 }
 
-/// What a part is.
+/// The content of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Nothing: left out, `null` or `~`.
+    /// An omitted value, `null` or `~`.
     Nothing,
-    /// A text, a number or a truth value, as it is written.
+    /// A string, number or boolean, as written.
     Text(String),
     /// A list.
     List(Vec<Node>),
-    /// Names and what they stand for, in the order of the text. No name stands twice.
+    /// A mapping with unique keys, in source order.
     Table(Vec<(String, Node)>),
 }
 
 impl Node {
-    /// What `name` stands for; none: not in a table, or nothing.
+    /// Returns the value of key `name`, unless it is absent or null or this node is not a mapping.
     pub(super) fn at(&self, name: &str) -> Option<&Self> {
         let Kind::Table(entries) = &self.kind else { return None };
         let found = entries.iter().find(|(own, _)| own == name)?;
@@ -47,28 +46,27 @@ impl Node {
     }
 }
 
-/// Why a text is not read.
+/// A syntax error or an exceeded bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct YamlError {
     /// Line, from 1.
     pub(super) line: usize,
-    /// What is wrong.
     pub(super) message: String,
 }
 
-/// What was read.
+/// A parsed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Read {
     /// The first document.
     pub(super) document: Node,
-    /// Line of a second one, of which nothing is read.
+    /// The line where an ignored second document starts, if any.
     pub(super) second: Option<usize>,
 }
 
 /// Reads the first document of `text`.
 ///
 /// # Errors
-/// It is not YAML, a name stands twice in a table or is no text, or it is larger or deeper than the bounds.
+/// Fails on invalid YAML, a duplicate or non-scalar key, or excessive size or depth.
 pub(super) fn read(text: &str) -> Result<Read, YamlError> {
     let mut reader =
         Reader { parser: Parser::new_from_str(text), anchors: HashMap::new(), nodes: 0 };
@@ -108,7 +106,6 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// The node that comes next.
     fn node(&mut self, depth: usize) -> Result<Node, YamlError> {
         let (event, span) = self.next()?;
         self.node_of(event, &span, depth)
@@ -193,7 +190,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// Adds what `node`, a table or a list of tables, has and `table` has not.
+/// Adds the entries of `node`, a mapping or a list of mappings, whose keys `table` lacks.
 fn merge(table: &mut Vec<(String, Node)>, node: Node) -> Result<(), YamlError> {
     match node.kind {
         Kind::Table(entries) => {
@@ -307,7 +304,7 @@ mod tests {
         }
     }
 
-    /// A few lines of aliases could stand for any number of values.
+    /// A few lines of aliases can expand exponentially.
     #[test]
     fn size_and_depth_are_bounded() {
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();

@@ -1,16 +1,16 @@
-//! Access logs: the common and the combined format of nginx, Apache and others.
+//! Parses the common and combined access log formats of nginx, Apache and others.
 //!
-//! `192.0.2.1 - alice [01/Dec/2026:00:00:00 +0000] "GET /a?b HTTP/1.1" 200 5 "referer" "agent"`; what
-//! follows is not looked at.
+//! The parser ignores any fields after these:
+//! `192.0.2.1 - alice [01/Dec/2026:00:00:00 +0000] "GET /a?b HTTP/1.1" 200 5 "referer" "agent"`
 
 use super::{Call, endpoint_of, moment};
 
-/// What can be the key.
+/// The fields that can serve as the key.
 const KEYS: &str = "`address`, `user` and `agent`";
-/// What is said of a line that is of another kind.
+/// The error for a line in another format.
 pub(super) const NOT_ONE: &str = "it is no line of an access log";
 
-/// The call in the line `text`, whose key is its field `key`.
+/// Parses one line, taking the key from the field named `key`.
 pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     let (who, rest) = text.split_once(" [").ok_or(NOT_ONE)?;
     let (time, rest) = rest.split_once("] \"").ok_or(NOT_ONE)?;
@@ -18,7 +18,7 @@ pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     let (request, rest) = quoted(rest).ok_or(NOT_ONE)?;
     let mut words = who.split(' ');
     let address = words.next().unwrap_or_default();
-    // Apache writes a virtual host before the address if it is told to.
+    // Apache can be configured to write the virtual host before the address.
     let is_address = |word: &str| word.parse::<std::net::IpAddr>().is_ok();
     let second = who.split(' ').nth(1).filter(|word| is_address(word) && !is_address(address));
     let address = second.unwrap_or(address);
@@ -42,7 +42,7 @@ pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     })
 }
 
-/// What stands before the next quote that is not escaped, and what follows it.
+/// Splits `text` at the first unescaped quote.
 fn quoted(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     for (place, byte) in text.bytes().enumerate() {
@@ -55,7 +55,7 @@ fn quoted(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// The second of the two quoted texts after status and size.
+/// Returns the user agent: the second quoted field after the status and size.
 fn agent(rest: &str) -> Option<&str> {
     let (_, rest) = rest.split_once('"')?;
     let (_, rest) = quoted(rest)?;

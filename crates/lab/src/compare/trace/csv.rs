@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use super::{Call, moment};
 
-/// Most fields of a line that are looked at.
+/// The parser ignores fields beyond this number.
 const FIELDS_MAX: usize = 64;
 
-/// Where the parts of a call stand in a line.
+/// The column index of each field of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Columns {
     time: usize,
@@ -17,7 +17,7 @@ pub(super) struct Columns {
 }
 
 impl Columns {
-    /// The order of a trace without a header.
+    /// Returns the column order of a trace without a header.
     pub(super) fn usual(key: Option<&str>) -> Result<Self, String> {
         match key {
             None | Some("key") => Ok(Self { time: 0, key: 1, endpoint: Some(2), cost: Some(3) }),
@@ -25,7 +25,9 @@ impl Columns {
         }
     }
 
-    /// The order that the header `text` says, or why it says none; none if it is no header.
+    /// Reads the column order from a header, or returns `None` if `text` is not a header.
+    ///
+    /// The inner result is an error if the header lacks the key column.
     pub(super) fn of_header(text: &str, key: Option<&str>) -> Option<Result<Self, String>> {
         let names = fields(text).ok()?;
         let place = |name: &str| names.iter().position(|it| it.trim().eq_ignore_ascii_case(name));
@@ -39,7 +41,7 @@ impl Columns {
         Some(Ok(Self { time, key, endpoint: place("endpoint"), cost: place("cost") }))
     }
 
-    /// The call in the line `text`.
+    /// Parses one line.
     pub(super) fn call(&self, text: &str) -> Result<Call, String> {
         let mut fields = fields(text)?;
         let unix_ns = moment::parse(fields.get(self.time).map_or("", String::as_str))?;
@@ -64,7 +66,7 @@ impl Columns {
     }
 }
 
-/// The fields of a line, of which those in quotes may have commas and doubled quotes.
+/// Splits a line into fields. Quoted fields may contain commas and doubled quotes.
 fn fields(text: &str) -> Result<Vec<String>, String> {
     let mut fields = Vec::new();
     let mut rest = text;

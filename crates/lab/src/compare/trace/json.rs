@@ -1,4 +1,4 @@
-//! Traces with a JSON object in each line, as nginx and others can write their logs.
+//! Parses logs with one JSON object per line, which nginx and other servers can write.
 
 use std::net::IpAddr;
 
@@ -6,13 +6,13 @@ use serde_json::{Map, Value};
 
 use super::{Call, endpoint_of, moment, path_of};
 
-/// Names under which the parts of a call are sought, in this order.
+/// The field names to try, in order of preference.
 const TIMES: [&str; 7] =
     ["time", "time_iso8601", "timestamp", "@timestamp", "msec", "ts", "time_local"];
 const KEYS: [&str; 4] = ["key", "remote_addr", "client_ip", "remote_ip"];
 const ADDRESSES: [&str; 3] = ["remote_addr", "client_ip", "remote_ip"];
 
-/// The call in the line `text`, whose key is its field `key`.
+/// Parses one line, taking the key from the field named `key`.
 pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     let object: Map<String, Value> =
         serde_json::from_str(text).map_err(|_| "it is no JSON object".to_owned())?;
@@ -51,7 +51,7 @@ pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     })
 }
 
-/// A text, or a number as it is written.
+/// Returns a non-empty string or a number as text.
 fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::String(text) if !text.is_empty() => Some(text.clone()),

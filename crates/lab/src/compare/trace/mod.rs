@@ -1,7 +1,7 @@
-//! Traces: files of calls that were made, read call by call in bounded memory.
+//! Reads traces, which are logs of calls, in bounded memory.
 //!
-//! A line that cannot be read is counted and never fatal: logs are cut, rotated and mixed. Nothing here
-//! opens a file or decides anything.
+//! The reader counts and skips unreadable lines, because real logs are truncated, rotated and
+//! mixed. It opens no files.
 
 mod access;
 mod csv;
@@ -15,49 +15,47 @@ use std::io::{self, BufRead, Read};
 use csv::Columns;
 use server::path::normal;
 
-/// Longest line that is read, in bytes; a longer one is counted among those that cannot be.
+/// The longest line in bytes. A longer one counts as unreadable.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
-/// Calls that are held to be put in order: servers write a line when a request ends, with the time when it
-/// began.
+/// The size of the reorder buffer. Servers log a request when it ends, but with its start time.
 pub const HELD_MAX: usize = 10_000;
-/// Lines that cannot be read of which it is told why.
+/// The most unreadable lines that are reported with a reason.
 pub const TOLD_MAX: usize = 5;
-/// Most characters of such a line that are shown.
+/// The most characters quoted from a line or key.
 const SHOWN_CHARS_MAX: usize = 80;
 
-/// How a compressed file begins.
+/// The magic bytes of gzip, zstd, bzip2 and xz.
 const COMPRESSED: [&[u8]; 4] =
     [&[0x1f, 0x8b], &[0x28, 0xb5, 0x2f, 0xfd], b"BZh", &[0xfd, b'7', b'z']];
 
-/// Longest key of a call, in bytes: calls are held in memory until those before them have come.
+/// The longest key in bytes. It bounds the memory of the reorder buffer.
 pub const KEY_BYTES_MAX: usize = 8 * 1024;
 /// Longest endpoint of a call, in bytes, for the same reason.
 pub const ENDPOINT_BYTES_MAX: usize = 8 * 1024;
 /// Longest address of a client, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 256;
 
-/// A call that was made.
+/// One call of a trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Call {
     /// When, as Unix time in nanoseconds.
     pub unix_ns: u64,
-    /// Who called: 1 to [`KEY_BYTES_MAX`] bytes.
+    /// The caller's key, of 1 to [`KEY_BYTES_MAX`] bytes.
     pub key: Vec<u8>,
-    /// What was called, such as `GET /search`; at most [`ENDPOINT_BYTES_MAX`] bytes, empty if it is not
-    /// known.
+    /// The endpoint, such as `GET /search`, of at most [`ENDPOINT_BYTES_MAX`] bytes. Empty if
+    /// unknown.
     pub endpoint: Vec<u8>,
-    /// What it costs, in units.
+    /// The cost in units.
     pub cost: u64,
     /// The address of the client, at most [`ADDRESS_BYTES_MAX`] bytes; empty if it is not known.
     pub address: Vec<u8>,
 }
 
-/// How the lines of a trace are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Format {
     /// `time,key,endpoint,cost`.
     Csv(Columns),
-    /// Columns of which none is said to be the key, and what to do: no line of them can be read.
+    /// CSV whose header lacks the key column. Every line fails with this message.
     Keyless(String),
     /// Common or combined log of nginx, Apache and others.
     Access,
@@ -65,27 +63,27 @@ enum Format {
     Json,
 }
 
-/// What was read of a trace so far.
+/// Statistics of the lines read so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Lines, empty ones and a header among them.
+    /// All lines, including empty lines and the header.
     pub lines: u64,
     /// Calls.
     pub calls: u64,
     /// Lines that could not be read.
     pub unreadable: u64,
-    /// The first of them: the number of the line from 1, and why.
+    /// The line number (from 1) and the reason for the first few unreadable lines.
     pub told: Vec<(u64, String)>,
-    /// Calls that came in another order than that of their time, and were put in order.
+    /// Calls that were out of order.
     pub reordered: u64,
-    /// Calls that came too late for that, and count at the time of the call before.
+    /// Calls that came too late to be sorted. Each took its predecessor's time.
     pub late: u64,
 }
 
-/// A trace being read.
+/// Reads the calls of a trace in time order.
 pub struct Trace<R> {
     reader: R,
-    /// Which field is the key; none: the usual one.
+    /// The name of the key field. `None` means the format's default.
     key: Option<String>,
     format: Option<Format>,
     line: Vec<u8>,
@@ -97,8 +95,8 @@ pub struct Trace<R> {
 }
 
 impl<R: BufRead> Trace<R> {
-    /// A trace in the bytes of `reader`, in which the field `key` says who calls. How lines are written is
-    /// found in the first of them.
+    /// Creates a reader that takes keys from the field named `key`. It detects the format from the
+    /// first readable line.
     pub fn new(reader: R, key: Option<String>) -> Self {
         Self {
             reader,
@@ -113,15 +111,15 @@ impl<R: BufRead> Trace<R> {
         }
     }
 
-    /// What was read so far.
+    /// Returns the statistics so far.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// The next call in the order of time; none at the end.
+    /// Returns the next call in time order, or `None` at the end.
     ///
     /// # Errors
-    /// The bytes cannot be read, or are compressed.
+    /// Fails on an I/O error or compressed input.
     pub fn next_call(&mut self) -> io::Result<Option<Call>> {
         while !self.is_over && self.held.len() < HELD_MAX {
             self.read_line()?;
@@ -167,7 +165,7 @@ impl<R: BufRead> Trace<R> {
         Ok(())
     }
 
-    /// Reads on to the end of a line that is too long, and keeps nothing of it.
+    /// Discards the rest of an overlong line.
     fn skip_line(&mut self) -> io::Result<()> {
         while self.line.last() != Some(&b'\n') {
             self.line.clear();
@@ -179,7 +177,7 @@ impl<R: BufRead> Trace<R> {
         Ok(())
     }
 
-    /// The call in a line; none in a header.
+    /// Parses one line. Returns `None` for a header.
     fn parse(&mut self, text: &str) -> Result<Option<Call>, String> {
         let key = self.key.as_deref();
         let mut call = match &self.format {
@@ -202,7 +200,7 @@ impl<R: BufRead> Trace<R> {
         if call.endpoint.len() > ENDPOINT_BYTES_MAX {
             return Err(format!("its endpoint is longer than {ENDPOINT_BYTES_MAX} bytes"));
         }
-        // Nobody's address is so long; calls are held, and so every part of one is bounded.
+        // No real address is this long, and every field of a buffered call needs a bound.
         if call.address.len() > ADDRESS_BYTES_MAX {
             call.address = Vec::new();
         }
@@ -213,7 +211,7 @@ impl<R: BufRead> Trace<R> {
         self.counts.calls += 1;
         self.counts.reordered += u64::from(call.unix_ns < self.newest_ns);
         self.newest_ns = self.newest_ns.max(call.unix_ns);
-        // Calls of one time stay in the order of the file.
+        // The sequence number keeps simultaneous calls in file order.
         self.held.push(Reverse((call.unix_ns, self.counts.calls, call)));
     }
 
@@ -225,7 +223,7 @@ impl<R: BufRead> Trace<R> {
     }
 }
 
-/// How a trace is written that begins with the line `text`, and the call in it.
+/// Detects the format from one line, and returns the call in that line, if any.
 fn begin(text: &str, key: Option<&str>) -> Result<(Format, Option<Call>), String> {
     if text.trim_start().starts_with('{') {
         return Ok((Format::Json, Some(json::call(text, key)?)));
@@ -250,7 +248,7 @@ fn begin(text: &str, key: Option<&str>) -> Result<(Format, Option<Call>), String
     }
 }
 
-/// `text` for a terminal: short, and without what moves its cursor.
+/// Shortens `text` and replaces control characters, so that a terminal can show it safely.
 pub(super) fn shown(text: &str) -> String {
     let is_cut = text.chars().count() > SHOWN_CHARS_MAX;
     let printable = |c: char| if c.is_control() { '\u{fffd}' } else { c };
@@ -261,7 +259,7 @@ pub(super) fn shown(text: &str) -> String {
     shown
 }
 
-/// What is called, without its query: `GET /search` of the request line `GET /search?q=x HTTP/1.1`.
+/// Extracts `GET /search` from the request line `GET /search?q=x HTTP/1.1`.
 fn endpoint_of(request: &str) -> String {
     let mut words = request.split(' ').filter(|word| !word.is_empty());
     let (Some(method), Some(target)) = (words.next(), words.next()) else { return String::new() };
@@ -271,7 +269,7 @@ fn endpoint_of(request: &str) -> String {
     format!("{method} {}", path_of(target))
 }
 
-/// The path of a request's target in its normal form, as the node has it from a gateway.
+/// Normalises a request target, as a node does for a gateway's requests.
 fn path_of(target: &str) -> String {
     String::from_utf8_lossy(&normal(target.as_bytes())).into_owned()
 }
@@ -370,7 +368,7 @@ mod tests {
         assert_eq!((seconds(&calls), counts.lines), (vec![4], 2), "a key is shorter");
     }
 
-    /// Columns in an order that is not the usual one would be taken for each other.
+    /// Falling back to the default column order would mix up the fields.
     #[test]
     fn nothing_is_read_below_a_header_without_the_key() {
         for key in [None, Some("user")] {

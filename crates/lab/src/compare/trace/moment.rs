@@ -1,4 +1,4 @@
-//! Times as logs write them, in whole numbers.
+//! Parses the timestamps of logs, using only integer arithmetic.
 
 use time::{Date, Month};
 
@@ -6,7 +6,7 @@ const NS_PER_S: i128 = 1_000_000_000;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
-/// A time in Unix nanoseconds, written as Unix seconds with an optional fraction, or as RFC 3339.
+/// Parses RFC 3339, or Unix seconds with an optional fraction, into Unix nanoseconds.
 pub(super) fn parse(text: &str) -> Result<u64, String> {
     let text = text.trim();
     unix(text).or_else(|| rfc3339(text)).ok_or_else(|| {
@@ -46,7 +46,8 @@ fn rfc3339(text: &str) -> Option<u64> {
     unix_ns(days(year, month, day)?, second - offset_s(rest.get(end..)?, true)?, ns)
 }
 
-/// `12:34:56.789` in seconds of the day and nanoseconds. A leap second is the one after.
+/// Parses `12:34:56.789` into seconds of the day and nanoseconds. A leap second counts as the
+/// following second.
 fn time_of_day(text: &str) -> Option<(i64, u64)> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
     let mut parts = clock.splitn(3, ':');
@@ -89,7 +90,7 @@ fn unix_ns(days: i64, seconds: i64, ns: u64) -> Option<u64> {
     u64::try_from(seconds * NS_PER_S + i128::from(ns)).ok()
 }
 
-/// Digits after the point in nanoseconds; finer ones are cut off.
+/// Converts decimal places to nanoseconds, ignoring digits after the ninth.
 fn fraction_ns(text: &str) -> Option<u64> {
     if text.is_empty() {
         return Some(0);
@@ -99,7 +100,7 @@ fn fraction_ns(text: &str) -> Option<u64> {
     nine.parse().ok()
 }
 
-/// A number of exactly so many digits.
+/// Parses a number of exactly `len` digits.
 fn number(text: &str, len: usize) -> Option<u64> {
     if text.len() == len { digits(text)?.parse().ok() } else { None }
 }
