@@ -74,22 +74,23 @@ struct Edge {
 }
 
 /// Aligns all clocks with that of the incarnation with the most usage records.
+///
+/// # Panics
+/// Panics if `lives` is empty.
 pub fn align(lives: &[&Life]) -> Alignment {
     let (edges, disagreement_ns) = edges(lives);
     let reference = (0..lives.len()).max_by_key(|index| (lives[*index].spends, usize::MAX - index));
-    let reference = reference.unwrap_or(0);
+    let reference = reference.expect("a cluster has an incarnation");
     let mut shifts: Vec<Option<Shift>> = vec![None; lives.len()];
     let mut is_settled = vec![false; lives.len()];
-    if let Some(first) = shifts.get_mut(reference) {
-        *first = Some(Shift { ahead_ns: 0, error_ns: Some(0) });
-    }
+    shifts[reference] = Some(Shift { ahead_ns: 0, error_ns: Some(0) });
     // Dijkstra's shortest paths, where the length of a path is the sum of its errors.
     loop {
         let reached = (0..lives.len()).filter(|at| !is_settled[*at]);
         let nearest = reached.filter_map(|at| Some((shifts[at]?.error_ns?, at))).min();
         let Some((error_ns, at)) = nearest else { break };
         is_settled[at] = true;
-        let ahead_ns = shifts[at].map_or(0, |shift| shift.ahead_ns);
+        let ahead_ns = shifts[at].expect("the nearest clock has an offset").ahead_ns;
         for edge in edges.iter().filter(|edge| edge.from == at) {
             let error_ns = error_ns.saturating_add(edge.error_ns);
             let is_nearer = shifts[edge.to]
@@ -101,7 +102,7 @@ pub fn align(lives: &[&Life]) -> Alignment {
             }
         }
     }
-    let wall_offset_ns = lives.get(reference).map_or(0, |life| life.wall_offset_ns);
+    let wall_offset_ns = lives[reference].wall_offset_ns;
     let by_wall = |life: &Life| Shift {
         ahead_ns: wall_offset_ns.saturating_sub(life.wall_offset_ns),
         error_ns: None,
@@ -130,11 +131,11 @@ fn edges(lives: &[&Life]) -> (Vec<Edge>, u64) {
     for (from, life) in lives.iter().enumerate() {
         for (name, peer_life) in life.measures.keys() {
             let Some(&to) = by_name.get(&(name.as_str(), *peer_life)) else { continue };
-            let ours = interval(lives, from, to);
+            let (low, high) = interval(lives, from, to).expect("`from` measured this peer");
             let theirs = interval(lives, to, from).map(|(low, high)| (-high, -low));
-            let (Some((low, high)), both) = (ours, theirs) else { continue };
-            let (theirs_low, theirs_high) = both.unwrap_or((low, high));
+            let (theirs_low, theirs_high) = theirs.unwrap_or((low, high));
             let (low, high) = (low.max(theirs_low), high.min(theirs_high));
+            // Disjoint intervals leave `low` above `high`. The gap then adds to the error.
             let apart_ns = u64::try_from(low.saturating_sub(high)).unwrap_or(0);
             disagreement_ns = disagreement_ns.max(apart_ns);
             let (low, high) = (low.min(high), low.max(high));

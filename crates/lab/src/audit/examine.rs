@@ -156,10 +156,12 @@ pub(super) fn examine_within(
     let unjudged: BTreeSet<_> = others.map(|limit| limit.name.clone()).collect();
     let is_unjudged = options.limit.as_ref().is_some_and(|wanted| unjudged.contains(wanted));
     let is_known = is_unjudged || limits.values().any(is_wanted);
-    if !lives.is_empty() && options.limit.is_some() && !is_known {
+    if let Some(wanted) = &options.limit
+        && !lives.is_empty()
+        && !is_known
+    {
         let judged = limits.values().map(|limit| &limit.name);
         let names: Vec<_> = judged.chain(&unjudged).map(|name| format!("`{name}`")).collect();
-        let wanted = options.limit.as_deref().unwrap_or_default();
         return Err(format!(
             "no spend of `{wanted}` is recorded; those with any: {}",
             names.join(", ")
@@ -189,11 +191,12 @@ impl ClusterFindings {
         nodes.sort();
         nodes.dedup();
         let unrecorded = unrecorded(&lives, &alignment);
-        let members = lives.iter().map(|life| usize::from(life.members)).max().unwrap_or(1).max(1);
+        let members = lives.iter().map(|life| usize::from(life.members)).fold(1, usize::max);
         let names: HashSet<_> =
             nodes.iter().chain(unrecorded.iter().map(|missing| &missing.node)).collect();
         let unmet = members.saturating_sub(names.len());
-        let sample = lives.iter().map(|life| life.begin.sample).max().unwrap_or(1);
+        let sample =
+            lives.iter().map(|life| life.begin.sample).max().expect("a cluster has an incarnation");
         let unsettled = unsettled(&lives, &alignment);
         let (late, limits) = (0, Vec::new());
         let mut unjudged = BTreeMap::<u64, Unjudged>::new();
@@ -242,14 +245,13 @@ impl ClusterFindings {
             parts.extend(left);
             let nodes = self.nodes.len();
             for ((id, hash), bucket) in buckets {
-                let Some(limit) = limits.get(&id) else { continue };
+                let limit = &limits[&id];
                 let found = found.entry(id).or_insert_with(|| LimitFindings::new(limit, nodes));
                 found.take(hash, &bucket, keys);
             }
             for ((id, node), totals) in totals {
-                if let Some(found) = found.get_mut(&id) {
-                    found.by_node[node] = found.by_node[node].plus(totals);
-                }
+                let found = found.get_mut(&id).expect("the totals come from these buckets");
+                found.by_node[node] = found.by_node[node].plus(totals);
             }
             self.late = self.late.max(late);
         }
@@ -352,7 +354,8 @@ impl PartReading<'_> {
         let cluster = self.cluster;
         let lives: Vec<_> = cluster.lives.iter().collect();
         let node_of = |life: &&Life| cluster.nodes.iter().position(|name| *name == life.begin.node);
-        let nodes: Vec<_> = lives.iter().map(|life| node_of(life).unwrap_or(0)).collect();
+        let nodes: Vec<_> =
+            lives.iter().map(|life| node_of(life).expect("`nodes` lists every name")).collect();
         let bounds: HashMap<_, _> =
             self.limits.iter().map(|(id, limit)| (*id, bound_of(limit))).collect();
         let sample = Sample::one_in(cluster.sample);
@@ -372,6 +375,7 @@ impl PartReading<'_> {
             let bucket = self.buckets.entry((event.limit, event.hash)).or_default();
             bucket.all.record(bound, event.at_ns, event.units, event.is_check, node);
             if bucket.over != over {
+                // The ceiling does not apply to a window that spans a partition.
                 bucket.settled.restart();
                 bucket.over = over;
             }
@@ -386,6 +390,7 @@ impl PartReading<'_> {
                     bucket.totals.push((node, totals));
                 }
             }
+            // Over the memory bound: keep half of the hashes and leave the rest for a later pass.
             while self.buckets.len() > self.buckets_max && self.part.of < 1 << 32 {
                 let [kept, left] = self.part.halves();
                 self.part = kept;

@@ -216,16 +216,23 @@ impl ClusterReport {
             from_unix_ms: unix_ms(missing.from_ns),
             until_unix_ms: unix_ms(missing.until_ns),
         };
-        let cluster = found.lives.first().map(|life| life.begin.cluster.clone());
         Self {
-            cluster: cluster.unwrap_or_default(),
+            cluster: found.lives[0].begin.cluster.clone(),
             members: found.members,
             unrecorded: found.unrecorded.iter().map(unrecorded).collect(),
             unmet: found.unmet,
             spends: found.limits.iter().map(|limit| limit.totals().spends).sum(),
             sample: found.sample,
-            from_unix_ms: nodes.iter().map(|node| node.from_unix_ms).min().unwrap_or(0),
-            until_unix_ms: nodes.iter().map(|node| node.until_unix_ms).max().unwrap_or(0),
+            from_unix_ms: nodes
+                .iter()
+                .map(|node| node.from_unix_ms)
+                .min()
+                .expect("a cluster has a node"),
+            until_unix_ms: nodes
+                .iter()
+                .map(|node| node.until_unix_ms)
+                .max()
+                .expect("a cluster has a node"),
             clock_error_us: found.alignment.between_ns().map(|ns| ns.div_ceil(1_000)),
             clock_disagreement_us: found.alignment.disagreement_ns.div_ceil(1_000),
             splits: found.unsettled.len(),
@@ -246,7 +253,7 @@ impl LifeReport {
             found.alignment.wall_ns(common_ns).div_euclid(1_000_000)
         };
         let numbers = life.files.iter().map(|file| file.number);
-        let last = numbers.max().unwrap_or(0);
+        let last = numbers.max().expect("an incarnation has a file");
         let here = life.files.len() as u64;
         Self {
             node: life.begin.node.clone(),
@@ -276,9 +283,9 @@ impl LimitReport {
             accuracy,
             rate: Rate { count: numbers.count, period_ns: numbers.period_ns },
             burst: numbers.burst,
-            sync_interval_ns: intervals.max().unwrap_or(0),
+            sync_interval_ns: intervals.max().expect("a cluster has a node"),
             acknowledged_within_ns: ACKNOWLEDGED_WITHIN_NS,
-            held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).unwrap_or(u64::MAX),
+            held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
         });
         let totals = limit.totals();
         let bound = limit.bound();

@@ -272,7 +272,7 @@ fn window_in_words(window: &WindowReport) -> String {
 /// `2026-12-01 00:00:00.123`.
 fn utc(unix_ns: i64) -> String {
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(unix_ns))
-        .unwrap_or(OffsetDateTime::UNIX_EPOCH);
+        .expect("i64 nanoseconds span the years 1677 to 2262");
     format!(
         "{} {:02}:{:02}:{:02}.{:03}",
         at.date(),

@@ -83,7 +83,7 @@ fn write_section(html: &mut String, report: &Report) {
                 }
             }
             (None, refused) => {
-                let why = escape(refused.as_deref().unwrap_or_default());
+                let why = escape(refused.as_deref().expect("a refusal has a reason"));
                 let _ = write!(html, "<td colspan=\"9\" class=\"why\">cannot: {why}</td>");
             }
         }

@@ -35,12 +35,12 @@ pub fn picture(report: &Report) -> String {
     let scale = Scale::of(report);
     draw_head(&mut svg, report, &scale);
     draw_periods(&mut svg, report, &scale, TOP + rows * ROW);
-    for (place, algorithm) in (0..).zip(&report.algorithms) {
-        let base = TOP + place * ROW + CHART;
+    for (place, algorithm) in report.algorithms.iter().enumerate() {
+        let base = TOP + place as u64 * ROW + CHART;
         text(&mut svg, 160, base - CHART / 2, 130, INK, algorithm.algorithm);
         match &algorithm.alone {
             Some(figures) => {
-                let color = COLORS[usize::try_from(place).unwrap_or(0) % COLORS.len()];
+                let color = COLORS[place % COLORS.len()];
                 draw_row(&mut svg, figures, &scale, base, color);
                 let under = format!(
                     "{} passed, {} denied",
@@ -86,7 +86,7 @@ impl Scale {
 
     fn height(&self, count: u64) -> u64 {
         let height = u128::from(CHART) * u128::from(count) / u128::from(self.most);
-        let height = u64::try_from(height).unwrap_or(CHART).min(CHART);
+        let height = u64::try_from(height).expect("no count exceeds the maximum");
         if count > 0 { height.max(HEIGHT_MIN) } else { 0 }
     }
 
@@ -139,7 +139,7 @@ fn draw_periods(svg: &mut Svg, report: &Report, scale: &Scale, bottom: u64) {
     for period in 0..=periods {
         let at_ns = u128::from(period) * period_ns;
         let x = u128::from(RIGHT - LEFT) * at_ns / length_ns;
-        let x = LEFT + u64::try_from(x).unwrap_or(0);
+        let x = LEFT + u64::try_from(x).expect("the period starts within the chart");
         let _ = write!(lines, "M{x} {TOP}V{bottom}");
         let at_ms = u64::try_from(at_ns / 1_000_000).unwrap_or(u64::MAX);
         anchored(svg, x, bottom + 150, "middle", &mark(at_ms));

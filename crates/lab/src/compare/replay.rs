@@ -123,7 +123,7 @@ impl Replay {
                 let first = Denials { first_unix_ns: at_ns, ..Denials::default() };
                 self.denials.insert(verdict.limit_name.to_owned(), first);
             }
-            let Some(denials) = self.denials.get_mut(verdict.limit_name) else { continue };
+            let denials = self.denials.get_mut(verdict.limit_name).expect("inserted above");
             if let Some((count, _)) = denials.keys.get_mut(&call.key) {
                 *count += 1;
             } else if *pairs < DENIED_KEYS_MAX {

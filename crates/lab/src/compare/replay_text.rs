@@ -122,11 +122,11 @@ fn hours_in_words(text: &mut String, hours: &[HourReport]) {
 fn shortened(hours: &[HourReport]) -> Vec<HourReport> {
     let mut hours = hours.to_vec();
     while hours.len() > HOURS_MAX {
-        let Some(first) = hours.first().copied() else { break };
+        let first = hours[0];
         let length_ms = first.length_ms * 2;
         let span = |hour: &HourReport| (hour.from_unix_ms - first.from_unix_ms) / length_ms;
         let sum = |part: &[HourReport]| HourReport {
-            from_unix_ms: first.from_unix_ms + part.first().map_or(0, span) * length_ms,
+            from_unix_ms: first.from_unix_ms + span(&part[0]) * length_ms,
             length_ms,
             calls: part.iter().map(|hour| hour.calls).sum(),
             denied: part.iter().map(|hour| hour.denied).sum(),

@@ -190,7 +190,9 @@ impl Figures {
             longest_wait_ms: judgement.longest_wait.to_ms().unwrap_or(0),
             never: judgement.never,
             delayed: delays.delayed,
-            mean_delay_ms: u64::try_from(mean_delay_ns).unwrap_or(u64::MAX).div_ceil(NS_PER_MS),
+            mean_delay_ms: u64::try_from(mean_delay_ns)
+                .expect("a mean of u64 values")
+                .div_ceil(NS_PER_MS),
             longest_delay_ms: delays.longest_ns.div_ceil(NS_PER_MS),
             bytes_per_key: judgement.memory.bytes_per_key(),
             table_bytes: judgement.memory.bytes,

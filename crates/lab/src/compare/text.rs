@@ -49,7 +49,7 @@ pub fn in_words(report: &Report) -> String {
             (Some(figures), _) => rows.push(row(algorithm.algorithm, figures, slots(report))),
             (None, refused) => rows.push(vec![
                 algorithm.algorithm.to_owned(),
-                format!("cannot: {}", refused.as_deref().unwrap_or_default()),
+                format!("cannot: {}", refused.as_deref().expect("a refusal has a reason")),
             ]),
         }
     }
@@ -220,7 +220,7 @@ pub(super) fn bars(counts: &[u64], columns: usize) -> String {
     let height = |sum: &u64| {
         // Round up, so that a small count stays visible.
         let eighths = (u128::from(*sum) * 8).div_ceil(u128::from(most));
-        HEIGHTS[usize::try_from(eighths).unwrap_or(8).min(8)]
+        HEIGHTS[usize::try_from(eighths).expect("no sum exceeds the maximum")]
     };
     sums.iter().map(height).collect()
 }
@@ -247,7 +247,7 @@ pub(super) fn duration_ns(ns: u64) -> String {
 /// `2026-12-01 00:00:00`, and milliseconds where there are any.
 pub(super) fn utc(unix_ms: u64) -> String {
     let ns = i128::from(unix_ms) * 1_000_000;
-    let at = OffsetDateTime::from_unix_timestamp_nanos(ns).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    let at = OffsetDateTime::from_unix_timestamp_nanos(ns).expect("u64 nanoseconds end in 2554");
     let mut text = format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second());
     if at.millisecond() > 0 {
         let _ = write!(text, ".{:03}", at.millisecond());

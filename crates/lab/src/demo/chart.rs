@@ -175,7 +175,7 @@ impl Cell {
 
     fn look(&self, ink: Ink) -> (&'static str, Style) {
         let (lower, size) = self.lower;
-        let block = |eighths: u64| LOWER[usize::try_from(eighths).unwrap_or(8).min(8)];
+        let block = |eighths: u64| LOWER[usize::try_from(eighths).expect("at most 8 eighths")];
         match (ink, self.upper) {
             // Shades have no partial blocks.
             (Ink::Plain, upper) => {
@@ -201,7 +201,7 @@ impl Cell {
 /// left. Returns the new right edge of the free space.
 fn draw_label(area: Rect, x: u16, free: u16, total: u64, buffer: &mut Buffer) -> u16 {
     let text = total.to_string();
-    let width = u16::try_from(text.len()).unwrap_or(u16::MAX);
+    let width = u16::try_from(text.len()).expect("a u64 has at most 20 digits");
     let style = Style::new().add_modifier(Modifier::BOLD);
     let right = x.saturating_add(1);
     if right.saturating_add(width) <= free {

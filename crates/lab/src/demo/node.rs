@@ -230,7 +230,7 @@ impl Desk {
                     board.answered(index, kind, decision.verdict.reason, true);
                 });
             }
-            Err(_) => {}
+            Err(error) => unreachable!("the demo's request is valid: {error}"),
         }
     }
 
@@ -239,7 +239,7 @@ impl Desk {
         let status = self.member.status_now().await;
         let peek = Request::check(ENDPOINT, KEY).with_cost(0);
         let decision = self.member.limiter().decide(now_ns, &peek);
-        let level = decision.ok().and_then(|decision| decision.verdict.remaining);
+        let level = decision.expect("the demo's request is valid").verdict.remaining;
         let view = NodeView::new(&status.cluster, self.member.has_started(), level);
         *self.board.views[self.index].lock() = view;
     }

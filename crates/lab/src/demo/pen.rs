@@ -41,7 +41,7 @@ impl<'b> Pen<'b> {
 /// Right-aligns `text` in `area`, truncating its end if needed. Returns the area to its left, minus
 /// a gap of one column.
 pub(super) fn right(area: Rect, text: &str, style: Style, buffer: &mut Buffer) -> Rect {
-    let width = u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
+    let width = u16::try_from(text.chars().count()).expect("labels are short");
     let x = area.right().saturating_sub(width).max(area.x);
     let room = usize::from(area.right().saturating_sub(x));
     buffer.set_stringn(x, area.y, text, room, style);

@@ -65,7 +65,7 @@ pub(super) struct Look {
 impl Picture<'_> {
     /// Draws as much of the dashboard as fits into `area`.
     pub(super) fn draw(&self, look: Look, area: Rect, buffer: &mut Buffer) {
-        let nodes = u16::try_from(self.world.nodes.len()).unwrap_or(u16::MAX);
+        let nodes = u16::try_from(self.world.nodes.len()).expect("a demo has few nodes");
         let fixed = ROWS_FIXED.saturating_add(nodes);
         let left = area.height.saturating_sub(fixed);
         if area.width < WIDTH_MIN || left < ROWS_LEFT_MIN {
@@ -187,7 +187,7 @@ impl Picture<'_> {
                 break;
             }
             let text = format!("▴{mark}");
-            let width = u16::try_from(text.chars().count()).unwrap_or(u16::MAX);
+            let width = u16::try_from(text.chars().count()).expect("labels are short");
             // Omit the label rather than truncate it.
             let text = if width <= free.saturating_sub(x) { text.as_str() } else { "▴" };
             if x < free {

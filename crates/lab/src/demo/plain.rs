@@ -128,7 +128,7 @@ pub(super) fn summary(figures: &Figures, story: &Story, now_ns: u64) -> String {
             format!(
                 "worst of all windows: {} above burst + rate x its length ({} % of the burst)",
                 tenths(worst),
-                tenths((worst * 100).checked_div(offer.burst).unwrap_or(0)),
+                tenths(worst * 100 / offer.burst),
             )
         },
         format!(

@@ -121,7 +121,7 @@ impl Script {
     /// Returns the default script for `members` nodes, which must be a valid demo size.
     pub(super) fn auto(members: usize) -> Self {
         let last = node_name(members.saturating_sub(1));
-        Self::parse(&AUTO.replace("LAST", &last), members).unwrap_or_default()
+        Self::parse(&AUTO.replace("LAST", &last), members).expect("the default script is valid")
     }
 
     /// Parses steps such as `2s burst, 4s cut c`, in any order.

@@ -246,6 +246,6 @@ fn why_not(action: Action) -> &'static str {
         Action::Kill(_) => "it does not run",
         Action::Join(_) => "it runs",
         Action::Burst => "nobody runs, or the last one is not answered yet",
-        Action::Lull | Action::Quit => "it cannot be",
+        Action::Lull | Action::Quit => unreachable!("`{action}` is always possible"),
     }
 }

@@ -47,7 +47,7 @@ impl Event {
     pub(super) fn outcome_line(&self) -> Option<String> {
         let outcome = self.outcome.as_ref()?;
         let at = seconds(self.at_ms + outcome.after_ms);
-        let mark = self.mark.as_deref().unwrap_or_default();
+        let mark = self.mark.as_deref().expect("only actions have outcomes");
         Some(format!("{at:>7}  {} after {mark}: {}", duration(outcome.after_ms), outcome.what))
     }
 

@@ -57,7 +57,7 @@ impl Columns {
     fn new(area: Rect, nodes: usize) -> Self {
         let up_to = |end: u16| Rect { width: end.min(area.width), ..area };
         // `A B C 3/3`.
-        let reach = u16::try_from(2 * nodes + 5).unwrap_or(u16::MAX);
+        let reach = u16::try_from(2 * nodes + 5).expect("a demo has few nodes");
         let after = SHARE + LEVEL + COUNTS + reach + HEARD + 1;
         let width = area.width.saturating_sub(BARS_AT.saturating_add(after)).min(BAR_WIDTH_MAX);
         let mut x = area.x + BARS_AT.min(area.width);
@@ -183,7 +183,7 @@ impl Table<'_> {
                 (_, EIGHTHS) => block,
                 (Ink::Plain, 4..) => block,
                 (Ink::Plain, _) => " ",
-                (Ink::Colour, _) => LEFT[usize::try_from(filled).unwrap_or(0)],
+                (Ink::Colour, _) => LEFT[usize::try_from(filled).expect("at most 8 eighths")],
             };
             buffer.set_string(x, area.y, symbol, style);
         }

@@ -123,9 +123,9 @@ impl Tally {
     /// Records a call to `node`.
     pub(super) fn asked(&mut self, now_ns: u64, node: usize, kind: Kind) {
         self.figures.totals.asked += 1;
-        count(&mut self.figures.slot(now_ns).asked, node);
+        self.figures.slot(now_ns).asked[node] += 1;
         let decision = self.central.decide(now_ns, &Request::check(ENDPOINT, KEY));
-        if decision.is_ok_and(|decision| decision.verdict.allowed) {
+        if decision.expect("the demo's request is valid").verdict.allowed {
             self.figures.central_admitted += 1;
             self.figures.burst.central += u64::from(kind == Kind::Burst);
         }
@@ -145,7 +145,7 @@ impl Tally {
         match reason {
             Reason::Ok => {
                 self.figures.totals.admitted += 1;
-                count(&mut self.figures.slot(now_ns).admitted, node);
+                self.figures.slot(now_ns).admitted[node] += 1;
                 self.figures.windows.record(
                     &self.figures.bound,
                     now_ns.cast_signed(),
@@ -216,7 +216,7 @@ impl Figures {
     /// Returns the last `count` slots completed at `now_ns`, oldest first.
     pub(super) fn latest(&self, now_ns: u64, count: usize) -> impl Iterator<Item = (u64, Slot)> {
         let current = self.number(now_ns);
-        let from = current.saturating_sub(u64::try_from(count).unwrap_or(u64::MAX));
+        let from = current.saturating_sub(count as u64);
         (from..current).map(|number| (number, self.slot_at(number)))
     }
 
@@ -233,7 +233,7 @@ impl Figures {
 
     /// Sums the completed slots of the last second.
     pub(super) fn last_second(&self, now_ns: u64) -> Slot {
-        let slots = usize::try_from(SLOTS_PER_S).unwrap_or(usize::MAX);
+        let slots = usize::try_from(SLOTS_PER_S).expect("a small constant");
         let mut sum = Slot::default();
         for (_, slot) in self.latest(now_ns, slots) {
             for node in 0..MEMBERS_MAX {
@@ -264,12 +264,6 @@ impl Figures {
             place -= 1;
         }
         &mut self.slots[place]
-    }
-}
-
-fn count(counts: &mut [u64; MEMBERS_MAX], node: usize) {
-    if let Some(count) = counts.get_mut(node) {
-        *count += 1;
     }
 }
 

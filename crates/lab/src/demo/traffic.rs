@@ -34,14 +34,15 @@ impl Traffic {
     /// Returns the rate of `node` in millicalls per second, `at_ms` after the traffic started. The
     /// load of dead nodes moves to the others.
     pub(super) fn milli_per_s(&self, node: usize, at_ms: u64, alive: &[bool]) -> u64 {
-        let is_alive = |node: usize| alive.get(node).copied().unwrap_or(false);
+        let is_alive = |node: usize| alive[node];
         if !is_alive(node) {
             return 0;
         }
         let weights = self.weights(at_ms);
+        // The sum is positive, because it includes the weight of `node`.
         let all: u64 =
             (0..self.members).filter(|other| is_alive(*other)).map(|it| weights[it]).sum();
-        (self.per_s * 1_000 * weights[node]).checked_div(all).unwrap_or(0)
+        self.per_s * 1_000 * weights[node] / all
     }
 
     /// The weight of each node at `at_ms`, times [`SHIFT_MS`].
@@ -84,7 +85,7 @@ pub(super) struct Caller {
 impl Caller {
     /// Creates the generator for `node`.
     pub(super) fn new(traffic: Traffic, node: usize) -> Self {
-        let stream = u64::MAX - u64::try_from(node).unwrap_or(0);
+        let stream = u64::MAX - node as u64;
         Self { traffic, node, rng: stream_rng(traffic.seed, stream), begun: 0 }
     }
 

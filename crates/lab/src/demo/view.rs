@@ -111,10 +111,7 @@ impl World<'_> {
 
     /// Returns whether both nodes run and the relay connects them.
     fn is_joined(&self, node: usize, peer: usize) -> bool {
-        let is_there = |index: usize| {
-            let is_cut = self.cut.get(index).copied().unwrap_or(false);
-            !is_cut && self.nodes.get(index).is_some_and(|view| view.life != Life::Dead)
-        };
+        let is_there = |index: usize| !self.cut[index] && self.nodes[index].life != Life::Dead;
         node != peer && is_there(node) && is_there(peer)
     }
 
@@ -147,7 +144,7 @@ impl World<'_> {
                     (0, 1) => " holds",
                     (0, _) => " hold",
                 };
-                let members = nodes.first().map_or(0, |first| self.nodes[*first].members);
+                let members = self.nodes[nodes[0]].members;
                 let who = letters(nodes);
                 if *size == members {
                     format!("{who}{verb} one limit")
@@ -162,8 +159,7 @@ impl World<'_> {
     /// Lists `node` and the peers that it reaches, as in `A B ·`.
     pub(super) fn reach(&self, node: usize) -> String {
         let reaches = |it: usize| {
-            self.nodes.get(node).is_some_and(|view| view.life != Life::Dead)
-                && (it == node || self.nodes[node].reaches[it])
+            self.nodes[node].life != Life::Dead && (it == node || self.nodes[node].reaches[it])
         };
         let marks: Vec<_> =
             (0..self.nodes.len()).map(|it| if reaches(it) { letter(it) } else { "·" }).collect();

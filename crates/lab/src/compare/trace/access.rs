@@ -17,14 +17,14 @@ pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     let unix_ns = moment::parse_log(time).ok_or("its time is not as in a common log")?;
     let (request, rest) = quoted(rest).ok_or(NOT_ONE)?;
     let mut words = who.split(' ');
-    let address = words.next().unwrap_or_default();
+    let address = words.next().expect("a split is never empty");
     // Apache can be configured to write the virtual host before the address.
     let is_address = |word: &str| word.parse::<std::net::IpAddr>().is_ok();
     let second = who.split(' ').nth(1).filter(|word| is_address(word) && !is_address(address));
     let address = second.unwrap_or(address);
     let field = match key {
         None | Some("address") => address,
-        Some("user") => who.rsplit(' ').next().unwrap_or_default(),
+        Some("user") => who.rsplit(' ').next().expect("a split is never empty"),
         Some("agent") => agent(rest).unwrap_or_default(),
         Some(other) => {
             return Err(format!("an access log has no field `{other}`; it has {KEYS}"));
