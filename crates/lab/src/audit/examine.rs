@@ -163,7 +163,7 @@ pub(super) fn examine_within(
         let judged = limits.values().map(|limit| &limit.name);
         let names: Vec<_> = judged.chain(&unjudged).map(|name| format!("`{name}`")).collect();
         return Err(format!(
-            "no spend of `{wanted}` is recorded; those with any: {}",
+            "no usage of `{wanted}` is recorded; limits with usage: {}",
             names.join(", ")
         ));
     }

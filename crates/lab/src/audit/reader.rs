@@ -38,13 +38,13 @@ pub enum Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoAudit => f.write_str("this is no audit file of rlnode"),
-            Self::Version(version) => write!(f, "version {version} of the format is not known"),
+            Self::NoAudit => f.write_str("not an rlnode audit file"),
+            Self::Version(version) => write!(f, "unsupported format version {version}"),
             Self::CutOff => f.write_str("it ends in the middle of a block"),
             Self::Checksum => f.write_str("the checksum of a block is wrong"),
             Self::Length => f.write_str("the length of a block is wrong"),
-            Self::Malformed => f.write_str("a block holds what is no record"),
-            Self::NoBegin => f.write_str("it does not say whose it is"),
+            Self::Malformed => f.write_str("a block contains a malformed record"),
+            Self::NoBegin => f.write_str("the first block does not identify the node"),
             Self::System(error) => write!(f, "it cannot be read: {error}"),
         }
     }

@@ -173,7 +173,7 @@ impl Survey {
             life.files.push(AuditFile { path: path.clone(), number: begin.file });
         }
         if survey.lives.len() > LIVES_MAX {
-            return Err(format!("more than {LIVES_MAX} starts of nodes; name fewer files"));
+            return Err(format!("more than {LIVES_MAX} incarnations; pass fewer files"));
         }
         let mut lives = std::mem::take(&mut survey.lives);
         for life in &mut lives {

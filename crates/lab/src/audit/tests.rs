@@ -180,7 +180,7 @@ fn limits_that_are_no_buckets_are_named_with_their_sums_and_not_judged() {
     assert_eq!(only(&only_log).unjudged, [unjudged("log", "sliding-log")]);
     assert!(only(&only_log).limits.is_empty());
     let refused = examine(&files_in(place.path()), &options("other")).expect_err("there is none");
-    assert!(refused.ends_with("those with any: `leaky`, `log`, `page`"), "{refused}");
+    assert!(refused.ends_with("limits with usage: `leaky`, `log`, `page`"), "{refused}");
 }
 
 #[test]
@@ -380,8 +380,9 @@ fn clocks_of_machines_are_put_into_one_by_what_they_measured() {
     let paths = two_machines(place.path(), true);
     let findings = examine(&paths, &Options::default()).unwrap();
     let cluster = only(&findings);
-    let by_name =
-        |name: &str| cluster.lives.iter().position(|life| life.begin.node == name).expect("a life");
+    let by_name = |name: &str| {
+        cluster.lives.iter().position(|life| life.begin.node == name).expect("an incarnation")
+    };
     let (a, b) = (by_name("a"), by_name("b"));
     let apart = cluster.alignment.common(a, 110 * S) - cluster.alignment.common(b, 60 * S);
     let error_ns = cluster.alignment.between_ns().unwrap();
@@ -420,7 +421,7 @@ fn times_in_which_a_member_was_missing_are_not_judged() {
     file(place.path(), &first, &[(at(0), at(40), records)], WALL_AHEAD_NS);
     let findings = examined(place.path());
     let cluster = only(&findings);
-    let [b] = cluster.unrecorded.as_slice() else { panic!("one start of b") };
+    let [b] = cluster.unrecorded.as_slice() else { panic!("one incarnation of b") };
     assert_eq!((b.node.as_str(), b.life, cluster.unmet), ("b", 2, 0));
     let limit = &cluster.limits[0];
     assert_eq!(limit.worst[0].1.units, 9);

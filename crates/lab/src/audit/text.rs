@@ -21,7 +21,7 @@ pub fn in_words(report: &Report) -> String {
         let _ = writeln!(text, "damaged: {file} from byte {at_byte}: {what}; read up to there");
     }
     for file in &report.copies {
-        let _ = writeln!(text, "left out: {file} is a copy of another");
+        let _ = writeln!(text, "skipped: {file} duplicates another file");
     }
     text.push_str(match report.within {
         true => "no limit is above its ceiling",
@@ -29,7 +29,7 @@ pub fn in_words(report: &Report) -> String {
     });
     let missing = missing_in_words(report);
     if !missing.is_empty() {
-        let _ = write!(text, ", of what is here; MISSING: {}", missing.join("; "));
+        let _ = write!(text, " in these records; MISSING: {}", missing.join("; "));
     }
     text.push('\n');
     text
@@ -40,30 +40,30 @@ fn missing_in_words(report: &Report) -> Vec<String> {
     let mut missing = Vec::new();
     for cluster in &report.clusters {
         for life in &cluster.unrecorded {
-            missing.push(format!("the records of {}, started as {}", life.node, life.life));
+            missing.push(format!("the records of {}, incarnation {}", life.node, life.life));
         }
         if cluster.unmet > 0 {
-            missing.push(format!("the records of {} members that nobody met", cluster.unmet));
+            missing.push(format!("the records of {} unknown members", cluster.unmet));
         }
         for life in &cluster.nodes {
             if life.missing_files > 0 {
                 missing.push(format!("{} files of {}", life.missing_files, life.node));
             }
             if life.missing_spends > 0 {
-                missing.push(format!("{} spends of {}", life.missing_spends, life.node));
+                missing.push(format!("{} records of {}", life.missing_spends, life.node));
             }
             if uncovered_ms(life) > 0 {
                 missing.push(format!("{} of {}", duration(uncovered_ms(life)), life.node));
             }
         }
         if cluster.limits.is_empty() && cluster.unjudged.is_empty() {
-            missing.push("any spend to judge".to_owned());
+            missing.push("any usage to judge".to_owned());
         }
         for limit in &cluster.unjudged {
             missing.push(format!("a judgement of {} ({})", limit.limit, limit.algorithm));
         }
         for limit in cluster.limits.iter().filter(|it| it.judgement == Judgement::Nothing) {
-            missing.push(format!("anything to judge of {}", limit.limit));
+            missing.push(format!("any checks of {} to judge", limit.limit));
         }
     }
     missing.extend(report.damaged.iter().map(|damage| format!("the rest of {}", damage.file)));
@@ -79,10 +79,10 @@ fn uncovered_ms(life: &LifeReport) -> u64 {
 
 fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
     let spends = cluster.spends;
-    let what = if cluster.cluster.is_empty() { "a node in no cluster" } else { "cluster " };
+    let what = if cluster.cluster.is_empty() { "a standalone node" } else { "cluster " };
     let _ = writeln!(
         text,
-        "{what}{}: {spends} spends, {}, {} to {} UTC",
+        "{what}{}: {spends} records, {}, {} to {} UTC",
         cluster.cluster,
         if cluster.sample == 1 {
             "of every key".to_owned()
@@ -95,8 +95,7 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
     for life in &cluster.unrecorded {
         let _ = writeln!(
             text,
-            "  MISSING: no records of {}, started as {}, which others counted from {} to {}: what it \
-             let through is not in these figures",
+            "  MISSING: no records of {}, incarnation {}, which peers reached from {} to {}: these figures omit its usage",
             life.node,
             life.life,
             utc(life.from_unix_ms.saturating_mul(1_000_000)),
@@ -106,46 +105,44 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
     if cluster.unmet > 0 {
         let _ = writeln!(
             text,
-            "  MISSING: no records of {} of {} members, which nobody here met",
+            "  MISSING: no records of {} of {} members, which no recorded node saw",
             cluster.unmet, cluster.members
         );
     }
     match cluster.clock_error_us {
-        Some(0) => text.push_str("  clocks: one for all\n"),
+        Some(0) => text.push_str("  clocks: all nodes share one clock\n"),
         Some(us) => {
             let _ = writeln!(
                 text,
-                "  clocks: between two nodes wrong by {} at most{}",
+                "  clocks: the error between two nodes is at most {}{}",
                 millis(us),
                 match cluster.clock_disagreement_us {
                     0 => String::new(),
-                    us => format!("; two measures of one difference are {} apart", millis(us)),
+                    us => format!("; two measurements of one offset are {} apart", millis(us)),
                 }
             );
         }
-        None => text.push_str(
-            "  clocks: NOT MEASURED between all nodes; their wall clocks are taken for right\n",
-        ),
+        None => {
+            text.push_str("  clocks: NOT MEASURED between all nodes; trusting their wall clocks\n")
+        }
     }
     if cluster.splits > 0 {
         let _ = writeln!(
             text,
-            "  not all members reached each other, or it is not known, {} times, {} in all: no \
-             ceiling is stated for these",
+            "  {} known or possible partitions, {} in total: the ceiling does not apply to them",
             cluster.splits,
             duration(cluster.split_ms)
         );
     }
     if cluster.late > 0 {
-        let _ =
-            writeln!(text, "  {} spends came late and count later than they were", cluster.late);
+        let _ = writeln!(text, "  {} records arrived late and count at a later time", cluster.late);
     }
     cluster.nodes.iter().for_each(|node| life_in_words(text, node));
     cluster.limits.iter().for_each(|limit| limit_in_words(text, cluster, limit));
     for limit in &cluster.unjudged {
         let _ = writeln!(
             text,
-            "limit {}: {}; {} spends, {} units admitted; NOT JUDGED: only token and leaky buckets \
+            "limit {}: {}; {} records, {} units admitted; NOT JUDGED: only token and leaky buckets \
              have a rate and a burst to compare a window with",
             limit.limit, limit.algorithm, limit.spends, limit.admitted
         );
@@ -155,7 +152,7 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
 fn life_in_words(text: &mut String, life: &LifeReport) {
     let _ = write!(
         text,
-        "  node {}, started as {}: {} spends in {}, from {}",
+        "  node {}, incarnation {}: {} records in {}, from {}",
         life.node,
         life.life,
         life.spends,
@@ -168,17 +165,17 @@ fn life_in_words(text: &mut String, life: &LifeReport) {
     if life.missing_files > 0 {
         let _ = write!(
             text,
-            "; {} files are not here, {} of them removed to keep within the bound",
+            "; {} files are missing, {} of them deleted to stay within the size limit",
             life.missing_files, life.removed_files
         );
     }
     if life.missing_spends > 0 {
-        let _ = write!(text, "; {} spends MISSING, by its own count", life.missing_spends);
+        let _ = write!(text, "; {} records MISSING, by its own count", life.missing_spends);
     }
     text.push_str(if life.ended {
-        "; stopped in order\n"
+        "; shut down cleanly\n"
     } else {
-        "; it runs, or did not stop in order: up to a second is missing at the end\n"
+        "; still running, or did not shut down cleanly: up to a second is missing at the end\n"
     });
 }
 
@@ -186,7 +183,7 @@ fn limit_in_words(text: &mut String, cluster: &ClusterReport, limit: &LimitRepor
     let rate = Rate { count: limit.rate_count, period_ns: limit.rate_period_ns };
     let _ = write!(
         text,
-        "limit {}{}: {}, burst {}, {}; {} {}, {} spends, {} units admitted",
+        "limit {}{}: {}, burst {}, {}; {} {}, {} records, {} units admitted",
         limit.limit,
         if limit.shadow { " (shadow)" } else { "" },
         config::show_rate(rate),
@@ -197,18 +194,17 @@ fn limit_in_words(text: &mut String, cluster: &ClusterReport, limit: &LimitRepor
         limit.totals.spends,
         limit.totals.admitted
     );
-    for (units, what) in [(limit.totals.debited, "debited"), (limit.totals.refunded, "given back")]
-    {
+    for (units, what) in [(limit.totals.debited, "debited"), (limit.totals.refunded, "refunded")] {
         if units > 0 {
             let _ = write!(text, ", {units} {what}");
         }
     }
     text.push('\n');
     if limit.numbers_differ {
-        text.push_str("  its numbers were not the same everywhere; these are the most generous\n");
+        text.push_str("  its parameters varied; these are the most generous\n");
     }
     for (node, totals) in limit.by_node.iter().filter(|_| limit.by_node.len() > 1) {
-        let _ = writeln!(text, "  {node}: {} units in {} spends", totals.admitted, totals.spends);
+        let _ = writeln!(text, "  {node}: {} units in {} records", totals.admitted, totals.spends);
     }
     for window in &limit.worst {
         let _ = writeln!(text, "  worst window of key {}: {}", window.key, window_in_words(window));
@@ -222,7 +218,7 @@ fn limit_in_words(text: &mut String, cluster: &ClusterReport, limit: &LimitRepor
         "  ceiling: {} units above burst + rate * t, proven for {}: {}",
         limit.ceiling,
         match cluster.members {
-            1 => "a node alone".to_owned(),
+            1 => "a single node".to_owned(),
             members => format!("{members} members that reach each other"),
         },
         judgement_in_words(limit)
@@ -235,9 +231,9 @@ fn judgement_in_words(limit: &LimitReport) -> &'static str {
     match limit.judgement {
         Judgement::Within => "within",
         Judgement::Above if is_sure => "ABOVE",
-        Judgement::Above => "ABOVE, but by less than the clocks may be wrong",
+        Judgement::Above => "ABOVE, but by less than the clock error",
         Judgement::NotStated => {
-            "above, but debits or refunds are among the spends, and it is of checks alone"
+            "above, but the usage includes debits or refunds, and the ceiling covers only checks"
         }
         Judgement::Nothing => "nothing to judge",
     }
@@ -261,7 +257,7 @@ fn window_in_words(window: &WindowReport) -> String {
     }
     match (window.excess_least, window.excess_most) {
         (Some(least), Some(most)) if overshoot > 0 => {
-            let _ = write!(text, ", excess between {least} and {most} whatever the clocks");
+            let _ = write!(text, ", overshoot between {least} and {most} given the clock error");
         }
         (None, _) if overshoot > 0 => text.push_str(", if the wall clocks are right"),
         _ => {}

@@ -45,11 +45,10 @@ pub fn run_trace(
 pub(super) fn nothing_in<R: BufRead>(trace: &Trace<R>) -> io::Error {
     let counts = trace.counts();
     let why = match counts.told.first() {
-        Some((line, why)) => format!(
-            "none of its {} lines is a call that can be read; line {line}: {why}",
-            counts.lines
-        ),
-        None => "there is no call in it".to_owned(),
+        Some((line, why)) => {
+            format!("none of its {} lines is a valid call; line {line}: {why}", counts.lines)
+        }
+        None => "it contains no calls".to_owned(),
     };
     io::Error::new(io::ErrorKind::InvalidData, why)
 }
@@ -83,6 +82,6 @@ mod tests {
     fn a_trace_without_calls_says_why() {
         let error = run("x,y\n").expect_err("no call").to_string();
         assert!(error.contains("none of its 1 lines") && error.contains("line 1:"), "{error}");
-        assert_eq!(run("").expect_err("nothing").to_string(), "there is no call in it");
+        assert_eq!(run("").expect_err("nothing").to_string(), "it contains no calls");
     }
 }

@@ -56,7 +56,7 @@ fn write_section(html: &mut String, report: &Report) {
     let _ = writeln!(
         html,
         "<table>\n<tr><th></th><th>passed</th><th>denied</th><th>worst 1&nbsp;s</th>\
-         <th>worst 2&nbsp;s</th><th>worst {}</th><th>denied for</th><th>told to wait</th><th>delay</th>\
+         <th>worst 2&nbsp;s</th><th>worst {}</th><th>denied for</th><th>longest wait</th><th>delay</th>\
          <th>bytes/key</th></tr>",
         escape(&period(report.period_ns))
     );
@@ -127,7 +127,7 @@ mod tests {
         let html = page(&[report(GRID[1], Traffic::WindowEdge), report(GRID[1], Traffic::Burst)]);
         assert!(html.contains("section { display: none; }"));
         assert!(html.contains("section:first-of-type"));
-        assert!(html.contains("<form hidden>"), "what does nothing is not shown");
+        assert!(html.contains("<form hidden>"), "the form needs the script");
         let first = html.find("data-traffic=").expect("a section");
         assert!(
             html[first..].starts_with("data-traffic=\"window-edge\""),

@@ -52,7 +52,7 @@ pub fn picture(report: &Report) -> String {
                 text(&mut svg, 160, base - CHART / 2 + 310, 105, PALE_INK, &worst);
             }
             None => {
-                text(&mut svg, LEFT, base - CHART / 2, 110, PALE_INK, "cannot have these numbers");
+                text(&mut svg, LEFT, base - CHART / 2, 110, PALE_INK, "unsupported parameters");
             }
         }
     }
@@ -117,7 +117,7 @@ fn draw_head(svg: &mut Svg, report: &Report, scale: &Scale) {
     );
     text(svg, 160, 290, 160, INK, &head);
     let legend = format!(
-        "units in each {}, {} at the top; asked for in grey, let through in colour",
+        "units in each {}, {} at the top; requested in grey, admitted in colour",
         duration_ns(scale.slot_ns),
         grouped(scale.most)
     );
@@ -188,7 +188,7 @@ mod tests {
         let want = "M1700 1000H2800V320H5000V660H6100V1000H7200V932H8300V1000z";
         assert_eq!(path, want);
         assert_eq!(scale.height(1), 68);
-        assert_eq!(Scale { most: 10_000, ..scale }.height(1), HEIGHT_MIN, "little is not nothing");
+        assert_eq!(Scale { most: 10_000, ..scale }.height(1), HEIGHT_MIN, "stays visible");
     }
 
     #[test]

@@ -40,14 +40,14 @@ pub fn replay_in_words(report: &ReplayReport) -> String {
     if report.missing > 0 {
         let _ = writeln!(
             text,
-            "{} times a limit lacked an attribute of its key: a trace tells of `ip` alone",
+            "{} times a limit lacked an attribute of its key: a trace provides only `ip`",
             grouped(report.missing)
         );
     }
     if report.full > 0 {
         let _ = writeln!(
             text,
-            "{} times a new key found no room in [memory], and `when_full` answered",
+            "{} times [memory] was full, and `when_full` decided for a new key",
             grouped(report.full)
         );
     }
@@ -88,7 +88,7 @@ fn limits_in_words(text: &mut String, limits: &[LimitReport]) {
         if limit.denied_others > 0 {
             let _ = writeln!(
                 text,
-                "  {} denials more are of keys that were too many to keep apart",
+                "  {} further denials are not tracked by key: there were too many keys",
                 grouped(limit.denied_others)
             );
         }

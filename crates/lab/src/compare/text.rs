@@ -41,7 +41,7 @@ pub fn in_words(report: &Report) -> String {
         .collect();
     head.push(format!("worst {period}"));
     head.extend(
-        ["denied for", "told to wait", "delay", "bytes/key", "passed over time"].map(Into::into),
+        ["denied for", "longest wait", "delay", "bytes/key", "passed over time"].map(Into::into),
     );
     let mut rows = vec![head];
     for algorithm in &report.algorithms {
@@ -97,10 +97,10 @@ fn notes(text: &mut String, report: &Report) {
         let _ = writeln!(
             text,
             "passed and worst are units, of {}; bytes/key: of the tables of {} keys at their largest{}",
-            if report.trace.is_some() { "all keys and of the fullest key" } else { "one key" },
+            if report.trace.is_some() { "all keys and of the busiest key" } else { "one key" },
             grouped(figures.keys),
             if report.trace.is_some() && figures.keys < KEYS_FEW {
-                ": few keys look costly, for tables have a least size"
+                ": with few keys, the minimum table size inflates this"
             } else {
                 ""
             }
@@ -110,7 +110,7 @@ fn notes(text: &mut String, report: &Report) {
     if overflowed > 0 {
         let _ = writeln!(
             text,
-            "{} calls found no room in a million entries: their keys shared one bucket",
+            "{} calls shared one bucket, because the table of a million entries was full",
             grouped(overflowed)
         );
     }
@@ -118,7 +118,7 @@ fn notes(text: &mut String, report: &Report) {
     if unmeasured > 0 {
         let _ = writeln!(
             text,
-            "{} calls are of keys beyond {} at a time: not in `worst` and `denied for`",
+            "{} calls are missing from `worst` and `denied for`: more than {} keys were active",
             grouped(unmeasured),
             grouped(sim::compare::MEASURED_KEYS_MAX as u64)
         );
@@ -131,7 +131,7 @@ fn clusters_in_words(
     period: &str,
     algorithms: &[AlgorithmReport],
 ) {
-    let _ = writeln!(text, "\non {nodes} nodes that are asked at random, beside one exact node");
+    let _ = writeln!(text, "\non {nodes} randomly chosen nodes, compared with one exact node");
     let head = [
         "",
         "passed",

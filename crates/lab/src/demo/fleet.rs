@@ -196,7 +196,7 @@ impl Fleet {
         self.board.set_alive(index, true);
         let caller = Caller::new(self.traffic, index);
         let running = Running::start(index, member, caller, Arc::clone(&self.board))
-            .map_err(|error| DemoError::System("a thread", error))?;
+            .map_err(|error| DemoError::System("thread", error))?;
         self.nodes[index] = Place::Running(running);
         Ok(())
     }
@@ -225,7 +225,7 @@ impl Drop for Fleet {
 }
 
 fn network(seed: u64, real: &[SocketAddr]) -> Result<Relay, DemoError> {
-    Relay::start(seed, real).map_err(|error| DemoError::System("a network of its own", error))
+    Relay::start(seed, real).map_err(|error| DemoError::System("relay", error))
 }
 
 /// Addresses on loopback that were free a moment ago, all different.
@@ -234,5 +234,5 @@ fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, DemoError> {
         (0..count).map(|_| UdpSocket::bind(("127.0.0.1", 0))).collect();
     sockets
         .and_then(|sockets| sockets.iter().map(UdpSocket::local_addr).collect())
-        .map_err(|error| DemoError::System("ports", error))
+        .map_err(|error| DemoError::System("sockets", error))
 }

@@ -72,7 +72,7 @@ const CALLS_PER_S: u64 = OFFER.per_s * 3 / 2;
 const BURST_CALLS: u64 = OFFER.burst;
 /// All calls use the same endpoint and key, so they share one bucket.
 const ENDPOINT: &[u8] = b"GET /";
-const KEY: &[u8] = b"everybody";
+const KEY: &[u8] = b"all-clients";
 const NS_PER_S: u64 = 1_000_000_000;
 /// How long the nodes may take to find each other.
 const WHOLE_WITHIN_NS: u64 = 20 * NS_PER_S;
@@ -140,11 +140,11 @@ impl fmt::Display for DemoError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Script(error) => error.fmt(f),
-            Self::System(what, error) => write!(f, "the system gives no {what}: {error}"),
-            Self::Certificate(error) => write!(f, "there are no certificates: {error}"),
-            Self::Plan(error) => write!(f, "the limit of the demo is refused: {error}"),
+            Self::System(what, error) => write!(f, "cannot create the {what}: {error}"),
+            Self::Certificate(error) => write!(f, "cannot create the certificates: {error}"),
+            Self::Plan(error) => write!(f, "the demo's limit is invalid: {error}"),
             Self::Start(index, error) => {
-                write!(f, "node `{}` does not start: {error}", node_name(*index))
+                write!(f, "node `{}` failed to start: {error}", node_name(*index))
             }
             Self::NotWhole => write!(
                 f,

@@ -33,7 +33,7 @@ impl Papers {
     pub(super) fn new(members: usize) -> Result<Self, DemoError> {
         let mut secret = [0; SECRET_BYTES];
         rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())
-            .map_err(|error| DemoError::System("random numbers", error.into()))?;
+            .map_err(|error| DemoError::System("cluster secret", error.into()))?;
         let now_s = clock::unix_s();
         let files = new_authority(now_s, secret).map_err(DemoError::Certificate)?;
         let authority =
@@ -48,7 +48,8 @@ impl Papers {
     /// # Errors
     /// Fails if the directory or a file cannot be created.
     pub(super) fn lay_out(&self, index: usize) -> Result<LaidOut, DemoError> {
-        let folder = Folder::new().map_err(|error| DemoError::System("a private folder", error))?;
+        let folder =
+            Folder::new().map_err(|error| DemoError::System("temporary directory", error))?;
         let write = |name: &str, text: &str| {
             let path = folder.0.join(name);
             write_private(&path, text).map(|()| path)
@@ -62,7 +63,7 @@ impl Papers {
                 secret: None,
             })
         })();
-        let files = written.map_err(|error| DemoError::System("a temporary file", error))?;
+        let files = written.map_err(|error| DemoError::System("temporary file", error))?;
         Ok(LaidOut { files, _folder: folder })
     }
 }
@@ -117,13 +118,13 @@ mod tests {
 
     #[test]
     fn files_are_private_and_gone_when_they_were_read() {
-        let papers = Papers::new(2).expect("papers");
+        let papers = Papers::new(2).expect("certificates");
         let laid_out = papers.lay_out(1).expect("files");
         let folder = laid_out.files.key.parent().expect("a folder").to_owned();
         let mode =
             |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
         assert_eq!((mode(&folder), mode(&laid_out.files.key)), (0o700, 0o600));
-        let credentials = member::tls::Credentials::load(&laid_out.files).expect("good papers");
+        let credentials = member::tls::Credentials::load(&laid_out.files).expect("valid files");
         assert_eq!(credentials.identity(), &member::tls::Identity::Named("b".to_owned()));
         drop(laid_out);
         assert!(!folder.exists());

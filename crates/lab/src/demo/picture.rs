@@ -70,7 +70,7 @@ impl Picture<'_> {
         let left = area.height.saturating_sub(fixed);
         if area.width < WIDTH_MIN || left < ROWS_LEFT_MIN {
             if !area.is_empty() {
-                let least = format!("{WIDTH_MIN} x {} is the least", fixed + ROWS_LEFT_MIN);
+                let least = format!("{WIDTH_MIN} x {} is the minimum size", fixed + ROWS_LEFT_MIN);
                 Pen::new(area, buffer).put(&least, Style::new());
             }
             return;
@@ -110,7 +110,7 @@ impl Picture<'_> {
         let time = if self.has_begun {
             seconds(self.figures.elapsed_ms(self.now_ns))
         } else {
-            "they find each other ...".to_owned()
+            "forming the cluster ...".to_owned()
         };
         let before = right(inner(area), &time, bold(), buffer);
         let mut pen = Pen::new(before, buffer);
@@ -218,7 +218,7 @@ impl Picture<'_> {
         let style = if worst > 0 { ink.limit() } else { ink.well() };
         pen.skip(1).put(&tenths(worst), style.add_modifier(Modifier::BOLD));
         let rest = format!(
-            " above the limit in the worst window; {} denied ({} share), {} held",
+            " above the limit in the worst window; {} denied ({} share), {} deferred",
             grouped(totals.denied_limit + totals.denied_share),
             grouped(totals.denied_share),
             grouped(totals.held)
@@ -345,14 +345,14 @@ mod tests {
                                                            ████████████████████
      0                                                     ▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂▂
        ───────────────────────────────────────────────────────────▴────▴cut C──
-   node asked/s  admitted of 200/s           level  counts   reaches      heard
+   node calls/s  admitted of 200/s           level  state    reaches      heard
    █ A       30        30 █▊            15 %    13  split    A B · 2/3    40 ms
    █ B       60        60 ███▌          30 %    13  split    A B · 2/3    40 ms
  ▸ █ C      120       120 ███████▏      60 %    13  split    · · C 1/3        -
    all      210       210 ████████████ 105 %
 
  930 admitted, of 1,000 = 200 + 200/s x 4.0 s; a central limiter 930
- 0 above the limit in the worst window; 1 denied (1 share), 1 held
+ 0 above the limit in the worst window; 1 denied (1 share), 1 deferred
 
   0.0 s  too early to be seen
   1.5 s  burst
@@ -376,13 +376,13 @@ mod tests {
             });
         }
         let told = with_picture(&whole(), true, |picture| lines(picture, 43, 30, LOOK));
-        assert_eq!(told[0], "44 x 17 is the least");
+        assert_eq!(told[0], "44 x 17 is the minimum size");
     }
 
     #[test]
     fn before_the_calls_begin_it_says_what_is_waited_for() {
         let lines = drawn(20, LOOK, &[NodeView::default(); 3], false);
-        assert!(lines[0].ends_with("they find each other ..."), "{lines:#?}");
+        assert!(lines[0].ends_with("forming the cluster ..."), "{lines:#?}");
         assert!(lines[9].contains("starting"), "{lines:#?}");
     }
 

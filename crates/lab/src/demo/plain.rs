@@ -68,7 +68,7 @@ fn second_line(picture: &Picture<'_>) -> String {
         .map(|node| format!("{} {}", letter(node), grouped(last_second.admitted[node])))
         .collect();
     format!(
-        "{:>7}  asked {}/s, admitted {}/s ({}); in all {} of {}; {}",
+        "{:>7}  calls {}/s, admitted {}/s ({}); total {} of {}; {}",
         seconds(figures.elapsed_ms(picture.now_ns)),
         grouped(last_second.asked.iter().sum()),
         grouped(last_second.admitted.iter().sum()),
@@ -118,7 +118,7 @@ pub(super) fn summary(figures: &Figures, story: &Story, now_ns: u64) -> String {
             grouped(allowance),
         ),
         format!(
-            "an exact central limiter, asked the same, admits {}; the fleet {} % of that",
+            "an exact central limiter admits {}; the cluster admits {} % of that",
             grouped(central),
             percent(totals.admitted, central),
         ),
@@ -132,12 +132,12 @@ pub(super) fn summary(figures: &Figures, story: &Story, now_ns: u64) -> String {
             )
         },
         format!(
-            "{} were denied, {} of them while units were left that others had a share in",
+            "{} were denied, {} of them because a node had used up its share",
             grouped(denied),
             grouped(totals.denied_share),
         ),
         format!(
-            "{} were held until the peers knew of them, {} ms at most",
+            "{} were deferred for the peers' acknowledgement, {} ms at most",
             grouped(totals.held),
             HOLD_MAX.as_millis()
         ),
@@ -191,7 +191,7 @@ mod tests {
     fn there_is_a_line_for_each_second_and_each_event() {
         let (tally, mut story, mut plain) = (tally(240), Story::default(), Plain::default());
         assert_eq!(written(&mut plain, &tally, &story, 0), [""; 0]);
-        let line = "  1.0 s  asked 241/s, admitted 240/s (A 160, B 80, C 0); in all 240 of 410; \
+        let line = "  1.0 s  calls 241/s, admitted 240/s (A 160, B 80, C 0); total 240 of 410; \
                     A, B and C synced 3/3";
         assert_eq!(written(&mut plain, &tally, &story, 1_050), [line]);
         assert_eq!(written(&mut plain, &tally, &story, 1_090), [""; 0], "once");
@@ -217,11 +217,11 @@ mod tests {
         story.tell(700, "nothing".to_owned());
         let text = summary(tally(240).figures(), &story, BEGAN_NS + 1_000_000_000);
         let want = "240 of 241 calls were admitted; burst 200 + 200/s x 1.0 s is 400\n\
-                    an exact central limiter, asked the same, admits 241; the fleet 100 % of \
+                    an exact central limiter admits 241; the cluster admits 100 % of \
                     that\n\
                     worst of all windows: none was above burst + rate x its length\n\
-                    1 were denied, 1 of them while units were left that others had a share in\n\
-                    1 were held until the peers knew of them, 5 ms at most\n  0.7 s  nothing";
+                    1 were denied, 1 of them because a node had used up its share\n\
+                    1 were deferred for the peers' acknowledgement, 5 ms at most\n  0.7 s  nothing";
         assert_eq!(text, want);
     }
 

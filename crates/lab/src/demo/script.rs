@@ -93,13 +93,13 @@ impl fmt::Display for ScriptError {
             Fault::Time(said) => {
                 write!(
                     f,
-                    "`{}` is no time; write one such as `4s`, `4.5s` or `800ms`",
+                    "`{}` is not a time; write one such as `4s`, `4.5s` or `800ms`",
                     said.escape_debug()
                 )
             }
             Fault::TooLate => write!(f, "no step may come later than {}", seconds(AT_MS_MAX)),
             Fault::Action(said) => {
-                write!(f, "`{}` is nothing that can happen; there are {WORDS}", said.escape_debug())
+                write!(f, "`{}` is not an action; the actions are {WORDS}", said.escape_debug())
             }
             Fault::NoNode(word) => write!(f, "say which node, as in `{word} a`"),
             Fault::Node { said, members } => {
@@ -108,7 +108,7 @@ impl fmt::Display for ScriptError {
                 write!(f, "there is no node `{}`; the nodes are {names}", said.escape_debug())
             }
             Fault::TooMuch(said) => {
-                write!(f, "`{}` is too much; put a comma between steps", said.escape_debug())
+                write!(f, "`{}` is unexpected; put a comma between steps", said.escape_debug())
             }
             Fault::TooMany => write!(f, "a script has at most {STEPS_MAX} steps; leave some out"),
         }
@@ -253,20 +253,23 @@ mod tests {
     fn a_wrong_step_is_named_with_what_to_do() {
         let cases = [
             ("2s burst,, 3s quit", "step 2 of the script, ``: it is empty; write steps such as"),
-            ("x burst", "step 1 of the script, `x burst`: `x` is no time; write one such as `4s`"),
+            (
+                "x burst",
+                "step 1 of the script, `x burst`: `x` is not a time; write one such as `4s`",
+            ),
             (
                 "1s burst, 4.0001s quit",
-                "step 2 of the script, `4.0001s quit`: `4.0001s` is no time",
+                "step 2 of the script, `4.0001s quit`: `4.0001s` is not a time",
             ),
-            ("-1s burst", "`-1s` is no time"),
-            ("s burst", "`s` is no time"),
-            ("99999999999999999999s quit", "is no time"),
+            ("-1s burst", "`-1s` is not a time"),
+            ("s burst", "`s` is not a time"),
+            ("99999999999999999999s quit", "is not a time"),
             ("3601s quit", "no step may come later than 3600.0 s"),
-            ("4s explode", "`explode` is nothing that can happen; there are lull, burst, cut NODE"),
-            ("4s", "`` is nothing that can happen"),
+            ("4s explode", "`explode` is not an action; the actions are lull, burst, cut NODE"),
+            ("4s", "`` is not an action"),
             ("4s cut", "say which node, as in `cut a`"),
             ("4s heal d", "there is no node `d`; the nodes are a, b, c"),
-            ("4s cut c 5s heal c", "`5s` is too much; put a comma between steps"),
+            ("4s cut c 5s heal c", "`5s` is unexpected; put a comma between steps"),
         ];
         for (text, want) in cases {
             let said = error(text);

@@ -229,7 +229,7 @@ impl<'a> Stage<'a> {
 /// Describes `action` for the event log. `calls` is the size of a burst.
 fn what_happens(action: Action, calls: u64) -> String {
     match action {
-        Action::Lull => "lull: the callers rest, and the bucket fills".to_owned(),
+        Action::Lull => "lull: the clients pause, and the bucket fills".to_owned(),
         Action::Burst => format!("burst: {} calls at once", grouped(calls)),
         Action::Cut(node) => format!("cut {} off", letter(node)),
         Action::Heal(node) => format!("heal {}", letter(node)),
@@ -241,11 +241,11 @@ fn what_happens(action: Action, calls: u64) -> String {
 
 fn why_not(action: Action) -> &'static str {
     match action {
-        Action::Cut(_) => "it does not run, or is cut off already",
-        Action::Heal(_) => "it does not run, or is not cut off",
-        Action::Kill(_) => "it does not run",
-        Action::Join(_) => "it runs",
-        Action::Burst => "nobody runs, or the last one is not answered yet",
+        Action::Cut(_) => "it is not running, or is cut off already",
+        Action::Heal(_) => "it is not running, or is not cut off",
+        Action::Kill(_) => "it is not running",
+        Action::Join(_) => "it is already running",
+        Action::Burst => "no node is running, or the previous burst has not finished",
         Action::Lull | Action::Quit => unreachable!("`{action}` is always possible"),
     }
 }

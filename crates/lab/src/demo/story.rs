@@ -88,7 +88,7 @@ impl Story {
             Action::Burst => self.burst = Some(number),
             Action::Cut(_) | Action::Heal(_) | Action::Kill(_) | Action::Join(_) => {
                 if let Some(earlier) = self.unsettled.replace(number) {
-                    self.settle(earlier, at_ms, "the next event had come".to_owned());
+                    self.settle(earlier, at_ms, "the next event began".to_owned());
                 }
             }
         }
@@ -172,7 +172,7 @@ mod tests {
         story.observe(7_515, &World { nodes: &nodes, cut: &C_CUT }, Burst::default());
         assert!(!story.is_open());
         assert_eq!(lines(&story), ["  7.0 s  cut C off; 0.6 s later A and B hold 2/3, C 1/3"]);
-        let event = story.events().next().expect("it is told");
+        let event = story.events().next().expect("an event");
         let want = "  7.5 s  0.6 s after cut C: A and B hold 2/3, C 1/3";
         assert_eq!(event.outcome_line().as_deref(), Some(want));
     }
@@ -188,8 +188,8 @@ mod tests {
             Burst::default(),
         );
         let want = [
-            "  1.0 s  kill B; 0.2 s later the next event had come",
-            "  1.2 s  start B; 0.1 s later nobody is left",
+            "  1.0 s  kill B; 0.2 s later the next event began",
+            "  1.2 s  start B; 0.1 s later no node is running",
         ];
         assert_eq!(lines(&story), want);
     }

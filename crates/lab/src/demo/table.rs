@@ -106,12 +106,12 @@ impl Table<'_> {
 
     fn draw_head(&self, columns: &Columns, buffer: &mut Buffer) {
         Pen::new(columns.node, buffer).skip(3).put("node", dim());
-        right(columns.asked, "asked/s", dim(), buffer);
+        right(columns.asked, "calls/s", dim(), buffer);
         right(columns.admitted, "admitted", dim(), buffer);
         let of = format!("of {}/s", self.picture.figures.offer().per_s);
         Pen::new(columns.bar, buffer).put(&of, dim());
         right(columns.level, "level", dim(), buffer);
-        Pen::new(columns.counts, buffer).skip(2).put("counts", dim());
+        Pen::new(columns.counts, buffer).skip(2).put("state", dim());
         Pen::new(columns.reaches, buffer).skip(1).put("reaches", dim());
         right(columns.heard, "heard", dim(), buffer);
     }

@@ -381,7 +381,7 @@ mod tests {
         admit(&mut tally, max * 500, 1);
         assert_eq!((tally.figures.slots.len(), tally.figures.first), (1, max * 5));
         admit(&mut tally, 0, 2);
-        assert_eq!(tally.figures.slot_at(max * 5).admitted, [0, 1, 1, 0, 0], "told late");
+        assert_eq!(tally.figures.slot_at(max * 5).admitted, [0, 1, 1, 0, 0], "recorded late");
         assert_eq!(tally.figures.slot_at(3), Slot::default());
     }
 

@@ -153,7 +153,7 @@ impl World<'_> {
                 }
             })
             .collect();
-        if texts.is_empty() { "nobody is left".to_owned() } else { texts.join(", ") }
+        if texts.is_empty() { "no node is running".to_owned() } else { texts.join(", ") }
     }
 
     /// Lists `node` and the peers that it reaches, as in `A B ·`.
@@ -212,7 +212,7 @@ pub(super) mod tests {
         assert!(world.is_settled());
         assert_eq!(world.parts(), "A and B hold 2/3, C 1/3");
         assert_eq!((world.reach(0).as_str(), world.reach(2).as_str()), ("A B ·", "· · C"));
-        assert!(!World { nodes: &nodes, cut: &NO_CUT }.is_settled(), "the heal is yet to come");
+        assert!(!World { nodes: &nodes, cut: &NO_CUT }.is_settled(), "not resynced yet");
         let nodes = [up(3, &[]); 3];
         assert_eq!(World { nodes: &nodes, cut: &cut }.parts(), "A, B and C hold 1/3 each");
     }
@@ -228,7 +228,7 @@ pub(super) mod tests {
         assert!(!World { nodes: &nodes, cut: &NO_CUT }.is_settled());
         assert_eq!(nodes[1].knows(), "starting");
         let nodes = [NodeView::dead(); 2];
-        assert_eq!(World { nodes: &nodes, cut: &NO_CUT }.parts(), "nobody is left");
+        assert_eq!(World { nodes: &nodes, cut: &NO_CUT }.parts(), "no node is running");
     }
 
     #[test]

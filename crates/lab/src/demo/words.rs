@@ -43,7 +43,7 @@ pub(super) fn percent(part: u64, whole: u64) -> u64 {
 /// `A`, `A and B`, `A, B and C`.
 pub(super) fn letters(nodes: &[usize]) -> String {
     match nodes {
-        [] => "nobody".to_owned(),
+        [] => "no node".to_owned(),
         [one] => letter(*one).to_owned(),
         [first @ .., last] => {
             let first: Vec<_> = first.iter().map(|node| letter(*node)).collect();
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn nodes_are_listed_as_people_do() {
-        assert_eq!(letters(&[]), "nobody");
+        assert_eq!(letters(&[]), "no node");
         assert_eq!(letters(&[1]), "B");
         assert_eq!(letters(&[0, 2]), "A and C");
         assert_eq!(letters(&[0, 1, 2]), "A, B and C");

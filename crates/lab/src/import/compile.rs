@@ -93,11 +93,11 @@ fn settle<'d>(descriptors: &'d [Descriptor], findings: &mut Findings) -> Vec<Set
         if let Some(before) = before {
             let line = before.own.place.line;
             if before.own.values.cover(&own.values) {
-                let message = format!("line {line} takes every such value first; left out");
+                let message = format!("line {line} matches all these values first; left out");
                 findings.drop(&own.place, message);
             } else {
                 let message = format!(
-                    "line {line} takes some of these values first, though it says less; left out"
+                    "line {line} matches some of these values first, though it is less specific; left out"
                 );
                 findings.lose(&own.place, message);
             }
@@ -124,7 +124,7 @@ fn shapes<'d>(descriptors: &[Settled<'d>], findings: &mut Findings) -> Vec<Vec<&
         as_set.sort_unstable();
         if let Some(line) = sorted.get(&as_set) {
             let message = format!(
-                "line {line} has the same entries in another order, which are the same here; left out"
+                "line {line} has the same entries in another order, and rlnode ignores the order; left out"
             );
             findings.lose(&own.place, message);
             continue;
@@ -230,7 +230,7 @@ impl Compiler {
             self.compiled.mappings.extend(mapping);
             if self.compiled.mappings.len() > MAPPINGS_MAX {
                 return Err(format!(
-                    "{}: it takes more than the {MAPPINGS_MAX} `[[envoy]]` that a file may have",
+                    "{}: it needs more than the maximum of {MAPPINGS_MAX} `[[envoy]]` tables",
                     domain.file
                 ));
             }
@@ -315,9 +315,9 @@ fn unsayable(way: &Way<'_>, varying: &[&str]) -> Option<&'static str> {
     } else if way.entries.iter().any(|it| it.key.contains('=')) {
         Some("an `=` in a `key`")
     } else if way.entries.iter().any(|it| it.values.to_string().len() > VALUES_BYTES_MAX) {
-        Some("a `value` that is longer than a file may have it")
+        Some("a `value` that is too long")
     } else if varying.iter().any(|key| is_twice(&key)) {
-        Some("a `key` that stands twice, once without a value")
+        Some("a `key` that appears twice, once without a value")
     } else {
         None
     }

@@ -52,7 +52,7 @@ pub fn envoy(sources: &[Source<'_>]) -> Result<Imported, String> {
         let domain = reference::read(source, &mut findings)?;
         if let Some(other) = domains.iter().find(|other| other.name == domain.name) {
             return Err(format!(
-                "{}: the domain `{}` stands in {} too; put its descriptors in one file",
+                "{}: the domain `{}` also appears in {}; put its descriptors in one file",
                 source.name,
                 domain.name.escape_debug(),
                 other.file

@@ -67,7 +67,7 @@ const WINDOWS: [(&str, &str); 7] = [
 pub(super) fn read(source: &Source<'_>, findings: &mut Findings) -> Result<Domain, String> {
     let file = source.name;
     let read = yaml::read(source.text)
-        .map_err(|error| format!("{file}:{}: this is no YAML: {}", error.line, error.message))?;
+        .map_err(|error| format!("{file}:{}: invalid YAML: {}", error.line, error.message))?;
     let root = Place { file: file.into(), line: read.document.line, path: String::new() };
     let Kind::Table(entries) = &read.document.kind else {
         return Err(format!("{file}: there is no `domain` and no `descriptors` in it"));
@@ -77,7 +77,10 @@ pub(super) fn read(source: &Source<'_>, findings: &mut Findings) -> Result<Domai
         _ => return Err(format!("{file}: there is no `domain`; the service would refuse it too")),
     };
     if let Some(line) = read.second {
-        findings.lose(&root.at(line), "a second document; only the first is read, as there");
+        findings.lose(
+            &root.at(line),
+            "a second document; only the first is read, as in Envoy's service",
+        );
     }
     for (name, node) in entries {
         if name != "domain" && name != "descriptors" {
@@ -92,12 +95,12 @@ pub(super) fn read(source: &Source<'_>, findings: &mut Findings) -> Result<Domai
 }
 
 fn lose_unknown(place: &Place, name: &str, findings: &mut Findings) {
-    findings.lose(place, format!("`{}` is not known here, and left out", name.escape_debug()));
+    findings.lose(place, format!("`{}` is an unknown setting; left out", name.escape_debug()));
 }
 
 fn read_list(list: &Node, parent: &Place, findings: &mut Findings) -> Vec<Descriptor> {
     let Kind::List(nodes) = &list.kind else {
-        findings.lose(&parent.at(list.line), "`descriptors` is no list, and left out");
+        findings.lose(&parent.at(list.line), "`descriptors` is not a list; left out");
         return Vec::new();
     };
     let mut read: Vec<Descriptor> = Vec::new();
@@ -106,7 +109,7 @@ fn read_list(list: &Node, parent: &Place, findings: &mut Findings) -> Vec<Descri
         let Some(descriptor) = read_descriptor(node, parent, findings) else { continue };
         let own = (descriptor.key.clone(), descriptor.values.to_string());
         if let Some(first) = lines.get(&own) {
-            findings.lose(&descriptor.place, format!("it stands in line {first} too; left out"));
+            findings.lose(&descriptor.place, format!("duplicate of line {first}; left out"));
             continue;
         }
         lines.insert(own, descriptor.place.line);
@@ -118,13 +121,13 @@ fn read_list(list: &Node, parent: &Place, findings: &mut Findings) -> Vec<Descri
 fn read_descriptor(node: &Node, parent: &Place, findings: &mut Findings) -> Option<Descriptor> {
     let mut place = parent.at(node.line);
     let Kind::Table(entries) = &node.kind else {
-        findings.lose(&place, "a descriptor that is no table, and is left out");
+        findings.lose(&place, "a descriptor that is not a table; left out");
         return None;
     };
     let key = match node.at("key") {
         Some(Node { kind: Kind::Text(key), .. }) if !key.is_empty() => key.clone(),
         _ => {
-            findings.lose(&place, "a descriptor without a `key`, and is left out");
+            findings.lose(&place, "a descriptor without a `key`; left out");
             return None;
         }
     };
@@ -140,17 +143,16 @@ fn read_descriptor(node: &Node, parent: &Place, findings: &mut Findings) -> Opti
     let (is_shadow, is_quota) = (is_true("shadow_mode", findings), is_true("quota_mode", findings));
     let mut shares = is_true("share_threshold", findings);
     if shares && !matches!(values, Values::Like(_)) {
-        findings.lose(&place, "`share_threshold` without a `*` in `value`, and is left out");
+        findings.lose(&place, "`share_threshold` without a `*` in `value`; left out");
         shares = false;
     }
     if key.contains('*') {
-        findings.lose(&place, "a `*` in `key`, which is left out with all that is within");
+        findings.lose(&place, "a `*` in `key`; left out with its nested descriptors");
         return None;
     }
     let limit = node.at("rate_limit").and_then(|it| read_limit(it, is_shadow, &place, findings));
     if is_quota && limit.is_some() {
-        let message = "`quota_mode`: it denies only if all such descriptors of a call are over \
-                       their limits there, and whenever it is over its own here";
+        let message = "`quota_mode`: Envoy's service denies only if all such descriptors of a call exceed their limits, but rlnode denies if any does";
         findings.lose(&place, message);
     }
     let within = match node.at("descriptors") {
@@ -171,7 +173,7 @@ fn report(name: &str, place: &Place, findings: &mut Findings) {
             findings.drop(place, message);
         }
         "metadata" => {
-            findings.drop(place, "`metadata` has no counterpart: answers carry none");
+            findings.drop(place, "`metadata` has no counterpart: responses carry none");
         }
         other => lose_unknown(place, other, findings),
     }
@@ -185,7 +187,7 @@ fn read_limit(
 ) -> Option<Limit> {
     let place = place.at(node.line);
     let Kind::Table(entries) = &node.kind else {
-        findings.lose(&place, "`rate_limit` is no table, and left out");
+        findings.lose(&place, "`rate_limit` is not a table; left out");
         return None;
     };
     for (name, node) in entries {
@@ -195,7 +197,7 @@ fn read_limit(
         }
     }
     if let Some(replaces) = node.at("replaces") {
-        let message = "`replaces` has no counterpart: both limits hold. Send one descriptor or the \
+        let message = "`replaces` has no counterpart: both limits apply. Send one descriptor or the \
                        other, or write an override";
         findings.lose(&place.at(replaces.line), message);
     }
@@ -220,7 +222,7 @@ fn read_amount(node: &Node, place: &Place, findings: &mut Findings) -> Option<Am
         Some(text) => text.replace('_', "").parse().ok(),
     };
     let Some(count) = count else {
-        let message = "`requests_per_unit` is no whole number of 32 bits; the limit is left out";
+        let message = "`requests_per_unit` is not a whole number of 32 bits; the limit is left out";
         findings.lose(place, message);
         return None;
     };
@@ -231,7 +233,7 @@ fn text_at(node: &Node, name: &str, place: &Place, findings: &mut Findings) -> O
     match node.at(name)? {
         Node { kind: Kind::Text(text), .. } => Some(text.clone()),
         other => {
-            findings.lose(&place.at(other.line), format!("`{name}` is no text, and left out"));
+            findings.lose(&place.at(other.line), format!("`{name}` is not a scalar; left out"));
             None
         }
     }
@@ -243,7 +245,7 @@ fn bool_at(node: &Node, name: &str, place: &Place, findings: &mut Findings) -> b
         "true" | "yes" | "on" | "y" => true,
         "false" | "no" | "off" | "n" => false,
         _ => {
-            let message = format!("`{name}` is neither `true` nor `false`, and left out");
+            let message = format!("`{name}` is neither `true` nor `false`; left out");
             findings.lose(place, message);
             false
         }

@@ -187,7 +187,7 @@ descriptors:
     share_threshold: true
     quota_mode: true
     rate_limit: {unit: day, requests_per_unit: -1}
-  - value: nobody
+  - value: orphan
   - key: b
     descriptors:
       - key: c
@@ -202,16 +202,16 @@ descriptors:
 ";
     let imported = import(text);
     let wanted = [
-        "c.yaml:3: `extra` is not known here",
+        "c.yaml:3: `extra` is an unknown setting",
         "c.yaml:7: a: the unit `fortnight` is not known",
         "c.yaml:10: b: `detailed_metric` has no counterpart",
-        "c.yaml:14: b: `burst` is not known here",
+        "c.yaml:14: b: `burst` is an unknown setting",
         "c.yaml:15: b: `replaces` has no counterpart",
-        "c.yaml:16: b: it stands in line 9 too",
+        "c.yaml:16: b: duplicate of line 9",
         "c.yaml:18: c=x: `share_threshold` without a `*`",
-        "c.yaml:22: c=x: `requests_per_unit` is no whole number",
+        "c.yaml:22: c=x: `requests_per_unit` is not a whole number",
         "c.yaml:23: a descriptor without a `key`",
-        "c.yaml:24: b: it stands in line 9 too",
+        "c.yaml:24: b: duplicate of line 9",
         "c.yaml:32: q > p: line 29 has the same entries in another order",
         "c.yaml:33: {x}: a brace in a `key`",
     ];
@@ -222,7 +222,7 @@ descriptors:
     }
     assert!(!imported.is_whole());
     assert!(!imported.findings[2].decides, "a metric decides nothing");
-    assert_eq!(imported.file.matches("# Not as there: ").count(), wanted.len() - 1);
+    assert_eq!(imported.file.matches("# Differs from the source: ").count(), wanted.len() - 1);
     assert_eq!(config(&imported).plan.limits().len(), 2);
 }
 
@@ -241,10 +241,10 @@ fn stars_that_are_never_reached_are_left_out() {
     assert_eq!((ordered.limits, said(&ordered)), (3, Vec::new()));
     let dead = import(&text(&["/a/*", "/a/b/*"]));
     assert!(dead.is_whole());
-    assert!(said(&dead)[0].contains("line 3 takes every such value first"), "{dead:?}");
+    assert!(said(&dead)[0].contains("line 3 matches all these values first"), "{dead:?}");
     let crossed = import(&text(&["/a*", "*.png.webp"]));
     assert!(!crossed.is_whole());
-    assert!(said(&crossed)[0].contains("line 3 takes some of these values first"), "{crossed:?}");
+    assert!(said(&crossed)[0].contains("line 3 matches some of these values first"), "{crossed:?}");
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn domains_are_a_file_each() {
 #[test]
 fn what_the_service_would_not_load_is_refused() {
     for (text, why) in [
-        ("domain: [", "c.yaml:2: this is no YAML"),
+        ("domain: [", "c.yaml:2: invalid YAML"),
         ("descriptors: []", "c.yaml: there is no `domain`"),
         ("domain: ''\n", "c.yaml: there is no `domain`"),
         ("- a\n", "c.yaml: there is no `domain`"),

@@ -16,14 +16,11 @@ pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[Finding])
     let mut text = String::new();
     comment(&mut text, &format!("Made by `rlnode import envoy {}`.", sources.join(" ")));
     for finding in findings.iter().filter(|finding| finding.decides) {
-        comment(&mut text, &format!("Not as there: {finding}"));
+        comment(&mut text, &format!("Differs from the source: {finding}"));
     }
     text.push('\n');
     if compiled.mappings.iter().any(names_path_as_sent) {
-        comment(
-            &mut text,
-            "Some values are paths with a query, or spelled otherwise than a node counts them.",
-        );
+        comment(&mut text, "Some values are paths that have a query or are not in normal form.");
         text.push_str("paths = \"as-sent\"\n\n");
     }
     text.push_str(LISTEN);
@@ -65,7 +62,7 @@ fn write_limit(text: &mut String, limit: &NamedLimit) {
 
 fn write_mapping(text: &mut String, mapping: &Mapping) {
     if mapping.is_nothing {
-        comment(text, "No limit: what stands first there decides, and has nothing that fits.");
+        comment(text, "No limit: Envoy's service stops at a descriptor without one.");
     }
     text.push_str("[[envoy]]\n");
     set(text, "domain", &quoted(&mapping.domain));

@@ -102,7 +102,7 @@ impl<'t> Reader<'t> {
     fn next(&mut self) -> Result<(Event<'t>, Span), YamlError> {
         match self.parser.next_event() {
             Some(event) => event.map_err(YamlError::from),
-            None => Err(YamlError { line: 1, message: "the text ends in the middle".into() }),
+            None => Err(YamlError { line: 1, message: "unexpected end of input".into() }),
         }
     }
 
@@ -121,7 +121,7 @@ impl<'t> Reader<'t> {
             Event::Alias(anchor) => {
                 let node = self.anchors.get(&anchor).cloned();
                 let Some(node) = node else {
-                    let message = "an alias stands within what it names".to_owned();
+                    let message = "an alias refers to its own ancestor".to_owned();
                     return Err(YamlError { line, message });
                 };
                 self.count(node.size, line)?;
@@ -160,14 +160,14 @@ impl<'t> Reader<'t> {
             }
             let name = self.node_of(event, &span, depth + 1)?;
             let Kind::Text(text) = name.kind else {
-                let message = "what stands before a `:` is no text".to_owned();
+                let message = "the key before a `:` is not a scalar".to_owned();
                 return Err(YamlError { line: name.line, message });
             };
             let value = self.node(depth + 1)?;
             if text == MERGE {
                 merged.push(value);
             } else if table.iter().any(|(known, _)| *known == text) {
-                let message = format!("`{}` stands twice in a table", text.escape_debug());
+                let message = format!("`{}` appears twice in a table", text.escape_debug());
                 return Err(YamlError { line: name.line, message });
             } else {
                 table.push((text, value));
@@ -184,8 +184,7 @@ impl<'t> Reader<'t> {
         if self.nodes <= NODES_MAX {
             return Ok(());
         }
-        let message =
-            format!("it has more than {NODES_MAX} values, with those that aliases repeat");
+        let message = format!("it has more than {NODES_MAX} values after expanding aliases");
         Err(YamlError { line, message })
     }
 }
@@ -205,7 +204,7 @@ fn merge(table: &mut Vec<(String, Node)>, node: Node) -> Result<(), YamlError> {
             nodes.into_iter().try_for_each(|node| merge(table, node))
         }
         _ => {
-            let message = format!("`{MERGE}` stands before something that is no table");
+            let message = format!("the value of `{MERGE}` is not a table");
             Err(YamlError { line: node.line, message })
         }
     }

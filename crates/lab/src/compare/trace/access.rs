@@ -8,13 +8,13 @@ use super::{Call, endpoint_of, moment};
 /// The fields that can serve as the key.
 const KEYS: &str = "`address`, `user` and `agent`";
 /// The error for a line in another format.
-pub(super) const NOT_ONE: &str = "it is no line of an access log";
+pub(super) const NOT_ONE: &str = "not an access log line";
 
 /// Parses one line, taking the key from the field named `key`.
 pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     let (who, rest) = text.split_once(" [").ok_or(NOT_ONE)?;
     let (time, rest) = rest.split_once("] \"").ok_or(NOT_ONE)?;
-    let unix_ns = moment::parse_log(time).ok_or("its time is not as in a common log")?;
+    let unix_ns = moment::parse_log(time).ok_or("its time is not in the common log format")?;
     let (request, rest) = quoted(rest).ok_or(NOT_ONE)?;
     let mut words = who.split(' ');
     let address = words.next().expect("a split is never empty");

@@ -35,7 +35,7 @@ impl Columns {
         let name = key.unwrap_or("key");
         let Some(key) = place(name) else {
             return Some(Err(format!(
-                "the header has no column `{name}`; say which it is with `--key NAME`"
+                "the header has no column `{name}`; name the key column with `--key NAME`"
             )));
         };
         Some(Ok(Self { time, key, endpoint: place("endpoint"), cost: place("cost") }))
@@ -88,7 +88,7 @@ fn fields(text: &str) -> Result<Vec<String>, String> {
         let mut after = quoted;
         loop {
             let (part, more) =
-                after.split_once('"').ok_or("a field begins with a quote and has no end")?;
+                after.split_once('"').ok_or("a quoted field has no closing quote")?;
             field.push_str(part);
             match more.strip_prefix('"') {
                 Some(more) => {
@@ -126,7 +126,7 @@ mod tests {
             Columns::of_header(header, Some("client")).expect("a header").expect("columns");
         let call = columns.call(",5,,,192.0.2.9").expect("a call");
         assert_eq!((call.key.as_slice(), call.cost), (&b"192.0.2.9"[..], 1));
-        assert_eq!(call.address, b"192.0.2.9", "an address is one wherever it stands");
+        assert_eq!(call.address, b"192.0.2.9", "any key column may be an address");
         assert!(Columns::of_header(header, Some("user")).is_some_and(|it| it.is_err()));
         assert_eq!(Columns::of_header("5,alice", None), None);
         assert_eq!(Columns::of_header("\"time,key", None), None);

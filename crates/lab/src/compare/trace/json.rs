@@ -15,13 +15,13 @@ const ADDRESSES: [&str; 3] = ["remote_addr", "client_ip", "remote_ip"];
 /// Parses one line, taking the key from the field named `key`.
 pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     let object: Map<String, Value> =
-        serde_json::from_str(text).map_err(|_| "it is no JSON object".to_owned())?;
+        serde_json::from_str(text).map_err(|_| "not a JSON object".to_owned())?;
     let first = |names: &[&str]| names.iter().find_map(|name| text_of(object.get(*name)?));
-    let time = first(&TIMES).ok_or_else(|| format!("it has no time; that is one of {TIMES:?}"))?;
+    let time = first(&TIMES).ok_or_else(|| format!("it has no time; expected one of {TIMES:?}"))?;
     let unix_ns = moment::parse(&time).or_else(|error| moment::parse_log(&time).ok_or(error))?;
     let named = match key {
         Some(name) => first(&[name]).ok_or_else(|| format!("it has no `{name}`"))?,
-        None => first(&KEYS).ok_or_else(|| format!("it has no key; that is one of {KEYS:?}"))?,
+        None => first(&KEYS).ok_or_else(|| format!("it has no key; expected one of {KEYS:?}"))?,
     };
     let endpoint = match first(&["endpoint"]) {
         Some(endpoint) => endpoint,

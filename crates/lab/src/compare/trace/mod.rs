@@ -195,7 +195,7 @@ impl<R: BufRead> Trace<R> {
             }
         };
         if call.key.is_empty() || call.key.len() > KEY_BYTES_MAX {
-            return Err(format!("its key has not 1 to {KEY_BYTES_MAX} bytes"));
+            return Err(format!("its key must have 1 to {KEY_BYTES_MAX} bytes"));
         }
         if call.endpoint.len() > ENDPOINT_BYTES_MAX {
             return Err(format!("its endpoint is longer than {ENDPOINT_BYTES_MAX} bytes"));
