@@ -245,15 +245,15 @@ mod tests {
     }
 
     fn worst(bound: &RateBound, spends: &[(i64, i64, bool)]) -> Option<UsageWindow> {
-        let mut windows = WindowSearch::default();
+        let mut search = WindowSearch::default();
         for (index, (at_ns, units, is_check)) in spends.iter().enumerate() {
-            windows.record(bound, *at_ns, *units, *is_check, index % 3);
+            search.record(bound, *at_ns, *units, *is_check, index % 3);
         }
-        windows.worst().copied()
+        search.worst().copied()
     }
 
     #[test]
-    fn a_burst_and_what_refills_is_no_excess_and_one_more_is() {
+    fn overshoot_starts_above_burst_plus_refill() {
         let bound = limit(10, 1_000_000_000, 5);
         let spends: Vec<_> = (0..5).map(|_| (0, 1, true)).chain([(100_000_000, 1, true)]).collect();
         let window = worst(&bound, &spends).unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_does_not_end_with_a_debit_and_holds_those_before() {
+    fn a_window_includes_debits_but_ends_with_a_check() {
         let bound = limit(1, 3_600_000_000_000, 5);
         let spends = [(0, 5, false), (1, 1, true), (2, 9, false)];
         let window = worst(&bound, &spends).unwrap();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_back_may_be_spent_again() {
+    fn refunded_units_may_be_used_again() {
         let bound = limit(1, 3_600_000_000_000, 5);
         let spends = [(0, 5, true), (1, -3, false), (2, 3, true)];
         assert_eq!(bound.overshoot(&worst(&bound, &spends).unwrap()), 0);
@@ -376,7 +376,8 @@ mod tests {
                     if spends[last].2 {
                         let units: i64 = spends[first..=last].iter().map(|spend| spend.1).sum();
                         let time = spends[last].0 - spends[first].0;
-                        let ticks = i128::from(units) * bound.per_unit - i128::from(time) * bound.per_ns;
+                        let refill = i128::from(time) * bound.per_ns;
+                        let ticks = i128::from(units) * bound.per_unit - refill;
                         largest = largest.max(Some(ticks - i128::from(burst) * bound.per_unit));
                     }
                 }

@@ -7,7 +7,7 @@
 
 use std::collections::HashMap;
 
-use super::survey::Life;
+use super::survey::RecordedIncarnation;
 
 /// The error caused by rounding to whole milliseconds.
 const ROUNDING_NS: i64 = 1_000_000;
@@ -17,7 +17,7 @@ const RTT_UNKNOWN_NS: u64 = 500_000_000;
 
 /// The offset of one incarnation's clock from the common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shift {
+pub struct ClockOffset {
     /// The clock's reading minus that of the common clock, in nanoseconds.
     pub ahead_ns: i64,
     /// The largest error in either direction. `None` means that no node measured the offset, so the
@@ -29,7 +29,7 @@ pub struct Shift {
 #[derive(Clone, Debug)]
 pub struct Alignment {
     /// The offsets, by incarnation index.
-    pub shifts: Vec<Shift>,
+    pub offsets: Vec<ClockOffset>,
     /// Unix time minus the common clock, in nanoseconds, according to the reference incarnation.
     pub wall_offset_ns: i64,
     /// The largest gap between the two intervals that a pair of nodes measured, in nanoseconds.
@@ -38,9 +38,9 @@ pub struct Alignment {
 
 impl Alignment {
     /// Converts `at_ns` from the clock of the given incarnation to the common clock.
-    pub fn common(&self, life: usize, at_ns: u64) -> i64 {
+    pub fn common(&self, incarnation: usize, at_ns: u64) -> i64 {
         let at_ns = i64::try_from(at_ns).unwrap_or(i64::MAX);
-        at_ns.saturating_sub(self.shifts[life].ahead_ns)
+        at_ns.saturating_sub(self.offsets[incarnation].ahead_ns)
     }
 
     /// Converts `at_ns` from the common clock to Unix nanoseconds.
@@ -52,8 +52,8 @@ impl Alignment {
     /// clock was not measured.
     pub fn between_ns(&self) -> Option<u64> {
         let (mut most, mut second) = (0, 0);
-        for shift in &self.shifts {
-            let error = shift.error_ns?;
+        for offset in &self.offsets {
+            let error = offset.error_ns?;
             if error > most {
                 (most, second) = (error, most);
             } else {
@@ -76,63 +76,66 @@ struct Edge {
 /// Aligns all clocks with that of the incarnation with the most usage records.
 ///
 /// # Panics
-/// Panics if `lives` is empty.
-pub fn align(lives: &[&Life]) -> Alignment {
-    let (edges, disagreement_ns) = edges(lives);
-    let reference = (0..lives.len()).max_by_key(|index| (lives[*index].spends, usize::MAX - index));
+/// Panics if `incarnations` is empty.
+pub fn align(incarnations: &[&RecordedIncarnation]) -> Alignment {
+    let (edges, disagreement_ns) = edges(incarnations);
+    let reference = (0..incarnations.len())
+        .max_by_key(|index| (incarnations[*index].spends, usize::MAX - index));
     let reference = reference.expect("a cluster has an incarnation");
-    let mut shifts: Vec<Option<Shift>> = vec![None; lives.len()];
-    let mut is_settled = vec![false; lives.len()];
-    shifts[reference] = Some(Shift { ahead_ns: 0, error_ns: Some(0) });
+    let mut offsets: Vec<Option<ClockOffset>> = vec![None; incarnations.len()];
+    let mut is_settled = vec![false; incarnations.len()];
+    offsets[reference] = Some(ClockOffset { ahead_ns: 0, error_ns: Some(0) });
     // Dijkstra's shortest paths, where the length of a path is the sum of its errors.
     loop {
-        let reached = (0..lives.len()).filter(|at| !is_settled[*at]);
-        let nearest = reached.filter_map(|at| Some((shifts[at]?.error_ns?, at))).min();
+        let reached = (0..incarnations.len()).filter(|at| !is_settled[*at]);
+        let nearest = reached.filter_map(|at| Some((offsets[at]?.error_ns?, at))).min();
         let Some((error_ns, at)) = nearest else { break };
         is_settled[at] = true;
-        let ahead_ns = shifts[at].expect("the nearest clock has an offset").ahead_ns;
+        let ahead_ns = offsets[at].expect("the nearest clock has an offset").ahead_ns;
         for edge in edges.iter().filter(|edge| edge.from == at) {
             let error_ns = error_ns.saturating_add(edge.error_ns);
-            let is_nearer = shifts[edge.to]
-                .and_then(|shift| shift.error_ns)
+            let is_nearer = offsets[edge.to]
+                .and_then(|offset| offset.error_ns)
                 .is_none_or(|known| error_ns < known);
             if is_nearer {
                 let ahead_ns = ahead_ns.saturating_add(edge.ahead_ns);
-                shifts[edge.to] = Some(Shift { ahead_ns, error_ns: Some(error_ns) });
+                offsets[edge.to] = Some(ClockOffset { ahead_ns, error_ns: Some(error_ns) });
             }
         }
     }
-    let wall_offset_ns = lives[reference].wall_offset_ns;
-    let by_wall = |life: &Life| Shift {
-        ahead_ns: wall_offset_ns.saturating_sub(life.wall_offset_ns),
+    let wall_offset_ns = incarnations[reference].wall_offset_ns;
+    let by_wall = |incarnation: &RecordedIncarnation| ClockOffset {
+        ahead_ns: wall_offset_ns.saturating_sub(incarnation.wall_offset_ns),
         error_ns: None,
     };
-    let shifts =
-        shifts.iter().zip(lives).map(|(shift, life)| shift.unwrap_or_else(|| by_wall(life)));
-    Alignment { shifts: shifts.collect(), wall_offset_ns, disagreement_ns }
+    let offsets = offsets
+        .iter()
+        .zip(incarnations)
+        .map(|(offset, incarnation)| offset.unwrap_or_else(|| by_wall(incarnation)));
+    Alignment { offsets: offsets.collect(), wall_offset_ns, disagreement_ns }
 }
 
 /// Returns the known offsets in both directions, and the largest disagreement within a pair.
-fn edges(lives: &[&Life]) -> (Vec<Edge>, u64) {
+fn edges(incarnations: &[&RecordedIncarnation]) -> (Vec<Edge>, u64) {
     let mut by_name = HashMap::new();
     let mut by_boot = HashMap::new();
     let mut edges = Vec::new();
-    for (index, life) in lives.iter().enumerate() {
-        by_name.insert((life.begin.node.as_str(), life.begin.life), index);
-        if life.begin.boot != [0; 16] {
+    for (index, incarnation) in incarnations.iter().enumerate() {
+        by_name.insert((incarnation.begin.node.as_str(), incarnation.begin.life), index);
+        if incarnation.begin.boot != [0; 16] {
             // Processes on one machine share a clock.
-            let first = *by_boot.entry(life.begin.boot).or_insert(index);
+            let first = *by_boot.entry(incarnation.begin.boot).or_insert(index);
             if first != index {
                 edges.push(Edge { from: first, to: index, ahead_ns: 0, error_ns: 0 });
             }
         }
     }
     let mut disagreement_ns = 0;
-    for (from, life) in lives.iter().enumerate() {
-        for (name, peer_life) in life.measures.keys() {
-            let Some(&to) = by_name.get(&(name.as_str(), *peer_life)) else { continue };
-            let (low, high) = interval(lives, from, to).expect("`from` measured this peer");
-            let theirs = interval(lives, to, from).map(|(low, high)| (-high, -low));
+    for (from, incarnation) in incarnations.iter().enumerate() {
+        for (name, peer_incarnation) in incarnation.measurements.keys() {
+            let Some(&to) = by_name.get(&(name.as_str(), *peer_incarnation)) else { continue };
+            let (low, high) = interval(incarnations, from, to).expect("`from` measured this peer");
+            let theirs = interval(incarnations, to, from).map(|(low, high)| (-high, -low));
             let (theirs_low, theirs_high) = theirs.unwrap_or((low, high));
             let (low, high) = (low.max(theirs_low), high.min(theirs_high));
             // Disjoint intervals leave `low` above `high`. The gap then adds to the error.
@@ -155,15 +158,15 @@ fn edges(lives: &[&Life]) -> (Vec<Edge>, u64) {
 }
 
 /// Bounds how far the clock of `to` is ahead of that of `from`, using the measurements of `from`.
-fn interval(lives: &[&Life], from: usize, to: usize) -> Option<(i64, i64)> {
-    let (measuring, measured) = (lives[from], lives[to]);
+fn interval(incarnations: &[&RecordedIncarnation], from: usize, to: usize) -> Option<(i64, i64)> {
+    let (measuring, measured) = (incarnations[from], incarnations[to]);
     let key = (measured.begin.node.clone(), measured.begin.life);
-    let measure = measuring.measures.get(&key)?;
-    let rtt_ns = measure.rtt_ns.unwrap_or(RTT_UNKNOWN_NS);
+    let measurement = measuring.measurements.get(&key)?;
+    let rtt_ns = measurement.rtt_ns.unwrap_or(RTT_UNKNOWN_NS);
     let step_ns = i64::try_from(measured.wall_step_ns).unwrap_or(i64::MAX);
     let at_most = |ns: i64| ns.saturating_sub(measured.wall_offset_ns);
-    let low = at_most(measure.least_ns).saturating_sub(ROUNDING_NS).saturating_sub(step_ns);
-    let high = at_most(measure.most_ns)
+    let low = at_most(measurement.least_ns).saturating_sub(ROUNDING_NS).saturating_sub(step_ns);
+    let high = at_most(measurement.most_ns)
         .saturating_add(i64::try_from(rtt_ns).unwrap_or(i64::MAX))
         .saturating_add(ROUNDING_NS)
         .saturating_add(step_ns);

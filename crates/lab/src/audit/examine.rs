@@ -11,9 +11,9 @@ use server::audit::record::LimitRecord;
 use server::audit::recorder::Sample;
 
 use super::clocks::{Alignment, align};
-use super::reader::Damage;
-use super::survey::{Life, Survey, Unjudged};
-use super::timeline::{Event, Timeline};
+use super::reader::FileDamage;
+use super::survey::{RecordedIncarnation, Survey, Unjudged};
+use super::timeline::{Timeline, UsageEvent};
 use crate::worst_window::{RateBound, UsageWindow, WindowSearch};
 
 /// The most buckets in one pass over the files. They take about 200 MB.
@@ -30,11 +30,11 @@ pub struct Options {
 
 /// The result of examining a set of audit files.
 #[derive(Debug)]
-pub struct Findings {
+pub struct AuditFindings {
     /// The findings of each cluster, sorted by name.
     pub clusters: Vec<ClusterFindings>,
     /// The files that could not be read to their end.
-    pub damages: Vec<(PathBuf, Damage)>,
+    pub damages: Vec<(PathBuf, FileDamage)>,
     /// The files that were skipped as duplicates.
     pub copies: Vec<PathBuf>,
 }
@@ -46,7 +46,7 @@ pub struct Findings {
 #[derive(Debug)]
 pub struct ClusterFindings {
     /// The incarnations that have records.
-    pub lives: Vec<Life>,
+    pub incarnations: Vec<RecordedIncarnation>,
     /// The node names, sorted. Windows refer to them by index.
     pub nodes: Vec<String>,
     /// The incarnations that peers saw but that have no records.
@@ -60,7 +60,7 @@ pub struct ClusterFindings {
     /// The mapping to the common clock.
     pub alignment: Alignment,
     /// The periods of known or possible partition, on the common clock.
-    pub unsettled: Vec<(i64, i64)>,
+    pub partitions: Vec<(i64, i64)>,
     /// The number of usage records that arrived too late to be sorted.
     pub late: u64,
     /// The findings of each limit, sorted by name.
@@ -75,7 +75,7 @@ pub struct Unrecorded {
     /// The node's name.
     pub node: String,
     /// The random id of the incarnation.
-    pub life: u64,
+    pub incarnation: u64,
     /// When a peer first saw it, on the common clock.
     pub from_ns: i64,
     /// When a peer last reached it.
@@ -92,16 +92,16 @@ pub struct LimitFindings {
     /// The number of recorded keys.
     pub keys: u64,
     /// The usage, by node index.
-    pub by_node: Vec<Totals>,
+    pub by_node: Vec<UsageTotals>,
     /// The worst window of each reported key, worst first.
     pub worst: Vec<(u64, UsageWindow)>,
     /// The worst window outside all partitions, if any.
-    pub worst_settled: Option<(u64, UsageWindow)>,
+    pub worst_connected: Option<(u64, UsageWindow)>,
 }
 
 /// Sums over usage records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct UsageTotals {
     /// The number of records.
     pub spends: u64,
     /// Units of allowed checks.
@@ -112,8 +112,8 @@ pub struct Totals {
     pub refunded: u64,
 }
 
-impl Totals {
-    fn take(&mut self, event: &Event) {
+impl UsageTotals {
+    fn add(&mut self, event: &UsageEvent) {
         self.spends += 1;
         let sum = match event.units {
             ..0 => &mut self.refunded,
@@ -139,7 +139,7 @@ impl Totals {
 ///
 /// # Errors
 /// Fails if there are too many incarnations, or if the selected limit has no records.
-pub fn examine(paths: &[PathBuf], options: &Options) -> Result<Findings, String> {
+pub fn examine(paths: &[PathBuf], options: &Options) -> Result<AuditFindings, String> {
     examine_within(paths, options, BUCKETS_MAX)
 }
 
@@ -148,16 +148,16 @@ pub(super) fn examine_within(
     paths: &[PathBuf],
     options: &Options,
     buckets_max: usize,
-) -> Result<Findings, String> {
-    let Survey { lives, limits, differing, damages, copies, .. } = Survey::of(paths)?;
+) -> Result<AuditFindings, String> {
+    let Survey { incarnations, limits, differing, damages, copies, .. } = Survey::of(paths)?;
     let is_wanted =
         |limit: &LimitRecord| options.limit.as_ref().is_none_or(|wanted| *wanted == limit.name);
-    let others = lives.iter().flat_map(|life| life.unjudged.values());
+    let others = incarnations.iter().flat_map(|it| it.unjudged.values());
     let unjudged: BTreeSet<_> = others.map(|limit| limit.name.clone()).collect();
     let is_unjudged = options.limit.as_ref().is_some_and(|wanted| unjudged.contains(wanted));
     let is_known = is_unjudged || limits.values().any(is_wanted);
     if let Some(wanted) = &options.limit
-        && !lives.is_empty()
+        && !incarnations.is_empty()
         && !is_known
     {
         let judged = limits.values().map(|limit| &limit.name);
@@ -168,39 +168,42 @@ pub(super) fn examine_within(
         ));
     }
     let limits: BTreeMap<_, _> = limits.into_iter().filter(|(_, it)| is_wanted(it)).collect();
-    let mut groups: BTreeMap<_, Vec<Life>> = BTreeMap::new();
-    for life in lives {
-        let key = (life.begin.cluster.clone(), life.begin.fingerprint);
-        groups.entry(key).or_default().push(life);
+    let mut groups: BTreeMap<_, Vec<RecordedIncarnation>> = BTreeMap::new();
+    for incarnation in incarnations {
+        let key = (incarnation.begin.cluster.clone(), incarnation.begin.fingerprint);
+        groups.entry(key).or_default().push(incarnation);
     }
-    let clusters = groups.into_values().map(|lives| {
-        let mut findings = ClusterFindings::new(lives, options.limit.as_deref());
+    let clusters = groups.into_values().map(|incarnations| {
+        let mut findings = ClusterFindings::new(incarnations, options.limit.as_deref());
         findings.find(&limits, options.keys.max(1), buckets_max.max(1));
         for found in &mut findings.limits {
             found.differs = differing.contains(&found.limit.id);
         }
         findings
     });
-    Ok(Findings { clusters: clusters.collect(), damages, copies })
+    Ok(AuditFindings { clusters: clusters.collect(), damages, copies })
 }
 
 impl ClusterFindings {
-    fn new(lives: Vec<Life>, wanted: Option<&str>) -> Self {
-        let alignment = align(&lives.iter().collect::<Vec<_>>());
-        let mut nodes: Vec<_> = lives.iter().map(|life| life.begin.node.clone()).collect();
+    fn new(incarnations: Vec<RecordedIncarnation>, wanted: Option<&str>) -> Self {
+        let alignment = align(&incarnations.iter().collect::<Vec<_>>());
+        let mut nodes: Vec<_> = incarnations.iter().map(|it| it.begin.node.clone()).collect();
         nodes.sort();
         nodes.dedup();
-        let unrecorded = unrecorded(&lives, &alignment);
-        let members = lives.iter().map(|life| usize::from(life.members)).fold(1, usize::max);
+        let unrecorded = unrecorded(&incarnations, &alignment);
+        let members = incarnations.iter().map(|it| usize::from(it.members)).fold(1, usize::max);
         let names: HashSet<_> =
             nodes.iter().chain(unrecorded.iter().map(|missing| &missing.node)).collect();
         let unmet = members.saturating_sub(names.len());
-        let sample =
-            lives.iter().map(|life| life.begin.sample).max().expect("a cluster has an incarnation");
-        let unsettled = unsettled(&lives, &alignment);
+        let sample = incarnations
+            .iter()
+            .map(|it| it.begin.sample)
+            .max()
+            .expect("a cluster has an incarnation");
+        let partitions = partitions(&incarnations, &alignment);
         let (late, limits) = (0, Vec::new());
         let mut unjudged = BTreeMap::<u64, Unjudged>::new();
-        for (id, limit) in lives.iter().flat_map(|life| &life.unjudged) {
+        for (id, limit) in incarnations.iter().flat_map(|incarnation| &incarnation.unjudged) {
             let is_wanted = wanted.is_none_or(|wanted| wanted == limit.name);
             match unjudged.get_mut(id) {
                 Some(all) => {
@@ -212,14 +215,14 @@ impl ClusterFindings {
             }
         }
         Self {
-            lives,
+            incarnations,
             nodes,
             unrecorded,
             unmet,
             members,
             sample,
             alignment,
-            unsettled,
+            partitions,
             late,
             limits,
             unjudged: unjudged.into_values().collect(),
@@ -229,25 +232,25 @@ impl ClusterFindings {
     /// Finds the worst windows, in as many passes as `buckets_max` requires.
     fn find(&mut self, limits: &BTreeMap<u64, LimitRecord>, keys: usize, buckets_max: usize) {
         let mut found: BTreeMap<u64, LimitFindings> = BTreeMap::new();
-        let mut parts = vec![Part { of: 1, index: 0 }];
-        while let Some(part) = parts.pop() {
-            let mut reading = PartReading {
+        let mut subsets = vec![HashSubset { of: 1, index: 0 }];
+        while let Some(subset) = subsets.pop() {
+            let mut pass = ExaminePass {
                 cluster: self,
                 limits,
-                part,
+                subset,
                 buckets_max,
                 buckets: HashMap::new(),
-                left: Vec::new(),
+                postponed: Vec::new(),
                 totals: HashMap::new(),
             };
-            let late = reading.read();
-            let PartReading { buckets, left, totals, .. } = reading;
-            parts.extend(left);
+            let late = pass.read();
+            let ExaminePass { buckets, postponed, totals, .. } = pass;
+            subsets.extend(postponed);
             let nodes = self.nodes.len();
             for ((id, hash), bucket) in buckets {
                 let limit = &limits[&id];
                 let found = found.entry(id).or_insert_with(|| LimitFindings::new(limit, nodes));
-                found.take(hash, &bucket, keys);
+                found.add(hash, &bucket, keys);
             }
             for ((id, node), totals) in totals {
                 let found = found.get_mut(&id).expect("the totals come from these buckets");
@@ -261,13 +264,13 @@ impl ClusterFindings {
 }
 
 /// Lists the incarnations that peers saw but that have no records, sorted by name and time.
-fn unrecorded(lives: &[Life], alignment: &Alignment) -> Vec<Unrecorded> {
-    let here: HashSet<_> =
-        lives.iter().map(|life| (life.begin.node.as_str(), life.begin.life)).collect();
+fn unrecorded(incarnations: &[RecordedIncarnation], alignment: &Alignment) -> Vec<Unrecorded> {
+    let recorded: HashSet<_> =
+        incarnations.iter().map(|it| (it.begin.node.as_str(), it.begin.life)).collect();
     let mut seen: BTreeMap<_, (i64, i64)> = BTreeMap::new();
-    for (index, life) in lives.iter().enumerate() {
-        for ((node, peer), (from, until)) in &life.peers {
-            if here.contains(&(node.as_str(), *peer)) {
+    for (index, incarnation) in incarnations.iter().enumerate() {
+        for ((node, peer), (from, until)) in &incarnation.peers {
+            if recorded.contains(&(node.as_str(), *peer)) {
                 continue;
             }
             let (from, until) = (alignment.common(index, *from), alignment.common(index, *until));
@@ -275,47 +278,49 @@ fn unrecorded(lives: &[Life], alignment: &Alignment) -> Vec<Unrecorded> {
             *known = (known.0.min(from), known.1.max(until));
         }
     }
-    let missing = seen.into_iter().map(|((node, life), (from_ns, until_ns))| Unrecorded {
+    let missing = seen.into_iter().map(|((node, incarnation), (from_ns, until_ns))| Unrecorded {
         node,
-        life,
+        incarnation,
         from_ns,
         until_ns,
     });
     let mut missing: Vec<_> = missing.collect();
-    missing.sort_by(|a, b| (&a.node, a.from_ns, a.life).cmp(&(&b.node, b.from_ns, b.life)));
+    missing.sort_by(|a, b| {
+        (&a.node, a.from_ns, a.incarnation).cmp(&(&b.node, b.from_ns, b.incarnation))
+    });
     missing
 }
 
 /// Merges the partitions that the nodes saw into sorted, disjoint periods on the common clock.
-fn unsettled(lives: &[Life], alignment: &Alignment) -> Vec<(i64, i64)> {
+fn partitions(incarnations: &[RecordedIncarnation], alignment: &Alignment) -> Vec<(i64, i64)> {
     let error_ns = i64::try_from(alignment.between_ns().unwrap_or(0)).unwrap_or(i64::MAX);
     let mut spans = Vec::new();
-    for (index, life) in lives.iter().enumerate() {
-        spans.extend(life.unsettled.iter().map(|(from, until)| {
+    for (index, incarnation) in incarnations.iter().enumerate() {
+        spans.extend(incarnation.partitions.iter().map(|(from, until)| {
             let (from, until) = (alignment.common(index, from), alignment.common(index, until));
             (from.saturating_sub(error_ns), until.saturating_add(error_ns))
         }));
     }
     spans.sort_unstable();
-    let mut apart: Vec<(i64, i64)> = Vec::new();
+    let mut merged: Vec<(i64, i64)> = Vec::new();
     for (from, until) in spans {
-        match apart.last_mut() {
+        match merged.last_mut() {
             Some(last) if from <= last.1 => last.1 = last.1.max(until),
-            _ => apart.push((from, until)),
+            _ => merged.push((from, until)),
         }
     }
-    apart
+    merged
 }
 
 /// The buckets whose hash is `index` modulo `of`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Part {
+struct HashSubset {
     of: u64,
     index: u64,
 }
 
-impl Part {
-    fn holds(self, hash: u64) -> bool {
+impl HashSubset {
+    fn contains(self, hash: u64) -> bool {
         hash % self.of == self.index
     }
 
@@ -326,76 +331,86 @@ impl Part {
 }
 
 /// One pass over the files, for a subset of the buckets.
-struct PartReading<'a> {
+struct ExaminePass<'a> {
     cluster: &'a ClusterFindings,
     limits: &'a BTreeMap<u64, LimitRecord>,
-    part: Part,
+    subset: HashSubset,
     buckets_max: usize,
-    buckets: HashMap<(u64, u64), Bucket>,
+    buckets: HashMap<(u64, u64), BucketUsage>,
     /// The subsets that did not fit and need passes of their own.
-    left: Vec<Part>,
+    postponed: Vec<HashSubset>,
     /// Sums by limit and node.
-    totals: HashMap<(u64, usize), Totals>,
+    totals: HashMap<(u64, usize), UsageTotals>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Bucket {
+struct BucketUsage {
     all: WindowSearch,
-    settled: WindowSearch,
+    connected: WindowSearch,
     /// The number of partitions that had ended at this bucket's previous event.
-    over: usize,
+    partitions_ended: usize,
     /// Sums by node. A list suffices, because a key reaches few nodes.
-    totals: Vec<(usize, Totals)>,
+    totals: Vec<(usize, UsageTotals)>,
 }
 
-impl PartReading<'_> {
+impl ExaminePass<'_> {
     /// Runs the pass and returns the number of late records.
     fn read(&mut self) -> u64 {
         let cluster = self.cluster;
-        let lives: Vec<_> = cluster.lives.iter().collect();
-        let node_of = |life: &&Life| cluster.nodes.iter().position(|name| *name == life.begin.node);
-        let nodes: Vec<_> =
-            lives.iter().map(|life| node_of(life).expect("`nodes` lists every name")).collect();
+        let incarnations: Vec<_> = cluster.incarnations.iter().collect();
+        let node_of = |incarnation: &&RecordedIncarnation| {
+            cluster.nodes.iter().position(|name| *name == incarnation.begin.node)
+        };
+        let nodes: Vec<_> = incarnations
+            .iter()
+            .map(|incarnation| node_of(incarnation).expect("`nodes` lists every name"))
+            .collect();
         let bounds: HashMap<_, _> =
             self.limits.iter().map(|(id, limit)| (*id, bound_of(limit))).collect();
         let sample = Sample::one_in(cluster.sample);
-        let mut timeline = Timeline::new(&lives, &cluster.alignment);
-        let mut over = 0;
+        let mut timeline = Timeline::new(&incarnations, &cluster.alignment);
+        let mut partitions_ended = 0;
         for event in timeline.by_ref() {
             let Some(bound) = bounds.get(&event.limit) else { continue };
-            if !sample.takes(event.hash) || !self.part.holds(event.hash) {
+            if !sample.takes(event.hash) || !self.subset.contains(event.hash) {
                 continue;
             }
-            while cluster.unsettled.get(over).is_some_and(|(_, until)| *until < event.at_ns) {
-                over += 1;
+            while cluster
+                .partitions
+                .get(partitions_ended)
+                .is_some_and(|(_, until)| *until < event.at_ns)
+            {
+                partitions_ended += 1;
             }
-            let is_settled =
-                cluster.unsettled.get(over).is_none_or(|(from, _)| event.at_ns < *from);
-            let node = nodes[event.life];
+            let is_connected = cluster
+                .partitions
+                .get(partitions_ended)
+                .is_none_or(|(from, _)| event.at_ns < *from);
+            let node = nodes[event.incarnation];
             let bucket = self.buckets.entry((event.limit, event.hash)).or_default();
             bucket.all.record(bound, event.at_ns, event.units, event.is_check, node);
-            if bucket.over != over {
+            if bucket.partitions_ended != partitions_ended {
                 // The ceiling does not apply to a window that spans a partition.
-                bucket.settled.restart();
-                bucket.over = over;
+                bucket.connected.restart();
+                bucket.partitions_ended = partitions_ended;
             }
-            if is_settled {
-                bucket.settled.record(bound, event.at_ns, event.units, event.is_check, node);
+            if is_connected {
+                bucket.connected.record(bound, event.at_ns, event.units, event.is_check, node);
             }
             match bucket.totals.iter_mut().find(|(of, _)| *of == node) {
-                Some((_, totals)) => totals.take(&event),
+                Some((_, totals)) => totals.add(&event),
                 None => {
-                    let mut totals = Totals::default();
-                    totals.take(&event);
+                    let mut totals = UsageTotals::default();
+                    totals.add(&event);
                     bucket.totals.push((node, totals));
                 }
             }
             // Over the memory bound: keep half of the hashes and leave the rest for a later pass.
-            while self.buckets.len() > self.buckets_max && self.part.of < 1 << 32 {
-                let [kept, left] = self.part.halves();
-                self.part = kept;
-                self.left.push(left);
-                self.buckets.retain(|(_, hash), _| kept.holds(*hash));
+            while self.buckets.len() > self.buckets_max && self.subset.of < 1 << 32 {
+                let [kept, postponed] = self.subset.halves();
+                self.subset = kept;
+                self.postponed.push(postponed);
+                self.buckets.retain(|(_, hash), _| kept.contains(*hash));
             }
         }
         for ((id, _), bucket) in &self.buckets {
@@ -414,28 +429,28 @@ impl LimitFindings {
             limit: limit.clone(),
             differs: false,
             keys: 0,
-            by_node: vec![Totals::default(); nodes],
+            by_node: vec![UsageTotals::default(); nodes],
             worst: Vec::new(),
-            worst_settled: None,
+            worst_connected: None,
         }
     }
 
-    fn take(&mut self, hash: u64, bucket: &Bucket, keys: usize) {
+    fn add(&mut self, hash: u64, bucket: &BucketUsage, keys: usize) {
         self.keys += 1;
         let bound = self.bound();
-        if let Some(window) = bucket.settled.worst() {
+        if let Some(window) = bucket.connected.worst() {
             let is_worse =
                 |(_, known): &(u64, UsageWindow)| bound.overshoot(window) > bound.overshoot(known);
-            if self.worst_settled.as_ref().is_none_or(is_worse) {
-                self.worst_settled = Some((hash, *window));
+            if self.worst_connected.as_ref().is_none_or(is_worse) {
+                self.worst_connected = Some((hash, *window));
             }
         }
         if let Some(window) = bucket.all.worst() {
-            let place = self.worst.partition_point(|(other, known)| {
+            let index = self.worst.partition_point(|(other, known)| {
                 (bound.overshoot(known), *other) > (bound.overshoot(window), hash)
             });
-            if place < keys {
-                self.worst.insert(place, (hash, *window));
+            if index < keys {
+                self.worst.insert(index, (hash, *window));
                 self.worst.truncate(keys);
             }
         }
@@ -443,7 +458,7 @@ impl LimitFindings {
 
     /// Returns the worst window to which the ceiling applies, if any.
     pub fn judged(&self, members: usize) -> Option<&(u64, UsageWindow)> {
-        if members > 1 { self.worst_settled.as_ref() } else { self.worst.first() }
+        if members > 1 { self.worst_connected.as_ref() } else { self.worst.first() }
     }
 
     /// Returns the bound that an exact limiter would keep.
@@ -452,8 +467,8 @@ impl LimitFindings {
     }
 
     /// Sums over all nodes.
-    pub fn totals(&self) -> Totals {
-        self.by_node.iter().fold(Totals::default(), |sum, totals| sum.plus(*totals))
+    pub fn totals(&self) -> UsageTotals {
+        self.by_node.iter().fold(UsageTotals::default(), |sum, totals| sum.plus(*totals))
     }
 }
 

@@ -7,22 +7,22 @@ use server::audit::block::{BLOCK_BYTES_MAX, BLOCK_HEADER_BYTES, MAGIC, crc32};
 
 /// The place where reading a file stopped, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct FileDamage {
     /// The offset of the first unreadable byte.
     pub at_byte: u64,
     /// The reason.
-    pub what: Fault,
+    pub what: DamageKind,
 }
 
 /// The reason why an audit file is unreadable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum DamageKind {
     /// The magic bytes are wrong.
-    NoAudit,
+    WrongMagic,
     /// The format version is unsupported.
     Version(u8),
     /// The file ends inside a block, because the node or the machine stopped during a write.
-    CutOff,
+    Truncated,
     /// The checksum of a block is wrong.
     Checksum,
     /// A block is empty or too long.
@@ -35,12 +35,12 @@ pub enum Fault {
     System(String),
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for DamageKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoAudit => f.write_str("not an rlnode audit file"),
+            Self::WrongMagic => f.write_str("not an rlnode audit file"),
             Self::Version(version) => write!(f, "unsupported format version {version}"),
-            Self::CutOff => f.write_str("it ends in the middle of a block"),
+            Self::Truncated => f.write_str("it ends in the middle of a block"),
             Self::Checksum => f.write_str("the checksum of a block is wrong"),
             Self::Length => f.write_str("the length of a block is wrong"),
             Self::Malformed => f.write_str("a block contains a malformed record"),
@@ -50,7 +50,7 @@ impl fmt::Display for Fault {
     }
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for FileDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "from byte {}: {}", self.at_byte, self.what)
     }
@@ -69,19 +69,19 @@ impl<R: Read> BlockReader<R> {
     ///
     /// # Errors
     /// Fails on a wrong header or an I/O error.
-    pub fn new(mut from: R) -> Result<Self, Damage> {
+    pub fn new(mut from: R) -> Result<Self, FileDamage> {
         let mut magic = [0; MAGIC.len()];
-        let damage = |what| Damage { at_byte: 0, what };
+        let damage = |what| FileDamage { at_byte: 0, what };
         let length = read_up_to(&mut from, &mut magic).map_err(|error| damage(system(&error)))?;
         let known = MAGIC.len() - 1;
         if length < magic.len() && magic[..length] == MAGIC[..length] {
-            return Err(damage(Fault::CutOff));
+            return Err(damage(DamageKind::Truncated));
         }
         if magic[..known] != MAGIC[..known] {
-            return Err(damage(Fault::NoAudit));
+            return Err(damage(DamageKind::WrongMagic));
         }
         if magic != MAGIC {
-            return Err(damage(Fault::Version(magic[known])));
+            return Err(damage(DamageKind::Version(magic[known])));
         }
         Ok(Self { from, at_byte: MAGIC.len() as u64, body: Vec::new() })
     }
@@ -95,38 +95,38 @@ impl<R: Read> BlockReader<R> {
     ///
     /// # Errors
     /// Fails if the block is damaged. The blocks after it cannot be located.
-    pub fn next_block(&mut self) -> Result<Option<&[u8]>, Damage> {
+    pub fn next_block(&mut self) -> Result<Option<&[u8]>, FileDamage> {
         let at_byte = self.at_byte;
-        let damage = |what| Damage { at_byte, what };
+        let damage = |what| FileDamage { at_byte, what };
         let mut header = [0; BLOCK_HEADER_BYTES];
         let read =
             read_up_to(&mut self.from, &mut header).map_err(|error| damage(system(&error)))?;
         match read {
             0 => return Ok(None),
             BLOCK_HEADER_BYTES => {}
-            _ => return Err(damage(Fault::CutOff)),
+            _ => return Err(damage(DamageKind::Truncated)),
         }
         let [a, b, c, d, e, f, g, h] = header;
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
         if !(1..=BLOCK_BYTES_MAX).contains(&length) {
-            return Err(damage(Fault::Length));
+            return Err(damage(DamageKind::Length));
         }
         self.body.resize(length, 0);
         let read =
             read_up_to(&mut self.from, &mut self.body).map_err(|error| damage(system(&error)))?;
         if read < length {
-            return Err(damage(Fault::CutOff));
+            return Err(damage(DamageKind::Truncated));
         }
         if crc32(&self.body) != u32::from_le_bytes([e, f, g, h]) {
-            return Err(damage(Fault::Checksum));
+            return Err(damage(DamageKind::Checksum));
         }
         self.at_byte += (BLOCK_HEADER_BYTES + length) as u64;
         Ok(Some(&self.body))
     }
 }
 
-fn system(error: &io::Error) -> Fault {
-    Fault::System(error.to_string())
+fn system(error: &io::Error) -> DamageKind {
+    DamageKind::System(error.to_string())
 }
 
 /// Reads until `bytes` is full or the input ends, and returns the number of bytes read.

@@ -7,8 +7,8 @@ use limiter::{Accuracy, Rate};
 use serde::Serialize;
 use server::node::MAX_WAIT_MAX;
 
-use super::examine::{ClusterFindings, Findings, LimitFindings, Totals, Unrecorded};
-use super::survey::{Life, Unjudged};
+use super::examine::{AuditFindings, ClusterFindings, LimitFindings, Unrecorded, UsageTotals};
+use super::survey::{RecordedIncarnation, Unjudged};
 use crate::worst_window::{RateBound, UsageWindow};
 
 /// A member that does not acknowledge within this time counts as unreachable.
@@ -65,8 +65,8 @@ pub(super) struct ClusterReport {
     pub(super) split_ms: u64,
     /// Usage records that arrived too late to be sorted.
     pub(super) late: u64,
-    pub(super) nodes: Vec<LifeReport>,
-    pub(super) limits: Vec<LimitReport>,
+    pub(super) nodes: Vec<IncarnationReport>,
+    pub(super) limits: Vec<AuditLimitReport>,
     /// Limits that count by windows or a log, which are not judged.
     pub(super) unjudged: Vec<UnjudgedReport>,
 }
@@ -94,7 +94,7 @@ pub(super) struct UnrecordedReport {
 
 /// One incarnation of a node.
 #[derive(Debug, Serialize)]
-pub(super) struct LifeReport {
+pub(super) struct IncarnationReport {
     pub(super) node: String,
     pub(super) life: String,
     pub(super) version: String,
@@ -119,7 +119,7 @@ pub(super) struct LifeReport {
 /// The result of comparing a limit's worst window with its ceiling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Judgement {
+pub(super) enum CeilingVerdict {
     /// The worst window outside partitions is within the ceiling.
     Within,
     /// The window exceeds the ceiling.
@@ -133,7 +133,7 @@ pub(super) enum Judgement {
 
 /// The results for one limit.
 #[derive(Debug, Serialize)]
-pub(super) struct LimitReport {
+pub(super) struct AuditLimitReport {
     pub(super) limit: String,
     pub(super) rate_count: u64,
     pub(super) rate_period_ns: u64,
@@ -148,7 +148,7 @@ pub(super) struct LimitReport {
     pub(super) by_node: BTreeMap<String, TotalsReport>,
     /// The proven bound on units above `burst + rate * t` while all members reach each other.
     pub(super) ceiling: u64,
-    pub(super) judgement: Judgement,
+    pub(super) judgement: CeilingVerdict,
     /// The window that was judged.
     pub(super) judged: Option<WindowReport>,
     /// The worst window of each reported key, partitions included.
@@ -186,9 +186,9 @@ pub(super) struct WindowReport {
 
 impl Report {
     /// Judges the findings.
-    pub fn new(findings: &Findings) -> Self {
+    pub fn new(findings: &AuditFindings) -> Self {
         let clusters: Vec<_> = findings.clusters.iter().map(ClusterReport::new).collect();
-        let is_above = |limit: &LimitReport| limit.judgement == Judgement::Above;
+        let is_above = |limit: &AuditLimitReport| limit.judgement == CeilingVerdict::Above;
         let damaged = findings.damages.iter().map(|(path, damage)| DamageReport {
             file: path.display().to_string(),
             at_byte: damage.at_byte,
@@ -205,19 +205,21 @@ impl Report {
 
 impl ClusterReport {
     fn new(found: &ClusterFindings) -> Self {
-        let lives = found.lives.iter().enumerate();
-        let nodes: Vec<_> =
-            lives.map(|(index, life)| LifeReport::new(found, index, life)).collect();
-        let split_ns: u64 = found.unsettled.iter().map(|(from, until)| until.abs_diff(*from)).sum();
+        let incarnations = found.incarnations.iter().enumerate();
+        let nodes: Vec<_> = incarnations
+            .map(|(index, incarnation)| IncarnationReport::new(found, index, incarnation))
+            .collect();
+        let split_ns: u64 =
+            found.partitions.iter().map(|(from, until)| until.abs_diff(*from)).sum();
         let unix_ms = |at_ns| found.alignment.wall_ns(at_ns).div_euclid(1_000_000);
         let unrecorded = |missing: &Unrecorded| UnrecordedReport {
             node: missing.node.clone(),
-            life: format!("{:016x}", missing.life),
+            life: format!("{:016x}", missing.incarnation),
             from_unix_ms: unix_ms(missing.from_ns),
             until_unix_ms: unix_ms(missing.until_ns),
         };
         Self {
-            cluster: found.lives[0].begin.cluster.clone(),
+            cluster: found.incarnations[0].begin.cluster.clone(),
             members: found.members,
             unrecorded: found.unrecorded.iter().map(unrecorded).collect(),
             unmet: found.unmet,
@@ -235,54 +237,54 @@ impl ClusterReport {
                 .expect("a cluster has a node"),
             clock_error_us: found.alignment.between_ns().map(|ns| ns.div_ceil(1_000)),
             clock_disagreement_us: found.alignment.disagreement_ns.div_ceil(1_000),
-            splits: found.unsettled.len(),
+            splits: found.partitions.len(),
             split_ms: split_ns / NS_PER_MS,
             late: found.late,
             nodes,
-            limits: found.limits.iter().map(|limit| LimitReport::new(found, limit)).collect(),
+            limits: found.limits.iter().map(|limit| AuditLimitReport::new(found, limit)).collect(),
             unjudged: found.unjudged.iter().cloned().map(UnjudgedReport::from).collect(),
         }
     }
 }
 
-impl LifeReport {
-    fn new(found: &ClusterFindings, index: usize, life: &Life) -> Self {
-        let (from_ns, until_ns) = life.covered.ends().unwrap_or((0, 0));
+impl IncarnationReport {
+    fn new(found: &ClusterFindings, index: usize, incarnation: &RecordedIncarnation) -> Self {
+        let (from_ns, until_ns) = incarnation.covered.ends().unwrap_or((0, 0));
         let unix_ms = |at_ns| {
             let common_ns = found.alignment.common(index, at_ns);
             found.alignment.wall_ns(common_ns).div_euclid(1_000_000)
         };
-        let numbers = life.files.iter().map(|file| file.number);
+        let numbers = incarnation.files.iter().map(|file| file.number);
         let last = numbers.max().expect("an incarnation has a file");
-        let here = life.files.len() as u64;
+        let here = incarnation.files.len() as u64;
         Self {
-            node: life.begin.node.clone(),
-            life: format!("{:016x}", life.begin.life),
-            version: life.begin.version.clone(),
-            files: life.files.len(),
-            spends: life.spends,
+            node: incarnation.begin.node.clone(),
+            life: format!("{:016x}", incarnation.begin.life),
+            version: incarnation.begin.version.clone(),
+            files: incarnation.files.len(),
+            spends: incarnation.spends,
             from_unix_ms: unix_ms(from_ns),
             until_unix_ms: unix_ms(until_ns),
-            covered_ms: life.covered.total_ns() / NS_PER_MS,
-            missing_spends: life.gaps.iter().map(|gap| gap.spends).sum(),
-            removed_files: life.removed,
+            covered_ms: incarnation.covered.total_ns() / NS_PER_MS,
+            missing_spends: incarnation.gaps.iter().map(|gap| gap.spends).sum(),
+            removed_files: incarnation.removed,
             missing_files: last.saturating_sub(here),
-            ended: life.has_end,
-            clock_error_us: found.alignment.shifts[index].error_ns.map(|ns| ns.div_ceil(1_000)),
+            ended: incarnation.has_end,
+            clock_error_us: found.alignment.offsets[index].error_ns.map(|ns| ns.div_ceil(1_000)),
         }
     }
 }
 
-impl LimitReport {
+impl AuditLimitReport {
     fn new(found: &ClusterFindings, limit: &LimitFindings) -> Self {
-        let numbers = &limit.limit;
-        let accuracy = if numbers.fast { Accuracy::Fast } else { Accuracy::Balanced };
-        let intervals = found.lives.iter().map(|life| life.begin.sync_interval_ns);
+        let parameters = &limit.limit;
+        let accuracy = if parameters.fast { Accuracy::Fast } else { Accuracy::Balanced };
+        let intervals = found.incarnations.iter().map(|it| it.begin.sync_interval_ns);
         let ceiling = ceiling(&Circumstances {
             members: found.members,
             accuracy,
-            rate: Rate { count: numbers.count, period_ns: numbers.period_ns },
-            burst: numbers.burst,
+            rate: Rate { count: parameters.count, period_ns: parameters.period_ns },
+            burst: parameters.burst,
             sync_interval_ns: intervals.max().expect("a cluster has a node"),
             acknowledged_within_ns: ACKNOWLEDGED_WITHIN_NS,
             held_ns: u64::try_from(MAX_WAIT_MAX.as_nanos()).expect("the longest wait is short"),
@@ -292,23 +294,23 @@ impl LimitReport {
         let judged = limit.judged(found.members);
         let has_only_checks = totals.debited == 0 && totals.refunded == 0;
         let judgement = match judged {
-            None => Judgement::Nothing,
+            None => CeilingVerdict::Nothing,
             Some((_, window)) if bound.overshoot(window) <= bound.ticks(ceiling) => {
-                Judgement::Within
+                CeilingVerdict::Within
             }
-            Some(_) if has_only_checks => Judgement::Above,
-            Some(_) => Judgement::NotStated,
+            Some(_) if has_only_checks => CeilingVerdict::Above,
+            Some(_) => CeilingVerdict::NotStated,
         };
         let show =
             |(hash, window): &(u64, UsageWindow)| WindowReport::new(found, &bound, *hash, window);
         let by_node = found.nodes.iter().zip(&limit.by_node);
         Self {
-            limit: numbers.name.clone(),
-            rate_count: numbers.count,
-            rate_period_ns: numbers.period_ns,
-            burst: numbers.burst,
-            accuracy: if numbers.fast { "fast" } else { "balanced" },
-            shadow: numbers.shadow,
+            limit: parameters.name.clone(),
+            rate_count: parameters.count,
+            rate_period_ns: parameters.period_ns,
+            burst: parameters.burst,
+            accuracy: if parameters.fast { "fast" } else { "balanced" },
+            shadow: parameters.shadow,
             numbers_differ: limit.differs,
             keys: limit.keys,
             totals: totals.into(),
@@ -328,9 +330,9 @@ impl From<Unjudged> for UnjudgedReport {
     }
 }
 
-impl From<Totals> for TotalsReport {
-    fn from(totals: Totals) -> Self {
-        let Totals { spends, admitted, debited, refunded } = totals;
+impl From<UsageTotals> for TotalsReport {
+    fn from(totals: UsageTotals) -> Self {
+        let UsageTotals { spends, admitted, debited, refunded } = totals;
         Self { spends, admitted, debited, refunded }
     }
 }
@@ -346,9 +348,9 @@ impl WindowReport {
         };
         let error = found.alignment.between_ns().map(|ns| bound.refill(ns));
         // The records of one node share a clock, so their distance is exact.
-        let is_of_one = window.nodes.count_ones() == 1;
+        let is_single_node = window.nodes.count_ones() == 1;
         let least =
-            |error: i128| if is_of_one { overshoot } else { overshoot.saturating_sub(error) };
+            |error: i128| if is_single_node { overshoot } else { overshoot.saturating_sub(error) };
         Self {
             key: format!("{hash:016x}"),
             from_unix_ns: found.alignment.wall_ns(window.from_ns),

@@ -12,10 +12,10 @@ use server::audit::record::{
     Begin, Gap, LimitRecord, OtherRecord, PeerRecord, Record, Records, Removed, Span, State,
 };
 
-use super::reader::{BlockReader, Damage, Fault};
+use super::reader::{BlockReader, DamageKind, FileDamage};
 
 /// The most incarnations in one audit. Aligning their clocks takes quadratic time.
-pub const LIVES_MAX: usize = 4_096;
+pub const INCARNATIONS_MAX: usize = 4_096;
 /// The most separate spans per incarnation. Later ones merge into the last.
 const SPANS_MAX: usize = 4_096;
 /// How long a state record may lag behind the change that it reports.
@@ -57,7 +57,7 @@ impl Spans {
 
 /// One incarnation's measurements of a peer's wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Measure {
+pub struct ClockMeasurement {
     /// The smallest measured value of the peer's wall clock minus the local clock, in nanoseconds.
     /// It ignores the transit time of the hello.
     pub least_ns: i64,
@@ -78,7 +78,7 @@ pub struct AuditFile {
 
 /// The summary of one incarnation's files.
 #[derive(Clone, Debug)]
-pub struct Life {
+pub struct RecordedIncarnation {
     /// The header record of the first file.
     pub begin: Begin,
     /// Its files by number.
@@ -100,14 +100,14 @@ pub struct Life {
     /// The number of the last file deleted to stay within the size limit, or 0.
     pub removed: u64,
     /// The periods of known or possible partition.
-    pub unsettled: Spans,
+    pub partitions: Spans,
     /// The largest member count that it reported, or 0 if it reported none.
     pub members: u16,
     /// When it first saw and last reached each peer, in nanoseconds on its clock. The key is the
     /// peer's name and incarnation id.
     pub peers: BTreeMap<(String, u64), (u64, u64)>,
     /// Its clock measurements, with the same key.
-    pub measures: BTreeMap<(String, u64), Measure>,
+    pub measurements: BTreeMap<(String, u64), ClockMeasurement>,
 }
 
 /// The totals of a limit that the audit does not judge.
@@ -127,13 +127,13 @@ pub struct Unjudged {
 #[derive(Debug, Default)]
 pub struct Survey {
     /// All incarnations, sorted by cluster, secret, node and id.
-    pub lives: Vec<Life>,
+    pub incarnations: Vec<RecordedIncarnation>,
     /// The limits by identity. Where nodes disagree, the most generous parameters apply.
     pub limits: BTreeMap<u64, LimitRecord>,
     /// The identities of limits whose parameters varied.
     pub differing: HashSet<u64>,
     /// The files that could not be read to their end.
-    pub damages: Vec<(PathBuf, Damage)>,
+    pub damages: Vec<(PathBuf, FileDamage)>,
     /// The files that were skipped as duplicates.
     pub copies: Vec<PathBuf>,
     /// The number of the last deleted file, by node and incarnation id.
@@ -144,7 +144,7 @@ impl Survey {
     /// Reads the files at `paths`.
     ///
     /// # Errors
-    /// Fails if there are more than [`LIVES_MAX`] incarnations.
+    /// Fails if there are more than [`INCARNATIONS_MAX`] incarnations.
     pub fn of(paths: &[PathBuf]) -> Result<Self, String> {
         let mut survey = Self::default();
         let mut begins = Vec::new();
@@ -155,94 +155,99 @@ impl Survey {
             }
         }
         let key = |begin: &Begin| {
-            let Begin { cluster, fingerprint, node, life, .. } = begin;
-            (cluster.clone(), *fingerprint, node.clone(), *life)
+            let Begin { cluster, fingerprint, node, life: incarnation, .. } = begin;
+            (cluster.clone(), *fingerprint, node.clone(), *incarnation)
         };
         begins.sort_by_key(|(begin, _)| (key(begin), begin.file));
         let mut at = HashMap::new();
         for (begin, path) in begins {
             let index = *at.entry(key(&begin)).or_insert_with(|| {
-                survey.lives.push(Life::new(begin.clone()));
-                survey.lives.len() - 1
+                survey.incarnations.push(RecordedIncarnation::new(begin.clone()));
+                survey.incarnations.len() - 1
             });
-            let life = &mut survey.lives[index];
-            if life.files.iter().any(|file| file.number == begin.file) {
+            let incarnation = &mut survey.incarnations[index];
+            if incarnation.files.iter().any(|file| file.number == begin.file) {
                 survey.copies.push(path.clone());
                 continue;
             }
-            life.files.push(AuditFile { path: path.clone(), number: begin.file });
+            incarnation.files.push(AuditFile { path: path.clone(), number: begin.file });
         }
-        if survey.lives.len() > LIVES_MAX {
-            return Err(format!("more than {LIVES_MAX} incarnations; pass fewer files"));
+        if survey.incarnations.len() > INCARNATIONS_MAX {
+            return Err(format!("more than {INCARNATIONS_MAX} incarnations; pass fewer files"));
         }
-        let mut lives = std::mem::take(&mut survey.lives);
-        for life in &mut lives {
-            survey.read(life);
+        let mut incarnations = std::mem::take(&mut survey.incarnations);
+        for incarnation in &mut incarnations {
+            survey.read(incarnation);
         }
-        for life in &mut lives {
-            let key = (life.begin.node.clone(), life.begin.life);
-            life.removed = survey.removed.get(&key).copied().unwrap_or(0);
+        for incarnation in &mut incarnations {
+            let key = (incarnation.begin.node.clone(), incarnation.begin.life);
+            incarnation.removed = survey.removed.get(&key).copied().unwrap_or(0);
         }
-        survey.lives = lives;
+        survey.incarnations = incarnations;
         Ok(survey)
     }
 
-    fn read(&mut self, life: &mut Life) {
-        let mut reading = Reading::default();
-        for file in life.files.clone() {
+    fn read(&mut self, incarnation: &mut RecordedIncarnation) {
+        let mut cursor = SurveyCursor::default();
+        for file in incarnation.files.clone() {
             // Slot numbers are local to a file.
-            reading.others.clear();
+            cursor.others.clear();
             let read = for_each_block(&file.path, |records| {
                 for record in records {
-                    self.take(life, &mut reading, record);
+                    self.handle_record(incarnation, &mut cursor, record);
                 }
             });
             if let Err(damage) = read {
                 self.damages.push((file.path, damage));
             }
         }
-        let Some((from_ns, until_ns)) = life.covered.ends() else { return };
-        let unsettled_from_ns = match &reading.state {
+        let Some((from_ns, until_ns)) = incarnation.covered.ends() else { return };
+        let partition_from_ns = match &cursor.state {
             Some(last) if last.reached == last.members => return,
             Some(last) => last.at_ns,
-            None if life.begin.cluster.is_empty() => return,
+            None if incarnation.begin.cluster.is_empty() => return,
             None => from_ns,
         };
-        life.unsettled.push(unsettled_from_ns, until_ns.saturating_add(STATE_MARGIN_NS));
+        incarnation.partitions.push(partition_from_ns, until_ns.saturating_add(STATE_MARGIN_NS));
     }
 
-    fn take(&mut self, life: &mut Life, reading: &mut Reading, record: &Record) {
+    fn handle_record(
+        &mut self,
+        incarnation: &mut RecordedIncarnation,
+        cursor: &mut SurveyCursor,
+        record: &Record,
+    ) {
         match record {
-            Record::Span(span) => life.take_span(reading, *span),
-            Record::Limit(limit) => self.take_limit(limit),
+            Record::Span(span) => incarnation.handle_span(cursor, *span),
+            Record::Limit(limit) => self.handle_limit(limit),
             Record::Other(other) => {
-                reading.others.insert(other.slot, other.id);
+                cursor.others.insert(other.slot, other.id);
                 let OtherRecord { name, algorithm, .. } = other.clone();
                 let unjudged = Unjudged { name, algorithm, ..Unjudged::default() };
-                life.unjudged.entry(other.id).or_insert(unjudged);
+                incarnation.unjudged.entry(other.id).or_insert(unjudged);
             }
             Record::Spend(spend) => {
-                life.spends += 1;
-                let other = reading.others.get(&spend.slot);
-                if let Some(unjudged) = other.and_then(|id| life.unjudged.get_mut(id)) {
+                incarnation.spends += 1;
+                let other = cursor.others.get(&spend.slot);
+                if let Some(unjudged) = other.and_then(|id| incarnation.unjudged.get_mut(id)) {
                     unjudged.spends += 1;
                     let is_check = spend.kind == SpendKind::Check;
                     let units = if is_check { spend.units } else { 0 };
                     unjudged.admitted = unjudged.admitted.saturating_add(units);
                 }
             }
-            Record::State(state) => life.take_state(reading, state),
-            Record::Gap(gap) => life.take_gap(*gap),
+            Record::State(state) => incarnation.handle_state(cursor, state),
+            Record::Gap(gap) => incarnation.handle_gap(*gap),
             Record::Removed(Removed { life: of, file }) => {
-                let last = self.removed.entry((life.begin.node.clone(), *of)).or_default();
+                let last = self.removed.entry((incarnation.begin.node.clone(), *of)).or_default();
                 *last = (*last).max(*file);
             }
-            Record::End => life.has_end = true,
+            Record::End => incarnation.has_end = true,
             Record::Begin(_) => {}
         }
     }
 
-    fn take_limit(&mut self, limit: &LimitRecord) {
+    fn handle_limit(&mut self, limit: &LimitRecord) {
         let known = self.limits.entry(limit.id).or_insert_with(|| limit.clone());
         let rate = |limit: &LimitRecord| (limit.count, limit.period_ns);
         let (known_rate, new_rate) = (rate(known), rate(limit));
@@ -260,14 +265,14 @@ impl Survey {
 
 /// The state carried from record to record within one incarnation.
 #[derive(Debug, Default)]
-struct Reading {
+struct SurveyCursor {
     wall_offset_ns: Option<i64>,
     state: Option<State>,
     /// The identities of the current file's unjudged limits, by slot.
     others: HashMap<u16, u64>,
 }
 
-impl Life {
+impl RecordedIncarnation {
     fn new(begin: Begin) -> Self {
         Self {
             begin,
@@ -280,31 +285,31 @@ impl Life {
             unjudged: BTreeMap::new(),
             gaps: Vec::new(),
             removed: 0,
-            unsettled: Spans::default(),
+            partitions: Spans::default(),
             members: 0,
             peers: BTreeMap::new(),
-            measures: BTreeMap::new(),
+            measurements: BTreeMap::new(),
         }
     }
 
-    fn take_span(&mut self, reading: &mut Reading, span: Span) {
+    fn handle_span(&mut self, cursor: &mut SurveyCursor, span: Span) {
         self.covered.push(span.from_ns, span.until_ns);
         let offset = signed(span.wall_ns) - signed(span.until_ns);
-        if reading.wall_offset_ns.is_none() {
+        if cursor.wall_offset_ns.is_none() {
             self.wall_offset_ns = offset;
             if !self.begin.cluster.is_empty() {
                 // The cluster may be partitioned until the first state record.
-                self.unsettled.push(span.from_ns, span.from_ns);
+                self.partitions.push(span.from_ns, span.from_ns);
             }
         }
-        reading.wall_offset_ns = Some(offset);
+        cursor.wall_offset_ns = Some(offset);
         self.wall_step_ns = self.wall_step_ns.max(offset.abs_diff(self.wall_offset_ns));
     }
 
-    fn take_state(&mut self, reading: &mut Reading, state: &State) {
+    fn handle_state(&mut self, cursor: &mut SurveyCursor, state: &State) {
         self.members = self.members.max(state.members);
         let is_whole = |state: &State| state.reached == state.members;
-        let last = reading.state.as_ref();
+        let last = cursor.state.as_ref();
         let is_quiet = last.is_some_and(|last| {
             is_whole(last) && (last.splits, last.joins) == (state.splits, state.joins)
         });
@@ -315,25 +320,25 @@ impl Life {
                 Some(last) => last.at_ns,
                 None => start,
             };
-            self.unsettled.push(from, state.at_ns.saturating_add(STATE_MARGIN_NS));
+            self.partitions.push(from, state.at_ns.saturating_add(STATE_MARGIN_NS));
         }
-        self.take_peers(last, state);
+        self.handle_peers(last, state);
         for peer in &state.peers {
             let Some(skew_ms) = peer.skew_ms else { continue };
-            let offset = reading.wall_offset_ns.unwrap_or(0);
+            let offset = cursor.wall_offset_ns.unwrap_or(0);
             let at_ns = skew_ms.saturating_mul(1_000_000).saturating_add(offset);
-            let new = Measure { least_ns: at_ns, most_ns: at_ns, rtt_ns: None };
+            let new = ClockMeasurement { least_ns: at_ns, most_ns: at_ns, rtt_ns: None };
             let key = (peer.name.clone(), peer.life);
-            let measure = self.measures.entry(key).or_insert(new);
-            measure.least_ns = measure.least_ns.min(at_ns);
-            measure.most_ns = measure.most_ns.max(at_ns);
+            let measurement = self.measurements.entry(key).or_insert(new);
+            measurement.least_ns = measurement.least_ns.min(at_ns);
+            measurement.most_ns = measurement.most_ns.max(at_ns);
             let rtt_ns = peer.rtt_us.map(|us| us.saturating_mul(1_000));
-            measure.rtt_ns = measure.rtt_ns.max(rtt_ns);
+            measurement.rtt_ns = measurement.rtt_ns.max(rtt_ns);
         }
-        reading.state = Some(state.clone());
+        cursor.state = Some(state.clone());
     }
 
-    fn take_peers(&mut self, last: Option<&State>, state: &State) {
+    fn handle_peers(&mut self, last: Option<&State>, state: &State) {
         let key = |peer: &PeerRecord| (peer.name.clone(), peer.life);
         for peer in state.peers.iter().filter(|peer| peer.life != 0) {
             let seen = self.peers.entry(key(peer)).or_insert((state.at_ns, state.at_ns));
@@ -351,7 +356,7 @@ impl Life {
         }
     }
 
-    fn take_gap(&mut self, gap: Gap) {
+    fn handle_gap(&mut self, gap: Gap) {
         let is_full = self.gaps.len() >= SPANS_MAX;
         match self.gaps.last_mut() {
             Some(last) if is_full => {
@@ -368,17 +373,17 @@ fn signed(ns: u64) -> i64 {
 }
 
 /// Reads the record that identifies the node.
-fn read_begin(path: &Path) -> Result<Begin, Damage> {
+fn read_begin(path: &Path) -> Result<Begin, FileDamage> {
     let mut reader = open(path)?;
-    let damage = |what| Damage { at_byte: 8, what };
-    let Some(block) = reader.next_block()? else { return Err(damage(Fault::NoBegin)) };
+    let damage = |what| FileDamage { at_byte: 8, what };
+    let Some(block) = reader.next_block()? else { return Err(damage(DamageKind::NoBegin)) };
     let mut records = Records::new(block);
     loop {
         match records.next_record() {
             Ok(Some(Record::Begin(begin))) => return Ok(begin),
             Ok(Some(_)) => {}
-            Ok(None) => return Err(damage(Fault::NoBegin)),
-            Err(_) => return Err(damage(Fault::Malformed)),
+            Ok(None) => return Err(damage(DamageKind::NoBegin)),
+            Err(_) => return Err(damage(DamageKind::Malformed)),
         }
     }
 }
@@ -387,9 +392,9 @@ fn read_begin(path: &Path) -> Result<Begin, Damage> {
 ///
 /// # Errors
 /// Fails on an I/O error or a wrong header.
-pub fn open(path: &Path) -> Result<BlockReader<BufReader<File>>, Damage> {
+pub fn open(path: &Path) -> Result<BlockReader<BufReader<File>>, FileDamage> {
     let file = File::open(path)
-        .map_err(|error| Damage { at_byte: 0, what: Fault::System(error.to_string()) })?;
+        .map_err(|error| FileDamage { at_byte: 0, what: DamageKind::System(error.to_string()) })?;
     BlockReader::new(BufReader::with_capacity(64 << 10, file))
 }
 
@@ -399,7 +404,7 @@ pub fn open(path: &Path) -> Result<BlockReader<BufReader<File>>, Damage> {
 /// Fails if any part of the block is damaged, and then returns none of its records.
 pub fn next_records(
     reader: &mut BlockReader<impl std::io::Read>,
-) -> Result<Option<Vec<Record>>, Damage> {
+) -> Result<Option<Vec<Record>>, FileDamage> {
     let at_byte = reader.at_byte();
     let Some(block) = reader.next_block()? else { return Ok(None) };
     let (mut records, mut read) = (Records::new(block), Vec::new());
@@ -407,12 +412,12 @@ pub fn next_records(
         match records.next_record() {
             Ok(Some(record)) => read.push(record),
             Ok(None) => return Ok(Some(read)),
-            Err(_) => return Err(Damage { at_byte, what: Fault::Malformed }),
+            Err(_) => return Err(FileDamage { at_byte, what: DamageKind::Malformed }),
         }
     }
 }
 
-fn for_each_block(path: &Path, mut take: impl FnMut(&[Record])) -> Result<(), Damage> {
+fn for_each_block(path: &Path, mut take: impl FnMut(&[Record])) -> Result<(), FileDamage> {
     let mut reader = open(path)?;
     while let Some(records) = next_records(&mut reader)? {
         take(&records);

@@ -20,8 +20,10 @@ use server::audit::recorder::{Audit, QUEUE_LEN, Tail};
 use server::audit::writer::{Clocks, Writer};
 use server::audit::{AuditSettings, MAX_BYTES_MIN, Sample};
 
-use super::examine::{ClusterFindings, Findings, Options, Totals, examine, examine_within};
-use super::reader::{BlockReader, Fault};
+use super::examine::{
+    AuditFindings, ClusterFindings, Options, UsageTotals, examine, examine_within,
+};
+use super::reader::{BlockReader, DamageKind};
 use super::survey::{Unjudged, next_records};
 
 const S: u64 = 1_000_000_000;
@@ -42,7 +44,7 @@ fn wall_ns() -> u64 {
     NOW_NS.get() + WALL_AHEAD_NS
 }
 
-fn pass(ns: u64) {
+fn advance(ns: u64) {
     NOW_NS.set(NOW_NS.get() + ns);
 }
 
@@ -75,11 +77,11 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-fn examined(dir: &Path) -> Findings {
+fn examined(dir: &Path) -> AuditFindings {
     examine(&files_in(dir), &Options::default()).unwrap()
 }
 
-fn only(findings: &Findings) -> &ClusterFindings {
+fn only(findings: &AuditFindings) -> &ClusterFindings {
     assert_eq!(findings.clusters.len(), 1);
     &findings.clusters[0]
 }
@@ -89,14 +91,14 @@ fn spend(at_ns: u64, hash: u64, units: u64) -> Spend {
 }
 
 #[test]
-fn what_a_limiter_let_through_is_found_again_to_the_unit() {
-    let place = tempfile::tempdir().unwrap();
+fn finds_exactly_the_units_that_a_limiter_admitted() {
+    let temp = tempfile::tempdir().unwrap();
     let (audit, tail) = Audit::new(Sample::one_in(1));
     let limiter = limiter(10, audit.witness());
-    let mut writer = writer(place.path(), "a", MAX_BYTES_MIN, tail);
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, tail);
     let mut admitted = 0;
     for step in 0..400 {
-        pass(30_000_000);
+        advance(30_000_000);
         let key = [b'a' + u8::try_from(step % 3).unwrap()];
         let request = Request::check(b"", &key).with_cost(1 + step % 4);
         if limiter.decide(now_ns(), &request).unwrap().verdict.allowed {
@@ -111,9 +113,9 @@ fn what_a_limiter_let_through_is_found_again_to_the_unit() {
     let refund = Request::check(b"", b"a").with_op(Op::Refund).with_cost(2);
     limiter.decide(now_ns(), &refund).unwrap();
     writer.finish(None);
-    let findings = examined(place.path());
+    let findings = examined(temp.path());
     let cluster = only(&findings);
-    assert!(findings.damages.is_empty() && cluster.lives[0].has_end);
+    assert!(findings.damages.is_empty() && cluster.incarnations[0].has_end);
     let [limit] = cluster.limits.as_slice() else { panic!("one limit") };
     let totals = limit.totals();
     assert_eq!((totals.admitted, totals.debited, totals.refunded), (admitted, 3, 2));
@@ -122,13 +124,13 @@ fn what_a_limiter_let_through_is_found_again_to_the_unit() {
     let (_, window) = limit.judged(cluster.members).unwrap();
     let bound = limit.bound();
     assert!(bound.overshoot(window) <= 0 && window.units > 10, "{window:?}");
-    assert_eq!(cluster.lives[0].covered.iter().count(), 1);
+    assert_eq!(cluster.incarnations[0].covered.iter().count(), 1);
 }
 
 /// Windows and logs have no rate and burst to judge by, but the report must still show their usage.
 #[test]
-fn limits_that_are_no_buckets_are_named_with_their_sums_and_not_judged() {
-    let place = tempfile::tempdir().unwrap();
+fn reports_totals_of_windows_and_logs_without_judging_them() {
+    let temp = tempfile::tempdir().unwrap();
     let (audit, tail) = Audit::new(Sample::one_in(1));
     let rate = Rate { count: 10, period_ns: S };
     let limits = || {
@@ -147,7 +149,7 @@ fn limits_that_are_no_buckets_are_named_with_their_sums_and_not_judged() {
     };
     let limiter = Limiter::new(plan(), store).with_witness(audit.witness());
     let settings = AuditSettings {
-        dir: place.path().to_owned(),
+        dir: temp.path().to_owned(),
         sample: Sample::one_in(1),
         max_bytes: MAX_BYTES_MIN,
     };
@@ -162,24 +164,24 @@ fn limits_that_are_no_buckets_are_named_with_their_sums_and_not_judged() {
     limiter.decide(now_ns(), &debit).unwrap();
     writer.look();
     writer.finish(None);
-    let findings = examined(place.path());
+    let findings = examined(temp.path());
     let cluster = only(&findings);
     let [leaky] = cluster.limits.as_slice() else { panic!("one bucket: {:?}", cluster.limits) };
     assert_eq!((leaky.limit.name.as_str(), leaky.totals().admitted), ("leaky", 3));
-    let mut told: Vec<_> = cluster.unjudged.iter().collect();
-    told.sort_by_key(|limit| &limit.name);
+    let mut reported: Vec<_> = cluster.unjudged.iter().collect();
+    reported.sort_by_key(|limit| &limit.name);
     let unjudged = |name: &str, algorithm: &str| Unjudged {
         name: name.to_owned(),
         algorithm: algorithm.to_owned(),
         spends: 4,
         admitted: 3,
     };
-    assert_eq!(told, [&unjudged("log", "sliding-log"), &unjudged("page", "sliding-window")]);
+    assert_eq!(reported, [&unjudged("log", "sliding-log"), &unjudged("page", "sliding-window")]);
     let options = |limit: &str| Options { limit: Some(limit.to_owned()), keys: 1 };
-    let only_log = examine(&files_in(place.path()), &options("log")).unwrap();
+    let only_log = examine(&files_in(temp.path()), &options("log")).unwrap();
     assert_eq!(only(&only_log).unjudged, [unjudged("log", "sliding-log")]);
     assert!(only(&only_log).limits.is_empty());
-    let refused = examine(&files_in(place.path()), &options("other")).expect_err("there is none");
+    let refused = examine(&files_in(temp.path()), &options("other")).expect_err("there is none");
     assert!(refused.ends_with("limits with usage: `leaky`, `log`, `page`"), "{refused}");
 }
 
@@ -196,26 +198,26 @@ fn only_sampled_keys_are_recorded() {
 }
 
 #[test]
-fn what_found_no_room_in_the_queue_is_a_gap_that_says_how_much() {
-    let place = tempfile::tempdir().unwrap();
+fn queue_overflow_is_recorded_as_a_gap() {
+    let temp = tempfile::tempdir().unwrap();
     let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(place.path(), "a", MAX_BYTES_MIN << 4, tail);
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN << 4, tail);
     let witness = audit.witness();
-    pass(S / 10);
+    advance(S / 10);
     (0..QUEUE_LEN as u64 + 7).for_each(|hash| witness.handle_spend(spend(now_ns(), hash, 1)));
     writer.look();
     writer.finish(None);
-    let findings = examined(place.path());
-    let life = &only(&findings).lives[0];
-    assert_eq!(life.spends, QUEUE_LEN as u64);
-    assert_eq!(life.gaps.iter().map(|gap| gap.spends).sum::<u64>(), 7);
-    assert!(life.gaps[0].from_ns < life.gaps[0].until_ns);
+    let findings = examined(temp.path());
+    let incarnation = &only(&findings).incarnations[0];
+    assert_eq!(incarnation.spends, QUEUE_LEN as u64);
+    assert_eq!(incarnation.gaps.iter().map(|gap| gap.spends).sum::<u64>(), 7);
+    assert!(incarnation.gaps[0].from_ns < incarnation.gaps[0].until_ns);
 }
 
 #[test]
-fn a_disk_that_fails_loses_what_was_due_and_the_record_says_so_when_it_is_back() {
-    let place = tempfile::tempdir().unwrap();
-    let dir = place.path().join("audit");
+fn a_disk_failure_is_recorded_as_a_gap_after_recovery() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path().join("audit");
     let (audit, tail) = Audit::new(Sample::one_in(1));
     let mut writer = writer(&dir, "a", MAX_BYTES_MIN, tail);
     fs::remove_dir(&dir).unwrap();
@@ -223,62 +225,65 @@ fn a_disk_that_fails_loses_what_was_due_and_the_record_says_so_when_it_is_back()
     for round in 0..5 {
         witness.handle_spend(spend(now_ns(), round, 1));
         writer.look();
-        pass(S);
+        advance(S);
     }
     let read =
         |counter: &std::sync::atomic::AtomicU64| counter.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(read(&audit.counts().unwritten), 5);
     assert!((4..=6).contains(&read(&audit.counts().failures)), "once a second");
     fs::create_dir(&dir).unwrap();
-    pass(2 * S);
+    advance(2 * S);
     witness.handle_spend(spend(now_ns(), 9, 1));
     writer.look();
     writer.finish(None);
     assert_eq!(read(&audit.counts().recorded), 1);
     let findings = examined(&dir);
-    let life = &only(&findings).lives[0];
-    assert_eq!((life.spends, life.gaps.len(), life.gaps[0].spends), (1, 1, 5));
-    assert_eq!(life.gaps[0].from_ns, 100 * S);
+    let incarnation = &only(&findings).incarnations[0];
+    assert_eq!((incarnation.spends, incarnation.gaps.len(), incarnation.gaps[0].spends), (1, 1, 5));
+    assert_eq!(incarnation.gaps[0].from_ns, 100 * S);
 }
 
 #[test]
-fn a_crash_loses_what_was_not_written_and_nothing_else() {
-    let place = tempfile::tempdir().unwrap();
+fn a_crash_loses_only_unwritten_records() {
+    let temp = tempfile::tempdir().unwrap();
     let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(place.path(), "a", MAX_BYTES_MIN, tail);
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, tail);
     let witness = audit.witness();
     for hash in 0..25 {
-        pass(S / 10);
+        advance(S / 10);
         witness.handle_spend(spend(now_ns(), hash, 1));
         writer.look();
     }
     drop(writer);
-    let findings = examined(place.path());
-    let life = &only(&findings).lives[0];
-    assert!((15..25).contains(&life.spends), "{}", life.spends);
-    assert!(!life.has_end && findings.damages.is_empty());
+    let findings = examined(temp.path());
+    let incarnation = &only(&findings).incarnations[0];
+    assert!((15..25).contains(&incarnation.spends), "{}", incarnation.spends);
+    assert!(!incarnation.has_end && findings.damages.is_empty());
 }
 
 #[test]
-fn the_oldest_files_go_and_what_is_left_says_how_many() {
-    let place = tempfile::tempdir().unwrap();
+fn rotation_deletes_and_counts_the_oldest_files() {
+    let temp = tempfile::tempdir().unwrap();
     let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(place.path(), "a", MAX_BYTES_MIN, tail);
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, tail);
     let witness = audit.witness();
     for _ in 0..120 {
-        pass(S);
+        advance(S);
         (0..1_000).for_each(|hash| witness.handle_spend(spend(now_ns(), hash, 1)));
         writer.look();
     }
     writer.finish(None);
-    let bytes: u64 = files_in(place.path()).iter().map(|path| path.metadata().unwrap().len()).sum();
+    let bytes: u64 = files_in(temp.path()).iter().map(|path| path.metadata().unwrap().len()).sum();
     assert!(bytes <= MAX_BYTES_MIN + 64 * 1024, "{bytes}");
-    let findings = examined(place.path());
+    let findings = examined(temp.path());
     let cluster = only(&findings);
-    let life = &cluster.lives[0];
-    assert!(life.removed > 5 && life.files[0].number == life.removed + 1, "{life:?}");
+    let incarnation = &cluster.incarnations[0];
+    assert!(
+        incarnation.removed > 5 && incarnation.files[0].number == incarnation.removed + 1,
+        "{incarnation:?}"
+    );
     // Each file defines its own slots, so the remaining files are complete.
-    assert_eq!(cluster.limits[0].totals().spends, life.spends);
+    assert_eq!(cluster.limits[0].totals().spends, incarnation.spends);
     assert_eq!(audit.counts().dropped.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
 
@@ -319,9 +324,9 @@ fn limit_record() -> LimitRecord {
     }
 }
 
-fn begin(node: &str, life: u64, boot: u8) -> Begin {
+fn begin(node: &str, incarnation: u64, boot: u8) -> Begin {
     Begin {
-        life,
+        life: incarnation,
         file: 1,
         fingerprint: 9,
         sample: 1,
@@ -334,8 +339,8 @@ fn begin(node: &str, life: u64, boot: u8) -> Begin {
 }
 
 fn state(at_ns: u64, reached: u16, peers: &[(&str, u64, i64, u64)]) -> Record {
-    let peers = peers.iter().map(|(name, life, skew_ms, rtt_us)| PeerRecord {
-        life: *life,
+    let peers = peers.iter().map(|(name, incarnation, skew_ms, rtt_us)| PeerRecord {
+        life: *incarnation,
         counted: true,
         skew_ms: Some(*skew_ms),
         rtt_us: Some(*rtt_us),
@@ -356,8 +361,8 @@ fn spends(times: &[u64]) -> Vec<Record> {
     times.iter().map(|at_ns| Record::Spend(spend(*at_ns, 42, 1))).collect()
 }
 
-/// Two machines whose clocks have nothing in common: `b` started 50 s later, its wall clock is 300 ms
-/// ahead of that of `a`, and a hello takes 2 ms.
+/// Writes the files of two machines with unrelated clocks: `b` started 50 s later, its wall clock
+/// is 300 ms ahead, and a hello takes 2 ms.
 fn two_machines(dir: &Path, measured: bool) -> Vec<PathBuf> {
     let (a, b) = (begin("a", 1, 1), begin("b", 2, 2));
     let peers_of_a: &[_] = if measured { &[("b", 2, 298, 4_000)] } else { &[] };
@@ -375,13 +380,13 @@ fn two_machines(dir: &Path, measured: bool) -> Vec<PathBuf> {
 }
 
 #[test]
-fn clocks_of_machines_are_put_into_one_by_what_they_measured() {
-    let place = tempfile::tempdir().unwrap();
-    let paths = two_machines(place.path(), true);
+fn aligns_clocks_by_their_measurements() {
+    let temp = tempfile::tempdir().unwrap();
+    let paths = two_machines(temp.path(), true);
     let findings = examine(&paths, &Options::default()).unwrap();
     let cluster = only(&findings);
     let by_name = |name: &str| {
-        cluster.lives.iter().position(|life| life.begin.node == name).expect("an incarnation")
+        cluster.incarnations.iter().position(|it| it.begin.node == name).expect("an incarnation")
     };
     let (a, b) = (by_name("a"), by_name("b"));
     let apart = cluster.alignment.common(a, 110 * S) - cluster.alignment.common(b, 60 * S);
@@ -396,9 +401,9 @@ fn clocks_of_machines_are_put_into_one_by_what_they_measured() {
 }
 
 #[test]
-fn clocks_that_nobody_measured_are_said_to_be_so() {
-    let place = tempfile::tempdir().unwrap();
-    let paths = two_machines(place.path(), false);
+fn unmeasured_clocks_have_an_unknown_error() {
+    let temp = tempfile::tempdir().unwrap();
+    let paths = two_machines(temp.path(), false);
     let findings = examine(&paths, &Options::default()).unwrap();
     let cluster = only(&findings);
     assert_eq!(cluster.alignment.between_ns(), None);
@@ -409,7 +414,7 @@ fn clocks_that_nobody_measured_are_said_to_be_so() {
 
 #[test]
 fn times_in_which_a_member_was_missing_are_not_judged() {
-    let place = tempfile::tempdir().unwrap();
+    let temp = tempfile::tempdir().unwrap();
     let first = begin("a", 1, 1);
     let at = |s: u64| 100 * S + s * S;
     let mut records = vec![state(at(1), 2, &[("b", 2, 0, 100)])];
@@ -418,52 +423,52 @@ fn times_in_which_a_member_was_missing_are_not_judged() {
     records.extend(spends(&[at(15); 9]));
     records.push(state(at(20), 2, &[("b", 2, 0, 100)]));
     records.extend(spends(&[at(30); 6]));
-    file(place.path(), &first, &[(at(0), at(40), records)], WALL_AHEAD_NS);
-    let findings = examined(place.path());
+    file(temp.path(), &first, &[(at(0), at(40), records)], WALL_AHEAD_NS);
+    let findings = examined(temp.path());
     let cluster = only(&findings);
     let [b] = cluster.unrecorded.as_slice() else { panic!("one incarnation of b") };
-    assert_eq!((b.node.as_str(), b.life, cluster.unmet), ("b", 2, 0));
+    assert_eq!((b.node.as_str(), b.incarnation, cluster.unmet), ("b", 2, 0));
     let limit = &cluster.limits[0];
     assert_eq!(limit.worst[0].1.units, 9);
     let (_, window) = limit.judged(cluster.members).unwrap();
     assert_eq!(window.units, 7);
     assert!(
         cluster
-            .unsettled
+            .partitions
             .iter()
             .any(|(from, until)| *from < at(10).cast_signed() && *until > at(20).cast_signed())
     );
 }
 
 #[test]
-fn a_start_that_others_counted_and_that_has_no_records_is_named() {
-    let place = tempfile::tempdir().unwrap();
+fn reports_an_incarnation_without_records() {
+    let temp = tempfile::tempdir().unwrap();
     let at = |s: u64| 100 * S + s * S;
-    let seen = |s: u64, life| state(at(s), 2, &[("b", life, 0, 100)]);
+    let seen = |s: u64, incarnation| state(at(s), 2, &[("b", incarnation, 0, 100)]);
     let records = vec![seen(1, 2), seen(4, 2), seen(9, 3), seen(12, 3)];
-    file(place.path(), &begin("a", 1, 1), &[(at(0), at(20), records)], WALL_AHEAD_NS);
+    file(temp.path(), &begin("a", 1, 1), &[(at(0), at(20), records)], WALL_AHEAD_NS);
     // The files of the second incarnation of `b` must not hide that the first is missing.
     let blocks = [(at(8), at(20), vec![state(at(9), 2, &[("a", 1, 0, 100)])])];
-    file(place.path(), &begin("b", 3, 1), &blocks, WALL_AHEAD_NS);
-    let findings = examined(place.path());
+    file(temp.path(), &begin("b", 3, 1), &blocks, WALL_AHEAD_NS);
+    let findings = examined(temp.path());
     let cluster = only(&findings);
     let [b] = cluster.unrecorded.as_slice() else { panic!("{:?}", cluster.unrecorded) };
-    assert_eq!((b.node.as_str(), b.life, cluster.unmet), ("b", 2, 0));
+    assert_eq!((b.node.as_str(), b.incarnation, cluster.unmet), ("b", 2, 0));
     // It was reachable until the last poll before the new incarnation appeared.
     let until = at(9) - S / 2;
     assert_eq!((b.from_ns, b.until_ns), (at(1).cast_signed(), until.cast_signed()));
 }
 
 #[test]
-fn parts_of_the_buckets_give_what_all_together_give() {
-    let place = tempfile::tempdir().unwrap();
+fn several_passes_agree_with_one() {
+    let temp = tempfile::tempdir().unwrap();
     let mut records = vec![state(100 * S, 2, &[])];
     for hash in 0..200_u64 {
         let hash = rng::mix(hash);
         records.extend((0..1 + hash % 9).map(|i| Record::Spend(spend(101 * S + i, hash, 1))));
     }
     let blocks = [(100 * S, 102 * S, records)];
-    let path = file(place.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS);
+    let path = file(temp.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS);
     let options = Options { limit: None, keys: 5 };
     let of = |buckets_max| {
         let findings = examine_within(std::slice::from_ref(&path), &options, buckets_max).unwrap();
@@ -479,8 +484,8 @@ fn parts_of_the_buckets_give_what_all_together_give() {
 
 #[test]
 fn a_file_given_twice_counts_once_and_a_wrong_limit_is_refused() {
-    let place = tempfile::tempdir().unwrap();
-    let paths = two_machines(place.path(), true);
+    let temp = tempfile::tempdir().unwrap();
+    let paths = two_machines(temp.path(), true);
     let twice = [&paths[..], &paths[..1]].concat();
     let findings = examine(&twice, &Options::default()).unwrap();
     assert_eq!(findings.copies.len(), 1);
@@ -492,7 +497,7 @@ fn a_file_given_twice_counts_once_and_a_wrong_limit_is_refused() {
 
 /// A short file with every kind of record.
 fn sample_bytes() -> Vec<u8> {
-    let place = tempfile::tempdir().unwrap();
+    let temp = tempfile::tempdir().unwrap();
     let mut first = spends(&[101 * S, 102 * S]);
     first.push(state(101 * S, 2, &[("b", 2, -5, 700)]));
     first.push(Record::Gap(Gap { from_ns: 101 * S, until_ns: 102 * S, spends: 3 }));
@@ -500,31 +505,31 @@ fn sample_bytes() -> Vec<u8> {
     let mut last = spends(&[103 * S]);
     last.push(Record::End);
     let blocks = [(100 * S, 102 * S, first), (102 * S, 104 * S, last)];
-    fs::read(file(place.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS)).unwrap()
+    fs::read(file(temp.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS)).unwrap()
 }
 
 /// Examines `bytes` as a file, and returns the admitted units and any damage.
-fn read_back(bytes: &[u8]) -> (u64, Option<Fault>) {
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path().join("a.rlaudit");
+fn read_back(bytes: &[u8]) -> (u64, Option<DamageKind>) {
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("a.rlaudit");
     fs::write(&path, bytes).unwrap();
     let findings = examine(&[path], &Options::default()).unwrap();
     let limits = findings.clusters.iter().flat_map(|cluster| &cluster.limits);
-    let totals = limits.fold(Totals::default(), |sum, limit| sum.plus(limit.totals()));
+    let totals = limits.fold(UsageTotals::default(), |sum, limit| sum.plus(limit.totals()));
     assert!(findings.damages.len() <= 1);
     (totals.admitted, findings.damages.first().map(|(_, damage)| damage.what.clone()))
 }
 
 #[test]
-fn a_file_cut_anywhere_is_read_up_to_there() {
+fn a_truncated_file_is_read_up_to_the_damage() {
     let bytes = sample_bytes();
     assert_eq!(read_back(&bytes), (3, None));
     let mut whole = Vec::new();
     for length in 0..bytes.len() {
         let (admitted, fault) = read_back(&bytes[..length]);
         match fault {
-            Some(Fault::CutOff) => assert!(admitted == 0 || admitted == 2, "{length}"),
-            Some(Fault::NoBegin) => assert_eq!(length, 8),
+            Some(DamageKind::Truncated) => assert!(admitted == 0 || admitted == 2, "{length}"),
+            Some(DamageKind::NoBegin) => assert_eq!(length, 8),
             None => whole.push(admitted),
             Some(fault) => panic!("{length}: {fault}"),
         }
@@ -550,7 +555,7 @@ fn a_byte_that_is_wrong_anywhere_is_found() {
 fn a_file_of_another_version_is_refused_by_its_number() {
     let mut bytes = sample_bytes();
     bytes[7] = 2;
-    assert_eq!(read_back(&bytes), (0, Some(Fault::Version(2))));
+    assert_eq!(read_back(&bytes), (0, Some(DamageKind::Version(2))));
 }
 
 #[test]
@@ -605,8 +610,8 @@ fn any_record() -> impl Strategy<Value = Record> {
         },
     );
     let peer = (any::<(u64, bool, Option<i64>, Option<u64>)>(), "[a-z]{0,9}").prop_map(
-        |((life, counted, skew_ms, rtt_us), name)| PeerRecord {
-            life,
+        |((incarnation, counted, skew_ms, rtt_us), name)| PeerRecord {
+            life: incarnation,
             counted,
             skew_ms,
             rtt_us,
@@ -626,7 +631,7 @@ fn any_record() -> impl Strategy<Value = Record> {
 
 proptest! {
     #[test]
-    fn every_record_is_read_as_it_was_written(records in prop::collection::vec(any_record(), 0..20)) {
+    fn records_round_trip(records in prop::collection::vec(any_record(), 0..20)) {
         let mut bytes = Vec::new();
         records.iter().for_each(|record| record.append(&mut bytes));
         let mut read = Records::new(&bytes);
@@ -655,10 +660,10 @@ proptest! {
         blocks in prop::collection::vec(prop::collection::vec(any_record(), 0..8), 1..4),
         times in prop::collection::vec((0..=TIME_MAX_NS, 0..=TIME_MAX_NS), 4),
     ) {
-        let place = tempfile::tempdir().unwrap();
+        let temp = tempfile::tempdir().unwrap();
         let blocks: Vec<_> = blocks.into_iter().zip(times)
             .map(|(records, (from, until))| (from, until, records)).collect();
-        let path = file(place.path(), &begin("a", 1, 1), &blocks, 0);
+        let path = file(temp.path(), &begin("a", 1, 1), &blocks, 0);
         let findings = examine(&[path], &Options::default());
         prop_assert!(findings.is_ok());
     }

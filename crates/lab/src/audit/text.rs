@@ -8,13 +8,15 @@ use server::config;
 use server::display;
 use time::OffsetDateTime;
 
-use super::report::{ClusterReport, Judgement, LifeReport, LimitReport, Report, WindowReport};
+use super::report::{
+    AuditLimitReport, CeilingVerdict, ClusterReport, IncarnationReport, Report, WindowReport,
+};
 
 /// Formats `report` for a terminal.
 pub fn in_words(report: &Report) -> String {
     let mut text = String::new();
     for cluster in &report.clusters {
-        cluster_in_words(&mut text, cluster);
+        write_cluster(&mut text, cluster);
     }
     for damage in &report.damaged {
         let (file, at_byte, what) = (&damage.file, damage.at_byte, &damage.what);
@@ -27,7 +29,7 @@ pub fn in_words(report: &Report) -> String {
         true => "no limit is above its ceiling",
         false => "A LIMIT IS ABOVE ITS CEILING",
     });
-    let missing = missing_in_words(report);
+    let missing = missing_evidence(report);
     if !missing.is_empty() {
         let _ = write!(text, " in these records; MISSING: {}", missing.join("; "));
     }
@@ -36,24 +38,35 @@ pub fn in_words(report: &Report) -> String {
 }
 
 /// Lists the gaps in the evidence, which the verdict does not cover.
-fn missing_in_words(report: &Report) -> Vec<String> {
+fn missing_evidence(report: &Report) -> Vec<String> {
     let mut missing = Vec::new();
     for cluster in &report.clusters {
-        for life in &cluster.unrecorded {
-            missing.push(format!("the records of {}, incarnation {}", life.node, life.life));
+        for incarnation in &cluster.unrecorded {
+            missing.push(format!(
+                "the records of {}, incarnation {}",
+                incarnation.node, incarnation.life
+            ));
         }
         if cluster.unmet > 0 {
             missing.push(format!("the records of {} unknown members", cluster.unmet));
         }
-        for life in &cluster.nodes {
-            if life.missing_files > 0 {
-                missing.push(format!("{} files of {}", life.missing_files, life.node));
+        for incarnation in &cluster.nodes {
+            if incarnation.missing_files > 0 {
+                missing
+                    .push(format!("{} files of {}", incarnation.missing_files, incarnation.node));
             }
-            if life.missing_spends > 0 {
-                missing.push(format!("{} records of {}", life.missing_spends, life.node));
+            if incarnation.missing_spends > 0 {
+                missing.push(format!(
+                    "{} records of {}",
+                    incarnation.missing_spends, incarnation.node
+                ));
             }
-            if uncovered_ms(life) > 0 {
-                missing.push(format!("{} of {}", duration(uncovered_ms(life)), life.node));
+            if uncovered_ms(incarnation) > 0 {
+                missing.push(format!(
+                    "{} of {}",
+                    duration(uncovered_ms(incarnation)),
+                    incarnation.node
+                ));
             }
         }
         if cluster.limits.is_empty() && cluster.unjudged.is_empty() {
@@ -62,7 +75,7 @@ fn missing_in_words(report: &Report) -> Vec<String> {
         for limit in &cluster.unjudged {
             missing.push(format!("a judgement of {} ({})", limit.limit, limit.algorithm));
         }
-        for limit in cluster.limits.iter().filter(|it| it.judgement == Judgement::Nothing) {
+        for limit in cluster.limits.iter().filter(|it| it.judgement == CeilingVerdict::Nothing) {
             missing.push(format!("any checks of {} to judge", limit.limit));
         }
     }
@@ -71,13 +84,13 @@ fn missing_in_words(report: &Report) -> Vec<String> {
 }
 
 /// Returns the time between the first and the last record that no block covers.
-fn uncovered_ms(life: &LifeReport) -> u64 {
-    let whole_ms = life.until_unix_ms.abs_diff(life.from_unix_ms);
+fn uncovered_ms(incarnation: &IncarnationReport) -> u64 {
+    let whole_ms = incarnation.until_unix_ms.abs_diff(incarnation.from_unix_ms);
     // Both ends are rounded.
-    if life.covered_ms + 1 < whole_ms { whole_ms - life.covered_ms } else { 0 }
+    if incarnation.covered_ms + 1 < whole_ms { whole_ms - incarnation.covered_ms } else { 0 }
 }
 
-fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
+fn write_cluster(text: &mut String, cluster: &ClusterReport) {
     let spends = cluster.spends;
     let what = if cluster.cluster.is_empty() { "a standalone node" } else { "cluster " };
     let _ = writeln!(
@@ -92,14 +105,15 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
         utc(cluster.from_unix_ms.saturating_mul(1_000_000)),
         utc(cluster.until_unix_ms.saturating_mul(1_000_000))
     );
-    for life in &cluster.unrecorded {
+    for incarnation in &cluster.unrecorded {
         let _ = writeln!(
             text,
-            "  MISSING: no records of {}, incarnation {}, which peers reached from {} to {}: these figures omit its usage",
-            life.node,
-            life.life,
-            utc(life.from_unix_ms.saturating_mul(1_000_000)),
-            utc(life.until_unix_ms.saturating_mul(1_000_000))
+            "  MISSING: no records of {}, incarnation {}, which peers reached from {} to {}: \
+             these figures omit its usage",
+            incarnation.node,
+            incarnation.life,
+            utc(incarnation.from_unix_ms.saturating_mul(1_000_000)),
+            utc(incarnation.until_unix_ms.saturating_mul(1_000_000))
         );
     }
     if cluster.unmet > 0 {
@@ -123,7 +137,7 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
             );
         }
         None => {
-            text.push_str("  clocks: NOT MEASURED between all nodes; trusting their wall clocks\n")
+            text.push_str("  clocks: NOT MEASURED between all nodes; trusting their wall clocks\n");
         }
     }
     if cluster.splits > 0 {
@@ -137,8 +151,8 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
     if cluster.late > 0 {
         let _ = writeln!(text, "  {} records arrived late and count at a later time", cluster.late);
     }
-    cluster.nodes.iter().for_each(|node| life_in_words(text, node));
-    cluster.limits.iter().for_each(|limit| limit_in_words(text, cluster, limit));
+    cluster.nodes.iter().for_each(|node| write_incarnation(text, node));
+    cluster.limits.iter().for_each(|limit| write_limit(text, cluster, limit));
     for limit in &cluster.unjudged {
         let _ = writeln!(
             text,
@@ -149,37 +163,37 @@ fn cluster_in_words(text: &mut String, cluster: &ClusterReport) {
     }
 }
 
-fn life_in_words(text: &mut String, life: &LifeReport) {
+fn write_incarnation(text: &mut String, incarnation: &IncarnationReport) {
     let _ = write!(
         text,
         "  node {}, incarnation {}: {} records in {}, from {}",
-        life.node,
-        life.life,
-        life.spends,
-        duration(life.covered_ms),
-        utc(life.from_unix_ms.saturating_mul(1_000_000))
+        incarnation.node,
+        incarnation.life,
+        incarnation.spends,
+        duration(incarnation.covered_ms),
+        utc(incarnation.from_unix_ms.saturating_mul(1_000_000))
     );
-    if uncovered_ms(life) > 0 {
-        let _ = write!(text, "; NOT COVERED: {} between", duration(uncovered_ms(life)));
+    if uncovered_ms(incarnation) > 0 {
+        let _ = write!(text, "; NOT COVERED: {} between", duration(uncovered_ms(incarnation)));
     }
-    if life.missing_files > 0 {
+    if incarnation.missing_files > 0 {
         let _ = write!(
             text,
             "; {} files are missing, {} of them deleted to stay within the size limit",
-            life.missing_files, life.removed_files
+            incarnation.missing_files, incarnation.removed_files
         );
     }
-    if life.missing_spends > 0 {
-        let _ = write!(text, "; {} records MISSING, by its own count", life.missing_spends);
+    if incarnation.missing_spends > 0 {
+        let _ = write!(text, "; {} records MISSING, by its own count", incarnation.missing_spends);
     }
-    text.push_str(if life.ended {
+    text.push_str(if incarnation.ended {
         "; shut down cleanly\n"
     } else {
         "; still running, or did not shut down cleanly: up to a second is missing at the end\n"
     });
 }
 
-fn limit_in_words(text: &mut String, cluster: &ClusterReport, limit: &LimitReport) {
+fn write_limit(text: &mut String, cluster: &ClusterReport, limit: &AuditLimitReport) {
     let rate = Rate { count: limit.rate_count, period_ns: limit.rate_period_ns };
     let _ = write!(
         text,
@@ -207,10 +221,10 @@ fn limit_in_words(text: &mut String, cluster: &ClusterReport, limit: &LimitRepor
         let _ = writeln!(text, "  {node}: {} units in {} records", totals.admitted, totals.spends);
     }
     for window in &limit.worst {
-        let _ = writeln!(text, "  worst window of key {}: {}", window.key, window_in_words(window));
+        let _ = writeln!(text, "  worst window of key {}: {}", window.key, window_text(window));
     }
     if let Some(window) = limit.judged.as_ref().filter(|_| cluster.members > 1) {
-        let words = window_in_words(window);
+        let words = window_text(window);
         let _ = writeln!(text, "  worst while all members reached each other: {words}");
     }
     let _ = writeln!(
@@ -221,25 +235,25 @@ fn limit_in_words(text: &mut String, cluster: &ClusterReport, limit: &LimitRepor
             1 => "a single node".to_owned(),
             members => format!("{members} members that reach each other"),
         },
-        judgement_in_words(limit)
+        verdict_text(limit)
     );
 }
 
-fn judgement_in_words(limit: &LimitReport) -> &'static str {
+fn verdict_text(limit: &AuditLimitReport) -> &'static str {
     let least = limit.judged.as_ref().and_then(|window| window.excess_least);
     let is_sure = least.is_some_and(|least| i128::from(least) >= i128::from(limit.ceiling));
     match limit.judgement {
-        Judgement::Within => "within",
-        Judgement::Above if is_sure => "ABOVE",
-        Judgement::Above => "ABOVE, but by less than the clock error",
-        Judgement::NotStated => {
+        CeilingVerdict::Within => "within",
+        CeilingVerdict::Above if is_sure => "ABOVE",
+        CeilingVerdict::Above => "ABOVE, but by less than the clock error",
+        CeilingVerdict::NotStated => {
             "above, but the usage includes debits or refunds, and the ceiling covers only checks"
         }
-        Judgement::Nothing => "nothing to judge",
+        CeilingVerdict::Nothing => "nothing to judge",
     }
 }
 
-fn window_in_words(window: &WindowReport) -> String {
+fn window_text(window: &WindowReport) -> String {
     let overshoot = window.excess_milliunits;
     let thousandths = overshoot.unsigned_abs();
     let mut text = format!(

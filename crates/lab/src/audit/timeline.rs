@@ -13,7 +13,7 @@ use server::audit::record::Record;
 
 use super::clocks::Alignment;
 use super::reader::BlockReader;
-use super::survey::{Life, next_records, open};
+use super::survey::{RecordedIncarnation, next_records, open};
 
 /// The reordering window: a thread may submit a record this long after its decision.
 const LATE_NS: u64 = 1_000_000_000;
@@ -22,11 +22,11 @@ const WAITING_MAX: usize = 1 << 18;
 
 /// A usage record on the common clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Event {
+pub struct UsageEvent {
     /// Nanoseconds on the common clock. Never less than in the previous event.
     pub at_ns: i64,
     /// The index of the incarnation.
-    pub life: usize,
+    pub incarnation: usize,
     /// Identity of the limit.
     pub limit: u64,
     /// The hash of the bucket.
@@ -41,20 +41,21 @@ pub struct Event {
 #[derive(Debug)]
 pub struct Timeline<'a> {
     alignment: &'a Alignment,
-    streams: Vec<Stream>,
+    streams: Vec<UsageStream>,
     /// The earliest event of each stream that has not ended.
-    heads: BinaryHeap<Reverse<Event>>,
+    heads: BinaryHeap<Reverse<UsageEvent>>,
     last_ns: i64,
     late: u64,
 }
 
 impl<'a> Timeline<'a> {
-    /// Merges the records of `lives`, converting their times with `alignment`.
-    pub fn new(lives: &[&Life], alignment: &'a Alignment) -> Self {
-        let streams = lives.iter().map(|life| Stream::new(life)).collect();
+    /// Merges the records of `incarnations`, converting their times with `alignment`.
+    pub fn new(incarnations: &[&RecordedIncarnation], alignment: &'a Alignment) -> Self {
+        let streams =
+            incarnations.iter().map(|incarnation| UsageStream::new(incarnation)).collect();
         let mut timeline =
             Self { alignment, streams, heads: BinaryHeap::new(), last_ns: i64::MIN, late: 0 };
-        (0..lives.len()).for_each(|life| timeline.pull(life));
+        (0..incarnations.len()).for_each(|incarnation| timeline.pull(incarnation));
         timeline
     }
 
@@ -63,12 +64,12 @@ impl<'a> Timeline<'a> {
         self.late
     }
 
-    fn pull(&mut self, life: usize) {
-        if let Some((limit, spend)) = self.streams[life].next() {
+    fn pull(&mut self, incarnation: usize) {
+        if let Some((limit, spend)) = self.streams[incarnation].next() {
             let units = i64::try_from(spend.units).unwrap_or(i64::MAX);
-            self.heads.push(Reverse(Event {
-                at_ns: self.alignment.common(life, spend.at_ns),
-                life,
+            self.heads.push(Reverse(UsageEvent {
+                at_ns: self.alignment.common(incarnation, spend.at_ns),
+                incarnation,
                 limit,
                 hash: spend.hash,
                 units: if spend.kind == SpendKind::Refund { -units } else { units },
@@ -79,11 +80,11 @@ impl<'a> Timeline<'a> {
 }
 
 impl Iterator for Timeline<'_> {
-    type Item = Event;
+    type Item = UsageEvent;
 
-    fn next(&mut self) -> Option<Event> {
+    fn next(&mut self) -> Option<UsageEvent> {
         let Reverse(mut event) = self.heads.pop()?;
-        self.pull(event.life);
+        self.pull(event.incarnation);
         if event.at_ns < self.last_ns {
             self.late += 1;
             event.at_ns = self.last_ns;
@@ -95,12 +96,12 @@ impl Iterator for Timeline<'_> {
 
 /// A record in the reorder buffer.
 #[derive(Debug, PartialEq, Eq)]
-struct Waiting {
+struct BufferedUsage {
     limit: u64,
     spend: Spend,
 }
 
-impl Ord for Waiting {
+impl Ord for BufferedUsage {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         // Reversed, because `BinaryHeap` is a max-heap. The order of ties does not matter.
         let key = |it: &Self| (it.spend.at_ns, it.limit, it.spend.hash);
@@ -108,7 +109,7 @@ impl Ord for Waiting {
     }
 }
 
-impl PartialOrd for Waiting {
+impl PartialOrd for BufferedUsage {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
@@ -116,19 +117,19 @@ impl PartialOrd for Waiting {
 
 /// The usage records of one incarnation, sorted by time.
 #[derive(Debug)]
-struct Stream {
+struct UsageStream {
     files: VecDeque<PathBuf>,
     reader: Option<BlockReader<BufReader<File>>>,
     /// The identities of the current file's limits, by slot.
     limits: HashMap<u16, u64>,
-    waiting: BinaryHeap<Waiting>,
+    waiting: BinaryHeap<BufferedUsage>,
     read_until_ns: u64,
 }
 
-impl Stream {
-    fn new(life: &Life) -> Self {
+impl UsageStream {
+    fn new(incarnation: &RecordedIncarnation) -> Self {
         Self {
-            files: life.files.iter().map(|file| file.path.clone()).collect(),
+            files: incarnation.files.iter().map(|file| file.path.clone()).collect(),
             reader: None,
             limits: HashMap::new(),
             waiting: BinaryHeap::new(),
@@ -158,20 +159,20 @@ impl Stream {
             }
             let Some(reader) = &mut self.reader else { continue };
             if let Ok(Some(records)) = next_records(reader) {
-                records.into_iter().for_each(|record| self.take(record));
+                records.into_iter().for_each(|record| self.handle_record(record));
                 return true;
             }
             self.reader = None;
         }
     }
 
-    fn take(&mut self, record: Record) {
+    fn handle_record(&mut self, record: Record) {
         match record {
             Record::Span(span) => self.read_until_ns = self.read_until_ns.max(span.until_ns),
             Record::Limit(limit) => drop(self.limits.insert(limit.slot, limit.id)),
             Record::Spend(spend) => {
                 if let Some(limit) = self.limits.get(&spend.slot) {
-                    self.waiting.push(Waiting { limit: *limit, spend });
+                    self.waiting.push(BufferedUsage { limit: *limit, spend });
                 }
             }
             _ => {}

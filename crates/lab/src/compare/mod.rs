@@ -13,7 +13,7 @@
 //! | `text.rs`, `replay_text.rs` | format the reports as text |
 //! | `picture.rs`, `page.rs` | render a comparison as SVG and HTML |
 
-mod contest;
+mod algorithms;
 mod page;
 mod picture;
 mod replay;
@@ -23,7 +23,7 @@ mod report;
 mod text;
 pub mod trace;
 
-pub use contest::run_trace;
+pub use algorithms::run_trace;
 pub use page::{GRID, page};
 pub use picture::picture;
 pub use replay::{DENIED_KEYS_MAX, Replay, replay};

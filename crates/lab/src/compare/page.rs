@@ -27,13 +27,13 @@ const SCRIPT: &str = include_str!("page.js");
 pub fn page(reports: &[Report]) -> String {
     // Writing to a string does not fail.
     let mut html = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src \
-         'unsafe-inline'; script-src 'unsafe-inline'\">\n<title>rlnode compare</title>\n\
-         <style>\n{STYLE}</style>\n</head>\n<body>\n<h1>The same traffic through every algorithm</h1>\n\
-         <form hidden>\n<label>limit <select id=\"limit\"></select></label>\n\
-         <label>traffic <select id=\"traffic\"></select></label>\n</form>\n"
+        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta \
+         name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<meta \
+         http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src \
+         'unsafe-inline'; script-src 'unsafe-inline'\">\n<title>rlnode compare</title>\n<style>\n\
+         {STYLE}</style>\n</head>\n<body>\n<h1>The same traffic through every algorithm</h1>\n\
+         <form hidden>\n<label>limit <select id=\"limit\"></select></label>\n<label>traffic \
+         <select id=\"traffic\"></select></label>\n</form>\n"
     );
     reports.iter().for_each(|report| write_section(&mut html, report));
     let _ = write!(html, "<script>\n{SCRIPT}</script>\n</body>\n</html>\n");
@@ -55,8 +55,8 @@ fn write_section(html: &mut String, report: &Report) {
     html.push_str(&picture(report));
     let _ = writeln!(
         html,
-        "<table>\n<tr><th></th><th>passed</th><th>denied</th><th>worst 1&nbsp;s</th>\
-         <th>worst 2&nbsp;s</th><th>worst {}</th><th>denied for</th><th>longest wait</th><th>delay</th>\
+        "<table>\n<tr><th></th><th>passed</th><th>denied</th><th>worst 1&nbsp;s</th><th>worst \
+         2&nbsp;s</th><th>worst {}</th><th>denied for</th><th>longest wait</th><th>delay</th>\
          <th>bytes/key</th></tr>",
         escape(&period(report.period_ns))
     );
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_the_whole_grid_is_small_and_asks_for_nothing() {
+    fn the_full_page_is_small_and_self_contained() {
         let reports =
             GRID.iter().flat_map(|rate| Traffic::ALL.map(|traffic| report(*rate, traffic)));
         let reports: Vec<_> = reports.collect();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_a_trace_cannot_end_its_place() {
+    fn escapes_the_name_of_a_trace() {
         let mut report = report(GRID[0], Traffic::Burst);
         report.traffic = "\"><script>alert(1)</script>".to_owned();
         assert_eq!(page(&[report]).matches("<script>").count(), 1);

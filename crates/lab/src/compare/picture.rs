@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use server::config::show_rate;
 
-use super::report::{Figures, Report};
+use super::report::{AlgorithmFigures, Report};
 use super::text::{duration_ms, duration_ns};
 use crate::number::grouped;
 use crate::svg::{INK, PALE_INK, Svg};
@@ -19,7 +19,7 @@ const ROW: u64 = 900;
 /// The height of a chart. The rest of its row is padding.
 const CHART: u64 = 680;
 const BOTTOM: u64 = 420;
-const ASKED: &str = "#d0d7de";
+const REQUESTED_COLOR: &str = "#d0d7de";
 const COLORS: [&str; 6] = ["#0969da", "#1a7f37", "#4d8f9e", "#cf222e", "#bc7a00", "#8250df"];
 /// The smallest height of a non-zero count.
 const HEIGHT_MIN: u64 = 12;
@@ -32,15 +32,15 @@ pub fn picture(report: &Report) -> String {
     let height = TOP + rows * ROW + BOTTOM;
     let title = format!("{} through {} algorithms", report.traffic, rows);
     let mut svg = Svg::card(WIDTH / 10, height / 10, 10, &title);
-    let scale = Scale::of(report);
+    let scale = ChartScale::of(report);
     draw_head(&mut svg, report, &scale);
     draw_periods(&mut svg, report, &scale, TOP + rows * ROW);
-    for (place, algorithm) in report.algorithms.iter().enumerate() {
-        let base = TOP + place as u64 * ROW + CHART;
+    for (index, algorithm) in report.algorithms.iter().enumerate() {
+        let base = TOP + index as u64 * ROW + CHART;
         text(&mut svg, 160, base - CHART / 2, 130, INK, algorithm.algorithm);
         match &algorithm.alone {
             Some(figures) => {
-                let color = COLORS[place % COLORS.len()];
+                let color = COLORS[index % COLORS.len()];
                 draw_row(&mut svg, figures, &scale, base, color);
                 let under = format!(
                     "{} passed, {} denied",
@@ -60,14 +60,14 @@ pub fn picture(report: &Report) -> String {
 }
 
 /// Maps times and counts to coordinates.
-struct Scale {
+struct ChartScale {
     slots: u64,
     slot_ns: u64,
     /// Count at the top of a chart; above 0.
     most: u64,
 }
 
-impl Scale {
+impl ChartScale {
     fn of(report: &Report) -> Self {
         let figures = || report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
         let slot_ns = figures().map(|it| it.slot_ns).max().unwrap_or(1).max(1);
@@ -106,7 +106,7 @@ impl Scale {
     }
 }
 
-fn draw_head(svg: &mut Svg, report: &Report, scale: &Scale) {
+fn draw_head(svg: &mut Svg, report: &Report, scale: &ChartScale) {
     let rate = limiter::Rate { count: report.limit, period_ns: report.period_ns };
     let head = format!(
         "{}: {} calls under {}, burst {}",
@@ -125,7 +125,7 @@ fn draw_head(svg: &mut Svg, report: &Report, scale: &Scale) {
 }
 
 /// Draws the period boundaries, labelled with the time since the traffic started.
-fn draw_periods(svg: &mut Svg, report: &Report, scale: &Scale, bottom: u64) {
+fn draw_periods(svg: &mut Svg, report: &Report, scale: &ChartScale, bottom: u64) {
     let (length_ns, period_ns) =
         (u128::from(scale.slots) * u128::from(scale.slot_ns), u128::from(report.period_ns.max(1)));
     let periods = u64::try_from(length_ns / period_ns).unwrap_or(u64::MAX);
@@ -158,8 +158,8 @@ fn mark(at_ms: u64) -> String {
     }
 }
 
-fn draw_row(svg: &mut Svg, figures: &Figures, scale: &Scale, base: u64, color: &str) {
-    svg.path(&[("d", &scale.outline(&figures.asked, base)), ("fill", &ASKED)]);
+fn draw_row(svg: &mut Svg, figures: &AlgorithmFigures, scale: &ChartScale, base: u64, color: &str) {
+    svg.path(&[("d", &scale.outline(&figures.asked, base)), ("fill", &REQUESTED_COLOR)]);
     svg.path(&[("d", &scale.outline(&figures.passed, base)), ("fill", &color)]);
     let axis = format!("M{LEFT} {base}H{RIGHT}");
     svg.path(&[("d", &axis), ("stroke", &"#afb8c1"), ("stroke-width", &10)]);
@@ -182,13 +182,13 @@ mod tests {
 
     #[test]
     fn an_outline_goes_up_and_down_and_comes_back() {
-        let scale = Scale { slots: 7, slot_ns: 1, most: 10 };
+        let scale = ChartScale { slots: 7, slot_ns: 1, most: 10 };
         let path = scale.outline(&[0, 10, 10, 5, 0, 1], 1_000);
         // Each of the seven slots is 1,100 wide, and a count of ten is 680 high.
         let want = "M1700 1000H2800V320H5000V660H6100V1000H7200V932H8300V1000z";
         assert_eq!(path, want);
         assert_eq!(scale.height(1), 68);
-        assert_eq!(Scale { most: 10_000, ..scale }.height(1), HEIGHT_MIN, "stays visible");
+        assert_eq!(ChartScale { most: 10_000, ..scale }.height(1), HEIGHT_MIN, "stays visible");
     }
 
     #[test]

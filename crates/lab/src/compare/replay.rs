@@ -7,8 +7,8 @@ use limiter::{ATTRIBUTE_VALUE_BYTES_MAX, Counts, Reason, Request, Rule, StoreCon
 use server::config::Config;
 use sim::compare::{ExactNode, Series};
 
-use super::contest::nothing_in;
-use super::trace::{Call, Trace};
+use super::algorithms::no_calls_error;
+use super::trace::{Trace, TraceCall};
 
 /// The most (limit, key) pairs with their own denial count. Further keys share one count per limit.
 pub const DENIED_KEYS_MAX: usize = 100_000;
@@ -48,7 +48,7 @@ pub struct Denials {
     /// The number of denials and the time of the first, by key.
     pub keys: BTreeMap<Vec<u8>, (u64, u64)>,
     /// Denials of keys beyond [`DENIED_KEYS_MAX`].
-    pub of_others: u64,
+    pub untracked: u64,
 }
 
 /// Runs `trace` through the limits of `config`, on one exact node that starts at the first call.
@@ -56,7 +56,7 @@ pub struct Denials {
 /// # Errors
 /// Fails if the trace is unreadable or contains no valid call.
 pub fn replay(trace: &mut Trace<impl BufRead>, config: Config) -> io::Result<Replay> {
-    let Some(first) = trace.next_call()? else { return Err(nothing_in(trace)) };
+    let Some(first) = trace.next_call()? else { return Err(no_calls_error(trace)) };
     let memory = config.memory;
     let store = StoreConfig {
         memory_bytes: memory.max_bytes,
@@ -95,7 +95,7 @@ impl Replay {
     fn handle_call(
         &mut self,
         node: &mut ExactNode,
-        call: &Call,
+        call: &TraceCall,
         pairs: &mut usize,
     ) -> io::Result<()> {
         let mut request = Request::check(&call.endpoint, &call.key).with_cost(call.cost);
@@ -130,7 +130,7 @@ impl Replay {
                 *pairs += 1;
                 denials.keys.insert(call.key.clone(), (1, at_ns));
             } else {
-                denials.of_others += 1;
+                denials.untracked += 1;
             }
         }
         self.shadow_hours.passed(at_ns, u64::from(by_shadow));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn every_limit_says_whom_it_denies_and_when_first() {
+    fn reports_denied_keys_and_first_denials_per_limit() {
         let replay = run("0,alice,GET /a\n1,alice,GET /a\n2,alice,GET /a\n3,alice,GET /a\n\
                           4,192.0.2.1,POST /login\n5,192.0.2.1,POST /login\n\
                           6,bob,POST /login\n\
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shadow_is_counted_and_denies_nobody() {
+    fn a_shadow_limit_counts_but_never_denies() {
         let replay = run("0,a,GET /a\n0,b,GET /a\n0,c,GET /a\n1,d,GET /a\n");
         assert_eq!((replay.allowed, replay.denied), (4, 0));
         let counts = replay.counts.rules[2];

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::replay::{Denials, Replay};
 use super::report::TraceReport;
-use super::trace::shown;
+use super::trace::printable_excerpt;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -35,14 +35,14 @@ pub struct ReplayReport {
     /// How often the table was full, so that `when_full` decided for a new key.
     pub full: u64,
     /// Each limit and override.
-    pub limits: Vec<LimitReport>,
+    pub limits: Vec<ReplayLimitReport>,
     /// The counts per hour, or per longer span in a long trace.
     pub hours: Vec<HourReport>,
 }
 
 /// The decisions of one limit or override.
 #[derive(Debug, Serialize)]
-pub struct LimitReport {
+pub struct ReplayLimitReport {
     /// `name`, or `name/override`.
     pub limit: String,
     /// Whether it is a shadow limit, which never denies.
@@ -102,7 +102,7 @@ impl ReplayReport {
     ) -> Self {
         let limits = replay.rules.iter().zip(&replay.counts.rules);
         let limits = limits.map(|((name, shadow), counts)| {
-            LimitReport::new(name, *shadow, counts, replay.denials.get(name), keys)
+            ReplayLimitReport::new(name, *shadow, counts, replay.denials.get(name), keys)
         });
         Self {
             config,
@@ -122,7 +122,7 @@ impl ReplayReport {
     }
 }
 
-impl LimitReport {
+impl ReplayLimitReport {
     fn new(
         name: &str,
         shadow: bool,
@@ -139,7 +139,7 @@ impl LimitReport {
         most_denied.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
         most_denied.truncate(keys);
         let key = |(denied, first_ns, key): (u64, u64, &Vec<u8>)| KeyReport {
-            key: shown(&String::from_utf8_lossy(key)),
+            key: printable_excerpt(&String::from_utf8_lossy(key)),
             denied,
             first_denied_unix_ms: first_ns / NS_PER_MS,
         };
@@ -152,7 +152,7 @@ impl LimitReport {
             units: counts.units,
             first_denied_unix_ms: denials.map(|denials| denials.first_unix_ns / NS_PER_MS),
             denied_keys: denials.map_or(0, |denials| denials.keys.len() as u64),
-            denied_others: denials.map_or(0, |denials| denials.of_others),
+            denied_others: denials.map_or(0, |denials| denials.untracked),
             most_denied: most_denied.into_iter().map(key).collect(),
         }
     }
@@ -164,8 +164,8 @@ fn hours(replay: &Replay) -> Vec<HourReport> {
     let from_ns = replay.hours.start_ns();
     let slots = replay.hours.slots().iter().zip(replay.shadow_hours.slots());
     let hour =
-        |(place, (slot, shadow)): (u64, (&sim::compare::Slot, &sim::compare::Slot))| HourReport {
-            from_unix_ms: from_ns.saturating_add(place.saturating_mul(length_ns)) / NS_PER_MS,
+        |(index, (slot, shadow)): (u64, (&sim::compare::Slot, &sim::compare::Slot))| HourReport {
+            from_unix_ms: from_ns.saturating_add(index.saturating_mul(length_ns)) / NS_PER_MS,
             length_ms: length_ns / NS_PER_MS,
             calls: slot.asked,
             denied: slot.asked - slot.passed,

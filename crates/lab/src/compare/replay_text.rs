@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use super::replay_report::{HourReport, LimitReport, ReplayReport};
-use super::text::{bars, duration_ms, table, trace_in_words, utc};
+use super::replay_report::{HourReport, ReplayLimitReport, ReplayReport};
+use super::text::{bars, duration_ms, table, utc, write_trace_notes};
 use crate::number::grouped;
 
 /// The most rows in the table of hours.
@@ -23,7 +23,7 @@ pub fn replay_in_words(report: &ReplayReport) -> String {
         utc(report.until_unix_ms),
         report.config
     );
-    trace_in_words(&mut text, &report.trace);
+    write_trace_notes(&mut text, &report.trace);
     let _ = writeln!(
         text,
         "{} would have passed, {} would have been denied",
@@ -51,12 +51,12 @@ pub fn replay_in_words(report: &ReplayReport) -> String {
             grouped(report.full)
         );
     }
-    limits_in_words(&mut text, &report.limits);
-    hours_in_words(&mut text, &report.hours);
+    write_limits(&mut text, &report.limits);
+    write_hours(&mut text, &report.hours);
     text
 }
 
-fn limits_in_words(text: &mut String, limits: &[LimitReport]) {
+fn write_limits(text: &mut String, limits: &[ReplayLimitReport]) {
     let head = ["limit", "allowed", "denied", "as a shadow", "keys denied", "first denied"];
     let mut rows = vec![head.map(ToOwned::to_owned).to_vec()];
     rows.extend(limits.iter().map(|limit| {
@@ -95,7 +95,7 @@ fn limits_in_words(text: &mut String, limits: &[LimitReport]) {
     }
 }
 
-fn hours_in_words(text: &mut String, hours: &[HourReport]) {
+fn write_hours(text: &mut String, hours: &[HourReport]) {
     let hours = shortened(hours);
     let Some(first) = hours.first() else { return };
     let has_shadow = hours.iter().any(|hour| hour.shadow_denied > 0);
@@ -143,14 +143,14 @@ mod tests {
 
     #[test]
     fn many_hours_become_few_longer_spans_and_nothing_is_lost() {
-        let hour = |place: u64| HourReport {
-            from_unix_ms: 7 + place * 10,
+        let hour = |index: u64| HourReport {
+            from_unix_ms: 7 + index * 10,
             length_ms: 10,
             calls: 3,
             denied: 2,
             shadow_denied: 1,
         };
-        let hours: Vec<_> = (0..200).filter(|place| place % 7 != 0).map(hour).collect();
+        let hours: Vec<_> = (0..200).filter(|index| index % 7 != 0).map(hour).collect();
         let short = shortened(&hours);
         assert!(short.len() <= HOURS_MAX, "{}", short.len());
         assert_eq!(short.iter().map(|hour| hour.calls).sum::<u64>(), 3 * hours.len() as u64);

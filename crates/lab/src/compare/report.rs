@@ -3,7 +3,7 @@
 use serde::Serialize;
 use sim::compare::{Algorithm, Comparison, FleetJudgement, Judgement, Numbers, Series, Worst};
 
-use super::trace::Counts;
+use super::trace::TraceCounts;
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -42,14 +42,14 @@ pub struct AlgorithmReport {
     /// Why the algorithm rejects these parameters, if it does.
     pub refused: Option<String>,
     /// On one exact node.
-    pub alone: Option<Figures>,
+    pub alone: Option<AlgorithmFigures>,
     /// On the cluster.
     pub cluster: Option<ClusterFigures>,
 }
 
 /// The measurements of one algorithm on one exact node.
 #[derive(Debug, Serialize)]
-pub struct Figures {
+pub struct AlgorithmFigures {
     /// Calls that passed.
     pub allowed: u64,
     /// Calls that were denied.
@@ -137,7 +137,7 @@ pub struct UnreadableReport {
 
 impl Report {
     /// Builds the report of the comparison `found`.
-    pub fn new(traffic: String, numbers: &Numbers, found: &Comparison) -> Self {
+    pub fn new(traffic: String, parameters: &Numbers, found: &Comparison) -> Self {
         // A longer series may have wider slots. The report uses the widest for all.
         let judged = || found.lanes.iter().filter_map(|(_, lane)| lane.as_ref().ok());
         let slot_ns = judged().map(|it| it.series.slot_ns()).max().unwrap_or(1);
@@ -145,14 +145,17 @@ impl Report {
             |(algorithm, lane): &(Algorithm, Result<Judgement, String>)| AlgorithmReport {
                 algorithm: algorithm.as_str(),
                 refused: lane.as_ref().err().cloned(),
-                alone: lane.as_ref().ok().map(|judgement| Figures::new(judgement, slot_ns)),
+                alone: lane
+                    .as_ref()
+                    .ok()
+                    .map(|judgement| AlgorithmFigures::new(judgement, slot_ns)),
                 cluster: None,
             };
         Self {
             traffic,
-            limit: numbers.rate.count,
-            period_ns: numbers.rate.period_ns,
-            burst: numbers.burst,
+            limit: parameters.rate.count,
+            period_ns: parameters.rate.period_ns,
+            burst: parameters.burst,
             seed: None,
             calls: found.calls,
             from_unix_ms: found.start_unix_ns / NS_PER_MS,
@@ -173,7 +176,7 @@ impl Report {
     }
 }
 
-impl Figures {
+impl AlgorithmFigures {
     fn new(judgement: &Judgement, slot_ns: u64) -> Self {
         let delays = &judgement.delays;
         let mean_delay_ns = delays.total_ns / u128::from(delays.delayed.max(1));
@@ -224,13 +227,13 @@ impl ClusterFigures {
     }
 }
 
-impl From<&Counts> for TraceReport {
-    fn from(counts: &Counts) -> Self {
-        let told = counts.told.iter();
+impl From<&TraceCounts> for TraceReport {
+    fn from(counts: &TraceCounts) -> Self {
+        let errors = counts.errors.iter();
         Self {
             lines: counts.lines,
             unreadable: counts.unreadable,
-            told: told
+            told: errors
                 .map(|(line, why)| UnreadableReport { line: *line, why: why.clone() })
                 .collect(),
             reordered: counts.reordered,

@@ -7,7 +7,7 @@ use server::config::show_rate;
 use server::display;
 use time::OffsetDateTime;
 
-use super::report::{AlgorithmReport, Figures, Report, TraceReport};
+use super::report::{AlgorithmFigures, AlgorithmReport, Report, TraceReport};
 use crate::number::grouped;
 
 /// With fewer keys, the minimum table size distorts the bytes per key.
@@ -33,7 +33,7 @@ pub fn in_words(report: &Report) -> String {
         grouped(report.burst)
     );
     if let Some(trace) = &report.trace {
-        trace_in_words(&mut text, trace);
+        write_trace_notes(&mut text, trace);
     }
     let mut head: Vec<String> = ["", "passed", "denied", "worst 1 s", "worst 2 s"]
         .into_iter()
@@ -56,12 +56,12 @@ pub fn in_words(report: &Report) -> String {
     table(&mut text, &rows);
     notes(&mut text, report);
     if let Some(nodes) = report.nodes {
-        clusters_in_words(&mut text, nodes, &period, &report.algorithms);
+        write_clusters(&mut text, nodes, &period, &report.algorithms);
     }
     text
 }
 
-fn row(name: &str, figures: &Figures, slots: usize) -> Vec<String> {
+fn row(name: &str, figures: &AlgorithmFigures, slots: usize) -> Vec<String> {
     let mut passed = figures.passed.clone();
     passed.resize(slots.max(passed.len()), 0);
     let delay = match figures.delayed {
@@ -96,7 +96,8 @@ fn notes(text: &mut String, report: &Report) {
     if let Some(figures) = figures().next() {
         let _ = writeln!(
             text,
-            "passed and worst are units, of {}; bytes/key: of the tables of {} keys at their largest{}",
+            "passed and worst are units, of {}; bytes/key: of the tables of {} keys at their \
+             largest{}",
             if report.trace.is_some() { "all keys and of the busiest key" } else { "one key" },
             grouped(figures.keys),
             if report.trace.is_some() && figures.keys < KEYS_FEW {
@@ -125,12 +126,7 @@ fn notes(text: &mut String, report: &Report) {
     }
 }
 
-fn clusters_in_words(
-    text: &mut String,
-    nodes: usize,
-    period: &str,
-    algorithms: &[AlgorithmReport],
-) {
+fn write_clusters(text: &mut String, nodes: usize, period: &str, algorithms: &[AlgorithmReport]) {
     let _ = writeln!(text, "\non {nodes} randomly chosen nodes, compared with one exact node");
     let head = [
         "",
@@ -165,7 +161,7 @@ fn clusters_in_words(
 }
 
 /// Appends the unreadable lines and late calls of a trace, if any.
-pub(super) fn trace_in_words(text: &mut String, trace: &TraceReport) {
+pub(super) fn write_trace_notes(text: &mut String, trace: &TraceReport) {
     if trace.unreadable > 0 {
         let _ = writeln!(
             text,
@@ -173,8 +169,8 @@ pub(super) fn trace_in_words(text: &mut String, trace: &TraceReport) {
             grouped(trace.unreadable),
             grouped(trace.lines)
         );
-        for told in &trace.told {
-            let _ = writeln!(text, "  line {}: {}", told.line, told.why);
+        for error in &trace.told {
+            let _ = writeln!(text, "  line {}: {}", error.line, error.why);
         }
     }
     if trace.late > 0 {
@@ -260,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chart_is_as_high_as_its_highest_column_and_shows_what_is_little() {
+    fn a_sparkline_scales_to_its_maximum_and_shows_small_counts() {
         assert_eq!(bars(&[0, 1, 400, 800], 4), " ▁▄█");
         assert_eq!(bars(&[1, 1, 2, 2], 2), "▄█");
         assert_eq!(bars(&[0, 0], 2), "  ");

@@ -22,14 +22,14 @@ const EIGHTHS: u64 = 8;
 
 /// The styles that the terminal may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ink {
+pub(super) enum Palette {
     /// Colours, bold and dim.
     Colour,
     /// Only bold and dim.
     Plain,
 }
 
-impl Ink {
+impl Palette {
     /// Returns the style of node `index`.
     pub(super) fn node(self, index: usize) -> Style {
         match self {
@@ -55,7 +55,7 @@ impl Ink {
     }
 
     /// Returns the style of a healthy value.
-    pub(super) fn well(self) -> Style {
+    pub(super) fn healthy(self) -> Style {
         match self {
             Self::Colour => Style::new().fg(Color::Indexed(36)),
             Self::Plain => Style::new(),
@@ -78,7 +78,7 @@ pub(super) struct Chart<'a> {
     pub(super) columns: &'a [[u64; MEMBERS_MAX]],
     /// The calls that the limit allows per column.
     pub(super) limit: u64,
-    pub(super) ink: Ink,
+    pub(super) palette: Palette,
 }
 
 /// Returns the number of rows below the limit's line: half of `height`.
@@ -96,7 +96,7 @@ impl Chart<'_> {
         if line < area.height {
             let y = area.bottom() - 1 - line;
             for x in area.left()..area.right() {
-                buffer.set_string(x, y, LOWER[1], self.ink.limit());
+                buffer.set_string(x, y, LOWER[1], self.palette.limit());
             }
         }
         let width = usize::from(area.width);
@@ -131,8 +131,8 @@ impl Chart<'_> {
         }
         for row in 0..area.height {
             let floor = u64::from(row) * EIGHTHS;
-            let Some(cell) = Cell::of(&tops, floor) else { break };
-            let (symbol, style) = cell.look(self.ink);
+            let Some(cell) = StackCell::of(&tops, floor) else { break };
+            let (symbol, style) = cell.appearance(self.palette);
             buffer.set_string(x, area.bottom() - 1 - row, symbol, style);
         }
     }
@@ -140,7 +140,7 @@ impl Chart<'_> {
 
 /// The part of a stacked column that falls into one cell.
 #[derive(Debug, PartialEq, Eq)]
-struct Cell {
+struct StackCell {
     /// Eighths that are filled.
     filled: u64,
     /// The lower node and its height in eighths.
@@ -149,7 +149,7 @@ struct Cell {
     upper: Option<usize>,
 }
 
-impl Cell {
+impl StackCell {
     /// Returns the cell that starts at height `floor`, where `tops` are the nodes' upper edges.
     /// `None` means that the stack ends below it.
     fn of(tops: &[u64; MEMBERS_MAX], floor: u64) -> Option<Self> {
@@ -173,25 +173,26 @@ impl Cell {
         Some(Self { filled: below, lower, upper })
     }
 
-    fn look(&self, ink: Ink) -> (&'static str, Style) {
+    fn appearance(&self, palette: Palette) -> (&'static str, Style) {
         let (lower, size) = self.lower;
         let block = |eighths: u64| LOWER[usize::try_from(eighths).expect("at most 8 eighths")];
-        match (ink, self.upper) {
+        match (palette, self.upper) {
             // Shades have no partial blocks.
-            (Ink::Plain, upper) => {
+            (Palette::Plain, upper) => {
                 let node = upper.filter(|_| size * 2 < self.filled).unwrap_or(lower);
-                let symbol = if self.filled * 2 >= EIGHTHS { ink.block(node) } else { LOWER[1] };
-                (symbol, ink.node(node))
+                let symbol =
+                    if self.filled * 2 >= EIGHTHS { palette.block(node) } else { LOWER[1] };
+                (symbol, palette.node(node))
             }
-            (Ink::Colour, None) => (block(self.filled), ink.node(lower)),
-            (Ink::Colour, Some(upper)) if self.filled == EIGHTHS => {
+            (Palette::Colour, None) => (block(self.filled), palette.node(lower)),
+            (Palette::Colour, Some(upper)) if self.filled == EIGHTHS => {
                 let background = COLOURS[upper % MEMBERS_MAX];
-                (block(size), ink.node(lower).bg(background))
+                (block(size), palette.node(lower).bg(background))
             }
             // The empty top needs the background colour, so only the larger node shows.
-            (Ink::Colour, Some(upper)) => {
+            (Palette::Colour, Some(upper)) => {
                 let node = if size * 2 < self.filled { upper } else { lower };
-                (block(self.filled), ink.node(node))
+                (block(self.filled), palette.node(node))
             }
         }
     }
@@ -219,9 +220,9 @@ fn draw_label(area: Rect, x: u16, free: u16, total: u64, buffer: &mut Buffer) ->
 mod tests {
     use super::*;
 
-    fn drawn(columns: &[[u64; MEMBERS_MAX]], width: u16, height: u16, ink: Ink) -> Buffer {
+    fn drawn(columns: &[[u64; MEMBERS_MAX]], width: u16, height: u16, palette: Palette) -> Buffer {
         let mut buffer = Buffer::empty(Rect::new(0, 0, width, height));
-        Chart { columns, limit: 20, ink }.draw(buffer.area, &mut buffer);
+        Chart { columns, limit: 20, palette }.draw(buffer.area, &mut buffer);
         buffer
     }
 
@@ -233,20 +234,20 @@ mod tests {
     #[test]
     fn a_column_at_the_limit_touches_the_line() {
         let buffer =
-            drawn(&[[20, 0, 0, 0, 0], [10, 0, 0, 0, 0], [1, 0, 0, 0, 0]], 4, 4, Ink::Colour);
+            drawn(&[[20, 0, 0, 0, 0], [10, 0, 0, 0, 0], [1, 0, 0, 0, 0]], 4, 4, Palette::Colour);
         assert_eq!(lines(&buffer), ["    ", "▁▁▁▁", " █  ", " ██▁"]);
     }
 
     #[test]
     fn the_latest_columns_stand_at_the_right_edge() {
         let columns: Vec<_> = (1..=9).map(|units| [units * 2, 0, 0, 0, 0]).collect();
-        let buffer = drawn(&columns, 3, 2, Ink::Colour);
+        let buffer = drawn(&columns, 3, 2, Palette::Colour);
         assert_eq!(lines(&buffer), ["▁▁▁", "▆▆▇"]);
     }
 
     #[test]
     fn two_nodes_share_a_cell_by_eighths() {
-        let buffer = drawn(&[[5, 15, 0, 0, 0]], 1, 2, Ink::Colour);
+        let buffer = drawn(&[[5, 15, 0, 0, 0]], 1, 2, Palette::Colour);
         let cell = &buffer[(0, 1)];
         assert_eq!(cell.symbol(), "▂");
         assert_eq!((cell.fg, cell.bg), (COLOURS[0], COLOURS[1]));
@@ -254,17 +255,17 @@ mod tests {
 
     #[test]
     fn of_three_nodes_in_a_cell_the_smallest_is_not_shown() {
-        let buffer = drawn(&[[10, 2, 8, 0, 0]], 1, 2, Ink::Colour);
+        let buffer = drawn(&[[10, 2, 8, 0, 0]], 1, 2, Palette::Colour);
         let cell = &buffer[(0, 1)];
         assert_eq!((cell.symbol(), cell.fg, cell.bg), ("▄", COLOURS[0], COLOURS[2]));
-        let buffer = drawn(&[[2, 10, 8, 0, 0]], 1, 2, Ink::Colour);
+        let buffer = drawn(&[[2, 10, 8, 0, 0]], 1, 2, Palette::Colour);
         let cell = &buffer[(0, 1)];
         assert_eq!((cell.symbol(), cell.fg, cell.bg), ("▄", COLOURS[1], COLOURS[2]));
     }
 
     #[test]
     fn the_top_of_a_stack_has_the_colour_of_its_larger_part() {
-        let buffer = drawn(&[[2, 8, 0, 0, 0]], 1, 2, Ink::Colour);
+        let buffer = drawn(&[[2, 8, 0, 0, 0]], 1, 2, Palette::Colour);
         let cell = &buffer[(0, 1)];
         assert_eq!((cell.symbol(), cell.fg, cell.bg), ("▄", COLOURS[1], Color::Reset));
     }
@@ -272,23 +273,23 @@ mod tests {
     #[test]
     fn a_column_above_the_chart_says_how_high_it_is() {
         let columns = [[100, 50, 0, 0, 0], [0; 5], [0; 5], [0; 5], [0; 5], [0, 200, 0, 0, 0]];
-        let buffer = drawn(&columns, 6, 2, Ink::Colour);
+        let buffer = drawn(&columns, 6, 2, Palette::Colour);
         assert_eq!(lines(&buffer)[0], "█▁200█", "the later one has the room");
-        let buffer = drawn(&columns[5..], 1, 2, Ink::Colour);
+        let buffer = drawn(&columns[5..], 1, 2, Palette::Colour);
         assert_eq!(lines(&buffer), ["█", "█"], "no room for a word");
     }
 
     #[test]
     fn without_colour_the_nodes_differ_by_shade() {
-        let buffer = drawn(&[[20, 20, 20, 0, 0]], 1, 6, Ink::Plain);
+        let buffer = drawn(&[[20, 20, 20, 0, 0]], 1, 6, Palette::Plain);
         assert_eq!(lines(&buffer), ["▒", "▒", "▒", "█", "█", "█"]);
         assert_eq!(buffer[(0, 0)].fg, Color::Reset);
     }
 
     #[test]
-    fn nothing_is_drawn_into_no_room() {
+    fn a_tiny_area_does_not_panic() {
         for (width, height) in [(0, 0), (0, 3), (3, 0), (1, 1)] {
-            drawn(&[[500; 5], [3; 5]], width, height, Ink::Colour);
+            drawn(&[[500; 5], [3; 5]], width, height, Palette::Colour);
         }
     }
 }

@@ -10,12 +10,12 @@ use member::{Clock, Member, Settings, StartError};
 use relay::Relay;
 use server::clock;
 
-use super::node::{Board, Running};
-use super::papers::Papers;
-use super::traffic::{Caller, Traffic};
+use super::certificates::DemoCertificates;
+use super::format::node_name;
+use super::node::{DemoState, NodeThread};
+use super::traffic::{CallGenerator, DemoTraffic};
 use super::view::NodeView;
-use super::words::node_name;
-use super::{BURST_CALLS, DemoError, OFFER, plan};
+use super::{BURST_CALLS, DemoError, LIMIT, plan};
 
 /// Ample for a node's single bucket.
 const MEMORY_BYTES: u64 = 4 << 20;
@@ -28,25 +28,25 @@ const CLOCK: Clock = Clock { now_ns: clock::boot_ns, unix_ns: clock::unix_ns };
 
 /// The nodes and their network.
 #[derive(Debug)]
-pub(super) struct Fleet {
-    board: Arc<Board>,
+pub(super) struct DemoFleet {
+    shared: Arc<DemoState>,
     relay: Relay,
-    papers: Papers,
-    traffic: Traffic,
+    certificates: DemoCertificates,
+    traffic: DemoTraffic,
     /// The address that each node binds. Its peers dial the relay instead.
     real: Vec<SocketAddr>,
-    nodes: Vec<Place>,
-    cut: Vec<bool>,
+    nodes: Vec<FleetEntry>,
+    isolated: Vec<bool>,
 }
 
 #[derive(Debug)]
-enum Place {
-    Running(Running),
+enum FleetEntry {
+    Running(NodeThread),
     /// Keeps the thread until it is joined.
     Killed(Option<JoinHandle<()>>),
 }
 
-impl Fleet {
+impl DemoFleet {
     /// Starts `members` nodes, whose traffic derives from `seed`.
     ///
     /// # Errors
@@ -55,24 +55,24 @@ impl Fleet {
         members: usize,
         seed: u64,
         per_s: u64,
-        board: &Arc<Board>,
+        shared: &Arc<DemoState>,
     ) -> Result<Self, DemoError> {
-        let papers = Papers::new(members)?;
+        let certificates = DemoCertificates::new(members)?;
         let mut fleet = Self {
-            board: Arc::clone(board),
+            shared: Arc::clone(shared),
             relay: network(seed, &[])?,
-            papers,
-            traffic: Traffic::new(seed, members, per_s),
+            certificates,
+            traffic: DemoTraffic::new(seed, members, per_s),
             real: Vec::new(),
             nodes: Vec::new(),
-            cut: vec![false; members],
+            isolated: vec![false; members],
         };
         let mut attempt = 1;
         loop {
             fleet.nodes.clear();
             fleet.real = free_addresses(members)?;
             fleet.relay = network(seed, &fleet.real)?;
-            fleet.nodes.resize_with(members, || Place::Killed(None));
+            fleet.nodes.resize_with(members, || FleetEntry::Killed(None));
             match (0..members).try_for_each(|index| fleet.start_node(index)) {
                 Err(DemoError::Start(_, StartError::Bind(_))) if attempt < ATTEMPTS_MAX => {
                     fleet.end();
@@ -84,68 +84,68 @@ impl Fleet {
     }
 
     /// Returns the state shared with the nodes' threads.
-    pub(super) fn board(&self) -> &Board {
-        &self.board
+    pub(super) fn shared(&self) -> &DemoState {
+        &self.shared
     }
 
     /// Each node as it sees itself.
     pub(super) fn views(&self) -> Vec<NodeView> {
-        let view = |(index, place): (usize, &Place)| match place {
-            Place::Running(_) => self.board.view(index),
-            Place::Killed(_) => NodeView::dead(),
+        let view = |(index, entry): (usize, &FleetEntry)| match entry {
+            FleetEntry::Running(_) => self.shared.view(index),
+            FleetEntry::Killed(_) => NodeView::dead(),
         };
         self.nodes.iter().enumerate().map(view).collect()
     }
 
     /// Returns whether each node is isolated.
-    pub(super) fn cut_off(&self) -> &[bool] {
-        &self.cut
+    pub(super) fn isolated(&self) -> &[bool] {
+        &self.isolated
     }
 
     /// Whether the node `index` runs.
     pub(super) fn is_running(&self, index: usize) -> bool {
-        matches!(self.nodes[index], Place::Running(_))
+        matches!(self.nodes[index], FleetEntry::Running(_))
     }
 
     /// Returns a node that stopped unexpectedly, if any.
     pub(super) fn failed(&self) -> Option<usize> {
         let has_failed =
-            |place: &Place| matches!(place, Place::Running(running) if running.has_failed());
+            |entry: &FleetEntry| matches!(entry, FleetEntry::Running(node) if node.has_failed());
         self.nodes.iter().position(has_failed)
     }
 
     /// Sends a bucket's worth of calls to every running node, and returns the total number of
     /// calls.
     pub(super) fn burst(&self) -> u64 {
-        let running = self.nodes.iter().filter_map(|place| match place {
-            Place::Running(running) => Some(running),
-            Place::Killed(_) => None,
+        let running = self.nodes.iter().filter_map(|entry| match entry {
+            FleetEntry::Running(running) => Some(running),
+            FleetEntry::Killed(_) => None,
         });
         running.map(|node| if node.burst(BURST_CALLS) { BURST_CALLS } else { 0 }).sum()
     }
 
     /// Drops all packets to and from node `index`.
-    pub(super) fn cut(&mut self, index: usize) {
+    pub(super) fn isolate(&mut self, index: usize) {
         self.relay.isolate(index);
-        self.cut[index] = true;
+        self.isolated[index] = true;
     }
 
     /// Reconnects node `index` to the nodes that are running and not isolated.
-    pub(super) fn heal(&mut self, index: usize) {
-        self.cut[index] = false;
+    pub(super) fn reconnect(&mut self, index: usize) {
+        self.isolated[index] = false;
         self.relay.rejoin(index);
-        let is_apart = |it: usize| it != index && (self.cut[it] || !self.is_running(it));
-        (0..self.cut.len()).filter(|it| is_apart(*it)).for_each(|it| self.relay.isolate(it));
+        let is_apart = |it: usize| it != index && (self.isolated[it] || !self.is_running(it));
+        (0..self.isolated.len()).filter(|it| is_apart(*it)).for_each(|it| self.relay.isolate(it));
     }
 
     /// Simulates `kill -9` on node `index`. The relay drops anything it sends while it stops.
     pub(super) fn kill(&mut self, index: usize) {
         self.relay.isolate(index);
-        self.board.set_alive(index, false);
-        let place = std::mem::replace(&mut self.nodes[index], Place::Killed(None));
-        self.nodes[index] = match place {
-            Place::Running(running) => Place::Killed(Some(running.kill())),
-            killed @ Place::Killed(_) => killed,
+        self.shared.set_alive(index, false);
+        let entry = std::mem::replace(&mut self.nodes[index], FleetEntry::Killed(None));
+        self.nodes[index] = match entry {
+            FleetEntry::Running(running) => FleetEntry::Killed(Some(running.kill())),
+            killed @ FleetEntry::Killed(_) => killed,
         };
     }
 
@@ -154,18 +154,18 @@ impl Fleet {
     /// # Errors
     /// Fails if files or threads are unavailable, or if another process took the port.
     pub(super) fn join(&mut self, index: usize) -> Result<(), DemoError> {
-        if let Place::Killed(thread) = &mut self.nodes[index]
+        if let FleetEntry::Killed(thread) = &mut self.nodes[index]
             && let Some(thread) = thread.take()
         {
             // The panic hook has already printed any panic.
             let _ = thread.join();
         }
-        self.heal(index);
+        self.reconnect(index);
         self.start_node(index)
     }
 
     fn start_node(&mut self, index: usize) -> Result<(), DemoError> {
-        let papers = self.papers.lay_out(index)?;
+        let certificates = self.certificates.write_files(index)?;
         let fronts = (0..self.real.len()).map(|node| self.relay.front(node));
         let settings = Settings {
             node: node_name(index),
@@ -179,7 +179,7 @@ impl Fleet {
             // Behind the relay, a node does not recognise itself in the list of peers.
             expect: Some(self.real.len()),
             ready_early: false,
-            tls: papers.files.clone(),
+            tls: certificates.files.clone(),
             forget_after: FORGET_AFTER,
         };
         let store = StoreConfig {
@@ -189,15 +189,15 @@ impl Fleet {
             // The member replaces this with the cluster's secret.
             secret: [0; 16],
         };
-        let plan = plan(OFFER).map_err(DemoError::Plan)?;
+        let plan = plan(LIMIT).map_err(DemoError::Plan)?;
         let member = Member::start(settings, plan, store, CLOCK)
             .map_err(|error| DemoError::Start(index, error))?;
-        self.board.forget(index);
-        self.board.set_alive(index, true);
-        let caller = Caller::new(self.traffic, index);
-        let running = Running::start(index, member, caller, Arc::clone(&self.board))
+        self.shared.forget(index);
+        self.shared.set_alive(index, true);
+        let generator = CallGenerator::new(self.traffic, index);
+        let running = NodeThread::start(index, member, generator, Arc::clone(&self.shared))
             .map_err(|error| DemoError::System("thread", error))?;
-        self.nodes[index] = Place::Running(running);
+        self.nodes[index] = FleetEntry::Running(running);
         Ok(())
     }
 
@@ -207,9 +207,9 @@ impl Fleet {
         let threads: Vec<_> = self
             .nodes
             .drain(..)
-            .filter_map(|place| match place {
-                Place::Running(running) => Some(running.kill()),
-                Place::Killed(thread) => thread,
+            .filter_map(|entry| match entry {
+                FleetEntry::Running(running) => Some(running.kill()),
+                FleetEntry::Killed(thread) => thread,
             })
             .collect();
         for thread in threads {
@@ -218,7 +218,7 @@ impl Fleet {
     }
 }
 
-impl Drop for Fleet {
+impl Drop for DemoFleet {
     fn drop(&mut self) {
         self.end();
     }

@@ -9,29 +9,29 @@
 //! |---|---|
 //! | `runner.rs` | the main loop |
 //! | `script.rs`, `traffic.rs` | scheduled actions; generated load |
-//! | `certificates.rs`, `fleet.rs`, `node.rs` | credentials; the cluster; one node and its clients |
+//! | `certificates.rs`, `fleet.rs`, `node.rs` | credentials; the cluster; one node |
 //! | `tally.rs`, `view.rs`, `event_log.rs` | client statistics; node status; events |
 //! | `dashboard.rs`, `chart.rs`, `table.rs`, `pen.rs` | drawing |
 //! | `screen.rs`, `svg.rs`, `plain.rs` | output to a terminal, as SVG, and as lines |
 //! | `format.rs` | formatting of numbers, names and times |
 
+mod certificates;
 mod chart;
+mod dashboard;
+mod event_log;
 mod fleet;
+mod format;
 mod node;
-mod papers;
 mod pen;
-mod picture;
 mod plain;
+mod runner;
 mod screen;
 mod script;
-mod stage;
-mod story;
 mod svg;
 mod table;
 mod tally;
 mod traffic;
 mod view;
-mod words;
 
 use std::fmt;
 use std::fs;
@@ -40,18 +40,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chart::Ink;
-use fleet::Fleet;
+use chart::Palette;
+use fleet::DemoFleet;
+use format::node_name;
 use limiter::{Limit, Plan, PlanError, Quota, Rate, Unmatched};
 use member::StartError;
-use node::Board;
+use node::DemoState;
 use parking_lot::{Condvar, Mutex};
-use plain::Plain;
+use plain::LineReporter;
+use runner::{DemoOutput, DemoRunner};
 use screen::Screen;
 use script::{Script, ScriptError};
 use server::certificate::CertificateError;
-use stage::{Face, Stage};
-use words::node_name;
 
 /// The fewest nodes in a demo. A single node would share nothing.
 pub const MEMBERS_MIN: usize = 2;
@@ -60,26 +60,26 @@ pub const MEMBERS_MAX: usize = 5;
 
 /// The parameters of the demo's token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Offer {
+struct DemoLimit {
     per_s: u64,
     burst: u64,
 }
 
-const OFFER: Offer = Offer { per_s: 200, burst: 200 };
+const LIMIT: DemoLimit = DemoLimit { per_s: 200, burst: 200 };
 /// The total load on all nodes: 150 % of the limit.
-const CALLS_PER_S: u64 = OFFER.per_s * 3 / 2;
+const CALLS_PER_S: u64 = LIMIT.per_s * 3 / 2;
 /// Calls to each node in a burst: the whole bucket.
-const BURST_CALLS: u64 = OFFER.burst;
+const BURST_CALLS: u64 = LIMIT.burst;
 /// All calls use the same endpoint and key, so they share one bucket.
 const ENDPOINT: &[u8] = b"GET /";
 const KEY: &[u8] = b"all-clients";
 const NS_PER_S: u64 = 1_000_000_000;
 /// How long the nodes may take to find each other.
-const WHOLE_WITHIN_NS: u64 = 20 * NS_PER_S;
+const CLUSTER_TIMEOUT_NS: u64 = 20 * NS_PER_S;
 
-fn plan(offer: Offer) -> Result<Plan, PlanError> {
-    let rate = Rate { count: offer.per_s, period_ns: NS_PER_S };
-    let quota = Quota::TokenBucket { rate, burst: offer.burst };
+fn plan(limit: DemoLimit) -> Result<Plan, PlanError> {
+    let rate = Rate { count: limit.per_s, period_ns: NS_PER_S };
+    let quota = Quota::TokenBucket { rate, burst: limit.burst };
     Plan::compile(vec![Limit::new("one-for-all", quota)], Unmatched::Deny)
 }
 
@@ -93,7 +93,7 @@ pub struct Options {
     /// The duration of the traffic. `None` means until the script ends or, on a terminal, until the
     /// user quits.
     pub seconds: Option<u64>,
-    /// The script: `auto`, `none`, or steps such as `2s burst, 4s cut c`.
+    /// The script: `auto`, `none`, or steps such as `2s burst, 4s isolated c`.
     pub script: String,
     /// The kind of output.
     pub face: FaceKind,
@@ -127,7 +127,7 @@ pub enum DemoError {
     /// The node with this index failed to start.
     Start(usize, StartError),
     /// The nodes did not form a cluster in time.
-    NotWhole,
+    NoCluster,
     /// The node with this index stopped unexpectedly.
     Failed(usize),
     /// The terminal or the output stream failed.
@@ -146,11 +146,11 @@ impl fmt::Display for DemoError {
             Self::Start(index, error) => {
                 write!(f, "node `{}` failed to start: {error}", node_name(*index))
             }
-            Self::NotWhole => write!(
+            Self::NoCluster => write!(
                 f,
                 "the nodes did not find each other within {} s; is UDP on loopback blocked, or the \
                  machine overloaded?",
-                WHOLE_WITHIN_NS / NS_PER_S
+                CLUSTER_TIMEOUT_NS / NS_PER_S
             ),
             Self::Failed(index) => write!(f, "node `{}` has failed", node_name(*index)),
             Self::Picture(path, error) => {
@@ -168,26 +168,26 @@ impl std::error::Error for DemoError {}
 /// Stops the demo from another thread, for example on a signal.
 #[derive(Debug, Default)]
 pub struct Interrupt {
-    is_told: Mutex<bool>,
-    told: Condvar,
+    is_requested: Mutex<bool>,
+    requested: Condvar,
 }
 
 impl Interrupt {
     /// Requests that the demo stop.
     pub fn tell(&self) {
-        *self.is_told.lock() = true;
-        self.told.notify_all();
+        *self.is_requested.lock() = true;
+        self.requested.notify_all();
     }
 
-    fn is_told(&self) -> bool {
-        *self.is_told.lock()
+    fn is_requested(&self) -> bool {
+        *self.is_requested.lock()
     }
 
-    /// Waits for a stop request, for at most `patience`.
-    fn wait(&self, patience: Duration) {
-        let mut is_told = self.is_told.lock();
-        if !*is_told {
-            self.told.wait_for(&mut is_told, patience);
+    /// Waits for a stop request, for at most `timeout`.
+    fn wait(&self, timeout: Duration) {
+        let mut is_requested = self.is_requested.lock();
+        if !*is_requested {
+            self.requested.wait_for(&mut is_requested, timeout);
         }
     }
 }
@@ -209,27 +209,30 @@ fn show(options: &Options, out: &mut dyn Write, interrupt: &Interrupt) -> Result
         "none" => Script::default(),
         text => Script::parse(text, options.members).map_err(DemoError::Script)?,
     };
-    let board = Arc::new(Board::new().map_err(DemoError::Plan)?);
-    let fleet = Fleet::start(options.members, options.seed, CALLS_PER_S, &board)?;
+    let shared = Arc::new(DemoState::new().map_err(DemoError::Plan)?);
+    let fleet = DemoFleet::start(options.members, options.seed, CALLS_PER_S, &shared)?;
     let face = match options.face {
         FaceKind::Screen { colours } => {
-            let ink = if colours { Ink::Colour } else { Ink::Plain };
-            Face::Screen(Box::new(Screen::open(ink, options.members).map_err(DemoError::Show)?))
+            let palette = if colours { Palette::Colour } else { Palette::Plain };
+            DemoOutput::Screen(Box::new(
+                Screen::open(palette, options.members).map_err(DemoError::Show)?,
+            ))
         }
         FaceKind::Lines => {
-            let Offer { per_s, burst } = OFFER;
+            let DemoLimit { per_s, burst } = LIMIT;
             let (members, seed) = (options.members, options.seed);
             let title = format!(
-                "{members} nodes in this process hold one limit: {per_s}/s, burst {burst}; seed {seed}"
+                "{members} nodes in this process hold one limit: {per_s}/s, burst {burst}; seed \
+                 {seed}"
             );
             writeln!(out, "{title}").map_err(DemoError::Show)?;
-            Face::Lines { plain: Plain::default(), out, interrupt }
+            DemoOutput::Lines { plain: LineReporter::default(), out, interrupt }
         }
     };
-    let mut stage = Stage::new(fleet, script, face, interrupt, options.seconds);
-    stage.gather()?;
-    stage.play()?;
-    let Some((summary, picture)) = stage.end() else { return Ok(()) };
+    let mut runner = DemoRunner::new(fleet, script, face, interrupt, options.seconds);
+    runner.wait_for_cluster()?;
+    runner.play()?;
+    let Some((summary, picture)) = runner.end() else { return Ok(()) };
     if let Some(path) = &options.picture {
         fs::write(path, picture).map_err(|error| DemoError::Picture(path.clone(), error))?;
     }
@@ -241,8 +244,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_of_the_demo_is_one() {
-        assert_eq!(plan(OFFER).expect("a plan").rules().len(), 1);
+    fn the_demo_has_one_valid_limit() {
+        assert_eq!(plan(LIMIT).expect("a plan").rules().len(), 1);
     }
 
     #[test]

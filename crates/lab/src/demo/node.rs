@@ -14,24 +14,24 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::tally::{Figures, Kind, Tally};
-use super::traffic::Caller;
+use super::tally::{CallOrigin, CallTally, DemoFigures};
+use super::traffic::CallGenerator;
 use super::view::NodeView;
-use super::{ENDPOINT, KEY, MEMBERS_MAX, OFFER};
+use super::{ENDPOINT, KEY, LIMIT, MEMBERS_MAX};
 
 /// How often the clients send the calls that are due.
 const STEP: Duration = Duration::from_millis(5);
 /// How often the thread publishes the node's status.
-const LOOK_EVERY_NS: u64 = 50_000_000;
+const STATUS_EVERY_NS: u64 = 50_000_000;
 /// The longest wait of a deferred check. It equals the default `max_wait`.
-pub(super) const HOLD_MAX: Duration = Duration::from_millis(5);
+pub(super) const MAX_WAIT: Duration = Duration::from_millis(5);
 /// The most queued bursts per node. Further ones are dropped.
 const BURSTS_MAX: usize = 2;
 
 /// The state that the main loop shares with the nodes' threads.
 #[derive(Debug)]
-pub(super) struct Board {
-    tally: Mutex<Tally>,
+pub(super) struct DemoState {
+    tally: Mutex<CallTally>,
     views: [Mutex<NodeView>; MEMBERS_MAX],
     alive: [AtomicBool; MEMBERS_MAX],
     /// Whether traffic has started and not yet stopped.
@@ -40,14 +40,14 @@ pub(super) struct Board {
     lull_until_ns: AtomicU64,
 }
 
-impl Board {
+impl DemoState {
     /// Creates the initial state.
     ///
     /// # Errors
     /// Fails if the demo's limit is invalid.
     pub(super) fn new() -> Result<Self, PlanError> {
         Ok(Self {
-            tally: Mutex::new(Tally::new(OFFER, clock::boot_ns())?),
+            tally: Mutex::new(CallTally::new(LIMIT, clock::boot_ns())?),
             views: std::array::from_fn(|_| Mutex::default()),
             alive: std::array::from_fn(|_| AtomicBool::new(false)),
             is_open: AtomicBool::new(false),
@@ -67,7 +67,7 @@ impl Board {
     }
 
     /// Pauses the traffic until `until_ns`.
-    pub(super) fn rest(&self, until_ns: u64) {
+    pub(super) fn pause(&self, until_ns: u64) {
         self.lull_until_ns.store(until_ns, Ordering::Relaxed);
     }
 
@@ -88,13 +88,13 @@ impl Board {
 
     /// Calls `act` with the current time and the tally. Reading the clock under the lock keeps the
     /// recorded times in order.
-    pub(super) fn with_tally<T>(&self, act: impl FnOnce(u64, &mut Tally) -> T) -> T {
+    pub(super) fn with_tally<T>(&self, act: impl FnOnce(u64, &mut CallTally) -> T) -> T {
         let mut tally = self.tally.lock();
         act(clock::boot_ns(), &mut tally)
     }
 
     /// Returns the current time and a copy of the statistics.
-    pub(super) fn figures(&self) -> (u64, Figures) {
+    pub(super) fn figures(&self) -> (u64, DemoFigures) {
         // The copy keeps a slow terminal from blocking the clients.
         self.with_tally(|now_ns, tally| (now_ns, tally.figures().clone()))
     }
@@ -112,35 +112,37 @@ impl Board {
         self.is_open.load(Ordering::Acquire) && now_ns >= self.lull_until_ns.load(Ordering::Relaxed)
     }
 
-    fn answered(&self, index: usize, kind: Kind, reason: Reason, held: bool) {
-        self.with_tally(|now_ns, tally| tally.answered(now_ns, index, kind, reason, held));
+    fn record_decision(&self, index: usize, kind: CallOrigin, reason: Reason, deferred: bool) {
+        self.with_tally(|now_ns, tally| {
+            tally.record_decision(now_ns, index, kind, reason, deferred);
+        });
     }
 }
 
 /// The handle of a node's thread. Dropping it stops the thread without joining it.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct NodeThread {
     bursts: mpsc::Sender<u64>,
     thread: JoinHandle<()>,
 }
 
-impl Running {
-    /// Starts the thread that sends the calls of `caller` to `member`.
+impl NodeThread {
+    /// Starts the thread that sends the calls of `generator` to `member`.
     ///
     /// # Errors
     /// Fails if the thread or its runtime cannot be created.
     pub(super) fn start(
         index: usize,
         member: Member,
-        caller: Caller,
-        board: Arc<Board>,
+        generator: CallGenerator,
+        shared: Arc<DemoState>,
     ) -> io::Result<Self> {
-        let (bursts, asked) = mpsc::channel(BURSTS_MAX);
+        let (bursts, receiver) = mpsc::channel(BURSTS_MAX);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let desk = Desk { index, member, caller, board };
+        let worker = NodeWorker { index, member, generator, shared };
         let thread = thread::Builder::new()
             .name(format!("demo-{index}"))
-            .spawn(move || runtime.block_on(desk.serve(asked)))?;
+            .spawn(move || runtime.block_on(worker.serve(receiver)))?;
         Ok(Self { bursts, thread })
     }
 
@@ -162,72 +164,74 @@ impl Running {
 }
 
 /// A member and its clients.
-struct Desk {
+struct NodeWorker {
     index: usize,
     member: Member,
-    caller: Caller,
-    board: Arc<Board>,
+    generator: CallGenerator,
+    shared: Arc<DemoState>,
 }
 
-impl Desk {
+impl NodeWorker {
     /// Sends calls until the handle closes `bursts`.
     async fn serve(mut self, mut bursts: mpsc::Receiver<u64>) {
-        let mut held = JoinSet::new();
+        let mut deferred = JoinSet::new();
         let mut step = interval(STEP);
         step.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut called_ns = clock::boot_ns();
-        let mut looked_ns = 0;
+        let mut published_ns = 0;
         loop {
             tokio::select! {
                 biased;
                 burst = bursts.recv() => match burst {
-                    Some(calls) => (0..calls).for_each(|_| self.call(Kind::Burst, &mut held)),
+                    Some(calls) => {
+                        (0..calls).for_each(|_| self.call(CallOrigin::Burst, &mut deferred));
+                    }
                     None => break,
                 },
-                Some(_) = held.join_next(), if !held.is_empty() => {}
+                Some(_) = deferred.join_next(), if !deferred.is_empty() => {}
                 _ = step.tick() => {
                     let now_ns = clock::boot_ns();
                     let step_ns = now_ns.saturating_sub(called_ns);
                     called_ns = now_ns;
                     for _ in 0..self.calls_due(now_ns, step_ns) {
-                        self.call(Kind::Steady, &mut held);
+                        self.call(CallOrigin::Steady, &mut deferred);
                     }
-                    if now_ns.saturating_sub(looked_ns) >= LOOK_EVERY_NS {
-                        looked_ns = now_ns;
-                        self.look(now_ns).await;
+                    if now_ns.saturating_sub(published_ns) >= STATUS_EVERY_NS {
+                        published_ns = now_ns;
+                        self.publish_status(now_ns).await;
                     }
                 }
             }
         }
         // These tasks own clones of the member, which must stop with this thread.
-        held.shutdown().await;
+        deferred.shutdown().await;
     }
 
     fn calls_due(&mut self, now_ns: u64, step_ns: u64) -> u64 {
-        if !self.board.is_calling(now_ns) {
+        if !self.shared.is_calling(now_ns) {
             return 0;
         }
-        let at_ms = self.board.elapsed_ms();
-        let alive = self.board.alive();
-        let calls = self.caller.due(at_ms, step_ns, &alive);
+        let at_ms = self.shared.elapsed_ms();
+        let alive = self.shared.alive();
+        let calls = self.generator.due(at_ms, step_ns, &alive);
         // Clients skip a node that is still starting.
         if self.member.has_started() { calls } else { 0 }
     }
 
     /// Makes one call, and records both the request and the decision.
-    fn call(&self, kind: Kind, held: &mut JoinSet<()>) {
+    fn call(&self, kind: CallOrigin, deferred: &mut JoinSet<()>) {
         let index = self.index;
-        self.board.with_tally(|now_ns, tally| tally.asked(now_ns, index, kind));
+        self.shared.with_tally(|now_ns, tally| tally.record_call(now_ns, index, kind));
         let request = Request::check(ENDPOINT, KEY);
         match self.member.check(clock::boot_ns(), &request, true) {
             Ok(Answer::Decided(decision)) => {
-                self.board.answered(index, kind, decision.verdict.reason, false);
+                self.shared.record_decision(index, kind, decision.verdict.reason, false);
             }
             Ok(Answer::Held(ticket)) => {
-                let (member, board) = (self.member.clone(), Arc::clone(&self.board));
-                held.spawn(async move {
-                    let decision = member.settle(ticket, HOLD_MAX).await;
-                    board.answered(index, kind, decision.verdict.reason, true);
+                let (member, shared) = (self.member.clone(), Arc::clone(&self.shared));
+                deferred.spawn(async move {
+                    let decision = member.settle(ticket, MAX_WAIT).await;
+                    shared.record_decision(index, kind, decision.verdict.reason, true);
                 });
             }
             Err(error) => unreachable!("the demo's request is valid: {error}"),
@@ -235,12 +239,12 @@ impl Desk {
     }
 
     /// Publishes the node's status.
-    async fn look(&self, now_ns: u64) {
+    async fn publish_status(&self, now_ns: u64) {
         let status = self.member.status_now().await;
         let peek = Request::check(ENDPOINT, KEY).with_cost(0);
         let decision = self.member.limiter().decide(now_ns, &peek);
         let level = decision.expect("the demo's request is valid").verdict.remaining;
         let view = NodeView::new(&status.cluster, self.member.has_started(), level);
-        *self.board.views[self.index].lock() = view;
+        *self.shared.views[self.index].lock() = view;
     }
 }

@@ -26,11 +26,11 @@ impl<'b> Pen<'b> {
 
     /// Writes `text`, and ends it with `…` if it does not fit.
     pub(super) fn put(&mut self, text: &str, style: Style) -> &mut Self {
-        let room = usize::from(self.end - self.x);
-        let is_cut = text.chars().count() > room;
-        let shown = if is_cut { room.saturating_sub(1) } else { room };
+        let space = usize::from(self.end - self.x);
+        let is_truncated = text.chars().count() > space;
+        let shown = if is_truncated { space.saturating_sub(1) } else { space };
         (self.x, _) = self.buffer.set_stringn(self.x, self.y, text, shown, style);
-        if is_cut && room > 0 {
+        if is_truncated && space > 0 {
             self.buffer.set_string(self.x, self.y, "…", style);
             self.x = self.end;
         }
@@ -43,8 +43,8 @@ impl<'b> Pen<'b> {
 pub(super) fn right(area: Rect, text: &str, style: Style, buffer: &mut Buffer) -> Rect {
     let width = u16::try_from(text.chars().count()).expect("labels are short");
     let x = area.right().saturating_sub(width).max(area.x);
-    let room = usize::from(area.right().saturating_sub(x));
-    buffer.set_stringn(x, area.y, text, room, style);
+    let space = usize::from(area.right().saturating_sub(x));
+    buffer.set_stringn(x, area.y, text, space, style);
     Rect { width: (x - area.x).saturating_sub(1), ..area }
 }
 
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_ends_in_an_ellipsis() {
+    fn truncated_text_ends_in_an_ellipsis() {
         let put = |texts: [&str; 3]| {
             drawn(|area, buffer| {
                 let mut pen = Pen::new(area, buffer);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_at_the_right_leaves_the_rest() {
+    fn right_alignment_returns_the_remaining_area() {
         let mut before = Rect::default();
         let text = drawn(|area, buffer| before = right(area, "abc", dim(), buffer));
         assert_eq!((text.as_str(), before.width), ("     abc", 4));

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::words::{letter, node_name, seconds};
+use super::format::{letter, node_name, seconds};
 
 /// The most steps in a script, ample for a demo.
 pub(super) const STEPS_MAX: usize = 64;
@@ -24,9 +24,9 @@ pub(super) enum Action {
     /// Sends a bucket's worth of calls to every running node at once.
     Burst,
     /// Drops all packets to and from the node.
-    Cut(usize),
+    Isolate(usize),
     /// Reconnects the node.
-    Heal(usize),
+    Reconnect(usize),
     /// Crashes the node, like `kill -9`.
     Kill(usize),
     /// Restarts the node with empty state.
@@ -40,8 +40,8 @@ impl fmt::Display for Action {
         match self {
             Self::Lull => f.write_str("lull"),
             Self::Burst => f.write_str("burst"),
-            Self::Cut(node) => write!(f, "cut {}", letter(*node)),
-            Self::Heal(node) => write!(f, "heal {}", letter(*node)),
+            Self::Isolate(node) => write!(f, "cut {}", letter(*node)),
+            Self::Reconnect(node) => write!(f, "heal {}", letter(*node)),
             Self::Kill(node) => write!(f, "kill {}", letter(*node)),
             Self::Join(node) => write!(f, "join {}", letter(*node)),
             Self::Quit => f.write_str("quit"),
@@ -50,7 +50,7 @@ impl fmt::Display for Action {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Step {
+struct ScriptStep {
     /// Since the calls began, in milliseconds.
     at_ms: u64,
     action: Action,
@@ -59,7 +59,7 @@ struct Step {
 /// Actions in the order of their times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Script {
-    steps: Vec<Step>,
+    steps: Vec<ScriptStep>,
     done: usize,
 }
 
@@ -70,18 +70,18 @@ pub struct ScriptError {
     number: usize,
     /// The text of the step.
     step: String,
-    fault: Fault,
+    fault: StepError,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Fault {
+enum StepError {
     Empty,
     Time(String),
     TooLate,
     Action(String),
     NoNode(&'static str),
-    Node { said: String, members: usize },
-    TooMuch(String),
+    Node { text: String, members: usize },
+    Trailing(String),
     TooMany,
 }
 
@@ -89,28 +89,30 @@ impl fmt::Display for ScriptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "step {} of the script, `{}`: ", self.number, self.step.escape_debug())?;
         match &self.fault {
-            Fault::Empty => f.write_str("it is empty; write steps such as `4s cut c`"),
-            Fault::Time(said) => {
+            StepError::Empty => f.write_str("it is empty; write steps such as `4s cut c`"),
+            StepError::Time(text) => {
                 write!(
                     f,
                     "`{}` is not a time; write one such as `4s`, `4.5s` or `800ms`",
-                    said.escape_debug()
+                    text.escape_debug()
                 )
             }
-            Fault::TooLate => write!(f, "no step may come later than {}", seconds(AT_MS_MAX)),
-            Fault::Action(said) => {
-                write!(f, "`{}` is not an action; the actions are {WORDS}", said.escape_debug())
+            StepError::TooLate => write!(f, "no step may come later than {}", seconds(AT_MS_MAX)),
+            StepError::Action(text) => {
+                write!(f, "`{}` is not an action; the actions are {WORDS}", text.escape_debug())
             }
-            Fault::NoNode(word) => write!(f, "say which node, as in `{word} a`"),
-            Fault::Node { said, members } => {
+            StepError::NoNode(word) => write!(f, "say which node, as in `{word} a`"),
+            StepError::Node { text, members } => {
                 let names: Vec<_> = (0..*members).map(node_name).collect();
                 let names = names.join(", ");
-                write!(f, "there is no node `{}`; the nodes are {names}", said.escape_debug())
+                write!(f, "there is no node `{}`; the nodes are {names}", text.escape_debug())
             }
-            Fault::TooMuch(said) => {
-                write!(f, "`{}` is unexpected; put a comma between steps", said.escape_debug())
+            StepError::Trailing(text) => {
+                write!(f, "`{}` is unexpected; put a comma between steps", text.escape_debug())
             }
-            Fault::TooMany => write!(f, "a script has at most {STEPS_MAX} steps; leave some out"),
+            StepError::TooMany => {
+                write!(f, "a script has at most {STEPS_MAX} steps; leave some out")
+            }
         }
     }
 }
@@ -124,7 +126,7 @@ impl Script {
         Self::parse(&AUTO.replace("LAST", &last), members).expect("the default script is valid")
     }
 
-    /// Parses steps such as `2s burst, 4s cut c`, in any order.
+    /// Parses steps such as `2s burst, 4s isolated c`, in any order.
     ///
     /// # Errors
     /// Reports the first invalid step.
@@ -134,7 +136,7 @@ impl Script {
             let step = step.trim();
             let error = |fault| ScriptError { number, step: step.to_owned(), fault };
             if number > STEPS_MAX {
-                return Err(error(Fault::TooMany));
+                return Err(error(StepError::TooMany));
             }
             steps.push(parse_step(step, members).map_err(error)?);
         }
@@ -166,35 +168,35 @@ impl Script {
     }
 }
 
-fn parse_step(step: &str, members: usize) -> Result<Step, Fault> {
+fn parse_step(step: &str, members: usize) -> Result<ScriptStep, StepError> {
     let mut words = step.split_whitespace();
-    let time = words.next().ok_or(Fault::Empty)?;
-    let at_ms = parse_ms(time).ok_or_else(|| Fault::Time(time.to_owned()))?;
+    let time = words.next().ok_or(StepError::Empty)?;
+    let at_ms = parse_ms(time).ok_or_else(|| StepError::Time(time.to_owned()))?;
     if at_ms > AT_MS_MAX {
-        return Err(Fault::TooLate);
+        return Err(StepError::TooLate);
     }
     let word = words.next().unwrap_or_default();
     let action = match word.to_ascii_lowercase().as_str() {
         "lull" => Action::Lull,
         "burst" => Action::Burst,
-        "cut" => Action::Cut(parse_node("cut", words.next(), members)?),
-        "heal" => Action::Heal(parse_node("heal", words.next(), members)?),
+        "cut" => Action::Isolate(parse_node("cut", words.next(), members)?),
+        "heal" => Action::Reconnect(parse_node("heal", words.next(), members)?),
         "kill" => Action::Kill(parse_node("kill", words.next(), members)?),
         "join" => Action::Join(parse_node("join", words.next(), members)?),
         "quit" => Action::Quit,
-        _ => return Err(Fault::Action(word.to_owned())),
+        _ => return Err(StepError::Action(word.to_owned())),
     };
     match words.next() {
-        None => Ok(Step { at_ms, action }),
-        Some(said) => Err(Fault::TooMuch(said.to_owned())),
+        None => Ok(ScriptStep { at_ms, action }),
+        Some(text) => Err(StepError::Trailing(text.to_owned())),
     }
 }
 
-fn parse_node(word: &'static str, said: Option<&str>, members: usize) -> Result<usize, Fault> {
-    let said = said.ok_or(Fault::NoNode(word))?;
+fn parse_node(word: &'static str, text: Option<&str>, members: usize) -> Result<usize, StepError> {
+    let text = text.ok_or(StepError::NoNode(word))?;
     (0..members)
-        .find(|index| letter(*index).eq_ignore_ascii_case(said))
-        .ok_or_else(|| Fault::Node { said: said.to_owned(), members })
+        .find(|index| letter(*index).eq_ignore_ascii_case(text))
+        .ok_or_else(|| StepError::Node { text: text.to_owned(), members })
 }
 
 /// `4s`, `4.5s` or `800ms` in milliseconds.
@@ -228,7 +230,7 @@ mod tests {
         assert_eq!((script.due(799), script.next()), (None, Some((800, Action::Lull))));
         assert_eq!([script.due(800), script.due(800)], [Some(Action::Lull), None]);
         let late: Vec<_> = std::iter::from_fn(|| script.due(60_000)).collect();
-        assert_eq!(late, [Action::Burst, Action::Quit, Action::Cut(2), Action::Kill(1)]);
+        assert_eq!(late, [Action::Burst, Action::Quit, Action::Isolate(2), Action::Kill(1)]);
         assert_eq!((script.next(), script.end_ms()), (None, 10_000 + AFTER_MS));
     }
 
@@ -245,7 +247,7 @@ mod tests {
         for members in 2..=super::super::MEMBERS_MAX {
             let script = Script::auto(members);
             assert_eq!(script.steps.len(), AUTO.split(',').count(), "{members}");
-            assert!(script.steps.iter().any(|step| step.action == Action::Cut(members - 1)));
+            assert!(script.steps.iter().any(|step| step.action == Action::Isolate(members - 1)));
         }
     }
 
@@ -272,8 +274,8 @@ mod tests {
             ("4s cut c 5s heal c", "`5s` is unexpected; put a comma between steps"),
         ];
         for (text, want) in cases {
-            let said = error(text);
-            assert!(said.contains(want), "{text}: {said}");
+            let message = error(text);
+            assert!(message.contains(want), "{text}: {message}");
         }
         let longest = vec!["1s burst"; STEPS_MAX].join(",");
         assert!(Script::parse(&longest, 3).is_ok());

@@ -41,16 +41,18 @@ pub(super) fn svg(buffer: &Buffer, title: &str) -> String {
 fn paths(buffer: &Buffer) -> BTreeMap<String, String> {
     let mut paths: BTreeMap<String, String> = BTreeMap::new();
     let columns = usize::from(buffer.area.width).max(1);
-    for (place, cell) in buffer.content.iter().enumerate() {
-        let (x, y) = (place % columns * WIDTH + MARGIN, place / columns * HEIGHT + MARGIN);
+    for (position, cell) in buffer.content.iter().enumerate() {
+        let (x, y) = (position % columns * WIDTH + MARGIN, position / columns * HEIGHT + MARGIN);
         let mut add = |fill: String, (x, y): (usize, usize), (width, height): (usize, usize)| {
             let path = paths.entry(fill).or_default();
             // Writing to a string does not fail.
             let _ = write!(path, "M{x} {y}h{width}v{height}h-{width}z");
         };
         let (filled, size) = match block(cell) {
-            Some(Block::Lower(eighths)) => (eighths * HEIGHT / 8, (WIDTH, eighths * HEIGHT / 8)),
-            Some(Block::Left(eighths)) => (HEIGHT, (eighths, HEIGHT)),
+            Some(PartialBlock::Lower(eighths)) => {
+                (eighths * HEIGHT / 8, (WIDTH, eighths * HEIGHT / 8))
+            }
+            Some(PartialBlock::Left(eighths)) => (HEIGHT, (eighths, HEIGHT)),
             None => continue,
         };
         if filled < HEIGHT && cell.bg != Color::Reset {
@@ -64,15 +66,15 @@ fn paths(buffer: &Buffer) -> BTreeMap<String, String> {
 }
 
 /// A block that fills a part of its cell.
-enum Block {
+enum PartialBlock {
     Lower(usize),
     Left(usize),
 }
 
-fn block(cell: &Cell) -> Option<Block> {
+fn block(cell: &Cell) -> Option<PartialBlock> {
     let eighths = |blocks: &[&str]| blocks.iter().skip(1).position(|it| *it == cell.symbol());
-    let lower = eighths(&LOWER).map(|place| Block::Lower(place + 1));
-    lower.or_else(|| eighths(&LEFT).map(|place| Block::Left(place + 1)))
+    let lower = eighths(&LOWER).map(|position| PartialBlock::Lower(position + 1));
+    lower.or_else(|| eighths(&LEFT).map(|position| PartialBlock::Left(position + 1)))
 }
 
 /// Writes the text of a row, with one element per run of equal style.
@@ -107,9 +109,14 @@ fn write_row(svg: &mut Svg, row: usize, cells: &[Cell]) {
 /// Converts a colour of the terminal's 6x6x6 cube. Any other colour becomes [`INK`].
 fn hex(color: Color) -> String {
     let Color::Indexed(index @ 16..=231) = color else { return INK.to_owned() };
-    let place = u32::from(index) - 16;
-    let level = |place: u32| if place == 0 { 0 } else { 55 + 40 * place };
-    format!("#{:02x}{:02x}{:02x}", level(place / 36), level(place / 6 % 6), level(place % 6))
+    let position = u32::from(index) - 16;
+    let level = |position: u32| if position == 0 { 0 } else { 55 + 40 * position };
+    format!(
+        "#{:02x}{:02x}{:02x}",
+        level(position / 36),
+        level(position / 6 % 6),
+        level(position % 6)
+    )
 }
 
 #[cfg(test)]
@@ -134,7 +141,8 @@ mod tests {
             "<path fill=\"#0087d7\" shape-rendering=\"crispEdges\" d=\"M16 44h8v4h-8z\"/>",
             "<path fill=\"#ffaf00\" shape-rendering=\"crispEdges\" d=\"M16 32h8v12h-8z\"/>",
             "d=\"M24 32h4v16h-4z\"",
-            "<text x=\"24\" y=\"28\" fill=\"#d7dae0\" font-weight=\"bold\" textLength=\"24\">a&lt;b</text>",
+            "<text x=\"24\" y=\"28\" fill=\"#d7dae0\" font-weight=\"bold\" \
+             textLength=\"24\">a&lt;b</text>",
         ] {
             assert!(text.contains(part), "{part}:\n{text}");
         }
@@ -143,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_of_nothing_is_one() {
+    fn an_empty_buffer_gives_a_complete_document() {
         assert!(svg(&Buffer::empty(Rect::new(0, 0, 0, 0)), "").ends_with("</svg>\n"));
     }
 }

@@ -6,17 +6,17 @@ use ratatui::layout::Rect;
 use ratatui::style::Style;
 
 use super::MEMBERS_MAX;
-use super::chart::Ink;
+use super::chart::Palette;
+use super::dashboard::{Dashboard, DashboardStyle};
+use super::format::{letter, percent};
 use super::pen::{Pen, bold, dim, right};
-use super::picture::{Look, Picture};
-use super::tally::Slot;
-use super::view::{Life, NodeView};
-use super::words::{letter, percent};
+use super::tally::SlotCounts;
+use super::view::{NodeView, RunState};
 use crate::number::grouped;
 
 /// Where the columns before the bars end.
 const NODE_END: u16 = 7;
-const ASKED_END: u16 = 15;
+const CALLS_END: u16 = 15;
 const ADMITTED_END: u16 = 25;
 /// Where the bars begin.
 const BARS_AT: u16 = 26;
@@ -25,7 +25,7 @@ const BAR_WIDTH_MAX: u16 = 40;
 /// The widths of the fixed columns after the bars.
 const SHARE: u16 = 6;
 const LEVEL: u16 = 6;
-const COUNTS: u16 = 10;
+const STATE: u16 = 10;
 const HEARD: u16 = 8;
 /// Blocks that fill a cell from the left by eighths.
 pub(super) const LEFT: [&str; 9] = [" ", "▏", "▎", "▍", "▌", "▋", "▊", "▉", "█"];
@@ -33,32 +33,32 @@ const EIGHTHS: u64 = 8;
 
 /// The dashboard's table of nodes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Table<'a> {
-    pub(super) picture: &'a Picture<'a>,
-    pub(super) look: Look,
+pub(super) struct NodeTable<'a> {
+    pub(super) dashboard: &'a Dashboard<'a>,
+    pub(super) appearance: DashboardStyle,
 }
 
 /// The cells of one row. A cell that does not fit is empty.
 #[derive(Clone, Copy, Debug)]
-struct Columns {
+struct RowLayout {
     node: Rect,
-    asked: Rect,
+    calls: Rect,
     admitted: Rect,
     bar: Rect,
     share: Rect,
     level: Rect,
-    counts: Rect,
+    state: Rect,
     reaches: Rect,
     heard: Rect,
 }
 
-impl Columns {
+impl RowLayout {
     /// Lays out the row `area` for a cluster of `nodes` nodes.
     fn new(area: Rect, nodes: usize) -> Self {
         let up_to = |end: u16| Rect { width: end.min(area.width), ..area };
         // `A B C 3/3`.
         let reach = u16::try_from(2 * nodes + 5).expect("a demo has few nodes");
-        let after = SHARE + LEVEL + COUNTS + reach + HEARD + 1;
+        let after = SHARE + LEVEL + STATE + reach + HEARD + 1;
         let width = area.width.saturating_sub(BARS_AT.saturating_add(after)).min(BAR_WIDTH_MAX);
         let mut x = area.x + BARS_AT.min(area.width);
         let mut next = |width: u16| {
@@ -69,79 +69,79 @@ impl Columns {
         };
         Self {
             node: up_to(NODE_END),
-            asked: up_to(ASKED_END),
+            calls: up_to(CALLS_END),
             admitted: up_to(ADMITTED_END),
             bar: next(width),
             share: next(SHARE),
             level: next(LEVEL),
-            counts: next(COUNTS),
+            state: next(STATE),
             reaches: next(reach),
             heard: next(HEARD),
         }
     }
 }
 
-impl Table<'_> {
+impl NodeTable<'_> {
     /// Draws the header, the nodes and their total.
     pub(super) fn draw(&self, area: Rect, buffer: &mut Buffer) {
-        let Picture { now_ns, figures, world, .. } = *self.picture;
+        let Dashboard { now_ns, figures, fleet_view, .. } = *self.dashboard;
         let last_second = figures.last_second(now_ns);
         let mut y = area.y;
         let mut next = || {
             let line = Rect { y, height: 1, ..area };
             y += 1;
-            Columns::new(line, world.nodes.len())
+            RowLayout::new(line, fleet_view.nodes.len())
         };
         self.draw_head(&next(), buffer);
-        for (node, view) in world.nodes.iter().enumerate() {
+        for (node, view) in fleet_view.nodes.iter().enumerate() {
             self.draw_node(&next(), node, view, &last_second, buffer);
         }
         let columns = next();
         Pen::new(columns.node, buffer).skip(3).put("all", bold());
         let sum = |counts: [u64; MEMBERS_MAX]| counts.iter().sum::<u64>();
-        let (asked, admitted) = (sum(last_second.asked), sum(last_second.admitted));
-        self.draw_rates(&columns, asked, admitted, bold(), buffer);
+        let (calls, admitted) = (sum(last_second.calls), sum(last_second.admitted));
+        self.draw_rates(&columns, calls, admitted, bold(), buffer);
         self.draw_bar(columns.bar, admitted, "█", dim(), buffer);
     }
 
-    fn draw_head(&self, columns: &Columns, buffer: &mut Buffer) {
+    fn draw_head(&self, columns: &RowLayout, buffer: &mut Buffer) {
         Pen::new(columns.node, buffer).skip(3).put("node", dim());
-        right(columns.asked, "calls/s", dim(), buffer);
+        right(columns.calls, "calls/s", dim(), buffer);
         right(columns.admitted, "admitted", dim(), buffer);
-        let of = format!("of {}/s", self.picture.figures.offer().per_s);
+        let of = format!("of {}/s", self.dashboard.figures.limit().per_s);
         Pen::new(columns.bar, buffer).put(&of, dim());
         right(columns.level, "level", dim(), buffer);
-        Pen::new(columns.counts, buffer).skip(2).put("state", dim());
+        Pen::new(columns.state, buffer).skip(2).put("state", dim());
         Pen::new(columns.reaches, buffer).skip(1).put("reaches", dim());
         right(columns.heard, "heard", dim(), buffer);
     }
 
     fn draw_node(
         &self,
-        columns: &Columns,
+        columns: &RowLayout,
         node: usize,
         view: &NodeView,
-        last_second: &Slot,
+        last_second: &SlotCounts,
         buffer: &mut Buffer,
     ) {
-        let ink = self.look.ink;
-        let is_selected = self.look.selected == Some(node);
+        let palette = self.appearance.palette;
+        let is_selected = self.appearance.selected == Some(node);
         let (mark, style) = if is_selected { ("▸", bold()) } else { (" ", Style::new()) };
         let mut pen = Pen::new(columns.node, buffer);
-        pen.skip(1).put(mark, style).skip(1).put(ink.block(node), ink.node(node));
+        pen.skip(1).put(mark, style).skip(1).put(palette.block(node), palette.node(node));
         pen.skip(1).put(letter(node), style);
 
-        let (asked, admitted) = (last_second.asked[node], last_second.admitted[node]);
-        self.draw_rates(columns, asked, admitted, Style::new(), buffer);
-        self.draw_bar(columns.bar, admitted, ink.block(node), ink.node(node), buffer);
+        let (calls, admitted) = (last_second.calls[node], last_second.admitted[node]);
+        self.draw_rates(columns, calls, admitted, Style::new(), buffer);
+        self.draw_bar(columns.bar, admitted, palette.block(node), palette.node(node), buffer);
 
-        let is_up = view.life == Life::Up;
+        let is_up = view.state == RunState::Up;
         let level = view.level.filter(|_| is_up).map_or("-".to_owned(), grouped);
         right(columns.level, &level, Style::new(), buffer);
-        let is_well = is_up && view.freshness == Freshness::Synced;
-        let style = if is_well { ink.well() } else { ink.alarming() };
-        Pen::new(columns.counts, buffer).skip(2).put(view.knows(), style);
-        let reach = self.picture.world.reach(node);
+        let is_healthy = is_up && view.freshness == Freshness::Synced;
+        let style = if is_healthy { palette.healthy() } else { palette.alarming() };
+        Pen::new(columns.state, buffer).skip(2).put(view.state_name(), style);
+        let reach = self.dashboard.fleet_view.reach(node);
         let reach = if view.members > 0 {
             format!("{reach} {}/{}", view.reached, view.members)
         } else {
@@ -154,15 +154,15 @@ impl Table<'_> {
 
     fn draw_rates(
         &self,
-        columns: &Columns,
-        asked: u64,
+        columns: &RowLayout,
+        calls: u64,
         admitted: u64,
         style: Style,
         buffer: &mut Buffer,
     ) {
-        right(columns.asked, &grouped(asked), style, buffer);
+        right(columns.calls, &grouped(calls), style, buffer);
         right(columns.admitted, &grouped(admitted), style, buffer);
-        let share = percent(admitted, self.picture.figures.offer().per_s);
+        let share = percent(admitted, self.dashboard.figures.limit().per_s);
         right(columns.share, &format!("{share} %"), style, buffer);
     }
 
@@ -175,15 +175,15 @@ impl Table<'_> {
         style: Style,
         buffer: &mut Buffer,
     ) {
-        let per_s = self.picture.figures.offer().per_s.max(1);
+        let per_s = self.dashboard.figures.limit().per_s.max(1);
         let eighths = admitted.saturating_mul(EIGHTHS * u64::from(area.width)) / per_s;
-        for (place, x) in (0..).zip(area.left()..area.right()) {
-            let filled = eighths.saturating_sub(EIGHTHS * place).min(EIGHTHS);
-            let symbol = match (self.look.ink, filled) {
+        for (position, x) in (0..).zip(area.left()..area.right()) {
+            let filled = eighths.saturating_sub(EIGHTHS * position).min(EIGHTHS);
+            let symbol = match (self.appearance.palette, filled) {
                 (_, EIGHTHS) => block,
-                (Ink::Plain, 4..) => block,
-                (Ink::Plain, _) => " ",
-                (Ink::Colour, _) => LEFT[usize::try_from(filled).expect("at most 8 eighths")],
+                (Palette::Plain, 4..) => block,
+                (Palette::Plain, _) => " ",
+                (Palette::Colour, _) => LEFT[usize::try_from(filled).expect("at most 8 eighths")],
             };
             buffer.set_string(x, area.y, symbol, style);
         }

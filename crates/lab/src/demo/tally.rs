@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use limiter::{Limiter, PlanError, Reason, Request, StoreConfig, WhenFull};
 
-use super::{ENDPOINT, KEY, MEMBERS_MAX, Offer, plan};
+use super::{DemoLimit, ENDPOINT, KEY, MEMBERS_MAX, plan};
 use crate::worst_window::{RateBound, WindowSearch};
 
 /// Length of a slot in nanoseconds.
@@ -23,22 +23,22 @@ const CENTRAL_BYTES: u64 = 1 << 20;
 
 /// The counts of one slot, by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Slot {
-    pub(super) asked: [u64; MEMBERS_MAX],
+pub(super) struct SlotCounts {
+    pub(super) calls: [u64; MEMBERS_MAX],
     pub(super) admitted: [u64; MEMBERS_MAX],
 }
 
 /// The counts since the traffic started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Totals {
-    pub(super) asked: u64,
+pub(super) struct CallTotals {
+    pub(super) calls: u64,
     pub(super) admitted: u64,
     /// Calls that were denied because the limit had too few units left.
     pub(super) denied_limit: u64,
     /// Calls that were denied because the node had used up its share.
     pub(super) denied_share: u64,
     /// Calls that waited for the peers' acknowledgement.
-    pub(super) held: u64,
+    pub(super) deferred: u64,
 }
 
 /// The counts of one burst.
@@ -54,7 +54,7 @@ pub(super) struct Burst {
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum CallOrigin {
     /// The regular traffic.
     Steady,
     /// A burst.
@@ -63,13 +63,13 @@ pub(super) enum Kind {
 
 /// The statistics. The dashboard draws a copy while counting continues.
 #[derive(Clone, Debug)]
-pub(super) struct Figures {
-    offer: Offer,
+pub(super) struct DemoFigures {
+    limit: DemoLimit,
     began_ns: u64,
-    slots: VecDeque<Slot>,
+    slots: VecDeque<SlotCounts>,
     /// Number of the first slot that is kept.
     first: u64,
-    totals: Totals,
+    totals: CallTotals,
     bound: RateBound,
     windows: WindowSearch,
     central_admitted: u64,
@@ -78,40 +78,40 @@ pub(super) struct Figures {
 
 /// Records calls, and repeats each one on a central limiter.
 #[derive(Debug)]
-pub(super) struct Tally {
-    figures: Figures,
+pub(super) struct CallTally {
+    figures: DemoFigures,
     central: Limiter,
 }
 
-impl Tally {
+impl CallTally {
     /// Creates a tally for traffic that starts at `began_ns`.
     ///
     /// # Errors
-    /// Fails if `offer` is invalid.
-    pub(super) fn new(offer: Offer, began_ns: u64) -> Result<Self, PlanError> {
+    /// Fails if `limit` is invalid.
+    pub(super) fn new(limit: DemoLimit, began_ns: u64) -> Result<Self, PlanError> {
         let store = StoreConfig {
             memory_bytes: CENTRAL_BYTES,
             entries_max: None,
             when_full: WhenFull::Overflow,
             secret: [0; 16],
         };
-        let figures = Figures {
-            offer,
+        let figures = DemoFigures {
+            limit,
             began_ns,
             slots: VecDeque::with_capacity(SLOTS_MAX),
             first: 0,
-            totals: Totals::default(),
-            bound: RateBound::per_second(offer.per_s, offer.burst),
+            totals: CallTotals::default(),
+            bound: RateBound::per_second(limit.per_s, limit.burst),
             windows: WindowSearch::default(),
             central_admitted: 0,
             burst: Burst::default(),
         };
-        let central = Limiter::new(plan(offer)?, store);
+        let central = Limiter::new(plan(limit)?, store);
         Ok(Self { figures, central })
     }
 
     /// Returns the statistics so far.
-    pub(super) fn figures(&self) -> &Figures {
+    pub(super) fn figures(&self) -> &DemoFigures {
         &self.figures
     }
 
@@ -121,27 +121,27 @@ impl Tally {
     }
 
     /// Records a call to `node`.
-    pub(super) fn asked(&mut self, now_ns: u64, node: usize, kind: Kind) {
-        self.figures.totals.asked += 1;
-        self.figures.slot(now_ns).asked[node] += 1;
+    pub(super) fn record_call(&mut self, now_ns: u64, node: usize, kind: CallOrigin) {
+        self.figures.totals.calls += 1;
+        self.figures.slot(now_ns).calls[node] += 1;
         let decision = self.central.decide(now_ns, &Request::check(ENDPOINT, KEY));
         if decision.expect("the demo's request is valid").verdict.allowed {
             self.figures.central_admitted += 1;
-            self.figures.burst.central += u64::from(kind == Kind::Burst);
+            self.figures.burst.central += u64::from(kind == CallOrigin::Burst);
         }
     }
 
     /// Records a decision of `node`.
-    pub(super) fn answered(
+    pub(super) fn record_decision(
         &mut self,
         now_ns: u64,
         node: usize,
-        kind: Kind,
+        kind: CallOrigin,
         reason: Reason,
-        held: bool,
+        deferred: bool,
     ) {
         let is_admitted = reason == Reason::Ok;
-        self.figures.totals.held += u64::from(held);
+        self.figures.totals.deferred += u64::from(deferred);
         match reason {
             Reason::Ok => {
                 self.figures.totals.admitted += 1;
@@ -157,7 +157,7 @@ impl Tally {
             Reason::Share => self.figures.totals.denied_share += 1,
             _ => self.figures.totals.denied_limit += 1,
         }
-        if kind == Kind::Burst {
+        if kind == CallOrigin::Burst {
             self.figures.burst.answered += 1;
             self.figures.burst.admitted += u64::from(is_admitted);
         }
@@ -169,20 +169,20 @@ impl Tally {
     }
 
     /// Sets the size of the current burst.
-    pub(super) fn expect_of_burst(&mut self, calls: u64) {
+    pub(super) fn set_burst_size(&mut self, calls: u64) {
         self.figures.burst.calls = calls;
     }
 }
 
-impl Figures {
+impl DemoFigures {
     /// The last burst.
     pub(super) fn burst(&self) -> Burst {
         self.burst
     }
 
     /// Returns the limit's parameters.
-    pub(super) fn offer(&self) -> Offer {
-        self.offer
+    pub(super) fn limit(&self) -> DemoLimit {
+        self.limit
     }
 
     /// Milliseconds since the calls began.
@@ -191,7 +191,7 @@ impl Figures {
     }
 
     /// Returns the counts since the traffic started.
-    pub(super) fn totals(&self) -> Totals {
+    pub(super) fn totals(&self) -> CallTotals {
         self.totals
     }
 
@@ -203,27 +203,32 @@ impl Figures {
     /// `burst + rate * t` for the time since the calls began, in whole units.
     pub(super) fn allowance(&self, now_ns: u64) -> u64 {
         let elapsed_ns = u128::from(now_ns.saturating_sub(self.began_ns));
-        let refilled = elapsed_ns * u128::from(self.offer.per_s) / u128::from(NS_PER_S);
-        self.offer.burst.saturating_add(u64::try_from(refilled).unwrap_or(u64::MAX))
+        let refilled = elapsed_ns * u128::from(self.limit.per_s) / u128::from(NS_PER_S);
+        self.limit.burst.saturating_add(u64::try_from(refilled).unwrap_or(u64::MAX))
     }
 
     /// Returns the overshoot of the worst window in thousandths of a unit, rounded up, or 0.
-    pub(super) fn worst_excess_milli(&self) -> u64 {
+    pub(super) fn worst_overshoot_milli(&self) -> u64 {
         let ticks = self.windows.worst().map_or(0, |window| self.bound.overshoot(window).max(0));
         u64::try_from(self.bound.milliunits(ticks, true)).expect("a demo admits few units")
     }
 
     /// Returns the last `count` slots completed at `now_ns`, oldest first.
-    pub(super) fn latest(&self, now_ns: u64, count: usize) -> impl Iterator<Item = (u64, Slot)> {
+    pub(super) fn latest(
+        &self,
+        now_ns: u64,
+        count: usize,
+    ) -> impl Iterator<Item = (u64, SlotCounts)> {
         let current = self.number(now_ns);
         let from = current.saturating_sub(count as u64);
         (from..current).map(|number| (number, self.slot_at(number)))
     }
 
     /// Returns slot `number`. Dropped and future slots are empty.
-    pub(super) fn slot_at(&self, number: u64) -> Slot {
-        let place = number.checked_sub(self.first).and_then(|place| usize::try_from(place).ok());
-        place.and_then(|place| self.slots.get(place)).copied().unwrap_or_default()
+    pub(super) fn slot_at(&self, number: u64) -> SlotCounts {
+        let position =
+            number.checked_sub(self.first).and_then(|position| usize::try_from(position).ok());
+        position.and_then(|position| self.slots.get(position)).copied().unwrap_or_default()
     }
 
     /// Number of the slot that `now_ns` lies in.
@@ -232,12 +237,12 @@ impl Figures {
     }
 
     /// Sums the completed slots of the last second.
-    pub(super) fn last_second(&self, now_ns: u64) -> Slot {
+    pub(super) fn last_second(&self, now_ns: u64) -> SlotCounts {
         let slots = usize::try_from(SLOTS_PER_S).expect("a small constant");
-        let mut sum = Slot::default();
+        let mut sum = SlotCounts::default();
         for (_, slot) in self.latest(now_ns, slots) {
             for node in 0..MEMBERS_MAX {
-                sum.asked[node] += slot.asked[node];
+                sum.calls[node] += slot.calls[node];
                 sum.admitted[node] += slot.admitted[node];
             }
         }
@@ -246,24 +251,24 @@ impl Figures {
 
     /// Returns the slot of `now_ns`, creating it if needed. If it was already dropped, returns the
     /// oldest slot.
-    fn slot(&mut self, now_ns: u64) -> &mut Slot {
+    fn slot(&mut self, now_ns: u64) -> &mut SlotCounts {
         let number = self.number(now_ns).max(self.first);
-        let mut place = usize::try_from(number - self.first).unwrap_or(usize::MAX);
-        if place >= 2 * SLOTS_MAX {
+        let mut position = usize::try_from(number - self.first).unwrap_or(usize::MAX);
+        if position >= 2 * SLOTS_MAX {
             // Every stored slot would be dropped anyway.
             self.slots.clear();
             self.first = number;
-            place = 0;
+            position = 0;
         }
-        while self.slots.len() <= place {
-            self.slots.push_back(Slot::default());
+        while self.slots.len() <= position {
+            self.slots.push_back(SlotCounts::default());
         }
         while self.slots.len() > SLOTS_MAX {
             self.slots.pop_front();
             self.first += 1;
-            place -= 1;
+            position -= 1;
         }
-        &mut self.slots[place]
+        &mut self.slots[position]
     }
 }
 
@@ -271,20 +276,20 @@ impl Figures {
 mod tests {
     use super::*;
 
-    const OFFER: Offer = Offer { per_s: 10, burst: 5 };
+    const LIMIT: DemoLimit = DemoLimit { per_s: 10, burst: 5 };
     const BEGAN_NS: u64 = 7_000_000_000;
 
-    fn tally() -> Tally {
-        Tally::new(OFFER, BEGAN_NS).expect("a limit")
+    fn tally() -> CallTally {
+        CallTally::new(LIMIT, BEGAN_NS).expect("a limit")
     }
 
     fn at(ms: u64) -> u64 {
         BEGAN_NS + ms * NS_PER_MS
     }
 
-    fn admit(tally: &mut Tally, ms: u64, node: usize) {
-        tally.asked(at(ms), node, Kind::Steady);
-        tally.answered(at(ms), node, Kind::Steady, Reason::Ok, false);
+    fn admit(tally: &mut CallTally, ms: u64, node: usize) {
+        tally.record_call(at(ms), node, CallOrigin::Steady);
+        tally.record_decision(at(ms), node, CallOrigin::Steady, Reason::Ok, false);
     }
 
     /// Finds the worst window of `times` by brute force.
@@ -311,38 +316,40 @@ mod tests {
                 times.push(now_ns);
             }
             let mut tally = tally();
-            times.iter().for_each(|time| tally.answered(*time, 0, Kind::Steady, Reason::Ok, false));
-            let worst = worst_milli_of(&times, OFFER.per_s, OFFER.burst);
-            assert_eq!(tally.figures.worst_excess_milli(), worst, "round {round}");
+            times.iter().for_each(|time| {
+                tally.record_decision(*time, 0, CallOrigin::Steady, Reason::Ok, false);
+            });
+            let worst = worst_milli_of(&times, LIMIT.per_s, LIMIT.burst);
+            assert_eq!(tally.figures.worst_overshoot_milli(), worst, "round {round}");
         }
     }
 
     #[test]
-    fn a_full_bucket_at_once_is_no_excess_and_one_more_is_one() {
+    fn overshoot_starts_above_the_burst() {
         let mut tally = tally();
         for _ in 0..5 {
             admit(&mut tally, 0, 0);
         }
-        assert_eq!(tally.figures.worst_excess_milli(), 0);
+        assert_eq!(tally.figures.worst_overshoot_milli(), 0);
         admit(&mut tally, 0, 1);
-        assert_eq!(tally.figures.worst_excess_milli(), 1_000);
+        assert_eq!(tally.figures.worst_overshoot_milli(), 1_000);
         // The worst window is remembered after the bucket has refilled.
         admit(&mut tally, 60_000, 1);
-        assert_eq!(tally.figures.worst_excess_milli(), 1_000);
+        assert_eq!(tally.figures.worst_overshoot_milli(), 1_000);
     }
 
     #[test]
-    fn a_central_limiter_is_asked_the_same() {
+    fn the_central_limiter_gets_the_same_calls() {
         let mut tally = tally();
         for node in [0, 1, 2, 0, 1, 2, 0] {
-            tally.asked(at(0), node, Kind::Steady);
-            tally.answered(at(0), node, Kind::Steady, Reason::Share, true);
+            tally.record_call(at(0), node, CallOrigin::Steady);
+            tally.record_decision(at(0), node, CallOrigin::Steady, Reason::Share, true);
         }
-        tally.asked(at(100), 0, Kind::Steady);
+        tally.record_call(at(100), 0, CallOrigin::Steady);
         assert_eq!(tally.figures.central_admitted(), 6, "the bucket, and one unit that came back");
         let totals = tally.figures.totals();
-        assert_eq!((totals.asked, totals.admitted), (8, 0));
-        assert_eq!((totals.denied_share, totals.denied_limit, totals.held), (7, 0, 7));
+        assert_eq!((totals.calls, totals.admitted), (8, 0));
+        assert_eq!((totals.denied_share, totals.denied_limit, totals.deferred), (7, 0, 7));
     }
 
     #[test]
@@ -353,17 +360,17 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_counted_by_node_and_a_second_is_ten_that_are_over() {
+    fn the_last_second_sums_ten_completed_slots_by_node() {
         let mut tally = tally();
         admit(&mut tally, 0, 0);
         admit(&mut tally, 99, 1);
         admit(&mut tally, 950, 1);
-        tally.asked(at(1_000), 2, Kind::Steady);
+        tally.record_call(at(1_000), 2, CallOrigin::Steady);
         assert_eq!(tally.figures.slot_at(0).admitted, [1, 1, 0, 0, 0]);
         assert_eq!(tally.figures.last_second(at(1_000)).admitted, [1, 2, 0, 0, 0]);
-        assert_eq!(tally.figures.last_second(at(1_000)).asked[2], 0, "its slot is not over");
+        assert_eq!(tally.figures.last_second(at(1_000)).calls[2], 0, "its slot is not over");
         assert_eq!(tally.figures.last_second(at(1_100)).admitted, [0, 1, 0, 0, 0]);
-        assert_eq!(tally.figures.last_second(at(1_100)).asked[2], 1);
+        assert_eq!(tally.figures.last_second(at(1_100)).calls[2], 1);
         assert_eq!(
             tally.figures.latest(at(250), 9).map(|(number, _)| number).collect::<Vec<_>>(),
             [0, 1]
@@ -382,7 +389,7 @@ mod tests {
         assert_eq!((tally.figures.slots.len(), tally.figures.first), (1, max * 5));
         admit(&mut tally, 0, 2);
         assert_eq!(tally.figures.slot_at(max * 5).admitted, [0, 1, 1, 0, 0], "recorded late");
-        assert_eq!(tally.figures.slot_at(3), Slot::default());
+        assert_eq!(tally.figures.slot_at(3), SlotCounts::default());
     }
 
     #[test]
@@ -390,11 +397,11 @@ mod tests {
         let mut tally = tally();
         tally.begin_burst();
         for reason in [Reason::Ok, Reason::Limit, Reason::Ok] {
-            tally.asked(at(0), 0, Kind::Burst);
+            tally.record_call(at(0), 0, CallOrigin::Burst);
             admit(&mut tally, 0, 1);
-            tally.answered(at(1), 0, Kind::Burst, reason, false);
+            tally.record_decision(at(1), 0, CallOrigin::Burst, reason, false);
         }
-        tally.expect_of_burst(3);
+        tally.set_burst_size(3);
         assert_eq!(tally.figures.burst(), Burst { calls: 3, answered: 3, admitted: 2, central: 3 });
         tally.begin_burst();
         assert_eq!(tally.figures.burst().answered, 0);

@@ -18,14 +18,14 @@ const STEP_NS_MAX: u64 = 100_000_000;
 
 /// The distribution of the load over the nodes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Traffic {
+pub(super) struct DemoTraffic {
     seed: u64,
     members: usize,
     /// The total calls per second.
     per_s: u64,
 }
 
-impl Traffic {
+impl DemoTraffic {
     /// Spreads `per_s` calls per second over `members` nodes.
     pub(super) fn new(seed: u64, members: usize, per_s: u64) -> Self {
         Self { seed, members: members.min(MEMBERS_MAX), per_s }
@@ -74,17 +74,17 @@ impl Traffic {
 
 /// Generates the calls of one node.
 #[derive(Debug)]
-pub(super) struct Caller {
-    traffic: Traffic,
+pub(super) struct CallGenerator {
+    traffic: DemoTraffic,
     node: usize,
     rng: Rng,
     /// The fraction of a call carried to the next step, where [`PER_CALL`] is a whole call.
     begun: u64,
 }
 
-impl Caller {
+impl CallGenerator {
     /// Creates the generator for `node`.
-    pub(super) fn new(traffic: Traffic, node: usize) -> Self {
+    pub(super) fn new(traffic: DemoTraffic, node: usize) -> Self {
         let stream = u64::MAX - node as u64;
         Self { traffic, node, rng: stream_rng(traffic.seed, stream), begun: 0 }
     }
@@ -114,20 +114,20 @@ mod tests {
     const ALL: [bool; 3] = [true; 3];
     const STEP_NS: u64 = 5_000_000;
 
-    fn calls(caller: &mut Caller, from_ms: u64, to_ms: u64, alive: &[bool]) -> u64 {
-        (from_ms / 5..to_ms / 5).map(|step| caller.due(step * 5, STEP_NS, alive)).sum()
+    fn calls(generator: &mut CallGenerator, from_ms: u64, to_ms: u64, alive: &[bool]) -> u64 {
+        (from_ms / 5..to_ms / 5).map(|step| generator.due(step * 5, STEP_NS, alive)).sum()
     }
 
     #[test]
     fn three_nodes_begin_with_a_tenth_three_tenths_and_six_tenths() {
-        let traffic = Traffic::new(7, 3, 300);
+        let traffic = DemoTraffic::new(7, 3, 300);
         let rates = [0, 1, 2].map(|node| traffic.milli_per_s(node, 0, &ALL));
         assert_eq!(rates, [30_000, 90_000, 180_000]);
     }
 
     #[test]
     fn rates_wander_and_sum_to_the_whole() {
-        let traffic = Traffic::new(7, 3, 300);
+        let traffic = DemoTraffic::new(7, 3, 300);
         let mut most = [0; 3];
         for at_ms in (0..60_000).step_by(50) {
             let rates = [0, 1, 2].map(|node| traffic.milli_per_s(node, at_ms, &ALL));
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn callers_of_a_dead_node_call_the_others() {
-        let traffic = Traffic::new(7, 3, 300);
+        let traffic = DemoTraffic::new(7, 3, 300);
         let alive = [true, false, true];
         let rates = [0, 1, 2].map(|node| traffic.milli_per_s(node, 0, &alive));
         assert_eq!(rates.iter().sum::<u64>() / 1_000, 299);
@@ -149,21 +149,21 @@ mod tests {
 
     #[test]
     fn calls_come_unevenly_and_at_the_rate() {
-        let mut caller = Caller::new(Traffic::new(7, 3, 300), 2);
-        let made = calls(&mut caller, 0, 4_000, &ALL);
+        let mut generator = CallGenerator::new(DemoTraffic::new(7, 3, 300), 2);
+        let made = calls(&mut generator, 0, 4_000, &ALL);
         assert!((650..=790).contains(&made), "{made} of about 720");
-        let mut again = Caller::new(Traffic::new(7, 3, 300), 2);
+        let mut again = CallGenerator::new(DemoTraffic::new(7, 3, 300), 2);
         assert_eq!(calls(&mut again, 0, 4_000, &ALL), made, "the seed decides");
-        let mut other = Caller::new(Traffic::new(8, 3, 300), 2);
-        let seconds = |caller: &mut Caller| -> Vec<u64> {
-            (0..4).map(|s| calls(caller, s * 1_000, (s + 1) * 1_000, &ALL)).collect()
+        let mut other = CallGenerator::new(DemoTraffic::new(8, 3, 300), 2);
+        let seconds = |generator: &mut CallGenerator| -> Vec<u64> {
+            (0..4).map(|s| calls(generator, s * 1_000, (s + 1) * 1_000, &ALL)).collect()
         };
         assert_ne!(seconds(&mut other), seconds(&mut again), "and another seed decides otherwise");
     }
 
     #[test]
-    fn who_was_away_for_long_makes_up_for_a_tenth_of_a_second_at_most() {
-        let mut caller = Caller::new(Traffic::new(7, 3, 300), 2);
-        assert!(caller.due(0, u64::MAX, &ALL) <= 36);
+    fn catches_up_on_at_most_100_ms_after_a_stall() {
+        let mut generator = CallGenerator::new(DemoTraffic::new(7, 3, 300), 2);
+        assert!(generator.due(0, u64::MAX, &ALL) <= 36);
     }
 }

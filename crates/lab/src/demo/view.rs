@@ -4,11 +4,11 @@ use cluster::PeerState;
 use limiter::Freshness;
 
 use super::MEMBERS_MAX;
-use super::words::{letter, letters, node_name};
+use super::format::{letter, letters, node_name};
 
 /// Whether a node runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum RunState {
     /// The node is waiting for its snapshot.
     #[default]
     Starting,
@@ -21,7 +21,7 @@ pub(super) enum Life {
 /// A node as it sees itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NodeView {
-    pub(super) life: Life,
+    pub(super) state: RunState,
     /// How current its view of the peers' usage is.
     pub(super) freshness: Freshness,
     /// The number of members, including itself.
@@ -40,7 +40,7 @@ pub(super) struct NodeView {
 impl Default for NodeView {
     fn default() -> Self {
         Self {
-            life: Life::default(),
+            state: RunState::default(),
             freshness: Freshness::Starting,
             members: 0,
             reached: 0,
@@ -54,7 +54,7 @@ impl Default for NodeView {
 impl NodeView {
     /// A node that was killed.
     pub(super) fn dead() -> Self {
-        Self { life: Life::Dead, ..Self::default() }
+        Self { state: RunState::Dead, ..Self::default() }
     }
 
     /// Builds the view from a node's status and its bucket's level.
@@ -65,7 +65,7 @@ impl NodeView {
             counted().any(|peer| peer.name.as_deref() == Some(name.as_str()))
         });
         Self {
-            life: if has_started { Life::Up } else { Life::Starting },
+            state: if has_started { RunState::Up } else { RunState::Starting },
             freshness: status.freshness,
             members: status.members,
             reached: status.reached,
@@ -76,32 +76,32 @@ impl NodeView {
     }
 
     /// Returns the node's state as one word.
-    pub(super) fn knows(&self) -> &'static str {
-        match self.life {
-            Life::Dead => "dead",
-            Life::Starting => Freshness::Starting.as_str(),
-            Life::Up => self.freshness.as_str(),
+    pub(super) fn state_name(&self) -> &'static str {
+        match self.state {
+            RunState::Dead => "dead",
+            RunState::Starting => Freshness::Starting.as_str(),
+            RunState::Up => self.freshness.as_str(),
         }
     }
 }
 
 /// The views of all nodes, and the actual partitions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct World<'a> {
+pub(super) struct FleetView<'a> {
     /// By index.
     pub(super) nodes: &'a [NodeView],
     /// Whether the relay isolates each node.
-    pub(super) cut: &'a [bool],
+    pub(super) isolated: &'a [bool],
 }
 
-impl World<'_> {
+impl FleetView<'_> {
     /// Returns whether every running node has detected the actual partitions, and is synced if it
     /// reaches all members.
     pub(super) fn is_settled(&self) -> bool {
-        self.nodes.iter().enumerate().all(|(node, view)| match view.life {
-            Life::Dead => true,
-            Life::Starting => false,
-            Life::Up => {
+        self.nodes.iter().enumerate().all(|(node, view)| match view.state {
+            RunState::Dead => true,
+            RunState::Starting => false,
+            RunState::Up => {
                 let knows_all = view.reached < view.members || view.freshness == Freshness::Synced;
                 let sees = |peer: usize| view.reaches[peer] == self.is_joined(node, peer);
                 knows_all && (0..self.nodes.len()).all(sees)
@@ -111,17 +111,18 @@ impl World<'_> {
 
     /// Returns whether both nodes run and the relay connects them.
     fn is_joined(&self, node: usize, peer: usize) -> bool {
-        let is_there = |index: usize| !self.cut[index] && self.nodes[index].life != Life::Dead;
+        let is_there =
+            |index: usize| !self.isolated[index] && self.nodes[index].state != RunState::Dead;
         node != peer && is_there(node) && is_there(peer)
     }
 
     /// Describes the partition quotas, as in `A and B hold 2/3, C 1/3`.
-    pub(super) fn parts(&self) -> String {
+    pub(super) fn quotas(&self) -> String {
         let mut groups: Vec<Vec<usize>> = Vec::new();
         // Nodes without peers share one phrase.
         let mut alone = Vec::new();
         for (node, view) in self.nodes.iter().enumerate() {
-            if view.life == Life::Dead || groups.iter().any(|group| group.contains(&node)) {
+            if view.state == RunState::Dead || groups.iter().any(|group| group.contains(&node)) {
                 continue;
             }
             let is_in = |it: &usize| *it == node || view.reaches[*it];
@@ -138,8 +139,8 @@ impl World<'_> {
         let texts: Vec<_> = parts
             .iter()
             .enumerate()
-            .map(|(place, (nodes, size, each))| {
-                let verb = match (place, nodes.len()) {
+            .map(|(position, (nodes, size, each))| {
+                let verb = match (position, nodes.len()) {
                     (1.., _) => "",
                     (0, 1) => " holds",
                     (0, _) => " hold",
@@ -159,7 +160,7 @@ impl World<'_> {
     /// Lists `node` and the peers that it reaches, as in `A B ·`.
     pub(super) fn reach(&self, node: usize) -> String {
         let reaches = |it: usize| {
-            self.nodes[node].life != Life::Dead && (it == node || self.nodes[node].reaches[it])
+            self.nodes[node].state != RunState::Dead && (it == node || self.nodes[node].reaches[it])
         };
         let marks: Vec<_> =
             (0..self.nodes.len()).map(|it| if reaches(it) { letter(it) } else { "·" }).collect();
@@ -174,10 +175,10 @@ pub(super) mod tests {
     /// A running node in a cluster of `members` that reaches the given peers.
     pub(in super::super) fn up(members: usize, reaches: &[usize]) -> NodeView {
         let reached = reaches.len() + 1;
-        let is_whole = reached == members;
+        let is_connected = reached == members;
         NodeView {
-            life: Life::Up,
-            freshness: if is_whole { Freshness::Synced } else { Freshness::Split },
+            state: RunState::Up,
+            freshness: if is_connected { Freshness::Synced } else { Freshness::Split },
             members,
             reached,
             level: Some(13),
@@ -187,54 +188,66 @@ pub(super) mod tests {
     }
 
     /// Three nodes that reach each other.
-    pub(in super::super) fn whole() -> [NodeView; 3] {
+    pub(in super::super) fn connected() -> [NodeView; 3] {
         [up(3, &[1, 2]), up(3, &[0, 2]), up(3, &[0, 1])]
     }
 
-    const NO_CUT: [bool; 3] = [false; 3];
+    const NONE_ISOLATED: [bool; 3] = [false; 3];
 
     #[test]
     fn three_that_reach_each_other_hold_one_limit() {
-        let world = World { nodes: &whole(), cut: &NO_CUT };
-        assert!(world.is_settled());
-        assert_eq!(world.parts(), "A, B and C hold one limit");
-        assert_eq!(world.reach(1), "A B C");
+        let fleet_view = FleetView { nodes: &connected(), isolated: &NONE_ISOLATED };
+        assert!(fleet_view.is_settled());
+        assert_eq!(fleet_view.quotas(), "A, B and C hold one limit");
+        assert_eq!(fleet_view.reach(1), "A B C");
     }
 
     #[test]
-    fn a_cut_is_settled_when_both_sides_know_of_it() {
-        let cut = [false, false, true];
-        assert!(!World { nodes: &whole(), cut: &cut }.is_settled());
+    fn a_partition_is_settled_when_both_sides_detect_it() {
+        let isolated = [false, false, true];
+        assert!(!FleetView { nodes: &connected(), isolated: &isolated }.is_settled());
         let one_side = [up(3, &[1]), up(3, &[0]), up(3, &[0, 1])];
-        assert!(!World { nodes: &one_side, cut: &cut }.is_settled());
+        assert!(!FleetView { nodes: &one_side, isolated: &isolated }.is_settled());
         let nodes = [up(3, &[1]), up(3, &[0]), up(3, &[])];
-        let world = World { nodes: &nodes, cut: &cut };
-        assert!(world.is_settled());
-        assert_eq!(world.parts(), "A and B hold 2/3, C 1/3");
-        assert_eq!((world.reach(0).as_str(), world.reach(2).as_str()), ("A B ·", "· · C"));
-        assert!(!World { nodes: &nodes, cut: &NO_CUT }.is_settled(), "not resynced yet");
+        let fleet_view = FleetView { nodes: &nodes, isolated: &isolated };
+        assert!(fleet_view.is_settled());
+        assert_eq!(fleet_view.quotas(), "A and B hold 2/3, C 1/3");
+        assert_eq!(
+            (fleet_view.reach(0).as_str(), fleet_view.reach(2).as_str()),
+            ("A B ·", "· · C")
+        );
+        assert!(
+            !FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_settled(),
+            "not resynced yet"
+        );
         let nodes = [up(3, &[]); 3];
-        assert_eq!(World { nodes: &nodes, cut: &cut }.parts(), "A, B and C hold 1/3 each");
+        assert_eq!(
+            FleetView { nodes: &nodes, isolated: &isolated }.quotas(),
+            "A, B and C hold 1/3 each"
+        );
     }
 
     #[test]
-    fn the_dead_are_not_waited_for_and_who_starts_is() {
+    fn settling_waits_for_starting_nodes_but_not_dead_ones() {
         let mut nodes = [up(3, &[2]), NodeView::dead(), up(3, &[0])];
-        let world = World { nodes: &nodes, cut: &NO_CUT };
-        assert!(world.is_settled());
-        assert_eq!(world.parts(), "A and C hold 2/3");
-        assert_eq!((world.reach(1).as_str(), nodes[1].knows()), ("· · ·", "dead"));
+        let fleet_view = FleetView { nodes: &nodes, isolated: &NONE_ISOLATED };
+        assert!(fleet_view.is_settled());
+        assert_eq!(fleet_view.quotas(), "A and C hold 2/3");
+        assert_eq!((fleet_view.reach(1).as_str(), nodes[1].state_name()), ("· · ·", "dead"));
         nodes[1] = NodeView::default();
-        assert!(!World { nodes: &nodes, cut: &NO_CUT }.is_settled());
-        assert_eq!(nodes[1].knows(), "starting");
+        assert!(!FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_settled());
+        assert_eq!(nodes[1].state_name(), "starting");
         let nodes = [NodeView::dead(); 2];
-        assert_eq!(World { nodes: &nodes, cut: &NO_CUT }.parts(), "no node is running");
+        assert_eq!(
+            FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.quotas(),
+            "no node is running"
+        );
     }
 
     #[test]
-    fn a_fleet_is_not_whole_before_all_have_heard_of_all() {
-        let mut nodes = whole();
+    fn a_stale_node_is_not_settled() {
+        let mut nodes = connected();
         nodes[1].freshness = Freshness::Stale;
-        assert!(!World { nodes: &nodes, cut: &NO_CUT }.is_settled());
+        assert!(!FleetView { nodes: &nodes, isolated: &NONE_ISOLATED }.is_settled());
     }
 }

@@ -13,8 +13,8 @@ use limiter::NAME_BYTES_MAX;
 use server::listener::envoy::mapping::MAPPINGS_MAX;
 use server::listener::envoy::values::{VALUES_BYTES_MAX, Values};
 
-use super::finding::{Findings, Place};
-use super::reference::{Amount, Descriptor, Domain, Limit};
+use super::finding::{ImportFindings, SourceLocation};
+use super::reference::{Amount, DescriptorLimit, DescriptorNode, Domain};
 
 /// Keeps imported endpoints distinct from the default endpoints of unmapped descriptors.
 const ENDPOINT_PREFIX: &str = "envoy:";
@@ -26,63 +26,69 @@ const RESERVED_NAMES: [&str; 3] = ["key", "endpoint", "ip"];
 /// The tables of the generated configuration.
 #[derive(Debug, Default)]
 pub(super) struct Compiled {
-    pub(super) limits: Vec<NamedLimit>,
-    pub(super) mappings: Vec<Mapping>,
+    pub(super) limits: Vec<LimitTable>,
+    pub(super) mappings: Vec<MappingTable>,
 }
 
 /// A `[[limit]]`.
 #[derive(Debug)]
-pub(super) struct NamedLimit {
+pub(super) struct LimitTable {
     pub(super) name: String,
     pub(super) endpoint: String,
     pub(super) key: String,
     pub(super) amount: Amount,
     pub(super) is_shadow: bool,
-    pub(super) place: Place,
+    pub(super) location: SourceLocation,
 }
 
 /// An `[[envoy]]`.
 #[derive(Debug)]
-pub(super) struct Mapping {
+pub(super) struct MappingTable {
     pub(super) domain: String,
     pub(super) descriptor: Vec<String>,
     pub(super) key: String,
     pub(super) endpoint: String,
     pub(super) attributes: Vec<(String, String)>,
     /// Whether the mapping selects no limit.
-    pub(super) is_nothing: bool,
+    pub(super) is_dead_end: bool,
 }
 
 /// Compiles the descriptors of all domains.
 ///
 /// # Errors
 /// Fails if they need more mappings than a configuration allows.
-pub(super) fn compile(domains: &[Domain], findings: &mut Findings) -> Result<Compiled, String> {
-    let mut compiler = Compiler::default();
+pub(super) fn compile(
+    domains: &[Domain],
+    findings: &mut ImportFindings,
+) -> Result<Compiled, String> {
+    let mut compiler = TreeCompiler::default();
     for domain in domains {
-        let descriptors = settle(&domain.descriptors, findings);
+        let descriptors = prune(&domain.descriptors, findings);
         for shape in shapes(&descriptors, findings) {
-            let mut ways = Vec::new();
-            follow(&descriptors, &shape, &[], &mut ways);
-            compiler.add_shape(domain, &ways, findings)?;
+            let mut paths = Vec::new();
+            follow(&descriptors, &shape, &[], &mut paths);
+            compiler.add_shape(domain, &paths, findings)?;
         }
     }
     Ok(compiler.compiled)
 }
 
 /// A descriptor with the children that survived pruning.
-struct Settled<'d> {
-    own: &'d Descriptor,
-    within: Vec<Self>,
+struct PrunedNode<'d> {
+    own: &'d DescriptorNode,
+    children: Vec<Self>,
 }
 
 /// Removes wildcards that an earlier sibling shadows, fully or in part. Our order of specificity
 /// cannot express that precedence.
-fn settle<'d>(descriptors: &'d [Descriptor], findings: &mut Findings) -> Vec<Settled<'d>> {
-    let mut settled: Vec<Settled<'d>> = Vec::with_capacity(descriptors.len());
+fn prune<'d>(
+    descriptors: &'d [DescriptorNode],
+    findings: &mut ImportFindings,
+) -> Vec<PrunedNode<'d>> {
+    let mut pruned: Vec<PrunedNode<'d>> = Vec::with_capacity(descriptors.len());
     for own in descriptors {
         let before = match own.values {
-            Values::Like(_) => settled.iter().find(|other| {
+            Values::Like(_) => pruned.iter().find(|other| {
                 other.own.key == own.key
                     && matches!(other.own.values, Values::Like(_))
                     && other.own.values.meet(&own.values)
@@ -91,27 +97,28 @@ fn settle<'d>(descriptors: &'d [Descriptor], findings: &mut Findings) -> Vec<Set
             Values::Any | Values::Exactly(_) => None,
         };
         if let Some(before) = before {
-            let line = before.own.place.line;
+            let line = before.own.location.line;
             if before.own.values.cover(&own.values) {
                 let message = format!("line {line} matches all these values first; left out");
-                findings.drop(&own.place, message);
+                findings.ignored(&own.location, message);
             } else {
                 let message = format!(
-                    "line {line} matches some of these values first, though it is less specific; left out"
+                    "line {line} matches some of these values first, though it is less specific; \
+                     left out"
                 );
-                findings.lose(&own.place, message);
+                findings.differs(&own.location, message);
             }
             continue;
         }
-        settled.push(Settled { own, within: settle(&own.within, findings) });
+        pruned.push(PrunedNode { own, children: prune(&own.children, findings) });
     }
-    settled
+    pruned
 }
 
 /// Lists the distinct key sequences that lead to a limit, in file order.
 ///
 /// Mappings ignore the order of entries, so this skips permutations of an earlier sequence.
-fn shapes<'d>(descriptors: &[Settled<'d>], findings: &mut Findings) -> Vec<Vec<&'d str>> {
+fn shapes<'d>(descriptors: &[PrunedNode<'d>], findings: &mut ImportFindings) -> Vec<Vec<&'d str>> {
     let mut ends = Vec::new();
     collect(descriptors, &mut Vec::new(), &mut ends);
     let (mut shapes, mut sorted): (Vec<Vec<&str>>, HashMap<Vec<&str>, usize>) = Default::default();
@@ -124,12 +131,13 @@ fn shapes<'d>(descriptors: &[Settled<'d>], findings: &mut Findings) -> Vec<Vec<&
         as_set.sort_unstable();
         if let Some(line) = sorted.get(&as_set) {
             let message = format!(
-                "line {line} has the same entries in another order, and rlnode ignores the order; left out"
+                "line {line} has the same entries in another order, and rlnode ignores the \
+                 order; left out"
             );
-            findings.lose(&own.place, message);
+            findings.differs(&own.location, message);
             continue;
         }
-        sorted.insert(as_set, own.place.line);
+        sorted.insert(as_set, own.location.line);
         known.insert(keys.clone());
         shapes.push(keys);
     }
@@ -137,38 +145,38 @@ fn shapes<'d>(descriptors: &[Settled<'d>], findings: &mut Findings) -> Vec<Vec<&
 }
 
 fn collect<'d>(
-    descriptors: &[Settled<'d>],
+    descriptors: &[PrunedNode<'d>],
     keys: &mut Vec<&'d str>,
-    ends: &mut Vec<(Vec<&'d str>, &'d Descriptor)>,
+    ends: &mut Vec<(Vec<&'d str>, &'d DescriptorNode)>,
 ) {
     for it in descriptors {
         keys.push(&it.own.key);
         if it.own.limit.is_some() {
             ends.push((keys.clone(), it.own));
         }
-        collect(&it.within, keys, ends);
+        collect(&it.children, keys, ends);
         keys.pop();
     }
 }
 
 /// A path through the descriptor tree.
-struct Way<'d> {
-    entries: Vec<WayEntry<'d>>,
+struct TreePath<'d> {
+    entries: Vec<TreePathEntry<'d>>,
     /// `None` means that the path ends without a limit.
-    end: Option<(&'d Descriptor, &'d Limit)>,
+    end: Option<(&'d DescriptorNode, &'d DescriptorLimit)>,
 }
 
 #[derive(Clone)]
-struct WayEntry<'d> {
+struct TreePathEntry<'d> {
     key: &'d str,
     values: &'d Values,
     shares: bool,
 }
 
-impl Way<'_> {
+impl TreePath<'_> {
     /// Returns whether both paths can match one descriptor, and this one is more specific.
-    fn goes_before(&self, other: &Self) -> bool {
-        let rank = |way: &Self| way.entries.iter().map(|it| it.values.rank()).collect::<Vec<_>>();
+    fn shadows(&self, other: &Self) -> bool {
+        let rank = |path: &Self| path.entries.iter().map(|it| it.values.rank()).collect::<Vec<_>>();
         let mut entries = self.entries.iter().zip(&other.entries);
         entries.all(|(own, theirs)| own.values.meet(theirs.values)) && rank(self) > rank(other)
     }
@@ -176,54 +184,54 @@ impl Way<'_> {
 
 /// Collects all paths below `descriptors` whose keys are `shape`.
 fn follow<'d>(
-    descriptors: &[Settled<'d>],
+    descriptors: &[PrunedNode<'d>],
     shape: &[&'d str],
-    before: &[WayEntry<'d>],
-    ways: &mut Vec<Way<'d>>,
+    before: &[TreePathEntry<'d>],
+    paths: &mut Vec<TreePath<'d>>,
 ) {
     let [key, rest @ ..] = shape else { return };
-    let any = |key: &'d str| WayEntry { key, values: &Values::Any, shares: false };
+    let any = |key: &'d str| TreePathEntry { key, values: &Values::Any, shares: false };
     let mut is_open = true;
     for it in descriptors.iter().filter(|it| it.own.key == *key) {
         let own = it.own;
         is_open &= own.values != Values::Any;
         let mut entries = before.to_vec();
-        entries.push(WayEntry { key, values: &own.values, shares: own.shares });
+        entries.push(TreePathEntry { key, values: &own.values, shares: own.shares });
         if rest.is_empty() {
-            ways.push(Way { entries, end: own.limit.as_ref().map(|limit| (own, limit)) });
+            paths.push(TreePath { entries, end: own.limit.as_ref().map(|limit| (own, limit)) });
         } else {
-            follow(&it.within, rest, &entries, ways);
+            follow(&it.children, rest, &entries, paths);
         }
     }
     if is_open {
         // No sibling accepts every value, so the remaining values reach a dead end here.
         let mut entries = before.to_vec();
         entries.extend(shape.iter().map(|key| any(key)));
-        ways.push(Way { entries, end: None });
+        paths.push(TreePath { entries, end: None });
     }
 }
 
 #[derive(Default)]
-struct Compiler {
+struct TreeCompiler {
     compiled: Compiled,
     names: HashSet<String>,
 }
 
-impl Compiler {
+impl TreeCompiler {
     fn add_shape(
         &mut self,
         domain: &Domain,
-        ways: &[Way<'_>],
-        findings: &mut Findings,
+        paths: &[TreePath<'_>],
+        findings: &mut ImportFindings,
     ) -> Result<(), String> {
-        let limited: Vec<&Way<'_>> = ways.iter().filter(|way| way.end.is_some()).collect();
-        for way in ways {
-            let mapping = match way.end {
-                Some((own, limit)) => self.limited(domain, way, own, limit, findings),
+        let limited: Vec<&TreePath<'_>> = paths.iter().filter(|path| path.end.is_some()).collect();
+        for path in paths {
+            let mapping = match path.end {
+                Some((own, limit)) => self.limited(domain, path, own, limit, findings),
                 // A dead end needs a mapping only if it hides a less specific path with a limit.
-                None if limited.iter().any(|other| way.goes_before(other)) => Some(Mapping {
+                None if limited.iter().any(|other| path.shadows(other)) => Some(MappingTable {
                     key: NOWHERE.to_owned(),
-                    ..mapping(domain, way, NOWHERE.to_owned())
+                    ..mapping(domain, path, NOWHERE.to_owned())
                 }),
                 None => None,
             };
@@ -238,28 +246,28 @@ impl Compiler {
         Ok(())
     }
 
-    /// Adds the limit at the end of `way`.
+    /// Adds the limit at the end of `path`.
     fn limited(
         &mut self,
         domain: &Domain,
-        way: &Way<'_>,
-        own: &Descriptor,
-        limit: &Limit,
-        findings: &mut Findings,
-    ) -> Option<Mapping> {
-        let varying: Vec<&str> = way
+        path: &TreePath<'_>,
+        own: &DescriptorNode,
+        limit: &DescriptorLimit,
+        findings: &mut ImportFindings,
+    ) -> Option<MappingTable> {
+        let varying: Vec<&str> = path
             .entries
             .iter()
             .filter(|it| !matches!(it.values, Values::Exactly(_)) && !it.shares)
             .map(|it| it.key)
             .collect();
-        if let Some(why) = unsayable(way, &varying) {
-            findings.lose(&own.place, format!("{why}; left out"));
+        if let Some(why) = unsupported_reason(path, &varying) {
+            findings.differs(&own.location, format!("{why}; left out"));
             return None;
         }
         let name = self.name(domain, own, limit);
         let endpoint = format!("{ENDPOINT_PREFIX}{name}");
-        let mut mapping = mapping(domain, way, endpoint.clone());
+        let mut mapping = mapping(domain, path, endpoint.clone());
         let entry = |key: &&str| format!("{{{key}}}");
         mapping.key = varying.iter().map(entry).collect::<Vec<_>>().join(" ");
         let key = match varying.as_slice() {
@@ -278,14 +286,14 @@ impl Compiler {
             }
         };
         let (amount, is_shadow) = (limit.amount, limit.is_shadow);
-        let place = own.place.clone();
-        self.compiled.limits.push(NamedLimit { name, endpoint, key, amount, is_shadow, place });
+        let location = own.location.clone();
+        self.compiled.limits.push(LimitTable { name, endpoint, key, amount, is_shadow, location });
         Some(mapping)
     }
 
     /// A name that no other limit has.
-    fn name(&mut self, domain: &Domain, own: &Descriptor, limit: &Limit) -> String {
-        let of_path = || format!("{}:{}", domain.name, own.place.path.replace(" > ", "."));
+    fn name(&mut self, domain: &Domain, own: &DescriptorNode, limit: &DescriptorLimit) -> String {
+        let of_path = || format!("{}:{}", domain.name, own.location.path.replace(" > ", "."));
         let wanted = limit.name.clone().filter(|name| !name.is_empty()).unwrap_or_else(of_path);
         let allowed = |c: char| match c {
             '"' | '\\' | '/' | '*' | '{' | '}' => '-',
@@ -305,16 +313,16 @@ impl Compiler {
     }
 }
 
-/// Returns the reason why no mapping can express `way`, if any.
-fn unsayable(way: &Way<'_>, varying: &[&str]) -> Option<&'static str> {
-    let is_twice = |key: &&&str| way.entries.iter().filter(|it| it.key == **key).count() > 1;
+/// Returns the reason why no mapping can express `path`, if any.
+fn unsupported_reason(path: &TreePath<'_>, varying: &[&str]) -> Option<&'static str> {
+    let is_twice = |key: &&&str| path.entries.iter().filter(|it| it.key == **key).count() > 1;
     if varying.len() > limiter::ATTRIBUTES_MAX {
         Some("more entries without a value than a request has attributes")
     } else if varying.iter().any(|key| key.contains(['{', '}'])) {
         Some("a brace in a `key` without a value")
-    } else if way.entries.iter().any(|it| it.key.contains('=')) {
+    } else if path.entries.iter().any(|it| it.key.contains('=')) {
         Some("an `=` in a `key`")
-    } else if way.entries.iter().any(|it| it.values.to_string().len() > VALUES_BYTES_MAX) {
+    } else if path.entries.iter().any(|it| it.values.to_string().len() > VALUES_BYTES_MAX) {
         Some("a `value` that is too long")
     } else if varying.iter().any(|key| is_twice(&key)) {
         Some("a `key` that appears twice, once without a value")
@@ -323,12 +331,12 @@ fn unsayable(way: &Way<'_>, varying: &[&str]) -> Option<&'static str> {
     }
 }
 
-fn mapping(domain: &Domain, way: &Way<'_>, endpoint: String) -> Mapping {
-    Mapping {
+fn mapping(domain: &Domain, path: &TreePath<'_>, endpoint: String) -> MappingTable {
+    MappingTable {
         domain: domain.name.clone(),
-        descriptor: way.entries.iter().map(|it| format!("{}{}", it.key, it.values)).collect(),
+        descriptor: path.entries.iter().map(|it| format!("{}{}", it.key, it.values)).collect(),
         key: String::new(),
-        is_nothing: endpoint == NOWHERE,
+        is_dead_end: endpoint == NOWHERE,
         endpoint,
         attributes: Vec::new(),
     }

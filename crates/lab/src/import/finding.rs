@@ -6,7 +6,7 @@ use super::Source;
 
 /// A setting that the import skipped or changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct ImportFinding {
     /// The file.
     pub file: String,
     /// Line in it, from 1.
@@ -19,7 +19,7 @@ pub struct Finding {
     pub decides: bool,
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for ImportFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: ", self.file, self.line)?;
         if !self.path.is_empty() {
@@ -31,13 +31,13 @@ impl fmt::Display for Finding {
 
 /// The location of a descriptor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SourceLocation {
     pub(super) file: String,
     pub(super) line: usize,
     pub(super) path: String,
 }
 
-impl Place {
+impl SourceLocation {
     /// Line `line` of the same descriptor.
     pub(super) fn at(&self, line: usize) -> Self {
         Self { line, ..self.clone() }
@@ -46,27 +46,28 @@ impl Place {
 
 /// The findings so far.
 #[derive(Debug, Default)]
-pub(super) struct Findings(Vec<Finding>);
+pub(super) struct ImportFindings(Vec<ImportFinding>);
 
-impl Findings {
+impl ImportFindings {
     /// Records a difference that may change decisions.
-    pub(super) fn lose(&mut self, place: &Place, message: impl Into<String>) {
-        self.add(place, message.into(), true);
+    pub(super) fn differs(&mut self, location: &SourceLocation, message: impl Into<String>) {
+        self.add(location, message.into(), true);
     }
 
     /// Records a difference that changes no decision.
-    pub(super) fn drop(&mut self, place: &Place, message: impl Into<String>) {
-        self.add(place, message.into(), false);
+    pub(super) fn ignored(&mut self, location: &SourceLocation, message: impl Into<String>) {
+        self.add(location, message.into(), false);
     }
 
-    fn add(&mut self, place: &Place, message: String, decides: bool) {
-        let Place { file, line, path } = place.clone();
-        self.0.push(Finding { file, line, path, message, decides });
+    fn add(&mut self, location: &SourceLocation, message: String, decides: bool) {
+        let SourceLocation { file, line, path } = location.clone();
+        self.0.push(ImportFinding { file, line, path, message, decides });
     }
 
     /// Returns the findings sorted by file and line.
-    pub(super) fn into_sorted(mut self, sources: &[Source<'_>]) -> Vec<Finding> {
-        let at = |finding: &Finding| sources.iter().position(|source| source.name == finding.file);
+    pub(super) fn into_sorted(mut self, sources: &[Source<'_>]) -> Vec<ImportFinding> {
+        let at =
+            |finding: &ImportFinding| sources.iter().position(|source| source.name == finding.file);
         self.0.sort_by_key(|finding| (at(finding), finding.line));
         self.0
     }

@@ -10,9 +10,9 @@ mod tests;
 mod write;
 mod yaml;
 
-pub use finding::Finding;
+pub use finding::ImportFinding;
 
-use finding::Findings;
+use finding::ImportFindings;
 
 /// A configuration file of Envoy's reference rate limit service.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ pub struct Imported {
     /// The number of limits. A node rejects a configuration without limits.
     pub limits: usize,
     /// The skipped or changed settings, in file order.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<ImportFinding>,
 }
 
 impl Imported {
@@ -46,7 +46,7 @@ impl Imported {
 /// # Errors
 /// Fails on invalid YAML, a missing or duplicate domain, or too many mappings.
 pub fn envoy(sources: &[Source<'_>]) -> Result<Imported, String> {
-    let mut findings = Findings::default();
+    let mut findings = ImportFindings::default();
     let mut domains: Vec<reference::Domain> = Vec::with_capacity(sources.len());
     for source in sources {
         let domain = reference::read(source, &mut findings)?;

@@ -7,34 +7,34 @@ use std::collections::HashMap;
 use server::listener::envoy::values::Values;
 
 use super::Source;
-use super::finding::{Findings, Place};
-use super::yaml::{self, Kind, Node};
+use super::finding::{ImportFindings, SourceLocation};
+use super::yaml::{self, YamlNode, YamlValue};
 
 /// The descriptors of a domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Domain {
     pub(super) name: String,
     pub(super) file: String,
-    pub(super) descriptors: Vec<Descriptor>,
+    pub(super) descriptors: Vec<DescriptorNode>,
 }
 
 /// A node of the descriptor tree, which matches one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Descriptor {
+pub(super) struct DescriptorNode {
     pub(super) key: String,
     pub(super) values: Values,
     /// Whether all matching values share one bucket (`share_threshold`).
     pub(super) shares: bool,
     /// The limit of descriptors that end here.
-    pub(super) limit: Option<Limit>,
+    pub(super) limit: Option<DescriptorLimit>,
     /// The entries that may follow.
-    pub(super) within: Vec<Self>,
-    pub(super) place: Place,
+    pub(super) children: Vec<Self>,
+    pub(super) location: SourceLocation,
 }
 
 /// The `rate_limit` of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Limit {
+pub(super) struct DescriptorLimit {
     pub(super) amount: Amount,
     pub(super) is_shadow: bool,
     pub(super) name: Option<String>,
@@ -64,27 +64,27 @@ const WINDOWS: [(&str, &str); 7] = [
 ///
 /// # Errors
 /// It is not YAML, or has no domain.
-pub(super) fn read(source: &Source<'_>, findings: &mut Findings) -> Result<Domain, String> {
+pub(super) fn read(source: &Source<'_>, findings: &mut ImportFindings) -> Result<Domain, String> {
     let file = source.name;
     let read = yaml::read(source.text)
         .map_err(|error| format!("{file}:{}: invalid YAML: {}", error.line, error.message))?;
-    let root = Place { file: file.into(), line: read.document.line, path: String::new() };
-    let Kind::Table(entries) = &read.document.kind else {
+    let root = SourceLocation { file: file.into(), line: read.document.line, path: String::new() };
+    let YamlValue::Table(entries) = &read.document.kind else {
         return Err(format!("{file}: there is no `domain` and no `descriptors` in it"));
     };
     let name = match read.document.at("domain") {
-        Some(Node { kind: Kind::Text(name), .. }) if !name.is_empty() => name.clone(),
+        Some(YamlNode { kind: YamlValue::Text(name), .. }) if !name.is_empty() => name.clone(),
         _ => return Err(format!("{file}: there is no `domain`; the service would refuse it too")),
     };
     if let Some(line) = read.second {
-        findings.lose(
+        findings.differs(
             &root.at(line),
             "a second document; only the first is read, as in Envoy's service",
         );
     }
     for (name, node) in entries {
         if name != "domain" && name != "descriptors" {
-            lose_unknown(&root.at(node.line), name, findings);
+            report_unknown(&root.at(node.line), name, findings);
         }
     }
     let descriptors = match read.document.at("descriptors") {
@@ -94,159 +94,184 @@ pub(super) fn read(source: &Source<'_>, findings: &mut Findings) -> Result<Domai
     Ok(Domain { name, file: file.into(), descriptors })
 }
 
-fn lose_unknown(place: &Place, name: &str, findings: &mut Findings) {
-    findings.lose(place, format!("`{}` is an unknown setting; left out", name.escape_debug()));
+fn report_unknown(location: &SourceLocation, name: &str, findings: &mut ImportFindings) {
+    findings
+        .differs(location, format!("`{}` is an unknown setting; left out", name.escape_debug()));
 }
 
-fn read_list(list: &Node, parent: &Place, findings: &mut Findings) -> Vec<Descriptor> {
-    let Kind::List(nodes) = &list.kind else {
-        findings.lose(&parent.at(list.line), "`descriptors` is not a list; left out");
+fn read_list(
+    list: &YamlNode,
+    parent: &SourceLocation,
+    findings: &mut ImportFindings,
+) -> Vec<DescriptorNode> {
+    let YamlValue::List(nodes) = &list.kind else {
+        findings.differs(&parent.at(list.line), "`descriptors` is not a list; left out");
         return Vec::new();
     };
-    let mut read: Vec<Descriptor> = Vec::new();
+    let mut read: Vec<DescriptorNode> = Vec::new();
     let mut lines: HashMap<(String, String), usize> = HashMap::new();
     for node in nodes {
         let Some(descriptor) = read_descriptor(node, parent, findings) else { continue };
         let own = (descriptor.key.clone(), descriptor.values.to_string());
         if let Some(first) = lines.get(&own) {
-            findings.lose(&descriptor.place, format!("duplicate of line {first}; left out"));
+            findings.differs(&descriptor.location, format!("duplicate of line {first}; left out"));
             continue;
         }
-        lines.insert(own, descriptor.place.line);
+        lines.insert(own, descriptor.location.line);
         read.push(descriptor);
     }
     read
 }
 
-fn read_descriptor(node: &Node, parent: &Place, findings: &mut Findings) -> Option<Descriptor> {
-    let mut place = parent.at(node.line);
-    let Kind::Table(entries) = &node.kind else {
-        findings.lose(&place, "a descriptor that is not a table; left out");
+fn read_descriptor(
+    node: &YamlNode,
+    parent: &SourceLocation,
+    findings: &mut ImportFindings,
+) -> Option<DescriptorNode> {
+    let mut location = parent.at(node.line);
+    let YamlValue::Table(entries) = &node.kind else {
+        findings.differs(&location, "a descriptor that is not a table; left out");
         return None;
     };
     let key = match node.at("key") {
-        Some(Node { kind: Kind::Text(key), .. }) if !key.is_empty() => key.clone(),
+        Some(YamlNode { kind: YamlValue::Text(key), .. }) if !key.is_empty() => key.clone(),
         _ => {
-            findings.lose(&place, "a descriptor without a `key`; left out");
+            findings.differs(&location, "a descriptor without a `key`; left out");
             return None;
         }
     };
-    let value = text_at(node, "value", &place, findings).filter(|value| !value.is_empty());
+    let value = text_at(node, "value", &location, findings).filter(|value| !value.is_empty());
     let values = value.as_deref().map_or(Values::Any, Values::parse);
     let before = if parent.path.is_empty() { "" } else { " > " };
     let own = format!("{key}{values}");
-    place.path = format!("{}{before}{}", parent.path, own.escape_debug());
+    location.path = format!("{}{before}{}", parent.path, own.escape_debug());
     for (name, node) in entries {
-        report(name, &place.at(node.line), findings);
+        report(name, &location.at(node.line), findings);
     }
-    let is_true = |name, findings: &mut Findings| bool_at(node, name, &place, findings);
+    let is_true = |name, findings: &mut ImportFindings| bool_at(node, name, &location, findings);
     let (is_shadow, is_quota) = (is_true("shadow_mode", findings), is_true("quota_mode", findings));
     let mut shares = is_true("share_threshold", findings);
     if shares && !matches!(values, Values::Like(_)) {
-        findings.lose(&place, "`share_threshold` without a `*` in `value`; left out");
+        findings.differs(&location, "`share_threshold` without a `*` in `value`; left out");
         shares = false;
     }
     if key.contains('*') {
-        findings.lose(&place, "a `*` in `key`; left out with its nested descriptors");
+        findings.differs(&location, "a `*` in `key`; left out with its nested descriptors");
         return None;
     }
-    let limit = node.at("rate_limit").and_then(|it| read_limit(it, is_shadow, &place, findings));
+    let limit = node.at("rate_limit").and_then(|it| read_limit(it, is_shadow, &location, findings));
     if is_quota && limit.is_some() {
-        let message = "`quota_mode`: Envoy's service denies only if all such descriptors of a call exceed their limits, but rlnode denies if any does";
-        findings.lose(&place, message);
+        let message = "`quota_mode`: Envoy's service denies only if all such descriptors of a \
+                       call exceed their limits, but rlnode denies if any does";
+        findings.differs(&location, message);
     }
-    let within = match node.at("descriptors") {
-        Some(list) => read_list(list, &place, findings),
+    let children = match node.at("descriptors") {
+        Some(list) => read_list(list, &location, findings),
         None => Vec::new(),
     };
-    Some(Descriptor { key, values, shares, limit, within, place })
+    Some(DescriptorNode { key, values, shares, limit, children, location })
 }
 
 /// Reports the descriptor setting `name` if the import ignores it.
-fn report(name: &str, place: &Place, findings: &mut Findings) {
+fn report(name: &str, location: &SourceLocation, findings: &mut ImportFindings) {
     match name {
         "key" | "value" | "rate_limit" | "descriptors" | "shadow_mode" | "quota_mode"
         | "share_threshold" => {}
         "detailed_metric" | "value_to_metric" => {
             let message =
                 format!("`{name}` has no counterpart: metrics are by limit, never by value");
-            findings.drop(place, message);
+            findings.ignored(location, message);
         }
         "metadata" => {
-            findings.drop(place, "`metadata` has no counterpart: responses carry none");
+            findings.ignored(location, "`metadata` has no counterpart: responses carry none");
         }
-        other => lose_unknown(place, other, findings),
+        other => report_unknown(location, other, findings),
     }
 }
 
 fn read_limit(
-    node: &Node,
+    node: &YamlNode,
     is_shadow: bool,
-    place: &Place,
-    findings: &mut Findings,
-) -> Option<Limit> {
-    let place = place.at(node.line);
-    let Kind::Table(entries) = &node.kind else {
-        findings.lose(&place, "`rate_limit` is not a table; left out");
+    location: &SourceLocation,
+    findings: &mut ImportFindings,
+) -> Option<DescriptorLimit> {
+    let location = location.at(node.line);
+    let YamlValue::Table(entries) = &node.kind else {
+        findings.differs(&location, "`rate_limit` is not a table; left out");
         return None;
     };
     for (name, node) in entries {
         if !["unit", "requests_per_unit", "unlimited", "name", "replaces"].contains(&name.as_str())
         {
-            lose_unknown(&place.at(node.line), name, findings);
+            report_unknown(&location.at(node.line), name, findings);
         }
     }
     if let Some(replaces) = node.at("replaces") {
-        let message = "`replaces` has no counterpart: both limits apply. Send one descriptor or the \
-                       other, or write an override";
-        findings.lose(&place.at(replaces.line), message);
+        let message = "`replaces` has no counterpart: both limits apply. Send one descriptor or \
+                       the other, or write an override";
+        findings.differs(&location.at(replaces.line), message);
     }
-    let amount = read_amount(node, &place, findings)?;
-    Some(Limit { amount, is_shadow, name: text_at(node, "name", &place, findings) })
+    let amount = read_amount(node, &location, findings)?;
+    Some(DescriptorLimit { amount, is_shadow, name: text_at(node, "name", &location, findings) })
 }
 
-fn read_amount(node: &Node, place: &Place, findings: &mut Findings) -> Option<Amount> {
-    if bool_at(node, "unlimited", place, findings) {
+fn read_amount(
+    node: &YamlNode,
+    location: &SourceLocation,
+    findings: &mut ImportFindings,
+) -> Option<Amount> {
+    if bool_at(node, "unlimited", location, findings) {
         return Some(Amount::Unlimited);
     }
-    let unit = text_at(node, "unit", place, findings).unwrap_or_default();
+    let unit = text_at(node, "unit", location, findings).unwrap_or_default();
     let Some((_, window)) = WINDOWS.iter().find(|(own, _)| unit.eq_ignore_ascii_case(own)) else {
         let message =
             format!("the unit `{}` is not known; the limit is left out", unit.escape_debug());
-        findings.lose(place, message);
+        findings.differs(location, message);
         return None;
     };
-    let count = match text_at(node, "requests_per_unit", place, findings) {
+    let count = match text_at(node, "requests_per_unit", location, findings) {
         // The service defaults to 0.
         None => Some(0),
         Some(text) => text.replace('_', "").parse().ok(),
     };
     let Some(count) = count else {
         let message = "`requests_per_unit` is not a whole number of 32 bits; the limit is left out";
-        findings.lose(place, message);
+        findings.differs(location, message);
         return None;
     };
     Some(Amount::Per { count, window })
 }
 
-fn text_at(node: &Node, name: &str, place: &Place, findings: &mut Findings) -> Option<String> {
+fn text_at(
+    node: &YamlNode,
+    name: &str,
+    location: &SourceLocation,
+    findings: &mut ImportFindings,
+) -> Option<String> {
     match node.at(name)? {
-        Node { kind: Kind::Text(text), .. } => Some(text.clone()),
+        YamlNode { kind: YamlValue::Text(text), .. } => Some(text.clone()),
         other => {
-            findings.lose(&place.at(other.line), format!("`{name}` is not a scalar; left out"));
+            findings
+                .differs(&location.at(other.line), format!("`{name}` is not a scalar; left out"));
             None
         }
     }
 }
 
-fn bool_at(node: &Node, name: &str, place: &Place, findings: &mut Findings) -> bool {
-    let Some(text) = text_at(node, name, place, findings) else { return false };
+fn bool_at(
+    node: &YamlNode,
+    name: &str,
+    location: &SourceLocation,
+    findings: &mut ImportFindings,
+) -> bool {
+    let Some(text) = text_at(node, name, location, findings) else { return false };
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "y" => true,
         "false" | "no" | "off" | "n" => false,
         _ => {
             let message = format!("`{name}` is neither `true` nor `false`; left out");
-            findings.lose(place, message);
+            findings.differs(location, message);
             false
         }
     }

@@ -9,8 +9,8 @@ use server::config::{self, Config};
 use server::listener::envoy::messages::Entry;
 use server::listener::envoy::values::Values;
 
-use super::finding::Findings;
-use super::reference::{self, Descriptor, Domain};
+use super::finding::ImportFindings;
+use super::reference::{self, DescriptorNode, Domain};
 use super::{Imported, Source, envoy};
 
 fn import(text: &str) -> Imported {
@@ -28,7 +28,7 @@ fn entries(pairs: &[(&str, &str)]) -> Vec<Entry> {
     pairs.iter().map(entry).collect()
 }
 
-fn said(imported: &Imported) -> Vec<String> {
+fn messages(imported: &Imported) -> Vec<String> {
     imported.findings.iter().map(ToString::to_string).collect()
 }
 
@@ -52,7 +52,7 @@ fn bucket(config: &Config, domain: &str, entries: &[Entry]) -> Option<(String, V
 }
 
 #[test]
-fn limits_come_over_with_their_windows_and_buckets() {
+fn imports_limits_with_their_windows_and_buckets() {
     let text = "
 domain: edge
 descriptors:
@@ -77,7 +77,7 @@ descriptors:
     rate_limit: {unit: day, requests_per_unit: 0}
 ";
     let imported = import(text);
-    assert_eq!(said(&imported), [""; 0]);
+    assert_eq!(messages(&imported), [""; 0]);
     assert!(imported.is_whole() && imported.limits == 6);
     for line in [
         "[listen]\nenvoy = \"127.0.0.1:7481\"\n",
@@ -85,7 +85,8 @@ descriptors:
          algorithm = \"fixed-window\"\nlimit = \"500 per 1s\"\n",
         "name = \"by-database\"\nendpoint = \"envoy:by-database\"\nkey = \"{key}\"\n\
          algorithm = \"fixed-window\"\nlimit = \"1000 per 30d\"\n",
-        "key = \"{tenant}:{user}\"\nalgorithm = \"fixed-window\"\nlimit = \"7 per 1h\"\nshadow = true\n",
+        "key = \"{tenant}:{user}\"\nalgorithm = \"fixed-window\"\nlimit = \"7 per 1h\"\nshadow = \
+         true\n",
         "limit = \"9 per 7d\"\n",
         "unlimited = true\n",
         "deny = true\n",
@@ -110,7 +111,7 @@ descriptors:
 
 /// The service takes the first matching entry and never backtracks.
 #[test]
-fn a_way_that_ends_nowhere_is_not_taken_up_by_a_wider_one() {
+fn a_dead_end_does_not_fall_back_to_a_wider_path() {
     let text = "
 domain: d
 descriptors:
@@ -152,9 +153,9 @@ fn paths_stay_as_they_are_sent_where_a_value_needs_it() {
 
 /// Tokens that differ only in their last byte get separate buckets.
 #[test]
-fn long_values_are_told_apart_to_their_end() {
-    let text = "domain: d\ndescriptors:\n  - key: authorization\n    descriptors:\n      - key: path\n        \
-                rate_limit: {unit: year, requests_per_unit: 3}\n";
+fn long_values_are_compared_in_full() {
+    let text = "domain: d\ndescriptors:\n  - key: authorization\n    descriptors:\n      - key: \
+                path\n        rate_limit: {unit: year, requests_per_unit: 3}\n";
     let config = config(&import(text));
     let of = |last: &str| {
         let token = format!("Bearer {}{last}", "x".repeat(1_100));
@@ -164,7 +165,7 @@ fn long_values_are_told_apart_to_their_end() {
 }
 
 #[test]
-fn what_cannot_be_said_is_told_with_its_place() {
+fn reports_unsupported_settings_with_their_location() {
     let text = "
 domain: d
 extra: 1
@@ -215,10 +216,10 @@ descriptors:
         "c.yaml:32: q > p: line 29 has the same entries in another order",
         "c.yaml:33: {x}: a brace in a `key`",
     ];
-    let said = said(&imported);
-    assert_eq!(said.len(), wanted.len(), "{said:#?}");
-    for (said, wanted) in said.iter().zip(wanted) {
-        assert!(said.starts_with(wanted), "{said}, not {wanted}");
+    let messages = messages(&imported);
+    assert_eq!(messages.len(), wanted.len(), "{messages:#?}");
+    for (messages, wanted) in messages.iter().zip(wanted) {
+        assert!(messages.starts_with(wanted), "{messages}, not {wanted}");
     }
     assert!(!imported.is_whole());
     assert!(!imported.findings[2].decides, "a metric decides nothing");
@@ -227,7 +228,7 @@ descriptors:
 }
 
 #[test]
-fn stars_that_are_never_reached_are_left_out() {
+fn skips_shadowed_wildcards() {
     let rule = |value: &str| {
         format!(
             "  - {{key: a, value: '{value}', rate_limit: {{unit: day, requests_per_unit: 1}}}}\n"
@@ -238,13 +239,16 @@ fn stars_that_are_never_reached_are_left_out() {
         format!("domain: d\ndescriptors:\n{rules}")
     };
     let ordered = import(&text(&["/a/b/*", "/a/*", "*"]));
-    assert_eq!((ordered.limits, said(&ordered)), (3, Vec::new()));
+    assert_eq!((ordered.limits, messages(&ordered)), (3, Vec::new()));
     let dead = import(&text(&["/a/*", "/a/b/*"]));
     assert!(dead.is_whole());
-    assert!(said(&dead)[0].contains("line 3 matches all these values first"), "{dead:?}");
+    assert!(messages(&dead)[0].contains("line 3 matches all these values first"), "{dead:?}");
     let crossed = import(&text(&["/a*", "*.png.webp"]));
     assert!(!crossed.is_whole());
-    assert!(said(&crossed)[0].contains("line 3 matches some of these values first"), "{crossed:?}");
+    assert!(
+        messages(&crossed)[0].contains("line 3 matches some of these values first"),
+        "{crossed:?}"
+    );
 }
 
 #[test]
@@ -268,7 +272,7 @@ fn domains_are_a_file_each() {
 }
 
 #[test]
-fn what_the_service_would_not_load_is_refused() {
+fn rejects_files_that_the_service_rejects() {
     for (text, why) in [
         ("domain: [", "c.yaml:2: invalid YAML"),
         ("descriptors: []", "c.yaml: there is no `domain`"),
@@ -284,7 +288,7 @@ fn what_the_service_would_not_load_is_refused() {
 }
 
 #[test]
-fn more_than_a_file_may_have_is_refused() {
+fn rejects_too_many_mappings() {
     let rules: String = (0..1_025)
         .map(|n| {
             format!(
@@ -298,7 +302,7 @@ fn more_than_a_file_may_have_is_refused() {
 }
 
 /// Models the service: returns the descriptor and the bucket that `entries` select.
-fn walk<'d>(domain: &'d Domain, entries: &[Entry]) -> Option<(&'d Descriptor, Vec<String>)> {
+fn walk<'d>(domain: &'d Domain, entries: &[Entry]) -> Option<(&'d DescriptorNode, Vec<String>)> {
     let (mut level, mut bucket) = (&domain.descriptors, Vec::new());
     for (at, entry) in entries.iter().enumerate() {
         let value = String::from_utf8(entry.value.clone()).expect("text");
@@ -313,7 +317,7 @@ fn walk<'d>(domain: &'d Domain, entries: &[Entry]) -> Option<(&'d Descriptor, Ve
         if at + 1 == entries.len() {
             return next.limit.is_some().then_some((next, bucket));
         }
-        level = &next.within;
+        level = &next.children;
     }
     None
 }
@@ -322,10 +326,10 @@ const VALUES: [&str; 7] = ["", "1", "12", "2", "1*", "*2", "*"];
 
 /// Generates descriptor trees in which no key sequence is a permutation of another.
 fn descriptors(depth: usize) -> BoxedStrategy<Vec<Value>> {
-    let within = if depth == 2 { Just(Vec::new()).boxed() } else { descriptors(depth + 1) };
+    let children = if depth == 2 { Just(Vec::new()).boxed() } else { descriptors(depth + 1) };
     let keys = [["a", "b"], ["c", "a"], ["e", "f"]];
-    let one = (0..2_usize, 0..VALUES.len(), any::<bool>(), any::<bool>(), within).prop_map(
-        move |(key, value, has_limit, shares, within)| {
+    let one = (0..2_usize, 0..VALUES.len(), any::<bool>(), any::<bool>(), children).prop_map(
+        move |(key, value, has_limit, shares, children)| {
             let mut one = json!({ "key": keys[depth][key], "value": VALUES[value] });
             if has_limit {
                 one["rate_limit"] = json!({ "unit": "day", "requests_per_unit": 1 });
@@ -333,7 +337,7 @@ fn descriptors(depth: usize) -> BoxedStrategy<Vec<Value>> {
             if shares && VALUES[value].contains('*') {
                 one["share_threshold"] = json!(true);
             }
-            one["descriptors"] = Value::Array(within);
+            one["descriptors"] = Value::Array(children);
             one
         },
     );
@@ -343,9 +347,12 @@ fn descriptors(depth: usize) -> BoxedStrategy<Vec<Value>> {
 proptest! {
     /// Any import that yields a limit yields a valid configuration.
     #[test]
-    fn what_was_made_is_always_taken(
+    fn the_output_is_always_a_valid_configuration(
         domain in "\\PC{1,8}",
-        rules in prop::collection::vec(("[ab=*{}\"\\\\ \\PC]{1,4}", "[ab*\\PC\\x00-\\x1f\\x7f]{0,4}", "\\PC{0,70}"), 1..6),
+        rules in prop::collection::vec(
+            ("[ab=*{}\"\\\\ \\PC]{1,4}", "[ab*\\PC\\x00-\\x1f\\x7f]{0,4}", "\\PC{0,70}"),
+            1..6,
+        ),
     ) {
         let rule = |(key, value, name): &(String, String, String)| {
             let limit = json!({ "unit": "day", "requests_per_unit": 1, "name": name });
@@ -368,27 +375,29 @@ proptest! {
     /// Every descriptor selects the same limit as in the service, and shares a bucket with the same
     /// other descriptors.
     #[test]
-    fn descriptors_come_to_the_limits_of_the_service(descriptors in descriptors(0)) {
+    fn descriptors_select_the_same_limits_as_the_service(descriptors in descriptors(0)) {
         let text = json!({ "domain": "d", "descriptors": descriptors }).to_string();
         let source = Source { name: "c.yaml", text: &text };
         let imported = envoy(&[source]).expect("YAML");
         prop_assume!(imported.limits > 0 && imported.is_whole());
-        let domain = reference::read(&source, &mut Findings::default()).expect("YAML");
+        let domain = reference::read(&source, &mut ImportFindings::default()).expect("YAML");
         let config = config(&imported);
         let values = ["", "1", "12", "2", "x"];
         let mut seen = std::collections::HashMap::new();
         for keys in [&["a"][..], &["b"], &["a", "c"], &["a", "a"], &["b", "c"], &["a", "c", "e"]] {
             for number in 0..values.len().pow(3) {
                 let pick = |at: usize| values[number / [1, 5, 25][at] % values.len()];
-                let pairs: Vec<_> = keys.iter().enumerate().map(|(at, key)| (*key, pick(at))).collect();
+                let pairs: Vec<_> =
+                    keys.iter().enumerate().map(|(at, key)| (*key, pick(at))).collect();
                 let entries = entries(&pairs);
                 let ours = bucket(&config, "d", &entries);
                 let theirs = walk(&domain, &entries);
                 prop_assert_eq!(ours.is_some(), theirs.is_some(), "{:?}\n{}", pairs, imported.file);
                 let Some((ours, (own, bucket))) = ours.zip(theirs) else { continue };
-                let place = format!("# {} (", own.place.path);
-                prop_assert!(imported.file.contains(&format!("{place}c.yaml:1)")), "{}", place);
-                let ours_now = seen.entry((own.place.path.clone(), bucket)).or_insert(ours.clone());
+                let location = format!("# {} (c.yaml:1)", own.location.path);
+                prop_assert!(imported.file.contains(&location), "{}", location);
+                let ours_now =
+                    seen.entry((own.location.path.clone(), bucket)).or_insert(ours.clone());
                 prop_assert_eq!(&*ours_now, &ours);
             }
         }

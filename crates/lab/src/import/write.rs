@@ -4,15 +4,15 @@ use std::fmt::Write;
 
 use server::listener::envoy::values::Values;
 
-use super::compile::{Compiled, Mapping, NamedLimit};
-use super::finding::Finding;
+use super::compile::{Compiled, LimitTable, MappingTable};
+use super::finding::ImportFinding;
 use super::reference::Amount;
 
 /// Where the node listens, as in the manual.
 const LISTEN: &str = "[listen]\nenvoy = \"127.0.0.1:7481\"\n";
 
 /// Formats the configuration, with a header comment for each finding that may change decisions.
-pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[Finding]) -> String {
+pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[ImportFinding]) -> String {
     let mut text = String::new();
     comment(&mut text, &format!("Made by `rlnode import envoy {}`.", sources.join(" ")));
     for finding in findings.iter().filter(|finding| finding.decides) {
@@ -36,13 +36,16 @@ pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[Finding])
 }
 
 /// Returns whether path normalisation would stop a value of `mapping` from matching.
-fn names_path_as_sent(mapping: &Mapping) -> bool {
+fn names_path_as_sent(mapping: &MappingTable) -> bool {
     let values = mapping.descriptor.iter().filter_map(|entry| entry.split_once('='));
     values.into_iter().any(|(_, values)| Values::parse(values).normal_path().is_some())
 }
 
-fn write_limit(text: &mut String, limit: &NamedLimit) {
-    comment(text, &format!("{} ({}:{})", limit.place.path, limit.place.file, limit.place.line));
+fn write_limit(text: &mut String, limit: &LimitTable) {
+    comment(
+        text,
+        &format!("{} ({}:{})", limit.location.path, limit.location.file, limit.location.line),
+    );
     text.push_str("[[limit]]\n");
     set(text, "name", &quoted(&limit.name));
     set(text, "endpoint", &quoted(&limit.endpoint));
@@ -60,8 +63,8 @@ fn write_limit(text: &mut String, limit: &NamedLimit) {
     }
 }
 
-fn write_mapping(text: &mut String, mapping: &Mapping) {
-    if mapping.is_nothing {
+fn write_mapping(text: &mut String, mapping: &MappingTable) {
+    if mapping.is_dead_end {
         comment(text, "No limit: Envoy's service stops at a descriptor without one.");
     }
     text.push_str("[[envoy]]\n");

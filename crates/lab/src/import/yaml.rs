@@ -16,33 +16,33 @@ const MERGE: &str = "<<";
 
 /// A value and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct YamlNode {
     /// Line where it begins, from 1.
     pub(super) line: usize,
-    pub(super) kind: Kind,
+    pub(super) kind: YamlValue,
     /// The number of nodes in this subtree, including itself.
     size: usize,
 }
 
 /// The content of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum YamlValue {
     /// An omitted value, `null` or `~`.
-    Nothing,
+    Null,
     /// A string, number or boolean, as written.
     Text(String),
     /// A list.
-    List(Vec<Node>),
+    List(Vec<YamlNode>),
     /// A mapping with unique keys, in source order.
-    Table(Vec<(String, Node)>),
+    Table(Vec<(String, YamlNode)>),
 }
 
-impl Node {
+impl YamlNode {
     /// Returns the value of key `name`, unless it is absent or null or this node is not a mapping.
     pub(super) fn at(&self, name: &str) -> Option<&Self> {
-        let Kind::Table(entries) = &self.kind else { return None };
+        let YamlValue::Table(entries) = &self.kind else { return None };
         let found = entries.iter().find(|(own, _)| own == name)?;
-        Some(&found.1).filter(|node| node.kind != Kind::Nothing)
+        Some(&found.1).filter(|node| node.kind != YamlValue::Null)
     }
 }
 
@@ -56,9 +56,9 @@ pub(super) struct YamlError {
 
 /// A parsed file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Read {
+pub(super) struct YamlFile {
     /// The first document.
-    pub(super) document: Node,
+    pub(super) document: YamlNode,
     /// The line where an ignored second document starts, if any.
     pub(super) second: Option<usize>,
 }
@@ -67,14 +67,14 @@ pub(super) struct Read {
 ///
 /// # Errors
 /// Fails on invalid YAML, a duplicate or non-scalar key, or excessive size or depth.
-pub(super) fn read(text: &str) -> Result<Read, YamlError> {
+pub(super) fn read(text: &str) -> Result<YamlFile, YamlError> {
     let mut reader =
-        Reader { parser: Parser::new_from_str(text), anchors: HashMap::new(), nodes: 0 };
+        YamlReader { parser: Parser::new_from_str(text), anchors: HashMap::new(), nodes: 0 };
     loop {
         let (event, span) = reader.next()?;
         match event {
             Event::StreamEnd => {
-                return Ok(Read { document: nothing(line_of(&span)), second: None });
+                return Ok(YamlFile { document: null(line_of(&span)), second: None });
             }
             Event::DocumentStart(_) => break,
             _ => {}
@@ -83,22 +83,22 @@ pub(super) fn read(text: &str) -> Result<Read, YamlError> {
     let document = reader.node(0)?;
     loop {
         match reader.next()? {
-            (Event::StreamEnd, _) => return Ok(Read { document, second: None }),
+            (Event::StreamEnd, _) => return Ok(YamlFile { document, second: None }),
             (Event::DocumentStart(_), span) => {
-                return Ok(Read { document, second: Some(line_of(&span)) });
+                return Ok(YamlFile { document, second: Some(line_of(&span)) });
             }
             _ => {}
         }
     }
 }
 
-struct Reader<'t> {
+struct YamlReader<'t> {
     parser: Parser<'t, StrInput<'t>>,
-    anchors: HashMap<usize, Node>,
+    anchors: HashMap<usize, YamlNode>,
     nodes: usize,
 }
 
-impl<'t> Reader<'t> {
+impl<'t> YamlReader<'t> {
     fn next(&mut self) -> Result<(Event<'t>, Span), YamlError> {
         match self.parser.next_event() {
             Some(event) => event.map_err(YamlError::from),
@@ -106,12 +106,17 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn node(&mut self, depth: usize) -> Result<Node, YamlError> {
+    fn node(&mut self, depth: usize) -> Result<YamlNode, YamlError> {
         let (event, span) = self.next()?;
         self.node_of(event, &span, depth)
     }
 
-    fn node_of(&mut self, event: Event<'t>, span: &Span, depth: usize) -> Result<Node, YamlError> {
+    fn node_of(
+        &mut self,
+        event: Event<'t>,
+        span: &Span,
+        depth: usize,
+    ) -> Result<YamlNode, YamlError> {
         let line = line_of(span);
         if depth > DEPTH_MAX {
             let message = format!("it is nested deeper than {DEPTH_MAX}");
@@ -125,22 +130,22 @@ impl<'t> Reader<'t> {
                     return Err(YamlError { line, message });
                 };
                 self.count(node.size, line)?;
-                return Ok(Node { line, ..node });
+                return Ok(YamlNode { line, ..node });
             }
             Event::Scalar(text, style, anchor, _) => (kind_of(&text, style), anchor),
-            Event::SequenceStart(anchor, _) => (Kind::List(self.list(depth)?), anchor),
-            Event::MappingStart(anchor, _) => (Kind::Table(self.table(depth)?), anchor),
-            _ => (Kind::Nothing, 0),
+            Event::SequenceStart(anchor, _) => (YamlValue::List(self.list(depth)?), anchor),
+            Event::MappingStart(anchor, _) => (YamlValue::Table(self.table(depth)?), anchor),
+            _ => (YamlValue::Null, 0),
         };
         self.count(1, line)?;
-        let node = Node { line, size: 1 + size_within(&kind), kind };
+        let node = YamlNode { line, size: 1 + size_within(&kind), kind };
         if anchor > 0 {
             self.anchors.insert(anchor, node.clone());
         }
         Ok(node)
     }
 
-    fn list(&mut self, depth: usize) -> Result<Vec<Node>, YamlError> {
+    fn list(&mut self, depth: usize) -> Result<Vec<YamlNode>, YamlError> {
         let mut list = Vec::new();
         loop {
             let (event, span) = self.next()?;
@@ -151,15 +156,16 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn table(&mut self, depth: usize) -> Result<Vec<(String, Node)>, YamlError> {
-        let (mut table, mut merged): (Vec<(String, Node)>, Vec<Node>) = (Vec::new(), Vec::new());
+    fn table(&mut self, depth: usize) -> Result<Vec<(String, YamlNode)>, YamlError> {
+        let (mut table, mut merged): (Vec<(String, YamlNode)>, Vec<YamlNode>) =
+            (Vec::new(), Vec::new());
         loop {
             let (event, span) = self.next()?;
             if event == Event::MappingEnd {
                 break;
             }
             let name = self.node_of(event, &span, depth + 1)?;
-            let Kind::Text(text) = name.kind else {
+            let YamlValue::Text(text) = name.kind else {
                 let message = "the key before a `:` is not a scalar".to_owned();
                 return Err(YamlError { line: name.line, message });
             };
@@ -190,9 +196,9 @@ impl<'t> Reader<'t> {
 }
 
 /// Adds the entries of `node`, a mapping or a list of mappings, whose keys `table` lacks.
-fn merge(table: &mut Vec<(String, Node)>, node: Node) -> Result<(), YamlError> {
+fn merge(table: &mut Vec<(String, YamlNode)>, node: YamlNode) -> Result<(), YamlError> {
     match node.kind {
-        Kind::Table(entries) => {
+        YamlValue::Table(entries) => {
             for (name, value) in entries {
                 if table.iter().all(|(known, _)| *known != name) {
                     table.push((name, value));
@@ -200,7 +206,7 @@ fn merge(table: &mut Vec<(String, Node)>, node: Node) -> Result<(), YamlError> {
             }
             Ok(())
         }
-        Kind::List(nodes) if nodes.iter().all(|it| matches!(it.kind, Kind::Table(_))) => {
+        YamlValue::List(nodes) if nodes.iter().all(|it| matches!(it.kind, YamlValue::Table(_))) => {
             nodes.into_iter().try_for_each(|node| merge(table, node))
         }
         _ => {
@@ -210,21 +216,25 @@ fn merge(table: &mut Vec<(String, Node)>, node: Node) -> Result<(), YamlError> {
     }
 }
 
-fn kind_of(text: &str, style: ScalarStyle) -> Kind {
-    let is_nothing = matches!(text, "" | "~" | "null" | "Null" | "NULL");
-    if style == ScalarStyle::Plain && is_nothing { Kind::Nothing } else { Kind::Text(text.into()) }
-}
-
-fn size_within(kind: &Kind) -> usize {
-    match kind {
-        Kind::Nothing | Kind::Text(_) => 0,
-        Kind::List(nodes) => nodes.iter().map(|node| node.size).sum(),
-        Kind::Table(entries) => entries.iter().map(|(_, node)| node.size).sum(),
+fn kind_of(text: &str, style: ScalarStyle) -> YamlValue {
+    let is_null = matches!(text, "" | "~" | "null" | "Null" | "NULL");
+    if style == ScalarStyle::Plain && is_null {
+        YamlValue::Null
+    } else {
+        YamlValue::Text(text.into())
     }
 }
 
-fn nothing(line: usize) -> Node {
-    Node { line, kind: Kind::Nothing, size: 1 }
+fn size_within(kind: &YamlValue) -> usize {
+    match kind {
+        YamlValue::Null | YamlValue::Text(_) => 0,
+        YamlValue::List(nodes) => nodes.iter().map(|node| node.size).sum(),
+        YamlValue::Table(entries) => entries.iter().map(|(_, node)| node.size).sum(),
+    }
+}
+
+fn null(line: usize) -> YamlNode {
+    YamlNode { line, kind: YamlValue::Null, size: 1 }
 }
 
 fn line_of(span: &Span) -> usize {
@@ -241,14 +251,14 @@ impl From<ScanError> for YamlError {
 mod tests {
     use super::*;
 
-    fn document(text: &str) -> Node {
+    fn document(text: &str) -> YamlNode {
         read(text).unwrap_or_else(|error| panic!("{error:?}\n{text}")).document
     }
 
-    fn text_at<'n>(node: &'n Node, path: &[&str]) -> Option<&'n str> {
+    fn text_at<'n>(node: &'n YamlNode, path: &[&str]) -> Option<&'n str> {
         let found = path.iter().try_fold(node, |node, name| node.at(name))?;
         match &found.kind {
-            Kind::Text(text) => Some(text),
+            YamlValue::Text(text) => Some(text),
             _ => None,
         }
     }
@@ -257,13 +267,13 @@ mod tests {
     fn texts_lists_and_tables_have_their_lines() {
         let read = document("a: 1\nb:\n  - c: \"x y\"\n    d: ~\n  - [e, 'null']\n");
         assert_eq!(text_at(&read, &["a"]), Some("1"));
-        let Kind::List(list) = &read.at("b").expect("a list").kind else { panic!("{read:?}") };
+        let YamlValue::List(list) = &read.at("b").expect("a list").kind else { panic!("{read:?}") };
         assert_eq!((list[0].line, text_at(&list[0], &["c"])), (3, Some("x y")));
         assert_eq!(list[0].at("d"), None);
-        let Kind::List(inner) = &list[1].kind else { panic!("{list:?}") };
-        assert_eq!(inner[1].kind, Kind::Text("null".into()), "it is quoted");
-        assert_eq!(document("").kind, Kind::Nothing);
-        assert_eq!(document("# no more\n").kind, Kind::Nothing);
+        let YamlValue::List(inner) = &list[1].kind else { panic!("{list:?}") };
+        assert_eq!(inner[1].kind, YamlValue::Text("null".into()), "it is quoted");
+        assert_eq!(document("").kind, YamlValue::Null);
+        assert_eq!(document("# no more\n").kind, YamlValue::Null);
     }
 
     #[test]
@@ -290,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_yaml_is_refused_with_its_line() {
+    fn rejects_invalid_yaml_with_its_line() {
         for (text, line) in [
             ("a: 1\nb: [", 3),
             ("a: 1\na: 2\n", 2),

@@ -2,23 +2,23 @@
 
 use std::net::IpAddr;
 
-use super::{Call, moment};
+use super::{TraceCall, timestamp};
 
 /// The parser ignores fields beyond this number.
 const FIELDS_MAX: usize = 64;
 
 /// The column index of each field of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Columns {
+pub(super) struct CsvColumns {
     time: usize,
     key: usize,
     endpoint: Option<usize>,
     cost: Option<usize>,
 }
 
-impl Columns {
+impl CsvColumns {
     /// Returns the column order of a trace without a header.
-    pub(super) fn usual(key: Option<&str>) -> Result<Self, String> {
+    pub(super) fn without_header(key: Option<&str>) -> Result<Self, String> {
         match key {
             None | Some("key") => Ok(Self { time: 0, key: 1, endpoint: Some(2), cost: Some(3) }),
             Some(name) => Err(format!("there is no header with a column `{name}`")),
@@ -28,35 +28,35 @@ impl Columns {
     /// Reads the column order from a header, or returns `None` if `text` is not a header.
     ///
     /// The inner result is an error if the header lacks the key column.
-    pub(super) fn of_header(text: &str, key: Option<&str>) -> Option<Result<Self, String>> {
+    pub(super) fn from_header(text: &str, key: Option<&str>) -> Option<Result<Self, String>> {
         let names = fields(text).ok()?;
-        let place = |name: &str| names.iter().position(|it| it.trim().eq_ignore_ascii_case(name));
-        let time = place("time")?;
+        let index = |name: &str| names.iter().position(|it| it.trim().eq_ignore_ascii_case(name));
+        let time = index("time")?;
         let name = key.unwrap_or("key");
-        let Some(key) = place(name) else {
+        let Some(key) = index(name) else {
             return Some(Err(format!(
                 "the header has no column `{name}`; name the key column with `--key NAME`"
             )));
         };
-        Some(Ok(Self { time, key, endpoint: place("endpoint"), cost: place("cost") }))
+        Some(Ok(Self { time, key, endpoint: index("endpoint"), cost: index("cost") }))
     }
 
     /// Parses one line.
-    pub(super) fn call(&self, text: &str) -> Result<Call, String> {
+    pub(super) fn call(&self, text: &str) -> Result<TraceCall, String> {
         let mut fields = fields(text)?;
-        let unix_ns = moment::parse(fields.get(self.time).map_or("", String::as_str))?;
-        let cost = match self.cost.and_then(|place| fields.get(place)).map(|text| text.trim()) {
+        let unix_ns = timestamp::parse(fields.get(self.time).map_or("", String::as_str))?;
+        let cost = match self.cost.and_then(|index| fields.get(index)).map(|text| text.trim()) {
             None | Some("") => 1,
             Some(text) => text
                 .parse()
                 .map_err(|_| "its cost is not a whole number of at most 64 bits".to_owned())?,
         };
-        let mut take = |place: usize| fields.get_mut(place).map(std::mem::take).unwrap_or_default();
+        let mut take = |index: usize| fields.get_mut(index).map(std::mem::take).unwrap_or_default();
         let key = take(self.key);
         let endpoint = self.endpoint.map(&mut take).unwrap_or_default();
         let is_address = key.parse::<IpAddr>().is_ok();
         let address = if is_address { key.clone() } else { String::new() };
-        Ok(Call {
+        Ok(TraceCall {
             unix_ns,
             key: key.into_bytes(),
             endpoint: endpoint.into_bytes(),
@@ -116,20 +116,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_says_where_things_are() {
+    fn a_header_sets_the_column_order() {
         let header = "cost, Time ,x,key,client";
-        let columns = Columns::of_header(header, None).expect("a header").expect("columns");
+        let columns = CsvColumns::from_header(header, None).expect("a header").expect("columns");
         let call = columns.call("7,5,ignored,alice,192.0.2.9").expect("a call");
         assert_eq!((call.unix_ns, call.key.as_slice()), (5_000_000_000, &b"alice"[..]));
         assert_eq!((call.cost, call.endpoint.len(), call.address.len()), (7, 0, 0));
         let columns =
-            Columns::of_header(header, Some("client")).expect("a header").expect("columns");
+            CsvColumns::from_header(header, Some("client")).expect("a header").expect("columns");
         let call = columns.call(",5,,,192.0.2.9").expect("a call");
         assert_eq!((call.key.as_slice(), call.cost), (&b"192.0.2.9"[..], 1));
         assert_eq!(call.address, b"192.0.2.9", "any key column may be an address");
-        assert!(Columns::of_header(header, Some("user")).is_some_and(|it| it.is_err()));
-        assert_eq!(Columns::of_header("5,alice", None), None);
-        assert_eq!(Columns::of_header("\"time,key", None), None);
+        assert!(CsvColumns::from_header(header, Some("user")).is_some_and(|it| it.is_err()));
+        assert_eq!(CsvColumns::from_header("5,alice", None), None);
+        assert_eq!(CsvColumns::from_header("\"time,key", None), None);
     }
 
     #[test]
@@ -145,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn costs_are_whole_numbers_and_one_where_nothing_is_said() {
-        let columns = Columns::usual(None).expect("the usual");
+    fn costs_are_integers_and_default_to_one() {
+        let columns = CsvColumns::without_header(None).expect("the usual");
         let cost = |text: &str| columns.call(text).map(|call| call.cost);
         assert_eq!([cost("1,a"), cost("1,a,/x"), cost("1,a,/x,")], [Ok(1), Ok(1), Ok(1)]);
         assert_eq!(cost("1,a,/x,18446744073709551615"), Ok(u64::MAX));

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde_json::{Map, Value};
 
-use super::{Call, endpoint_of, moment, path_of};
+use super::{TraceCall, endpoint_of, path_of, timestamp};
 
 /// The field names to try, in order of preference.
 const TIMES: [&str; 7] =
@@ -13,12 +13,13 @@ const KEYS: [&str; 4] = ["key", "remote_addr", "client_ip", "remote_ip"];
 const ADDRESSES: [&str; 3] = ["remote_addr", "client_ip", "remote_ip"];
 
 /// Parses one line, taking the key from the field named `key`.
-pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
+pub(super) fn call(text: &str, key: Option<&str>) -> Result<TraceCall, String> {
     let object: Map<String, Value> =
         serde_json::from_str(text).map_err(|_| "not a JSON object".to_owned())?;
     let first = |names: &[&str]| names.iter().find_map(|name| text_of(object.get(*name)?));
     let time = first(&TIMES).ok_or_else(|| format!("it has no time; expected one of {TIMES:?}"))?;
-    let unix_ns = moment::parse(&time).or_else(|error| moment::parse_log(&time).ok_or(error))?;
+    let unix_ns =
+        timestamp::parse(&time).or_else(|error| timestamp::parse_log(&time).ok_or(error))?;
     let named = match key {
         Some(name) => first(&[name]).ok_or_else(|| format!("it has no `{name}`"))?,
         None => first(&KEYS).ok_or_else(|| format!("it has no key; expected one of {KEYS:?}"))?,
@@ -42,7 +43,7 @@ pub(super) fn call(text: &str, key: Option<&str>) -> Result<Call, String> {
     };
     let is_address = |text: &String| text.parse::<IpAddr>().is_ok();
     let address = first(&ADDRESSES).or_else(|| Some(named.clone()).filter(is_address));
-    Ok(Call {
+    Ok(TraceCall {
         unix_ns,
         key: named.into_bytes(),
         endpoint: endpoint.into_bytes(),
@@ -68,14 +69,16 @@ mod tests {
     fn names_of_several_servers_are_known() {
         for (line, ns, key, endpoint) in [
             (
-                r#"{"msec":1.5,"remote_addr":"192.0.2.1","request_method":"GET","request_uri":"/a?b"}"#,
+                r#"{"msec":1.5,"remote_addr":"192.0.2.1",
+                    "request_method":"GET","request_uri":"/a?b"}"#,
                 1_500_000_000,
                 "192.0.2.1",
                 "GET /a",
             ),
             (r#"{"time":"1","key":"alice","endpoint":"login"}"#, 1_000_000_000, "alice", "login"),
             (
-                r#"{"time_local":"01/Jan/1970:00:00:02 +0000","client_ip":"::1","request":"GET /"}"#,
+                r#"{"time_local":"01/Jan/1970:00:00:02 +0000","client_ip":"::1",
+                    "request":"GET /"}"#,
                 2_000_000_000,
                 "::1",
                 "GET /",
@@ -97,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lacks_a_part_says_which() {
+    fn errors_name_the_missing_field() {
         for (line, lacks) in [
             ("[1]", "object"),
             ("{\"key\":\"a\"}", "time"),

@@ -6,21 +6,21 @@
 mod access;
 mod csv;
 mod json;
-mod moment;
+mod timestamp;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io::{self, BufRead, Read};
 
-use csv::Columns;
+use csv::CsvColumns;
 use server::path::normal;
 
 /// The longest line in bytes. A longer one counts as unreadable.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 /// The size of the reorder buffer. Servers log a request when it ends, but with its start time.
-pub const HELD_MAX: usize = 10_000;
+pub const REORDER_LEN_MAX: usize = 10_000;
 /// The most unreadable lines that are reported with a reason.
-pub const TOLD_MAX: usize = 5;
+pub const REPORTED_ERRORS_MAX: usize = 5;
 /// The most characters quoted from a line or key.
 const SHOWN_CHARS_MAX: usize = 80;
 
@@ -37,7 +37,7 @@ pub const ADDRESS_BYTES_MAX: usize = 256;
 
 /// One call of a trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Call {
+pub struct TraceCall {
     /// When, as Unix time in nanoseconds.
     pub unix_ns: u64,
     /// The caller's key, of 1 to [`KEY_BYTES_MAX`] bytes.
@@ -52,9 +52,9 @@ pub struct Call {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Format {
+enum TraceFormat {
     /// `time,key,endpoint,cost`.
-    Csv(Columns),
+    Csv(CsvColumns),
     /// CSV whose header lacks the key column. Every line fails with this message.
     Keyless(String),
     /// Common or combined log of nginx, Apache and others.
@@ -65,7 +65,7 @@ enum Format {
 
 /// Statistics of the lines read so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct TraceCounts {
     /// All lines, including empty lines and the header.
     pub lines: u64,
     /// Calls.
@@ -73,7 +73,7 @@ pub struct Counts {
     /// Lines that could not be read.
     pub unreadable: u64,
     /// The line number (from 1) and the reason for the first few unreadable lines.
-    pub told: Vec<(u64, String)>,
+    pub errors: Vec<(u64, String)>,
     /// Calls that were out of order.
     pub reordered: u64,
     /// Calls that came too late to be sorted. Each took its predecessor's time.
@@ -85,13 +85,13 @@ pub struct Trace<R> {
     reader: R,
     /// The name of the key field. `None` means the format's default.
     key: Option<String>,
-    format: Option<Format>,
+    format: Option<TraceFormat>,
     line: Vec<u8>,
-    held: BinaryHeap<Reverse<(u64, u64, Call)>>,
+    buffered: BinaryHeap<Reverse<(u64, u64, TraceCall)>>,
     newest_ns: u64,
-    given_ns: u64,
-    is_over: bool,
-    counts: Counts,
+    returned_ns: u64,
+    is_at_end: bool,
+    counts: TraceCounts,
 }
 
 impl<R: BufRead> Trace<R> {
@@ -103,16 +103,16 @@ impl<R: BufRead> Trace<R> {
             key,
             format: None,
             line: Vec::new(),
-            held: BinaryHeap::new(),
+            buffered: BinaryHeap::new(),
             newest_ns: 0,
-            given_ns: 0,
-            is_over: false,
-            counts: Counts::default(),
+            returned_ns: 0,
+            is_at_end: false,
+            counts: TraceCounts::default(),
         }
     }
 
     /// Returns the statistics so far.
-    pub fn counts(&self) -> &Counts {
+    pub fn counts(&self) -> &TraceCounts {
         &self.counts
     }
 
@@ -120,16 +120,16 @@ impl<R: BufRead> Trace<R> {
     ///
     /// # Errors
     /// Fails on an I/O error or compressed input.
-    pub fn next_call(&mut self) -> io::Result<Option<Call>> {
-        while !self.is_over && self.held.len() < HELD_MAX {
+    pub fn next_call(&mut self) -> io::Result<Option<TraceCall>> {
+        while !self.is_at_end && self.buffered.len() < REORDER_LEN_MAX {
             self.read_line()?;
         }
-        let Some(Reverse((unix_ns, _, mut call))) = self.held.pop() else { return Ok(None) };
-        if unix_ns < self.given_ns {
+        let Some(Reverse((unix_ns, _, mut call))) = self.buffered.pop() else { return Ok(None) };
+        if unix_ns < self.returned_ns {
             self.counts.late += 1;
-            call.unix_ns = self.given_ns;
+            call.unix_ns = self.returned_ns;
         }
-        self.given_ns = call.unix_ns;
+        self.returned_ns = call.unix_ns;
         Ok(Some(call))
     }
 
@@ -138,18 +138,18 @@ impl<R: BufRead> Trace<R> {
         let bound = LINE_BYTES_MAX as u64 + 1;
         let read = self.reader.by_ref().take(bound).read_until(b'\n', &mut self.line)?;
         if read == 0 {
-            self.is_over = true;
+            self.is_at_end = true;
             return Ok(());
         }
         self.counts.lines += 1;
         if self.counts.lines == 1 && COMPRESSED.iter().any(|magic| self.line.starts_with(magic)) {
-            let what = "it is compressed; uncompress it into a pipe, as in `zcat FILE | rlnode compare \
-                        --trace -`";
+            let what = "it is compressed; uncompress it into a pipe, as in `zcat FILE | rlnode \
+                        compare --trace -`";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         if self.line.len() > LINE_BYTES_MAX {
             self.skip_line()?;
-            self.cannot_read(&format!("it is longer than {LINE_BYTES_MAX} bytes"));
+            self.count_unreadable(&format!("it is longer than {LINE_BYTES_MAX} bytes"));
             return Ok(());
         }
         let text = String::from_utf8_lossy(&self.line).into_owned();
@@ -158,9 +158,9 @@ impl<R: BufRead> Trace<R> {
             return Ok(());
         }
         match self.parse(text) {
-            Ok(Some(call)) => self.hold(call),
+            Ok(Some(call)) => self.buffer(call),
             Ok(None) => {}
-            Err(why) => self.cannot_read(&format!("{why}: `{}`", shown(text))),
+            Err(why) => self.count_unreadable(&format!("{why}: `{}`", printable_excerpt(text))),
         }
         Ok(())
     }
@@ -178,17 +178,17 @@ impl<R: BufRead> Trace<R> {
     }
 
     /// Parses one line. Returns `None` for a header.
-    fn parse(&mut self, text: &str) -> Result<Option<Call>, String> {
+    fn parse(&mut self, text: &str) -> Result<Option<TraceCall>, String> {
         let key = self.key.as_deref();
         let mut call = match &self.format {
-            Some(Format::Csv(columns)) => columns.call(text)?,
-            Some(Format::Keyless(why)) => return Err(why.clone()),
-            Some(Format::Access) => access::call(text, key)?,
-            Some(Format::Json) => json::call(text, key)?,
+            Some(TraceFormat::Csv(columns)) => columns.call(text)?,
+            Some(TraceFormat::Keyless(why)) => return Err(why.clone()),
+            Some(TraceFormat::Access) => access::call(text, key)?,
+            Some(TraceFormat::Json) => json::call(text, key)?,
             None => {
-                let (format, call) = begin(text, key)?;
+                let (format, call) = detect_format(text, key)?;
                 match (self.format.insert(format), call) {
-                    (Format::Keyless(why), _) => return Err(why.clone()),
+                    (TraceFormat::Keyless(why), _) => return Err(why.clone()),
                     (_, None) => return Ok(None),
                     (_, Some(call)) => call,
                 }
@@ -207,40 +207,43 @@ impl<R: BufRead> Trace<R> {
         Ok(Some(call))
     }
 
-    fn hold(&mut self, call: Call) {
+    fn buffer(&mut self, call: TraceCall) {
         self.counts.calls += 1;
         self.counts.reordered += u64::from(call.unix_ns < self.newest_ns);
         self.newest_ns = self.newest_ns.max(call.unix_ns);
         // The sequence number keeps simultaneous calls in file order.
-        self.held.push(Reverse((call.unix_ns, self.counts.calls, call)));
+        self.buffered.push(Reverse((call.unix_ns, self.counts.calls, call)));
     }
 
-    fn cannot_read(&mut self, why: &str) {
+    fn count_unreadable(&mut self, why: &str) {
         self.counts.unreadable += 1;
-        if self.counts.told.len() < TOLD_MAX {
-            self.counts.told.push((self.counts.lines, why.to_owned()));
+        if self.counts.errors.len() < REPORTED_ERRORS_MAX {
+            self.counts.errors.push((self.counts.lines, why.to_owned()));
         }
     }
 }
 
 /// Detects the format from one line, and returns the call in that line, if any.
-fn begin(text: &str, key: Option<&str>) -> Result<(Format, Option<Call>), String> {
+fn detect_format(
+    text: &str,
+    key: Option<&str>,
+) -> Result<(TraceFormat, Option<TraceCall>), String> {
     if text.trim_start().starts_with('{') {
-        return Ok((Format::Json, Some(json::call(text, key)?)));
+        return Ok((TraceFormat::Json, Some(json::call(text, key)?)));
     }
     match access::call(text, key) {
-        Ok(call) => return Ok((Format::Access, Some(call))),
-        Err(why) if why != access::NOT_ONE => return Err(why),
+        Ok(call) => return Ok((TraceFormat::Access, Some(call))),
+        Err(why) if why != access::WRONG_FORMAT => return Err(why),
         Err(_) => {}
     }
-    match Columns::of_header(text, key) {
-        Some(Ok(columns)) => return Ok((Format::Csv(columns), None)),
-        Some(Err(why)) => return Ok((Format::Keyless(why), None)),
+    match CsvColumns::from_header(text, key) {
+        Some(Ok(columns)) => return Ok((TraceFormat::Csv(columns), None)),
+        Some(Err(why)) => return Ok((TraceFormat::Keyless(why), None)),
         None => {}
     }
-    let columns = Columns::usual(key)?;
+    let columns = CsvColumns::without_header(key)?;
     match columns.call(text) {
-        Ok(call) => Ok((Format::Csv(columns), Some(call))),
+        Ok(call) => Ok((TraceFormat::Csv(columns), Some(call))),
         Err(_) => {
             Err("it is neither a line of an access log, nor JSON, nor `time,key,endpoint,cost`"
                 .into())
@@ -249,14 +252,14 @@ fn begin(text: &str, key: Option<&str>) -> Result<(Format, Option<Call>), String
 }
 
 /// Shortens `text` and replaces control characters, so that a terminal can show it safely.
-pub(super) fn shown(text: &str) -> String {
-    let is_cut = text.chars().count() > SHOWN_CHARS_MAX;
+pub(super) fn printable_excerpt(text: &str) -> String {
+    let is_truncated = text.chars().count() > SHOWN_CHARS_MAX;
     let printable = |c: char| if c.is_control() { '\u{fffd}' } else { c };
-    let mut shown: String = text.chars().take(SHOWN_CHARS_MAX).map(printable).collect();
-    if is_cut {
-        shown.push('…');
+    let mut excerpt: String = text.chars().take(SHOWN_CHARS_MAX).map(printable).collect();
+    if is_truncated {
+        excerpt.push('…');
     }
-    shown
+    excerpt
 }
 
 /// Extracts `GET /search` from the request line `GET /search?q=x HTTP/1.1`.
@@ -280,11 +283,11 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str, key: Option<&str>) -> (Vec<Call>, Counts) {
+    fn read(text: &str, key: Option<&str>) -> (Vec<TraceCall>, TraceCounts) {
         read_bytes(text.as_bytes(), key)
     }
 
-    fn read_bytes(bytes: &[u8], key: Option<&str>) -> (Vec<Call>, Counts) {
+    fn read_bytes(bytes: &[u8], key: Option<&str>) -> (Vec<TraceCall>, TraceCounts) {
         let mut trace = Trace::new(bytes, key.map(ToOwned::to_owned));
         let mut calls = Vec::new();
         while let Some(call) = trace.next_call().expect("bytes can be read") {
@@ -293,12 +296,12 @@ mod tests {
         (calls, trace.counts().clone())
     }
 
-    fn seconds(calls: &[Call]) -> Vec<u64> {
+    fn seconds(calls: &[TraceCall]) -> Vec<u64> {
         calls.iter().map(|call| call.unix_ns / 1_000_000_000).collect()
     }
 
     #[test]
-    fn the_three_ways_of_writing_are_told_apart_by_the_first_line() {
+    fn detects_the_format_from_the_first_line() {
         let csv = "1,alice,GET /a,3\n2,bob\n";
         let access = "192.0.2.1 - - [01/Dec/2026:00:00:00 +0000] \"GET /a?b HTTP/1.1\" 200 5\n";
         let json = "{\"time\":\"2026-12-01T00:00:00Z\",\"remote_addr\":\"192.0.2.1\",\
@@ -309,7 +312,7 @@ mod tests {
         for text in [access, json] {
             let (calls, counts) = read(text, None);
             assert_eq!(counts.unreadable, 0, "{text}: {counts:?}");
-            let want = Call {
+            let want = TraceCall {
                 unix_ns: 1_796_083_200_000_000_000,
                 key: b"192.0.2.1".to_vec(),
                 endpoint: b"GET /a".to_vec(),
@@ -321,22 +324,22 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_cannot_be_read_are_counted_and_the_first_are_told() {
+    fn counts_unreadable_lines_and_reports_the_first_few() {
         let mut text = String::from("1,a\n\nrubbish\n2,\n3,a,/x,many\n");
         text.push_str(&"x\n".repeat(10));
         text.push_str("4,b\n");
         let (calls, counts) = read(&text, None);
         assert_eq!(seconds(&calls), [1, 4]);
         assert_eq!((counts.lines, counts.calls, counts.unreadable), (16, 2, 13));
-        assert_eq!(counts.told.len(), TOLD_MAX);
-        let (line, why) = &counts.told[0];
+        assert_eq!(counts.errors.len(), REPORTED_ERRORS_MAX);
+        let (line, why) = &counts.errors[0];
         assert_eq!((*line, why.contains("`rubbish`")), (3, true), "{why}");
-        assert!(counts.told[1].1.contains("key"), "{counts:?}");
-        assert!(counts.told[2].1.contains("cost"), "{counts:?}");
+        assert!(counts.errors[1].1.contains("key"), "{counts:?}");
+        assert!(counts.errors[2].1.contains("cost"), "{counts:?}");
     }
 
     #[test]
-    fn calls_are_put_in_order_and_those_of_one_time_stay_in_theirs() {
+    fn sorts_calls_stably_by_time() {
         let (calls, counts) = read("5,a\n3,b\n3,c\n4,d\n", None);
         let keys: Vec<_> = calls.iter().map(|call| call.key.as_slice()).collect();
         assert_eq!(
@@ -346,11 +349,12 @@ mod tests {
     }
 
     #[test]
-    fn a_call_beyond_what_is_held_counts_at_the_time_of_the_one_before() {
-        let mut text: String = (0..=HELD_MAX).map(|call| format!("{},a\n", 1_000 + call)).collect();
+    fn a_call_too_late_to_reorder_takes_the_previous_time() {
+        let mut text: String =
+            (0..=REORDER_LEN_MAX).map(|call| format!("{},a\n", 1_000 + call)).collect();
         text.push_str("7,late\n");
         let (calls, counts) = read(&text, None);
-        assert_eq!((counts.reordered, counts.late, calls.len()), (1, 1, HELD_MAX + 2));
+        assert_eq!((counts.reordered, counts.late, calls.len()), (1, 1, REORDER_LEN_MAX + 2));
         let late = calls.iter().find(|call| call.key == b"late").expect("it counts");
         assert_eq!(late.unix_ns, 1_001_000_000_000);
         assert!(calls.is_sorted_by_key(|call| call.unix_ns));
@@ -374,25 +378,25 @@ mod tests {
         for key in [None, Some("user")] {
             let (calls, counts) = read("time,cost,client\n1,5,alice\n2,5,bob\n", key);
             assert_eq!((calls.len(), counts.unreadable, counts.lines), (0, 3, 3), "{calls:?}");
-            assert!(counts.told[0].1.contains("`--key NAME`"), "{counts:?}");
+            assert!(counts.errors[0].1.contains("`--key NAME`"), "{counts:?}");
         }
     }
 
     #[test]
-    fn a_log_whose_first_lines_lack_the_key_is_one() {
+    fn detects_a_log_whose_first_lines_lack_the_key() {
         let line = |user| {
             format!("192.0.2.1 - {user} [01/Dec/2026:00:00:00 +0000] \"GET / HTTP/1.1\" 200 5\n")
         };
         let text = [line("-"), line("alice")].concat();
         let (calls, counts) = read(&text, Some("user"));
         assert_eq!((calls.len(), calls[0].key.as_slice()), (1, &b"alice"[..]));
-        assert!(counts.told[0].1.starts_with("it has no user: "), "{counts:?}");
+        assert!(counts.errors[0].1.starts_with("it has no user: "), "{counts:?}");
         let (_, counts) = read(&text, Some("cookie"));
-        assert!(counts.told[0].1.contains("an access log has no field `cookie`"), "{counts:?}");
+        assert!(counts.errors[0].1.contains("an access log has no field `cookie`"), "{counts:?}");
     }
 
     #[test]
-    fn every_part_of_a_call_that_is_held_is_bounded() {
+    fn drops_an_overlong_address() {
         let long = "x".repeat(ADDRESS_BYTES_MAX + 1);
         let access =
             format!("{long} - alice [01/Dec/2026:00:00:00 +0000] \"GET / HTTP/1.1\" 200 5\n");

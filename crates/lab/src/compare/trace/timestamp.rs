@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_time_is_refused() {
+    fn rejects_invalid_times() {
         for text in [
             "",
             "-1",
@@ -171,12 +171,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_is_too_much(text in "\\PC{0,40}") {
+        fn no_text_panics(text in "\\PC{0,40}") {
             let _ = (parse(&text), parse_log(&text));
         }
 
         #[test]
-        fn unix_times_come_through(seconds in 0_u64..18_000_000_000, ns in 0_u64..1_000_000_000) {
+        fn unix_times_round_trip(seconds in 0_u64..18_000_000_000, ns in 0_u64..1_000_000_000) {
             prop_assert_eq!(parse(&format!("{seconds}.{ns:09}")), Ok(seconds * 1_000_000_000 + ns));
         }
     }

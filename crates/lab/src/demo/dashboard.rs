@@ -5,14 +5,14 @@ use ratatui::layout::Rect;
 use ratatui::style::{Modifier, Style};
 
 use super::MEMBERS_MAX;
-use super::chart::{Chart, Ink, rows_below_limit};
+use super::chart::{Chart, Palette, rows_below_limit};
+use super::event_log::DemoEventLog;
+use super::format::{letter, seconds, tenths};
 use super::pen::{Pen, bold, dim, right};
 use super::script::Action;
-use super::story::Story;
-use super::table::Table;
-use super::tally::{Figures, SLOT_NS, SLOTS_PER_S};
-use super::view::World;
-use super::words::{letter, seconds, tenths};
+use super::table::NodeTable;
+use super::tally::{DemoFigures, SLOT_NS, SLOTS_PER_S};
+use super::view::FleetView;
 use crate::number::grouped;
 
 /// From this terminal width on, a chart column is one slot of 100 ms instead of two.
@@ -41,13 +41,13 @@ const KEYS: [(&str, &str); 8] = [
 
 /// The data of one frame.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Picture<'a> {
+pub(super) struct Dashboard<'a> {
     pub(super) now_ns: u64,
     /// The clients' statistics.
-    pub(super) figures: &'a Figures,
+    pub(super) figures: &'a DemoFigures,
     /// The nodes' own status.
-    pub(super) world: World<'a>,
-    pub(super) story: &'a Story,
+    pub(super) fleet_view: FleetView<'a>,
+    pub(super) event_log: &'a DemoEventLog,
     /// The script's next action and its time in milliseconds, if any.
     pub(super) next: Option<(u64, Action)>,
     /// Whether the traffic has started.
@@ -56,16 +56,16 @@ pub(super) struct Picture<'a> {
 
 /// The presentation of the dashboard.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Look {
-    pub(super) ink: Ink,
+pub(super) struct DashboardStyle {
+    pub(super) palette: Palette,
     /// The node that key presses apply to. `None` means that the output is not interactive.
     pub(super) selected: Option<usize>,
 }
 
-impl Picture<'_> {
+impl Dashboard<'_> {
     /// Draws as much of the dashboard as fits into `area`.
-    pub(super) fn draw(&self, look: Look, area: Rect, buffer: &mut Buffer) {
-        let nodes = u16::try_from(self.world.nodes.len()).expect("a demo has few nodes");
+    pub(super) fn draw(&self, appearance: DashboardStyle, area: Rect, buffer: &mut Buffer) {
+        let nodes = u16::try_from(self.fleet_view.nodes.len()).expect("a demo has few nodes");
         let fixed = ROWS_FIXED.saturating_add(nodes);
         let left = area.height.saturating_sub(fixed);
         if area.width < WIDTH_MIN || left < ROWS_LEFT_MIN {
@@ -89,23 +89,23 @@ impl Picture<'_> {
         });
         let [title, legend, chart, marks, _, table, _, sums, _, events, keys] = rows;
         self.draw_title(title, buffer);
-        self.draw_legend(look.ink, legend, buffer);
-        self.draw_chart(look.ink, chart, buffer);
+        self.draw_legend(appearance.palette, legend, buffer);
+        self.draw_chart(appearance.palette, chart, buffer);
         self.draw_marks(marks, buffer);
-        Table { picture: self, look }.draw(table, buffer);
-        self.draw_sums(look.ink, sums, buffer);
+        NodeTable { dashboard: self, appearance }.draw(table, buffer);
+        self.draw_sums(appearance.palette, sums, buffer);
         self.draw_events(events, buffer);
-        if look.selected.is_some() {
+        if appearance.selected.is_some() {
             draw_keys(keys, buffer);
         }
     }
 
     fn draw_title(&self, area: Rect, buffer: &mut Buffer) {
-        let offer = self.figures.offer();
-        let nodes = self.world.nodes.len();
+        let limit = self.figures.limit();
+        let nodes = self.fleet_view.nodes.len();
         let what = format!(
             "{nodes} nodes in this process hold one limit: {}/s, burst {}",
-            offer.per_s, offer.burst
+            limit.per_s, limit.burst
         );
         let time = if self.has_begun {
             seconds(self.figures.elapsed_ms(self.now_ns))
@@ -117,36 +117,36 @@ impl Picture<'_> {
         pen.skip(1).put("rlnode demo", bold()).skip(3).put(&what, Style::new());
     }
 
-    fn draw_legend(&self, ink: Ink, area: Rect, buffer: &mut Buffer) {
+    fn draw_legend(&self, palette: Palette, area: Rect, buffer: &mut Buffer) {
         let ms = slots_per_column(area) * SLOT_NS / 1_000_000;
         let mut pen = Pen::new(area, buffer);
         pen.skip(1).put(&format!("admitted per {ms} ms"), dim()).skip(2);
-        for node in 0..self.world.nodes.len() {
-            pen.put(ink.block(node), ink.node(node))
+        for node in 0..self.fleet_view.nodes.len() {
+            pen.put(palette.block(node), palette.node(node))
                 .skip(1)
                 .put(letter(node), Style::new())
                 .skip(2);
         }
-        pen.put("▁", ink.limit()).skip(1).put("limit", Style::new());
+        pen.put("▁", palette.limit()).skip(1).put("limit", Style::new());
         if let Some((at_ms, action)) = self.next {
             right(inner(area), &format!("next: {} {action}", seconds(at_ms)), dim(), buffer);
         }
     }
 
-    fn draw_chart(&self, ink: Ink, area: Rect, buffer: &mut Buffer) {
-        let per_s = self.figures.offer().per_s;
+    fn draw_chart(&self, palette: Palette, area: Rect, buffer: &mut Buffer) {
+        let per_s = self.figures.limit().per_s;
         let line = rows_below_limit(area.height);
         let top = per_s * u64::from(area.height) / u64::from(line);
         for (row, value) in [(0, 0), (line, per_s), (area.height - 1, top)] {
             let text = if value == 0 { "0".to_owned() } else { format!("{value}/s") };
-            let style = if row == line { ink.limit() } else { dim() };
+            let style = if row == line { palette.limit() } else { dim() };
             let y = area.bottom() - 1 - row;
             right(Rect { y, height: 1, width: GUTTER - 1, ..area }, &text, style, buffer);
         }
         let slots = slots_per_column(area);
         let area = chart_area(area);
         let columns = self.columns(slots, area.width);
-        Chart { columns: &columns, limit: per_s * slots / SLOTS_PER_S, ink }.draw(area, buffer);
+        Chart { columns: &columns, limit: per_s * slots / SLOTS_PER_S, palette }.draw(area, buffer);
     }
 
     /// Sums the admitted calls into completed columns of `slots` slots each, oldest first.
@@ -173,7 +173,7 @@ impl Picture<'_> {
         }
         let over = self.figures.number(self.now_ns) / slots;
         let mut free = area.right();
-        for event in self.story.events().rev() {
+        for event in self.event_log.events().rev() {
             let Some(mark) = &event.mark else { continue };
             let column = event.at_ms * 1_000_000 / (SLOT_NS * slots);
             let age = over.saturating_sub(column);
@@ -197,43 +197,44 @@ impl Picture<'_> {
         }
     }
 
-    fn draw_sums(&self, ink: Ink, area: Rect, buffer: &mut Buffer) {
-        let offer = self.figures.offer();
+    fn draw_sums(&self, palette: Palette, area: Rect, buffer: &mut Buffer) {
+        let limit = self.figures.limit();
         let totals = self.figures.totals();
         let allowance = self.figures.allowance(self.now_ns);
-        let worst = self.figures.worst_excess_milli();
+        let worst = self.figures.worst_overshoot_milli();
         let mut pen = Pen::new(Rect { height: 1, ..area }, buffer);
-        let style = if totals.admitted > allowance { ink.alarming() } else { ink.well() };
+        let style =
+            if totals.admitted > allowance { palette.alarming() } else { palette.healthy() };
         pen.skip(1).put(&grouped(totals.admitted), style.add_modifier(Modifier::BOLD));
         let of = format!(
             " admitted, of {} = {} + {}/s x {}; a central limiter {}",
             grouped(allowance),
-            offer.burst,
-            offer.per_s,
+            limit.burst,
+            limit.per_s,
             seconds(self.figures.elapsed_ms(self.now_ns)),
             grouped(self.figures.central_admitted())
         );
         pen.put(&of, Style::new());
         let mut pen = Pen::new(Rect { y: area.y + 1, height: 1, ..area }, buffer);
-        let style = if worst > 0 { ink.limit() } else { ink.well() };
+        let style = if worst > 0 { palette.limit() } else { palette.healthy() };
         pen.skip(1).put(&tenths(worst), style.add_modifier(Modifier::BOLD));
         let rest = format!(
             " above the limit in the worst window; {} denied ({} share), {} deferred",
             grouped(totals.denied_limit + totals.denied_share),
             grouped(totals.denied_share),
-            grouped(totals.held)
+            grouped(totals.deferred)
         );
         pen.put(&rest, Style::new());
     }
 
     fn draw_events(&self, area: Rect, buffer: &mut Buffer) {
         let count = usize::from(area.height);
-        let mut latest: Vec<_> = self.story.events().rev().take(count).collect();
+        let mut latest: Vec<_> = self.event_log.events().rev().take(count).collect();
         latest.reverse();
         let rows = area.top()..area.bottom();
         let last = latest.len().saturating_sub(1);
-        for (place, (y, event)) in rows.zip(latest).enumerate() {
-            let style = if place == last { Style::new() } else { dim() };
+        for (position, (y, event)) in rows.zip(latest).enumerate() {
+            let style = if position == last { Style::new() } else { dim() };
             Pen::new(Rect { y, height: 1, ..area }, buffer).put(&event.whole_line(), style);
         }
     }
@@ -267,20 +268,20 @@ mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    use super::super::OFFER;
-    use super::super::tally::{Kind, Tally};
+    use super::super::LIMIT;
+    use super::super::tally::{CallOrigin, CallTally};
     use super::super::view::NodeView;
-    use super::super::view::tests::{up, whole};
+    use super::super::view::tests::{connected, up};
     use super::*;
 
     const BEGAN_NS: u64 = 5_000_000_000;
     const AFTER_NS: u64 = 4_000_000_000;
-    const CUT: [bool; 3] = [false, false, true];
-    const LOOK: Look = Look { ink: Ink::Colour, selected: Some(2) };
+    const ISOLATED: [bool; 3] = [false, false, true];
+    const STYLE: DashboardStyle = DashboardStyle { palette: Palette::Colour, selected: Some(2) };
 
     /// Four seconds of 30, 60 and 120 calls per second, plus 90 calls at 1.5 s and one denial.
-    fn tally() -> Tally {
-        let mut tally = Tally::new(OFFER, BEGAN_NS).expect("a limit");
+    fn tally() -> CallTally {
+        let mut tally = CallTally::new(LIMIT, BEGAN_NS).expect("a limit");
         let mut calls: Vec<(u64, usize)> = Vec::new();
         for (node, per_s) in [30, 60, 120].into_iter().enumerate() {
             calls.extend((0..per_s * 4).map(|call| (call * 1_000_000_000 / per_s, node)));
@@ -288,38 +289,47 @@ mod tests {
         calls.extend((0..90).map(|_| (1_500_000_000, 1)));
         calls.sort_unstable();
         for (at_ns, node) in calls {
-            tally.asked(BEGAN_NS + at_ns, node, Kind::Steady);
-            tally.answered(BEGAN_NS + at_ns, node, Kind::Steady, Reason::Ok, false);
+            tally.record_call(BEGAN_NS + at_ns, node, CallOrigin::Steady);
+            tally.record_decision(BEGAN_NS + at_ns, node, CallOrigin::Steady, Reason::Ok, false);
         }
-        tally.answered(BEGAN_NS + AFTER_NS, 0, Kind::Steady, Reason::Share, true);
+        tally.record_decision(BEGAN_NS + AFTER_NS, 0, CallOrigin::Steady, Reason::Share, true);
         tally
     }
 
-    fn story() -> Story {
-        let mut story = Story::default();
-        story.tell(0, "too early to be seen".to_owned());
-        story.begin(1_500, Action::Burst, "burst".to_owned());
-        story.begin(2_400, Action::Cut(2), "cut C off".to_owned());
-        story
+    fn event_log() -> DemoEventLog {
+        let mut event_log = DemoEventLog::default();
+        event_log.note(0, "too early to be seen".to_owned());
+        event_log.begin(1_500, Action::Burst, "burst".to_owned());
+        event_log.begin(2_400, Action::Isolate(2), "cut C off".to_owned());
+        event_log
     }
 
     /// Calls `act` with the dashboard of `nodes` after four seconds.
-    fn with_picture<T>(nodes: &[NodeView], begun: bool, act: impl FnOnce(&Picture<'_>) -> T) -> T {
-        let (tally, story) = (tally(), story());
-        act(&Picture {
+    fn with_dashboard<T>(
+        nodes: &[NodeView],
+        begun: bool,
+        act: impl FnOnce(&Dashboard<'_>) -> T,
+    ) -> T {
+        let (tally, event_log) = (tally(), event_log());
+        act(&Dashboard {
             now_ns: BEGAN_NS + AFTER_NS,
             figures: tally.figures(),
-            world: World { nodes, cut: &CUT },
-            story: &story,
-            next: Some((5_000, Action::Heal(2))),
+            fleet_view: FleetView { nodes, isolated: &ISOLATED },
+            event_log: &event_log,
+            next: Some((5_000, Action::Reconnect(2))),
             has_begun: begun,
         })
     }
 
-    fn lines(picture: &Picture<'_>, width: u16, height: u16, look: Look) -> Vec<String> {
+    fn lines(
+        dashboard: &Dashboard<'_>,
+        width: u16,
+        height: u16,
+        appearance: DashboardStyle,
+    ) -> Vec<String> {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("a terminal");
         let draw = |frame: &mut ratatui::Frame<'_>| {
-            picture.draw(look, frame.area(), frame.buffer_mut());
+            dashboard.draw(appearance, frame.area(), frame.buffer_mut());
         };
         terminal.draw(draw).expect("it is drawn");
         let buffer = terminal.backend().buffer();
@@ -327,8 +337,13 @@ mod tests {
         (0..height).map(|y| row(y).trim_end().to_owned()).collect()
     }
 
-    fn drawn(height: u16, look: Look, nodes: &[NodeView], begun: bool) -> Vec<String> {
-        with_picture(nodes, begun, |picture| lines(picture, 80, height, look))
+    fn drawn(
+        height: u16,
+        appearance: DashboardStyle,
+        nodes: &[NodeView],
+        begun: bool,
+    ) -> Vec<String> {
+        with_dashboard(nodes, begun, |dashboard| lines(dashboard, 80, height, appearance))
     }
 
     fn split() -> [NodeView; 3] {
@@ -358,37 +373,39 @@ mod tests {
   1.5 s  burst
   2.4 s  cut C off
  b burst  l lull  c cut  h heal  k kill  j join  Tab node  q quit";
-        let lines = drawn(20, LOOK, &split(), true);
+        let lines = drawn(20, STYLE, &split(), true);
         assert_eq!(format!("\n{}", lines.join("\n")), want);
     }
 
     #[test]
-    fn no_size_of_a_terminal_and_no_number_of_nodes_is_too_much() {
+    fn draws_at_any_terminal_size_and_node_count() {
         let nodes =
             [up(5, &[1, 2, 3, 4]), NodeView::dead(), NodeView::default(), up(5, &[]), up(5, &[])];
         for members in 2..=MEMBERS_MAX {
-            with_picture(&nodes[..members], true, |picture| {
+            with_dashboard(&nodes[..members], true, |dashboard| {
                 for width in (0..130).step_by(7) {
                     for height in (0..44).step_by(3) {
-                        lines(picture, width, height, LOOK);
+                        lines(dashboard, width, height, STYLE);
                     }
                 }
             });
         }
-        let told = with_picture(&whole(), true, |picture| lines(picture, 43, 30, LOOK));
-        assert_eq!(told[0], "44 x 17 is the minimum size");
+        let notice =
+            with_dashboard(&connected(), true, |dashboard| lines(dashboard, 43, 30, STYLE));
+        assert_eq!(notice[0], "44 x 17 is the minimum size");
     }
 
     #[test]
-    fn before_the_calls_begin_it_says_what_is_waited_for() {
-        let lines = drawn(20, LOOK, &[NodeView::default(); 3], false);
+    fn shows_that_the_cluster_is_forming() {
+        let lines = drawn(20, STYLE, &[NodeView::default(); 3], false);
         assert!(lines[0].ends_with("forming the cluster ..."), "{lines:#?}");
         assert!(lines[9].contains("starting"), "{lines:#?}");
     }
 
     #[test]
     fn without_colours_the_nodes_differ_by_shade() {
-        let lines = drawn(26, Look { ink: Ink::Plain, ..LOOK }, &whole(), true);
+        let lines =
+            drawn(26, DashboardStyle { palette: Palette::Plain, ..STYLE }, &connected(), true);
         assert!(lines[1].contains("█ A  ▒ B  ░ C"), "{lines:#?}");
         let chart = lines[2..10].concat();
         assert!(["█", "▒", "░"].iter().all(|shade| chart.contains(shade)), "{lines:#?}");

@@ -11,7 +11,7 @@ use server::certificate::{Authority, Files, SECRET_BYTES, new_authority};
 use server::{clock, environment};
 
 use super::DemoError;
-use super::words::node_name;
+use super::format::node_name;
 
 /// The validity of a certificate, longer than any demo.
 const DAYS: u32 = 2;
@@ -20,12 +20,12 @@ const FOLDERS_MAX: u32 = 100;
 
 /// The certificates and keys of all nodes.
 #[derive(Debug)]
-pub(super) struct Papers {
+pub(super) struct DemoCertificates {
     authority: String,
     nodes: Vec<Files>,
 }
 
-impl Papers {
+impl DemoCertificates {
     /// Creates an authority and certificates for `members` nodes.
     ///
     /// # Errors
@@ -47,9 +47,9 @@ impl Papers {
     ///
     /// # Errors
     /// Fails if the directory or a file cannot be created.
-    pub(super) fn lay_out(&self, index: usize) -> Result<LaidOut, DemoError> {
+    pub(super) fn write_files(&self, index: usize) -> Result<TempTlsFiles, DemoError> {
         let folder =
-            Folder::new().map_err(|error| DemoError::System("temporary directory", error))?;
+            PrivateDir::new().map_err(|error| DemoError::System("temporary directory", error))?;
         let write = |name: &str, text: &str| {
             let path = folder.0.join(name);
             write_private(&path, text).map(|()| path)
@@ -64,22 +64,22 @@ impl Papers {
             })
         })();
         let files = written.map_err(|error| DemoError::System("temporary file", error))?;
-        Ok(LaidOut { files, _folder: folder })
+        Ok(TempTlsFiles { files, _folder: folder })
     }
 }
 
 /// Files that a node can read. Dropping it removes them.
 #[derive(Debug)]
-pub(super) struct LaidOut {
+pub(super) struct TempTlsFiles {
     pub(super) files: TlsFiles,
-    _folder: Folder,
+    _folder: PrivateDir,
 }
 
 /// A directory that only this user can enter. Dropping it removes it with its contents.
 #[derive(Debug)]
-struct Folder(PathBuf);
+struct PrivateDir(PathBuf);
 
-impl Folder {
+impl PrivateDir {
     fn new() -> io::Result<Self> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         let temporary = environment::of_process().temporary_directory;
@@ -98,7 +98,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for PrivateDir {
     fn drop(&mut self) {
         // On failure, the system's cleanup of temporary files takes over.
         let _ = fs::remove_dir_all(&self.0);
@@ -118,15 +118,15 @@ mod tests {
 
     #[test]
     fn files_are_private_and_gone_when_they_were_read() {
-        let papers = Papers::new(2).expect("certificates");
-        let laid_out = papers.lay_out(1).expect("files");
-        let folder = laid_out.files.key.parent().expect("a folder").to_owned();
+        let certificates = DemoCertificates::new(2).expect("certificates");
+        let temp_files = certificates.write_files(1).expect("files");
+        let folder = temp_files.files.key.parent().expect("a folder").to_owned();
         let mode =
             |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
-        assert_eq!((mode(&folder), mode(&laid_out.files.key)), (0o700, 0o600));
-        let credentials = member::tls::Credentials::load(&laid_out.files).expect("valid files");
+        assert_eq!((mode(&folder), mode(&temp_files.files.key)), (0o700, 0o600));
+        let credentials = member::tls::Credentials::load(&temp_files.files).expect("valid files");
         assert_eq!(credentials.identity(), &member::tls::Identity::Named("b".to_owned()));
-        drop(laid_out);
+        drop(temp_files);
         assert!(!folder.exists());
     }
 }

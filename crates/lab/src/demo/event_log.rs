@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
+use super::format::{duration, seconds};
 use super::script::Action;
 use super::tally::Burst;
-use super::view::World;
-use super::words::{duration, seconds};
+use super::view::FleetView;
 use crate::number::grouped;
 
 /// Events that are kept; older ones are dropped.
@@ -15,7 +15,7 @@ const BURST_MS_MAX: u64 = 2_000;
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Event {
+pub(super) struct DemoEvent {
     /// Number of the event, from 0.
     pub(super) number: u64,
     /// When, in milliseconds since the calls began.
@@ -25,25 +25,25 @@ pub(super) struct Event {
     /// The short label below the chart. `None` means that the event changed nothing.
     pub(super) mark: Option<String>,
     /// `None` until an outcome is observed.
-    pub(super) outcome: Option<Outcome>,
+    pub(super) outcome: Option<EventOutcome>,
 }
 
 /// The observed effect of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Outcome {
+pub(super) struct EventOutcome {
     /// The time since the event, in milliseconds.
     pub(super) after_ms: u64,
     /// The description.
     pub(super) what: String,
 }
 
-impl Event {
-    /// `7.0 s  cut C off`.
+impl DemoEvent {
+    /// `7.0 s  isolated C off`.
     pub(super) fn line(&self) -> String {
         format!("{:>7}  {}", seconds(self.at_ms), self.what)
     }
 
-    /// Formats the outcome, if any: `7.5 s  0.6 s after cut C: A and B hold 2/3, C 1/3`.
+    /// Formats the outcome, if any: `7.5 s  0.6 s after isolated C: A and B hold 2/3, C 1/3`.
     pub(super) fn outcome_line(&self) -> Option<String> {
         let outcome = self.outcome.as_ref()?;
         let at = seconds(self.at_ms + outcome.after_ms);
@@ -64,8 +64,8 @@ impl Event {
 
 /// The most recent events.
 #[derive(Debug, Default)]
-pub(super) struct Story {
-    events: VecDeque<Event>,
+pub(super) struct DemoEventLog {
+    events: VecDeque<DemoEvent>,
     /// The number of events so far, including dropped ones.
     count: u64,
     /// The event after which the cluster has not settled yet, if any.
@@ -74,9 +74,9 @@ pub(super) struct Story {
     burst: Option<u64>,
 }
 
-impl Story {
+impl DemoEventLog {
     /// Logs a message about an event that changed nothing.
-    pub(super) fn tell(&mut self, at_ms: u64, what: String) {
+    pub(super) fn note(&mut self, at_ms: u64, what: String) {
         self.add(at_ms, what, None);
     }
 
@@ -86,7 +86,7 @@ impl Story {
         match action {
             Action::Lull | Action::Quit => {}
             Action::Burst => self.burst = Some(number),
-            Action::Cut(_) | Action::Heal(_) | Action::Kill(_) | Action::Join(_) => {
+            Action::Isolate(_) | Action::Reconnect(_) | Action::Kill(_) | Action::Join(_) => {
                 if let Some(earlier) = self.unsettled.replace(number) {
                     self.settle(earlier, at_ms, "the next event began".to_owned());
                 }
@@ -100,15 +100,15 @@ impl Story {
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();
         }
-        self.events.push_back(Event { number, at_ms, what, mark, outcome: None });
+        self.events.push_back(DemoEvent { number, at_ms, what, mark, outcome: None });
         number
     }
 
     /// Records the outcomes that have become visible.
-    pub(super) fn observe(&mut self, now_ms: u64, world: &World<'_>, burst: Burst) {
-        if let Some(number) = self.unsettled.filter(|_| world.is_settled()) {
+    pub(super) fn observe(&mut self, now_ms: u64, fleet_view: &FleetView<'_>, burst: Burst) {
+        if let Some(number) = self.unsettled.filter(|_| fleet_view.is_settled()) {
             self.unsettled = None;
-            self.settle(number, now_ms, world.parts());
+            self.settle(number, now_ms, fleet_view.quotas());
         }
         let began_ms = self.burst.and_then(|number| self.event(number)).map_or(0, |it| it.at_ms);
         let is_over =
@@ -132,18 +132,18 @@ impl Story {
     }
 
     /// All events that are kept, the latest last.
-    pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
+    pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &DemoEvent> {
         self.events.iter()
     }
 
-    fn event(&self, number: u64) -> Option<&Event> {
+    fn event(&self, number: u64) -> Option<&DemoEvent> {
         self.events.iter().find(|event| event.number == number)
     }
 
     fn settle(&mut self, number: u64, now_ms: u64, what: String) {
         if let Some(event) = self.events.iter_mut().find(|event| event.number == number) {
             let after_ms = now_ms.saturating_sub(event.at_ms);
-            event.outcome = Some(Outcome { after_ms, what });
+            event.outcome = Some(EventOutcome { after_ms, what });
         }
     }
 }
@@ -151,80 +151,92 @@ impl Story {
 #[cfg(test)]
 mod tests {
     use super::super::view::NodeView;
-    use super::super::view::tests::{up, whole};
+    use super::super::view::tests::{connected, up};
     use super::*;
 
-    const NO_CUT: [bool; 3] = [false; 3];
-    const C_CUT: [bool; 3] = [false, false, true];
+    const NONE_ISOLATED: [bool; 3] = [false; 3];
+    const C_ISOLATED: [bool; 3] = [false, false, true];
 
-    fn lines(story: &Story) -> Vec<String> {
-        story.events().map(Event::whole_line).collect()
+    fn lines(event_log: &DemoEventLog) -> Vec<String> {
+        event_log.events().map(DemoEvent::whole_line).collect()
     }
 
     #[test]
-    fn a_cut_is_told_with_who_holds_what_and_when() {
-        let mut story = Story::default();
-        story.begin(7_000, Action::Cut(2), "cut C off".to_owned());
-        story.observe(7_100, &World { nodes: &whole(), cut: &C_CUT }, Burst::default());
-        assert!(story.is_open());
-        assert_eq!(lines(&story), ["  7.0 s  cut C off"]);
+    fn a_partition_is_logged_with_its_quotas_and_delay() {
+        let mut event_log = DemoEventLog::default();
+        event_log.begin(7_000, Action::Isolate(2), "cut C off".to_owned());
+        event_log.observe(
+            7_100,
+            &FleetView { nodes: &connected(), isolated: &C_ISOLATED },
+            Burst::default(),
+        );
+        assert!(event_log.is_open());
+        assert_eq!(lines(&event_log), ["  7.0 s  cut C off"]);
         let nodes = [up(3, &[1]), up(3, &[0]), up(3, &[])];
-        story.observe(7_515, &World { nodes: &nodes, cut: &C_CUT }, Burst::default());
-        assert!(!story.is_open());
-        assert_eq!(lines(&story), ["  7.0 s  cut C off; 0.6 s later A and B hold 2/3, C 1/3"]);
-        let event = story.events().next().expect("an event");
+        event_log.observe(
+            7_515,
+            &FleetView { nodes: &nodes, isolated: &C_ISOLATED },
+            Burst::default(),
+        );
+        assert!(!event_log.is_open());
+        assert_eq!(lines(&event_log), ["  7.0 s  cut C off; 0.6 s later A and B hold 2/3, C 1/3"]);
+        let event = event_log.events().next().expect("an event");
         let want = "  7.5 s  0.6 s after cut C: A and B hold 2/3, C 1/3";
         assert_eq!(event.outcome_line().as_deref(), Some(want));
     }
 
     #[test]
-    fn what_comes_too_soon_after_another_overtakes_it() {
-        let mut story = Story::default();
-        story.begin(1_000, Action::Kill(1), "kill B".to_owned());
-        story.begin(1_200, Action::Join(1), "start B".to_owned());
-        story.observe(
+    fn a_new_event_supersedes_an_unsettled_one() {
+        let mut event_log = DemoEventLog::default();
+        event_log.begin(1_000, Action::Kill(1), "kill B".to_owned());
+        event_log.begin(1_200, Action::Join(1), "start B".to_owned());
+        event_log.observe(
             1_300,
-            &World { nodes: &[NodeView::dead(); 3], cut: &NO_CUT },
+            &FleetView { nodes: &[NodeView::dead(); 3], isolated: &NONE_ISOLATED },
             Burst::default(),
         );
         let want = [
             "  1.0 s  kill B; 0.2 s later the next event began",
             "  1.2 s  start B; 0.1 s later no node is running",
         ];
-        assert_eq!(lines(&story), want);
+        assert_eq!(lines(&event_log), want);
     }
 
     #[test]
-    fn a_burst_is_told_when_all_is_answered_or_too_late() {
-        let mut story = Story::default();
-        let nodes = whole();
-        let world = World { nodes: &nodes, cut: &NO_CUT };
+    fn a_burst_ends_when_answered_or_timed_out() {
+        let mut event_log = DemoEventLog::default();
+        let nodes = connected();
+        let fleet_view = FleetView { nodes: &nodes, isolated: &NONE_ISOLATED };
         let mut burst = Burst { calls: 600, answered: 599, admitted: 187, central: 188 };
-        story.begin(4_500, Action::Burst, "burst".to_owned());
-        story.observe(4_600, &world, burst);
-        assert!(story.is_in_burst());
+        event_log.begin(4_500, Action::Burst, "burst".to_owned());
+        event_log.observe(4_600, &fleet_view, burst);
+        assert!(event_log.is_in_burst());
         burst.answered = 600;
-        story.observe(4_610, &world, burst);
+        event_log.observe(4_610, &fleet_view, burst);
         let want = "  4.5 s  burst; 0.2 s later 187 had passed (central: 188)";
-        assert_eq!(lines(&story), [want]);
-        story.begin(9_000, Action::Burst, "burst".to_owned());
+        assert_eq!(lines(&event_log), [want]);
+        event_log.begin(9_000, Action::Burst, "burst".to_owned());
         burst.answered = 400;
-        story.observe(11_000, &world, burst);
-        assert!(story.is_in_burst());
-        story.observe(11_001, &world, burst);
-        assert!(!story.is_in_burst());
+        event_log.observe(11_000, &fleet_view, burst);
+        assert!(event_log.is_in_burst());
+        event_log.observe(11_001, &fleet_view, burst);
+        assert!(!event_log.is_in_burst());
     }
 
     #[test]
     fn old_events_are_dropped_and_their_outcome_with_them() {
-        let mut story = Story::default();
-        story.begin(1, Action::Kill(0), "kill A".to_owned());
+        let mut event_log = DemoEventLog::default();
+        event_log.begin(1, Action::Kill(0), "kill A".to_owned());
         for _ in 0..EVENTS_MAX {
-            story.tell(2, "nothing".to_owned());
+            event_log.note(2, "nothing".to_owned());
         }
-        story.observe(3, &World { nodes: &whole(), cut: &NO_CUT }, Burst::default());
-        assert_eq!(story.events().count(), EVENTS_MAX);
-        assert!(story.events().all(|event| event.outcome.is_none() && event.mark.is_none()));
-        assert!(!story.is_open());
+        event_log.observe(
+            3,
+            &FleetView { nodes: &connected(), isolated: &NONE_ISOLATED },
+            Burst::default(),
+        );
+        assert_eq!(event_log.events().count(), EVENTS_MAX);
+        assert!(event_log.events().all(|event| event.outcome.is_none() && event.mark.is_none()));
+        assert!(!event_log.is_open());
     }
 }

@@ -15,22 +15,22 @@ const SLOT_NS: u64 = 1_000_000_000;
 /// Fails if the trace is unreadable or contains no valid call.
 pub fn run_trace(
     trace: &mut Trace<impl BufRead>,
-    numbers: &Numbers,
+    parameters: &Numbers,
     algorithms: &[Algorithm],
 ) -> io::Result<Comparison> {
-    let Some(first) = trace.next_call()? else { return Err(nothing_in(trace)) };
+    let Some(first) = trace.next_call()? else { return Err(no_calls_error(trace)) };
     let start_unix_ns = first.unix_ns;
     let lane = |algorithm: &Algorithm| {
-        (*algorithm, Lane::new(*algorithm, numbers, start_unix_ns, SLOT_NS))
+        (*algorithm, Lane::new(*algorithm, parameters, start_unix_ns, SLOT_NS))
     };
     let mut lanes: Vec<_> = algorithms.iter().map(lane).collect();
     let (mut calls, mut last_unix_ns) = (0, start_unix_ns);
     let mut next = Some(first);
     while let Some(call) = next {
-        let asked = Call { unix_ns: call.unix_ns, key: &call.key, cost: call.cost };
+        let request = Call { unix_ns: call.unix_ns, key: &call.key, cost: call.cost };
         for lane in lanes.iter_mut().filter_map(|(_, lane)| lane.as_mut().ok()) {
             // The trace reader keeps keys within the limiter's bounds.
-            lane.handle_call(&asked).map_err(io::Error::other)?;
+            lane.handle_call(&request).map_err(io::Error::other)?;
         }
         calls += 1;
         last_unix_ns = call.unix_ns;
@@ -42,9 +42,9 @@ pub fn run_trace(
 }
 
 /// Builds the error for a trace without valid calls.
-pub(super) fn nothing_in<R: BufRead>(trace: &Trace<R>) -> io::Error {
+pub(super) fn no_calls_error<R: BufRead>(trace: &Trace<R>) -> io::Error {
     let counts = trace.counts();
-    let why = match counts.told.first() {
+    let why = match counts.errors.first() {
         Some((line, why)) => {
             format!("none of its {} lines is a valid call; line {line}: {why}", counts.lines)
         }
@@ -59,12 +59,12 @@ mod tests {
 
     use super::*;
 
-    const NUMBERS: Numbers =
+    const PARAMETERS: Numbers =
         Numbers { rate: Rate { count: 2, period_ns: 10_000_000_000 }, burst: 2 };
 
     fn run(text: &str) -> io::Result<Comparison> {
         let mut trace = Trace::new(text.as_bytes(), None);
-        run_trace(&mut trace, &NUMBERS, &[Algorithm::TokenBucket])
+        run_trace(&mut trace, &PARAMETERS, &[Algorithm::TokenBucket])
     }
 
     #[test]
