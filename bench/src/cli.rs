@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use sim::Algorithm;
+use sim::SimAlgorithm;
 
 use crate::abuse::AbuseOptions;
 use crate::added::{FrontKind, Rate, Stage};
@@ -204,7 +204,7 @@ pub(crate) struct MemoryOptions {
     pub(crate) keys: u64,
     /// Algorithms [default: all of which an entry is different]
     #[arg(long, value_delimiter = ',', value_name = "NAME,...", value_parser = parse_algorithm)]
-    pub(crate) algorithm: Vec<Algorithm>,
+    pub(crate) algorithm: Vec<SimAlgorithm>,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -212,12 +212,12 @@ pub(crate) struct MemoryOptions {
 
 impl MemoryOptions {
     /// The algorithms to measure: a leaky bucket is a token bucket in memory.
-    pub(crate) fn algorithms(&self) -> &[Algorithm] {
-        const ALL: [Algorithm; 4] = [
-            Algorithm::TokenBucket,
-            Algorithm::FixedWindow,
-            Algorithm::SlidingWindow,
-            Algorithm::SlidingLog,
+    pub(crate) fn algorithms(&self) -> &[SimAlgorithm] {
+        const ALL: [SimAlgorithm; 4] = [
+            SimAlgorithm::TokenBucket,
+            SimAlgorithm::FixedWindow,
+            SimAlgorithm::SlidingWindow,
+            SimAlgorithm::SlidingLog,
         ];
         if self.algorithm.is_empty() { &ALL } else { &self.algorithm }
     }
@@ -228,7 +228,7 @@ impl MemoryOptions {
 pub(crate) struct MemoryOfOptions {
     /// Algorithm
     #[arg(long, value_name = "NAME", value_parser = parse_algorithm)]
-    pub(crate) algorithm: Algorithm,
+    pub(crate) algorithm: SimAlgorithm,
     /// Keys
     #[arg(long, value_name = "N")]
     pub(crate) keys: u64,
@@ -344,9 +344,9 @@ pub(crate) struct SyncPeersOptions {
 }
 
 /// Reads the name of an algorithm.
-pub(crate) fn parse_algorithm(text: &str) -> Result<Algorithm, String> {
-    Algorithm::from_word(text).ok_or_else(|| {
-        let all = Algorithm::ALL.map(Algorithm::as_str).join(", ");
+pub(crate) fn parse_algorithm(text: &str) -> Result<SimAlgorithm, String> {
+    SimAlgorithm::from_word(text).ok_or_else(|| {
+        let all = SimAlgorithm::ALL.map(SimAlgorithm::as_str).join(", ");
         format!("there is no algorithm `{text}`; write one of {all}")
     })
 }

@@ -10,7 +10,7 @@ use std::process::Command;
 use limiter::{Limiter, Request};
 use rustix::process::getpid;
 use serde::{Deserialize, Serialize};
-use sim::{Algorithm, Allowed};
+use sim::{LimitSpec, SimAlgorithm};
 
 use crate::cli::{MemoryOfOptions, MemoryOptions};
 use crate::clock::NS_PER_S;
@@ -91,7 +91,7 @@ pub(crate) fn run(options: &MemoryOptions) -> Result<Memory, Failure> {
 }
 
 /// Measures one in a process of its own.
-fn in_a_process(algorithm: Algorithm, keys: u64) -> Result<Taken, Failure> {
+fn in_a_process(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
     let own = std::env::current_exe().map_err(|error| Failure::because("this program", error))?;
     let fail = |cause: String| {
         Failure::because(format!("cannot measure a `{}`", algorithm.as_str()), cause)
@@ -114,7 +114,7 @@ pub(crate) fn run_of(options: &MemoryOfOptions) -> Result<String, Failure> {
     report::to_json(&taken(options.algorithm, options.keys)?)
 }
 
-fn taken(algorithm: Algorithm, keys: u64) -> Result<Taken, Failure> {
+fn taken(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
     let limiter = limiter(algorithm)?;
     let before = rss_bytes(getpid())?;
     let mut now_ns = NS_PER_HOUR;
@@ -132,18 +132,18 @@ fn taken(algorithm: Algorithm, keys: u64) -> Result<Taken, Failure> {
     Ok(Taken { entries: usage.entries, table_bytes: usage.table_bytes, resident_bytes })
 }
 
-fn limiter(algorithm: Algorithm) -> Result<Limiter, Failure> {
-    let quota = Allowed::balanced(LIMIT, LIMIT, NS_PER_HOUR).by(algorithm).quota();
+fn limiter(algorithm: SimAlgorithm) -> Result<Limiter, Failure> {
+    let quota = LimitSpec::balanced(LIMIT, LIMIT, NS_PER_HOUR).by(algorithm).quota();
     limiter_of(quota, MEMORY_BYTES)
 }
 
 /// Units that each key has used: one makes an entry, and of a log every one takes memory.
-fn units(algorithm: Algorithm) -> u64 {
-    if algorithm == Algorithm::SlidingLog { LIMIT } else { 1 }
+fn units(algorithm: SimAlgorithm) -> u64 {
+    if algorithm == SimAlgorithm::SlidingLog { LIMIT } else { 1 }
 }
 
-fn plain_bytes(algorithm: Algorithm) -> u64 {
-    if algorithm == Algorithm::SlidingLog { LIMIT * TIME_BYTES } else { PLAIN_BYTES }
+fn plain_bytes(algorithm: SimAlgorithm) -> u64 {
+    if algorithm == SimAlgorithm::SlidingLog { LIMIT * TIME_BYTES } else { PLAIN_BYTES }
 }
 
 impl Memory {
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn every_key_of_every_algorithm_is_in_its_table() {
-        for algorithm in Algorithm::ALL {
+        for algorithm in SimAlgorithm::ALL {
             let taken = taken(algorithm, 500).unwrap();
             assert_eq!(taken.entries, 500, "{algorithm:?}");
             assert!(taken.table_bytes >= 500 * plain_bytes(algorithm), "{algorithm:?}: {taken:?}");
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn what_a_process_tells_is_read_by_the_one_that_asked() {
-        let options = MemoryOfOptions { algorithm: Algorithm::FixedWindow, keys: 10 };
+        let options = MemoryOfOptions { algorithm: SimAlgorithm::FixedWindow, keys: 10 };
         let told: Taken = serde_json::from_str(&run_of(&options).unwrap()).unwrap();
         assert_eq!(told.entries, 10);
     }

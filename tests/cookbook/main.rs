@@ -59,7 +59,7 @@ fn limiter(recipe: &Recipe<'_>) -> Result<Limiter, String> {
         temporary_directory: "/tmp".into(),
         user_id: 1000,
     };
-    let node = config::Node { name: "edge-1".into(), environment };
+    let node = config::HostContext { name: "edge-1".into(), environment };
     let read = config::parse(recipe.file.as_bytes(), Path::new("cluster.toml"), &node);
     let plan = read.map_err(|errors| errors.to_string())?.plan;
     let store = StoreConfig {

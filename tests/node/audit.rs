@@ -122,7 +122,7 @@ fn a_killed_node_loses_what_it_had_not_written_and_the_report_says_so() {
     assert!(cluster["split_ms"].as_u64().expect("a number") > 0);
     assert_eq!(report["damaged"], Value::Array(vec![]));
     let words = audit(&fleet, &[]).stdout;
-    assert!(words.contains("did not stop in order"), "{words}");
+    assert!(words.contains("did not shut down cleanly"), "{words}");
 }
 
 /// A node that was killed and started again has two records. Where the first is not brought, others tell
@@ -165,7 +165,7 @@ fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another()
     assert!(first[0].to_string_lossy().contains(life), "{life} {first:?}");
     assert!(b["from_unix_ms"].as_i64() < b["until_unix_ms"].as_i64(), "{b}");
     let words = audit(&fleet, &[]).stdout;
-    let end = format!("of what is here; MISSING: the records of b, started as {life}\n");
+    let end = format!("in these records; MISSING: the records of b, incarnation {life}\n");
     assert!(words.ends_with(&end), "{words}");
 }
 
@@ -198,7 +198,7 @@ fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
     fs::write(file, b"something else").expect("our own file");
     let ended = audit(&fleet, &[]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
-    assert!(ended.stderr.contains("no audit file"), "{ended:?}");
+    assert!(ended.stderr.contains("not an rlnode audit file"), "{ended:?}");
 }
 
 /// A limit that is no bucket is named with what it let through, and the last sentence does not speak for it.
@@ -215,9 +215,9 @@ fn a_limit_that_is_not_judged_is_said_to_be_so() {
     node.stop();
     let ended = run_in(place.folder(), &["audit", "audit"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
-    let line = "limit login: sliding-log; 5 spends, 5 units admitted; NOT JUDGED: ";
+    let line = "limit login: sliding-log; 5 records, 5 units admitted; NOT JUDGED: ";
     assert!(ended.stdout.contains(line), "{}", ended.stdout);
-    let last = "of what is here; MISSING: a judgement of login (sliding-log)\n";
+    let last = "in these records; MISSING: a judgement of login (sliding-log)\n";
     assert!(ended.stdout.ends_with(last), "{}", ended.stdout);
     let json = run_in(place.folder(), &["audit", "audit", "--json", "--limit", "login"]);
     let json: Value = serde_json::from_str(&json.stdout).expect("a JSON object");

@@ -105,7 +105,7 @@ fn a_node_that_crashed_comes_back_with_the_counts() {
     for node in [&nodes[0], &nodes[1], &c] {
         await_left(node, "alice", 55);
     }
-    assert_eq!(c.log().count("took the counts of 1 buckets"), 1, "{}", c.log().text());
+    assert_eq!(c.log().count("loaded a snapshot of 1 buckets"), 1, "{}", c.log().text());
     assert_eq!(drain(&[&c, &nodes[0], &nodes[1]], "alice"), 55);
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use relay::Weather;
+use relay::LinkProfile;
 
 use crate::support::algorithm::Algorithm;
 use crate::support::fleet::{
@@ -63,7 +63,7 @@ fn what_was_spent_is_counted_once_on_every_node() {
     pause(QUIET);
     assert_left_by_each(&nodes, 70);
 
-    let rough = Weather {
+    let rough = LinkProfile {
         delay: Duration::from_millis(1),
         jitter: Duration::from_millis(1),
         loss_ppm: 0,
@@ -71,7 +71,7 @@ fn what_was_spent_is_counted_once_on_every_node() {
         reorder_ppm: 200_000,
     };
     let pairs = || (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
-    pairs().for_each(|(from, to)| relay.set_weather(from, to, rough));
+    pairs().for_each(|(from, to)| relay.set_profile(from, to, rough));
     spend_by_each(&nodes[0], 5);
     relay.isolate(0);
     await_apart(&nodes, 0);
@@ -83,7 +83,7 @@ fn what_was_spent_is_counted_once_on_every_node() {
     let met = pairs().map(|(from, to)| relay.counts(from, to));
     let met = met.fold((0, 0), |sum, it| (sum.0 + it.duplicated, sum.1 + it.reordered));
     assert!(met.0 > 0 && met.1 > 0, "the weather was fair: {met:?}");
-    pairs().for_each(|(from, to)| relay.set_weather(from, to, Weather::default()));
+    pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
     pause(QUIET);
     assert_left_by_each(&nodes, 55);
 }

@@ -27,7 +27,10 @@ fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
     assert_eq!(left(b, "alice"), 30);
     let address = b.stream_path().display().to_string();
     let status = run(&["status", "--addr", &address]);
-    assert!(status.stdout.contains("isolated: it stays on 1/2 of every limit"), "{status:?}");
+    assert!(
+        status.stdout.contains("isolated: this node stays at 1/2 of every limit"),
+        "{status:?}"
+    );
     assert!(status.stdout.contains("`rlnode node forget a`"), "{}", status.stdout);
     assert_eq!(b.metrics().sum("rlnode_cluster_isolated", &[]), 1);
 
@@ -72,7 +75,11 @@ fn a_stranger_at_the_unix_socket_forgets_nobody() {
     std::os::unix::process::CommandExt::uid(&mut command, NOBODY);
     let refused = process::finish(command);
     assert_eq!(refused.code, Some(1), "{refused:?}");
-    assert!(refused.stderr.contains("for the user of the node and root"), "{}", refused.stderr);
+    assert!(
+        refused.stderr.contains("restricted to the node's user and root"),
+        "{}",
+        refused.stderr
+    );
     assert_eq!(a.cluster()["members"], 2);
 }
 
@@ -88,7 +95,7 @@ fn the_first_of_a_pair_forgets_the_second_by_itself() {
     assert_eq!(a.cluster()["isolated"], false);
     assert_eq!(left(a, "alice"), 50);
     let advice = a.cluster()["advice"].as_str().expect("advice").to_owned();
-    assert!(advice.contains("`b`; forgotten by itself in "), "{advice}");
+    assert!(advice.contains("`b`; removed automatically in "), "{advice}");
     await_reached(a, 1);
     assert_eq!(left(a, "alice"), 100);
 }

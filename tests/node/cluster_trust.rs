@@ -93,7 +93,7 @@ fn a_node_of_another_authority_stays_starting() {
     }
     let status = run(&["status", "--addr", &x.stream_path().display().to_string()]);
     assert!(status.stdout.contains("** `"), "{status:?}");
-    assert!(status.stdout.contains("are not of the same authority as"), "{status:?}");
+    assert!(status.stdout.contains("do not have the same authority as"), "{status:?}");
 
     for node in [&a, &b] {
         await_reached(node, 2);
@@ -256,7 +256,10 @@ fn a_node_whose_files_do_not_fit_does_not_start() {
     std::fs::copy(folder.join("a.key"), folder.join("b.key")).expect("a copy");
     let ended = fleet.place("b").start_in_vain();
     assert_eq!(ended.code, Some(1), "{ended:?}");
-    assert!(ended.stderr.contains("the certificate is of `a`, and this node is `b`"), "{ended:?}");
+    assert!(
+        ended.stderr.contains("the certificate belongs to `a`, but this node is `b`"),
+        "{ended:?}"
+    );
     assert!(!fleet.place("b").socket_path().exists());
 
     std::fs::remove_file(folder.join("a.key")).expect("our own file");

@@ -148,7 +148,7 @@ fn a_log_is_run_through_the_limits_of_a_file() {
     for part in [
         "4 calls of access.log, 2026-12-01 09:59:58 to 2026-12-01 10:00:00 UTC, under cluster.toml",
         "1 of 5 lines could not be read:",
-        "line 3: it is no line of an access log: `nothing of the kind`",
+        "line 3: not an access log line: `nothing of the kind`",
         "3 would have passed, 1 would have been denied",
         "most denied by per-client:\n  192.0.2.1  1  first 2026-12-01 10:00:00",
         "most denied by logins:\n  192.0.2.1  1  first 2026-12-01 10:00:00",

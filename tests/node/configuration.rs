@@ -193,7 +193,7 @@ fn clusters_that_nobody_could_trust_or_find_are_refused() {
     let cases = [
         (text(&format!("{listen}\n{peers}")), "[cluster]", "on loopback too"),
         (text(&format!("{listen}\n{tls}")), "[cluster]", "has no `peers`"),
-        (text(&format!("{peers}\n{tls}")), "[cluster]", "where peers reach the node `n1`"),
+        (text(&format!("{peers}\n{tls}")), "[cluster]", "no peer address is set for the node `n1`"),
         (
             text(&format!("{listen}\n{peers}\ntls = {{ ca = \"ca.pem\", key = \"k\" }}")),
             "{ ca",

@@ -83,7 +83,7 @@ fn three_nodes_hold_one_limit_in_lines() {
         " after cut C: A and B hold 2/3, C 1/3\n",
         "heal C\n",
         " after heal C: A, B and C hold one limit\n",
-        "lull: the callers rest, and the bucket fills\n",
+        "lull: the clients pause, and the bucket fills\n",
         "; A, B and C synced 3/3\n",
         "worst of all windows: ",
     ] {
@@ -112,7 +112,7 @@ fn a_node_that_is_killed_joins_again() {
         ", B dead\n",
         "start B again\n",
         " after join B: A, B, C, D and E hold one limit\n",
-        "heal A: it does not run, or is not cut off\n",
+        "heal A: it is not running, or is not cut off\n",
     ] {
         assert!(text.contains(words), "`{words}` is missing:\n{text}");
     }
@@ -225,7 +225,7 @@ impl AtTerminal {
             code.is_some()
         });
         assert_eq!(code.and_then(|status| status.code()), Some(0), "{}", self.text());
-        self.wait_for_word("until the peers knew of them");
+        self.wait_for_word("for the peers' acknowledgement");
         assert!(!self.is_raw(), "the terminal is not given back");
         let text = self.text();
         let (begun, ended) = (text.rfind("\u{1b}[?1049h"), text.rfind("\u{1b}[?1049l"));

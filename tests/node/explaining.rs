@@ -55,7 +55,7 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
     assert!(told.contains("\n  proven:       at most 100 + 100/h x t + "), "{told}");
     assert!(told.contains("while every member reaches all others\n"), "{told}");
     assert!(
-        told.contains("\n  proven:       the parts of groups that are cut off from each other sum"),
+        told.contains("\n  proven:       during a partition, the quotas of all groups sum"),
         "{told}"
     );
     assert!(
@@ -210,7 +210,7 @@ fn explain_says_how_each_algorithm_counts() {
     for line in [
         "  lets through  at most 5 in any 15 min\n",
         "  algorithm     sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket \
-         that is used up, beside its entry\n",
+         that is used up, in addition to its entry\n",
         "  proven:       exact: 5 in any 15 min\n",
         "  lets through  1000 in each calendar week from sunday on\n",
         "  algorithm     fixed-window: each begins at a midnight of `Europe/Berlin`\n",

@@ -270,7 +270,7 @@ fn a_request_names_one_host() {
         let question = format!("POST /v1/check HTTP/1.1\r\n{hosts}{body}\r\n{BODY}");
         let said = said_until_closed(&node, question.as_bytes());
         assert_eq!(statuses(&said), ["400"], "{hosts}");
-        assert!(said.contains("the header `Host` once"), "{said}");
+        assert!(said.contains("exactly one `Host` header"), "{said}");
     }
     wait_until_counted(&node, "malformed", 3);
     assert_eq!(left(&node), PLENTY, "nothing was charged");

@@ -140,7 +140,11 @@ fn what_is_not_taken_over_is_told_and_has_an_exit_code() {
     assert_eq!(imported.code, Some(1));
     let line = "rlnode: not taken over: shop.yaml:10: message_type: `replaces` has no counterpart";
     assert!(imported.stderr.starts_with(line), "{}", imported.stderr);
-    assert!(imported.stdout.contains("# Not as there: shop.yaml:10: "), "{}", imported.stdout);
+    assert!(
+        imported.stdout.contains("# Differs from the source: shop.yaml:10: "),
+        "{}",
+        imported.stdout
+    );
     assert!(imported.stdout.contains("name = \"messages\""), "the rest is there");
     let harmless =
         CONFIG.replace("shadow_mode: true", "shadow_mode: true\n    detailed_metric: true");

@@ -123,16 +123,16 @@ fn bodies_that_mean_nothing_are_refused() {
     for (act, body, why) in [
         ("reset", json!({}), "there is no key"),
         ("reset", json!({ "key": "" }), "the key is empty"),
-        ("reset", json!({ "key": "alice", "units": 1 }), "`units` means nothing here"),
+        ("reset", json!({ "key": "alice", "units": 1 }), "`units` does not apply to this command"),
         ("reset", json!([]), "an object"),
-        ("grant", json!({ "key": "alice" }), "there are no `units`"),
+        ("grant", json!({ "key": "alice" }), "`units` is missing or 0"),
         ("grant", json!({ "key": "alice", "units": -1 }), "a whole number"),
         ("ban", json!({ "ip": "10.1.2.3/8" }), "write `10.0.0.0/8`"),
         ("ban", json!({ "ip": "10.0.0.0/8", "key": "alice" }), "send one of them"),
-        ("ban", json!({ "key": "alice", "for_ms": 0 }), "`for_ms` is not 1 to"),
+        ("ban", json!({ "key": "alice", "for_ms": 0 }), "`for_ms` must be 1 to"),
         ("ban", json!({ "key": "alice", "for": "1m" }), "unknown field `for`"),
         ("override", json!({ "key": "alice", "rate": "1/s" }), "there is no `limit_name`"),
-        ("override", json!({ "key": "alice", "limit_name": "per-key" }), "nothing says"),
+        ("override", json!({ "key": "alice", "limit_name": "per-key" }), "has no quota"),
         (
             "override",
             json!({ "key": "alice", "limit_name": "per-key", "limit": "5 per 1m" }),
@@ -143,7 +143,7 @@ fn bodies_that_mean_nothing_are_refused() {
             json!({ "key": "alice", "limit_name": "log", "rate": "5/s" }),
             "a count per window",
         ),
-        ("peek", json!({ "key": "alice", "op": "debit" }), "send one question"),
+        ("peek", json!({ "key": "alice", "op": "debit" }), "send a single request"),
         ("refund", json!({ "checks": [] }), "`checks` is empty"),
     ] {
         let refused = post(&mut unix, &format!("/v1/keys/{act}"), "", &body);

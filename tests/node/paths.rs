@@ -237,5 +237,10 @@ fn a_refused_question_of_a_gateway_is_counted_and_logged() {
     assert_eq!(connection.receive().expect("an answer").status, 400);
     wait_until("each is counted", PATIENCE, || node.metrics().errors("http", "malformed") == 6);
     assert!(node.log().wait_for("unknown parameter `kye`", Duration::from_secs(5)));
-    assert_eq!(node.log().count("did not limit that request"), 1, "{}", node.log().text());
+    assert_eq!(
+        node.log().count("a gateway that fails open did not limit it"),
+        1,
+        "{}",
+        node.log().text()
+    );
 }

@@ -71,13 +71,13 @@ fn both_halves_of_four_spend_one_limit() {
     let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c", "d"], "name = \"test\"", EIGHTY, 8);
     let nodes = fleet.start();
     let between = || [0, 1].into_iter().flat_map(|one| [(one, 2), (one, 3), (2, one), (3, one)]);
-    between().for_each(|(from, to)| relay.cut(from, to));
+    between().for_each(|(from, to)| relay.block(from, to));
     for node in &nodes {
         await_reach(node, 2);
     }
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 40);
     assert_eq!(drain(&[&nodes[2], &nodes[3]], "alice"), 40);
-    between().for_each(|(from, to)| relay.mend(from, to));
+    between().for_each(|(from, to)| relay.unblock(from, to));
     await_whole(&nodes);
     for node in &nodes {
         await_left(node, "alice", 0);
@@ -208,7 +208,7 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
     assert!(probed.into_inner() > 100, "the seed answered while they joined");
     for node in &joined {
         let log = node.log();
-        assert_eq!(log.count("took the counts of"), 1, "{}", log.text());
+        assert_eq!(log.count("loaded a snapshot of"), 1, "{}", log.text());
     }
     drop(joined);
 }
@@ -251,7 +251,7 @@ fn stalled_handshakes_hold_up_nobody() {
     let (fleet, relay) =
         Fleet::behind_relay(&["a", "b", "x"], "name = \"test\"", HUNDRED_PER_HOUR, 20);
     // Whatever is sent to `x` is lost, so that none of its handshakes gets any further.
-    [0, 1].iter().for_each(|other| relay.cut(*other, 2));
+    [0, 1].iter().for_each(|other| relay.block(*other, 2));
     let a = fleet.spawn("a").await_ready();
     let files_before = open_files(a.id());
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -93,9 +93,9 @@ fn costs_that_cannot_be_meant_change_nothing() {
     assert_eq!(client.map("RL.CHECK drained / COST 10")["allowed"], Value::Integer(1));
     for cost in ["-1", "-9223372036854775808", "1.5", "+1", "18446744073709551616", "x"] {
         let error = client.line(&format!("RL.CHECK drained / COST {cost}")).error();
-        assert!(error.contains("no whole number"), "{cost}: {error}");
+        assert!(error.contains("must be a whole number"), "{cost}: {error}");
         let error = client.line(&format!("RL.REFUND drained / COST {cost}")).error();
-        assert!(error.contains("no whole number"), "{cost}: {error}");
+        assert!(error.contains("must be a whole number"), "{cost}: {error}");
     }
     assert_eq!(client.map("RL.CHECK drained /")["allowed"], Value::Integer(0), "still drained");
 }

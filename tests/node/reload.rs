@@ -137,7 +137,7 @@ fn a_bad_file_changes_nothing() {
         assert!(file_of(&node)["error"].is_null());
         assert_eq!((in_force(), ask(&node, "bob").limit), (1, Some(10)), "{fault}");
     }
-    assert_eq!(node.log().count("the file is not in force"), 5, "one line for each");
+    assert_eq!(node.log().count("reload failed"), 5, "one line for each");
     let spoil: [fn(&Path); 3] = [
         |path| fs::write(path, "").expect("ours"),
         |path| fs::remove_file(path).expect("ours"),
@@ -265,7 +265,7 @@ fn a_reload_by_command_is_one_and_its_fault_is_told() {
     pause(IN_FORCE);
     let file = file_of(&node);
     assert_eq!((&file["reloads"], &file["failed_reloads"]), (&1.into(), &1.into()), "{file}");
-    assert_eq!(node.log().count("the file is not in force"), 1);
+    assert_eq!(node.log().count("reload failed"), 1);
 }
 
 /// A door that is open until the node is restarted goes on as it was, whatever the file says of it.

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use relay::{Relay, Weather};
+use relay::{LinkProfile, Relay};
 use rustix::process::Signal;
 
 use crate::support::fleet::{await_apart, await_whole};
@@ -43,8 +43,8 @@ fn a_one_way_cut_under_load_is_a_cut_for_both_sides() {
     let directions = |turn| [0, 1].map(|other| if turn == 0 { (2, other) } else { (other, 2) });
     cut_twice(
         2,
-        |relay, turn| directions(turn).iter().for_each(|(from, to)| relay.cut(*from, *to)),
-        |relay, turn| directions(turn).iter().for_each(|(from, to)| relay.mend(*from, *to)),
+        |relay, turn| directions(turn).iter().for_each(|(from, to)| relay.block(*from, *to)),
+        |relay, turn| directions(turn).iter().for_each(|(from, to)| relay.unblock(*from, *to)),
     );
 }
 
@@ -68,7 +68,7 @@ fn cut_twice(seed: u64, cut: impl Fn(&Relay, usize), mend: impl Fn(&Relay, usize
 #[test]
 fn rough_weather_under_load_loses_and_doubles_nothing() {
     let (relay, nodes) = three_behind_a_relay(3);
-    let rough = Weather {
+    let rough = LinkProfile {
         delay: Duration::from_millis(2),
         jitter: Duration::from_millis(3),
         loss_ppm: 50_000,
@@ -76,7 +76,7 @@ fn rough_weather_under_load_loses_and_doubles_nothing() {
         reorder_ppm: 50_000,
     };
     let pairs = || (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
-    pairs().for_each(|(from, to)| relay.set_weather(from, to, rough));
+    pairs().for_each(|(from, to)| relay.set_profile(from, to, rough));
     let load = Load::on(&nodes, OFTEN);
     pause(5 * A_WHILE);
     let outcome = load.stop();
@@ -84,7 +84,7 @@ fn rough_weather_under_load_loses_and_doubles_nothing() {
     let met = met
         .fold((0, 0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.duplicated, sum.2 + it.reordered));
     assert!(met.0 > 0 && met.1 > 0 && met.2 > 0, "the weather was fair: {met:?}");
-    pairs().for_each(|(from, to)| relay.set_weather(from, to, Weather::default()));
+    pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
     // A stretch of loss may look like a cut.
     outcome.assert_sound(&nodes, SHARE + FAULT_FREE);
 }
@@ -226,8 +226,8 @@ fn one_way(relay: &Relay, nodes: &[Node], victim: usize, to: impl Fn(usize) -> (
     meet(
         nodes,
         victim,
-        || others().for_each(|(from, to)| relay.cut(from, to)),
-        || others().for_each(|(from, to)| relay.mend(from, to)),
+        || others().for_each(|(from, to)| relay.block(from, to)),
+        || others().for_each(|(from, to)| relay.unblock(from, to)),
     );
 }
 

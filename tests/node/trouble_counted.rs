@@ -77,9 +77,9 @@ fn a_one_way_cut_divides_the_limit_as_a_whole_one_does() {
     for is_unheard in [true, false] {
         let (_fleet, relay, nodes) = forty_spent(2);
         let directions = [0, 1].map(|other| if is_unheard { (2, other) } else { (other, 2) });
-        directions.iter().for_each(|(from, to)| relay.cut(*from, *to));
+        directions.iter().for_each(|(from, to)| relay.block(*from, *to));
         assert_parts(&nodes);
-        directions.iter().for_each(|(from, to)| relay.mend(*from, *to));
+        directions.iter().for_each(|(from, to)| relay.unblock(*from, *to));
         assert_healed_and_empty(&nodes);
     }
 }
@@ -89,7 +89,7 @@ fn a_one_way_cut_divides_the_limit_as_a_whole_one_does() {
 #[test]
 fn groups_that_overlap_spend_the_part_of_who_is_in_both_twice_at_most() {
     let (_fleet, relay, nodes) = forty_spent(3);
-    relay.cut(0, 2);
+    relay.block(0, 2);
     for (node, reached) in [(0, 2), (1, 3), (2, 2)] {
         await_reach(&nodes[node], reached);
     }
@@ -98,7 +98,7 @@ fn groups_that_overlap_spend_the_part_of_who_is_in_both_twice_at_most() {
     let passed = passed + drain(&[&nodes[1]], "alice");
     process::say(&format!("{passed} of 60 units passed in a partial cut"));
     assert!((60..=60 + 20).contains(&passed), "{passed}");
-    relay.mend(0, 2);
+    relay.unblock(0, 2);
     assert_healed_and_empty(&nodes);
     let spent = 40 + u64::try_from(passed).expect("few units");
     for node in &nodes {
@@ -116,14 +116,14 @@ fn groups_that_overlap_spend_the_part_of_who_is_in_both_twice_at_most() {
 #[test]
 fn a_crash_forgets_what_was_in_flight_and_nothing_else() {
     let (fleet, relay, mut nodes) = forty_spent(4);
-    [0, 1].iter().for_each(|other| relay.cut(2, *other));
+    [0, 1].iter().for_each(|other| relay.block(2, *other));
     // Of `bob` it may have a third, of `alice` what its demand of a moment ago has earned it.
     let [bob, alice] = ["bob", "alice"].map(|key| grab(&nodes[2], key, 100));
     nodes.pop().expect("c").crash();
     process::say(&format!("a crash forgot {bob} of 100, and {alice} of 60 after a demand"));
     assert!((1..=SHARE).contains(&bob), "{bob}");
     assert!((1..60).contains(&alice), "{alice}");
-    [0, 1].iter().for_each(|other| relay.mend(2, *other));
+    [0, 1].iter().for_each(|other| relay.unblock(2, *other));
     nodes.push(fleet.spawn("c").await_ready());
     for node in &nodes {
         await_reached(node, 3);

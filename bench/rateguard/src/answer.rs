@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use limiter::{DEFAULT_UNIT, Freshness, Op, Reason, Request, Verdict, Wait};
 use rateguard::Guard;
-use wire::{Check, ERROR_BYTES, ReplyWriter, RequestFrame, Status};
+use wire::{DecodedCheck, ERROR_BYTES, ReplyWriter, RequestFrame, Status};
 
 /// Answers frames out of one node.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl Answerer {
 
     /// Puts one check to the node. It counts requests of a key, one at a time, and nothing else:
     /// there is no looking, charging afterwards or giving back, and a check has no weight.
-    fn decide(&self, check: &Check<'_>) -> Result<limiter::Decision<'_>, Status> {
+    fn decide(&self, check: &DecodedCheck<'_>) -> Result<limiter::Decision<'_>, Status> {
         let request = &check.request;
         request.validate()?;
         if request.op != Op::Check || cost(request) != 1 {

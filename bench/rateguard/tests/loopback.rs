@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use limiter::{Freshness, Request};
 use rustix::process::{Pid, Signal, kill_process};
-use wire::{Answer, RequestWriter, ServerFrame, decode_reply};
+use wire::{DecodedAnswer, RequestWriter, ServerFrame, decode_reply};
 
 /// Ends a test that would hang; far longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ impl Node {
 
     /// Asks `checks` times for one key, in one frame, and gives what `read` makes of each answer. Asks
     /// again where nobody listens yet: nothing was spent then.
-    fn ask<T>(&self, checks: usize, read: impl Fn(Answer<'_>) -> T) -> Vec<T> {
+    fn ask<T>(&self, checks: usize, read: impl Fn(DecodedAnswer<'_>) -> T) -> Vec<T> {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         socket.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
         socket.connect(self.udp).expect("loopback is there");

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
 use serde::Serialize;
-use sim::Algorithm;
+use sim::SimAlgorithm;
 
 use super::asker::Seen;
 use super::schedule::{Ask, Brief, Bucket};
@@ -56,8 +56,10 @@ impl Excess {
     pub(super) fn of(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Self {
         let limit = brief.limit;
         let over = |units: &[DecisionInterval]| match brief.algorithm {
-            Algorithm::FixedWindow | Algorithm::SlidingWindow => in_windows(brief, unix_ns, units),
-            Algorithm::SlidingLog => in_periods(brief, units),
+            SimAlgorithm::FixedWindow | SimAlgorithm::SlidingWindow => {
+                in_windows(brief, unix_ns, units)
+            }
+            SimAlgorithm::SlidingLog => in_periods(brief, units),
             _ => over(limit, units),
         };
         // Of all times of one length a bucket, and only that, allows burst + rate x length.
@@ -193,7 +195,7 @@ mod tests {
 
     fn brief(per_s: u64, burst: u64) -> Brief {
         let limit = Bucket { per_s, burst };
-        let (workload, algorithm) = (Workload::Steady, Algorithm::TokenBucket);
+        let (workload, algorithm) = (Workload::Steady, SimAlgorithm::TokenBucket);
         Brief { workload, members: 1, algorithm, limit, load_permille: 1000, seconds: 1 }
     }
 
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn where_nothing_passed_there_is_no_window() {
-        for algorithm in Algorithm::ALL {
+        for algorithm in SimAlgorithm::ALL {
             let brief = Brief { algorithm, ..brief(1, 1) };
             let excess = Excess::of(&brief, 0, &[ask(0)], &[seen(0, 1, 0)]);
             assert!(excess.certain.is_none() && excess.by_receipt.is_none());
@@ -246,7 +248,7 @@ mod tests {
     }
 
     /// Excess in units, certain and by receipt, of 5 in 50 ms.
-    fn of_five(algorithm: Algorithm, unix_ms: u64, seen: &[Seen]) -> (f64, f64) {
+    fn of_five(algorithm: SimAlgorithm, unix_ms: u64, seen: &[Seen]) -> (f64, f64) {
         let brief = Brief { algorithm, ..brief(100, 5) };
         let asks = vec![ask(0); seen.len()];
         let excess = Excess::of(&brief, unix_ms * NS_PER_MS, &asks, seen);
@@ -258,26 +260,26 @@ mod tests {
     fn a_window_has_only_what_was_decided_in_it_for_certain() {
         // By receipt all eight are in the window from 50 ms on; three may have been in the one before.
         let seen = [seen(45, 51, 3), seen(52, 53, 5), seen(110, 111, 4)];
-        assert_eq!(of_five(Algorithm::FixedWindow, 0, &seen), (0.0, 3.0));
+        assert_eq!(of_five(SimAlgorithm::FixedWindow, 0, &seen), (0.0, 3.0));
         // The run begins 10 ms into a window: now all eight are in one.
-        assert_eq!(of_five(Algorithm::FixedWindow, 10, &seen), (3.0, 3.0));
+        assert_eq!(of_five(SimAlgorithm::FixedWindow, 10, &seen), (3.0, 3.0));
     }
 
     #[test]
     fn a_sliding_window_weighs_what_was_in_the_one_before_for_certain() {
         let seen = [seen(10, 11, 5), seen(60, 75, 4)];
         // 5 x 25 / 50 + 4 - 5.
-        assert_eq!(of_five(Algorithm::SlidingWindow, 0, &seen), (1.5, 1.5));
+        assert_eq!(of_five(SimAlgorithm::SlidingWindow, 0, &seen), (1.5, 1.5));
     }
 
     #[test]
     fn a_log_has_what_lies_less_than_a_period_apart() {
         let apart = |ms: u64| [seen(10, 10, 5), seen(10 + ms, 10 + ms, 1)];
-        assert_eq!(of_five(Algorithm::SlidingLog, 0, &apart(49)), (1.0, 1.0));
-        assert_eq!(of_five(Algorithm::SlidingLog, 0, &apart(50)), (0.0, 0.0));
+        assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &apart(49)), (1.0, 1.0));
+        assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &apart(50)), (0.0, 0.0));
         // The second was answered too late to be sure.
         let late = [seen(10, 10, 5), seen(50, 60, 1)];
-        assert_eq!(of_five(Algorithm::SlidingLog, 0, &late).0, 0.0);
+        assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &late).0, 0.0);
     }
 
     #[test]

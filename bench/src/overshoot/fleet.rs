@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use relay::Relay;
 use serde::{Deserialize, Serialize};
-use sim::Algorithm;
+use sim::SimAlgorithm;
 
 use super::schedule::Bucket;
 use super::trouble::{Deed, Step, Trouble, name};
@@ -40,7 +40,7 @@ pub(super) struct Orders<'o> {
     /// Nodes.
     pub(super) members: usize,
     /// How the limit counts.
-    pub(super) algorithm: Algorithm,
+    pub(super) algorithm: SimAlgorithm,
     /// The limit of all together. Windows allow the burst, and are as long as that takes at the rate.
     pub(super) limit: Bucket,
     /// Time between two exchanges.
@@ -316,7 +316,7 @@ fn relay(orders: &Orders<'_>, peers: &[SocketAddr]) -> Result<Relay, Failure> {
         .map_err(|error| Failure::because("cannot start the relay", error))?;
     for from in 0..peers.len() {
         for to in (0..peers.len()).filter(|&to| to != from) {
-            relay.set_weather(from, to, orders.trouble.weather);
+            relay.set_profile(from, to, orders.trouble.weather);
         }
     }
     Ok(relay)
@@ -376,15 +376,15 @@ fn cluster_text(
 }
 
 /// What the file says of a limit that counts so.
-fn quota_text(algorithm: Algorithm, Bucket { per_s, burst }: Bucket) -> String {
+fn quota_text(algorithm: SimAlgorithm, Bucket { per_s, burst }: Bucket) -> String {
     let bucket = format!("rate = '{per_s}/s'\nburst = {burst}\n");
     let period_ms = burst.saturating_mul(MS_PER_S) / per_s.max(1);
     let windows = format!("limit = '{burst} per {period_ms}ms'\n");
     match algorithm {
-        Algorithm::TokenBucket => bucket,
-        Algorithm::LeakyBucket => format!("algorithm = 'leaky-bucket'\n{bucket}"),
-        Algorithm::LeakyQueue => format!("algorithm = 'leaky-bucket'\nqueue = true\n{bucket}"),
-        Algorithm::FixedWindow | Algorithm::SlidingWindow | Algorithm::SlidingLog => {
+        SimAlgorithm::TokenBucket => bucket,
+        SimAlgorithm::LeakyBucket => format!("algorithm = 'leaky-bucket'\n{bucket}"),
+        SimAlgorithm::LeakyQueue => format!("algorithm = 'leaky-bucket'\nqueue = true\n{bucket}"),
+        SimAlgorithm::FixedWindow | SimAlgorithm::SlidingWindow | SimAlgorithm::SlidingLog => {
             format!("algorithm = '{}'\n{windows}", algorithm.as_str())
         }
     }
@@ -438,7 +438,7 @@ mod tests {
         Orders {
             program: None,
             members: 3,
-            algorithm: Algorithm::TokenBucket,
+            algorithm: SimAlgorithm::TokenBucket,
             limit: Bucket { per_s: 1000, burst: 5 },
             interval: Duration::from_millis(200),
             trouble,
@@ -477,13 +477,13 @@ mod tests {
     fn a_limit_is_written_as_its_algorithm_takes_it() {
         let limit = Bucket { per_s: 1000, burst: 500 };
         let text = |algorithm| quota_text(algorithm, limit);
-        assert_eq!(text(Algorithm::TokenBucket), "rate = '1000/s'\nburst = 500\n");
+        assert_eq!(text(SimAlgorithm::TokenBucket), "rate = '1000/s'\nburst = 500\n");
         assert_eq!(
-            text(Algorithm::LeakyQueue),
+            text(SimAlgorithm::LeakyQueue),
             "algorithm = 'leaky-bucket'\nqueue = true\nrate = '1000/s'\nburst = 500\n"
         );
         assert_eq!(
-            text(Algorithm::SlidingLog),
+            text(SimAlgorithm::SlidingLog),
             "algorithm = 'sliding-log'\nlimit = '500 per 500ms'\n"
         );
     }

@@ -297,11 +297,11 @@ mod tests {
     use super::super::line::Answered;
     use super::super::schedule::Bucket;
     use super::*;
-    use sim::Algorithm;
+    use sim::SimAlgorithm;
 
     fn brief(workload: Workload) -> Brief {
         let limit = Bucket { per_s: 10, burst: 5 };
-        let algorithm = Algorithm::TokenBucket;
+        let algorithm = SimAlgorithm::TokenBucket;
         Brief { workload, members: 2, algorithm, limit, load_permille: 1000, seconds: 1 }
     }
 

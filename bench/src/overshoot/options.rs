@@ -7,10 +7,10 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use limiter::LOG_MAX;
 use serde::Serialize;
-use sim::Algorithm;
+use sim::SimAlgorithm;
 
 use super::schedule::{Brief, Bucket};
-use super::trouble::{Event, Trouble, Weather, parse_event, parse_share};
+use super::trouble::{Event, LinkProfile, Trouble, parse_event, parse_share};
 use super::workload::Workload;
 use crate::cli::{parse_algorithm, parse_duration, parse_interval};
 
@@ -53,7 +53,7 @@ pub(crate) struct OvershootOptions {
     /// turn), fixed-window, sliding-window or sliding-log. Windows allow the burst, and are as long as
     /// that takes at the rate
     #[arg(long, default_value = "token-bucket", value_name = "NAME", value_parser = parse_algorithm)]
-    pub(crate) algorithm: Algorithm,
+    pub(crate) algorithm: SimAlgorithm,
     /// Nodes: 2 to 16
     #[arg(long, default_value_t = 3, value_name = "N", conflicts_with = "nodes",
           value_parser = clap::value_parser!(u64).range(2..=MEMBERS_MAX))]
@@ -200,12 +200,12 @@ impl OvershootOptions {
                  part of one; change --rate or --burst"
             ));
         }
-        if self.algorithm == Algorithm::SlidingLog && burst > LOG_MAX {
+        if self.algorithm == SimAlgorithm::SlidingLog && burst > LOG_MAX {
             return Err(format!(
                 "a `{name}` allows at most {LOG_MAX} units, and not {burst}; lower --burst"
             ));
         }
-        if self.algorithm != Algorithm::TokenBucket && !self.beside.is_empty() {
+        if self.algorithm != SimAlgorithm::TokenBucket && !self.beside.is_empty() {
             return Err(format!("--beside compares token buckets; leave it out for a `{name}`"));
         }
         Ok(())
@@ -226,7 +226,7 @@ impl OvershootOptions {
                 return Err(format!("`{event}` ends after the run of {} s", brief.seconds));
             }
         }
-        let weather = Weather {
+        let weather = LinkProfile {
             delay,
             jitter,
             loss_ppm: loss,
@@ -330,7 +330,7 @@ mod tests {
     fn a_limit_that_an_algorithm_cannot_hold_or_be_compared_by_is_refused() {
         let brief = |arguments: &str| overshoot(arguments).unwrap().brief();
         let log = "--algorithm sliding-log";
-        assert_eq!(brief(log).unwrap().algorithm, Algorithm::SlidingLog);
+        assert_eq!(brief(log).unwrap().algorithm, SimAlgorithm::SlidingLog);
         assert!(brief(&format!("{log} --burst 20000")).unwrap_err().contains("10000"));
         assert!(brief(&format!("{log} --rate 3000")).unwrap_err().contains("whole milliseconds"));
         assert!(brief(&format!("{log} --beside static")).unwrap_err().contains("--beside"));

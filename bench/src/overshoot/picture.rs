@@ -216,11 +216,11 @@ mod tests {
     use super::super::schedule::draw;
     use super::super::workload::Workload;
     use super::*;
-    use sim::Algorithm;
+    use sim::SimAlgorithm;
 
     fn brief() -> Brief {
         let limit = Bucket { per_s: 50, burst: 10 };
-        let algorithm = Algorithm::TokenBucket;
+        let algorithm = SimAlgorithm::TokenBucket;
         Brief {
             workload: Workload::Steady,
             members: 3,

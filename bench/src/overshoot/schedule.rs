@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use rng::Rng;
 use serde::Serialize;
 use sim::exact::Exact;
-use sim::{Algorithm, Allowed};
+use sim::{LimitSpec, SimAlgorithm};
 
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
@@ -48,7 +48,7 @@ pub(crate) struct Brief {
     /// Nodes; at least 1.
     pub(crate) members: usize,
     /// How the limit counts.
-    pub(crate) algorithm: Algorithm,
+    pub(crate) algorithm: SimAlgorithm,
     /// The limit. Windows allow the burst, and are as long as that takes at the rate.
     pub(crate) limit: Bucket,
     /// Checks in a second by thousandths of the rate.
@@ -119,7 +119,7 @@ impl Brief {
     /// The limit of one key in one exact place, where the run begins at the Unix time `unix_ns`.
     pub(super) fn exact(&self, unix_ns: u64) -> Exact {
         let Bucket { per_s, burst } = self.limit;
-        Allowed::balanced(burst, per_s, NS_PER_S).by(self.algorithm).exact(unix_ns)
+        LimitSpec::balanced(burst, per_s, NS_PER_S).by(self.algorithm).exact(unix_ns)
     }
 
     /// How long after the Unix time `unix_ns` a run may begin: where edges of windows matter, with a
@@ -317,7 +317,7 @@ mod tests {
         Brief {
             workload,
             members,
-            algorithm: Algorithm::TokenBucket,
+            algorithm: SimAlgorithm::TokenBucket,
             limit: Bucket { per_s: defaults.rate, burst: defaults.burst },
             load_permille: defaults.load_permille,
             seconds: defaults.seconds,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sim::Algorithm;
+use sim::SimAlgorithm;
 
 use super::fleet::Exchange;
 use super::measure::{Figures, OfNode};
@@ -43,7 +43,7 @@ impl fmt::Display for Method {
             "{} nodes, one limit of {}/s with a burst of {}",
             self.members, self.limit.per_s, self.limit.burst
         )?;
-        if self.algorithm != Algorithm::TokenBucket.as_str() {
+        if self.algorithm != SimAlgorithm::TokenBucket.as_str() {
             write!(f, ", counted as a {}", self.algorithm)?;
         }
         if let Some(load) = self.load {

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-pub(super) use relay::Weather;
+pub(super) use relay::LinkProfile;
 
 use crate::cli::parse_duration;
 use crate::clock::NS_PER_MS;
@@ -80,7 +80,7 @@ pub(super) fn parse_share(text: &str) -> Result<u32, String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Trouble {
     /// Between all nodes, both ways.
-    pub(super) weather: Weather,
+    pub(super) weather: LinkProfile,
     /// Nodes that are killed, and started again.
     pub(super) kill: Vec<Event>,
     /// Nodes that are halted.
@@ -120,7 +120,7 @@ pub(super) struct Step {
 impl Trouble {
     /// Datagrams between the nodes have to go through a relay.
     pub(super) fn needs_relay(&self) -> bool {
-        self.weather != Weather::default() || !self.cut.is_empty()
+        self.weather != LinkProfile::default() || !self.cut.is_empty()
     }
 
     /// Nodes may lose each other by it, so that a split says nothing about the machine.
@@ -152,7 +152,7 @@ impl Trouble {
 /// In words, such as `5 ms later, 10 % lost, kill b@2000ms..4000ms`; empty if there is none.
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Weather { delay, jitter, loss_ppm, duplicate_ppm, reorder_ppm } = self.weather;
+        let LinkProfile { delay, jitter, loss_ppm, duplicate_ppm, reorder_ppm } = self.weather;
         let mut words = Vec::new();
         for (time, what) in [(delay, "later"), (jitter, "of jitter")] {
             if !time.is_zero() {
@@ -216,13 +216,13 @@ mod tests {
     fn trouble_says_what_it_needs_and_what_it_may_do() {
         let none = Trouble::default();
         assert!(!none.needs_relay() && !none.may_split() && none.to_string().is_empty());
-        let slow = Weather { delay: Duration::from_millis(5), ..Weather::default() };
+        let slow = LinkProfile { delay: Duration::from_millis(5), ..LinkProfile::default() };
         let slow = Trouble { weather: slow, ..Trouble::default() };
         assert!(slow.needs_relay() && !slow.may_split());
         let pause = vec![parse_event("a@1s..2s").unwrap()];
         let halted = Trouble { pause, ..Trouble::default() };
         assert!(!halted.needs_relay() && halted.may_split());
-        let lossy = Weather { loss_ppm: 5000, ..slow.weather };
+        let lossy = LinkProfile { loss_ppm: 5000, ..slow.weather };
         let words = Trouble { weather: lossy, ..halted }.to_string();
         assert_eq!(words, "5 ms later, 0.5 % lost, pause a@1000ms..2000ms");
     }

@@ -100,7 +100,7 @@ impl Answer {
         }
     }
 
-    pub(crate) fn from_wire(answer: wire::Answer<'_>) -> Self {
+    pub(crate) fn from_wire(answer: wire::DecodedAnswer<'_>) -> Self {
         let at = |ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms));
         Self {
             source: Source::Node,
@@ -159,7 +159,7 @@ impl Detail {
         }
     }
 
-    fn from_wire(detail: wire::Detail<'_>) -> Self {
+    fn from_wire(detail: wire::DecodedDetail<'_>) -> Self {
         Self {
             limit_name: detail.limit_name.to_owned(),
             allowed: detail.allowed,

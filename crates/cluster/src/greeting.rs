@@ -3,7 +3,7 @@
 use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher24};
-use wire::peer::{Hello, LimitNumbers, PEER_VERSION_MAX, PEER_VERSION_MIN, Refusal};
+use wire::peer::{Hello, LimitNumbers, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason};
 
 use crate::clock::skew_ms;
 use crate::slots::{OwnLimits, SlotMap};
@@ -101,41 +101,41 @@ pub(crate) fn judge(
     own_life: u64,
     identity: &Identity,
     hello: &Hello,
-) -> Result<(), (Refusal, String)> {
+) -> Result<(), (RefusalReason, String)> {
     if hello.cluster != config.cluster {
         let (theirs, ours) = (&hello.cluster, &config.cluster);
-        return Err((Refusal::Cluster, format!("cluster `{theirs}` is not `{ours}`")));
+        return Err((RefusalReason::Cluster, format!("cluster `{theirs}` is not `{ours}`")));
     }
     if hello.common_protocol().is_none() {
         let text = format!(
             "protocol versions {} to {} are outside {PEER_VERSION_MIN} to {PEER_VERSION_MAX}",
             hello.protocol_min, hello.protocol_max
         );
-        return Err((Refusal::Protocol, text));
+        return Err((RefusalReason::Protocol, text));
     }
     if hello.digest != digest(config, &hello.node, hello.life) {
         let text = "the cluster secrets differ".to_owned();
-        return Err((Refusal::Secret, text));
+        return Err((RefusalReason::Secret, text));
     }
     if let Identity::Named(name) = identity
         && *name != hello.node
     {
         let text = format!("node `{}` has the certificate of `{name}`", hello.node);
-        return Err((Refusal::Identity, text));
+        return Err((RefusalReason::Identity, text));
     }
     if !is_name(&hello.node) || !hello.members.iter().all(|name| is_name(name)) {
         let text = "a name may contain only letters, digits, `-`, `_` and `.`".to_owned();
-        return Err((Refusal::Malformed, text));
+        return Err((RefusalReason::Malformed, text));
     }
     if hello.life == 0 {
-        return Err((Refusal::Malformed, "the incarnation is 0".to_owned()));
+        return Err((RefusalReason::Malformed, "the incarnation is 0".to_owned()));
     }
     if hello.life == own_life {
-        return Err((Refusal::Itself, "the address is this node's own".to_owned()));
+        return Err((RefusalReason::Itself, "the address is this node's own".to_owned()));
     }
     if hello.node == config.node {
         let text = format!("another process is named `{}` too", config.node);
-        return Err((Refusal::DuplicateName, text));
+        return Err((RefusalReason::DuplicateName, text));
     }
     Ok(())
 }

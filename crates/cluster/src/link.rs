@@ -6,8 +6,8 @@
 
 use limiter::Members;
 use wire::peer::{
-    Answer, Cursor, Done, Hello, PEER_VERSION_MAX, PEER_VERSION_MIN, Refusal, Refused,
-    write_answer, write_done, write_hello, write_refused,
+    Cursor, Done, Hello, HelloAnswer, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason,
+    RefusedFrame, write_answer, write_done, write_hello, write_refused,
 };
 
 use crate::clock::Skew;
@@ -66,7 +66,7 @@ impl Attempt {
 }
 
 /// Why a handshake goes no further.
-type Refuse = (Refusal, String);
+type Refuse = (RefusalReason, String);
 
 impl Node {
     pub(crate) fn handle_connected(
@@ -77,8 +77,8 @@ impl Node {
         identity: Identity,
     ) {
         if self.attempts.len() >= ATTEMPTS_MAX {
-            self.counts.refused.count(Refusal::Busy);
-            self.effects.push_back(Effect::Close { link, refusal: Some(Refusal::Busy) });
+            self.counts.refused.count(RefusalReason::Busy);
+            self.effects.push_back(Effect::Close { link, refusal: Some(RefusalReason::Busy) });
             return;
         }
         let said = self.said();
@@ -102,7 +102,7 @@ impl Node {
         let greeting = Greeting::new(hello, &self.limits, self.unix_ms(now_ns));
         self.rejoin_if_given_up(now_ns, &greeting);
         let cursor = self.table.cursor_for(&greeting.node);
-        let answer = Answer { hello: self.hello(now_ns), cursor };
+        let answer = HelloAnswer { hello: self.hello(now_ns), cursor };
         let mut bytes = Vec::new();
         let is_written = write_answer(&mut bytes, &answer).is_ok();
         let said = self.said();
@@ -117,7 +117,7 @@ impl Node {
     fn judge_hello(&mut self, now_ns: u64, link: LinkId, hello: &Hello) -> Result<(), Refuse> {
         let Some(attempt) = self.attempts.get(&link) else { return Ok(()) };
         if attempt.dialed || attempt.answered.is_some() {
-            return Err((Refusal::Malformed, "a hello at the wrong time".to_owned()));
+            return Err((RefusalReason::Malformed, "a hello at the wrong time".to_owned()));
         }
         judge(&self.config, self.life, &attempt.identity, hello)?;
         self.may_link(&hello.node)?;
@@ -125,20 +125,20 @@ impl Node {
         if self.table.index_of(&hello.node).is_some_and(|i| self.table.link(i).is_some()) {
             self.yield_to(now_ns, &hello.node, hello.life, theirs_wins)
         } else if !theirs_wins && self.is_dialing(now_ns, &hello.node) {
-            Err((Refusal::Busy, "this node is dialling already".to_owned()))
+            Err((RefusalReason::Busy, "this node is dialling already".to_owned()))
         } else {
             Ok(())
         }
     }
 
     /// Whoever was dialled answers.
-    pub(crate) fn handle_answer(&mut self, now_ns: u64, link: LinkId, answer: Answer) {
+    pub(crate) fn handle_answer(&mut self, now_ns: u64, link: LinkId, answer: HelloAnswer) {
         let Some(attempt) = self.attempts.get(&link) else { return };
         let (said, cursor) = (attempt.said, answer.cursor);
         let judged = if attempt.dialed {
             judge(&self.config, self.life, &attempt.identity, &answer.hello)
         } else {
-            Err((Refusal::Malformed, "an unsolicited answer".to_owned()))
+            Err((RefusalReason::Malformed, "an unsolicited answer".to_owned()))
         };
         if let Err((refusal, text)) = judged.and_then(|()| self.may_link(&answer.hello.node)) {
             return self.refuse(now_ns, link, refusal, text);
@@ -151,7 +151,7 @@ impl Node {
         // Only who is not linked dials: a link that is there now is younger than this dial, and both
         // sides have it or are about to. Nor does a dial go on against one that is to win.
         let may = if self.is_answering(&greeting.node) {
-            Err((Refusal::Busy, "dialled by the other already".to_owned()))
+            Err((RefusalReason::Busy, "dialled by the other already".to_owned()))
         } else {
             self.yield_to(now_ns, &greeting.node, greeting.life, false)
         };
@@ -167,7 +167,7 @@ impl Node {
         let said = attempt.said;
         let Some((greeting, answered)) = attempt.answered.take() else {
             let text = "done without an answer".to_owned();
-            return self.refuse(now_ns, link, Refusal::Malformed, text);
+            return self.refuse(now_ns, link, RefusalReason::Malformed, text);
         };
         // The peer will send everything from the cursor of the answer on. Had more arrived since, by
         // an older connection, it would be counted twice.
@@ -195,10 +195,10 @@ impl Node {
     /// Whether this node takes a further link, to the node `name`.
     fn may_link(&self, name: &str) -> Result<(), Refuse> {
         if self.leaving.is_some() {
-            return Err((Refusal::Leaving, format!("`{}` is leaving", self.config.node)));
+            return Err((RefusalReason::Leaving, format!("`{}` is leaving", self.config.node)));
         }
         if !self.table.has_room(name) {
-            return Err((Refusal::TooManyMembers, "the cluster is full".to_owned()));
+            return Err((RefusalReason::TooManyMembers, "the cluster is full".to_owned()));
         }
         Ok(())
     }
@@ -212,13 +212,13 @@ impl Node {
         if link.greeting.life != life {
             if silent_ns < DETECT_NS {
                 let text = format!("another process is named `{name}` too");
-                return Err((Refusal::DuplicateName, text));
+                return Err((RefusalReason::DuplicateName, text));
             }
         } else if wins {
             // Lost when the new connection is linked: until then this one may still be the only one.
             return Ok(());
         } else if silent_ns < YIELD_NS {
-            return Err((Refusal::Busy, "linked already".to_owned()));
+            return Err((RefusalReason::Busy, "linked already".to_owned()));
         }
         self.lose(now_ns, Members::only(index), Cause::Replaced);
         Ok(())
@@ -263,7 +263,7 @@ impl Node {
     fn begin_link(&mut self, now_ns: u64, id: LinkId, greeting: Greeting, cursor: Cursor) {
         let Ok((index, is_new)) = self.table.admit(&greeting.node, now_ns) else {
             let text = "the cluster is full".to_owned();
-            return self.refuse(now_ns, id, Refusal::TooManyMembers, text);
+            return self.refuse(now_ns, id, RefusalReason::TooManyMembers, text);
         };
         let Some(attempt) = self.attempts.remove(&id) else { return };
         self.lose(now_ns, Members::only(index), Cause::Replaced);
@@ -333,7 +333,13 @@ impl Node {
     }
 
     /// Closes a connection with a reason that the other is told.
-    pub(crate) fn refuse(&mut self, now_ns: u64, link: LinkId, refusal: Refusal, text: String) {
+    pub(crate) fn refuse(
+        &mut self,
+        now_ns: u64,
+        link: LinkId,
+        refusal: RefusalReason,
+        text: String,
+    ) {
         let linked = self.links.get(&link).copied();
         let peer = match (linked, self.attempts.get(&link)) {
             (Some(index), _) => self.table.name(index),
@@ -354,8 +360,8 @@ impl Node {
     }
 
     /// The other closes the connection and says why.
-    pub(crate) fn handle_refused(&mut self, now_ns: u64, link: LinkId, refused: Refused) {
-        let Refused { refusal, text } = refused;
+    pub(crate) fn handle_refused(&mut self, now_ns: u64, link: LinkId, refused: RefusedFrame) {
+        let RefusedFrame { refusal, text } = refused;
         self.counts.refused_by_peers.count(refusal);
         // A node that can never be linked says so for ever, and may be the wrong one itself.
         let is_over = |join: &Join| now_ns >= join.since_ns + PATIENCE_NS;
@@ -397,18 +403,18 @@ impl Node {
 
 /// Whether a peer that refuses this node so means that this node has no place in the cluster as it is. The other
 /// reasons pass by themselves, or say nothing of this node.
-fn is_turned_away(refusal: Refusal) -> bool {
+fn is_turned_away(refusal: RefusalReason) -> bool {
     match refusal {
-        Refusal::Cluster
-        | Refusal::Secret
-        | Refusal::Protocol
-        | Refusal::Identity
-        | Refusal::DuplicateName
-        | Refusal::TooManyMembers => true,
-        Refusal::Itself
-        | Refusal::Busy
-        | Refusal::Malformed
-        | Refusal::Leaving
-        | Refusal::Unknown(_) => false,
+        RefusalReason::Cluster
+        | RefusalReason::Secret
+        | RefusalReason::Protocol
+        | RefusalReason::Identity
+        | RefusalReason::DuplicateName
+        | RefusalReason::TooManyMembers => true,
+        RefusalReason::Itself
+        | RefusalReason::Busy
+        | RefusalReason::Malformed
+        | RefusalReason::Leaving
+        | RefusalReason::Unknown(_) => false,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use limiter::{Freshness, Limiter, Members, StorePart};
-use wire::peer::{PeerDecoded, PeerFrame, Refusal, decode_peer};
+use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer};
 
 use crate::batch::{Log, ReceiveLog};
 use crate::compare::Comparison;
@@ -180,7 +180,7 @@ impl Node {
                 None => self.handle_stranger(now_ns, link, frame),
             },
             Ok(PeerDecoded::Skipped(_)) => self.counts.frames_skipped += 1,
-            Err(error) => self.refuse(now_ns, link, Refusal::Malformed, error.to_string()),
+            Err(error) => self.refuse(now_ns, link, RefusalReason::Malformed, error.to_string()),
         }
     }
 
@@ -211,7 +211,7 @@ impl Node {
             PeerFrame::Hello(_) | PeerFrame::Answer(_) | PeerFrame::Done(_) => {
                 if let Some(id) = self.table.link(index).map(|link| link.id) {
                     let text = "a handshake on a linked connection".to_owned();
-                    self.refuse(now_ns, id, Refusal::Malformed, text);
+                    self.refuse(now_ns, id, RefusalReason::Malformed, text);
                 }
             }
         }
@@ -229,7 +229,7 @@ impl Node {
             PeerFrame::Refused(refused) => self.handle_refused(now_ns, link, refused),
             _ => {
                 let text = "a frame before the handshake".to_owned();
-                self.refuse(now_ns, link, Refusal::Malformed, text);
+                self.refuse(now_ns, link, RefusalReason::Malformed, text);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 /// Why a peer was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub enum Note {
         /// The name from the peer's handshake or certificate. It is empty if unknown.
         peer: String,
         /// The reason.
-        refusal: Refusal,
+        refusal: RefusalReason,
         /// The reason in readable form.
         text: String,
         /// Whether the peer refused this node, rather than the reverse.

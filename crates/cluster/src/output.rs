@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limiter::Bucket;
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use crate::{LinkId, Note};
 
@@ -33,9 +33,9 @@ pub enum Output<W> {
     Close {
         /// The connection.
         link: LinkId,
-        /// The reason, if either side refused the other. [`Refusal::Itself`] means that this node
+        /// The reason, if either side refused the other. [`RefusalReason::Itself`] means that this node
         /// dialled its own address.
-        refusal: Option<Refusal>,
+        refusal: Option<RefusalReason>,
     },
     /// Retry this deferred check.
     Wake(W),
@@ -51,7 +51,7 @@ pub enum Output<W> {
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send { link: LinkId, channel: Channel, frame: Arc<[u8]> },
-    Close { link: LinkId, refusal: Option<Refusal> },
+    Close { link: LinkId, refusal: Option<RefusalReason> },
     Woken(Bucket),
     Ready,
     Left,

@@ -6,7 +6,7 @@
 
 use limiter::{Standing, Sum, When};
 use wire::peer::{
-    HEAL_SUMS_MAX, Refusal, SNAPSHOT_STANDINGS_MAX, TimedStandings, TimedSums,
+    HEAL_SUMS_MAX, RefusalReason, SNAPSHOT_STANDINGS_MAX, TimedStandings, TimedSums,
     write_timed_standings, write_timed_sums,
 };
 
@@ -110,7 +110,7 @@ impl Node {
     pub(crate) fn refuse_torn(&mut self, now_ns: u64, index: u8) {
         if let Some(id) = self.table.link(index).map(|link| link.id) {
             let text = "parts of a frame that does not follow".to_owned();
-            self.refuse(now_ns, id, Refusal::Malformed, text);
+            self.refuse(now_ns, id, RefusalReason::Malformed, text);
         }
     }
 

@@ -1,7 +1,7 @@
 //! What changes of the limits while nodes are linked: other limits, and the numbers of carried buckets.
 
 use limiter::{Bucket, Terms};
-use wire::peer::{LIMITS_PART_MAX, LimitsFrame, Refusal, write_limits, write_terms};
+use wire::peer::{LIMITS_PART_MAX, LimitsFrame, RefusalReason, write_limits, write_terms};
 
 use crate::node::Node;
 use crate::output::Channel;
@@ -56,7 +56,7 @@ impl Node {
         let Some(link) = self.table.link_mut(index) else { return };
         if usize::from(frame.first) != link.limits_coming.len() {
             let (id, text) = (link.id, "a part of the limits is missing".to_owned());
-            return self.refuse(now_ns, id, Refusal::Malformed, text);
+            return self.refuse(now_ns, id, RefusalReason::Malformed, text);
         }
         link.limits_coming.extend(frame.limits);
         if !frame.is_last {

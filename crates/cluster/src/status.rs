@@ -1,7 +1,7 @@
 //! What an operator can see of a node and its peers.
 
 use limiter::{Freshness, ShareCounts};
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use crate::config::MS;
 use crate::member::Peer;
@@ -142,20 +142,20 @@ pub struct Status {
 
 /// How many connections were refused, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Refusals([u64; Refusal::ALL.len() + 1]);
+pub struct Refusals([u64; RefusalReason::ALL.len() + 1]);
 
 impl Refusals {
-    pub(crate) fn count(&mut self, refusal: Refusal) {
-        let known = Refusal::ALL.iter().position(|other| *other == refusal);
-        if let Some(count) = self.0.get_mut(known.unwrap_or(Refusal::ALL.len())) {
+    pub(crate) fn count(&mut self, refusal: RefusalReason) {
+        let known = RefusalReason::ALL.iter().position(|other| *other == refusal);
+        if let Some(count) = self.0.get_mut(known.unwrap_or(RefusalReason::ALL.len())) {
             *count += 1;
         }
     }
 
     /// Returns the count for `refusal`. All reasons unknown to this version share one counter.
-    pub fn of(&self, refusal: Refusal) -> u64 {
-        let known = Refusal::ALL.iter().position(|other| *other == refusal);
-        self.0.get(known.unwrap_or(Refusal::ALL.len())).copied().unwrap_or(0)
+    pub fn of(&self, refusal: RefusalReason) -> u64 {
+        let known = RefusalReason::ALL.iter().position(|other| *other == refusal);
+        self.0.get(known.unwrap_or(RefusalReason::ALL.len())).copied().unwrap_or(0)
     }
 
     /// Returns the sum over all reasons.

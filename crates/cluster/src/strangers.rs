@@ -15,7 +15,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use crate::config::SECOND;
 use crate::join::Join;
@@ -45,19 +45,19 @@ pub enum Mismatch {
 impl Mismatch {
     /// Returns the mismatch behind a refusal, or `None` if the refusal is transient or concerns
     /// only one node.
-    pub fn of(refusal: Refusal) -> Option<Self> {
+    pub fn of(refusal: RefusalReason) -> Option<Self> {
         match refusal {
-            Refusal::Cluster => Some(Self::Cluster),
-            Refusal::Secret => Some(Self::Secret),
-            Refusal::Protocol => Some(Self::Protocol),
-            Refusal::Identity
-            | Refusal::Itself
-            | Refusal::DuplicateName
-            | Refusal::Busy
-            | Refusal::TooManyMembers
-            | Refusal::Malformed
-            | Refusal::Leaving
-            | Refusal::Unknown(_) => None,
+            RefusalReason::Cluster => Some(Self::Cluster),
+            RefusalReason::Secret => Some(Self::Secret),
+            RefusalReason::Protocol => Some(Self::Protocol),
+            RefusalReason::Identity
+            | RefusalReason::Itself
+            | RefusalReason::DuplicateName
+            | RefusalReason::Busy
+            | RefusalReason::TooManyMembers
+            | RefusalReason::Malformed
+            | RefusalReason::Leaving
+            | RefusalReason::Unknown(_) => None,
         }
     }
 }

@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use crate::faults::FaultStream;
-use crate::{DirectionCounts, Weather};
+use crate::{DirectionCounts, LinkProfile};
 
 #[derive(Debug)]
 pub(crate) struct Direction {
     stream: FaultStream,
-    profile: Weather,
+    profile: LinkProfile,
     is_blocked: bool,
     /// Whether the sender and the receiver are isolated from all other nodes.
     isolated: [bool; 2],
@@ -46,7 +46,7 @@ impl Direction {
     pub(crate) fn new(stream: FaultStream) -> Self {
         Self {
             stream,
-            profile: Weather::default(),
+            profile: LinkProfile::default(),
             is_blocked: false,
             isolated: [false; 2],
             arrived: 0,
@@ -56,7 +56,7 @@ impl Direction {
         }
     }
 
-    pub(crate) fn set_weather(&mut self, profile: Weather) {
+    pub(crate) fn set_profile(&mut self, profile: LinkProfile) {
         self.profile = profile;
     }
 
@@ -145,9 +145,9 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn direction(profile: Weather) -> Direction {
+    fn direction(profile: LinkProfile) -> Direction {
         let mut direction = Direction::new(FaultStream::new(7, 0, 1));
-        direction.set_weather(profile);
+        direction.set_profile(profile);
         direction
     }
 
@@ -170,15 +170,16 @@ mod tests {
 
     #[test]
     fn the_default_profile_forwards_at_once() {
-        let left = departures(&mut direction(Weather::default()));
+        let left = departures(&mut direction(LinkProfile::default()));
         assert_eq!(left, (0..1_000).map(|number| number * MS / 10).collect::<Vec<_>>());
     }
 
     #[test]
     fn a_delay_is_the_same_for_all_and_jitter_alone_reorders_nothing() {
-        let left = departures(&mut direction(Weather { delay: 5 * MS, ..Weather::default() }));
+        let left =
+            departures(&mut direction(LinkProfile { delay: 5 * MS, ..LinkProfile::default() }));
         assert!((0..1_000).zip(&left).all(|(number, due)| *due == number * MS / 10 + 5 * MS));
-        let jitter = Weather { delay: 5 * MS, jitter: 4 * MS, ..Weather::default() };
+        let jitter = LinkProfile { delay: 5 * MS, jitter: 4 * MS, ..LinkProfile::default() };
         let left = departures(&mut direction(jitter));
         assert!(left.is_sorted());
         assert!((0..1_000).zip(&left).all(|(number, due)| {
@@ -189,7 +190,7 @@ mod tests {
 
     #[test]
     fn only_the_selected_datagrams_are_reordered() {
-        let profile = Weather { delay: 2 * MS, reorder_ppm: 100_000, ..Weather::default() };
+        let profile = LinkProfile { delay: 2 * MS, reorder_ppm: 100_000, ..LinkProfile::default() };
         let mut direction = direction(profile);
         let left = departures(&mut direction);
         assert!(!left.is_sorted());
@@ -201,12 +202,12 @@ mod tests {
 
     #[test]
     fn removing_the_delay_does_not_reorder_queued_datagrams() {
-        let mut direction = direction(Weather { delay: 5 * MS, ..Weather::default() });
+        let mut direction = direction(LinkProfile { delay: 5 * MS, ..LinkProfile::default() });
         let Forwarding::At(due, first) = direction.handle_datagram(MS) else {
             panic!("it is delayed");
         };
         direction.record_queued(due, first);
-        direction.set_weather(Weather::default());
+        direction.set_profile(LinkProfile::default());
         let Forwarding::At(later, second) = direction.handle_datagram(2 * MS) else {
             panic!("the first has not left");
         };
@@ -222,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_blocked_direction_drops_new_and_queued_datagrams() {
-        let mut direction = direction(Weather { delay: MS, ..Weather::default() });
+        let mut direction = direction(LinkProfile { delay: MS, ..LinkProfile::default() });
         assert!(matches!(direction.handle_datagram(MS), Forwarding::At(..)));
         direction.set_blocked(true);
         assert!(!direction.release_queued());

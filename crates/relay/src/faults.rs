@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rng::{Rng, mix, scale};
 
-use crate::Weather;
+use crate::LinkProfile;
 
 /// A reordered datagram waits up to the link's delay plus this, so that links without delay can
 /// reorder too.
@@ -37,7 +37,7 @@ impl FaultStream {
     }
 
     /// Draws the faults of datagram `number`, counted from 0.
-    pub(crate) fn draw(&self, number: u64, profile: &Weather) -> DatagramFaults {
+    pub(crate) fn draw(&self, number: u64, profile: &LinkProfile) -> DatagramFaults {
         let draw = |which: u64| self.0.at(number.wrapping_mul(DRAWS).wrapping_add(which));
         let reorder_delay_max = profile.delay.saturating_add(REORDER_DELAY);
         DatagramFaults {
@@ -67,8 +67,8 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn rough() -> Weather {
-        Weather {
+    fn rough() -> LinkProfile {
+        LinkProfile {
             delay: 5 * MS,
             jitter: 3 * MS,
             loss_ppm: 100_000,
@@ -95,7 +95,7 @@ mod tests {
     fn the_draws_of_a_seed_are_stable() {
         let lost = |seed| {
             let stream = FaultStream::new(seed, 0, 1);
-            let profile = Weather { loss_ppm: 200_000, ..Weather::default() };
+            let profile = LinkProfile { loss_ppm: 200_000, ..LinkProfile::default() };
             (0..20).filter(|number| stream.draw(*number, &profile).is_lost).collect::<Vec<u64>>()
         };
         assert_eq!((lost(1), lost(2)), (vec![0, 1, 3, 4, 10, 15], vec![5, 7, 8, 14]));
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn a_change_of_profile_shifts_no_later_draw() {
         let stream = FaultStream::new(7, 0, 1);
-        let only_loss = Weather { loss_ppm: rough().loss_ppm, ..Weather::default() };
+        let only_loss = LinkProfile { loss_ppm: rough().loss_ppm, ..LinkProfile::default() };
         for number in 0..1_000 {
             let (one, other) = (stream.draw(number, &rough()), stream.draw(number, &only_loss));
             assert_eq!(one.is_lost, other.is_lost);
@@ -132,11 +132,15 @@ mod tests {
     #[test]
     fn zero_ppm_means_never_and_a_million_means_always() {
         let all = 1_000_000;
-        let worst =
-            Weather { loss_ppm: all, duplicate_ppm: all, reorder_ppm: all, ..Weather::default() };
+        let worst = LinkProfile {
+            loss_ppm: all,
+            duplicate_ppm: all,
+            reorder_ppm: all,
+            ..LinkProfile::default()
+        };
         let stream = FaultStream::new(7, 0, 1);
         for number in 0..10_000 {
-            let faults = stream.draw(number, &Weather::default());
+            let faults = stream.draw(number, &LinkProfile::default());
             assert!(!faults.is_lost && !faults.is_duplicated && faults.reorder_delay.is_none());
             assert_eq!(faults.delay, Duration::ZERO);
             let faults = stream.draw(number, &worst);

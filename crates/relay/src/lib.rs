@@ -4,7 +4,7 @@
 //! Nodes must send from the socket they listen on, because the source address identifies the
 //! sender. A datagram from node `a` to the front of `b` reaches `b` from the front of `a`, and the
 //! reply takes the same way back, so the relay is transparent. Each ordered pair of nodes is a
-//! *direction*, which has its own [`Weather`] and can be blocked on its own.
+//! *direction*, which has its own [`LinkProfile`] and can be blocked on its own.
 //!
 //! Nodes exchange their addresses and would bypass the relay. Configure each to advertise its front
 //! (`advertise` in `[node.NAME.cluster]`).
@@ -31,7 +31,7 @@ use delay::{DelayQueue, DelayedDatagram};
 use direction::{Direction, ForwardFlags, Forwarding};
 use faults::FaultStream;
 
-pub use profile::{DirectionCounts, Weather};
+pub use profile::{DirectionCounts, LinkProfile};
 
 /// The maximum number of nodes, which equals the maximum size of a cluster.
 pub const NODES_MAX: usize = 64;
@@ -120,22 +120,22 @@ impl Relay {
     }
 
     /// Sets the link profile of one direction. Queued datagrams keep their departure times.
-    pub fn set_weather(&self, from: usize, to: usize, profile: Weather) {
-        self.state.direction(from, to).set_weather(profile);
+    pub fn set_profile(&self, from: usize, to: usize, profile: LinkProfile) {
+        self.state.direction(from, to).set_profile(profile);
     }
 
     /// Blocks one direction: drops every datagram that arrives or becomes due until
-    /// [`Relay::mend`]. The opposite direction is not affected.
-    pub fn cut(&self, from: usize, to: usize) {
+    /// [`Relay::unblock`]. The opposite direction is not affected.
+    pub fn block(&self, from: usize, to: usize) {
         self.state.direction(from, to).set_blocked(true);
     }
 
-    /// Undoes [`Relay::cut`]. The link profile does not change.
-    pub fn mend(&self, from: usize, to: usize) {
+    /// Undoes [`Relay::block`]. The link profile does not change.
+    pub fn unblock(&self, from: usize, to: usize) {
         self.state.direction(from, to).set_blocked(false);
     }
 
-    /// Blocks both directions between `node` and every peer, independently of [`Relay::cut`].
+    /// Blocks both directions between `node` and every peer, independently of [`Relay::block`].
     pub fn isolate(&self, node: usize) {
         self.set_isolated(node, true);
     }

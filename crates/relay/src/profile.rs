@@ -6,7 +6,7 @@ use std::time::Duration;
 ///
 /// Probabilities are in parts per million. 1,000,000 or more means every datagram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct LinkProfile {
     /// The delay of every datagram.
     pub delay: Duration,
     /// The upper bound of a random additional delay. Jitter does not reorder: a datagram that would

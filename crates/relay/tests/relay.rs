@@ -4,7 +4,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use relay::{DirectionCounts, Relay, Weather};
+use relay::{DirectionCounts, LinkProfile, Relay};
 
 /// The receive timeout. Only a failing test reaches it.
 const TIMEOUT: Duration = Duration::from_secs(9);
@@ -47,14 +47,14 @@ impl Ends {
 
     /// Sends `count` numbered datagrams and returns the numbers that arrived. Sends in batches, so
     /// that the socket buffers do not overflow.
-    fn send_numbers(&self, from: usize, to: usize, count: u32, profile: Weather) -> Vec<u32> {
+    fn send_numbers(&self, from: usize, to: usize, count: u32, profile: LinkProfile) -> Vec<u32> {
         let mut arrived = Vec::new();
         for number in 0..count {
-            self.relay.set_weather(from, to, profile);
+            self.relay.set_profile(from, to, profile);
             self.send(from, to, &number.to_be_bytes());
             if number % 50 == 49 {
                 self.await_handled(from, to, u64::from(number) + 1 + u64::from(number / 50));
-                self.relay.set_weather(from, to, Weather::default());
+                self.relay.set_profile(from, to, LinkProfile::default());
                 self.send(from, to, b"end");
                 arrived.extend(self.receive_numbers(to));
             }
@@ -115,12 +115,12 @@ fn an_empty_and_a_large_datagram_pass_as_they_are() {
 #[test]
 fn a_block_is_one_way_and_reversible() {
     let ends = Ends::new(1, 2);
-    ends.relay.cut(0, 1);
+    ends.relay.block(0, 1);
     ends.send(0, 1, b"unheard");
     ends.await_handled(0, 1, 1);
     ends.send(1, 0, b"heard");
     assert_eq!(ends.receive(0).0, b"heard");
-    ends.relay.mend(0, 1);
+    ends.relay.unblock(0, 1);
     ends.send(0, 1, b"again");
     assert_eq!(ends.receive(1).0, b"again");
     assert_eq!(ends.relay.counts(0, 1).blocked, 1);
@@ -152,7 +152,7 @@ fn rejoining_keeps_other_isolations_and_blocks() {
     let ends = Ends::new(1, 4);
     ends.relay.isolate(2);
     ends.relay.isolate(3);
-    ends.relay.cut(3, 0);
+    ends.relay.block(3, 0);
     ends.relay.rejoin(3);
     for (from, to) in [(2, 3), (3, 2), (3, 0)] {
         ends.send(from, to, b"unheard");
@@ -178,7 +178,7 @@ fn a_datagram_from_an_unknown_source_is_dropped_and_counted() {
 
 #[test]
 fn loss_follows_the_seed_and_the_probability() {
-    let profile = Weather { loss_ppm: 200_000, ..Weather::default() };
+    let profile = LinkProfile { loss_ppm: 200_000, ..LinkProfile::default() };
     let arrived = |seed| {
         let ends = Ends::new(seed, 2);
         let arrived = ends.send_numbers(0, 1, 2_000, profile);
@@ -197,7 +197,7 @@ fn loss_follows_the_seed_and_the_probability() {
 #[test]
 fn copies_follow_and_are_counted() {
     let ends = Ends::new(1, 2);
-    let profile = Weather { duplicate_ppm: 1_000_000, ..Weather::default() };
+    let profile = LinkProfile { duplicate_ppm: 1_000_000, ..LinkProfile::default() };
     let arrived = ends.send_numbers(0, 1, 100, profile);
     let twice: Vec<_> = (0..100).flat_map(|number| [number, number]).collect();
     assert_eq!(arrived, twice);
@@ -208,12 +208,12 @@ fn copies_follow_and_are_counted() {
 #[test]
 fn only_reordering_changes_the_order() {
     let delay = Duration::from_millis(2);
-    let jitter = Weather { delay, jitter: delay, ..Weather::default() };
+    let jitter = LinkProfile { delay, jitter: delay, ..LinkProfile::default() };
     let ends = Ends::new(1, 2);
     let sent = (0..500).collect::<Vec<_>>();
     assert_eq!(ends.send_numbers(0, 1, 500, jitter), sent);
     assert_eq!(ends.relay.counts(0, 1).reordered, 0);
-    let reordered = Weather { delay, reorder_ppm: 200_000, ..Weather::default() };
+    let reordered = LinkProfile { delay, reorder_ppm: 200_000, ..LinkProfile::default() };
     let mut arrived = ends.send_numbers(1, 0, 500, reordered);
     assert!(!arrived.is_sorted());
     arrived.sort_unstable();
@@ -226,8 +226,8 @@ fn only_reordering_changes_the_order() {
 fn a_full_queue_drops_and_counts() {
     const CAPACITY: u64 = 16_384;
     let ends = Ends::new(1, 2);
-    let stuck = Weather { delay: Duration::MAX, ..Weather::default() };
-    ends.relay.set_weather(0, 1, stuck);
+    let stuck = LinkProfile { delay: Duration::MAX, ..LinkProfile::default() };
+    ends.relay.set_profile(0, 1, stuck);
     let mut sent = 0;
     while ends.relay.counts(0, 1).overflowed == 0 {
         ends.send(0, 1, b"late");
@@ -244,7 +244,7 @@ fn a_full_queue_drops_and_counts() {
 fn a_relay_that_is_dropped_has_ended_its_threads_and_closed_its_fronts() {
     let ends = Ends::new(1, 3);
     let fronts = [0, 1, 2].map(|node| ends.relay.front(node));
-    ends.relay.set_weather(0, 1, Weather { delay: Duration::MAX, ..Weather::default() });
+    ends.relay.set_profile(0, 1, LinkProfile { delay: Duration::MAX, ..LinkProfile::default() });
     ends.send(0, 1, b"late");
     drop(ends.relay);
     for front in fronts {

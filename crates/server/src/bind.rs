@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, UdpSocket, UnixListener};
 use crate::config::{Listen, UnixSocket};
 use crate::holder::{Transport, holder_of};
 use crate::labels::{ListenerAddress, ListenerKind};
-use crate::listener::Listener;
+use crate::listener::BoundListener;
 use crate::socket_file::{Access, BACKLOG, PathLock, SocketFile, SocketFileError};
 
 /// The receive buffer requested for each UDP socket. It absorbs a burst of thousands of small
@@ -25,7 +25,7 @@ const GROUP_FILE: &str = "/etc/group";
 #[derive(Debug, Default)]
 pub struct Bound {
     /// The sockets; a UDP address has one for each worker.
-    pub endpoints: Vec<Listener>,
+    pub sockets: Vec<BoundListener>,
     /// Each address or path once.
     pub addresses: Vec<ListenerAddress>,
     /// The files of the unix sockets.
@@ -37,16 +37,16 @@ impl Bound {
     ///
     /// # Errors
     /// An address cannot be bound. The sockets bound before it are closed and their files removed.
-    pub fn bind(listen: &Listen, workers: usize) -> Result<Self, BindError> {
+    pub fn bind(listen: &Listen, workers: usize) -> Result<Self, ListenError> {
         let mut bound = Self::default();
         for address in &listen.udp {
             bound
                 .bind_udp(*address, workers)
-                .map_err(|error| BindError::at_port(Transport::Udp, *address, error))?;
+                .map_err(|error| ListenError::at_port(Transport::Udp, *address, error))?;
         }
-        bound.bind_tcp(&listen.http, ListenerKind::Http, Listener::Http)?;
-        bound.bind_tcp(&listen.redis.tcp, ListenerKind::Redis, Listener::Redis)?;
-        bound.bind_tcp(&listen.envoy.tcp, ListenerKind::Envoy, Listener::Envoy)?;
+        bound.bind_tcp(&listen.http, ListenerKind::Http, BoundListener::Http)?;
+        bound.bind_tcp(&listen.redis.tcp, ListenerKind::Redis, BoundListener::Redis)?;
+        bound.bind_tcp(&listen.envoy.tcp, ListenerKind::Envoy, BoundListener::Envoy)?;
         if let Some(unix) = &listen.unix {
             bound.bind_unix(unix, listen)?;
         }
@@ -70,7 +70,7 @@ impl Bound {
         let is_exposed = !bound_at.ip().to_canonical().is_loopback();
         for socket in sockets {
             let socket = UdpSocket::from_std(socket.into())?;
-            self.endpoints.push(Listener::Udp { socket, is_exposed });
+            self.sockets.push(BoundListener::Udp { socket, is_exposed });
         }
         self.add_address(ListenerKind::Udp, bound_at);
         Ok(())
@@ -80,18 +80,18 @@ impl Bound {
         &mut self,
         addresses: &[SocketAddr],
         listener: ListenerKind,
-        wrap: fn(TcpListener) -> Listener,
-    ) -> Result<(), BindError> {
+        wrap: fn(TcpListener) -> BoundListener,
+    ) -> Result<(), ListenError> {
         for address in addresses {
             let (socket, bound_at) = tcp_listener(*address)
-                .map_err(|error| BindError::at_port(Transport::Tcp, *address, error))?;
-            self.endpoints.push(wrap(socket));
+                .map_err(|error| ListenError::at_port(Transport::Tcp, *address, error))?;
+            self.sockets.push(wrap(socket));
             self.add_address(listener, bound_at);
         }
         Ok(())
     }
 
-    fn bind_unix(&mut self, unix: &UnixSocket, listen: &Listen) -> Result<(), BindError> {
+    fn bind_unix(&mut self, unix: &UnixSocket, listen: &Listen) -> Result<(), ListenError> {
         if let Some(folder) = &unix.private_folder {
             make_private(folder)?;
         }
@@ -103,7 +103,7 @@ impl Bound {
             let (socket, file) = SocketFile::bind(path, kind, access, &lock)?;
             self.socket_files.push(file);
             self.addresses.push(ListenerAddress { listener, address: path.display().to_string() });
-            Ok::<_, BindError>(socket)
+            Ok::<_, ListenError>(socket)
         };
         let stream = bind(&unix.path, ListenerKind::Stream, Type::STREAM)?;
         let seqpacket = bind(&unix.seqpacket_path(), ListenerKind::Seqpacket, Type::SEQPACKET)?;
@@ -114,16 +114,16 @@ impl Bound {
         let redis = bind_optional(listen.redis.unix, &unix.redis_path(), ListenerKind::Redis)?;
         let envoy = bind_optional(listen.envoy.unix, &unix.envoy_path(), ListenerKind::Envoy)?;
         let register = |socket: Socket| UnixListener::from_std(socket.into());
-        self.endpoints.extend([
-            Listener::Stream(register(stream).map_err(BindError::Runtime)?),
-            Listener::Seqpacket(register(seqpacket).map_err(BindError::Runtime)?),
-            Listener::HttpUnix(register(http).map_err(BindError::Runtime)?),
+        self.sockets.extend([
+            BoundListener::Stream(register(stream).map_err(ListenError::Runtime)?),
+            BoundListener::Seqpacket(register(seqpacket).map_err(ListenError::Runtime)?),
+            BoundListener::HttpUnix(register(http).map_err(ListenError::Runtime)?),
         ]);
         for (socket, wrap) in
-            [(redis, Listener::RedisUnix as fn(_) -> _), (envoy, Listener::EnvoyUnix)]
+            [(redis, BoundListener::RedisUnix as fn(_) -> _), (envoy, BoundListener::EnvoyUnix)]
         {
             if let Some(socket) = socket {
-                self.endpoints.push(wrap(register(socket).map_err(BindError::Runtime)?));
+                self.sockets.push(wrap(register(socket).map_err(ListenError::Runtime)?));
             }
         }
         Ok(())
@@ -156,8 +156,8 @@ fn udp_socket(address: SocketAddr) -> io::Result<Socket> {
 }
 
 /// Creates `folder` with mode 0700 if it is missing. Fails if other users can enter it.
-fn make_private(folder: &Path) -> Result<(), BindError> {
-    let fail = |error| BindError::Folder { folder: folder.to_owned(), error };
+fn make_private(folder: &Path) -> Result<(), ListenError> {
+    let fail = |error| ListenError::Folder { folder: folder.to_owned(), error };
     match DirBuilder::new().mode(0o700).create(folder) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(fail(error)),
         _ => {}
@@ -166,13 +166,13 @@ fn make_private(folder: &Path) -> Result<(), BindError> {
     if client::address::is_private_folder(folder, user_id).map_err(fail)? {
         Ok(())
     } else {
-        Err(BindError::SharedFolder { folder: folder.to_owned(), user_id })
+        Err(ListenError::SharedFolder { folder: folder.to_owned(), user_id })
     }
 }
 
 /// Parses `name` as a group id, or else looks it up in [`GROUP_FILE`].
-fn group_id(name: &str) -> Result<u32, BindError> {
-    let fail = || BindError::Group(name.to_owned());
+fn group_id(name: &str) -> Result<u32, ListenError> {
+    let fail = || ListenError::Group(name.to_owned());
     if let Ok(id) = name.parse() {
         return Ok(id);
     }
@@ -189,7 +189,7 @@ fn group_id_in(groups: &str, name: &str) -> Option<u32> {
 
 /// The node cannot listen. No socket stays bound.
 #[derive(Debug)]
-pub enum BindError {
+pub enum ListenError {
     /// A port cannot be bound.
     Port {
         /// UDP or TCP.
@@ -223,7 +223,7 @@ pub enum BindError {
     Runtime(io::Error),
 }
 
-impl BindError {
+impl ListenError {
     fn at_port(transport: Transport, address: SocketAddr, error: io::Error) -> Self {
         let holder =
             (error.kind() == ErrorKind::AddrInUse).then(|| holder_of(transport, address)).flatten();
@@ -231,13 +231,13 @@ impl BindError {
     }
 }
 
-impl From<SocketFileError> for BindError {
+impl From<SocketFileError> for ListenError {
     fn from(error: SocketFileError) -> Self {
         Self::SocketFile(error)
     }
 }
 
-impl fmt::Display for BindError {
+impl fmt::Display for ListenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Port { transport, address, holder, error } => {
@@ -288,7 +288,7 @@ impl fmt::Display for BindError {
     }
 }
 
-impl std::error::Error for BindError {}
+impl std::error::Error for ListenError {}
 
 #[cfg(test)]
 mod tests {
@@ -306,10 +306,10 @@ mod tests {
     async fn every_worker_has_a_socket_at_the_same_udp_port() {
         let bound = Bound::bind(&listen_udp(ANY_PORT), 3).expect("a free port");
         let ports: Vec<u16> = bound
-            .endpoints
+            .sockets
             .iter()
             .map(|listener| match listener {
-                Listener::Udp { socket, is_exposed: false } => {
+                BoundListener::Udp { socket, is_exposed: false } => {
                     socket.local_addr().expect("an address").port()
                 }
                 other => panic!("not a loopback UDP socket: {other:?}"),
@@ -367,6 +367,6 @@ mod tests {
         make_private(&folder).expect("a new folder");
         make_private(&folder).expect("its own folder");
         fs::set_permissions(&folder, PermissionsExt::from_mode(0o755)).expect("a mode");
-        assert!(matches!(make_private(&folder), Err(BindError::SharedFolder { .. })));
+        assert!(matches!(make_private(&folder), Err(ListenError::SharedFolder { .. })));
     }
 }

@@ -44,7 +44,7 @@ const DNS_LABEL_BYTES_MAX: usize = 63;
 
 /// The PEM text of a certificate file and its key file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Files {
+pub struct CertificateFiles {
     /// The public certificate.
     pub certificate: String,
     /// The private key and the cluster's secret. Only the owner may read them.
@@ -92,11 +92,14 @@ impl std::error::Error for CertificateError {}
 ///
 /// # Errors
 /// [`CertificateError::Time`] and [`CertificateError::Signing`].
-pub fn new_authority(unix_s: i64, secret: [u8; SECRET_BYTES]) -> Result<Files, CertificateError> {
+pub fn new_authority(
+    unix_s: i64,
+    secret: [u8; SECRET_BYTES],
+) -> Result<CertificateFiles, CertificateError> {
     let key = KeyPair::generate().map_err(signing)?;
     let params = authority(validity(unix_s, AUTHORITY_DAYS)?);
     let certificate = params.self_signed(&key).map_err(signing)?;
-    Ok(Files { certificate: certificate.pem(), key: key_file(&key, &secret) })
+    Ok(CertificateFiles { certificate: certificate.pem(), key: key_file(&key, &secret) })
 }
 
 /// An authority that signs for nodes.
@@ -145,7 +148,12 @@ impl Authority {
     ///
     /// # Errors
     /// [`CertificateError::Time`] and [`CertificateError::Signing`].
-    pub fn issue(&self, name: &str, unix_s: i64, days: u32) -> Result<Files, CertificateError> {
+    pub fn issue(
+        &self,
+        name: &str,
+        unix_s: i64,
+        days: u32,
+    ) -> Result<CertificateFiles, CertificateError> {
         let ia5 = |text: &str| Ia5String::try_from(text).map_err(signing);
         let mut params = named(name, validity(unix_s, days)?);
         params.is_ca = IsCa::ExplicitNoCa;
@@ -160,7 +168,7 @@ impl Authority {
         }
         let key = KeyPair::generate().map_err(signing)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(signing)?;
-        Ok(Files { certificate: certificate.pem(), key: key_file(&key, &self.secret) })
+        Ok(CertificateFiles { certificate: certificate.pem(), key: key_file(&key, &self.secret) })
     }
 }
 
@@ -224,13 +232,13 @@ mod tests {
     const NOW_S: i64 = 1_796_000_000;
     const SECRET: [u8; SECRET_BYTES] = *b"sixteen bytes!!!";
 
-    fn new() -> (Files, Authority) {
+    fn new() -> (CertificateFiles, Authority) {
         let files = new_authority(NOW_S, SECRET).expect("an authority");
         let authority = Authority::read(&files.certificate, &files.key).expect("its own files");
         (files, authority)
     }
 
-    fn contains(files: &Files, text: &[u8]) -> bool {
+    fn contains(files: &CertificateFiles, text: &[u8]) -> bool {
         let der = block(&files.certificate, CERTIFICATE_TAG).expect("a certificate");
         der.contents().windows(text.len()).any(|part| part == text)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use limiter::Wait;
 use rustix::time::ClockId;
 
-/// How often [`Clock::refresh`] must run, so that a step of the wall clock shows within a second.
+/// How often [`BootClock::refresh`] must run, so that a step of the wall clock shows within a second.
 pub const REFRESH: Duration = Duration::from_secs(1);
 
 const NS_PER_S: u64 = 1_000_000_000;
@@ -16,13 +16,13 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// Reads `CLOCK_BOOTTIME`, which is monotonic and keeps running while the machine is suspended.
 #[derive(Debug)]
-pub struct Clock {
+pub struct BootClock {
     /// Unix time minus the time since boot, in nanoseconds. It may be negative, because a wall
     /// clock can be set to 1970.
     wall_offset_ns: AtomicI64,
 }
 
-impl Clock {
+impl BootClock {
     /// A clock whose wall offset is current.
     pub fn new() -> Self {
         let clock = Self { wall_offset_ns: AtomicI64::new(0) };
@@ -60,13 +60,13 @@ impl Clock {
     }
 }
 
-impl Default for Clock {
+impl Default for BootClock {
     fn default() -> Self {
         Self::new()
     }
 }
 
-/// Nanoseconds since boot, like [`Clock::now_ns`], for callers that have no [`Clock`].
+/// Nanoseconds since boot, like [`BootClock::now_ns`], for callers that have no [`BootClock`].
 pub fn boot_ns() -> u64 {
     read_ns(ClockId::Boottime)
 }
@@ -99,13 +99,13 @@ fn read_ns(id: ClockId) -> u64 {
 mod tests {
     use super::*;
 
-    fn clock_with_offset(wall_offset_ns: i64) -> Clock {
-        Clock { wall_offset_ns: AtomicI64::new(wall_offset_ns) }
+    fn clock_with_offset(wall_offset_ns: i64) -> BootClock {
+        BootClock { wall_offset_ns: AtomicI64::new(wall_offset_ns) }
     }
 
     #[test]
     fn never_goes_back() {
-        let clock = Clock::new();
+        let clock = BootClock::new();
         let earlier_ns = clock.now_ns();
         assert!(clock.now_ns() >= earlier_ns);
     }

@@ -10,8 +10,8 @@ use limiter::{
 };
 use member::{ForgetFailure, Member};
 
-use crate::proof::{Surroundings, slowest, warning_of_distance};
-use crate::refusals::{Early, Refusals};
+use crate::ceiling::{ClusterProfile, latency_warning, slowest};
+use crate::refusals::{PeerRefusals, TransportRefusals};
 
 /// How long to wait for a fresh status from the replication thread before using its last one.
 /// Monitoring needs an answer most when that thread is stuck.
@@ -26,7 +26,7 @@ pub struct MemberStatus {
     /// The node and its peers as it sees them.
     pub cluster: cluster::Status,
     /// Connections that were refused.
-    pub refusals: Refusals,
+    pub refusals: PeerRefusals,
     /// How long a member may be missing before it is forgotten, in nanoseconds.
     pub forget_after_ns: u64,
     /// The time between two sync rounds, in nanoseconds.
@@ -45,14 +45,14 @@ pub struct MemberStatus {
 impl MemberStatus {
     fn new(status: &member::Status, (forget_after_ns, sync_interval_ns): (u64, u64)) -> Self {
         let transport = &status.transport;
-        let early = Early {
+        let early = TransportRefusals {
             authority: transport.authority,
             protocol: transport.protocol,
             malformed: transport.malformed,
         };
         Self {
             cluster: status.cluster.clone(),
-            refusals: Refusals::new(&status.cluster.counts, early),
+            refusals: PeerRefusals::new(&status.cluster.counts, early),
             forget_after_ns,
             sync_interval_ns,
             deferrals_refused_early: status.holds_refused,
@@ -63,9 +63,9 @@ impl MemberStatus {
     }
 
     /// Returns the properties of the cluster that a limit's ceiling depends on.
-    pub fn surroundings(&self) -> Surroundings {
+    pub fn cluster_profile(&self) -> ClusterProfile {
         let round_trips = self.cluster.peers.iter().filter_map(|peer| peer.rtt_us);
-        Surroundings {
+        ClusterProfile {
             members: self.cluster.members,
             sync_interval_ns: self.sync_interval_ns,
             round_trip_us: round_trips.max(),
@@ -73,43 +73,43 @@ impl MemberStatus {
     }
 
     /// Returns a warning if a peer's round trip is too long for deferred checks.
-    pub fn warning_of_distance(&self) -> Option<String> {
+    pub fn latency_warning(&self) -> Option<String> {
         let peers = self.cluster.peers.iter();
         let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));
-        warning_of_distance(slowest(named))
+        latency_warning(slowest(named))
     }
 
     /// The total of checks that could not be deferred because too many were waiting.
-    pub fn holds_refused(&self) -> u64 {
+    pub fn deferrals_refused(&self) -> u64 {
         self.deferrals_refused_early.saturating_add(self.cluster.counts.holds_refused)
     }
 }
 
 /// Why a member was not forgotten. Nothing is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ForgetError {
+pub enum ForgetMemberError {
     /// The node is in no cluster.
-    Alone,
+    Standalone,
     /// The member refused the command.
     Refused(ForgetFailure),
 }
 
-impl fmt::Display for ForgetError {
+impl fmt::Display for ForgetMemberError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Alone => f.write_str("this node is in no cluster"),
+            Self::Standalone => f.write_str("this node is in no cluster"),
             Self::Refused(why) => why.fmt(f),
         }
     }
 }
 
-impl std::error::Error for ForgetError {}
+impl std::error::Error for ForgetMemberError {}
 
 /// Decides the checks of a node.
 #[derive(Debug)]
 pub enum Engine {
     /// A standalone limiter, which never defers a check.
-    Alone(Box<Limiter>),
+    Standalone(Box<Limiter>),
     /// A member of a cluster.
     Member {
         /// The member.
@@ -128,7 +128,7 @@ impl Engine {
     /// The limiter.
     pub fn limiter(&self) -> &Limiter {
         match self {
-            Self::Alone(limiter) => limiter,
+            Self::Standalone(limiter) => limiter,
             Self::Member { member, .. } => member.limiter(),
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.limiter(),
@@ -138,7 +138,7 @@ impl Engine {
     /// Whether the engine has the usage that it needs to decide checks.
     pub fn is_ready(&self) -> bool {
         match self {
-            Self::Alone(_) => true,
+            Self::Standalone(_) => true,
             Self::Member { member, .. } => member.has_started(),
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.is_ready(),
@@ -173,7 +173,7 @@ impl Engine {
     fn member(&self) -> Option<&Member> {
         match self {
             Self::Member { member, .. } => Some(member),
-            Self::Alone(_) => None,
+            Self::Standalone(_) => None,
             #[cfg(test)]
             Self::Scripted(_) => None,
         }
@@ -190,10 +190,10 @@ impl Engine {
     /// Removes the missing member `name` from the cluster, and returns how many members remain.
     ///
     /// # Errors
-    /// See [`ForgetError`]; nothing is changed.
-    pub async fn forget(&self, name: &str) -> Result<usize, ForgetError> {
-        let member = self.member().ok_or(ForgetError::Alone)?;
-        member.forget(name).await.map_err(ForgetError::Refused)?;
+    /// See [`ForgetMemberError`]; nothing is changed.
+    pub async fn forget(&self, name: &str) -> Result<usize, ForgetMemberError> {
+        let member = self.member().ok_or(ForgetMemberError::Standalone)?;
+        member.forget(name).await.map_err(ForgetMemberError::Refused)?;
         Ok(member.status_now().await.cluster.members)
     }
 
@@ -207,7 +207,7 @@ impl Engine {
         operation: &Operation<'_>,
     ) -> Result<Operated, OperationError> {
         match self {
-            Self::Alone(limiter) => limiter.operate(now_ns, operation),
+            Self::Standalone(limiter) => limiter.operate(now_ns, operation),
             Self::Member { member, .. } => member.operate(now_ns, operation).await,
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.limiter().operate(now_ns, operation),
@@ -225,7 +225,7 @@ impl Engine {
     /// Fetches the member's current status. `None` means that the node is standalone.
     pub async fn member_status(&self) -> Option<MemberStatus> {
         match self {
-            Self::Alone(_) => None,
+            Self::Standalone(_) => None,
             Self::Member { member, forget_after_ns, sync_interval_ns } => {
                 let now = tokio::time::timeout(STATUS_TIMEOUT, member.status_now()).await;
                 let status = now.unwrap_or_else(|_| member.status());
@@ -248,7 +248,7 @@ impl Engine {
         may_defer: bool,
     ) -> Result<Answer<'_>, RequestError> {
         match self {
-            Self::Alone(limiter) => limiter.check(now_ns, request, false),
+            Self::Standalone(limiter) => limiter.check(now_ns, request, false),
             Self::Member { member, .. } => member.check(now_ns, request, may_defer),
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.limiter().check(now_ns, request, may_defer),
@@ -265,7 +265,7 @@ impl Engine {
         requests: &[Request<'_>],
     ) -> Result<Vec<Decision<'_>>, RequestError> {
         match self {
-            Self::Alone(limiter) => limiter.decide_together(now_ns, requests),
+            Self::Standalone(limiter) => limiter.decide_together(now_ns, requests),
             Self::Member { member, .. } => member.check_together(now_ns, requests),
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.limiter().decide_together(now_ns, requests),
@@ -276,7 +276,9 @@ impl Engine {
     pub fn settle(&self, now_ns: u64, ticket: Ticket, max_wait: Duration) -> DeferredDecision<'_> {
         match self {
             // A standalone limiter has no peers to wait for.
-            Self::Alone(limiter) => Box::pin(std::future::ready(limiter.give_up(now_ns, ticket))),
+            Self::Standalone(limiter) => {
+                Box::pin(std::future::ready(limiter.give_up(now_ns, ticket)))
+            }
             Self::Member { member, .. } => Box::pin(member.settle(ticket, max_wait)),
             #[cfg(test)]
             Self::Scripted(scripted) => Box::pin(scripted.settle(now_ns, ticket, max_wait)),

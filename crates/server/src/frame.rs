@@ -8,19 +8,19 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use limiter::{Decision, Op, Reason};
 use wire::{
-    Check, ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyWriter,
+    DecodedCheck, ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyWriter,
     RequestFrame, Status,
 };
 
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Asked, Caller, DeferredDecision, Node};
+use crate::node::{DeferredDecision, FrameOrigin, Node, Submission};
 
 /// Maximum number of deferred frames per connection. At this bound the listener stops reading. A
 /// client that reads no replies thus costs the node at most this many, of 64 KiB each.
-pub const HELD_FRAMES_MAX: usize = 64;
+pub const DEFERRED_FRAMES_MAX: usize = 64;
 
 /// The future reply to a frame with deferred checks. Dropping it cancels the undecided ones.
-pub type LateReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
+pub type DeferredReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
 
 impl Node {
     /// Decides a frame received at `now_ns`, and appends the reply or an error frame to `out`. Some
@@ -35,52 +35,53 @@ impl Node {
         now_ns: u64,
         frame: &[u8],
         out: &mut Vec<u8>,
-        caller: Caller,
-    ) -> Result<Option<LateReply<'_>>, FrameError> {
-        let is_sampled = self.counters().count_frame(caller.listener);
+        origin: FrameOrigin,
+    ) -> Result<Option<DeferredReply<'_>>, FrameError> {
+        let is_sampled = self.counters().count_frame(origin.listener);
         let request = RequestFrame::decode(frame)
-            .inspect_err(|error| self.refuse_frame(*error, frame, out, caller))?;
+            .inspect_err(|error| self.refuse_frame(*error, frame, out, origin))?;
         // A reply longer than its request would let a spoofed sender amplify traffic.
-        if caller.is_forgeable && !request.covers_reply() {
+        if origin.is_forgeable && !request.covers_reply() {
             self.refuse(
                 ErrorCode::ReplyTooLong,
                 ListenerFault::TooShortForReply,
                 frame,
                 out,
-                caller,
+                origin,
             );
             return Ok(None);
         }
-        let bytes_max = if caller.is_forgeable { request.bytes_len() } else { FRAME_BYTES_MAX };
+        let bytes_max = if origin.is_forgeable { request.bytes_len() } else { FRAME_BYTES_MAX };
         let mut reply = ReplyWriter::bounded(out, request.id, request.len(), bytes_max);
         let mut checks = request.checks();
         while let Some(check) = checks.next() {
-            match self.submit_check(now_ns, check, caller) {
-                Ok(Asked::Decided(decision)) => self.write(&mut reply, now_ns, &decision),
+            match self.submit_check(now_ns, check, origin) {
+                Ok(Submission::Decided(decision)) => self.write(&mut reply, now_ns, &decision),
                 Err(status) => reply.status(status),
-                Ok(Asked::Held(deferred)) => {
+                Ok(Submission::Deferred(deferred)) => {
                     // Submit the remaining checks now, so that they wait concurrently and their
                     // waits do not add up.
                     let mut rest = Vec::with_capacity(checks.len() + 1);
                     rest.push(CheckSlot::Deferred(deferred));
                     rest.extend(
-                        checks.map(|check| self.submit_check(now_ns, check, caller).into()),
+                        checks.map(|check| self.submit_check(now_ns, check, origin).into()),
                     );
                     let started_ns = is_sampled.then_some(now_ns);
-                    let late = self.answer_late(reply.pause(), rest, started_ns, caller.listener);
-                    return Ok(Some(Box::pin(late)));
+                    let pending =
+                        self.answer_deferred(reply.pause(), rest, started_ns, origin.listener);
+                    return Ok(Some(Box::pin(pending)));
                 }
             }
         }
         reply.finish();
         if is_sampled {
-            self.record_duration(caller.listener, now_ns);
+            self.record_duration(origin.listener, now_ns);
         }
         Ok(None)
     }
 
     /// Waits for the decisions in `rest`, then completes the paused reply.
-    async fn answer_late<'n>(
+    async fn answer_deferred<'n>(
         &'n self,
         reply: PausedReply,
         rest: Vec<CheckSlot<'n>>,
@@ -114,7 +115,13 @@ impl Node {
     }
 
     /// Counts an invalid frame, and appends the error frame for its sender, if any.
-    pub fn refuse_frame(&self, error: FrameError, bytes: &[u8], out: &mut Vec<u8>, caller: Caller) {
+    pub fn refuse_frame(
+        &self,
+        error: FrameError,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        origin: FrameOrigin,
+    ) {
         let fault = match error {
             FrameError::Version(_) => ListenerFault::Version,
             FrameError::Flags(_) => ListenerFault::UnknownFlags,
@@ -127,42 +134,42 @@ impl Node {
             | FrameError::Count(0)
             | FrameError::Record(_) => ListenerFault::Malformed,
         };
-        match (error.code(), caller.listener) {
-            (Some(code), _) => self.refuse(code, fault, bytes, out, caller),
+        match (error.code(), origin.listener) {
+            (Some(code), _) => self.refuse(code, fault, bytes, out, origin),
             // The listener is about to close the stream, so send the client the reason.
             (None, ListenerKind::Stream) => {
-                self.refuse(ErrorCode::Malformed, fault, bytes, out, caller);
+                self.refuse(ErrorCode::Malformed, fault, bytes, out, origin);
             }
-            (None, _) => self.counters().count_fault(caller.listener, fault),
+            (None, _) => self.counters().count_fault(origin.listener, fault),
         }
     }
 
     fn submit_check(
         &self,
         now_ns: u64,
-        check: Result<Check<'_>, Status>,
-        caller: Caller,
-    ) -> Result<Asked<'_>, Status> {
+        check: Result<DecodedCheck<'_>, Status>,
+        origin: FrameOrigin,
+    ) -> Result<Submission<'_>, Status> {
         let check = check
-            .inspect_err(|_| self.count_undecided(caller.listener, ListenerFault::BadCheck))?;
+            .inspect_err(|_| self.count_undecided(origin.listener, ListenerFault::BadCheck))?;
         let request = check.request;
-        if caller.is_forgeable && request.op == Op::Refund {
-            self.count_undecided(caller.listener, ListenerFault::Forbidden);
+        if origin.is_forgeable && request.op == Op::Refund {
+            self.count_undecided(origin.listener, ListenerFault::Forbidden);
             return Err(Status::Forbidden);
         }
         let max_wait = check.max_wait_us.map(|us| Duration::from_micros(us.into()));
-        if caller.may_hold || max_wait == Some(Duration::ZERO) {
-            return self.ask(now_ns, &request, caller.listener, max_wait).map_err(Status::from);
+        if origin.may_defer || max_wait == Some(Duration::ZERO) {
+            return self.submit(now_ns, &request, origin.listener, max_wait).map_err(Status::from);
         }
         // The socket cannot defer more frames. Decide at once, and count a denial that waiting
         // might have avoided.
-        let submitted = self.ask(now_ns, &request, caller.listener, Some(Duration::ZERO))?;
+        let submitted = self.submit(now_ns, &request, origin.listener, Some(Duration::ZERO))?;
         let is_check = request.op == Op::Check && !request.is_peek();
-        if let Asked::Decided(decision) = &submitted
+        if let Submission::Decided(decision) = &submitted
             && is_check
             && decision.verdict.reason == Reason::Share
         {
-            self.counters().count_fault(caller.listener, ListenerFault::HoldLimit);
+            self.counters().count_fault(origin.listener, ListenerFault::DeferralLimit);
         }
         Ok(submitted)
     }
@@ -174,10 +181,10 @@ impl Node {
         fault: ListenerFault,
         bytes: &[u8],
         out: &mut Vec<u8>,
-        caller: Caller,
+        origin: FrameOrigin,
     ) {
-        self.counters().count_fault(caller.listener, fault);
-        if caller.listener != ListenerKind::Udp || bytes.len() >= ERROR_BYTES {
+        self.counters().count_fault(origin.listener, fault);
+        if origin.listener != ListenerKind::Udp || bytes.len() >= ERROR_BYTES {
             wire::write_error(out, wire::frame_id(bytes), code);
         }
     }
@@ -198,11 +205,11 @@ impl<'n> CheckSlot<'n> {
     }
 }
 
-impl<'n> From<Result<Asked<'n>, Status>> for CheckSlot<'n> {
-    fn from(submitted: Result<Asked<'n>, Status>) -> Self {
+impl<'n> From<Result<Submission<'n>, Status>> for CheckSlot<'n> {
+    fn from(submitted: Result<Submission<'n>, Status>) -> Self {
         match submitted {
-            Ok(Asked::Decided(decision)) => Self::Known(Ok(decision)),
-            Ok(Asked::Held(deferred)) => Self::Deferred(deferred),
+            Ok(Submission::Decided(decision)) => Self::Known(Ok(decision)),
+            Ok(Submission::Deferred(deferred)) => Self::Deferred(deferred),
             Err(status) => Self::Known(Err(status)),
         }
     }
@@ -217,9 +224,9 @@ mod tests {
     use crate::labels::CheckOutcome;
     use crate::scripted::{NOW_NS, Scripted};
 
-    const LOCAL: Caller = Caller::known(ListenerKind::Udp);
-    const EXPOSED: Caller = Caller { is_forgeable: true, ..LOCAL };
-    const CROWDED: Caller = Caller { may_hold: false, ..LOCAL };
+    const LOCAL: FrameOrigin = FrameOrigin::known(ListenerKind::Udp);
+    const EXPOSED: FrameOrigin = FrameOrigin { is_forgeable: true, ..LOCAL };
+    const CROWDED: FrameOrigin = FrameOrigin { may_defer: false, ..LOCAL };
 
     fn frame_of(requests: &[Request<'_>], is_padded: bool) -> Vec<u8> {
         let mut frame = Vec::new();
@@ -234,9 +241,9 @@ mod tests {
         frame
     }
 
-    fn answer(node: &Node, frame: &[u8], caller: Caller) -> Vec<u8> {
+    fn answer(node: &Node, frame: &[u8], origin: FrameOrigin) -> Vec<u8> {
         let mut out = Vec::new();
-        let _ = node.answer_frame(NOW_NS, frame, &mut out, caller);
+        let _ = node.answer_frame(NOW_NS, frame, &mut out, origin);
         out
     }
 
@@ -245,7 +252,7 @@ mod tests {
         match decode_reply(reply).expect("a reply") {
             ServerFrame::Reply(reply) => {
                 assert_eq!(reply.id, 42);
-                let summarise = |answer: Result<wire::Answer<'_>, Status>| {
+                let summarise = |answer: Result<wire::DecodedAnswer<'_>, Status>| {
                     answer.map(|answer| (answer.allowed, answer.remaining))
                 };
                 reply.answers().map(summarise).collect()
@@ -376,7 +383,7 @@ mod tests {
         let node = Node::with_burst(1);
         let mut out = Vec::new();
         let error = wire::frame_length(b"GET / HTTP/1.1\r\n\r\n..").expect_err("not a frame");
-        node.refuse_frame(error, b"GET", &mut out, Caller::known(ListenerKind::Stream));
+        node.refuse_frame(error, b"GET", &mut out, FrameOrigin::known(ListenerKind::Stream));
         assert!(matches!(
             decode_reply(&out),
             Ok(ServerFrame::Error { id: 0, code: ErrorCode::Malformed, .. })
@@ -401,13 +408,13 @@ mod tests {
         checks.push(Request::check(b"GET /", b""));
         let mut out = b"before".to_vec();
         let frame = frame_of(&checks, false);
-        let late = node.answer_frame(NOW_NS, &frame, &mut out, LOCAL).expect("a valid frame");
-        let late = late.expect("it waits for two checks");
+        let pending = node.answer_frame(NOW_NS, &frame, &mut out, LOCAL).expect("a valid frame");
+        let pending = pending.expect("it waits for two checks");
         assert_eq!(out, b"before");
         // Another frame is answered meanwhile.
         let other = frame_of(&[Request::check(b"GET /", b"carol")], false);
         assert_eq!(outcomes(&answer(&node, &other, LOCAL)), [Ok((true, Some(9)))]);
-        let (reply, ()) = tokio::join!(late, async {
+        let (reply, ()) = tokio::join!(pending, async {
             for _ in 0..3 {
                 tokio::task::yield_now().await;
                 peer.acknowledge();
@@ -422,9 +429,9 @@ mod tests {
     async fn checks_of_a_frame_wait_together() {
         let (node, _peer) = Scripted::node(10);
         let frame = frame_of(&vec![check(); 100], false);
-        let late = node.answer_frame(NOW_NS, &frame, &mut Vec::new(), LOCAL);
-        let late = late.expect("a valid frame").expect("it waits");
-        let reply = tokio::time::timeout(2 * crate::node::DEFAULT_MAX_WAIT, late).await;
+        let pending = node.answer_frame(NOW_NS, &frame, &mut Vec::new(), LOCAL);
+        let pending = pending.expect("a valid frame").expect("it waits");
+        let reply = tokio::time::timeout(2 * crate::node::DEFAULT_MAX_WAIT, pending).await;
         let outcomes = outcomes(&reply.expect("one wait, not 95 of them"));
         assert_eq!(outcomes.iter().filter(|it| matches!(it, Ok((true, _)))).count(), 5);
     }
@@ -436,19 +443,19 @@ mod tests {
         let mut checks = vec![check(); 7];
         checks.push(peek);
         let mut out = Vec::new();
-        let late = node.answer_frame(NOW_NS, &frame_of(&checks, false), &mut out, CROWDED);
-        assert!(late.expect("a valid frame").is_none());
+        let pending = node.answer_frame(NOW_NS, &frame_of(&checks, false), &mut out, CROWDED);
+        assert!(pending.expect("a valid frame").is_none());
         let denied = outcomes(&out).iter().filter(|it| matches!(it, Ok((false, _)))).count();
         assert_eq!(denied, 3, "two checks, and the peek");
         assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 2);
-        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 2);
         // A check with a `max_wait` of 0 would not have waited, so it counts as no fault.
         let mut no_wait = Vec::new();
         let mut writer = RequestWriter::new(&mut no_wait, 42);
         writer.check(&check(), Some(0)).expect("room");
         writer.finish();
         assert!(matches!(outcomes(&answer(&node, &no_wait, CROWDED))[..], [Ok((false, _))]));
-        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::HoldLimit), 2);
+        assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 2);
     }
 
     #[test]

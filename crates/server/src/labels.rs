@@ -106,7 +106,7 @@ pub enum ListenerFault {
     Gone,
     /// A check above the node's share that was denied at once, because the socket already had the
     /// maximum number of deferred frames.
-    HoldLimit,
+    DeferralLimit,
     /// A receive failed. The listener continues.
     Receive,
     /// A send failed or the send buffer was full. The reply is lost.
@@ -132,7 +132,7 @@ impl ListenerFault {
         Self::BadCheck,
         Self::Starting,
         Self::Gone,
-        Self::HoldLimit,
+        Self::DeferralLimit,
         Self::Receive,
         Self::Send,
         Self::Accept,
@@ -153,7 +153,7 @@ impl ListenerFault {
             Self::BadCheck => "bad_check",
             Self::Starting => "starting",
             Self::Gone => "gone",
-            Self::HoldLimit => "hold_limit",
+            Self::DeferralLimit => "hold_limit",
             Self::Receive => "receive",
             Self::Send => "send",
             Self::Accept => "accept",

@@ -10,7 +10,7 @@
 //! | sockets | [`bind`], [`socket_file`], [`holder`] |
 //! | checks | [`listener`], [`frame`], [`path`], [`node`], [`engine`], [`waiting`] |
 //! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
-//! | cluster | [`certificate`], [`proof`], [`refusals`] |
+//! | cluster | [`certificate`], [`ceiling`], [`refusals`] |
 //! | metrics | [`metrics`], [`counters`], [`histogram`], [`labels`] |
 //! | other output | [`log`], [`audit`], [`display`] |
 //! | the host | [`clock`], [`environment`] |
@@ -18,6 +18,7 @@
 pub mod admin;
 pub mod audit;
 pub mod bind;
+pub mod ceiling;
 pub mod certificate;
 pub mod clock;
 pub mod config;
@@ -35,7 +36,6 @@ pub mod metrics;
 pub mod node;
 pub mod operation;
 pub mod path;
-pub mod proof;
 mod readiness;
 pub mod refusals;
 pub mod reload;
@@ -46,4 +46,4 @@ pub mod shutdown;
 pub mod socket_file;
 pub mod waiting;
 
-pub use server::{Source, run};
+pub use server::{ConfigSource, run};

@@ -14,17 +14,17 @@ use limiter::{Answer, Decision, Freshness, Limiter, Op, Request, RequestError, W
 use wire::Status;
 
 use crate::admin::Admin;
-use crate::audit::Audit;
-use crate::clock::{self, Clock};
+use crate::audit::AuditHandle;
+use crate::clock::{self, BootClock};
 use crate::counters::ListenerCounters;
 use crate::engine::Engine;
 use crate::labels::{CheckOutcome, ListenerAddress, ListenerFault, ListenerKind};
-use crate::listener::envoy::mapping::Mappings;
-use crate::listener::http::Spoken;
+use crate::listener::envoy::mapping::DescriptorMappings;
+use crate::listener::http::ActiveDialects;
 use crate::log::{ShownKey, Throttle};
 use crate::operation::OperationCounters;
 use crate::path::Paths;
-pub use crate::readiness::Readiness;
+pub use crate::readiness::NodeReadiness;
 use crate::reload::{Reloader, Reloads};
 use crate::waiting::{BucketWaiterGuard, BucketWaiters};
 
@@ -36,7 +36,7 @@ pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The properties of a frame's origin that affect the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Caller {
+pub struct FrameOrigin {
     /// The listener that received the frame.
     pub listener: ListenerKind,
     /// The source address may be spoofed. The reply must then be no longer than the request, and
@@ -44,13 +44,13 @@ pub struct Caller {
     pub is_forgeable: bool,
     /// Whether the node may defer checks. It is false while the socket has the maximum number of
     /// deferred frames, and the node then decides at once regardless of `max_wait`.
-    pub may_hold: bool,
+    pub may_defer: bool,
 }
 
-impl Caller {
+impl FrameOrigin {
     /// An origin that cannot be spoofed: a client on this host, or one with a connection.
     pub const fn known(listener: ListenerKind) -> Self {
-        Self { listener, is_forgeable: false, may_hold: true }
+        Self { listener, is_forgeable: false, may_defer: true }
     }
 }
 
@@ -60,21 +60,21 @@ pub struct Node {
     name: String,
     addresses: Vec<ListenerAddress>,
     engine: Engine,
-    clock: Clock,
+    clock: BootClock,
     counters: ListenerCounters,
     waiting: BucketWaiters,
     started_ns: u64,
     readiness: AtomicU8,
     show_keys: AtomicBool,
-    audit: Option<Audit>,
+    audit: Option<AuditHandle>,
     /// `None` means that remote operator commands are disabled.
     admin: Option<Admin>,
     operations: OperationCounters,
-    mappings: ArcSwap<Mappings>,
-    headers: Spoken,
+    mappings: ArcSwap<DescriptorMappings>,
+    headers: ActiveDialects,
     /// Disables the normalisation of paths from gateways.
     paths_as_sent: AtomicBool,
-    refused: Throttle,
+    refusal_throttle: Throttle,
     reloads: Reloads,
     reloader: Option<Reloader>,
     /// Hashes keys for the log. Its random secret never leaves the process.
@@ -90,7 +90,7 @@ impl Node {
         engine: Engine,
         show_keys: bool,
     ) -> Self {
-        let clock = Clock::new();
+        let clock = BootClock::new();
         let node = Self {
             name,
             addresses,
@@ -99,15 +99,15 @@ impl Node {
             clock,
             counters: ListenerCounters::new(),
             waiting: BucketWaiters::default(),
-            readiness: AtomicU8::new(Readiness::Starting as u8),
+            readiness: AtomicU8::new(NodeReadiness::Starting as u8),
             show_keys: show_keys.into(),
             audit: None,
             admin: None,
             operations: OperationCounters::default(),
             mappings: ArcSwap::default(),
-            headers: Spoken::default(),
+            headers: ActiveDialects::default(),
             paths_as_sent: AtomicBool::new(false),
-            refused: Throttle::default(),
+            refusal_throttle: Throttle::default(),
             reloads: Reloads::default(),
             reloader: None,
             key_hasher: RandomState::new(),
@@ -125,7 +125,7 @@ impl Node {
 
     /// Sets the audit that records the node's usage.
     #[must_use]
-    pub fn with_audit(mut self, audit: Option<Audit>) -> Self {
+    pub fn with_audit(mut self, audit: Option<AuditHandle>) -> Self {
         self.audit = audit;
         self
     }
@@ -161,7 +161,7 @@ impl Node {
     }
 
     /// The rate limit headers that gateways pass on to their clients.
-    pub fn headers(&self) -> &Spoken {
+    pub fn headers(&self) -> &ActiveDialects {
         &self.headers
     }
 
@@ -176,8 +176,8 @@ impl Node {
     }
 
     /// The throttle for warnings about refused requests.
-    pub(crate) fn refused(&self) -> &Throttle {
-        &self.refused
+    pub(crate) fn refusal_throttle(&self) -> &Throttle {
+        &self.refusal_throttle
     }
 
     /// The results of configuration reloads.
@@ -191,12 +191,12 @@ impl Node {
     }
 
     /// The mappings from Envoy descriptors to checks.
-    pub fn mappings(&self) -> Arc<Mappings> {
+    pub fn mappings(&self) -> Arc<DescriptorMappings> {
         self.mappings.load_full()
     }
 
     /// Replaces the mappings from Envoy descriptors to checks.
-    pub fn set_mappings(&self, mappings: Mappings) {
+    pub fn set_mappings(&self, mappings: DescriptorMappings) {
         self.mappings.store(Arc::new(mappings));
     }
 
@@ -216,7 +216,7 @@ impl Node {
     }
 
     /// The audit, if it is enabled.
-    pub fn audit(&self) -> Option<&Audit> {
+    pub fn audit(&self) -> Option<&AuditHandle> {
         self.audit.as_ref()
     }
 
@@ -231,7 +231,7 @@ impl Node {
     }
 
     /// The clock.
-    pub fn clock(&self) -> &Clock {
+    pub fn clock(&self) -> &BootClock {
         &self.clock
     }
 
@@ -261,7 +261,7 @@ impl Node {
     /// Returns the age of the active limits in nanoseconds, and the Unix time of their activation
     /// in seconds, rounded up, according to the current wall clock.
     pub fn limits_since(&self) -> (u64, u64) {
-        let at_ns = self.started_ns.max(self.reloads.in_force_ns());
+        let at_ns = self.started_ns.max(self.reloads.activated_ns());
         let unix_s =
             self.clock.unix_ms(at_ns, Wait::ZERO).expect("a zero wait is finite").div_ceil(1_000);
         (self.clock.now_ns().saturating_sub(at_ns), unix_s)
@@ -273,17 +273,17 @@ impl Node {
     }
 
     /// Whether clients should send checks to the node.
-    pub fn readiness(&self) -> Readiness {
+    pub fn readiness(&self) -> NodeReadiness {
         match self.readiness.load(Ordering::Acquire) {
-            0 => Readiness::Starting,
-            1 if self.engine.is_ready() => Readiness::Ready,
-            1 => Readiness::Starting,
-            _ => Readiness::Stopping,
+            0 => NodeReadiness::Starting,
+            1 if self.engine.is_ready() => NodeReadiness::Ready,
+            1 => NodeReadiness::Starting,
+            _ => NodeReadiness::Stopping,
         }
     }
 
     /// Sets the readiness. A node still reports `Starting` until it has the cluster's usage.
-    pub fn set_readiness(&self, readiness: Readiness) {
+    pub fn set_readiness(&self, readiness: NodeReadiness) {
         self.readiness.store(readiness as u8, Ordering::Release);
     }
 
@@ -294,13 +294,13 @@ impl Node {
     ///
     /// # Errors
     /// The request cannot be decided; nothing was changed.
-    pub fn ask(
+    pub fn submit(
         &self,
         now_ns: u64,
         request: &Request<'_>,
         listener: ListenerKind,
         max_wait: Option<Duration>,
-    ) -> Result<Asked<'_>, Undecided> {
+    ) -> Result<Submission<'_>, Undecided> {
         if !self.engine.is_ready() {
             self.count_undecided(listener, ListenerFault::Starting);
             return Err(Undecided::Starting);
@@ -310,7 +310,7 @@ impl Node {
         match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
             Answer::Decided(decision) => {
                 self.count(listener, request.op, request.is_peek(), &decision, request.key);
-                Ok(Asked::Decided(decision))
+                Ok(Submission::Decided(decision))
             }
             Answer::Held(ticket) => {
                 let waiter = self.waiting.enter(ticket.bucket());
@@ -321,7 +321,7 @@ impl Node {
                 // Only the debug log needs the key, so avoid the copy otherwise.
                 let is_logged = tracing::enabled!(tracing::Level::DEBUG);
                 let key = if is_logged { request.key.to_vec() } else { Vec::new() };
-                Ok(Asked::Held(Box::pin(async move {
+                Ok(Submission::Deferred(Box::pin(async move {
                     let decision = settling.await;
                     guard.settle();
                     self.count(listener, Op::Check, false, &decision, &key);
@@ -336,7 +336,7 @@ impl Node {
     ///
     /// # Errors
     /// A check cannot be decided; nothing was changed.
-    pub fn ask_together(
+    pub fn submit_atomic(
         &self,
         now_ns: u64,
         requests: &[Request<'_>],
@@ -355,7 +355,7 @@ impl Node {
         Ok(decisions)
     }
 
-    /// Like [`Node::ask`], but denies a check instead of deferring it.
+    /// Like [`Node::submit`], but denies a check instead of deferring it.
     #[cfg(test)]
     pub(crate) fn decide(
         &self,
@@ -363,9 +363,9 @@ impl Node {
         request: &Request<'_>,
         listener: ListenerKind,
     ) -> Result<Decision<'_>, Undecided> {
-        match self.ask(now_ns, request, listener, Some(Duration::ZERO))? {
-            Asked::Decided(decision) => Ok(decision),
-            Asked::Held(_) => panic!("a check with a `max_wait` of 0 was deferred"),
+        match self.submit(now_ns, request, listener, Some(Duration::ZERO))? {
+            Submission::Decided(decision) => Ok(decision),
+            Submission::Deferred(_) => panic!("a check with a `max_wait` of 0 was deferred"),
         }
     }
 
@@ -414,11 +414,11 @@ impl Node {
 }
 
 /// The result of submitting a request.
-pub enum Asked<'n> {
+pub enum Submission<'n> {
     /// The node decided at once.
     Decided(Decision<'n>),
     /// The node deferred the check.
-    Held(DeferredDecision<'n>),
+    Deferred(DeferredDecision<'n>),
 }
 
 /// The future decision of a deferred check. It counts its own outcome, and dropping it cancels the
@@ -510,7 +510,7 @@ mod tests {
                 secret: [7; 16],
             };
             let limiter = Limiter::new(plan.expect("a valid limit"), store);
-            let engine = Engine::Alone(Box::new(limiter));
+            let engine = Engine::Standalone(Box::new(limiter));
             Arc::new(Self::new("test".to_owned(), Vec::new(), engine, false))
         }
     }
@@ -557,11 +557,11 @@ mod tests {
     async fn a_deferred_check_is_counted_only_when_it_is_decided() {
         let (node, peer) = Scripted::node(10);
         let submit =
-            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a valid request");
+            |wait| node.submit(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a valid request");
         for _ in 0..5 {
-            assert!(matches!(submit(None), Asked::Decided(it) if it.verdict.allowed));
+            assert!(matches!(submit(None), Submission::Decided(it) if it.verdict.allowed));
         }
-        let Asked::Held(deferred) = submit(None) else { panic!("more than its share") };
+        let Submission::Deferred(deferred) = submit(None) else { panic!("more than its share") };
         let allowed = || node.counters().checks(ListenerKind::Udp, CheckOutcome::Allowed);
         assert_eq!(allowed(), 5);
         peer.acknowledge();
@@ -577,13 +577,15 @@ mod tests {
     async fn a_deferred_check_is_denied_after_max_wait_and_a_wait_of_0_defers_nothing() {
         let (node, _peer) = Scripted::node(10);
         let submit =
-            |wait| node.ask(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a valid request");
+            |wait| node.submit(NOW_NS, &check(), ListenerKind::Udp, wait).expect("a valid request");
         for _ in 0..5 {
             submit(None);
         }
-        assert!(matches!(submit(Some(Duration::ZERO)), Asked::Decided(it) if !it.verdict.allowed));
+        assert!(
+            matches!(submit(Some(Duration::ZERO)), Submission::Decided(it) if !it.verdict.allowed)
+        );
         for wait in [None, Some(Duration::from_millis(1)), Some(Duration::from_secs(3_600))] {
-            let Asked::Held(deferred) = submit(wait) else {
+            let Submission::Deferred(deferred) = submit(wait) else {
                 panic!("the check should be deferred")
             };
             let bound = wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
@@ -598,11 +600,11 @@ mod tests {
     async fn a_caller_that_goes_away_is_counted_and_nothing_is_spent_for_it() {
         let (node, peer) = Scripted::node(10);
         let submit =
-            || node.ask(NOW_NS, &check(), ListenerKind::Udp, None).expect("a valid request");
+            || node.submit(NOW_NS, &check(), ListenerKind::Udp, None).expect("a valid request");
         for _ in 0..5 {
             submit();
         }
-        let Asked::Held(deferred) = submit() else { panic!("more than its share") };
+        let Submission::Deferred(deferred) = submit() else { panic!("more than its share") };
         drop(deferred);
         peer.acknowledge();
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Gone), 1);
@@ -613,10 +615,10 @@ mod tests {
     #[test]
     fn a_node_that_starts_decides_nothing() {
         let (node, peer) = Scripted::node(10);
-        assert_eq!(node.readiness(), Readiness::Ready);
+        assert_eq!(node.readiness(), NodeReadiness::Ready);
         peer.set_ready(false);
-        assert_eq!(node.readiness(), Readiness::Starting);
-        let submitted = node.ask(NOW_NS, &check(), ListenerKind::Udp, None);
+        assert_eq!(node.readiness(), NodeReadiness::Starting);
+        let submitted = node.submit(NOW_NS, &check(), ListenerKind::Udp, None);
         assert_eq!(submitted.err(), Some(Undecided::Starting));
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::Starting), 1);
         assert_eq!(node.limiter().counts().rules[0].units, 0);

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use limiter::{Operated, Operation, OperationError, Quota, Subject};
 
-use crate::config::Exception;
+use crate::config::OverrideParameters;
 use crate::node::Node;
 
 /// The names of the operations in metrics and logs, indexed by [`kind_of`].
@@ -88,7 +88,7 @@ impl Node {
     pub fn exception(
         &self,
         name: &str,
-        exception: &Exception<'_>,
+        exception: &OverrideParameters<'_>,
     ) -> Result<Quota, OperationError> {
         let plan = self.limiter().plan();
         let limit = plan.limits().iter().find(|limit| limit.name == name);

@@ -3,7 +3,7 @@
 /// Whether clients should send checks to the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Readiness {
+pub enum NodeReadiness {
     /// The node is still opening its listeners or waiting for the cluster's usage.
     Starting = 0,
     /// The node is serving.
@@ -12,7 +12,7 @@ pub enum Readiness {
     Stopping = 2,
 }
 
-impl Readiness {
+impl NodeReadiness {
     /// The name used by `/readyz` and status.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use wire::RequestWriter;
 
 use crate::engine::{Engine, MemberStatus};
-use crate::node::{Node, Readiness};
-use crate::refusals::{Early, Refusals};
+use crate::node::{Node, NodeReadiness};
+use crate::refusals::{PeerRefusals, TransportRefusals};
 
 /// The fixed time at which these tests run.
 pub(crate) const NOW_NS: u64 = 1_000_000_000_000;
@@ -55,7 +55,7 @@ impl Scripted {
             Arc::new(Self { limiter, is_ready: AtomicBool::new(true), woken: Notify::new() });
         let engine = Engine::Scripted(Arc::clone(&scripted));
         let node = Node::new("test".to_owned(), Vec::new(), engine, false);
-        node.set_readiness(Readiness::Ready);
+        node.set_readiness(NodeReadiness::Ready);
         (Arc::new(node), scripted)
     }
 
@@ -169,7 +169,10 @@ pub(crate) fn sample() -> MemberStatus {
         counts: cluster::Counts { splits: 1, holds_refused: 3, ..cluster::Counts::default() },
         shares: ShareCounts::default(),
     };
-    let refusals = Refusals::new(&cluster.counts, Early { authority: 3, ..Early::default() });
+    let refusals = PeerRefusals::new(
+        &cluster.counts,
+        TransportRefusals { authority: 3, ..TransportRefusals::default() },
+    );
     MemberStatus {
         cluster,
         refusals,
@@ -184,7 +187,7 @@ pub(crate) fn sample() -> MemberStatus {
 
 /// Builds a frame of `checks` checks of `key`, each with a `max_wait` of one second. A
 /// [`Scripted::node`] with a burst of ten admits five at once and defers the sixth.
-pub(crate) fn patient_frame(id: u64, key: &str, checks: usize) -> Vec<u8> {
+pub(crate) fn deferrable_frame(id: u64, key: &str, checks: usize) -> Vec<u8> {
     let mut frame = Vec::new();
     let mut writer = RequestWriter::new(&mut frame, id);
     for _ in 0..checks {

@@ -15,18 +15,18 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::{JoinError, JoinSet};
 
 use crate::admin::{Admin, AdminError};
-use crate::audit::{Audit, AuditError, session};
-use crate::bind::{BindError, Bound};
+use crate::audit::{AuditError, AuditHandle, session};
+use crate::bind::{Bound, ListenError};
 use crate::clock;
 use crate::config::{self, ClusterConfig, Config};
 use crate::engine::Engine;
 use crate::labels::ListenerAddress;
-use crate::listener::{CONNECTIONS_MAX, Listener};
+use crate::listener::{BoundListener, CONNECTIONS_MAX};
 use crate::log::Throttle;
-use crate::node::{Node, Readiness};
+use crate::node::{Node, NodeReadiness};
 use crate::reload::Reloader;
 use crate::reload::watch::{POLL_INTERVAL, Watcher};
-use crate::shutdown::{DRAIN, FINISH, Phase, Shutdown, Stop};
+use crate::shutdown::{DRAIN, FINISH, Shutdown, ShutdownPhase, Stop};
 
 /// How often a part of the tables is swept.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
@@ -54,7 +54,7 @@ const OPEN_FILES_RESERVED: u64 = 1_024;
 /// # Errors
 /// Fails if the node cannot start, in which case no socket stays bound, or if a listener or the
 /// replication thread fails later.
-pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
+pub async fn run(config: Config, source: ConfigSource) -> Result<(), ServerError> {
     let mut signals = Signals::new().map_err(ServerError::System)?;
     let hang_up = signal(SignalKind::hangup()).map_err(ServerError::System)?;
     for warning in &config.warnings {
@@ -62,8 +62,8 @@ pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
     }
     let workers = available_parallelism().map_or(1, NonZero::get);
     let bound = Bound::bind(&config.listen, workers).map_err(ServerError::Bind)?;
-    raise_open_files(&bound.endpoints);
-    let Source { file, host, watcher } = source;
+    raise_open_files(&bound.sockets);
+    let ConfigSource { file, host, watcher } = source;
     let reloader = Reloader::new(file, host, &config, watcher.last());
     let addresses = bound.addresses.clone();
     // This reads certificates and tokens. A hung disk must not keep the process from stopping.
@@ -81,11 +81,11 @@ pub async fn run(config: Config, source: Source) -> Result<(), ServerError> {
 
 /// Where the configuration of a node came from.
 #[derive(Debug)]
-pub struct Source {
+pub struct ConfigSource {
     /// The path of the configuration file.
     pub file: PathBuf,
     /// The node for which the file is parsed.
-    pub host: config::Node,
+    pub host: config::HostContext,
     /// Detects changes. Create it before reading the file, so that it misses none.
     pub watcher: Watcher,
 }
@@ -94,7 +94,7 @@ pub struct Source {
 #[derive(Debug)]
 pub enum ServerError {
     /// A listener could not be bound.
-    Bind(BindError),
+    Bind(ListenError),
     /// The cluster member could not start.
     Member(StartError),
     /// The audit recorder could not start.
@@ -104,7 +104,7 @@ pub enum ServerError {
     /// The operating system refused a signal handler or random bytes.
     System(io::Error),
     /// A listener failed, so the node stopped.
-    Listener,
+    BoundListener,
     /// The replication thread failed. The node stopped rather than act as if it were standalone.
     Peers,
 }
@@ -117,7 +117,7 @@ impl fmt::Display for ServerError {
             Self::Audit(error) => error.fmt(f),
             Self::Admin(error) => error.fmt(f),
             Self::System(error) => write!(f, "the system refused to start the node: {error}"),
-            Self::Listener => write!(f, "a listener failed; the log says why"),
+            Self::BoundListener => write!(f, "a listener failed; the log says why"),
             Self::Peers => write!(f, "the replication thread failed; the log says why"),
         }
     }
@@ -150,13 +150,14 @@ fn build_node(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, S
         when_full: memory.when_full,
         secret,
     };
-    let (audit, tail) = settings.as_ref().map(|settings| Audit::new(settings.sample)).unzip();
-    let witness = audit.as_ref().map(Audit::witness);
+    let (audit, receiver) =
+        settings.as_ref().map(|settings| AuditHandle::new(settings.sample)).unzip();
+    let witness = audit.as_ref().map(AuditHandle::observer);
     let sync_interval_ns = cluster.as_ref().map_or(0, ClusterConfig::sync_interval_ns);
     let engine = match cluster {
         None => {
             let limiter = Limiter::new(plan, store);
-            Engine::Alone(Box::new(match witness {
+            Engine::Standalone(Box::new(match witness {
                 Some(witness) => limiter.with_witness(witness),
                 None => limiter,
             }))
@@ -169,8 +170,8 @@ fn build_node(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, S
             Engine::Member { member, forget_after_ns, sync_interval_ns }
         }
     };
-    if let (Some(settings), Some(tail)) = (settings, tail) {
-        session::start(&settings, &node, &engine, sync_interval_ns, tail)
+    if let (Some(settings), Some(receiver)) = (settings, receiver) {
+        session::start(&settings, &node, &engine, sync_interval_ns, receiver)
             .map_err(ServerError::Audit)?;
     }
     let node = Node::new(node, addresses, engine, show_keys).with_audit(audit).with_admin(admin);
@@ -186,7 +187,7 @@ async fn serve(
     (watcher, hang_up): (Watcher, Signal),
     mut signals: Signals,
 ) -> Result<(), ServerError> {
-    let Bound { endpoints, socket_files, .. } = bound;
+    let Bound { sockets, socket_files, .. } = bound;
     let (stop, shutdown) = Stop::new();
     let mut background = JoinSet::new();
     background.spawn(refresh_clock(Arc::clone(&node), shutdown.clone()));
@@ -198,7 +199,7 @@ async fn serve(
         background.spawn(session::watch(Arc::clone(&node), shutdown.clone()));
     }
     let mut listeners = JoinSet::new();
-    for listener in endpoints {
+    for listener in sockets {
         listeners.spawn(listener.serve(Arc::clone(&node), shutdown.clone()));
     }
     for at in node.addresses() {
@@ -207,7 +208,7 @@ async fn serve(
     if let Some(address) = node.engine().peer_address() {
         tracing::info!(%address, "listening for peers");
     }
-    node.set_readiness(Readiness::Ready);
+    node.set_readiness(NodeReadiness::Ready);
     background.spawn(log_ready(Arc::clone(&node), shutdown.clone()));
 
     let mut result = Ok(());
@@ -215,14 +216,14 @@ async fn serve(
         name = signals.next() => tracing::info!(signal = name, "stopping"),
         Some(ended) = listeners.join_next() => {
             log_failure(ended);
-            result = Err(ServerError::Listener);
+            result = Err(ServerError::BoundListener);
         }
         () = node.engine().failed() => {
             tracing::error!("the replication thread ended unexpectedly");
             result = Err(ServerError::Peers);
         }
     }
-    node.set_readiness(Readiness::Stopping);
+    node.set_readiness(NodeReadiness::Stopping);
     tokio::select! {
         () = shut_down(&stop, &node, &mut listeners, &mut background) => tracing::info!("stopped"),
         name = signals.next() => tracing::warn!(signal = name, "stopped at once"),
@@ -241,9 +242,9 @@ async fn shut_down(
     listeners: &mut JoinSet<()>,
     background: &mut JoinSet<()>,
 ) {
-    stop.advance(Phase::Draining);
+    stop.advance(ShutdownPhase::Draining);
     tokio::time::sleep(DRAIN).await;
-    stop.advance(Phase::Closing);
+    stop.advance(ShutdownPhase::Closing);
     let finish = async {
         while let Some(ended) = listeners.join_next().await {
             if ended.is_err() {
@@ -272,7 +273,7 @@ async fn shut_down(
 async fn log_ready(node: Arc<Node>, mut shutdown: Shutdown) {
     tokio::select! {
         () = node.engine().started() => {}
-        () = shutdown.reached(Phase::Draining) => return,
+        () = shutdown.reached(ShutdownPhase::Draining) => return,
     }
     tracing::info!(
         node = node.name(),
@@ -295,7 +296,7 @@ async fn refresh_clock(node: Arc<Node>, mut shutdown: Shutdown) {
     loop {
         tokio::select! {
             _ = ticks.tick() => node.refresh_clock(),
-            () = shutdown.reached(Phase::Closing) => return,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
     }
 }
@@ -308,7 +309,7 @@ async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = shutdown.reached(Phase::Closing) => return,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
         let full = node.limiter().counts().full;
         if full > reported && throttle.pass(node.clock().now_ns()).is_some() {
@@ -332,11 +333,11 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = shutdown.reached(Phase::Closing) => return,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
         // A standalone node has no peers to watch.
         let Some(status) = node.engine().member_status().await else { return };
-        match status.warning_of_distance() {
+        match status.latency_warning() {
             None => has_warned = false,
             Some(_) if has_warned => {}
             Some(warning) => {
@@ -361,7 +362,7 @@ async fn watch_config(
         let got_sighup = tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => false,
             received = hang_up.recv() => received.is_some(),
-            () = shutdown.reached(Phase::Closing) => return,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
         };
         let reloader = node.reloader().expect("`run` gives the node a reloader");
         if got_sighup {
@@ -400,14 +401,14 @@ async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
                     tokio::task::yield_now().await;
                 }
             }
-            () = shutdown.reached(Phase::Closing) => return,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
     }
 }
 
 /// Raises the soft limit of open files to the hard limit, and logs if that does not cover all the
 /// connections that the listeners allow. Connections beyond the limit wait to be accepted.
-fn raise_open_files(listeners: &[Listener]) {
+fn raise_open_files(listeners: &[BoundListener]) {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -433,8 +434,8 @@ fn raise_open_files(listeners: &[Listener]) {
 }
 
 /// The file descriptors that the node needs when every listener is at its connection limit.
-fn open_files_needed(listeners: &[Listener]) -> u64 {
-    let listeners = listeners.iter().filter(|it| !matches!(it, Listener::Udp { .. })).count();
+fn open_files_needed(listeners: &[BoundListener]) -> u64 {
+    let listeners = listeners.iter().filter(|it| !matches!(it, BoundListener::Udp { .. })).count();
     (listeners * CONNECTIONS_MAX) as u64 + OPEN_FILES_RESERVED
 }
 

@@ -12,11 +12,11 @@ pub const DRAIN: Duration = Duration::from_secs(1);
 pub const FINISH: Duration = Duration::from_secs(2);
 
 /// How long a listener keeps reading after the drain, for requests that have already arrived.
-pub const LAST_LOOK: Duration = Duration::from_millis(20);
+pub const FINAL_READ: Duration = Duration::from_millis(20);
 
 /// The progress of a shutdown. Phases only move forward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum ShutdownPhase {
     /// No shutdown was requested.
     #[default]
     Running,
@@ -28,17 +28,17 @@ pub enum Phase {
 
 /// The sending end, with which the server advances the phase.
 #[derive(Debug)]
-pub struct Stop(watch::Sender<Phase>);
+pub struct Stop(watch::Sender<ShutdownPhase>);
 
 impl Stop {
     /// Creates both ends of the channel, in the phase `Running`.
     pub fn new() -> (Self, Shutdown) {
-        let (sender, receiver) = watch::channel(Phase::Running);
+        let (sender, receiver) = watch::channel(ShutdownPhase::Running);
         (Self(sender), Shutdown(receiver))
     }
 
     /// Moves to `phase`, unless it was passed already.
-    pub fn advance(&self, phase: Phase) {
+    pub fn advance(&self, phase: ShutdownPhase) {
         self.0.send_if_modified(|current| {
             let is_later = phase > *current;
             *current = phase.max(*current);
@@ -49,16 +49,16 @@ impl Stop {
 
 /// The receiving end. Each task has its own clone.
 #[derive(Clone, Debug)]
-pub struct Shutdown(watch::Receiver<Phase>);
+pub struct Shutdown(watch::Receiver<ShutdownPhase>);
 
 impl Shutdown {
     /// The current phase.
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> ShutdownPhase {
         *self.0.borrow()
     }
 
     /// Waits until the phase is `phase` or later, or until the [`Stop`] is dropped.
-    pub async fn reached(&mut self, phase: Phase) {
+    pub async fn reached(&mut self, phase: ShutdownPhase) {
         // An error means that the server is gone, so the task should stop too.
         let _ = self.0.wait_for(|current| *current >= phase).await;
     }
@@ -71,23 +71,23 @@ mod tests {
     #[tokio::test]
     async fn a_later_phase_ends_the_wait_for_an_earlier_one() {
         let (stop, mut shutdown) = Stop::new();
-        stop.advance(Phase::Closing);
-        shutdown.reached(Phase::Draining).await;
-        assert_eq!(shutdown.phase(), Phase::Closing);
+        stop.advance(ShutdownPhase::Closing);
+        shutdown.reached(ShutdownPhase::Draining).await;
+        assert_eq!(shutdown.phase(), ShutdownPhase::Closing);
     }
 
     #[test]
     fn phases_only_move_forward() {
         let (stop, shutdown) = Stop::new();
-        stop.advance(Phase::Closing);
-        stop.advance(Phase::Draining);
-        assert_eq!(shutdown.phase(), Phase::Closing);
+        stop.advance(ShutdownPhase::Closing);
+        stop.advance(ShutdownPhase::Draining);
+        assert_eq!(shutdown.phase(), ShutdownPhase::Closing);
     }
 
     #[tokio::test]
     async fn dropping_the_sender_ends_the_wait() {
         let (stop, mut shutdown) = Stop::new();
         drop(stop);
-        shutdown.reached(Phase::Closing).await;
+        shutdown.reached(ShutdownPhase::Closing).await;
     }
 }

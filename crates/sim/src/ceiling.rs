@@ -4,7 +4,7 @@
 use limiter::bound::{Circumstances, ceiling};
 
 use crate::record::{KeyOvershoot, RunRecord};
-use crate::scenario::{Allowed, Scenario};
+use crate::scenario::{LimitSpec, Scenario};
 
 /// Describes each key whose overshoot exceeds the ceiling. Returns nothing if the run does not meet
 /// the assumptions of the proof.
@@ -42,7 +42,7 @@ fn above(
     keys.filter_map(above).collect()
 }
 
-fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &Allowed) -> Circumstances {
+fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &LimitSpec) -> Circumstances {
     Circumstances {
         members: scenario.nodes,
         accuracy: spec.accuracy,
@@ -55,7 +55,7 @@ fn circumstances(scenario: &Scenario, record: &RunRecord, spec: &Allowed) -> Cir
 }
 
 /// The extra units that the fastest clock refills during a run, compared with true time.
-fn drift_units(scenario: &Scenario, spec: &Allowed) -> u64 {
+fn drift_units(scenario: &Scenario, spec: &LimitSpec) -> u64 {
     let fastest = scenario.clocks.iter().map(|clock| clock.rate_ppm).max().unwrap_or(0);
     // A slow clock refills nothing extra.
     let fastest = u128::try_from(fastest).unwrap_or(0);
@@ -69,7 +69,7 @@ fn drift_units(scenario: &Scenario, spec: &Allowed) -> u64 {
 mod tests {
     use super::*;
     use crate::attack::Attack;
-    use crate::scenario::Algorithm;
+    use crate::scenario::SimAlgorithm;
     use crate::simulation::Simulation;
 
     /// Makes three nodes overshoot slightly.
@@ -95,7 +95,7 @@ mod tests {
     fn the_ceiling_does_not_cover_windows_and_logs() {
         let scenario = Attack::parse(ATTACK).unwrap().scenario();
         let record = Simulation::run(scenario.clone()).unwrap();
-        assert!(above(&scenario.by(Algorithm::SlidingLog), &record, |_| 0).is_empty());
+        assert!(above(&scenario.by(SimAlgorithm::SlidingLog), &record, |_| 0).is_empty());
     }
 
     #[test]
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn a_fast_clock_refills_more() {
         let mut scenario = Attack::parse(ATTACK).unwrap().scenario();
-        let spec = Allowed::balanced(1000, 1000, 1_000_000_000);
+        let spec = LimitSpec::balanced(1000, 1000, 1_000_000_000);
         assert_eq!(drift_units(&scenario, &spec), 0);
         scenario.drift(0, -100);
         assert_eq!(drift_units(&scenario, &spec), 0);

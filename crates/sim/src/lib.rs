@@ -33,5 +33,5 @@ pub use client::RetryingClient;
 pub use fingerprint::RunFingerprint;
 pub use record::{KeyOvershoot, Probe, RunRecord, SimOutcome};
 pub use report::{SimReport, simulate};
-pub use scenario::{Algorithm, Allowed, Scenario, ScriptAction};
+pub use scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm};
 pub use simulation::Simulation;

@@ -9,7 +9,7 @@ use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family, mode_of};
 use sim::clock::{MS, SECOND};
 use sim::search::{self, Class, SearchOptions};
 use sim::workload::Arrival;
-use sim::{Algorithm, Scenario, simulate, table};
+use sim::{Scenario, SimAlgorithm, simulate, table};
 
 /// Time between two lines of levels in a replay, in ns.
 const PROBE_EVERY_NS: u64 = 1_000_000;
@@ -114,7 +114,7 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
 
 /// Parses `--algorithm` and `--skew`, and returns the remaining arguments too.
 fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
-    let mut options = SearchOptions::of(Algorithm::TokenBucket);
+    let mut options = SearchOptions::of(SimAlgorithm::TokenBucket);
     let mut rest = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -122,7 +122,7 @@ fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
         match word.as_str() {
             "--algorithm" => {
                 let name = value()?;
-                options.algorithm = Algorithm::from_word(name)
+                options.algorithm = SimAlgorithm::from_word(name)
                     .ok_or_else(|| format!("unknown algorithm `{name}`"))?;
             }
             "--skew" => {

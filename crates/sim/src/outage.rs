@@ -5,7 +5,7 @@
 //! limit and no more.
 
 use crate::clock::{MS, SECOND};
-use crate::scenario::{Allowed, Scenario, ScriptAction, all_nodes};
+use crate::scenario::{LimitSpec, Scenario, ScriptAction, all_nodes};
 use crate::workload::WorkloadBuilder;
 
 /// The cause of an outage.
@@ -29,7 +29,7 @@ impl OutageKind {
 /// First the nodes use 40 % of the limit in two seconds. During each outage the others use a little
 /// more, and so does node 0 if it is partitioned only once. Finally clients request the whole limit
 /// from random nodes. A probe reads the levels one second after each return.
-pub fn outage(nodes: usize, kind: OutageKind, times: u64, spec: Allowed, seed: u64) -> Scenario {
+pub fn outage(nodes: usize, kind: OutageKind, times: u64, spec: LimitSpec, seed: u64) -> Scenario {
     let mut scenario = Scenario::new(nodes, spec, seed);
     let mut workload = WorkloadBuilder::new(seed * 7 + 1);
     let hundredth = spec.burst / 100;

@@ -136,7 +136,7 @@ impl KeyRequest {
     /// Finds the bucket of this key, by sending one check to a scratch limiter and reading its
     /// delta.
     pub(crate) fn bucket(&self, plan: Plan) -> Option<Bucket> {
-        let scenario = Scenario::new(2, crate::scenario::Allowed::balanced(1, 1, 1), 0);
+        let scenario = Scenario::new(2, crate::scenario::LimitSpec::balanced(1, 1, 1), 0);
         let view = Cluster::<usize>::initial_view(&config(&scenario, 0));
         let share = ShareConfig { sync_interval_ns: scenario.sync_interval_ns, view };
         let limiter = Limiter::new_member(plan, store(), share);

@@ -4,7 +4,7 @@
 use crate::clock::{MS, SECOND};
 use crate::exact::Exact;
 use crate::record::{RunRecord, SimOutcome};
-use crate::scenario::{Algorithm, Scenario};
+use crate::scenario::{Scenario, SimAlgorithm};
 use crate::simulation::Simulation;
 
 /// The figures of a run.
@@ -137,7 +137,7 @@ impl SimReport {
     fn departures(&mut self, scenario: &Scenario, record: &RunRecord) {
         for (key, limit) in scenario.keys.iter().enumerate() {
             let spec = &scenario.truth[*limit];
-            if spec.algorithm != Algorithm::LeakyQueue {
+            if spec.algorithm != SimAlgorithm::LeakyQueue {
                 continue;
             }
             let mut leaving = Vec::new();
@@ -221,12 +221,12 @@ fn ten_s_percent(scenario: &Scenario, record: &RunRecord) -> f64 {
 mod tests {
     use super::*;
     use crate::record::SimOutcome;
-    use crate::scenario::Allowed;
+    use crate::scenario::LimitSpec;
     use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
     /// A Poisson load, and a record in which every request was admitted at once.
     fn all_passed(per_s: f64, burst: u64, seconds: u64) -> (Scenario, RunRecord) {
-        let mut scenario = Scenario::new(2, Allowed::balanced(burst, 100, SECOND), 1);
+        let mut scenario = Scenario::new(2, LimitSpec::balanced(burst, 100, SECOND), 1);
         let mut workload = WorkloadBuilder::new(1);
         workload.poisson(&NodeSpread::all(2), PoissonLoad::of(per_s), 0, seconds * SECOND);
         scenario.arrivals = workload.done();
@@ -261,7 +261,7 @@ mod tests {
         let (mut scenario, mut record) = all_passed(300.0, 100, 1);
         let report = SimReport::of(&scenario, &record);
         assert!(report.departures_units.abs() < 1e-9, "a token bucket has no queue");
-        scenario = scenario.by(Algorithm::LeakyQueue);
+        scenario = scenario.by(SimAlgorithm::LeakyQueue);
         record.deciders.fill(0);
         // One departure every 10 ms matches the rate.
         for (index, outcome) in record.outcomes.iter_mut().enumerate() {

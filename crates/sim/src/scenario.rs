@@ -10,7 +10,7 @@ use crate::workload::Arrival;
 
 /// A rate limiting algorithm, without its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Algorithm {
+pub enum SimAlgorithm {
     /// A token bucket.
     TokenBucket,
     /// A leaky bucket as a meter.
@@ -25,7 +25,7 @@ pub enum Algorithm {
     SlidingLog,
 }
 
-impl Algorithm {
+impl SimAlgorithm {
     /// Every algorithm.
     pub const ALL: [Self; 6] = [
         Self::TokenBucket,
@@ -69,9 +69,9 @@ const MIDNIGHT_NS: u64 = 20_833 * 86_400 * SECOND;
 
 /// The settings of one simulated limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowed {
+pub struct LimitSpec {
     /// The algorithm.
-    pub algorithm: Algorithm,
+    pub algorithm: SimAlgorithm,
     /// The capacity in units: the burst of a bucket, or the count of a window or log.
     pub burst: u64,
     /// The refill rate. The period of a window or log is the time that an empty bucket takes to
@@ -83,12 +83,12 @@ pub struct Allowed {
     pub max_wait_ns: u64,
 }
 
-impl Allowed {
+impl LimitSpec {
     /// A `balanced` token bucket that refills `count` units per `period_ns`, with a `max_wait` of 5
     /// ms.
     pub fn balanced(burst: u64, count: u64, period_ns: u64) -> Self {
         let rate = Rate { count, period_ns };
-        let (algorithm, accuracy) = (Algorithm::TokenBucket, Accuracy::Balanced);
+        let (algorithm, accuracy) = (SimAlgorithm::TokenBucket, Accuracy::Balanced);
         Self { algorithm, burst, rate, accuracy, max_wait_ns: 5 * MS }
     }
 
@@ -106,7 +106,7 @@ impl Allowed {
 
     /// Replaces the algorithm and keeps the parameters.
     #[must_use]
-    pub fn by(self, algorithm: Algorithm) -> Self {
+    pub fn by(self, algorithm: SimAlgorithm) -> Self {
         Self { algorithm, ..self }
     }
 
@@ -114,16 +114,16 @@ impl Allowed {
     pub fn quota(&self) -> Quota {
         let Self { burst, rate, .. } = *self;
         match self.algorithm {
-            Algorithm::TokenBucket => Quota::TokenBucket { rate, burst },
-            Algorithm::LeakyBucket => Quota::LeakyBucket { rate, burst, queue: false },
-            Algorithm::LeakyQueue => Quota::LeakyBucket { rate, burst, queue: true },
-            Algorithm::FixedWindow => {
+            SimAlgorithm::TokenBucket => Quota::TokenBucket { rate, burst },
+            SimAlgorithm::LeakyBucket => Quota::LeakyBucket { rate, burst, queue: false },
+            SimAlgorithm::LeakyQueue => Quota::LeakyBucket { rate, burst, queue: true },
+            SimAlgorithm::FixedWindow => {
                 Quota::FixedWindow { limit: burst, window: Window::Period(self.window_ns()) }
             }
-            Algorithm::SlidingWindow => {
+            SimAlgorithm::SlidingWindow => {
                 Quota::SlidingWindow { limit: burst, period_ns: self.window_ns() }
             }
-            Algorithm::SlidingLog => {
+            SimAlgorithm::SlidingLog => {
                 Quota::SlidingLog { limit: burst, period_ns: self.window_ns() }
             }
         }
@@ -132,11 +132,11 @@ impl Allowed {
     /// Builds the exact model of this limit. `unix_ns` is the Unix time at time 0.
     pub fn exact(&self, unix_ns: u64) -> Exact {
         match self.algorithm {
-            Algorithm::FixedWindow => Exact::fixed_window(self.burst, self.window_ns(), unix_ns),
-            Algorithm::SlidingWindow => {
+            SimAlgorithm::FixedWindow => Exact::fixed_window(self.burst, self.window_ns(), unix_ns),
+            SimAlgorithm::SlidingWindow => {
                 Exact::sliding_window(self.burst, self.window_ns(), unix_ns)
             }
-            Algorithm::SlidingLog => Exact::sliding_log(self.burst, self.window_ns()),
+            SimAlgorithm::SlidingLog => Exact::sliding_log(self.burst, self.window_ns()),
             _ => Exact::bucket(self.burst, self.rate),
         }
     }
@@ -177,9 +177,9 @@ pub struct Scenario {
     /// The number of nodes. They all start at once.
     pub nodes: usize,
     /// The versions of the configuration. All nodes start with the first.
-    pub versions: Vec<Vec<Allowed>>,
+    pub versions: Vec<Vec<LimitSpec>>,
     /// The limits against which the run measures admissions.
-    pub truth: Vec<Allowed>,
+    pub truth: Vec<LimitSpec>,
     /// For each key, the index of its limit.
     pub keys: Vec<usize>,
     /// The time between two sync rounds, in ns.
@@ -218,7 +218,7 @@ pub struct Scenario {
 
 impl Scenario {
     /// `nodes` nodes with one limit, one key, 1 ms links and no faults.
-    pub fn new(nodes: usize, spec: Allowed, seed: u64) -> Self {
+    pub fn new(nodes: usize, spec: LimitSpec, seed: u64) -> Self {
         Self {
             seed,
             nodes,
@@ -245,7 +245,7 @@ impl Scenario {
     }
 
     /// Adds a limit, and one key for it.
-    pub fn add_limit(&mut self, spec: Allowed) {
+    pub fn add_limit(&mut self, spec: LimitSpec) {
         for version in &mut self.versions {
             version.push(spec);
         }
@@ -270,7 +270,7 @@ impl Scenario {
 
     /// Replaces the algorithm of every limit.
     #[must_use]
-    pub fn by(mut self, algorithm: Algorithm) -> Self {
+    pub fn by(mut self, algorithm: SimAlgorithm) -> Self {
         let limits = self.versions.iter_mut().flatten().chain(&mut self.truth);
         limits.for_each(|spec| *spec = spec.by(algorithm));
         self
@@ -294,7 +294,7 @@ impl Scenario {
     /// # Errors
     /// Fails if the limiter rejects the parameters.
     pub fn plan(&self, version: usize) -> Result<Plan, PlanError> {
-        let limit = |(index, spec): (usize, &Allowed)| {
+        let limit = |(index, spec): (usize, &LimitSpec)| {
             let endpoint = Some(endpoint(index));
             Limit {
                 selector: Selector { endpoint, ..Selector::default() },
@@ -342,22 +342,22 @@ mod tests {
 
     #[test]
     fn an_algorithm_is_named_by_its_word() {
-        for algorithm in Algorithm::ALL {
-            assert_eq!(Algorithm::from_word(algorithm.as_str()), Some(algorithm));
+        for algorithm in SimAlgorithm::ALL {
+            assert_eq!(SimAlgorithm::from_word(algorithm.as_str()), Some(algorithm));
         }
-        assert_eq!(Algorithm::from_word("bucket"), None);
+        assert_eq!(SimAlgorithm::from_word("bucket"), None);
     }
 
     #[test]
     fn a_window_is_as_long_as_an_empty_bucket_takes_to_fill() {
-        let spec = Allowed::balanced(50, 1000, SECOND);
-        for algorithm in Algorithm::ALL {
+        let spec = LimitSpec::balanced(50, 1000, SECOND);
+        for algorithm in SimAlgorithm::ALL {
             let (spec, mut exact) = (spec.by(algorithm), spec.by(algorithm).exact(0));
             assert!(exact.try_spend(0, 50) && !exact.try_spend(0, 1), "{algorithm:?}");
             assert_eq!(exact.capacity(), 50);
             // At the start of a sliding window, the previous one still counts in full.
             let back_ns =
-                spec.window_ns() * if algorithm == Algorithm::SlidingWindow { 2 } else { 1 };
+                spec.window_ns() * if algorithm == SimAlgorithm::SlidingWindow { 2 } else { 1 };
             assert!(!exact.try_spend(back_ns - 1, 50), "{algorithm:?}");
             assert!(exact.try_spend(back_ns, 50), "{algorithm:?}");
         }
@@ -365,8 +365,8 @@ mod tests {
 
     #[test]
     fn every_key_is_counted_in_its_limit() {
-        let mut scenario = Scenario::new(2, Allowed::balanced(9, 1, SECOND), 1);
-        scenario.add_limit(Allowed::fast(5, 1, SECOND));
+        let mut scenario = Scenario::new(2, LimitSpec::balanced(9, 1, SECOND), 1);
+        scenario.add_limit(LimitSpec::fast(5, 1, SECOND));
         assert_eq!(scenario.keys, [0, 1]);
         assert_eq!(scenario.plan(0).unwrap().rules().len(), 2);
     }

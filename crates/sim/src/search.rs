@@ -9,7 +9,7 @@ use crate::client::RetryingClient;
 use crate::clock::{MS, SECOND};
 use crate::network::{LinkMatrix, Partition};
 use crate::report::{SimReport, simulate};
-use crate::scenario::{Algorithm, Allowed, Scenario, ScriptAction, all_nodes, halves};
+use crate::scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm, all_nodes, halves};
 use crate::workload::{Arrival, NodeSpread, PoissonLoad, WorkloadBuilder, seconds, to_u64};
 
 /// An hour, in nanoseconds.
@@ -69,7 +69,7 @@ pub struct SearchRun {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SearchOptions {
     /// The algorithm of the limit.
-    pub algorithm: Algorithm,
+    pub algorithm: SimAlgorithm,
     /// The maximum wall clock skew, in ms. Runs cap it at half a window, because a node counts
     /// usage from a distant window in its current one.
     pub skew_ms: u64,
@@ -77,7 +77,7 @@ pub struct SearchOptions {
 
 impl SearchOptions {
     /// The options for `algorithm`, without skew.
-    pub fn of(algorithm: Algorithm) -> Self {
+    pub fn of(algorithm: SimAlgorithm) -> Self {
         Self { algorithm, skew_ms: 0 }
     }
 
@@ -181,7 +181,7 @@ fn clients(nodes: usize, rng: &mut Rng) -> Scenario {
     let burst = rng.one_of(&[1, 2, 5, 10, 20, 100, 1000]);
     let period_ns = rng.one_of(&[SECOND, 5 * SECOND, 60 * SECOND, HOUR]);
     let spec =
-        Allowed::balanced(burst, burst, period_ns).with_max_wait(rng.one_of(&[0, 5, 5, 25]) * MS);
+        LimitSpec::balanced(burst, burst, period_ns).with_max_wait(rng.one_of(&[0, 5, 5, 25]) * MS);
     let mut scenario = Scenario::new(nodes, spec, rng.next_u64());
     scenario.links = LinkMatrix::even(nodes, rng.one_of(&[MS / 5, MS, MS, 15 * MS]));
     scenario.keys = vec![0; rng.one_of(&[1, 1, 1, 4, 30])];
@@ -197,14 +197,14 @@ fn clients(nodes: usize, rng: &mut Rng) -> Scenario {
 
 /// Draws a limit and its nominal load in units per second. That load is the rate, or a fraction of
 /// the capacity if the limit refills too slowly for a short run.
-fn limit(rng: &mut Rng) -> (Allowed, f64) {
+fn limit(rng: &mut Rng) -> (LimitSpec, f64) {
     let burst = rng.one_of(&[50, 100, 300, 1000, 1000, 3000]);
     if rng.below(5) == 0 {
-        return (Allowed::balanced(burst, burst, HOUR), burst as f64 / 20.0);
+        return (LimitSpec::balanced(burst, burst, HOUR), burst as f64 / 20.0);
     }
     let count = rng.one_of(&[100, 1000, 1000]);
     let burst = burst / if count == 100 { 2 } else { 1 };
-    (Allowed::balanced(burst, count, SECOND), count as f64)
+    (LimitSpec::balanced(burst, count, SECOND), count as f64)
 }
 
 /// Adds segments of load and bursts, and returns their end time.
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn requests_and_faults_do_not_depend_on_the_algorithm() {
         let bucket = scenario(3, Class::Faults, 7);
-        for algorithm in Algorithm::ALL {
+        for algorithm in SimAlgorithm::ALL {
             let other = SearchOptions { algorithm, skew_ms: 250 }.scenario(3, Class::Faults, 7);
             assert_eq!(other.arrivals, bucket.arrivals);
             assert_eq!(format!("{:?}", other.script), format!("{:?}", bucket.script));

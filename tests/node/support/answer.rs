@@ -36,7 +36,7 @@ impl Answer {
         (*allowed, limit_name, reason, freshness, *limit, *remaining)
     }
 
-    pub(crate) fn from_wire(answer: &wire::Answer<'_>) -> Self {
+    pub(crate) fn from_wire(answer: &wire::DecodedAnswer<'_>) -> Self {
         Self {
             allowed: answer.allowed,
             limit_name: answer.limit_name.to_owned(),

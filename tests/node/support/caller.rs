@@ -103,7 +103,7 @@ impl Caller {
         let bytes = self.receive().expect("the frame is answered");
         match wire::decode_reply(&bytes).expect("a reply that can be read") {
             ServerFrame::Reply(reply) if reply.id == id => {
-                let to_answer = |answer: Result<wire::Answer<'_>, _>| {
+                let to_answer = |answer: Result<wire::DecodedAnswer<'_>, _>| {
                     answer.map(|it| Answer::from_wire(&it)).map_err(Refusal::Status)
                 };
                 reply.answers().map(to_answer).collect()

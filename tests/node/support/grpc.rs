@@ -9,8 +9,8 @@ use h2::client::SendRequest;
 use http::{HeaderMap, Request};
 use prost::Message;
 use server::listener::envoy::messages::{
-    Code, Descriptor as Wire, Entry, HealthCheckRequest, HealthCheckResponse, RateLimitRequest,
-    RateLimitResponse, UInt64Value,
+    Code, DescriptorEntry, HealthCheckRequest, HealthCheckResponse, RateLimitDescriptor as Wire,
+    RateLimitRequest, RateLimitResponse, UInt64Value,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Runtime;
@@ -59,8 +59,10 @@ pub(crate) fn call(domain: &str, descriptors: &[Descriptor]) -> Call {
 
 impl Call {
     fn bytes(&self) -> Bytes {
-        let entry =
-            |(key, value): &(String, Vec<u8>)| Entry { key: key.clone(), value: value.clone() };
+        let entry = |(key, value): &(String, Vec<u8>)| DescriptorEntry {
+            key: key.clone(),
+            value: value.clone(),
+        };
         let descriptor = |it: &Descriptor| Wire {
             entries: it.entries.iter().map(entry).collect(),
             hits_addend: it.hits.map(|value| UInt64Value { value }),

@@ -183,7 +183,7 @@ fn listen(kind: Kind, socket_type: Type, path: &Path) -> BoundSocket {
 
 pub(crate) fn keys(frame: &[u8]) -> Vec<String> {
     let request = RequestFrame::decode(frame).expect("a valid frame");
-    let key = |check: Result<wire::Check<'_>, _>| {
+    let key = |check: Result<wire::DecodedCheck<'_>, _>| {
         String::from_utf8(check.expect("a valid check").request.key.to_vec()).expect("text")
     };
     request.checks().map(key).collect()

@@ -1,7 +1,7 @@
 //! What is bounded, met.
 
 use limiter::MEMBERS_MAX;
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
@@ -65,7 +65,7 @@ fn a_cluster_that_is_full_takes_nobody() {
     net.start("b", config("b", 2), vec![hourly("l")]);
     net.dial("b", "a");
     net.run(5 * MS);
-    assert_eq!(net.node("b").refusals, [Refusal::TooManyMembers]);
+    assert_eq!(net.node("b").refusals, [RefusalReason::TooManyMembers]);
 }
 
 #[test]

@@ -396,7 +396,7 @@ fn parts_of_a_frame_that_does_not_follow_end_the_link() {
             net.inject("a", link, &frame);
         }
         assert_eq!(net.members("a"), if is_sound { (3, 3) } else { (2, 3) });
-        let refused = net.counts("a").refused.of(wire::peer::Refusal::Malformed);
+        let refused = net.counts("a").refused.of(wire::peer::RefusalReason::Malformed);
         assert_eq!(refused, u64::from(!is_sound));
     }
 }

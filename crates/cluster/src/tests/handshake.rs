@@ -1,6 +1,6 @@
 //! Who is linked, who is refused, and which of two connections stays.
 
-use wire::peer::{Hello, PeerDecoded, PeerFrame, Refusal, decode_peer, write_hello};
+use wire::peer::{Hello, PeerDecoded, PeerFrame, RefusalReason, decode_peer, write_hello};
 
 use super::network::{Network, START_NS, TestNode, config, hourly};
 use crate::config::{MS, SECOND};
@@ -24,7 +24,7 @@ fn pair(b: Config) -> Network {
 }
 
 /// What `a`, which `b` dials, refuses it for; `b` is told.
-fn refusal(b: Config, identity: Identity) -> (Refusal, String) {
+fn refusal(b: Config, identity: Identity) -> (RefusalReason, String) {
     let mut net = pair(b);
     net.identities.insert("b", identity);
     net.dial("b", "a");
@@ -69,13 +69,13 @@ fn the_handshake_is_hello_answer_done_and_then_heals() {
 fn strangers_are_refused_by_name() {
     let other = Config { cluster: "core".into(), ..config("b", 2) };
     let cluster = refusal(other, named("b"));
-    assert_eq!(cluster, (Refusal::Cluster, "cluster `core` is not `edge`".into()));
+    assert_eq!(cluster, (RefusalReason::Cluster, "cluster `core` is not `edge`".into()));
     let secret = refusal(Config { secret: [8; 16], ..config("b", 2) }, named("b"));
-    assert_eq!(secret.0, Refusal::Secret);
+    assert_eq!(secret.0, RefusalReason::Secret);
     let identity = refusal(config("b", 2), named("c"));
-    assert_eq!(identity, (Refusal::Identity, "node `b` has the certificate of `c`".into()));
+    assert_eq!(identity, (RefusalReason::Identity, "node `b` has the certificate of `c`".into()));
     let duplicate = refusal(config("a", 2), Identity::Fleet);
-    assert_eq!(duplicate.0, Refusal::DuplicateName);
+    assert_eq!(duplicate.0, RefusalReason::DuplicateName);
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn a_fleet_certificate_names_itself() {
 }
 
 /// A node, and what it does with a hello of `b` that `change` was done to.
-fn judged(change: impl Fn(&mut Hello)) -> Option<Refusal> {
+fn judged(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
     let mut node = TestNode::new(config("a", 2), vec![hourly("l")], 5, START_NS);
     let mut hello = Hello {
         protocol_min: 1,
@@ -121,9 +121,9 @@ fn judged(change: impl Fn(&mut Hello)) -> Option<Refusal> {
 #[test]
 fn itself_and_other_protocols_are_refused() {
     assert_eq!(judged(|_| ()), None);
-    assert_eq!(judged(|hello| hello.life = 5), Some(Refusal::Itself));
+    assert_eq!(judged(|hello| hello.life = 5), Some(RefusalReason::Itself));
     let later = |hello: &mut Hello| (hello.protocol_min, hello.protocol_max) = (2, 9);
-    assert_eq!(judged(later), Some(Refusal::Protocol));
+    assert_eq!(judged(later), Some(RefusalReason::Protocol));
     assert_eq!(judged(|hello| hello.protocol_max = 9), None);
 }
 
@@ -139,7 +139,7 @@ fn garbage_and_frames_out_of_turn_are_refused() {
         else {
             panic!("{outputs:?}")
         };
-        assert_eq!(*refusal, Some(Refusal::Malformed));
+        assert_eq!(*refusal, Some(RefusalReason::Malformed));
         let decoded = decode_peer(frame).unwrap();
         assert!(matches!(decoded, PeerDecoded::Frame(PeerFrame::Refused(_))), "{decoded:?}");
     }
@@ -157,7 +157,7 @@ fn a_linked_peer_that_sends_garbage_is_lost() {
     let link = net.link_of("a", "b");
     net.inject("a", link, &[0xff; 8]);
     assert_eq!(net.members("a"), (1, 2));
-    assert_eq!(net.node("a").refusals, [Refusal::Malformed]);
+    assert_eq!(net.node("a").refusals, [RefusalReason::Malformed]);
     net.run(SECOND);
     assert_eq!(net.members("a"), (2, 2));
 }
@@ -170,7 +170,7 @@ fn of_two_dials_that_of_the_smaller_name_wins() {
         net.run(20 * MS);
         let of_a = links[usize::from(names[0] == "b")];
         assert_eq!((net.link_of("a", "b"), net.link_of("b", "a")), (of_a, of_a));
-        assert_eq!(net.node("b").refusals, [Refusal::Busy]);
+        assert_eq!(net.node("b").refusals, [RefusalReason::Busy]);
         assert_eq!(net.counts("a").peers_lost + net.counts("b").peers_lost, 0);
     }
 }
@@ -199,7 +199,7 @@ fn a_second_link_of_the_larger_name_is_refused_while_the_first_is_heard() {
     let first = net.link_of("a", "b");
     net.dial("b", "a");
     net.run(20 * MS);
-    assert_eq!(net.node("b").refusals, [Refusal::Busy]);
+    assert_eq!(net.node("b").refusals, [RefusalReason::Busy]);
     assert_eq!(net.link_of("a", "b"), first);
     // Once the peer is not heard any more, its new connection is taken.
     net.dials = false;
@@ -233,7 +233,7 @@ fn a_second_process_of_a_name_is_refused_until_the_first_is_silent() {
     net.start("c", Config { node: "b".into(), ..config("c", 2) }, vec![hourly("l")]);
     net.identities.insert("c", named("b"));
     net.run(SECOND);
-    assert!(net.counts("a").refused.of(Refusal::DuplicateName) > 0);
+    assert!(net.counts("a").refused.of(RefusalReason::DuplicateName) > 0);
     assert_eq!(net.members("a"), (2, 2));
     net.crash("b");
     net.run(2 * SECOND);
@@ -251,7 +251,7 @@ fn handshakes_are_bounded_in_time_and_number() {
     let last = LinkId(ATTEMPTS_MAX as u64);
     assert!(matches!(
         outputs.as_slice(),
-        [Output::Close { link, refusal: Some(Refusal::Busy) }] if *link == last
+        [Output::Close { link, refusal: Some(RefusalReason::Busy) }] if *link == last
     ));
     assert_eq!(node.cluster.status(START_NS).handshakes, ATTEMPTS_MAX);
     node.cluster.poll(START_NS + 2 * SECOND);

@@ -3,7 +3,7 @@
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::{Config, Readiness};
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 const THREE: [&str; 3] = ["a", "b", "c"];
@@ -217,6 +217,6 @@ fn a_node_that_is_turned_away_holds_no_part_beside_the_cluster() {
     let mut net = Network::formed(&["a", "b"]);
     net.start("0", Config { secret: [8; 16], ..config("0", 3) }, vec![hourly("l")]);
     net.run(20 * SECOND);
-    assert!(net.counts("a").refused.of(Refusal::Secret) > 0);
+    assert!(net.counts("a").refused.of(RefusalReason::Secret) > 0);
     assert_eq!(net.status("0").readiness, Readiness::Starting);
 }

@@ -1,6 +1,6 @@
 //! Leaving, forgetting, and coming back after having been forgotten.
 
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
@@ -49,7 +49,7 @@ fn a_node_that_leaves_takes_no_further_link() {
     net.start("c", config("c", 2), vec![hourly("l")]);
     net.dial("c", "b");
     net.run(5 * MS);
-    assert_eq!(net.node("c").refusals, [Refusal::Leaving]);
+    assert_eq!(net.node("c").refusals, [RefusalReason::Leaving]);
 }
 
 #[test]

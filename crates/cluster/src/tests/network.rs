@@ -9,7 +9,7 @@ use limiter::{
     Answer, Counted, Limit, Limiter, Op, Operated, Operation, OperationError, Plan, Quota, Rate,
     Request, ShareConfig, StoreConfig, Ticket, Unmatched, WhenFull,
 };
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use crate::config::{MS, SECOND};
 use crate::{
@@ -65,7 +65,7 @@ pub(super) struct TestNode {
     pub(super) notes: Vec<Note>,
     /// What held checks were decided.
     pub(super) decided: Vec<bool>,
-    pub(super) refusals: Vec<Refusal>,
+    pub(super) refusals: Vec<RefusalReason>,
     pub(super) ready: usize,
     pub(super) left: usize,
     poll_ns: u64,

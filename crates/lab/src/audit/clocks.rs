@@ -121,7 +121,7 @@ fn edges(incarnations: &[&RecordedIncarnation]) -> (Vec<Edge>, u64) {
     let mut by_boot = HashMap::new();
     let mut edges = Vec::new();
     for (index, incarnation) in incarnations.iter().enumerate() {
-        by_name.insert((incarnation.begin.node.as_str(), incarnation.begin.life), index);
+        by_name.insert((incarnation.begin.node.as_str(), incarnation.begin.incarnation), index);
         if incarnation.begin.boot != [0; 16] {
             // Processes on one machine share a clock.
             let first = *by_boot.entry(incarnation.begin.boot).or_insert(index);
@@ -160,7 +160,7 @@ fn edges(incarnations: &[&RecordedIncarnation]) -> (Vec<Edge>, u64) {
 /// Bounds how far the clock of `to` is ahead of that of `from`, using the measurements of `from`.
 fn interval(incarnations: &[&RecordedIncarnation], from: usize, to: usize) -> Option<(i64, i64)> {
     let (measuring, measured) = (incarnations[from], incarnations[to]);
-    let key = (measured.begin.node.clone(), measured.begin.life);
+    let key = (measured.begin.node.clone(), measured.begin.incarnation);
     let measurement = measuring.measurements.get(&key)?;
     let rtt_ns = measurement.rtt_ns.unwrap_or(RTT_UNKNOWN_NS);
     let step_ns = i64::try_from(measured.wall_step_ns).unwrap_or(i64::MAX);

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use limiter::Rate;
 use server::audit::record::LimitRecord;
-use server::audit::recorder::Sample;
+use server::audit::recorder::KeySample;
 
 use super::clocks::{Alignment, align};
 use super::reader::FileDamage;
@@ -21,7 +21,7 @@ pub const BUCKETS_MAX: usize = 500_000;
 
 /// Selects the limits and buckets to report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Options {
+pub struct AuditOptions {
     /// The name of the only limit to examine. `None` means all limits.
     pub limit: Option<String>,
     /// How many of the worst buckets to keep per limit. 0 counts as 1.
@@ -139,14 +139,14 @@ impl UsageTotals {
 ///
 /// # Errors
 /// Fails if there are too many incarnations, or if the selected limit has no records.
-pub fn examine(paths: &[PathBuf], options: &Options) -> Result<AuditFindings, String> {
+pub fn examine(paths: &[PathBuf], options: &AuditOptions) -> Result<AuditFindings, String> {
     examine_within(paths, options, BUCKETS_MAX)
 }
 
 /// Like [`examine`], with at most `buckets_max` buckets in memory.
 pub(super) fn examine_within(
     paths: &[PathBuf],
-    options: &Options,
+    options: &AuditOptions,
     buckets_max: usize,
 ) -> Result<AuditFindings, String> {
     let Survey { incarnations, limits, differing, damages, copies, .. } = Survey::of(paths)?;
@@ -266,7 +266,7 @@ impl ClusterFindings {
 /// Lists the incarnations that peers saw but that have no records, sorted by name and time.
 fn unrecorded(incarnations: &[RecordedIncarnation], alignment: &Alignment) -> Vec<Unrecorded> {
     let recorded: HashSet<_> =
-        incarnations.iter().map(|it| (it.begin.node.as_str(), it.begin.life)).collect();
+        incarnations.iter().map(|it| (it.begin.node.as_str(), it.begin.incarnation)).collect();
     let mut seen: BTreeMap<_, (i64, i64)> = BTreeMap::new();
     for (index, incarnation) in incarnations.iter().enumerate() {
         for ((node, peer), (from, until)) in &incarnation.peers {
@@ -367,7 +367,7 @@ impl ExaminePass<'_> {
             .collect();
         let bounds: HashMap<_, _> =
             self.limits.iter().map(|(id, limit)| (*id, bound_of(limit))).collect();
-        let sample = Sample::one_in(cluster.sample);
+        let sample = KeySample::one_in(cluster.sample);
         let mut timeline = Timeline::new(&incarnations, &cluster.alignment);
         let mut partitions_ended = 0;
         for event in timeline.by_ref() {

@@ -17,7 +17,7 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// The output of `rlnode audit`.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct AuditReport {
     /// No limit is above its ceiling.
     pub within: bool,
     /// One entry per cluster, and one per incarnation of a standalone node.
@@ -184,7 +184,7 @@ pub(super) struct WindowReport {
     pub(super) excess_most: Option<i64>,
 }
 
-impl Report {
+impl AuditReport {
     /// Judges the findings.
     pub fn new(findings: &AuditFindings) -> Self {
         let clusters: Vec<_> = findings.clusters.iter().map(ClusterReport::new).collect();
@@ -259,7 +259,7 @@ impl IncarnationReport {
         let here = incarnation.files.len() as u64;
         Self {
             node: incarnation.begin.node.clone(),
-            life: format!("{:016x}", incarnation.begin.life),
+            life: format!("{:016x}", incarnation.begin.incarnation),
             version: incarnation.begin.version.clone(),
             files: incarnation.files.len(),
             spends: incarnation.spends,

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use limiter::SpendKind;
 use server::audit::record::{
-    Begin, Gap, LimitRecord, OtherRecord, PeerRecord, Record, Records, Removed, Span, State,
+    AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, PeerRecord, Records,
+    Removed, SpanRecord,
 };
 
 use super::reader::{BlockReader, DamageKind, FileDamage};
@@ -155,7 +156,7 @@ impl Survey {
             }
         }
         let key = |begin: &Begin| {
-            let Begin { cluster, fingerprint, node, life: incarnation, .. } = begin;
+            let Begin { cluster, fingerprint, node, incarnation, .. } = begin;
             (cluster.clone(), *fingerprint, node.clone(), *incarnation)
         };
         begins.sort_by_key(|(begin, _)| (key(begin), begin.file));
@@ -180,7 +181,7 @@ impl Survey {
             survey.read(incarnation);
         }
         for incarnation in &mut incarnations {
-            let key = (incarnation.begin.node.clone(), incarnation.begin.life);
+            let key = (incarnation.begin.node.clone(), incarnation.begin.incarnation);
             incarnation.removed = survey.removed.get(&key).copied().unwrap_or(0);
         }
         survey.incarnations = incarnations;
@@ -215,18 +216,18 @@ impl Survey {
         &mut self,
         incarnation: &mut RecordedIncarnation,
         cursor: &mut SurveyCursor,
-        record: &Record,
+        record: &AuditRecord,
     ) {
         match record {
-            Record::Span(span) => incarnation.handle_span(cursor, *span),
-            Record::Limit(limit) => self.handle_limit(limit),
-            Record::Other(other) => {
+            AuditRecord::Span(span) => incarnation.handle_span(cursor, *span),
+            AuditRecord::Limit(limit) => self.handle_limit(limit),
+            AuditRecord::Other(other) => {
                 cursor.others.insert(other.slot, other.id);
                 let OtherRecord { name, algorithm, .. } = other.clone();
                 let unjudged = Unjudged { name, algorithm, ..Unjudged::default() };
                 incarnation.unjudged.entry(other.id).or_insert(unjudged);
             }
-            Record::Spend(spend) => {
+            AuditRecord::Spend(spend) => {
                 incarnation.spends += 1;
                 let other = cursor.others.get(&spend.slot);
                 if let Some(unjudged) = other.and_then(|id| incarnation.unjudged.get_mut(id)) {
@@ -236,14 +237,14 @@ impl Survey {
                     unjudged.admitted = unjudged.admitted.saturating_add(units);
                 }
             }
-            Record::State(state) => incarnation.handle_state(cursor, state),
-            Record::Gap(gap) => incarnation.handle_gap(*gap),
-            Record::Removed(Removed { life: of, file }) => {
+            AuditRecord::State(state) => incarnation.handle_state(cursor, state),
+            AuditRecord::Gap(gap) => incarnation.handle_gap(*gap),
+            AuditRecord::Removed(Removed { incarnation: of, file }) => {
                 let last = self.removed.entry((incarnation.begin.node.clone(), *of)).or_default();
                 *last = (*last).max(*file);
             }
-            Record::End => incarnation.has_end = true,
-            Record::Begin(_) => {}
+            AuditRecord::End => incarnation.has_end = true,
+            AuditRecord::Begin(_) => {}
         }
     }
 
@@ -267,7 +268,7 @@ impl Survey {
 #[derive(Debug, Default)]
 struct SurveyCursor {
     wall_offset_ns: Option<i64>,
-    state: Option<State>,
+    state: Option<ClusterStateRecord>,
     /// The identities of the current file's unjudged limits, by slot.
     others: HashMap<u16, u64>,
 }
@@ -292,7 +293,7 @@ impl RecordedIncarnation {
         }
     }
 
-    fn handle_span(&mut self, cursor: &mut SurveyCursor, span: Span) {
+    fn handle_span(&mut self, cursor: &mut SurveyCursor, span: SpanRecord) {
         self.covered.push(span.from_ns, span.until_ns);
         let offset = signed(span.wall_ns) - signed(span.until_ns);
         if cursor.wall_offset_ns.is_none() {
@@ -306,9 +307,9 @@ impl RecordedIncarnation {
         self.wall_step_ns = self.wall_step_ns.max(offset.abs_diff(self.wall_offset_ns));
     }
 
-    fn handle_state(&mut self, cursor: &mut SurveyCursor, state: &State) {
+    fn handle_state(&mut self, cursor: &mut SurveyCursor, state: &ClusterStateRecord) {
         self.members = self.members.max(state.members);
-        let is_whole = |state: &State| state.reached == state.members;
+        let is_whole = |state: &ClusterStateRecord| state.reached == state.members;
         let last = cursor.state.as_ref();
         let is_quiet = last.is_some_and(|last| {
             is_whole(last) && (last.splits, last.joins) == (state.splits, state.joins)
@@ -328,7 +329,7 @@ impl RecordedIncarnation {
             let offset = cursor.wall_offset_ns.unwrap_or(0);
             let at_ns = skew_ms.saturating_mul(1_000_000).saturating_add(offset);
             let new = ClockMeasurement { least_ns: at_ns, most_ns: at_ns, rtt_ns: None };
-            let key = (peer.name.clone(), peer.life);
+            let key = (peer.name.clone(), peer.incarnation);
             let measurement = self.measurements.entry(key).or_insert(new);
             measurement.least_ns = measurement.least_ns.min(at_ns);
             measurement.most_ns = measurement.most_ns.max(at_ns);
@@ -338,9 +339,9 @@ impl RecordedIncarnation {
         cursor.state = Some(state.clone());
     }
 
-    fn handle_peers(&mut self, last: Option<&State>, state: &State) {
-        let key = |peer: &PeerRecord| (peer.name.clone(), peer.life);
-        for peer in state.peers.iter().filter(|peer| peer.life != 0) {
+    fn handle_peers(&mut self, last: Option<&ClusterStateRecord>, state: &ClusterStateRecord) {
+        let key = |peer: &PeerRecord| (peer.name.clone(), peer.incarnation);
+        for peer in state.peers.iter().filter(|peer| peer.incarnation != 0) {
             let seen = self.peers.entry(key(peer)).or_insert((state.at_ns, state.at_ns));
             seen.0 = seen.0.min(state.at_ns);
             if peer.counted {
@@ -380,7 +381,7 @@ fn read_begin(path: &Path) -> Result<Begin, FileDamage> {
     let mut records = Records::new(block);
     loop {
         match records.next_record() {
-            Ok(Some(Record::Begin(begin))) => return Ok(begin),
+            Ok(Some(AuditRecord::Begin(begin))) => return Ok(begin),
             Ok(Some(_)) => {}
             Ok(None) => return Err(damage(DamageKind::NoBegin)),
             Err(_) => return Err(damage(DamageKind::Malformed)),
@@ -404,7 +405,7 @@ pub fn open(path: &Path) -> Result<BlockReader<BufReader<File>>, FileDamage> {
 /// Fails if any part of the block is damaged, and then returns none of its records.
 pub fn next_records(
     reader: &mut BlockReader<impl std::io::Read>,
-) -> Result<Option<Vec<Record>>, FileDamage> {
+) -> Result<Option<Vec<AuditRecord>>, FileDamage> {
     let at_byte = reader.at_byte();
     let Some(block) = reader.next_block()? else { return Ok(None) };
     let (mut records, mut read) = (Records::new(block), Vec::new());
@@ -417,7 +418,7 @@ pub fn next_records(
     }
 }
 
-fn for_each_block(path: &Path, mut take: impl FnMut(&[Record])) -> Result<(), FileDamage> {
+fn for_each_block(path: &Path, mut take: impl FnMut(&[AuditRecord])) -> Result<(), FileDamage> {
     let mut reader = open(path)?;
     while let Some(records) = next_records(&mut reader)? {
         take(&records);

@@ -13,15 +13,15 @@ use proptest::prelude::*;
 use server::audit::block::append_block;
 use server::audit::files::EXTENSION;
 use server::audit::record::{
-    Begin, Gap, LimitRecord, OtherRecord, PeerRecord, Record, Records, Removed, Span, State,
-    TIME_MAX_NS,
+    AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, PeerRecord, Records,
+    Removed, SpanRecord, TIME_MAX_NS,
 };
-use server::audit::recorder::{Audit, QUEUE_LEN, Tail};
-use server::audit::writer::{Clocks, Writer};
-use server::audit::{AuditSettings, MAX_BYTES_MIN, Sample};
+use server::audit::recorder::{AuditHandle, AuditReceiver, QUEUE_LEN};
+use server::audit::writer::{AuditWriter, Clocks};
+use server::audit::{AuditSettings, KeySample, MAX_BYTES_MIN};
 
 use super::examine::{
-    AuditFindings, ClusterFindings, Options, UsageTotals, examine, examine_within,
+    AuditFindings, AuditOptions, ClusterFindings, UsageTotals, examine, examine_within,
 };
 use super::reader::{BlockReader, DamageKind};
 use super::survey::{Unjudged, next_records};
@@ -64,10 +64,10 @@ fn limiter(burst: u64, witness: Arc<dyn Witness>) -> Limiter {
     Limiter::new(plan(burst), store).with_witness(witness)
 }
 
-fn writer(dir: &Path, node: &str, max_bytes: u64, tail: Tail) -> Writer {
-    let settings = AuditSettings { dir: dir.to_owned(), sample: Sample::one_in(1), max_bytes };
-    let begin = Begin { life: 5, fingerprint: 9, node: node.to_owned(), ..Begin::default() };
-    Writer::new(&settings, begin, &plan(10), tail, Clocks { now_ns, wall_ns }).unwrap()
+fn writer(dir: &Path, node: &str, max_bytes: u64, receiver: AuditReceiver) -> AuditWriter {
+    let settings = AuditSettings { dir: dir.to_owned(), sample: KeySample::one_in(1), max_bytes };
+    let begin = Begin { incarnation: 5, fingerprint: 9, node: node.to_owned(), ..Begin::default() };
+    AuditWriter::new(&settings, begin, &plan(10), receiver, Clocks { now_ns, wall_ns }).unwrap()
 }
 
 fn files_in(dir: &Path) -> Vec<PathBuf> {
@@ -78,7 +78,7 @@ fn files_in(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn examined(dir: &Path) -> AuditFindings {
-    examine(&files_in(dir), &Options::default()).unwrap()
+    examine(&files_in(dir), &AuditOptions::default()).unwrap()
 }
 
 fn only(findings: &AuditFindings) -> &ClusterFindings {
@@ -93,9 +93,9 @@ fn spend(at_ns: u64, hash: u64, units: u64) -> Spend {
 #[test]
 fn finds_exactly_the_units_that_a_limiter_admitted() {
     let temp = tempfile::tempdir().unwrap();
-    let (audit, tail) = Audit::new(Sample::one_in(1));
-    let limiter = limiter(10, audit.witness());
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, tail);
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+    let limiter = limiter(10, audit.observer());
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, receiver);
     let mut admitted = 0;
     for step in 0..400 {
         advance(30_000_000);
@@ -105,7 +105,7 @@ fn finds_exactly_the_units_that_a_limiter_admitted() {
             admitted += 1 + step % 4;
         }
         if step % 10 == 0 {
-            writer.look();
+            writer.poll();
         }
     }
     let debit = Request::check(b"", b"a").with_op(Op::Debit).with_cost(3);
@@ -131,7 +131,7 @@ fn finds_exactly_the_units_that_a_limiter_admitted() {
 #[test]
 fn reports_totals_of_windows_and_logs_without_judging_them() {
     let temp = tempfile::tempdir().unwrap();
-    let (audit, tail) = Audit::new(Sample::one_in(1));
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
     let rate = Rate { count: 10, period_ns: S };
     let limits = || {
         vec![
@@ -147,22 +147,22 @@ fn reports_totals_of_windows_and_logs_without_judging_them() {
         when_full: WhenFull::Overflow,
         secret: [7; 16],
     };
-    let limiter = Limiter::new(plan(), store).with_witness(audit.witness());
+    let limiter = Limiter::new(plan(), store).with_witness(audit.observer());
     let settings = AuditSettings {
         dir: temp.path().to_owned(),
-        sample: Sample::one_in(1),
+        sample: KeySample::one_in(1),
         max_bytes: MAX_BYTES_MIN,
     };
-    let begin = Begin { life: 5, fingerprint: 9, node: "a".to_owned(), ..Begin::default() };
+    let begin = Begin { incarnation: 5, fingerprint: 9, node: "a".to_owned(), ..Begin::default() };
     let clocks = Clocks { now_ns, wall_ns };
-    let mut writer = Writer::new(&settings, begin, &plan(), tail, clocks).unwrap();
+    let mut writer = AuditWriter::new(&settings, begin, &plan(), receiver, clocks).unwrap();
     let request = Request::check(b"", b"alice");
     let allowed =
         (0..5).filter(|_| limiter.decide(now_ns(), &request).unwrap().verdict.allowed).count();
     assert_eq!(allowed, 3, "the log is the narrowest");
     let debit = Request::check(b"", b"alice").with_op(Op::Debit).with_cost(2);
     limiter.decide(now_ns(), &debit).unwrap();
-    writer.look();
+    writer.poll();
     writer.finish(None);
     let findings = examined(temp.path());
     let cluster = only(&findings);
@@ -177,7 +177,7 @@ fn reports_totals_of_windows_and_logs_without_judging_them() {
         admitted: 3,
     };
     assert_eq!(reported, [&unjudged("log", "sliding-log"), &unjudged("page", "sliding-window")]);
-    let options = |limit: &str| Options { limit: Some(limit.to_owned()), keys: 1 };
+    let options = |limit: &str| AuditOptions { limit: Some(limit.to_owned()), keys: 1 };
     let only_log = examine(&files_in(temp.path()), &options("log")).unwrap();
     assert_eq!(only(&only_log).unjudged, [unjudged("log", "sliding-log")]);
     assert!(only(&only_log).limits.is_empty());
@@ -187,25 +187,25 @@ fn reports_totals_of_windows_and_logs_without_judging_them() {
 
 #[test]
 fn only_sampled_keys_are_recorded() {
-    let (audit, tail) = Audit::new(Sample::one_in(4));
-    let limiter = limiter(10, audit.witness());
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(4));
+    let limiter = limiter(10, audit.observer());
     for key in 0..400_u32 {
         limiter.decide(now_ns(), &Request::check(b"", &key.to_le_bytes())).unwrap();
     }
-    let hashes: Vec<_> = tail.spends.try_iter().map(|spend| spend.hash).collect();
+    let hashes: Vec<_> = receiver.spends.try_iter().map(|spend| spend.hash).collect();
     assert!((60..140).contains(&hashes.len()), "{}", hashes.len());
-    assert!(hashes.iter().all(|hash| Sample::one_in(4).takes(*hash)));
+    assert!(hashes.iter().all(|hash| KeySample::one_in(4).takes(*hash)));
 }
 
 #[test]
 fn queue_overflow_is_recorded_as_a_gap() {
     let temp = tempfile::tempdir().unwrap();
-    let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN << 4, tail);
-    let witness = audit.witness();
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN << 4, receiver);
+    let witness = audit.observer();
     advance(S / 10);
     (0..QUEUE_LEN as u64 + 7).for_each(|hash| witness.handle_spend(spend(now_ns(), hash, 1)));
-    writer.look();
+    writer.poll();
     writer.finish(None);
     let findings = examined(temp.path());
     let incarnation = &only(&findings).incarnations[0];
@@ -218,13 +218,13 @@ fn queue_overflow_is_recorded_as_a_gap() {
 fn a_disk_failure_is_recorded_as_a_gap_after_recovery() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path().join("audit");
-    let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(&dir, "a", MAX_BYTES_MIN, tail);
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+    let mut writer = writer(&dir, "a", MAX_BYTES_MIN, receiver);
     fs::remove_dir(&dir).unwrap();
-    let witness = audit.witness();
+    let witness = audit.observer();
     for round in 0..5 {
         witness.handle_spend(spend(now_ns(), round, 1));
-        writer.look();
+        writer.poll();
         advance(S);
     }
     let read =
@@ -234,7 +234,7 @@ fn a_disk_failure_is_recorded_as_a_gap_after_recovery() {
     fs::create_dir(&dir).unwrap();
     advance(2 * S);
     witness.handle_spend(spend(now_ns(), 9, 1));
-    writer.look();
+    writer.poll();
     writer.finish(None);
     assert_eq!(read(&audit.counts().recorded), 1);
     let findings = examined(&dir);
@@ -246,13 +246,13 @@ fn a_disk_failure_is_recorded_as_a_gap_after_recovery() {
 #[test]
 fn a_crash_loses_only_unwritten_records() {
     let temp = tempfile::tempdir().unwrap();
-    let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, tail);
-    let witness = audit.witness();
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, receiver);
+    let witness = audit.observer();
     for hash in 0..25 {
         advance(S / 10);
         witness.handle_spend(spend(now_ns(), hash, 1));
-        writer.look();
+        writer.poll();
     }
     drop(writer);
     let findings = examined(temp.path());
@@ -264,13 +264,13 @@ fn a_crash_loses_only_unwritten_records() {
 #[test]
 fn rotation_deletes_and_counts_the_oldest_files() {
     let temp = tempfile::tempdir().unwrap();
-    let (audit, tail) = Audit::new(Sample::one_in(1));
-    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, tail);
-    let witness = audit.witness();
+    let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+    let mut writer = writer(temp.path(), "a", MAX_BYTES_MIN, receiver);
+    let witness = audit.observer();
     for _ in 0..120 {
         advance(S);
         (0..1_000).for_each(|hash| witness.handle_spend(spend(now_ns(), hash, 1)));
-        writer.look();
+        writer.poll();
     }
     writer.finish(None);
     let bytes: u64 = files_in(temp.path()).iter().map(|path| path.metadata().unwrap().len()).sum();
@@ -291,23 +291,26 @@ fn rotation_deletes_and_counts_the_oldest_files() {
 fn file(
     dir: &Path,
     begin: &Begin,
-    blocks: &[(u64, u64, Vec<Record>)],
+    blocks: &[(u64, u64, Vec<AuditRecord>)],
     wall_ahead_ns: u64,
 ) -> PathBuf {
     let mut bytes = server::audit::block::MAGIC.to_vec();
     for (index, (from_ns, until_ns, records)) in blocks.iter().enumerate() {
         let mut body = Vec::new();
-        let span =
-            Span { from_ns: *from_ns, until_ns: *until_ns, wall_ns: until_ns + wall_ahead_ns };
-        Record::Span(span).append(&mut body);
+        let span = SpanRecord {
+            from_ns: *from_ns,
+            until_ns: *until_ns,
+            wall_ns: until_ns + wall_ahead_ns,
+        };
+        AuditRecord::Span(span).append(&mut body);
         if index == 0 {
-            Record::Begin(begin.clone()).append(&mut body);
-            Record::Limit(limit_record()).append(&mut body);
+            AuditRecord::Begin(begin.clone()).append(&mut body);
+            AuditRecord::Limit(limit_record()).append(&mut body);
         }
         records.iter().for_each(|record| record.append(&mut body));
         append_block(&mut bytes, &body);
     }
-    let path = dir.join(format!("{}-{}-{}.{EXTENSION}", begin.node, begin.life, begin.file));
+    let path = dir.join(format!("{}-{}-{}.{EXTENSION}", begin.node, begin.incarnation, begin.file));
     fs::write(&path, bytes).unwrap();
     path
 }
@@ -326,7 +329,7 @@ fn limit_record() -> LimitRecord {
 
 fn begin(node: &str, incarnation: u64, boot: u8) -> Begin {
     Begin {
-        life: incarnation,
+        incarnation,
         file: 1,
         fingerprint: 9,
         sample: 1,
@@ -338,15 +341,15 @@ fn begin(node: &str, incarnation: u64, boot: u8) -> Begin {
     }
 }
 
-fn state(at_ns: u64, reached: u16, peers: &[(&str, u64, i64, u64)]) -> Record {
+fn state(at_ns: u64, reached: u16, peers: &[(&str, u64, i64, u64)]) -> AuditRecord {
     let peers = peers.iter().map(|(name, incarnation, skew_ms, rtt_us)| PeerRecord {
-        life: *incarnation,
+        incarnation: *incarnation,
         counted: true,
         skew_ms: Some(*skew_ms),
         rtt_us: Some(*rtt_us),
         name: (*name).to_owned(),
     });
-    Record::State(State {
+    AuditRecord::State(ClusterStateRecord {
         at_ns,
         since_ns: at_ns - S / 2,
         members: 2,
@@ -357,8 +360,8 @@ fn state(at_ns: u64, reached: u16, peers: &[(&str, u64, i64, u64)]) -> Record {
     })
 }
 
-fn spends(times: &[u64]) -> Vec<Record> {
-    times.iter().map(|at_ns| Record::Spend(spend(*at_ns, 42, 1))).collect()
+fn spends(times: &[u64]) -> Vec<AuditRecord> {
+    times.iter().map(|at_ns| AuditRecord::Spend(spend(*at_ns, 42, 1))).collect()
 }
 
 /// Writes the files of two machines with unrelated clocks: `b` started 50 s later, its wall clock
@@ -383,7 +386,7 @@ fn two_machines(dir: &Path, measured: bool) -> Vec<PathBuf> {
 fn aligns_clocks_by_their_measurements() {
     let temp = tempfile::tempdir().unwrap();
     let paths = two_machines(temp.path(), true);
-    let findings = examine(&paths, &Options::default()).unwrap();
+    let findings = examine(&paths, &AuditOptions::default()).unwrap();
     let cluster = only(&findings);
     let by_name = |name: &str| {
         cluster.incarnations.iter().position(|it| it.begin.node == name).expect("an incarnation")
@@ -404,7 +407,7 @@ fn aligns_clocks_by_their_measurements() {
 fn unmeasured_clocks_have_an_unknown_error() {
     let temp = tempfile::tempdir().unwrap();
     let paths = two_machines(temp.path(), false);
-    let findings = examine(&paths, &Options::default()).unwrap();
+    let findings = examine(&paths, &AuditOptions::default()).unwrap();
     let cluster = only(&findings);
     assert_eq!(cluster.alignment.between_ns(), None);
     // Their wall clocks are 300 ms apart, which refills three units.
@@ -465,11 +468,11 @@ fn several_passes_agree_with_one() {
     let mut records = vec![state(100 * S, 2, &[])];
     for hash in 0..200_u64 {
         let hash = rng::mix(hash);
-        records.extend((0..1 + hash % 9).map(|i| Record::Spend(spend(101 * S + i, hash, 1))));
+        records.extend((0..1 + hash % 9).map(|i| AuditRecord::Spend(spend(101 * S + i, hash, 1))));
     }
     let blocks = [(100 * S, 102 * S, records)];
     let path = file(temp.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS);
-    let options = Options { limit: None, keys: 5 };
+    let options = AuditOptions { limit: None, keys: 5 };
     let of = |buckets_max| {
         let findings = examine_within(std::slice::from_ref(&path), &options, buckets_max).unwrap();
         let limit = &findings.clusters[0].limits[0];
@@ -487,10 +490,10 @@ fn a_file_given_twice_counts_once_and_a_wrong_limit_is_refused() {
     let temp = tempfile::tempdir().unwrap();
     let paths = two_machines(temp.path(), true);
     let twice = [&paths[..], &paths[..1]].concat();
-    let findings = examine(&twice, &Options::default()).unwrap();
+    let findings = examine(&twice, &AuditOptions::default()).unwrap();
     assert_eq!(findings.copies.len(), 1);
     assert_eq!(only(&findings).limits[0].totals().admitted, 10);
-    let options = Options { limit: Some("other".to_owned()), keys: 1 };
+    let options = AuditOptions { limit: Some("other".to_owned()), keys: 1 };
     let refused = examine(&paths, &options).expect_err("there is none");
     assert!(refused.contains("`per-key`"), "{refused}");
 }
@@ -500,10 +503,10 @@ fn sample_bytes() -> Vec<u8> {
     let temp = tempfile::tempdir().unwrap();
     let mut first = spends(&[101 * S, 102 * S]);
     first.push(state(101 * S, 2, &[("b", 2, -5, 700)]));
-    first.push(Record::Gap(Gap { from_ns: 101 * S, until_ns: 102 * S, spends: 3 }));
-    first.push(Record::Removed(Removed { life: 1, file: 1 }));
+    first.push(AuditRecord::Gap(Gap { from_ns: 101 * S, until_ns: 102 * S, spends: 3 }));
+    first.push(AuditRecord::Removed(Removed { incarnation: 1, file: 1 }));
     let mut last = spends(&[103 * S]);
-    last.push(Record::End);
+    last.push(AuditRecord::End);
     let blocks = [(100 * S, 102 * S, first), (102 * S, 104 * S, last)];
     fs::read(file(temp.path(), &begin("a", 1, 1), &blocks, WALL_AHEAD_NS)).unwrap()
 }
@@ -513,7 +516,7 @@ fn read_back(bytes: &[u8]) -> (u64, Option<DamageKind>) {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("a.rlaudit");
     fs::write(&path, bytes).unwrap();
-    let findings = examine(&[path], &Options::default()).unwrap();
+    let findings = examine(&[path], &AuditOptions::default()).unwrap();
     let limits = findings.clusters.iter().flat_map(|cluster| &cluster.limits);
     let totals = limits.fold(UsageTotals::default(), |sum, limit| sum.plus(limit.totals()));
     assert!(findings.damages.len() <= 1);
@@ -562,7 +565,7 @@ fn a_file_of_another_version_is_refused_by_its_number() {
 fn the_bytes_of_a_spend_are_frozen() {
     let mut bytes = Vec::new();
     let spend = Spend { at_ns: 3, slot: 0x0102, hash: 0x55, kind: SpendKind::Check, units: 7 };
-    Record::Spend(spend).append(&mut bytes);
+    AuditRecord::Spend(spend).append(&mut bytes);
     let expected: [&[u8]; 6] = [
         &[26, 0, 4],
         &[2, 1],
@@ -578,21 +581,26 @@ fn the_bytes_of_a_spend_are_frozen() {
 fn unknown_records_and_fields_of_a_later_version_are_skipped() {
     let mut bytes = vec![3, 0, 200, 1, 2, 3];
     let from = bytes.len();
-    Record::Removed(Removed { life: 1, file: 2 }).append(&mut bytes);
+    AuditRecord::Removed(Removed { incarnation: 1, file: 2 }).append(&mut bytes);
     bytes[from] += 2;
     bytes.extend([8, 9]);
-    Record::End.append(&mut bytes);
+    AuditRecord::End.append(&mut bytes);
     let mut records = Records::new(&bytes);
-    assert_eq!(records.next_record(), Ok(Some(Record::Removed(Removed { life: 1, file: 2 }))));
-    assert_eq!(records.next_record(), Ok(Some(Record::End)));
+    assert_eq!(
+        records.next_record(),
+        Ok(Some(AuditRecord::Removed(Removed { incarnation: 1, file: 2 })))
+    );
+    assert_eq!(records.next_record(), Ok(Some(AuditRecord::End)));
     assert_eq!(records.next_record(), Ok(None));
 }
 
-fn any_record() -> impl Strategy<Value = Record> {
+fn any_record() -> impl Strategy<Value = AuditRecord> {
     let time = || 0..=TIME_MAX_NS;
     let kind = prop_oneof![Just(SpendKind::Check), Just(SpendKind::Debit), Just(SpendKind::Refund)];
     let spend = (time(), any::<u16>(), any::<u64>(), kind, any::<u64>()).prop_map(
-        |(at_ns, slot, hash, kind, units)| Record::Spend(Spend { at_ns, slot, hash, kind, units }),
+        |(at_ns, slot, hash, kind, units)| {
+            AuditRecord::Spend(Spend { at_ns, slot, hash, kind, units })
+        },
     );
     let limit = (
         any::<(u16, u64, bool, bool)>(),
@@ -602,16 +610,25 @@ fn any_record() -> impl Strategy<Value = Record> {
         "[a-zä/]{0,80}",
     )
         .prop_map(|((slot, id, shadow, fast), count, period_ns, burst, name)| {
-            Record::Limit(LimitRecord { slot, id, count, period_ns, burst, shadow, fast, name })
+            AuditRecord::Limit(LimitRecord {
+                slot,
+                id,
+                count,
+                period_ns,
+                burst,
+                shadow,
+                fast,
+                name,
+            })
         });
     let other = (any::<(u16, u64, bool, bool)>(), "[a-z-]{0,20}", "[a-zä/]{0,80}").prop_map(
         |((slot, id, shadow, fast), algorithm, name)| {
-            Record::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
+            AuditRecord::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
         },
     );
     let peer = (any::<(u64, bool, Option<i64>, Option<u64>)>(), "[a-z]{0,9}").prop_map(
         |((incarnation, counted, skew_ms, rtt_us), name)| PeerRecord {
-            life: incarnation,
+            incarnation,
             counted,
             skew_ms,
             rtt_us,
@@ -621,12 +638,21 @@ fn any_record() -> impl Strategy<Value = Record> {
     let counts = any::<(u16, u16, u64, u64)>();
     let state = (time(), time(), counts, prop::collection::vec(peer, 0..5)).prop_map(
         |(at_ns, since_ns, (members, reached, splits, joins), peers)| {
-            Record::State(State { at_ns, since_ns, members, reached, splits, joins, peers })
+            AuditRecord::State(ClusterStateRecord {
+                at_ns,
+                since_ns,
+                members,
+                reached,
+                splits,
+                joins,
+                peers,
+            })
         },
     );
-    let gap = (time(), time(), any::<u64>())
-        .prop_map(|(from_ns, until_ns, spends)| Record::Gap(Gap { from_ns, until_ns, spends }));
-    prop_oneof![spend, limit, other, state, gap, Just(Record::End)]
+    let gap = (time(), time(), any::<u64>()).prop_map(|(from_ns, until_ns, spends)| {
+        AuditRecord::Gap(Gap { from_ns, until_ns, spends })
+    });
+    prop_oneof![spend, limit, other, state, gap, Just(AuditRecord::End)]
 }
 
 proptest! {
@@ -664,7 +690,7 @@ proptest! {
         let blocks: Vec<_> = blocks.into_iter().zip(times)
             .map(|(records, (from, until))| (from, until, records)).collect();
         let path = file(temp.path(), &begin("a", 1, 1), &blocks, 0);
-        let findings = examine(&[path], &Options::default());
+        let findings = examine(&[path], &AuditOptions::default());
         prop_assert!(findings.is_ok());
     }
 }

@@ -9,11 +9,11 @@ use server::display;
 use time::OffsetDateTime;
 
 use super::report::{
-    AuditLimitReport, CeilingVerdict, ClusterReport, IncarnationReport, Report, WindowReport,
+    AuditLimitReport, AuditReport, CeilingVerdict, ClusterReport, IncarnationReport, WindowReport,
 };
 
 /// Formats `report` for a terminal.
-pub fn in_words(report: &Report) -> String {
+pub fn to_text(report: &AuditReport) -> String {
     let mut text = String::new();
     for cluster in &report.clusters {
         write_cluster(&mut text, cluster);
@@ -38,7 +38,7 @@ pub fn in_words(report: &Report) -> String {
 }
 
 /// Lists the gaps in the evidence, which the verdict does not cover.
-fn missing_evidence(report: &Report) -> Vec<String> {
+fn missing_evidence(report: &AuditReport) -> Vec<String> {
     let mut missing = Vec::new();
     for cluster in &report.clusters {
         for incarnation in &cluster.unrecorded {

@@ -9,7 +9,7 @@ use std::io::BufReader;
 use std::path::PathBuf;
 
 use limiter::{Spend, SpendKind};
-use server::audit::record::Record;
+use server::audit::record::AuditRecord;
 
 use super::clocks::Alignment;
 use super::reader::BlockReader;
@@ -166,11 +166,11 @@ impl UsageStream {
         }
     }
 
-    fn handle_record(&mut self, record: Record) {
+    fn handle_record(&mut self, record: AuditRecord) {
         match record {
-            Record::Span(span) => self.read_until_ns = self.read_until_ns.max(span.until_ns),
-            Record::Limit(limit) => drop(self.limits.insert(limit.slot, limit.id)),
-            Record::Spend(spend) => {
+            AuditRecord::Span(span) => self.read_until_ns = self.read_until_ns.max(span.until_ns),
+            AuditRecord::Limit(limit) => drop(self.limits.insert(limit.slot, limit.id)),
+            AuditRecord::Spend(spend) => {
                 if let Some(limit) = self.limits.get(&spend.slot) {
                     self.waiting.push(BufferedUsage { limit: *limit, spend });
                 }

@@ -2,9 +2,11 @@
 
 use std::io::{self, BufRead};
 
-use sim::compare::{Algorithm, Call, Comparison, Lane, Numbers};
+use sim::compare::{
+    AlgorithmComparison, AlgorithmRun, ComparedCall, ComparedParameters, SimAlgorithm,
+};
 
-use super::trace::Trace;
+use super::trace::TraceReader;
 
 /// The initial slot width of a series. Most logs have a resolution of one second.
 const SLOT_NS: u64 = 1_000_000_000;
@@ -14,20 +16,20 @@ const SLOT_NS: u64 = 1_000_000_000;
 /// # Errors
 /// Fails if the trace is unreadable or contains no valid call.
 pub fn run_trace(
-    trace: &mut Trace<impl BufRead>,
-    parameters: &Numbers,
-    algorithms: &[Algorithm],
-) -> io::Result<Comparison> {
+    trace: &mut TraceReader<impl BufRead>,
+    parameters: &ComparedParameters,
+    algorithms: &[SimAlgorithm],
+) -> io::Result<AlgorithmComparison> {
     let Some(first) = trace.next_call()? else { return Err(no_calls_error(trace)) };
     let start_unix_ns = first.unix_ns;
-    let lane = |algorithm: &Algorithm| {
-        (*algorithm, Lane::new(*algorithm, parameters, start_unix_ns, SLOT_NS))
+    let lane = |algorithm: &SimAlgorithm| {
+        (*algorithm, AlgorithmRun::new(*algorithm, parameters, start_unix_ns, SLOT_NS))
     };
     let mut lanes: Vec<_> = algorithms.iter().map(lane).collect();
     let (mut calls, mut last_unix_ns) = (0, start_unix_ns);
     let mut next = Some(first);
     while let Some(call) = next {
-        let request = Call { unix_ns: call.unix_ns, key: &call.key, cost: call.cost };
+        let request = ComparedCall { unix_ns: call.unix_ns, key: &call.key, cost: call.cost };
         for lane in lanes.iter_mut().filter_map(|(_, lane)| lane.as_mut().ok()) {
             // The trace reader keeps keys within the limiter's bounds.
             lane.handle_call(&request).map_err(io::Error::other)?;
@@ -36,13 +38,14 @@ pub fn run_trace(
         last_unix_ns = call.unix_ns;
         next = trace.next_call()?;
     }
-    let lanes = lanes.into_iter().map(|(algorithm, lane)| (algorithm, lane.map(Lane::finish)));
+    let lanes =
+        lanes.into_iter().map(|(algorithm, lane)| (algorithm, lane.map(AlgorithmRun::finish)));
     let duration_ns = last_unix_ns - start_unix_ns;
-    Ok(Comparison { start_unix_ns, duration_ns, calls, lanes: lanes.collect() })
+    Ok(AlgorithmComparison { start_unix_ns, duration_ns, calls, lanes: lanes.collect() })
 }
 
 /// Builds the error for a trace without valid calls.
-pub(super) fn no_calls_error<R: BufRead>(trace: &Trace<R>) -> io::Error {
+pub(super) fn no_calls_error<R: BufRead>(trace: &TraceReader<R>) -> io::Error {
     let counts = trace.counts();
     let why = match counts.errors.first() {
         Some((line, why)) => {
@@ -59,12 +62,12 @@ mod tests {
 
     use super::*;
 
-    const PARAMETERS: Numbers =
-        Numbers { rate: Rate { count: 2, period_ns: 10_000_000_000 }, burst: 2 };
+    const PARAMETERS: ComparedParameters =
+        ComparedParameters { rate: Rate { count: 2, period_ns: 10_000_000_000 }, burst: 2 };
 
-    fn run(text: &str) -> io::Result<Comparison> {
-        let mut trace = Trace::new(text.as_bytes(), None);
-        run_trace(&mut trace, &PARAMETERS, &[Algorithm::TokenBucket])
+    fn run(text: &str) -> io::Result<AlgorithmComparison> {
+        let mut trace = TraceReader::new(text.as_bytes(), None);
+        run_trace(&mut trace, &PARAMETERS, &[SimAlgorithm::TokenBucket])
     }
 
     #[test]

@@ -8,7 +8,7 @@ use limiter::Rate;
 use server::config::show_rate;
 
 use super::picture::picture;
-use super::report::Report;
+use super::report::ComparisonReport;
 use super::text::{duration_ms, period};
 use crate::number::grouped;
 use crate::svg::escape;
@@ -24,7 +24,7 @@ const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
 /// Renders `reports` as a page that initially shows the first one.
-pub fn page(reports: &[Report]) -> String {
+pub fn page(reports: &[ComparisonReport]) -> String {
     // Writing to a string does not fail.
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta \
@@ -40,7 +40,7 @@ pub fn page(reports: &[Report]) -> String {
     html
 }
 
-fn write_section(html: &mut String, report: &Report) {
+fn write_section(html: &mut String, report: &ComparisonReport) {
     let rate = Rate { count: report.limit, period_ns: report.period_ns };
     let limit = match report.burst == report.limit {
         true => show_rate(rate),
@@ -94,25 +94,27 @@ fn write_section(html: &mut String, report: &Report) {
 
 #[cfg(test)]
 mod tests {
-    use sim::compare::{Algorithm, Numbers, Setup, Traffic, compare};
+    use sim::compare::{
+        ComparedParameters, ComparisonSetup, SimAlgorithm, TrafficPattern, compare,
+    };
 
     use super::*;
 
-    fn report(rate: Rate, traffic: Traffic) -> Report {
-        let numbers = Numbers { rate, burst: rate.count };
-        let algorithms = Algorithm::ALL.to_vec();
-        let setup = Setup { numbers, traffic, seed: 1, algorithms };
+    fn report(rate: Rate, traffic: TrafficPattern) -> ComparisonReport {
+        let parameters = ComparedParameters { rate, burst: rate.count };
+        let algorithms = SimAlgorithm::ALL.to_vec();
+        let setup = ComparisonSetup { parameters, traffic, seed: 1, algorithms };
         let found = compare(&setup).expect("traffic");
-        Report::new(traffic.name().to_owned(), &numbers, &found)
+        ComparisonReport::new(traffic.name().to_owned(), &parameters, &found)
     }
 
     #[test]
     fn the_full_page_is_small_and_self_contained() {
         let reports =
-            GRID.iter().flat_map(|rate| Traffic::ALL.map(|traffic| report(*rate, traffic)));
+            GRID.iter().flat_map(|rate| TrafficPattern::ALL.map(|traffic| report(*rate, traffic)));
         let reports: Vec<_> = reports.collect();
         let html = page(&reports);
-        assert_eq!(html.matches("<section ").count(), GRID.len() * Traffic::ALL.len());
+        assert_eq!(html.matches("<section ").count(), GRID.len() * TrafficPattern::ALL.len());
         assert_eq!(html.matches("<svg ").count(), reports.len());
         // The XML namespace looks like a URL, but browsers do not fetch it.
         let html = html.replace("xmlns=\"http://www.w3.org/2000/svg\"", "");
@@ -124,7 +126,10 @@ mod tests {
 
     #[test]
     fn without_its_script_the_first_section_is_shown_alone() {
-        let html = page(&[report(GRID[1], Traffic::WindowEdge), report(GRID[1], Traffic::Burst)]);
+        let html = page(&[
+            report(GRID[1], TrafficPattern::WindowEdge),
+            report(GRID[1], TrafficPattern::Burst),
+        ]);
         assert!(html.contains("section { display: none; }"));
         assert!(html.contains("section:first-of-type"));
         assert!(html.contains("<form hidden>"), "the form needs the script");
@@ -138,7 +143,7 @@ mod tests {
 
     #[test]
     fn escapes_the_name_of_a_trace() {
-        let mut report = report(GRID[0], Traffic::Burst);
+        let mut report = report(GRID[0], TrafficPattern::Burst);
         report.traffic = "\"><script>alert(1)</script>".to_owned();
         assert_eq!(page(&[report]).matches("<script>").count(), 1);
     }

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use server::config::show_rate;
 
-use super::report::{AlgorithmFigures, Report};
+use super::report::{AlgorithmFigures, ComparisonReport};
 use super::text::{duration_ms, duration_ns};
 use crate::number::grouped;
 use crate::svg::{INK, PALE_INK, Svg};
@@ -27,7 +27,7 @@ const HEIGHT_MIN: u64 = 12;
 const PERIODS_MAX: u64 = 40;
 
 /// Renders `report` as SVG, for a file or for embedding in HTML.
-pub fn picture(report: &Report) -> String {
+pub fn picture(report: &ComparisonReport) -> String {
     let rows = report.algorithms.len() as u64;
     let height = TOP + rows * ROW + BOTTOM;
     let title = format!("{} through {} algorithms", report.traffic, rows);
@@ -68,7 +68,7 @@ struct ChartScale {
 }
 
 impl ChartScale {
-    fn of(report: &Report) -> Self {
+    fn of(report: &ComparisonReport) -> Self {
         let figures = || report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
         let slot_ns = figures().map(|it| it.slot_ns).max().unwrap_or(1).max(1);
         let lengths = figures().flat_map(|it| [it.asked.len(), it.passed.len()]);
@@ -106,7 +106,7 @@ impl ChartScale {
     }
 }
 
-fn draw_head(svg: &mut Svg, report: &Report, scale: &ChartScale) {
+fn draw_head(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale) {
     let rate = limiter::Rate { count: report.limit, period_ns: report.period_ns };
     let head = format!(
         "{}: {} calls under {}, burst {}",
@@ -125,7 +125,7 @@ fn draw_head(svg: &mut Svg, report: &Report, scale: &ChartScale) {
 }
 
 /// Draws the period boundaries, labelled with the time since the traffic started.
-fn draw_periods(svg: &mut Svg, report: &Report, scale: &ChartScale, bottom: u64) {
+fn draw_periods(svg: &mut Svg, report: &ComparisonReport, scale: &ChartScale, bottom: u64) {
     let (length_ns, period_ns) =
         (u128::from(scale.slots) * u128::from(scale.slot_ns), u128::from(report.period_ns.max(1)));
     let periods = u64::try_from(length_ns / period_ns).unwrap_or(u64::MAX);

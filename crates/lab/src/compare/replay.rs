@@ -8,7 +8,7 @@ use server::config::Config;
 use sim::compare::{ExactNode, Series};
 
 use super::algorithms::no_calls_error;
-use super::trace::{Trace, TraceCall};
+use super::trace::{TraceCall, TraceReader};
 
 /// The most (limit, key) pairs with their own denial count. Further keys share one count per limit.
 pub const DENIED_KEYS_MAX: usize = 100_000;
@@ -55,7 +55,7 @@ pub struct Denials {
 ///
 /// # Errors
 /// Fails if the trace is unreadable or contains no valid call.
-pub fn replay(trace: &mut Trace<impl BufRead>, config: Config) -> io::Result<Replay> {
+pub fn replay(trace: &mut TraceReader<impl BufRead>, config: Config) -> io::Result<Replay> {
     let Some(first) = trace.next_call()? else { return Err(no_calls_error(trace)) };
     let memory = config.memory;
     let store = StoreConfig {
@@ -107,11 +107,11 @@ impl Replay {
         // The trace reader keeps calls within the limiter's bounds.
         let decision = node.decide(at_ns, &request).map_err(io::Error::other)?;
         self.until_unix_ns = at_ns;
-        self.hours.asked(at_ns, 1);
-        self.shadow_hours.asked(at_ns, 1);
+        self.hours.requested(at_ns, 1);
+        self.shadow_hours.requested(at_ns, 1);
         if decision.verdict.allowed {
             self.allowed += 1;
-            self.hours.passed(at_ns, 1);
+            self.hours.admitted(at_ns, 1);
         } else {
             self.denied += 1;
             self.unmatched_denied += u64::from(decision.verdict.reason == Reason::Unmatched);
@@ -133,7 +133,7 @@ impl Replay {
                 denials.untracked += 1;
             }
         }
-        self.shadow_hours.passed(at_ns, u64::from(by_shadow));
+        self.shadow_hours.admitted(at_ns, u64::from(by_shadow));
         Ok(())
     }
 }
@@ -164,12 +164,12 @@ mod tests {
     "#;
 
     fn run(trace: &str) -> Replay {
-        let node = config::Node {
+        let node = config::HostContext {
             name: "compare".to_owned(),
             environment: server::environment::of_process(),
         };
         let config = config::parse(FILE.as_bytes(), Path::new("t.toml"), &node).expect("a file");
-        replay(&mut Trace::new(trace.as_bytes(), None), config).expect("calls")
+        replay(&mut TraceReader::new(trace.as_bytes(), None), config).expect("calls")
     }
 
     #[test]
@@ -192,7 +192,8 @@ mod tests {
         };
         assert_eq!(of("per-key", "alice"), (2_000_000_000, (2, 2_000_000_000)));
         assert_eq!(of("login", "192.0.2.1"), (5_000_000_000, (1, 5_000_000_000)));
-        let by_hour: Vec<_> = replay.hours.slots().iter().map(|it| (it.asked, it.passed)).collect();
+        let by_hour: Vec<_> =
+            replay.hours.slots().iter().map(|it| (it.requested, it.admitted)).collect();
         assert_eq!(by_hour, [(7, 3), (2, 1)]);
     }
 
@@ -203,6 +204,6 @@ mod tests {
         let counts = replay.counts.rules[2];
         assert_eq!((counts.allowed, counts.denied, counts.shadow_denied), (3, 0, 1));
         assert_eq!(replay.denials["all"].keys[&b"d"[..]], (1, 1_000_000_000));
-        assert_eq!(replay.shadow_hours.slots()[0].passed, 1);
+        assert_eq!(replay.shadow_hours.slots()[0].admitted, 1);
     }
 }

@@ -164,12 +164,14 @@ fn hours(replay: &Replay) -> Vec<HourReport> {
     let from_ns = replay.hours.start_ns();
     let slots = replay.hours.slots().iter().zip(replay.shadow_hours.slots());
     let hour =
-        |(index, (slot, shadow)): (u64, (&sim::compare::Slot, &sim::compare::Slot))| HourReport {
-            from_unix_ms: from_ns.saturating_add(index.saturating_mul(length_ns)) / NS_PER_MS,
-            length_ms: length_ns / NS_PER_MS,
-            calls: slot.asked,
-            denied: slot.asked - slot.passed,
-            shadow_denied: shadow.passed,
+        |(index, (slot, shadow)): (u64, (&sim::compare::SeriesSlot, &sim::compare::SeriesSlot))| {
+            HourReport {
+                from_unix_ms: from_ns.saturating_add(index.saturating_mul(length_ns)) / NS_PER_MS,
+                length_ms: length_ns / NS_PER_MS,
+                calls: slot.requested,
+                denied: slot.requested - slot.admitted,
+                shadow_denied: shadow.admitted,
+            }
         };
     (0..).zip(slots).map(hour).filter(|hour| hour.calls > 0).collect()
 }

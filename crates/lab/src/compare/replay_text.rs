@@ -10,7 +10,7 @@ use crate::number::grouped;
 const HOURS_MAX: usize = 48;
 
 /// Formats `report` for a terminal.
-pub fn replay_in_words(report: &ReplayReport) -> String {
+pub fn replay_to_text(report: &ReplayReport) -> String {
     let mut text = String::new();
     let calls = report.allowed + report.denied;
     // Writing to a string does not fail.

@@ -1,7 +1,10 @@
 //! Defines the JSON output of `rlnode compare` for a comparison of algorithms.
 
 use serde::Serialize;
-use sim::compare::{Algorithm, Comparison, FleetJudgement, Judgement, Numbers, Series, Worst};
+use sim::compare::{
+    AlgorithmComparison, AlgorithmMeasurements, ClusterMeasurements, ComparedParameters,
+    PeakWindow, Series, SimAlgorithm,
+};
 
 use super::trace::TraceCounts;
 
@@ -9,7 +12,7 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// The results of all algorithms for the same traffic.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct ComparisonReport {
     /// The name of the traffic, or the file of the trace.
     pub traffic: String,
     /// Units in a period.
@@ -135,21 +138,27 @@ pub struct UnreadableReport {
     pub why: String,
 }
 
-impl Report {
+impl ComparisonReport {
     /// Builds the report of the comparison `found`.
-    pub fn new(traffic: String, parameters: &Numbers, found: &Comparison) -> Self {
+    pub fn new(
+        traffic: String,
+        parameters: &ComparedParameters,
+        found: &AlgorithmComparison,
+    ) -> Self {
         // A longer series may have wider slots. The report uses the widest for all.
         let judged = || found.lanes.iter().filter_map(|(_, lane)| lane.as_ref().ok());
         let slot_ns = judged().map(|it| it.series.slot_ns()).max().unwrap_or(1);
         let algorithm =
-            |(algorithm, lane): &(Algorithm, Result<Judgement, String>)| AlgorithmReport {
-                algorithm: algorithm.as_str(),
-                refused: lane.as_ref().err().cloned(),
-                alone: lane
-                    .as_ref()
-                    .ok()
-                    .map(|judgement| AlgorithmFigures::new(judgement, slot_ns)),
-                cluster: None,
+            |(algorithm, lane): &(SimAlgorithm, Result<AlgorithmMeasurements, String>)| {
+                AlgorithmReport {
+                    algorithm: algorithm.as_str(),
+                    refused: lane.as_ref().err().cloned(),
+                    alone: lane
+                        .as_ref()
+                        .ok()
+                        .map(|judgement| AlgorithmFigures::new(judgement, slot_ns)),
+                    cluster: None,
+                }
             };
         Self {
             traffic,
@@ -167,7 +176,7 @@ impl Report {
     }
 
     /// Adds the results of a cluster of `nodes` nodes, given in the order of the algorithms.
-    pub fn add_cluster(&mut self, nodes: usize, judged: Vec<Result<FleetJudgement, String>>) {
+    pub fn add_cluster(&mut self, nodes: usize, judged: Vec<Result<ClusterMeasurements, String>>) {
         self.nodes = Some(nodes);
         for (algorithm, judged) in self.algorithms.iter_mut().zip(judged) {
             let alone = algorithm.alone.as_ref().map_or(0, |figures| figures.units);
@@ -177,7 +186,7 @@ impl Report {
 }
 
 impl AlgorithmFigures {
-    fn new(judgement: &Judgement, slot_ns: u64) -> Self {
+    fn new(judgement: &AlgorithmMeasurements, slot_ns: u64) -> Self {
         let delays = &judgement.delays;
         let mean_delay_ns = delays.total_ns / u128::from(delays.delayed.max(1));
         let series = judgement.series.clone().widened(slot_ns);
@@ -203,17 +212,17 @@ impl AlgorithmFigures {
             overflowed: judgement.memory.overflowed,
             unmeasured: judgement.unmeasured,
             slot_ns: series.slot_ns(),
-            asked: of(&series, |slot| slot.asked),
-            passed: of(&series, |slot| slot.passed),
+            asked: of(&series, |slot| slot.requested),
+            passed: of(&series, |slot| slot.admitted),
         }
     }
 }
 
 impl ClusterFigures {
-    fn new(judged: Result<FleetJudgement, String>, alone: u64) -> Self {
+    fn new(judged: Result<ClusterMeasurements, String>, alone: u64) -> Self {
         let (judged, refused) = match judged {
             Ok(judged) => (judged, None),
-            Err(why) => (FleetJudgement::default(), Some(why)),
+            Err(why) => (ClusterMeasurements::default(), Some(why)),
         };
         let more = i128::from(judged.units) - i128::from(alone);
         Self {
@@ -242,10 +251,10 @@ impl From<&TraceCounts> for TraceReport {
     }
 }
 
-fn from_unix_ms(worst: &Worst) -> u64 {
+fn from_unix_ms(worst: &PeakWindow) -> u64 {
     worst.from_unix_ns / NS_PER_MS
 }
 
-fn of(series: &Series, which: fn(&sim::compare::Slot) -> u64) -> Vec<u64> {
+fn of(series: &Series, which: fn(&sim::compare::SeriesSlot) -> u64) -> Vec<u64> {
     series.slots().iter().map(which).collect()
 }

@@ -7,7 +7,7 @@ use server::config::show_rate;
 use server::display;
 use time::OffsetDateTime;
 
-use super::report::{AlgorithmFigures, AlgorithmReport, Report, TraceReport};
+use super::report::{AlgorithmFigures, AlgorithmReport, ComparisonReport, TraceReport};
 use crate::number::grouped;
 
 /// With fewer keys, the minimum table size distorts the bytes per key.
@@ -17,7 +17,7 @@ const CHART: usize = 32;
 const HEIGHTS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// Formats `report` for a terminal.
-pub fn in_words(report: &Report) -> String {
+pub fn to_text(report: &ComparisonReport) -> String {
     let mut text = String::new();
     let rate = limiter::Rate { count: report.limit, period_ns: report.period_ns };
     let period = period(report.period_ns);
@@ -85,13 +85,13 @@ fn row(name: &str, figures: &AlgorithmFigures, slots: usize) -> Vec<String> {
 }
 
 /// Slots of the longest series.
-fn slots(report: &Report) -> usize {
+fn slots(report: &ComparisonReport) -> usize {
     let figures = report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
     figures.map(|figures| figures.passed.len().max(figures.asked.len())).max().unwrap_or(0)
 }
 
 /// Appends the caveats that apply to the table.
-fn notes(text: &mut String, report: &Report) {
+fn notes(text: &mut String, report: &ComparisonReport) {
     let figures = || report.algorithms.iter().filter_map(|algorithm| algorithm.alone.as_ref());
     if let Some(figures) = figures().next() {
         let _ = writeln!(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use member::tls::TlsFiles;
-use server::certificate::{Authority, Files, SECRET_BYTES, new_authority};
+use server::certificate::{Authority, CertificateFiles, SECRET_BYTES, new_authority};
 use server::{clock, environment};
 
 use super::DemoError;
@@ -22,7 +22,7 @@ const FOLDERS_MAX: u32 = 100;
 #[derive(Debug)]
 pub(super) struct DemoCertificates {
     authority: String,
-    nodes: Vec<Files>,
+    nodes: Vec<CertificateFiles>,
 }
 
 impl DemoCertificates {

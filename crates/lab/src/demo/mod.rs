@@ -85,7 +85,7 @@ fn plan(limit: DemoLimit) -> Result<Plan, PlanError> {
 
 /// The settings of one demo run.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct DemoOptions {
     /// Nodes: [`MEMBERS_MIN`] to [`MEMBERS_MAX`].
     pub members: usize,
     /// The seed of the traffic.
@@ -96,14 +96,14 @@ pub struct Options {
     /// The script: `auto`, `none`, or steps such as `2s burst, 4s isolated c`.
     pub script: String,
     /// The kind of output.
-    pub face: FaceKind,
+    pub mode: DemoMode,
     /// The SVG file for the final dashboard, if any.
     pub picture: Option<PathBuf>,
 }
 
 /// How the demo is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaceKind {
+pub enum DemoMode {
     /// An interactive dashboard on the terminal.
     Screen {
         /// Whether to use colours instead of shades.
@@ -174,7 +174,7 @@ pub struct Interrupt {
 
 impl Interrupt {
     /// Requests that the demo stop.
-    pub fn tell(&self) {
+    pub fn request(&self) {
         *self.is_requested.lock() = true;
         self.requested.notify_all();
     }
@@ -196,14 +196,22 @@ impl Interrupt {
 ///
 /// # Errors
 /// See [`DemoError`]. A broken pipe on `out` is not an error.
-pub fn run(options: &Options, out: &mut dyn Write, interrupt: &Interrupt) -> Result<(), DemoError> {
+pub fn run(
+    options: &DemoOptions,
+    out: &mut dyn Write,
+    interrupt: &Interrupt,
+) -> Result<(), DemoError> {
     match show(options, out, interrupt) {
         Err(DemoError::Show(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => result,
     }
 }
 
-fn show(options: &Options, out: &mut dyn Write, interrupt: &Interrupt) -> Result<(), DemoError> {
+fn show(
+    options: &DemoOptions,
+    out: &mut dyn Write,
+    interrupt: &Interrupt,
+) -> Result<(), DemoError> {
     let script = match options.script.as_str() {
         "auto" => Script::auto(options.members),
         "none" => Script::default(),
@@ -211,14 +219,14 @@ fn show(options: &Options, out: &mut dyn Write, interrupt: &Interrupt) -> Result
     };
     let shared = Arc::new(DemoState::new().map_err(DemoError::Plan)?);
     let fleet = DemoFleet::start(options.members, options.seed, CALLS_PER_S, &shared)?;
-    let face = match options.face {
-        FaceKind::Screen { colours } => {
+    let output = match options.mode {
+        DemoMode::Screen { colours } => {
             let palette = if colours { Palette::Colour } else { Palette::Plain };
             DemoOutput::Screen(Box::new(
                 Screen::open(palette, options.members).map_err(DemoError::Show)?,
             ))
         }
-        FaceKind::Lines => {
+        DemoMode::Lines => {
             let DemoLimit { per_s, burst } = LIMIT;
             let (members, seed) = (options.members, options.seed);
             let title = format!(
@@ -229,7 +237,7 @@ fn show(options: &Options, out: &mut dyn Write, interrupt: &Interrupt) -> Result
             DemoOutput::Lines { plain: LineReporter::default(), out, interrupt }
         }
     };
-    let mut runner = DemoRunner::new(fleet, script, face, interrupt, options.seconds);
+    let mut runner = DemoRunner::new(fleet, script, output, interrupt, options.seconds);
     runner.wait_for_cluster()?;
     runner.play()?;
     let Some((summary, picture)) = runner.end() else { return Ok(()) };
@@ -250,12 +258,12 @@ mod tests {
 
     #[test]
     fn a_script_that_cannot_be_played_starts_nothing() {
-        let options = Options {
+        let options = DemoOptions {
             members: 3,
             seed: 1,
             seconds: None,
             script: "4s cut d".to_owned(),
-            face: FaceKind::Lines,
+            mode: DemoMode::Lines,
             picture: None,
         };
         let mut out = Vec::new();

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 
 use limiter::NAME_BYTES_MAX;
 use server::listener::envoy::mapping::MAPPINGS_MAX;
-use server::listener::envoy::values::{VALUES_BYTES_MAX, Values};
+use server::listener::envoy::values::{VALUES_BYTES_MAX, ValuePattern};
 
 use super::finding::{ImportFindings, SourceLocation};
 use super::reference::{Amount, DescriptorLimit, DescriptorNode, Domain};
@@ -88,17 +88,17 @@ fn prune<'d>(
     let mut pruned: Vec<PrunedNode<'d>> = Vec::with_capacity(descriptors.len());
     for own in descriptors {
         let before = match own.values {
-            Values::Like(_) => pruned.iter().find(|other| {
+            ValuePattern::Wildcard(_) => pruned.iter().find(|other| {
                 other.own.key == own.key
-                    && matches!(other.own.values, Values::Like(_))
-                    && other.own.values.meet(&own.values)
+                    && matches!(other.own.values, ValuePattern::Wildcard(_))
+                    && other.own.values.overlaps(&own.values)
                     && other.own.values.rank() <= own.values.rank()
             }),
-            Values::Any | Values::Exactly(_) => None,
+            ValuePattern::Any | ValuePattern::Exactly(_) => None,
         };
         if let Some(before) = before {
             let line = before.own.location.line;
-            if before.own.values.cover(&own.values) {
+            if before.own.values.covers(&own.values) {
                 let message = format!("line {line} matches all these values first; left out");
                 findings.ignored(&own.location, message);
             } else {
@@ -169,7 +169,7 @@ struct TreePath<'d> {
 #[derive(Clone)]
 struct TreePathEntry<'d> {
     key: &'d str,
-    values: &'d Values,
+    values: &'d ValuePattern,
     shares: bool,
 }
 
@@ -178,7 +178,7 @@ impl TreePath<'_> {
     fn shadows(&self, other: &Self) -> bool {
         let rank = |path: &Self| path.entries.iter().map(|it| it.values.rank()).collect::<Vec<_>>();
         let mut entries = self.entries.iter().zip(&other.entries);
-        entries.all(|(own, theirs)| own.values.meet(theirs.values)) && rank(self) > rank(other)
+        entries.all(|(own, theirs)| own.values.overlaps(theirs.values)) && rank(self) > rank(other)
     }
 }
 
@@ -190,11 +190,11 @@ fn follow<'d>(
     paths: &mut Vec<TreePath<'d>>,
 ) {
     let [key, rest @ ..] = shape else { return };
-    let any = |key: &'d str| TreePathEntry { key, values: &Values::Any, shares: false };
+    let any = |key: &'d str| TreePathEntry { key, values: &ValuePattern::Any, shares: false };
     let mut is_open = true;
     for it in descriptors.iter().filter(|it| it.own.key == *key) {
         let own = it.own;
-        is_open &= own.values != Values::Any;
+        is_open &= own.values != ValuePattern::Any;
         let mut entries = before.to_vec();
         entries.push(TreePathEntry { key, values: &own.values, shares: own.shares });
         if rest.is_empty() {
@@ -258,7 +258,7 @@ impl TreeCompiler {
         let varying: Vec<&str> = path
             .entries
             .iter()
-            .filter(|it| !matches!(it.values, Values::Exactly(_)) && !it.shares)
+            .filter(|it| !matches!(it.values, ValuePattern::Exactly(_)) && !it.shares)
             .map(|it| it.key)
             .collect();
         if let Some(why) = unsupported_reason(path, &varying) {

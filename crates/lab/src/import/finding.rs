@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Source;
+use super::ImportSource;
 
 /// A setting that the import skipped or changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub struct ImportFinding {
     /// The problem and its consequence.
     pub message: String,
     /// Whether it may change decisions.
-    pub decides: bool,
+    pub changes_decisions: bool,
 }
 
 impl fmt::Display for ImportFinding {
@@ -59,13 +59,13 @@ impl ImportFindings {
         self.add(location, message.into(), false);
     }
 
-    fn add(&mut self, location: &SourceLocation, message: String, decides: bool) {
+    fn add(&mut self, location: &SourceLocation, message: String, changes_decisions: bool) {
         let SourceLocation { file, line, path } = location.clone();
-        self.0.push(ImportFinding { file, line, path, message, decides });
+        self.0.push(ImportFinding { file, line, path, message, changes_decisions });
     }
 
     /// Returns the findings sorted by file and line.
-    pub(super) fn into_sorted(mut self, sources: &[Source<'_>]) -> Vec<ImportFinding> {
+    pub(super) fn into_sorted(mut self, sources: &[ImportSource<'_>]) -> Vec<ImportFinding> {
         let at =
             |finding: &ImportFinding| sources.iter().position(|source| source.name == finding.file);
         self.0.sort_by_key(|finding| (at(finding), finding.line));

@@ -16,7 +16,7 @@ use finding::ImportFindings;
 
 /// A configuration file of Envoy's reference rate limit service.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'t> {
+pub struct ImportSource<'t> {
     /// Its name, for messages.
     pub name: &'t str,
     /// Its text.
@@ -36,8 +36,8 @@ pub struct Imported {
 
 impl Imported {
     /// Returns whether the configuration makes the same decisions as the source files.
-    pub fn is_whole(&self) -> bool {
-        !self.findings.iter().any(|finding| finding.decides)
+    pub fn is_equivalent(&self) -> bool {
+        !self.findings.iter().any(|finding| finding.changes_decisions)
     }
 }
 
@@ -45,7 +45,7 @@ impl Imported {
 ///
 /// # Errors
 /// Fails on invalid YAML, a missing or duplicate domain, or too many mappings.
-pub fn envoy(sources: &[Source<'_>]) -> Result<Imported, String> {
+pub fn envoy(sources: &[ImportSource<'_>]) -> Result<Imported, String> {
     let mut findings = ImportFindings::default();
     let mut domains: Vec<reference::Domain> = Vec::with_capacity(sources.len());
     for source in sources {

@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
-use server::listener::envoy::values::Values;
+use server::listener::envoy::values::ValuePattern;
 
-use super::Source;
+use super::ImportSource;
 use super::finding::{ImportFindings, SourceLocation};
 use super::yaml::{self, YamlNode, YamlValue};
 
@@ -22,7 +22,7 @@ pub(super) struct Domain {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DescriptorNode {
     pub(super) key: String,
-    pub(super) values: Values,
+    pub(super) values: ValuePattern,
     /// Whether all matching values share one bucket (`share_threshold`).
     pub(super) shares: bool,
     /// The limit of descriptors that end here.
@@ -64,7 +64,10 @@ const WINDOWS: [(&str, &str); 7] = [
 ///
 /// # Errors
 /// It is not YAML, or has no domain.
-pub(super) fn read(source: &Source<'_>, findings: &mut ImportFindings) -> Result<Domain, String> {
+pub(super) fn read(
+    source: &ImportSource<'_>,
+    findings: &mut ImportFindings,
+) -> Result<Domain, String> {
     let file = source.name;
     let read = yaml::read(source.text)
         .map_err(|error| format!("{file}:{}: invalid YAML: {}", error.line, error.message))?;
@@ -141,7 +144,7 @@ fn read_descriptor(
         }
     };
     let value = text_at(node, "value", &location, findings).filter(|value| !value.is_empty());
-    let values = value.as_deref().map_or(Values::Any, Values::parse);
+    let values = value.as_deref().map_or(ValuePattern::Any, ValuePattern::parse);
     let before = if parent.path.is_empty() { "" } else { " > " };
     let own = format!("{key}{values}");
     location.path = format!("{}{before}{}", parent.path, own.escape_debug());
@@ -151,7 +154,7 @@ fn read_descriptor(
     let is_true = |name, findings: &mut ImportFindings| bool_at(node, name, &location, findings);
     let (is_shadow, is_quota) = (is_true("shadow_mode", findings), is_true("quota_mode", findings));
     let mut shares = is_true("share_threshold", findings);
-    if shares && !matches!(values, Values::Like(_)) {
+    if shares && !matches!(values, ValuePattern::Wildcard(_)) {
         findings.differs(&location, "`share_threshold` without a `*` in `value`; left out");
         shares = false;
     }

@@ -6,25 +6,30 @@ use std::path::Path;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use server::config::{self, Config};
-use server::listener::envoy::messages::Entry;
-use server::listener::envoy::values::Values;
+use server::listener::envoy::messages::DescriptorEntry;
+use server::listener::envoy::values::ValuePattern;
 
 use super::finding::ImportFindings;
 use super::reference::{self, DescriptorNode, Domain};
-use super::{Imported, Source, envoy};
+use super::{ImportSource, Imported, envoy};
 
 fn import(text: &str) -> Imported {
-    envoy(&[Source { name: "c.yaml", text }]).unwrap_or_else(|error| panic!("{error}\n{text}"))
+    envoy(&[ImportSource { name: "c.yaml", text }])
+        .unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 fn config(imported: &Imported) -> Config {
-    let node = config::Node { name: "a".into(), environment: client::Environment::default() };
+    let node =
+        config::HostContext { name: "a".into(), environment: client::Environment::default() };
     config::parse(imported.file.as_bytes(), Path::new("c.toml"), &node)
         .unwrap_or_else(|errors| panic!("{errors}\n{}", imported.file))
 }
 
-fn entries(pairs: &[(&str, &str)]) -> Vec<Entry> {
-    let entry = |(key, value): &(&str, &str)| Entry { key: (*key).into(), value: (*value).into() };
+fn entries(pairs: &[(&str, &str)]) -> Vec<DescriptorEntry> {
+    let entry = |(key, value): &(&str, &str)| DescriptorEntry {
+        key: (*key).into(),
+        value: (*value).into(),
+    };
     pairs.iter().map(entry).collect()
 }
 
@@ -33,8 +38,12 @@ fn messages(imported: &Imported) -> Vec<String> {
 }
 
 /// Returns the limit name and the bucket that a descriptor selects, if any.
-fn bucket(config: &Config, domain: &str, entries: &[Entry]) -> Option<(String, Vec<Vec<u8>>)> {
-    let meant = config.envoy.meaning(config.paths, domain, entries);
+fn bucket(
+    config: &Config,
+    domain: &str,
+    entries: &[DescriptorEntry],
+) -> Option<(String, Vec<Vec<u8>>)> {
+    let meant = config.envoy.map_descriptor(config.paths, domain, entries);
     let limits = config.plan.limits().iter();
     let limit = limits.filter(|limit| {
         let endpoint = limit.selector.endpoint.as_deref().expect("each has one");
@@ -78,7 +87,7 @@ descriptors:
 ";
     let imported = import(text);
     assert_eq!(messages(&imported), [""; 0]);
-    assert!(imported.is_whole() && imported.limits == 6);
+    assert!(imported.is_equivalent() && imported.limits == 6);
     for line in [
         "[listen]\nenvoy = \"127.0.0.1:7481\"\n",
         "name = \"edge:database=users\"\nendpoint = \"envoy:edge:database=users\"\nkey = \"*\"\n\
@@ -221,8 +230,8 @@ descriptors:
     for (messages, wanted) in messages.iter().zip(wanted) {
         assert!(messages.starts_with(wanted), "{messages}, not {wanted}");
     }
-    assert!(!imported.is_whole());
-    assert!(!imported.findings[2].decides, "a metric decides nothing");
+    assert!(!imported.is_equivalent());
+    assert!(!imported.findings[2].changes_decisions, "a metric decides nothing");
     assert_eq!(imported.file.matches("# Differs from the source: ").count(), wanted.len() - 1);
     assert_eq!(config(&imported).plan.limits().len(), 2);
 }
@@ -241,10 +250,10 @@ fn skips_shadowed_wildcards() {
     let ordered = import(&text(&["/a/b/*", "/a/*", "*"]));
     assert_eq!((ordered.limits, messages(&ordered)), (3, Vec::new()));
     let dead = import(&text(&["/a/*", "/a/b/*"]));
-    assert!(dead.is_whole());
+    assert!(dead.is_equivalent());
     assert!(messages(&dead)[0].contains("line 3 matches all these values first"), "{dead:?}");
     let crossed = import(&text(&["/a*", "*.png.webp"]));
-    assert!(!crossed.is_whole());
+    assert!(!crossed.is_equivalent());
     assert!(
         messages(&crossed)[0].contains("line 3 matches some of these values first"),
         "{crossed:?}"
@@ -260,7 +269,7 @@ fn domains_are_a_file_each() {
         )
     };
     let (one, two) = (text("one"), text("two"));
-    let source = |name, text| Source { name, text };
+    let source = |name, text| ImportSource { name, text };
     let both = envoy(&[source("1.yaml", &one), source("2.yaml", &two)]).expect("both");
     let config = config(&both);
     let name = |domain| bucket(&config, domain, &entries(&[("a", "x")])).map(|it| it.0);
@@ -280,7 +289,7 @@ fn rejects_files_that_the_service_rejects() {
         ("- a\n", "c.yaml: there is no `domain`"),
         ("", "c.yaml: there is no `domain`"),
     ] {
-        let error = envoy(&[Source { name: "c.yaml", text }]).expect_err(text);
+        let error = envoy(&[ImportSource { name: "c.yaml", text }]).expect_err(text);
         assert!(error.starts_with(why.split(':').next().expect("a file")), "{error}");
         assert!(error.contains(why.rsplit(": ").next().expect("words")), "{error}");
     }
@@ -297,21 +306,26 @@ fn rejects_too_many_mappings() {
         })
         .collect();
     let text = format!("domain: d\ndescriptors:\n{rules}");
-    let error = envoy(&[Source { name: "c.yaml", text: &text }]).expect_err("too many");
+    let error = envoy(&[ImportSource { name: "c.yaml", text: &text }]).expect_err("too many");
     assert!(error.contains("1024"), "{error}");
 }
 
 /// Models the service: returns the descriptor and the bucket that `entries` select.
-fn walk<'d>(domain: &'d Domain, entries: &[Entry]) -> Option<(&'d DescriptorNode, Vec<String>)> {
+fn walk<'d>(
+    domain: &'d Domain,
+    entries: &[DescriptorEntry],
+) -> Option<(&'d DescriptorNode, Vec<String>)> {
     let (mut level, mut bucket) = (&domain.descriptors, Vec::new());
     for (at, entry) in entries.iter().enumerate() {
         let value = String::from_utf8(entry.value.clone()).expect("text");
         let named = || level.iter().filter(|it| it.key == entry.key);
-        let whole = named().find(|it| it.values == Values::Exactly(value.clone()));
+        let whole = named().find(|it| it.values == ValuePattern::Exactly(value.clone()));
         let like = || {
-            named().find(|it| matches!(it.values, Values::Like(_)) && it.values.take(&entry.value))
+            named().find(|it| {
+                matches!(it.values, ValuePattern::Wildcard(_)) && it.values.matches(&entry.value)
+            })
         };
-        let any = || named().find(|it| it.values == Values::Any);
+        let any = || named().find(|it| it.values == ValuePattern::Any);
         let next = whole.or_else(like).or_else(any)?;
         bucket.push(if next.shares { next.values.to_string() } else { value });
         if at + 1 == entries.len() {
@@ -361,7 +375,7 @@ proptest! {
         };
         let rules: Vec<_> = rules.iter().map(rule).collect();
         let text = json!({ "domain": domain, "descriptors": rules }).to_string();
-        if let Ok(imported) = envoy(&[Source { name: "c.yaml", text: &text }])
+        if let Ok(imported) = envoy(&[ImportSource { name: "c.yaml", text: &text }])
             && imported.limits > 0
         {
             prop_assert_eq!(config(&imported).plan.limits().len(), imported.limits);
@@ -377,9 +391,9 @@ proptest! {
     #[test]
     fn descriptors_select_the_same_limits_as_the_service(descriptors in descriptors(0)) {
         let text = json!({ "domain": "d", "descriptors": descriptors }).to_string();
-        let source = Source { name: "c.yaml", text: &text };
+        let source = ImportSource { name: "c.yaml", text: &text };
         let imported = envoy(&[source]).expect("YAML");
-        prop_assume!(imported.limits > 0 && imported.is_whole());
+        prop_assume!(imported.limits > 0 && imported.is_equivalent());
         let domain = reference::read(&source, &mut ImportFindings::default()).expect("YAML");
         let config = config(&imported);
         let values = ["", "1", "12", "2", "x"];

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use server::listener::envoy::values::Values;
+use server::listener::envoy::values::ValuePattern;
 
 use super::compile::{Compiled, LimitTable, MappingTable};
 use super::finding::ImportFinding;
@@ -15,7 +15,7 @@ const LISTEN: &str = "[listen]\nenvoy = \"127.0.0.1:7481\"\n";
 pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[ImportFinding]) -> String {
     let mut text = String::new();
     comment(&mut text, &format!("Made by `rlnode import envoy {}`.", sources.join(" ")));
-    for finding in findings.iter().filter(|finding| finding.decides) {
+    for finding in findings.iter().filter(|finding| finding.changes_decisions) {
         comment(&mut text, &format!("Differs from the source: {finding}"));
     }
     text.push('\n');
@@ -38,7 +38,7 @@ pub(super) fn write(compiled: &Compiled, sources: &[&str], findings: &[ImportFin
 /// Returns whether path normalisation would stop a value of `mapping` from matching.
 fn names_path_as_sent(mapping: &MappingTable) -> bool {
     let values = mapping.descriptor.iter().filter_map(|entry| entry.split_once('='));
-    values.into_iter().any(|(_, values)| Values::parse(values).normal_path().is_some())
+    values.into_iter().any(|(_, values)| ValuePattern::parse(values).normal_path().is_some())
 }
 
 fn write_limit(text: &mut String, limit: &LimitTable) {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use super::pace::DialPace;
 use crate::status::{AddressState, AddressStatus};
@@ -202,7 +202,7 @@ impl Dialer {
         &mut self,
         link: LinkId,
         now_ns: u64,
-        refusal: Option<Refusal>,
+        refusal: Option<RefusalReason>,
         why: &Failure,
     ) {
         for target in self.targets.values_mut().filter(|target| target.inbound == Some(link)) {
@@ -247,13 +247,13 @@ impl Dialer {
 }
 
 /// Returns the retry delay and the state to report after an outgoing connection closes.
-fn retry_after_close(refusal: Option<Refusal>, why: &Failure) -> (u64, AddressState) {
+fn retry_after_close(refusal: Option<RefusalReason>, why: &Failure) -> (u64, AddressState) {
     match (refusal, why) {
-        (Some(Refusal::Itself), _) => (ITSELF_NS, AddressState::Itself),
+        (Some(RefusalReason::Itself), _) => (ITSELF_NS, AddressState::Itself),
         // Another connection links the peer, or is about to.
-        (Some(Refusal::Busy), _) => (DIAL_EVERY_NS, AddressState::Dialing),
+        (Some(RefusalReason::Busy), _) => (DIAL_EVERY_NS, AddressState::Dialing),
         // These are transient: the old process is soon detected as gone, or finishes leaving.
-        (Some(refusal @ (Refusal::DuplicateName | Refusal::Leaving)), _) => {
+        (Some(refusal @ (RefusalReason::DuplicateName | RefusalReason::Leaving)), _) => {
             (DIAL_EVERY_NS, AddressState::Refused(refusal.as_str().to_owned()))
         }
         (Some(refusal), _) => (REFUSED_NS, AddressState::Refused(refusal.as_str().to_owned())),
@@ -307,7 +307,11 @@ mod tests {
 
     #[test]
     fn waits_a_second_after_a_refusal_and_a_minute_at_its_own_address() {
-        let cases = [(Refusal::Cluster, S), (Refusal::Busy, S / 5), (Refusal::Itself, 60 * S)];
+        let cases = [
+            (RefusalReason::Cluster, S),
+            (RefusalReason::Busy, S / 5),
+            (RefusalReason::Itself, 60 * S),
+        ];
         for (refusal, pause_ns) in cases {
             let mut dialer = dialer(&[1]);
             dialer.due(S, none_linked);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use cluster::Note;
 use tracing::{debug, info, warn};
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 /// The minimum interval between identical warnings.
 const REPEAT_AFTER_NS: u64 = 60_000_000_000;
@@ -22,7 +22,9 @@ impl Journal {
     pub(super) fn write(&mut self, now_ns: u64, note: &Note) {
         match note {
             // These occur at every start: a node dials itself, or two nodes dial each other.
-            Note::Refused { refusal: Refusal::Itself | Refusal::Busy, .. } => debug!("{note}"),
+            Note::Refused { refusal: RefusalReason::Itself | RefusalReason::Busy, .. } => {
+                debug!("{note}");
+            }
             Note::Refused { .. } => self.refused(now_ns, note.to_string()),
             Note::Lost { .. } | Note::Drift { .. } | Note::Rejoins { .. } => warn!("{note}"),
             Note::Clock { peer, is_off, .. } => {

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use wire::peer::{PeerDecoded, PeerFrame, Refusal, decode_peer};
+use wire::peer::{PeerDecoded, PeerFrame, RefusalReason, decode_peer};
 
 use super::gossip::Gossip;
 use super::run::SyncLoop;
@@ -17,7 +17,7 @@ pub(super) struct OpenLink {
     pub(super) node: Option<String>,
     /// The identity in the peer's certificate.
     identity: Identity,
-    pub(super) refusal: Option<Refusal>,
+    pub(super) refusal: Option<RefusalReason>,
 }
 
 impl SyncLoop {

@@ -11,7 +11,7 @@ use limiter::Limiter;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use super::alarm::Alarm;
 use super::dialer::Dialer;
@@ -359,7 +359,7 @@ impl SyncLoop {
     }
 }
 
-fn close_code(refusal: Option<Refusal>) -> CloseCode {
+fn close_code(refusal: Option<RefusalReason>) -> CloseCode {
     refusal.map_or(CloseCode::DONE, |refusal| CloseCode {
         number: REFUSAL_CODES + u32::from(refusal.to_u8()),
         word: refusal.as_str(),

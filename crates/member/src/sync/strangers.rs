@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use cluster::Mismatch;
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use super::resolve::is_own;
 use super::run::SyncLoop;
@@ -22,7 +22,7 @@ impl SyncLoop {
         now_ns: u64,
         address: SocketAddr,
         node: Option<&str>,
-        refusal: Option<Refusal>,
+        refusal: Option<RefusalReason>,
         why: &Failure,
     ) {
         // A node with inconsistent TLS files refuses itself, but is not its own stranger.
@@ -62,7 +62,7 @@ impl SyncLoop {
 
 /// Classifies a failed dial. Validity dates are not a mismatch: all certificates of a cluster may
 /// expire on the same day, and its nodes must keep serving.
-fn mismatch(refusal: Option<Refusal>, why: &Failure) -> Option<Mismatch> {
+fn mismatch(refusal: Option<RefusalReason>, why: &Failure) -> Option<Mismatch> {
     match why {
         Failure::Authority(_) => Some(Mismatch::Authority),
         Failure::Protocol(_) => Some(Mismatch::Protocol),
@@ -121,10 +121,10 @@ mod tests {
         let text = String::new;
         assert_eq!(mismatch(None, &Failure::Authority(text())), Some(Mismatch::Authority));
         assert_eq!(mismatch(None, &Failure::Protocol(text())), Some(Mismatch::Protocol));
-        assert_eq!(mismatch(Some(Refusal::Secret), &Failure::ByUs), Some(Mismatch::Secret));
+        assert_eq!(mismatch(Some(RefusalReason::Secret), &Failure::ByUs), Some(Mismatch::Secret));
         for why in [Failure::Dates(text()), Failure::Timeout, Failure::Shunned, Failure::Nameless] {
             assert_eq!(mismatch(None, &why), None, "{why}");
         }
-        assert_eq!(mismatch(Some(Refusal::DuplicateName), &Failure::ByUs), None);
+        assert_eq!(mismatch(Some(RefusalReason::DuplicateName), &Failure::ByUs), None);
     }
 }

@@ -9,7 +9,7 @@ use member::transport::{CONNECTIONS_MAX, Channel, EVENTS_MAX, Endpoint, Endpoint
 use member::{AddressState, Member, StartError};
 use rcgen::SanType;
 use tokio::sync::mpsc;
-use wire::peer::Refusal;
+use wire::peer::RefusalReason;
 
 use crate::fleet::{Authority, Fleet, files, left, now_ns, reaches_all, spend, start, until};
 
@@ -23,7 +23,7 @@ fn refused(member: &Member, address: SocketAddr) -> Option<String> {
     }
 }
 
-fn count(member: &Member, refusal: Refusal) -> u64 {
+fn count(member: &Member, refusal: RefusalReason) -> u64 {
     member.status().cluster.counts.refused.of(refusal)
 }
 
@@ -77,7 +77,7 @@ async fn another_cluster_is_refused() {
     let stranger = start(settings).unwrap();
     let address = fleet.address("a");
     until("x sees why", || refused(&stranger, address).as_deref() == Some("cluster")).await;
-    until("a counts it", || count(&members[0], Refusal::Cluster) > 0).await;
+    until("a counts it", || count(&members[0], RefusalReason::Cluster) > 0).await;
     assert_healthy(&members).await;
 }
 
@@ -92,7 +92,7 @@ async fn another_secret_is_refused() {
     let stranger = start(settings).unwrap();
     let address = fleet.address("a");
     until("x sees why", || refused(&stranger, address).as_deref() == Some("secret")).await;
-    until("a counts it", || count(&members[0], Refusal::Secret) > 0).await;
+    until("a counts it", || count(&members[0], RefusalReason::Secret) > 0).await;
     assert_healthy(&members).await;
 }
 
@@ -103,7 +103,7 @@ async fn a_duplicate_node_name_is_refused() {
     let mut settings = fleet.stranger("b");
     settings.tls = fleet.authority.issue("*", "fleet");
     let _second = start(settings).unwrap();
-    until("a counts it", || count(&members[0], Refusal::DuplicateName) > 0).await;
+    until("a counts it", || count(&members[0], RefusalReason::DuplicateName) > 0).await;
     assert_healthy(&members).await;
 }
 
@@ -236,7 +236,7 @@ async fn a_malformed_frame_closes_the_connection() {
     }
     until("a counts them", || {
         let status = members[0].status();
-        status.transport.malformed + status.cluster.counts.refused.of(Refusal::Malformed) >= 4
+        status.transport.malformed + status.cluster.counts.refused.of(RefusalReason::Malformed) >= 4
     })
     .await;
     tokio::time::timeout(Duration::from_secs(1), endpoint.close()).await.unwrap();

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use lab::audit::examine::{Options, examine};
-use lab::audit::report::Report;
-use lab::audit::text::in_words;
+use lab::audit::examine::{AuditOptions, examine};
+use lab::audit::report::AuditReport;
+use lab::audit::text::to_text;
 use server::audit::files::EXTENSION;
 
 use super::Console;
@@ -58,18 +58,18 @@ impl AuditArgs {
                 }
             }
         } else {
-            output.print_line(&in_words(&report).trim_end());
+            output.print_line(&to_text(&report).trim_end());
         }
         if report.within { Exit::Success } else { Exit::Refused }
     }
 
-    fn report(&self) -> Result<Report, String> {
+    fn report(&self) -> Result<AuditReport, String> {
         let mut paths = Vec::new();
         for path in &self.files {
             collect(path, &mut paths)?;
         }
         let keys = usize::try_from(self.keys).expect("clap limits --keys to KEYS_MAX");
-        let options = Options { limit: self.limit.clone(), keys };
+        let options = AuditOptions { limit: self.limit.clone(), keys };
         let findings = examine(&paths, &options)?;
         if findings.clusters.is_empty() {
             let mut message = "none of the files can be read".to_owned();
@@ -78,7 +78,7 @@ impl AuditArgs {
             }
             return Err(message);
         }
-        Ok(Report::new(&findings))
+        Ok(AuditReport::new(&findings))
     }
 }
 

@@ -6,7 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use server::certificate::{self, ANY_NODE, Authority, DEFAULT_NODE_DAYS, Files, SECRET_BYTES};
+use server::certificate::{
+    self, ANY_NODE, Authority, CertificateFiles, DEFAULT_NODE_DAYS, SECRET_BYTES,
+};
 use server::clock;
 use server::config::{NODE_NAME_BYTES_MAX, is_node_name};
 
@@ -222,7 +224,7 @@ impl CertPaths {
     }
 
     /// Writes both files, the key first: a certificate without its key is of no use.
-    fn write(&self, files: &Files, force: bool) -> Result<(), String> {
+    fn write(&self, files: &CertificateFiles, force: bool) -> Result<(), String> {
         let both = [
             (&self.key, files.key.as_str(), PRIVATE_MODE),
             (&self.certificate, &files.certificate, PUBLIC_MODE),

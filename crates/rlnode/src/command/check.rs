@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use client::{Address, Answer, Detail, OnSilence, Options, Source, blocking};
 use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Op, Reason, Request, Wait};
 use serde::Serialize;
-use server::clock::Clock;
+use server::clock::BootClock;
 use server::display;
 use server::environment;
 
@@ -239,7 +239,7 @@ impl<'a> CheckDetailJson<'a> {
 fn decided_at(answer: &Answer) -> SystemTime {
     let of_node = answer.reset_at.zip(answer.reset_after);
     of_node.and_then(|(at, after)| at.checked_sub(after)).unwrap_or_else(|| {
-        let clock = Clock::new();
+        let clock = BootClock::new();
         let now_ms = clock.unix_ms(clock.now_ns(), Wait::ZERO).expect("a zero wait is finite");
         SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms)
     })

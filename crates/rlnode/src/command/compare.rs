@@ -6,15 +6,18 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use lab::compare::trace::Trace;
+use lab::compare::trace::TraceReader;
 use lab::compare::{
-    GRID, ReplayReport, Report, TraceReport, in_words, page, picture, replay, replay_in_words,
-    run_trace,
+    ComparisonReport, GRID, ReplayReport, TraceReport, page, picture, replay, replay_to_text,
+    run_trace, to_text,
 };
 use limiter::Rate;
 use serde::Serialize;
 use server::config;
-use sim::compare::{Algorithm, NODES_MAX, Numbers, Setup, Traffic, compare, run_on_cluster};
+use sim::compare::{
+    ComparedParameters, ComparisonSetup, NODES_MAX, SimAlgorithm, TrafficPattern, compare,
+    run_on_cluster,
+};
 
 use super::{Console, load_config};
 use crate::exit::Exit;
@@ -32,7 +35,7 @@ const NODE: &str = "compare";
 pub(crate) struct CompareArgs {
     /// Traffic to generate: `steady`, `burst`, `window-edge`, `page-load` or `poisson`
     #[arg(long, value_name = "NAME", value_parser = parse_traffic, conflicts_with = "trace")]
-    traffic: Option<Traffic>,
+    traffic: Option<TrafficPattern>,
     /// Recorded requests: an access log, CSV with `time,key,endpoint,cost`, or JSON lines; `-` is
     /// standard input
     #[arg(long, value_name = "FILE")]
@@ -49,7 +52,7 @@ pub(crate) struct CompareArgs {
     burst: Option<u64>,
     /// Algorithms to compare, separated by commas [default: all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_algorithm)]
-    algorithms: Vec<Algorithm>,
+    algorithms: Vec<SimAlgorithm>,
     /// Random seed for the time and the node of each request
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
@@ -96,14 +99,16 @@ enum CompareFormat {
     Json,
 }
 
-fn parse_traffic(text: &str) -> Result<Traffic, String> {
-    Traffic::from_name(text)
-        .ok_or_else(|| format!("write one of {}", names(Traffic::ALL.map(Traffic::name))))
+fn parse_traffic(text: &str) -> Result<TrafficPattern, String> {
+    TrafficPattern::from_name(text).ok_or_else(|| {
+        format!("write one of {}", names(TrafficPattern::ALL.map(TrafficPattern::name)))
+    })
 }
 
-fn parse_algorithm(text: &str) -> Result<Algorithm, String> {
-    Algorithm::from_word(text)
-        .ok_or_else(|| format!("write one of {}", names(Algorithm::ALL.map(Algorithm::as_str))))
+fn parse_algorithm(text: &str) -> Result<SimAlgorithm, String> {
+    SimAlgorithm::from_word(text).ok_or_else(|| {
+        format!("write one of {}", names(SimAlgorithm::ALL.map(SimAlgorithm::as_str)))
+    })
 }
 
 fn names<const N: usize>(names: [&str; N]) -> String {
@@ -135,12 +140,12 @@ impl CompareArgs {
     }
 
     fn compare(&self) -> Result<String, (Exit, String)> {
-        let numbers = self.numbers(self.limit);
+        let parameters = self.parameters(self.limit);
         let report = match &self.trace {
-            Some(file) => self.compare_trace(file, &numbers)?,
+            Some(file) => self.compare_trace(file, &parameters)?,
             None => self.compare_traffic(
-                self.traffic.unwrap_or(Traffic::WindowEdge),
-                numbers,
+                self.traffic.unwrap_or(TrafficPattern::WindowEdge),
+                parameters,
                 self.nodes,
             )?,
         };
@@ -148,7 +153,7 @@ impl CompareArgs {
             write(file, &picture(&report))?;
         }
         let text = match self.format {
-            CompareFormat::Text => in_words(&report),
+            CompareFormat::Text => to_text(&report),
             CompareFormat::Json => json(&report)?,
         };
         if let Some(file) = &self.html {
@@ -157,59 +162,63 @@ impl CompareArgs {
         Ok(text)
     }
 
-    fn numbers(&self, rate: Rate) -> Numbers {
-        Numbers { rate, burst: self.burst.unwrap_or(rate.count) }
+    fn parameters(&self, rate: Rate) -> ComparedParameters {
+        ComparedParameters { rate, burst: self.burst.unwrap_or(rate.count) }
     }
 
-    fn chosen(&self) -> Vec<Algorithm> {
+    fn chosen(&self) -> Vec<SimAlgorithm> {
         let is_all = self.algorithms.is_empty();
-        let is_chosen = |it: &Algorithm| is_all || self.algorithms.contains(it);
-        Algorithm::ALL.into_iter().filter(is_chosen).collect()
+        let is_chosen = |it: &SimAlgorithm| is_all || self.algorithms.contains(it);
+        SimAlgorithm::ALL.into_iter().filter(is_chosen).collect()
     }
 
     fn compare_traffic(
         &self,
-        traffic: Traffic,
-        numbers: Numbers,
+        traffic: TrafficPattern,
+        parameters: ComparedParameters,
         nodes: Option<usize>,
-    ) -> Result<Report, (Exit, String)> {
+    ) -> Result<ComparisonReport, (Exit, String)> {
         let algorithms = self.chosen();
-        let setup = Setup { numbers, traffic, seed: self.seed, algorithms };
+        let setup = ComparisonSetup { parameters, traffic, seed: self.seed, algorithms };
         let found = compare(&setup).map_err(setup_error)?;
-        let mut report = Report::new(traffic.name().to_owned(), &numbers, &found);
+        let mut report = ComparisonReport::new(traffic.name().to_owned(), &parameters, &found);
         report.seed = Some(self.seed);
         if let Some(nodes) = nodes {
-            let run = |algorithm: &Algorithm| run_on_cluster(&setup, *algorithm, nodes);
+            let run = |algorithm: &SimAlgorithm| run_on_cluster(&setup, *algorithm, nodes);
             report.add_cluster(nodes, setup.algorithms.iter().map(run).collect());
         }
         Ok(report)
     }
 
-    fn compare_trace(&self, file: &Path, numbers: &Numbers) -> Result<Report, (Exit, String)> {
+    fn compare_trace(
+        &self,
+        file: &Path,
+        parameters: &ComparedParameters,
+    ) -> Result<ComparisonReport, (Exit, String)> {
         let mut trace = self.open(file)?;
-        let found = run_trace(&mut trace, numbers, &self.chosen())
+        let found = run_trace(&mut trace, parameters, &self.chosen())
             .map_err(|error| trace_error(file, &error))?;
-        let mut report = Report::new(name_of(file), numbers, &found);
+        let mut report = ComparisonReport::new(name_of(file), parameters, &found);
         report.trace = Some(TraceReport::from(trace.counts()));
         Ok(report)
     }
 
     /// Returns the reports for the HTML page: `report` first and, for generated traffic, one for
     /// every other combination of traffic and limit.
-    fn grid(&self, report: Report) -> Result<Vec<Report>, (Exit, String)> {
+    fn grid(&self, report: ComparisonReport) -> Result<Vec<ComparisonReport>, (Exit, String)> {
         let mut reports = Vec::new();
         if report.trace.is_none() {
             let mut rates = vec![self.limit];
             rates.extend(GRID.into_iter().filter(|rate| *rate != self.limit));
             for rate in rates {
-                let numbers = if rate == self.limit {
-                    self.numbers(rate)
+                let parameters = if rate == self.limit {
+                    self.parameters(rate)
                 } else {
-                    Numbers { rate, burst: rate.count }
+                    ComparedParameters { rate, burst: rate.count }
                 };
-                for traffic in Traffic::ALL {
+                for traffic in TrafficPattern::ALL {
                     if rate != self.limit || traffic.name() != report.traffic {
-                        reports.push(self.compare_traffic(traffic, numbers, None)?);
+                        reports.push(self.compare_traffic(traffic, parameters, None)?);
                     }
                 }
             }
@@ -234,18 +243,18 @@ impl CompareArgs {
             usize::try_from(self.top).expect("clap limits --top to TOP_MAX"),
         );
         match self.format {
-            CompareFormat::Text => Ok(replay_in_words(&report)),
+            CompareFormat::Text => Ok(replay_to_text(&report)),
             CompareFormat::Json => json(&report),
         }
     }
 
-    fn open(&self, file: &Path) -> Result<Trace<Box<dyn BufRead>>, (Exit, String)> {
+    fn open(&self, file: &Path) -> Result<TraceReader<Box<dyn BufRead>>, (Exit, String)> {
         let reader: Box<dyn BufRead> = if file == Path::new("-") {
             Box::new(BufReader::new(io::stdin()))
         } else {
             Box::new(BufReader::new(File::open(file).map_err(|error| trace_error(file, &error))?))
         };
-        Ok(Trace::new(reader, self.key.clone()))
+        Ok(TraceReader::new(reader, self.key.clone()))
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use lab::demo::{self, DemoError, FaceKind, Interrupt, MEMBERS_MAX, MEMBERS_MIN, Options};
+use lab::demo::{self, DemoError, DemoMode, DemoOptions, Interrupt, MEMBERS_MAX, MEMBERS_MIN};
 use server::environment;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -52,14 +52,14 @@ impl DemoArgs {
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
         let is_terminal = stdout().is_terminal() && stdin().is_terminal();
         let colours = environment::text(environment::NO_COLOR).is_none();
-        let face =
-            if is_terminal && !self.plain { FaceKind::Screen { colours } } else { FaceKind::Lines };
-        let options = Options {
+        let mode =
+            if is_terminal && !self.plain { DemoMode::Screen { colours } } else { DemoMode::Lines };
+        let options = DemoOptions {
             members: self.members,
             seed: self.seed,
             seconds: self.seconds,
             script: self.script,
-            face,
+            mode,
             picture: self.picture,
         };
         let interrupt = Arc::new(Interrupt::default());
@@ -89,7 +89,7 @@ fn end_on_signals(interrupt: &Arc<Interrupt>) -> std::io::Result<Runtime> {
         let interrupt = Arc::clone(interrupt);
         runtime.spawn(async move {
             signal.recv().await;
-            interrupt.tell();
+            interrupt.request();
         });
     }
     drop(context);

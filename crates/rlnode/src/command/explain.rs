@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use server::config::{self, Config, Measured};
+use server::ceiling::{latency_warning, slowest};
+use server::config::{self, ClusterMeasurement, Config};
 use server::display;
-use server::listener::http::cluster_status::ClusterStatus;
-use server::listener::http::status::Status;
-use server::proof::{slowest, warning_of_distance};
+use server::listener::http::cluster_status::ClusterStatusJson;
+use server::listener::http::status::NodeStatusJson;
 
 use super::status::{fetch, format_limit};
 use super::{Console, load_config};
@@ -82,10 +82,11 @@ impl ExplainArgs {
 }
 
 /// Extracts the node's measurements, if it is a member of the cluster in `config`.
-fn measured_by(status: &Status, config: &Config) -> Option<Measured> {
+fn measured_by(status: &NodeStatusJson, config: &Config) -> Option<ClusterMeasurement> {
     let of_file = config.cluster.as_ref()?;
-    let cluster = status.cluster.as_ref().filter(|cluster| cluster.name == of_file.name)?;
-    Some(Measured {
+    let cluster =
+        status.cluster.as_ref().filter(|cluster| cluster.name == of_file.member.cluster)?;
+    Some(ClusterMeasurement {
         node: status.node.clone(),
         members: usize::try_from(cluster.members).ok()?,
         round_trip_us: cluster.peers.iter().filter_map(|peer| peer.rtt_us).max(),
@@ -93,10 +94,10 @@ fn measured_by(status: &Status, config: &Config) -> Option<Measured> {
 }
 
 /// Returns a warning if a peer's round trip is too long for deferred checks.
-pub(super) fn format_latency_warning(cluster: &ClusterStatus) -> Option<String> {
+pub(super) fn format_latency_warning(cluster: &ClusterStatusJson) -> Option<String> {
     let peers = cluster.peers.iter();
     let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));
-    warning_of_distance(slowest(named))
+    latency_warning(slowest(named))
 }
 
 #[cfg(test)]
@@ -107,7 +108,8 @@ mod tests {
     use crate::command::samples;
 
     fn config(cluster: &str) -> Config {
-        let node = config::Node { name: "a".into(), environment: client::Environment::default() };
+        let node =
+            config::HostContext { name: "a".into(), environment: client::Environment::default() };
         let text = format!("[[limit]]\nname = \"l\"\nrate = \"10/s\"\n{cluster}");
         config::parse(text.as_bytes(), Path::new("c.toml"), &node).expect("a valid file")
     }
@@ -121,14 +123,17 @@ mod tests {
 
     #[test]
     fn measurements_come_only_from_the_same_cluster() {
-        let status =
-            Status { node: "test".into(), cluster: Some(samples::cluster()), ..Status::default() };
+        let status = NodeStatusJson {
+            node: "test".into(),
+            cluster: Some(samples::cluster()),
+            ..NodeStatusJson::default()
+        };
         let measured = measured_by(&status, &member_of("edge")).expect("it is the same cluster");
-        let want = Measured { node: "test".into(), members: 3, round_trip_us: Some(400) };
+        let want = ClusterMeasurement { node: "test".into(), members: 3, round_trip_us: Some(400) };
         assert_eq!(measured, want);
         assert_eq!(measured_by(&status, &member_of("other")), None);
         assert_eq!(measured_by(&status, &config("")), None);
-        let alone = Status::default();
+        let alone = NodeStatusJson::default();
         assert_eq!(measured_by(&alone, &member_of("edge")), None);
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use lab::import::{self, Imported, Source};
+use lab::import::{self, ImportSource, Imported};
 use server::config;
 
 use super::Console;
@@ -61,11 +61,11 @@ impl Envoy {
         for file in &self.files {
             texts.push((file.display().to_string(), read(file)?));
         }
-        let sources: Vec<Source<'_>> =
-            texts.iter().map(|(name, text)| Source { name, text }).collect();
+        let sources: Vec<ImportSource<'_>> =
+            texts.iter().map(|(name, text)| ImportSource { name, text }).collect();
         let imported = import::envoy(&sources)?;
         for finding in &imported.findings {
-            let kind = if finding.decides { "not imported" } else { "no effect" };
+            let kind = if finding.changes_decisions { "not imported" } else { "no effect" };
             output.print_error(&format_args!("{kind}: {finding}"));
         }
         check(&imported)?;
@@ -73,7 +73,7 @@ impl Envoy {
             Some(path) => write(path, &imported.file, self.force)?,
             None => output.print(imported.file.as_bytes()),
         }
-        if imported.is_whole() {
+        if imported.is_equivalent() {
             return Ok(Exit::Success);
         }
         output.print_error(
@@ -88,7 +88,8 @@ fn check(imported: &Imported) -> Result<(), String> {
     if imported.limits == 0 {
         return Err("no limit can be imported; nothing is written".into());
     }
-    let node = config::Node { name: "import".into(), environment: client::Environment::default() };
+    let node =
+        config::HostContext { name: "import".into(), environment: client::Environment::default() };
     config::parse(imported.file.as_bytes(), Path::new("imported configuration"), &node)
         .map(drop)
         .map_err(|errors| format!("the result is not valid; nothing is written:\n{errors}"))

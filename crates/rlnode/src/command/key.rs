@@ -12,7 +12,7 @@ use server::environment;
 
 use super::Console;
 use super::check::{parse_attribute, parse_positive_units, parse_units};
-use super::exchange::{HttpTarget, Operator, fetch_as, send_as};
+use super::http_client::{HttpTarget, Operator, fetch_as, send_as};
 use crate::exit::Exit;
 
 /// Manage keys across the cluster: peek, reset, grant, refund, ban, override

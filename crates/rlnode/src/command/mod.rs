@@ -5,12 +5,12 @@
 pub(crate) mod audit;
 pub(crate) mod cert;
 pub(crate) mod check;
-mod cluster_words;
+mod cluster_text;
 pub(crate) mod compare;
 pub(crate) mod completions;
 pub(crate) mod demo;
-mod exchange;
 pub(crate) mod explain;
+mod http_client;
 pub(crate) mod import;
 pub(crate) mod key;
 pub(crate) mod man;
@@ -22,7 +22,7 @@ mod samples;
 pub(crate) mod status;
 pub(crate) mod validate;
 pub(crate) mod why;
-mod why_words;
+mod why_text;
 
 use std::fmt::Display;
 use std::io::Write;
@@ -85,12 +85,12 @@ fn load_config(path: &Path, node: Option<String>) -> Result<Config, String> {
 ///
 /// # Errors
 /// The host has no name.
-fn host(node: Option<String>) -> Result<config::Node, String> {
+fn host(node: Option<String>) -> Result<config::HostContext, String> {
     let name = node
         .or_else(|| environment::text(environment::NODE))
         .or_else(environment::host_name)
         .ok_or_else(|| {
             format!("this host has no name; give --node NAME or {}", environment::NODE)
         })?;
-    Ok(config::Node { name, environment: environment::of_process() })
+    Ok(config::HostContext { name, environment: environment::of_process() })
 }

@@ -7,7 +7,7 @@ use server::config::is_node_name;
 use server::environment;
 
 use super::Console;
-use super::exchange::{HttpTarget, Operator, send_as};
+use super::http_client::{HttpTarget, Operator, send_as};
 use crate::exit::Exit;
 
 /// Manage the members of a running cluster

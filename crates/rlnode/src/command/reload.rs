@@ -7,7 +7,7 @@ use serde_json::Value;
 use server::environment;
 
 use super::Console;
-use super::exchange::{HttpTarget, Operator, send_as};
+use super::http_client::{HttpTarget, Operator, send_as};
 use crate::exit::Exit;
 
 /// Reload the configuration of a running node; an invalid file changes nothing

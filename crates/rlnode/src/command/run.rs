@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use server::Source;
+use server::ConfigSource;
 use server::config;
 use server::environment;
 use server::log::{self, LogFormat, Logger};
@@ -93,7 +93,7 @@ impl RunArgs {
                 return Exit::Refused;
             }
         };
-        let source = Source { file: self.config, host, watcher };
+        let source = ConfigSource { file: self.config, host, watcher };
         // By default, tokio starts one worker per available CPU.
         let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
             Ok(runtime) => runtime,

@@ -1,10 +1,10 @@
 //! Status documents for the tests of the commands.
 
-use server::listener::http::cluster_status::{ClusterCounts, ClusterStatus, PeerStatus};
+use server::listener::http::cluster_status::{ClusterCounts, ClusterStatusJson, PeerStatusJson};
 
 /// A reachable peer `a` that has the same limits.
-pub(super) fn peer() -> PeerStatus {
-    PeerStatus {
+pub(super) fn peer() -> PeerStatusJson {
+    PeerStatusJson {
         name: Some("a".into()),
         state: "counted".into(),
         heard_ms: Some(12),
@@ -12,30 +12,30 @@ pub(super) fn peer() -> PeerStatus {
         lag_ms: 3,
         rtt_us: Some(400),
         skew_ms: Some(-7),
-        ..PeerStatus::default()
+        ..PeerStatusJson::default()
     }
 }
 
 /// A cluster of three, in which `a` is reachable and `c` is missing. Their limits differ from this
 /// node's.
-pub(super) fn cluster() -> ClusterStatus {
-    let a = PeerStatus {
+pub(super) fn cluster() -> ClusterStatusJson {
+    let a = PeerStatusJson {
         region: "eu".into(),
         drift: vec!["per-key".into()],
         unknown_there: vec!["login".into()],
         unknown_here: 1,
         ..peer()
     };
-    let c = PeerStatus {
+    let c = PeerStatusJson {
         name: Some("c".into()),
         state: "missing".into(),
         heard_ms: None,
         missing_ms: Some(20_000),
         ..a.clone()
     };
-    let advice = "2/3 of every limit without `c`; forgotten by itself in 40 s, or now by \
+    let advice = "2/3 of every limit without `c`; removed automatically in 40 s, or now by \
                   `rlnode node forget c`";
-    ClusterStatus {
+    ClusterStatusJson {
         name: "edge".into(),
         members: 3,
         reached: 2,
@@ -45,6 +45,6 @@ pub(super) fn cluster() -> ClusterStatus {
         peers: vec![a, c],
         counts: ClusterCounts { splits: 1, held: 2, ..ClusterCounts::default() },
         refused: [("authority".into(), 3)].into(),
-        ..ClusterStatus::default()
+        ..ClusterStatusJson::default()
     }
 }

@@ -6,13 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use server::clock;
 use server::display;
-use server::listener::http::status::{
-    FileStatus, LimitStatus, ListenerStatus, Status as NodeStatus,
-};
+use server::listener::http::status::{FileStatus, LimitStatus, ListenerStatus, NodeStatusJson};
 
 use super::Console;
-use super::cluster_words::format_cluster;
-use super::exchange::fetch_json;
+use super::cluster_text::format_cluster;
+use super::http_client::fetch_json;
 use crate::exit::Exit;
 
 /// Show the state and counters of a running node; exit 2 if it does not answer
@@ -45,11 +43,11 @@ impl StatusArgs {
 ///
 /// # Errors
 /// The node is unreachable, or its response cannot be parsed.
-pub(super) fn fetch(address: Option<&str>) -> Result<NodeStatus, String> {
+pub(super) fn fetch(address: Option<&str>) -> Result<NodeStatusJson, String> {
     fetch_json(address, "/v1/status")
 }
 
-fn format_status(status: &NodeStatus) -> String {
+fn format_status(status: &NodeStatusJson) -> String {
     let store = &status.store;
     let mut text = format!(
         "node {} (rlnode {}): {}, {}, up {}\n",

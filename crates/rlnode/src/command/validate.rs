@@ -25,10 +25,9 @@ impl ValidateArgs {
                 for warning in &config.warnings {
                     output.print_error(&format_args!("warning: {warning}"));
                 }
-                let cluster = config
-                    .cluster
-                    .as_ref()
-                    .map_or_else(String::new, |cluster| format!(" of cluster `{}`", cluster.name));
+                let cluster = config.cluster.as_ref().map_or_else(String::new, |cluster| {
+                    format!(" of cluster `{}`", cluster.member.cluster)
+                });
                 output.print_line(&format_args!(
                     "{}: valid for node `{}`{cluster}, {} limits and overrides{}",
                     self.file.display(),

@@ -3,12 +3,12 @@
 use clap::Args;
 use limiter::ATTRIBUTES_MAX;
 use server::clock;
-use server::listener::http::why::Why as NodeWhy;
+use server::listener::http::why::WhyJson;
 
 use super::Console;
 use super::check::parse_attribute;
-use super::exchange::fetch_json;
-use super::why_words::format_why;
+use super::http_client::fetch_json;
+use super::why_text::format_why;
 use crate::exit::Exit;
 
 /// Show why the node would allow or deny a request; changes nothing
@@ -43,7 +43,7 @@ impl WhyArgs {
         output.print_result(result)
     }
 
-    fn fetch(&self) -> Result<NodeWhy, String> {
+    fn fetch(&self) -> Result<WhyJson, String> {
         if self.attributes.len() > ATTRIBUTES_MAX {
             let given = self.attributes.len();
             return Err(format!("there are {given} attributes; give {ATTRIBUTES_MAX} at most"));

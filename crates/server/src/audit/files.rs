@@ -25,7 +25,7 @@ pub struct AuditFileOwner {
     /// Unix time of the start in seconds, so that names sort by age.
     pub started_s: u64,
     /// The random id of the incarnation.
-    pub life: u64,
+    pub incarnation: u64,
 }
 
 /// A file that counts towards the size bound.
@@ -112,7 +112,7 @@ impl AuditFileSet {
             OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&path)?;
         // The name is taken now, even if the write below fails.
         self.last = file;
-        let removed_later = Removed { life: self.owner.life, file };
+        let removed_later = Removed { incarnation: self.owner.incarnation, file };
         let written = opened.write_all(&MAGIC);
         let kept = RetainedFile { path, bytes: MAGIC.len() as u64, removed: removed_later };
         self.open = Some(OpenAuditFile { file: opened, kept, has_blocks: false });
@@ -157,8 +157,8 @@ impl AuditFileSet {
 
 /// Returns `NODE.STARTED-INCARNATION-NUMBER.rlaudit`, so that a node's files sort by age.
 fn file_name(owner: &AuditFileOwner, file: u64) -> String {
-    let AuditFileOwner { node, started_s, life } = owner;
-    format!("{node}.{started_s:010}-{life:016x}-{file:08}.{EXTENSION}")
+    let AuditFileOwner { node, started_s, incarnation } = owner;
+    format!("{node}.{started_s:010}-{incarnation:016x}-{file:08}.{EXTENSION}")
 }
 
 fn parse_name(name: &str) -> Option<(&str, Removed)> {
@@ -166,9 +166,9 @@ fn parse_name(name: &str) -> Option<(&str, Removed)> {
     let (node, numbers) = stem.rsplit_once('.')?;
     let mut numbers = numbers.split('-');
     let _started_s: u64 = numbers.next()?.parse().ok()?;
-    let life = u64::from_str_radix(numbers.next()?, 16).ok()?;
+    let incarnation = u64::from_str_radix(numbers.next()?, 16).ok()?;
     let file = numbers.next()?.parse().ok()?;
-    numbers.next().is_none().then_some((node, Removed { life, file }))
+    numbers.next().is_none().then_some((node, Removed { incarnation, file }))
 }
 
 #[cfg(test)]
@@ -178,14 +178,18 @@ mod tests {
     use super::*;
 
     fn owner(node: &str, started_s: u64) -> AuditFileOwner {
-        AuditFileOwner { node: node.to_owned(), started_s, life: 7 + started_s }
+        AuditFileOwner { node: node.to_owned(), started_s, incarnation: 7 + started_s }
     }
 
     #[test]
     fn names_are_read_back_whatever_the_node_is_called() {
         for node in ["a", "edge-1", "a.b-3.rlaudit", "10.0.0.1"] {
             let name = file_name(&owner(node, 9), 12);
-            assert_eq!(parse_name(&name), Some((node, Removed { life: 16, file: 12 })), "{name}");
+            assert_eq!(
+                parse_name(&name),
+                Some((node, Removed { incarnation: 16, file: 12 })),
+                "{name}"
+            );
         }
         for name in
             ["a.rlaudit", "a.1-2.rlaudit", "a.1-2-3.txt", "1-2-3.rlaudit", "a.1-x-3.rlaudit"]
@@ -221,7 +225,7 @@ mod tests {
         };
         assert_eq!(fill("b", 1, 8), []);
         assert_eq!(fill("a", 1, 6), []);
-        let oldest = [Removed { life: 8, file: 1 }, Removed { life: 8, file: 2 }];
+        let oldest = [Removed { incarnation: 8, file: 1 }, Removed { incarnation: 8, file: 2 }];
         assert_eq!(fill("a", 2, 4), oldest);
         assert_eq!(fs::read_dir(dir).unwrap().count(), 16);
     }

@@ -13,7 +13,7 @@ pub mod writer;
 
 use std::path::PathBuf;
 
-pub use recorder::{Audit, Sample};
+pub use recorder::{AuditHandle, KeySample};
 pub use writer::AuditError;
 
 /// The `[audit]` settings.
@@ -22,7 +22,7 @@ pub struct AuditSettings {
     /// Folder of the files.
     pub dir: PathBuf,
     /// Which keys are recorded.
-    pub sample: Sample,
+    pub sample: KeySample,
     /// Maximum total size of this node's files, from [`MAX_BYTES_MIN`] to [`MAX_BYTES_MAX`].
     pub max_bytes: u64,
 }

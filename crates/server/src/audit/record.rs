@@ -12,11 +12,11 @@ pub const TIME_MAX_NS: u64 = i64::MAX.cast_unsigned();
 
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum AuditRecord {
     /// Identifies the writer. The first block of every file has one.
     Begin(Begin),
     /// The first record of every block: the time that it covers.
-    Span(Span),
+    Span(SpanRecord),
     /// Defines a token or leaky bucket limit, before its first spend in the file.
     Limit(LimitRecord),
     /// Defines any other limit, before its first spend in the file.
@@ -24,7 +24,7 @@ pub enum Record {
     /// Units taken or given back.
     Spend(Spend),
     /// The node's view of its cluster.
-    State(State),
+    State(ClusterStateRecord),
     /// Spends that are missing.
     Gap(Gap),
     /// Older files of the node were removed to keep within the bound.
@@ -37,7 +37,7 @@ pub enum Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Begin {
     /// The random id of the incarnation.
-    pub life: u64,
+    pub incarnation: u64,
     /// The file's sequence number within the incarnation, from 1.
     pub file: u64,
     /// Identifies the secret of the bucket hashes: see [`limiter::Limiter::fingerprint`].
@@ -58,7 +58,7 @@ pub struct Begin {
 
 /// The interval that a block covers, and the wall clock at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Span {
+pub struct SpanRecord {
     /// The start, in nanoseconds of the node's clock.
     pub from_ns: u64,
     /// The end, on the same clock.
@@ -108,7 +108,7 @@ pub struct OtherRecord {
 
 /// A node's view of its cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct State {
+pub struct ClusterStateRecord {
     /// The time of this observation, in nanoseconds of the node's clock.
     pub at_ns: u64,
     /// The time of the previous observation. Any change happened after it.
@@ -129,7 +129,7 @@ pub struct State {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerRecord {
     /// The peer's incarnation.
-    pub life: u64,
+    pub incarnation: u64,
     /// Whether the peer is reachable.
     pub counted: bool,
     /// The peer's wall clock minus this node's in milliseconds, measured when they linked.
@@ -155,7 +155,7 @@ pub struct Gap {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Removed {
     /// The incarnation that wrote them.
-    pub life: u64,
+    pub incarnation: u64,
     /// The number of the last removed file. All earlier ones are gone too.
     pub file: u64,
 }
@@ -181,14 +181,14 @@ const HAS_RTT: u8 = 4;
 /// Bytes of the length and the kind before the fields of a record.
 const HEADER_BYTES: usize = 3;
 
-impl Record {
+impl AuditRecord {
     /// Appends the record to `out`.
     pub fn append(&self, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&[0, 0, self.kind()]);
         match self {
             Self::Begin(begin) => append_begin(begin, out),
-            Self::Span(Span { from_ns, until_ns, wall_ns }) => {
+            Self::Span(SpanRecord { from_ns, until_ns, wall_ns }) => {
                 append_numbers(out, &[*from_ns, *until_ns, *wall_ns]);
             }
             Self::Limit(limit) => append_limit(limit, out),
@@ -201,7 +201,9 @@ impl Record {
             Self::Gap(Gap { from_ns, until_ns, spends }) => {
                 append_numbers(out, &[*from_ns, *until_ns, *spends]);
             }
-            Self::Removed(Removed { life, file }) => append_numbers(out, &[*life, *file]),
+            Self::Removed(Removed { incarnation, file }) => {
+                append_numbers(out, &[*incarnation, *file]);
+            }
             Self::End => {}
         }
         let length = u16::try_from(out.len() - start - HEADER_BYTES)
@@ -237,7 +239,7 @@ fn append_text(out: &mut Vec<u8>, text: &str) {
 }
 
 fn append_begin(begin: &Begin, out: &mut Vec<u8>) {
-    append_numbers(out, &[begin.life, begin.file, begin.fingerprint]);
+    append_numbers(out, &[begin.incarnation, begin.file, begin.fingerprint]);
     out.extend_from_slice(&begin.sample.to_le_bytes());
     out.extend_from_slice(&begin.boot);
     append_numbers(out, &[begin.sync_interval_ns]);
@@ -265,7 +267,7 @@ fn flags(shadow: bool, fast: bool) -> u8 {
     (u8::from(shadow) * IS_SHADOW) | (u8::from(fast) * IS_FAST)
 }
 
-fn append_state(state: &State, out: &mut Vec<u8>) {
+fn append_state(state: &ClusterStateRecord, out: &mut Vec<u8>) {
     append_numbers(out, &[state.at_ns, state.since_ns]);
     out.extend_from_slice(&state.members.to_le_bytes());
     out.extend_from_slice(&state.reached.to_le_bytes());
@@ -273,7 +275,7 @@ fn append_state(state: &State, out: &mut Vec<u8>) {
     let peers = state.peers.get(..usize::from(u8::MAX)).unwrap_or(&state.peers);
     out.push(u8::try_from(peers.len()).expect("the list was truncated to 255 peers"));
     for peer in peers {
-        append_numbers(out, &[peer.life]);
+        append_numbers(out, &[peer.incarnation]);
         let counted = u8::from(peer.counted) * IS_COUNTED;
         let skew = u8::from(peer.skew_ms.is_some()) * HAS_SKEW;
         let rtt = u8::from(peer.rtt_us.is_some()) * HAS_RTT;
@@ -302,7 +304,7 @@ impl<'b> Records<'b> {
     ///
     /// # Errors
     /// The bytes are not a valid record. The rest of the block is then discarded.
-    pub fn next_record(&mut self) -> Result<Option<Record>, Malformed> {
+    pub fn next_record(&mut self) -> Result<Option<AuditRecord>, Malformed> {
         while !self.0.is_empty() {
             let mut fields = Fields(std::mem::take(&mut self.0));
             let (length, kind) = (fields.u16()?, fields.u8()?);
@@ -317,34 +319,36 @@ impl<'b> Records<'b> {
     }
 }
 
-fn read(kind: u8, mut fields: Fields<'_>) -> Result<Option<Record>, Malformed> {
+fn read(kind: u8, mut fields: Fields<'_>) -> Result<Option<AuditRecord>, Malformed> {
     Ok(Some(match kind {
-        BEGIN => Record::Begin(read_begin(&mut fields)?),
-        SPAN => Record::Span(Span {
+        BEGIN => AuditRecord::Begin(read_begin(&mut fields)?),
+        SPAN => AuditRecord::Span(SpanRecord {
             from_ns: fields.time()?,
             until_ns: fields.time()?,
             wall_ns: fields.time()?,
         }),
-        LIMIT => Record::Limit(read_limit(&mut fields)?),
-        OTHER => Record::Other(read_other(&mut fields)?),
-        CHECK => Record::Spend(read_spend(SpendKind::Check, &mut fields)?),
-        DEBIT => Record::Spend(read_spend(SpendKind::Debit, &mut fields)?),
-        REFUND => Record::Spend(read_spend(SpendKind::Refund, &mut fields)?),
-        STATE => Record::State(read_state(&mut fields)?),
-        GAP => Record::Gap(Gap {
+        LIMIT => AuditRecord::Limit(read_limit(&mut fields)?),
+        OTHER => AuditRecord::Other(read_other(&mut fields)?),
+        CHECK => AuditRecord::Spend(read_spend(SpendKind::Check, &mut fields)?),
+        DEBIT => AuditRecord::Spend(read_spend(SpendKind::Debit, &mut fields)?),
+        REFUND => AuditRecord::Spend(read_spend(SpendKind::Refund, &mut fields)?),
+        STATE => AuditRecord::State(read_state(&mut fields)?),
+        GAP => AuditRecord::Gap(Gap {
             from_ns: fields.time()?,
             until_ns: fields.time()?,
             spends: fields.u64()?,
         }),
-        REMOVED => Record::Removed(Removed { life: fields.u64()?, file: fields.u64()? }),
-        END => Record::End,
+        REMOVED => {
+            AuditRecord::Removed(Removed { incarnation: fields.u64()?, file: fields.u64()? })
+        }
+        END => AuditRecord::End,
         _ => return Ok(None),
     }))
 }
 
 fn read_begin(fields: &mut Fields<'_>) -> Result<Begin, Malformed> {
     Ok(Begin {
-        life: fields.u64()?,
+        incarnation: fields.u64()?,
         file: fields.u64()?,
         fingerprint: fields.u64()?,
         sample: fields.u32()?.max(1),
@@ -380,8 +384,8 @@ fn read_spend(kind: SpendKind, fields: &mut Fields<'_>) -> Result<Spend, Malform
     Ok(Spend { slot, hash, at_ns: fields.time()?, units: fields.u64()?, kind })
 }
 
-fn read_state(fields: &mut Fields<'_>) -> Result<State, Malformed> {
-    let mut state = State {
+fn read_state(fields: &mut Fields<'_>) -> Result<ClusterStateRecord, Malformed> {
+    let mut state = ClusterStateRecord {
         at_ns: fields.time()?,
         since_ns: fields.time()?,
         members: fields.u16()?,
@@ -391,11 +395,11 @@ fn read_state(fields: &mut Fields<'_>) -> Result<State, Malformed> {
         peers: Vec::new(),
     };
     for _ in 0..fields.u8()? {
-        let (life, flags) = (fields.u64()?, fields.u8()?);
+        let (incarnation, flags) = (fields.u64()?, fields.u8()?);
         let skew_ms = i64::from_le_bytes(fields.array()?);
         let rtt_us = fields.u64()?;
         state.peers.push(PeerRecord {
-            life,
+            incarnation,
             counted: flags & IS_COUNTED != 0,
             skew_ms: (flags & HAS_SKEW != 0).then_some(skew_ms),
             rtt_us: (flags & HAS_RTT != 0).then_some(rtt_us),

@@ -8,7 +8,7 @@ use limiter::{Plan, Spend, Witness};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::record::State;
+use super::record::ClusterStateRecord;
 
 /// Capacity of the spend queue: 1.3 million spends per second at the writer's polling interval. The
 /// recorder drops and counts any excess.
@@ -19,11 +19,11 @@ const COMMAND_QUEUE_LEN: usize = 64;
 /// Selects one key in `one_in` by its bucket hash, so that all nodes of a cluster record the same
 /// keys. A sparser sample is a subset of every denser one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub struct KeySample {
     one_in: u32,
 }
 
-impl Sample {
+impl KeySample {
     /// Samples one key in `one_in`. Treats 0 as 1.
     pub fn one_in(one_in: u32) -> Self {
         Self { one_in: one_in.max(1) }
@@ -69,7 +69,7 @@ impl AuditCounters {
 /// The sending end of the spend queue. The limiter calls it on the hot path.
 #[derive(Debug)]
 pub struct Recorder {
-    sample: Sample,
+    sample: KeySample,
     spends: SyncSender<Spend>,
     counts: Arc<AuditCounters>,
 }
@@ -87,8 +87,8 @@ impl Witness for Recorder {
 #[derive(Debug)]
 pub(super) enum WriterCommand {
     /// Record the node's current view of its cluster.
-    State(State),
-    /// The active limits changed: see [`Tail::limits`].
+    State(ClusterStateRecord),
+    /// The active limits changed: see [`AuditReceiver::limits`].
     Limits,
     /// Write the pending records, acknowledge, and exit.
     Finish(oneshot::Sender<()>),
@@ -96,8 +96,8 @@ pub(super) enum WriterCommand {
 
 /// The writer's ends of the queues.
 #[derive(Debug)]
-pub struct Tail {
-    pub(super) sample: Sample,
+pub struct AuditReceiver {
+    pub(super) sample: KeySample,
     /// The sampled usage, in the order of its arrival.
     pub spends: Receiver<Spend>,
     pub(super) commands: Receiver<WriterCommand>,
@@ -108,20 +108,20 @@ pub struct Tail {
 
 /// The node's handle to its audit.
 #[derive(Debug)]
-pub struct Audit {
+pub struct AuditHandle {
     recorder: Arc<Recorder>,
     commands: SyncSender<WriterCommand>,
     limits: Arc<Mutex<Option<Arc<Plan>>>>,
     counts: Arc<AuditCounters>,
 }
 
-impl Audit {
+impl AuditHandle {
     /// Creates an audit of `sample`, and the receiving ends for its writer.
-    pub fn new(sample: Sample) -> (Self, Tail) {
+    pub fn new(sample: KeySample) -> (Self, AuditReceiver) {
         let (spends, spends_end) = sync_channel(QUEUE_LEN);
         let (commands, commands_end) = sync_channel(COMMAND_QUEUE_LEN);
         let (counts, limits) = (Arc::<AuditCounters>::default(), Arc::default());
-        let tail = Tail {
+        let receiver = AuditReceiver {
             sample,
             spends: spends_end,
             commands: commands_end,
@@ -129,11 +129,11 @@ impl Audit {
             counts: Arc::clone(&counts),
         };
         let recorder = Arc::new(Recorder { sample, spends, counts: Arc::clone(&counts) });
-        (Self { recorder, commands, limits, counts }, tail)
+        (Self { recorder, commands, limits, counts }, receiver)
     }
 
     /// Returns the observer that the limiter notifies of each spend.
-    pub fn witness(&self) -> Arc<dyn Witness> {
+    pub fn observer(&self) -> Arc<dyn Witness> {
         Arc::clone(&self.recorder) as Arc<dyn Witness>
     }
 
@@ -143,12 +143,12 @@ impl Audit {
     }
 
     /// Which keys it records.
-    pub fn sample(&self) -> Sample {
+    pub fn sample(&self) -> KeySample {
         self.recorder.sample
     }
 
     /// Sends the node's current view of its cluster to the writer.
-    pub fn handle_state(&self, state: State) {
+    pub fn handle_state(&self, state: ClusterStateRecord) {
         // If the queue is full of states, one more adds nothing.
         let _ = self.commands.try_send(WriterCommand::State(state));
     }
@@ -187,32 +187,34 @@ mod tests {
     #[test]
     fn a_sample_has_the_expected_size_and_is_a_subset_of_denser_ones() {
         let hashes = || (0..1 << 20).map(|i: u64| i.wrapping_mul(0x2545_f491_4f6c_dd1d));
-        assert!(hashes().all(|hash| Sample::one_in(1).takes(hash)));
+        assert!(hashes().all(|hash| KeySample::one_in(1).takes(hash)));
         for one_in in [2, 64, 1_000] {
-            let taken = hashes().filter(|hash| Sample::one_in(one_in).takes(*hash)).count();
+            let taken = hashes().filter(|hash| KeySample::one_in(one_in).takes(*hash)).count();
             let expected = (1 << 20) / one_in as usize;
             assert!(taken.abs_diff(expected) < expected / 5 + 2, "{taken} of 1/{one_in}");
         }
-        let larger = Sample::one_in(3);
-        assert!(hashes().filter(|hash| Sample::one_in(64).takes(*hash)).all(|h| larger.takes(h)));
+        let larger = KeySample::one_in(3);
+        assert!(
+            hashes().filter(|hash| KeySample::one_in(64).takes(*hash)).all(|h| larger.takes(h))
+        );
     }
 
     #[test]
     fn a_full_queue_drops_and_counts_and_does_not_wait() {
-        let (audit, tail) = Audit::new(Sample::one_in(1));
-        let witness = audit.witness();
-        (0..QUEUE_LEN as u64 + 5).for_each(|hash| witness.handle_spend(spend(hash)));
+        let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+        let observer = audit.observer();
+        (0..QUEUE_LEN as u64 + 5).for_each(|hash| observer.handle_spend(spend(hash)));
         assert_eq!(audit.counts().dropped.load(Ordering::Relaxed), 5);
-        assert_eq!(tail.spends.try_iter().count(), QUEUE_LEN);
-        drop(tail);
-        witness.handle_spend(spend(1));
+        assert_eq!(receiver.spends.try_iter().count(), QUEUE_LEN);
+        drop(receiver);
+        observer.handle_spend(spend(1));
         assert_eq!(audit.counts().dropped.load(Ordering::Relaxed), 6);
     }
 
     #[test]
     fn a_change_of_limits_does_not_wait_for_a_stalled_writer() {
         let plan = || Arc::new(Plan::compile(Vec::new(), Unmatched::Allow).expect("a plan"));
-        let (audit, tail) = Audit::new(Sample::one_in(1));
+        let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
         let (done, is_done) = sync_channel(0);
         let last = plan();
         std::thread::spawn({
@@ -224,15 +226,15 @@ mod tests {
             }
         });
         is_done.recv_timeout(Duration::from_secs(30)).expect("it does not wait");
-        let limits = tail.limits.lock().take().expect("new limits");
+        let limits = receiver.limits.lock().take().expect("new limits");
         assert!(Arc::ptr_eq(&limits, &last), "the writer takes the active limits");
     }
 
     #[tokio::test]
     async fn finish_returns_if_the_writer_has_exited() {
-        let (audit, tail) = Audit::new(Sample::one_in(1));
-        drop(tail);
-        audit.handle_state(State::default());
+        let (audit, receiver) = AuditHandle::new(KeySample::one_in(1));
+        drop(receiver);
+        audit.handle_state(ClusterStateRecord::default());
         audit.finish().await;
     }
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::AuditSettings;
-use super::record::{Begin, PeerRecord, State};
-use super::recorder::Tail;
+use super::record::{Begin, ClusterStateRecord, PeerRecord};
+use super::recorder::AuditReceiver;
 use super::writer::{self, AuditError, Clocks};
 use crate::clock;
 use crate::engine::Engine;
 use crate::environment;
 use crate::node::Node;
-use crate::shutdown::{Phase, Shutdown};
+use crate::shutdown::{Shutdown, ShutdownPhase};
 
 /// How often the audit samples the cluster status. The status itself lags by up to 200 ms.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -26,15 +26,15 @@ pub fn start(
     node: &str,
     engine: &Engine,
     sync_interval_ns: u64,
-    tail: Tail,
+    receiver: AuditReceiver,
 ) -> Result<(), AuditError> {
     let cluster = engine.cluster_status();
-    let life = match &cluster {
+    let incarnation = match &cluster {
         Some(cluster) => cluster.life,
         None => random().map_err(|error| AuditError::new(settings, error))?,
     };
     let begin = Begin {
-        life,
+        incarnation,
         file: 0,
         fingerprint: engine.limiter().fingerprint(),
         sample: settings.sample.to_one_in(),
@@ -45,7 +45,7 @@ pub fn start(
         version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let clocks = Clocks { now_ns: clock::boot_ns, wall_ns: clock::unix_ns };
-    writer::start(settings, begin, &engine.limiter().plan(), tail, clocks)
+    writer::start(settings, begin, &engine.limiter().plan(), receiver, clocks)
 }
 
 fn random() -> io::Result<u64> {
@@ -62,7 +62,7 @@ pub async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            () = shutdown.reached(Phase::Closing) => return,
+            () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
         let (Some(audit), Some(status)) = (node.audit(), node.engine().cluster_status()) else {
             return;
@@ -71,18 +71,18 @@ pub async fn watch(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-fn state_of(status: &cluster::Status, at_ns: u64) -> State {
+fn state_of(status: &cluster::Status, at_ns: u64) -> ClusterStateRecord {
     let count = |members: usize| u16::try_from(members).expect("a cluster has at most 64 members");
     let peers = status.peers.iter().filter_map(|peer| {
         Some(PeerRecord {
-            life: peer.life,
+            incarnation: peer.life,
             counted: peer.state == cluster::PeerState::Counted,
             skew_ms: peer.linked_skew_ms,
             rtt_us: peer.rtt_us,
             name: peer.name.clone()?,
         })
     });
-    State {
+    ClusterStateRecord {
         at_ns,
         // The writer replaces this with the time of the previous state.
         since_ns: at_ns,

@@ -14,8 +14,10 @@ use tokio::sync::oneshot;
 use super::AuditSettings;
 use super::block::append_block;
 use super::files::{AuditFileOwner, AuditFileSet};
-use super::record::{Begin, Gap, LimitRecord, OtherRecord, Record, Removed, Span, State};
-use super::recorder::{AuditCounters, QUEUE_LEN, Tail, WriterCommand};
+use super::record::{
+    AuditRecord, Begin, ClusterStateRecord, Gap, LimitRecord, OtherRecord, Removed, SpanRecord,
+};
+use super::recorder::{AuditCounters, AuditReceiver, QUEUE_LEN, WriterCommand};
 use crate::log::Throttle;
 
 /// How often the writer polls the spend queue.
@@ -66,7 +68,7 @@ impl fmt::Display for AuditError {
 
 impl std::error::Error for AuditError {}
 
-/// Starts the thread that writes the spends from `tail`. `begin` is the header of every file, and
+/// Starts the thread that writes the spends from `receiver`. `begin` is the header of every file, and
 /// the writer fills in its `file`. The thread exits on command or when the senders are dropped.
 ///
 /// # Errors
@@ -75,10 +77,10 @@ pub fn start(
     settings: &AuditSettings,
     begin: Begin,
     plan: &Plan,
-    tail: Tail,
+    receiver: AuditReceiver,
     clocks: Clocks,
 ) -> Result<(), AuditError> {
-    let writer = Writer::new(settings, begin, plan, tail, clocks);
+    let writer = AuditWriter::new(settings, begin, plan, receiver, clocks);
     let spawned = writer.and_then(|writer| {
         thread::Builder::new().name(THREAD_NAME.to_owned()).spawn(move || writer.run())
     });
@@ -88,20 +90,20 @@ pub fn start(
 
 /// Writes one node's files.
 #[derive(Debug)]
-pub struct Writer {
+pub struct AuditWriter {
     begin: Begin,
     /// The definition of each counting rule, by slot.
-    limits: Vec<Option<Record>>,
+    limits: Vec<Option<AuditRecord>>,
     /// Whether the current file contains the definition, by slot.
     is_defined: Vec<bool>,
-    tail: Tail,
+    receiver: AuditReceiver,
     clocks: Clocks,
     files: AuditFileSet,
     block: PendingBlock,
     /// The spends lost since the last written block.
     gap: Option<Gap>,
     dropped_reported: u64,
-    state: Option<State>,
+    state: Option<ClusterStateRecord>,
     /// The time of the last state received, whether or not it was written.
     last_state_ns: u64,
     /// The number of this incarnation's last removed file, or 0.
@@ -122,7 +124,7 @@ struct PendingBlock {
     gap: Option<Gap>,
 }
 
-impl Writer {
+impl AuditWriter {
     /// Creates a writer, which opens its first file when it begins a block.
     ///
     /// # Errors
@@ -131,21 +133,22 @@ impl Writer {
         settings: &AuditSettings,
         begin: Begin,
         plan: &Plan,
-        tail: Tail,
+        receiver: AuditReceiver,
         clocks: Clocks,
     ) -> io::Result<Self> {
         let started_s = (clocks.wall_ns)() / 1_000_000_000;
-        let owner = AuditFileOwner { node: begin.node.clone(), started_s, life: begin.life };
+        let owner =
+            AuditFileOwner { node: begin.node.clone(), started_s, incarnation: begin.incarnation };
         let files = AuditFileSet::new(&settings.dir, owner, settings.max_bytes)?;
         let limits = limit_records(plan);
         let now_ns = (clocks.now_ns)();
         let block = PendingBlock { from_ns: now_ns, ..PendingBlock::default() };
-        let begin = Begin { sample: tail.sample.to_one_in(), ..begin };
+        let begin = Begin { sample: receiver.sample.to_one_in(), ..begin };
         Ok(Self {
             begin,
             is_defined: vec![false; limits.len()],
             limits,
-            tail,
+            receiver,
             clocks,
             files,
             block,
@@ -162,7 +165,7 @@ impl Writer {
 
     fn run(mut self) {
         loop {
-            let command = self.tail.commands.recv_timeout(POLL_INTERVAL);
+            let command = self.receiver.commands.recv_timeout(POLL_INTERVAL);
             self.refresh_limits();
             match command {
                 Ok(WriterCommand::State(state)) => self.handle_state(state),
@@ -172,29 +175,29 @@ impl Writer {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return self.finish(None),
             }
-            self.look();
+            self.poll();
         }
     }
 
     /// Switches to the new limits, if there are any.
     fn refresh_limits(&mut self) {
-        let Some(plan) = self.tail.limits.lock().take() else { return };
+        let Some(plan) = self.receiver.limits.lock().take() else { return };
         // Drain the queue first: all but its newest spends belong to the previous limits.
-        self.look();
+        self.poll();
         self.limits = limit_records(&plan);
         self.is_defined = vec![false; self.limits.len()];
     }
 
     /// Drains the spend queue, and writes the block if it is due.
-    pub fn look(&mut self) {
+    pub fn poll(&mut self) {
         // Read the clock first, so that the queue already has the spends made before `now_ns`.
         let now_ns = (self.clocks.now_ns)();
         // The loop is bounded, so that a busy node cannot starve the flush below.
         for _ in 0..QUEUE_LEN {
-            let Ok(spend) = self.tail.spends.try_recv() else { break };
+            let Ok(spend) = self.receiver.spends.try_recv() else { break };
             self.handle_spend(spend, now_ns);
         }
-        let dropped = self.tail.counts.dropped.load(Ordering::Relaxed);
+        let dropped = self.receiver.counts.dropped.load(Ordering::Relaxed);
         if dropped > self.dropped_reported {
             self.widen_gap(self.polled_ns, now_ns, dropped - self.dropped_reported);
             self.dropped_reported = dropped;
@@ -210,10 +213,10 @@ impl Writer {
 
     /// Writes the pending records and the end mark, then notifies `done`.
     pub fn finish(mut self, done: Option<oneshot::Sender<()>>) {
-        self.look();
+        self.poll();
         let now_ns = (self.clocks.now_ns)();
         self.begin_block(now_ns);
-        Record::End.append(&mut self.block.records);
+        AuditRecord::End.append(&mut self.block.records);
         self.flush(now_ns);
         if let Some(done) = done {
             // The caller may have stopped waiting.
@@ -222,18 +225,23 @@ impl Writer {
     }
 
     /// Records which members the node reaches.
-    pub fn handle_state(&mut self, observed: State) {
+    pub fn handle_state(&mut self, observed: ClusterStateRecord) {
         let since_ns = std::mem::replace(&mut self.last_state_ns, observed.at_ns);
-        let state = State { since_ns, ..observed };
+        let state = ClusterStateRecord { since_ns, ..observed };
         let has_changed = self.state.as_ref().is_none_or(|last| {
             (last.members, last.reached) != (state.members, state.reached)
                 || (last.splits, last.joins) != (state.splits, state.joins)
-                || last.peers.iter().map(|peer| peer.life).ne(state.peers.iter().map(|p| p.life))
+                || last
+                    .peers
+                    .iter()
+                    .map(|peer| peer.incarnation)
+                    .ne(state.peers.iter().map(|p| p.incarnation))
         });
-        let is_old = |last: &State| state.at_ns.saturating_sub(last.at_ns) >= IDLE_AFTER_NS;
+        let is_old =
+            |last: &ClusterStateRecord| state.at_ns.saturating_sub(last.at_ns) >= IDLE_AFTER_NS;
         if (has_changed || self.state.as_ref().is_some_and(is_old)) && self.begin_block(state.at_ns)
         {
-            Record::State(state.clone()).append(&mut self.block.records);
+            AuditRecord::State(state.clone()).append(&mut self.block.records);
             self.state = Some(state);
         }
     }
@@ -250,7 +258,7 @@ impl Writer {
         {
             limit.append(&mut self.block.records);
         }
-        Record::Spend(spend).append(&mut self.block.records);
+        AuditRecord::Spend(spend).append(&mut self.block.records);
         self.block.spends += 1;
         if self.block.records.len() >= BLOCK_BYTES {
             self.flush(now_ns);
@@ -269,23 +277,25 @@ impl Writer {
             match self.files.open_next() {
                 Ok((file, removed)) => {
                     self.is_defined.fill(false);
-                    AuditCounters::add(&self.tail.counts.removed, removed.len() as u64);
-                    Record::Begin(Begin { file, ..self.begin.clone() })
+                    AuditCounters::add(&self.receiver.counts.removed, removed.len() as u64);
+                    AuditRecord::Begin(Begin { file, ..self.begin.clone() })
                         .append(&mut self.block.records);
-                    for Removed { life, file } in removed {
-                        if life == self.begin.life {
+                    for Removed { incarnation, file } in removed {
+                        if incarnation == self.begin.incarnation {
                             self.removed_to = file;
                         } else {
-                            Record::Removed(Removed { life, file }).append(&mut self.block.records);
+                            AuditRecord::Removed(Removed { incarnation, file })
+                                .append(&mut self.block.records);
                         }
                     }
                     if self.removed_to > 0 {
-                        let (life, file) = (self.begin.life, self.removed_to);
-                        Record::Removed(Removed { life, file }).append(&mut self.block.records);
+                        let (incarnation, file) = (self.begin.incarnation, self.removed_to);
+                        AuditRecord::Removed(Removed { incarnation, file })
+                            .append(&mut self.block.records);
                     }
                     // Repeat the cluster state, so that each file is readable on its own.
                     if let Some(state) = self.state.clone() {
-                        Record::State(state).append(&mut self.block.records);
+                        AuditRecord::State(state).append(&mut self.block.records);
                     }
                 }
                 Err(error) => {
@@ -296,7 +306,7 @@ impl Writer {
         }
         self.block.is_begun = true;
         if let Some(gap) = self.gap.take() {
-            Record::Gap(gap).append(&mut self.block.records);
+            AuditRecord::Gap(gap).append(&mut self.block.records);
             self.block.gap = Some(gap);
         }
         true
@@ -310,14 +320,14 @@ impl Writer {
         let next = PendingBlock { from_ns: now_ns, ..PendingBlock::default() };
         let block = std::mem::replace(&mut self.block, next);
         let wall_ns = (self.clocks.wall_ns)();
-        let span = Span { from_ns: block.from_ns, until_ns: now_ns, wall_ns };
+        let span = SpanRecord { from_ns: block.from_ns, until_ns: now_ns, wall_ns };
         let mut records = Vec::with_capacity(block.records.len() + 32);
-        Record::Span(span).append(&mut records);
+        AuditRecord::Span(span).append(&mut records);
         records.extend_from_slice(&block.records);
         let mut bytes = Vec::with_capacity(records.len() + 8);
         append_block(&mut bytes, &records);
         match self.files.write(&bytes) {
-            Ok(()) => AuditCounters::add(&self.tail.counts.recorded, block.spends),
+            Ok(()) => AuditCounters::add(&self.receiver.counts.recorded, block.spends),
             Err(error) => {
                 self.fail(now_ns, &error);
                 if let Some(gap) = block.gap {
@@ -330,11 +340,11 @@ impl Writer {
                 self.state = None;
             }
         }
-        self.tail.counts.bytes.store(self.files.bytes(), Ordering::Relaxed);
+        self.receiver.counts.bytes.store(self.files.bytes(), Ordering::Relaxed);
     }
 
     fn lose(&mut self, gap: Gap) {
-        AuditCounters::add(&self.tail.counts.unwritten, gap.spends);
+        AuditCounters::add(&self.receiver.counts.unwritten, gap.spends);
         self.widen_gap(gap.from_ns, gap.until_ns, gap.spends);
     }
 
@@ -349,7 +359,7 @@ impl Writer {
 
     fn fail(&mut self, now_ns: u64, error: &io::Error) {
         self.retry_at_ns = now_ns.saturating_add(RETRY_AFTER_NS);
-        AuditCounters::add(&self.tail.counts.failures, 1);
+        AuditCounters::add(&self.receiver.counts.failures, 1);
         if self.throttle.pass(now_ns).is_some() {
             tracing::warn!(
                 %error,
@@ -360,7 +370,7 @@ impl Writer {
 }
 
 /// Returns the definitions of the rules in `plan`, by slot.
-fn limit_records(plan: &Plan) -> Vec<Option<Record>> {
+fn limit_records(plan: &Plan) -> Vec<Option<AuditRecord>> {
     let mut records = Vec::new();
     for rule in plan.rules() {
         let slot = usize::from(rule.slot());
@@ -373,7 +383,7 @@ fn limit_records(plan: &Plan) -> Vec<Option<Record>> {
 }
 
 /// Returns the definition of `rule`, or `None` if it counts nothing.
-fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<Record> {
+fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
     let slot = rule.slot();
     let (id, name) = (rule.id(), rule.name().to_owned());
     // The rule for per-request limits has no entry in the configuration.
@@ -384,7 +394,16 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<Record> {
         Quota::Deny | Quota::Unlimited => return None,
         Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
             let Rate { count, period_ns } = rate;
-            Record::Limit(LimitRecord { slot, id, count, period_ns, burst, shadow, fast, name })
+            AuditRecord::Limit(LimitRecord {
+                slot,
+                id,
+                count,
+                period_ns,
+                burst,
+                shadow,
+                fast,
+                name,
+            })
         }
         Quota::FixedWindow { .. }
         | Quota::SlidingWindow { .. }
@@ -392,7 +411,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<Record> {
         | Quota::Carried => {
             let algorithm =
                 rule.quota().algorithm().expect("a counting quota has an algorithm").to_owned();
-            Record::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
+            AuditRecord::Other(OtherRecord { slot, id, shadow, fast, algorithm, name })
         }
     })
 }

@@ -7,12 +7,12 @@ use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::value::{show_rate, show_time};
 use super::worst_found;
+use crate::ceiling::ClusterProfile;
 use crate::node::DEFAULT_MAX_WAIT;
-use crate::proof::Surroundings;
 
 /// Facts about a cluster that a running node knows and the file does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Measured {
+pub struct ClusterMeasurement {
     /// Name of the node.
     pub node: String,
     /// The number of members, the node included.
@@ -29,18 +29,21 @@ pub(super) enum Deployment<'c> {
     /// A cluster whose size neither the file nor a running node has given.
     UnknownSize(&'c ClusterConfig),
     /// A cluster of known size.
-    Cluster(&'c ClusterConfig, Surroundings),
+    Cluster(&'c ClusterConfig, ClusterProfile),
 }
 
 impl<'c> Deployment<'c> {
     /// Prefers the size that a running node `measured` to the size in the file.
-    pub(super) fn new(cluster: Option<&'c ClusterConfig>, measured: Option<&Measured>) -> Self {
+    pub(super) fn new(
+        cluster: Option<&'c ClusterConfig>,
+        measured: Option<&ClusterMeasurement>,
+    ) -> Self {
         let Some(cluster) = cluster else { return Self::Standalone };
         let members = measured.map(|measured| measured.members).or(cluster.expected_members());
         members.map_or(Self::UnknownSize(cluster), |members| {
             let round_trip_us = measured.and_then(|measured| measured.round_trip_us);
             let sync_interval_ns = cluster.sync_interval_ns();
-            Self::Cluster(cluster, Surroundings { members, sync_interval_ns, round_trip_us })
+            Self::Cluster(cluster, ClusterProfile { members, sync_interval_ns, round_trip_us })
         })
     }
 
@@ -52,7 +55,7 @@ impl<'c> Deployment<'c> {
     }
 
     /// States the assumptions behind the bounds. Empty unless this is a cluster of known size.
-    pub(super) fn describe_assumptions(&self, measured: Option<&Measured>) -> String {
+    pub(super) fn describe_assumptions(&self, measured: Option<&ClusterMeasurement>) -> String {
         let Self::Cluster(cluster, profile) = self else { return String::new() };
         let source = match measured {
             Some(measured) => format!("as node {} counts them", quoted(&measured.node)),
@@ -192,7 +195,7 @@ fn describe_window(deployment: &Deployment<'_>, quota: &Quota) -> Vec<(&'static 
 
 /// Describes the worst overshoot found, in the format of [`describe_accuracy`].
 fn describe_found(
-    profile: &Surroundings,
+    profile: &ClusterProfile,
     accuracy: Accuracy,
     burst: u64,
     is_short: bool,
@@ -216,8 +219,8 @@ mod tests {
     const HUNDRED_PER_HOUR: Quota =
         Quota::TokenBucket { rate: Rate { count: 100, period_ns: 3_600_000_000_000 }, burst: 100 };
 
-    fn measured(round_trip_us: Option<u64>) -> Measured {
-        Measured { node: "a".into(), members: 3, round_trip_us }
+    fn measured(round_trip_us: Option<u64>) -> ClusterMeasurement {
+        ClusterMeasurement { node: "a".into(), members: 3, round_trip_us }
     }
 
     fn render(deployment: &Deployment<'_>, limit: &Limit, is_short: bool) -> String {

@@ -11,8 +11,8 @@ use super::listen::replace_node;
 use super::section::ConfigSection;
 use super::value::parse_size;
 use crate::audit::{
-    AuditSettings, DEFAULT_MAX_BYTES, DEFAULT_SAMPLE, MAX_BYTES_MAX, MAX_BYTES_MIN, SAMPLE_MAX,
-    Sample,
+    AuditSettings, DEFAULT_MAX_BYTES, DEFAULT_SAMPLE, KeySample, MAX_BYTES_MAX, MAX_BYTES_MIN,
+    SAMPLE_MAX,
 };
 
 const DEFAULT_DIR: &str = "audit";
@@ -34,16 +34,16 @@ pub(super) fn read_audit(
     section.finish(problems);
     AuditSettings {
         dir: folder.join(dir.unwrap_or_else(|| PathBuf::from(DEFAULT_DIR))),
-        sample: sample.unwrap_or_else(|| Sample::one_in(DEFAULT_SAMPLE)),
+        sample: sample.unwrap_or_else(|| KeySample::one_in(DEFAULT_SAMPLE)),
         max_bytes: max_bytes.map_or(DEFAULT_MAX_BYTES, Spanned::into_inner),
     }
 }
 
 /// Parses a fraction such as `1/64`, which samples one key in 64.
-fn parse_sample(text: &str) -> Result<Sample, String> {
+fn parse_sample(text: &str) -> Result<KeySample, String> {
     let one_in = text.strip_prefix("1/").filter(|digits| !digits.starts_with(['+', '0']));
     match one_in.and_then(|digits| digits.parse().ok()) {
-        Some(one_in) if one_in <= SAMPLE_MAX => Ok(Sample::one_in(one_in)),
+        Some(one_in) if one_in <= SAMPLE_MAX => Ok(KeySample::one_in(one_in)),
         _ => Err(format!(
             "{} is not a valid sampling rate; write `1/1`, which is every key, to `1/{SAMPLE_MAX}`",
             quoted(text)

@@ -16,7 +16,7 @@ use super::envoy::read_mappings;
 use super::error::{ConfigErrors, LineIndex, Problems, SourceSpan, quoted};
 use super::headers::read_headers;
 use super::limits::{LimitSettings, ParsedLimit, read_limits, report_plan_error};
-use super::listen::{Listen, Node, RawListen};
+use super::listen::{HostContext, Listen, RawListen};
 use super::lists::read_lists;
 use super::paths::{infer_paths, read_paths};
 use super::section::ConfigSection;
@@ -25,7 +25,7 @@ use super::share::RegionShare;
 use super::value::{check_name, parse_size};
 use super::warnings;
 use crate::audit::AuditSettings;
-use crate::listener::envoy::mapping::Mappings;
+use crate::listener::envoy::mapping::DescriptorMappings;
 use crate::listener::http::Dialects;
 use crate::path::Paths;
 
@@ -60,7 +60,7 @@ pub struct Config {
     /// The audit settings. `None` means that the audit is off.
     pub audit: Option<AuditSettings>,
     /// The mappings from Envoy descriptors to checks.
-    pub envoy: Mappings,
+    pub envoy: DescriptorMappings,
     /// The file with the token for remote operator commands. `None` disables those commands.
     pub admin: Option<PathBuf>,
     /// Whether logs show raw keys instead of hashes.
@@ -110,7 +110,7 @@ impl Default for MemoryConfig {
 /// # Errors
 /// Returns all errors in the file, up to [`ERRORS_MAX`](super::ERRORS_MAX). No input causes a
 /// panic.
-pub fn parse(bytes: &[u8], file: &Path, node: &Node) -> Result<Config, ConfigErrors> {
+pub fn parse(bytes: &[u8], file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
     if bytes.len() > FILE_BYTES_MAX {
         let message = format!(
             "the file is larger than {} MiB; is it a configuration of rlnode?",
@@ -159,7 +159,7 @@ fn report_syntax_error(error: &toml::de::Error, text: &str, problems: &mut Probl
 fn read(
     root: &DeTable<'_>,
     file: &Path,
-    node: &Node,
+    node: &HostContext,
     lines: &LineIndex<'_>,
     problems: &mut Problems,
 ) -> Option<Config> {
@@ -276,7 +276,7 @@ fn settings(read: &ParsedLimit, lines: &LineIndex<'_>) -> LimitSettings {
 fn read_listen_and_cluster(
     top: &mut ConfigSection<'_, '_>,
     file: &Path,
-    node: &Node,
+    node: &HostContext,
     problems: &mut Problems,
 ) -> (Listen, Option<ClusterConfig>) {
     let folder = file.parent().unwrap_or(Path::new(""));

@@ -402,7 +402,7 @@ fn to_ns(duration: Duration) -> u64 {
 mod tests {
     use client::Environment;
 
-    use super::super::{Config, Node, parse};
+    use super::super::{Config, HostContext, parse};
     use super::*;
 
     const LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
@@ -411,7 +411,7 @@ mod tests {
     const TLS: &str = "tls = { ca = \"ca.pem\", cert = \"{node}.pem\", key = \"{node}.key\" }\n";
 
     fn read_as(node: &str, text: &str) -> Result<Config, String> {
-        let node = Node { name: node.into(), environment: Environment::default() };
+        let node = HostContext { name: node.into(), environment: Environment::default() };
         parse(text.as_bytes(), Path::new("/etc/rlnode/c.toml"), &node).map_err(|e| e.to_string())
     }
 

@@ -5,15 +5,17 @@ use toml::Spanned;
 
 use super::error::{Problems, SourceSpan, quoted};
 use super::section::ConfigSection;
-use crate::listener::envoy::mapping::{MAPPINGS_MAX, Mapping, Mappings, Template};
-use crate::listener::envoy::values::{VALUES_BYTES_MAX, Values};
+use crate::listener::envoy::mapping::{
+    DescriptorMapping, DescriptorMappings, MAPPINGS_MAX, Template,
+};
+use crate::listener::envoy::values::{VALUES_BYTES_MAX, ValuePattern};
 
 /// Reads every `[[envoy]]`.
 pub(super) fn read_mappings(
     sections: Vec<ConfigSection<'_, '_>>,
     problems: &mut Problems,
-) -> Mappings {
-    let mut read: Vec<(Mapping, SourceSpan)> = Vec::new();
+) -> DescriptorMappings {
+    let mut read: Vec<(DescriptorMapping, SourceSpan)> = Vec::new();
     for section in sections {
         let span = section.span().clone();
         if read.len() >= MAPPINGS_MAX {
@@ -30,10 +32,13 @@ pub(super) fn read_mappings(
         }
         read.push((mapping, span));
     }
-    Mappings(read.into_iter().map(|(mapping, _)| mapping).collect())
+    DescriptorMappings(read.into_iter().map(|(mapping, _)| mapping).collect())
 }
 
-fn read_mapping(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> Option<Mapping> {
+fn read_mapping(
+    mut section: ConfigSection<'_, '_>,
+    problems: &mut Problems,
+) -> Option<DescriptorMapping> {
     let domain = section.take_string("domain", problems).map(|it| it.into_inner().to_owned());
     let descriptor = read_descriptor(&mut section, problems);
     let key = section.take_parsed("key", Template::parse, problems);
@@ -50,7 +55,7 @@ fn read_mapping(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> 
     let whole = section.span().clone();
     section.finish(problems);
     let (descriptor, key) = (descriptor?, key?.into_inner());
-    let mapping = Mapping {
+    let mapping = DescriptorMapping {
         domain,
         descriptor,
         key,
@@ -75,7 +80,7 @@ fn read_mapping(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> 
 fn read_descriptor(
     section: &mut ConfigSection<'_, '_>,
     problems: &mut Problems,
-) -> Option<Vec<(String, Values)>> {
+) -> Option<Vec<(String, ValuePattern)>> {
     let Some(written) = section.take_strings("descriptor", problems) else {
         if !section.has("descriptor") {
             let message = "the mapping has no `descriptor`; write `descriptor = [\"ENTRY\"]`";
@@ -83,7 +88,7 @@ fn read_descriptor(
         }
         return None;
     };
-    let mut entries: Vec<(String, Values)> = Vec::new();
+    let mut entries: Vec<(String, ValuePattern)> = Vec::new();
     for text in &written {
         let (name, values) = match text.get_ref().split_once('=') {
             Some((name, values)) => (name, Some(values)),
@@ -99,7 +104,7 @@ fn read_descriptor(
             problems.add(&text.span(), message);
             return None;
         }
-        entries.push((name.to_owned(), values.map_or(Values::Any, Values::parse)));
+        entries.push((name.to_owned(), values.map_or(ValuePattern::Any, ValuePattern::parse)));
     }
     Some(entries)
 }

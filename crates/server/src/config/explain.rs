@@ -9,7 +9,7 @@ use limiter::{
     WhenIsolated, Window,
 };
 
-use super::accuracy::{self, Deployment, Measured, describe_mode};
+use super::accuracy::{self, ClusterMeasurement, Deployment, describe_mode};
 use super::checked::Config;
 use super::cluster::ClusterConfig;
 use super::error::quoted;
@@ -72,7 +72,7 @@ pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLi
 pub fn explain_measured(
     config: &Config,
     limit: Option<&str>,
-    measured: Option<&Measured>,
+    measured: Option<&ClusterMeasurement>,
 ) -> Result<String, UnknownLimit> {
     let deployment = Deployment::new(config.cluster.as_ref(), measured);
     let is_short = limit.is_none();
@@ -404,7 +404,7 @@ mod tests {
 
     use client::Environment;
 
-    use super::super::{Node, parse};
+    use super::super::{HostContext, parse};
     use super::*;
 
     const FILE: &str = r#"
@@ -437,7 +437,7 @@ when_isolated = "allow"
 "#;
 
     fn config() -> Config {
-        let node = Node { name: "a".into(), environment: Environment::default() };
+        let node = HostContext { name: "a".into(), environment: Environment::default() };
         parse(FILE.as_bytes(), Path::new("c.toml"), &node).unwrap_or_else(|e| panic!("{e}"))
     }
 
@@ -554,7 +554,7 @@ limit `login` (line 19)
             "{FILE}\n[cluster]\nname = \"edge\"\nlisten = \"127.0.0.1:7401\"\n\
              peers = [\"edge-1:7401\", \"edge-2:7401\"]\n{tls}\n"
         );
-        let node = Node { name: "a".into(), environment: Environment::default() };
+        let node = HostContext { name: "a".into(), environment: Environment::default() };
         let config = parse(file.as_bytes(), Path::new("c.toml"), &node);
         let config = config.unwrap_or_else(|e| panic!("{e}"));
         let words = explain(&config, None).expect("an explanation");

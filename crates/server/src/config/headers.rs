@@ -24,9 +24,9 @@ pub(super) fn read_headers(top: &mut ConfigSection<'_, '_>, problems: &mut Probl
             Some(dialect) if dialects.has(dialect) => {
                 format!("`headers` has `{text}` twice; drop one")
             }
-            Some(dialect) if dialects.has(dialect.rival()) => format!(
+            Some(dialect) if dialects.has(dialect.conflicting()) => format!(
                 "`{text}` and `{}` give the same headers another meaning; choose one",
-                dialect.rival().as_str()
+                dialect.conflicting().as_str()
             ),
             Some(dialect) => {
                 dialects = dialects.with(dialect);
@@ -45,10 +45,10 @@ mod tests {
     use client::Environment;
 
     use super::*;
-    use crate::config::{Node, parse};
+    use crate::config::{HostContext, parse};
 
     fn read(line: &str) -> Result<Dialects, String> {
-        let node = Node { name: "n".to_owned(), environment: Environment::default() };
+        let node = HostContext { name: "n".to_owned(), environment: Environment::default() };
         let text = format!("{line}\n[[limit]]\nname = \"a\"\nrate = \"1/s\"\n");
         let config = parse(text.as_bytes(), Path::new("f.toml"), &node);
         config.map(|config| config.headers).map_err(|errors| errors.to_string())
@@ -63,7 +63,7 @@ mod tests {
         for dialect in Dialect::ALL {
             let line = format!("headers = \"{}\"", dialect.as_str());
             assert_eq!(read(&line), Ok(Dialects::NONE.with(dialect)));
-            assert_eq!(dialect.rival().rival(), dialect);
+            assert_eq!(dialect.conflicting().conflicting(), dialect);
         }
     }
 

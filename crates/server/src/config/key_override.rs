@@ -8,7 +8,7 @@ use super::window::{WindowLimit, WindowPeriod, parse_window_limit, show_calendar
 /// The parameters of an operator's override. Exactly one of `rate`, `limit`, `deny` and `unlimited`
 /// must be set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Exception<'t> {
+pub struct OverrideParameters<'t> {
     /// A rate such as `10/s`, for a token or leaky bucket.
     pub rate: Option<&'t str>,
     /// The burst that goes with `rate`. `None` means the rate's count.
@@ -21,7 +21,7 @@ pub struct Exception<'t> {
     pub unlimited: bool,
 }
 
-impl Exception<'_> {
+impl OverrideParameters<'_> {
     /// Builds the quota that replaces `base`, with the same algorithm. A `base` that counts nothing
     /// is treated as a token bucket.
     ///
@@ -73,7 +73,7 @@ impl Exception<'_> {
 }
 
 /// Formats `quota` as an operator writes it: `100/s burst 500`, `3 per 1h`, `deny`.
-pub fn exception_in_words(quota: &Quota) -> String {
+pub fn describe_override(quota: &Quota) -> String {
     let time = |ns: u64| show_time(u128::from(ns), 1).replace(' ', "");
     let per = |limit: u64, ns: u64| format!("{limit} per {}", time(ns));
     match quota {
@@ -156,12 +156,12 @@ mod tests {
     const RATE: Rate = Rate { count: 10, period_ns: 1_000_000_000 };
     const BUCKET: Quota = Quota::TokenBucket { rate: RATE, burst: 100 };
 
-    fn rate(text: &str) -> Exception<'_> {
-        Exception { rate: Some(text), ..Exception::default() }
+    fn rate(text: &str) -> OverrideParameters<'_> {
+        OverrideParameters { rate: Some(text), ..OverrideParameters::default() }
     }
 
-    fn limit(text: &str) -> Exception<'_> {
-        Exception { limit: Some(text), ..Exception::default() }
+    fn limit(text: &str) -> OverrideParameters<'_> {
+        OverrideParameters { limit: Some(text), ..OverrideParameters::default() }
     }
 
     #[test]
@@ -170,7 +170,7 @@ mod tests {
         let five = Rate { count: 5, ..RATE };
         assert_eq!(rate("5/s").quota(&BUCKET), Ok(Quota::TokenBucket { rate: five, burst: 5 }));
         assert_eq!(
-            Exception { burst: Some(7), ..rate("5/s") }.quota(&leaky),
+            OverrideParameters { burst: Some(7), ..rate("5/s") }.quota(&leaky),
             Ok(Quota::LeakyBucket { rate: five, burst: 7, queue: true })
         );
         let log = Quota::SlidingLog { limit: 1, period_ns: 1 };
@@ -185,9 +185,9 @@ mod tests {
             limit("5 per calendar-week").quota(&week),
             Ok(Quota::FixedWindow { limit: 5, window: Window::Calendar(calendar(span)) })
         );
-        let deny = Exception { deny: true, ..Exception::default() };
+        let deny = OverrideParameters { deny: true, ..OverrideParameters::default() };
         assert_eq!(deny.quota(&log), Ok(Quota::Deny));
-        let unlimited = Exception { unlimited: true, ..Exception::default() };
+        let unlimited = OverrideParameters { unlimited: true, ..OverrideParameters::default() };
         assert_eq!(unlimited.quota(&BUCKET), Ok(Quota::Unlimited));
     }
 
@@ -196,10 +196,10 @@ mod tests {
         let window = Quota::SlidingWindow { limit: 1, period_ns: 1_000_000 };
         let log = Quota::SlidingLog { limit: 1, period_ns: 1 };
         for (exception, base, why) in [
-            (Exception::default(), &BUCKET, "has no quota"),
-            (Exception { deny: true, ..rate("5/s") }, &BUCKET, "only one"),
-            (Exception { burst: Some(1), ..limit("5 per 1s") }, &window, "without a rate"),
-            (Exception { burst: Some(0), ..rate("5/s") }, &BUCKET, "burst of 0"),
+            (OverrideParameters::default(), &BUCKET, "has no quota"),
+            (OverrideParameters { deny: true, ..rate("5/s") }, &BUCKET, "only one"),
+            (OverrideParameters { burst: Some(1), ..limit("5 per 1s") }, &window, "without a rate"),
+            (OverrideParameters { burst: Some(0), ..rate("5/s") }, &BUCKET, "burst of 0"),
             (rate("5/s"), &window, "is a `sliding-window`"),
             (rate("5"), &BUCKET, "write it like"),
             (limit("5 per 1s"), &BUCKET, "is a bucket"),

@@ -36,7 +36,7 @@ const GROUP_READ_WRITE: u32 = 0o060;
 
 /// The node for which a file is parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
+pub struct HostContext {
     /// Name of this node: 1 to [`NODE_NAME_BYTES_MAX`](super::NODE_NAME_BYTES_MAX) letters,
     /// digits, `.`, `_` and `-`, the first a letter or digit.
     pub name: String,

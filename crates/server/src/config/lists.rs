@@ -92,12 +92,12 @@ mod tests {
 
     use client::Environment;
 
-    use super::super::{Config, ConfigErrors, Node, explain, parse};
+    use super::super::{Config, ConfigErrors, HostContext, explain, parse};
 
     const LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
 
     fn read(lists: &str) -> Result<Config, ConfigErrors> {
-        let node = Node { name: "edge-1".to_owned(), environment: Environment::default() };
+        let node = HostContext { name: "edge-1".to_owned(), environment: Environment::default() };
         parse(format!("{lists}{LIMIT}").as_bytes(), Path::new("f.toml"), &node)
     }
 
@@ -142,13 +142,13 @@ mod tests {
     fn rejects_invalid_networks_with_a_hint() {
         let refused = |ip: &str| only_error(&format!("[ban]\nips = [\"192.0.2.1\",\n\"{ip}\"]\n"));
         for (ip, why) in [
-            ("10.1.2.3/8", "has bits that do not count; write `10.0.0.0/8`"),
+            ("10.1.2.3/8", "has host bits set; write `10.0.0.0/8`"),
             ("2001:db8::1/32", "write `2001:db8::/32`"),
             ("10.0.0.0/33", "0 to 32 bits"),
             ("10.0.0.0/+8", "0 to 32 bits"),
-            ("10.0.0", "is no address and no network"),
-            ("example.com", "is no address and no network"),
-            ("", "is no address and no network"),
+            ("10.0.0", "is not an address or a network"),
+            ("example.com", "is not an address or a network"),
+            ("", "is not an address or a network"),
             ("::ffff:0.0.0.0/95", "is wider than the IPv4 addresses"),
         ] {
             let (line, _, message) = refused(ip);

@@ -35,7 +35,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub use accuracy::Measured;
+pub use accuracy::ClusterMeasurement;
 pub use checked::{
     Config, DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
     parse,
@@ -43,10 +43,10 @@ pub use checked::{
 pub use cluster::{ClusterConfig, MEMBERS_MAX};
 pub use error::{ConfigError, ConfigErrors, ERRORS_MAX};
 pub use explain::{UnknownLimit, explain, explain_measured};
-pub use key_override::{Exception, exception_in_words, parse_time};
+pub use key_override::{OverrideParameters, describe_override, parse_time};
 pub use limits::LimitSettings;
 pub use listen::{
-    ADDRESSES_MAX, DEFAULT_HTTP, DEFAULT_UDP, DEFAULT_UNIX_MODE, Listen, Node, UnixSocket,
+    ADDRESSES_MAX, DEFAULT_HTTP, DEFAULT_UDP, DEFAULT_UNIX_MODE, HostContext, Listen, UnixSocket,
 };
 pub use share::{PARTS_MAX, RegionShare};
 pub use value::{NODE_NAME_BYTES_MAX, is_node_name, parse_rate, show_rate};
@@ -59,7 +59,7 @@ pub const FILE_BYTES_MAX: usize = 4 << 20;
 ///
 /// # Errors
 /// Fails if the file is unreadable, larger than [`FILE_BYTES_MAX`], or invalid; see [`parse`].
-pub fn load(file: &Path, node: &Node) -> Result<Config, ConfigErrors> {
+pub fn load(file: &Path, node: &HostContext) -> Result<Config, ConfigErrors> {
     parse(&read(file)?, file, node)
 }
 

@@ -4,7 +4,7 @@ use limiter::{Plan, Selector};
 
 use super::error::{Problems, quoted};
 use super::section::ConfigSection;
-use crate::listener::envoy::mapping::Mappings;
+use crate::listener::envoy::mapping::DescriptorMappings;
 use crate::path::{Paths, normal_pattern};
 
 /// Reads `paths`, if it is set.
@@ -19,7 +19,7 @@ pub(super) fn read_paths(
 /// Chooses the mode for a file that does not set `paths`. A file with a path that is not normalised
 /// was written for paths as sent. It keeps that mode, with a warning, so that its limits still
 /// match.
-pub(super) fn infer_paths(plan: &Plan, envoy: &Mappings) -> (Paths, Option<String>) {
+pub(super) fn infer_paths(plan: &Plan, envoy: &DescriptorMappings) -> (Paths, Option<String>) {
     let selectors = plan.limits().iter().flat_map(|limit| {
         let overrides = limit.overrides.iter().map(|it| &it.selector);
         std::iter::once(&limit.selector).chain(overrides)

@@ -131,7 +131,7 @@ const CLUSTER_LINES: [&str; 4] = [
     "tls = { ca = \"ca.pem\", cert = \"{node}.pem\", key = \"{node}.key\" }",
 ];
 
-fn node(name: &str) -> Node {
+fn node(name: &str) -> HostContext {
     let environment = client::Environment {
         address: None,
         runtime_directory: None,
@@ -139,7 +139,7 @@ fn node(name: &str) -> Node {
         temporary_directory: "/tmp".into(),
         user_id: 1000,
     };
-    Node { name: name.into(), environment }
+    HostContext { name: name.into(), environment }
 }
 
 fn read(text: &str) -> Result<Config, ConfigErrors> {

@@ -10,9 +10,9 @@ use limiter::{Accuracy, Plan, Quota, Selector, Window, endpoint_elsewhere};
 use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::value::{show_rate, show_time};
-use crate::listener::envoy::mapping::Mappings;
+use crate::ceiling::ClusterProfile;
+use crate::listener::envoy::mapping::DescriptorMappings;
 use crate::path::{Paths, normal_pattern};
-use crate::proof::Surroundings;
 
 /// The most warnings of one kind to show. The rest are counted.
 const WARNINGS_MAX: usize = 20;
@@ -21,7 +21,7 @@ const WARNINGS_MAX: usize = 20;
 pub(super) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let Some(members) = cluster.expected_members() else { return Vec::new() };
     let sync_interval_ns = cluster.sync_interval_ns();
-    let profile = Surroundings { members, sync_interval_ns, round_trip_us: None };
+    let profile = ClusterProfile { members, sync_interval_ns, round_trip_us: None };
     let all = plan.rules().iter().flat_map(|rule| {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
@@ -31,7 +31,7 @@ pub(super) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
 }
 
 /// Warns about the paths in `plan` and `envoy`.
-pub(super) fn for_paths(paths: Paths, plan: &Plan, envoy: &Mappings) -> Vec<String> {
+pub(super) fn for_paths(paths: Paths, plan: &Plan, envoy: &DescriptorMappings) -> Vec<String> {
     let limit_warnings = plan.rules().iter().filter_map(|rule| {
         let (at, limit) = (rule.at(), plan.limits().get(rule.at().limit)?);
         let selector = match at.override_index {
@@ -97,7 +97,7 @@ pub(super) fn for_rule(
     name: &str,
     quota: &Quota,
     accuracy: Accuracy,
-    profile: &Surroundings,
+    profile: &ClusterProfile,
 ) -> Vec<String> {
     let Some(Capacity { word, units, full_ns }) = Capacity::of(quota) else { return Vec::new() };
     let members = profile.members as u64;
@@ -154,7 +154,7 @@ fn for_fast_refill(
     quota: &Quota,
     units: u64,
     (full_ns, divisor): (u128, u128),
-    profile: &Surroundings,
+    profile: &ClusterProfile,
 ) -> Option<String> {
     let interval_ns = u128::from(profile.sync_interval_ns);
     if full_ns >= divisor.saturating_mul(interval_ns) {
@@ -190,8 +190,8 @@ mod tests {
     use super::*;
     use crate::config::tests::cluster;
 
-    const FIVE: Surroundings =
-        Surroundings { members: 5, sync_interval_ns: 200_000_000, round_trip_us: None };
+    const FIVE: ClusterProfile =
+        ClusterProfile { members: 5, sync_interval_ns: 200_000_000, round_trip_us: None };
 
     fn bucket(burst: u64, per_s: u64) -> Quota {
         Quota::TokenBucket { rate: Rate { count: per_s, period_ns: 1_000_000_000 }, burst }
@@ -215,7 +215,7 @@ mod tests {
              \"balanced\"`, which waits for the peers, or raise `burst` to 10 or more"
         );
         assert_eq!(warnings(10, 1, Accuracy::Fast), Vec::<String>::new());
-        let alone = Surroundings { members: 1, ..FIVE };
+        let alone = ClusterProfile { members: 1, ..FIVE };
         assert!(for_rule("a", &bucket(1, 1), Accuracy::Fast, &alone).is_empty());
         assert!(for_rule("a", &Quota::Deny, Accuracy::Fast, &FIVE).is_empty());
     }

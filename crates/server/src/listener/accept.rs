@@ -15,7 +15,7 @@ use super::CONNECTIONS_MAX;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
-use crate::shutdown::{FINISH, Phase, Shutdown};
+use crate::shutdown::{FINISH, Shutdown, ShutdownPhase};
 
 /// Operators filter the log by this name, so it does not follow the module path.
 const LOG_TARGET: &str = "rlnode::endpoint::accept";
@@ -62,7 +62,7 @@ impl Accept for TcpListener {
     }
 }
 
-/// Accepts connections and runs `serve` for each until the shutdown reaches [`Phase::Closing`].
+/// Accepts connections and runs `serve` for each until the shutdown reaches [`ShutdownPhase::Closing`].
 /// Then waits at most [`FINISH`] for them to end.
 pub(super) async fn serve_connections<L, F>(
     socket: L,
@@ -92,7 +92,7 @@ pub(super) async fn serve_connections<L, F>(
     };
     loop {
         tokio::select! {
-            () = shutdown.reached(Phase::Closing) => break,
+            () = shutdown.reached(ShutdownPhase::Closing) => break,
             accepted = socket.accept() => match accepted {
                 Ok(connection) => open(&mut connections, connection),
                 Err(error) => recover(error, kind, &node, &throttle).await,
@@ -216,7 +216,7 @@ mod tests {
             result: |i| (i < CONNECTIONS_MAX + 3).then_some(Ok(())),
         };
         let serve = |(), _node, mut shutdown: Shutdown| async move {
-            shutdown.reached(Phase::Closing).await;
+            shutdown.reached(ShutdownPhase::Closing).await;
         };
         let served =
             serve_connections(socket, ListenerKind::Stream, Arc::clone(&node), shutdown, serve);
@@ -224,7 +224,7 @@ mod tests {
             while accepted.load(Ordering::Relaxed) < CONNECTIONS_MAX + 3 {
                 tokio::task::yield_now().await;
             }
-            stop.advance(Phase::Closing);
+            stop.advance(ShutdownPhase::Closing);
         };
         tokio::join!(served, stopped);
         let counters = node.counters();
@@ -262,13 +262,16 @@ mod tests {
             // Fifty failures take fifty pauses. The connection is served within a second after
             // them.
             let pauses = PAUSE_AFTER_FAILURE * u32::try_from(FAILURES).expect("a small number");
-            let wait =
-                timeout(pauses - PAUSE_AFTER_FAILURE / 2, own_shutdown.reached(Phase::Closing));
+            let wait = timeout(
+                pauses - PAUSE_AFTER_FAILURE / 2,
+                own_shutdown.reached(ShutdownPhase::Closing),
+            );
             assert!(wait.await.is_err());
             assert!(accepted.load(Ordering::Relaxed) <= FAILURES);
-            let wait = timeout(Duration::from_secs(1), own_shutdown.reached(Phase::Closing));
+            let wait =
+                timeout(Duration::from_secs(1), own_shutdown.reached(ShutdownPhase::Closing));
             assert!(wait.await.is_err());
-            stop.advance(Phase::Closing);
+            stop.advance(ShutdownPhase::Closing);
         });
         served.await;
         task.await.expect("no panic");
@@ -293,7 +296,7 @@ mod tests {
             while node.counters().connections_open(ListenerKind::Http) == 0 {
                 tokio::task::yield_now().await;
             }
-            stop.advance(Phase::Closing);
+            stop.advance(ShutdownPhase::Closing);
         };
         tokio::join!(served, stopped);
         assert_eq!(node.counters().connections_open(ListenerKind::Http), 0);

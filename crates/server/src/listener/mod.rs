@@ -37,7 +37,7 @@ pub const CONNECTIONS_MAX: usize = 16_384;
 
 /// A bound socket, tagged with the protocol that it serves.
 #[derive(Debug)]
-pub enum Listener {
+pub enum BoundListener {
     /// Frames over UDP.
     Udp {
         /// The socket.
@@ -63,7 +63,7 @@ pub enum Listener {
     EnvoyUnix(UnixListener),
 }
 
-impl Listener {
+impl BoundListener {
     /// Serves the socket until the shutdown closes it and all received requests are answered.
     pub async fn serve(self, node: Arc<Node>, shutdown: Shutdown) {
         match self {

@@ -17,17 +17,17 @@ use tokio::net::{UnixListener, UnixStream};
 use super::accept::serve_connections;
 use super::has_disconnected;
 use super::timeouts::ConnectionTimeouts;
-use crate::frame::{HELD_FRAMES_MAX, LateReply};
+use crate::frame::{DEFERRED_FRAMES_MAX, DeferredReply};
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Caller, Node};
-use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
+use crate::node::{FrameOrigin, Node};
+use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 
 /// The number of messages that a connection answers before it yields to other tasks.
 const BURST: usize = 64;
 /// One byte more than the longest frame, so that an oversized message is detected.
 const MESSAGE_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
 
-const CALLER: Caller = Caller::known(ListenerKind::Seqpacket);
+const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Seqpacket);
 
 /// Serves connections until the shutdown closes them and all received messages are answered.
 /// `socket` must have the type `SOCK_SEQPACKET`.
@@ -57,7 +57,7 @@ async fn serve_connection(socket: UnixStream, node: Arc<Node>, mut shutdown: Shu
                     return;
                 }
             }
-            () = shutdown.reached(Phase::Closing) => return connection.finish().await,
+            () = shutdown.reached(ShutdownPhase::Closing) => return connection.finish().await,
         }
     }
 }
@@ -68,15 +68,15 @@ struct SeqpacketConnection<'n> {
     /// Replies that did not fit into the send buffer: at most one immediate reply, plus the
     /// deferred ones. The connection reads nothing until they are sent.
     unsent: VecDeque<Vec<u8>>,
-    /// Replies that wait for a deferred check, at most [`HELD_FRAMES_MAX`].
-    deferred: FuturesUnordered<LateReply<'n>>,
+    /// Replies that wait for a deferred check, at most [`DEFERRED_FRAMES_MAX`].
+    deferred: FuturesUnordered<DeferredReply<'n>>,
 }
 
 impl SeqpacketConnection<'_> {
     /// Waits for the socket or for a deferred reply, then sends replies or answers a burst of
     /// messages. This method is cancel safe: replies stay in `unsent` until they are sent.
     async fn progress(&mut self) -> io::Result<()> {
-        let wants_more = self.unsent.is_empty() && self.deferred.len() < HELD_FRAMES_MAX;
+        let wants_more = self.unsent.is_empty() && self.deferred.len() < DEFERRED_FRAMES_MAX;
         tokio::select! {
             biased;
             Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
@@ -91,7 +91,7 @@ impl SeqpacketConnection<'_> {
         }
         for _ in 0..BURST {
             match self.answer_message() {
-                Ok(()) if self.unsent.is_empty() && self.deferred.len() < HELD_FRAMES_MAX => {}
+                Ok(()) if self.unsent.is_empty() && self.deferred.len() < DEFERRED_FRAMES_MAX => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                     if !has_disconnected(self.socket).await {
@@ -110,7 +110,7 @@ impl SeqpacketConnection<'_> {
     async fn finish(&mut self) {
         let drain = async { while self.progress().await.is_ok() {} };
         // The timeout is the normal exit: the socket is drained by then.
-        let _ = tokio::time::timeout(LAST_LOOK, drain).await;
+        let _ = tokio::time::timeout(FINAL_READ, drain).await;
         // An error means that the client has disconnected and needs no replies.
         let _ = self.finish_deferred().await;
     }
@@ -160,7 +160,7 @@ impl SeqpacketConnection<'_> {
             let frame = &message[..length];
             let now_ns = self.node.clock().now_ns();
             // The node has already counted any error and written its error frame to `answer`.
-            if let Ok(Some(deferred)) = self.node.answer_frame(now_ns, frame, answer, CALLER) {
+            if let Ok(Some(deferred)) = self.node.answer_frame(now_ns, frame, answer, ORIGIN) {
                 self.deferred.push(deferred);
             }
             if answer.is_empty() {
@@ -185,7 +185,7 @@ mod tests {
     use wire::{RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
-    use crate::scripted::{Scripted, patient_frame};
+    use crate::scripted::{Scripted, deferrable_frame};
     use crate::shutdown::Stop;
 
     fn watched(socket: Socket) -> UnixStream {
@@ -265,7 +265,7 @@ mod tests {
         let (client, _node, stop, task) = serve_pair(10);
         send(&client, &frame(1)).await;
         send(&client, &frame(2)).await;
-        stop.advance(Phase::Closing);
+        stop.advance(ShutdownPhase::Closing);
         assert_eq!(id_of(receive(&client).await), 1);
         assert_eq!(id_of(receive(&client).await), 2);
         assert_eq!(receive(&client).await, None);
@@ -299,7 +299,7 @@ mod tests {
 
     /// Six checks of one key: the node's share covers five, and the sixth is deferred.
     fn six_checks(id: u64) -> Vec<u8> {
-        patient_frame(id, "bob", 6)
+        deferrable_frame(id, "bob", 6)
     }
 
     #[tokio::test]
@@ -320,8 +320,8 @@ mod tests {
         send(&client, &six_checks(1)).await;
         send(&client, &frame(2)).await;
         assert_eq!(id_of(receive(&client).await), 2);
-        stop.advance(Phase::Closing);
-        tokio::time::sleep(2 * LAST_LOOK).await;
+        stop.advance(ShutdownPhase::Closing);
+        tokio::time::sleep(2 * FINAL_READ).await;
         peer.acknowledge();
         assert_eq!(id_of(receive(&client).await), 1);
         task.await.expect("no panic");

@@ -13,10 +13,10 @@ use tokio::net::{UnixListener, UnixStream};
 use super::accept::serve_connections;
 use super::has_disconnected;
 use super::timeouts::ConnectionTimeouts;
-use crate::frame::{HELD_FRAMES_MAX, LateReply};
+use crate::frame::{DEFERRED_FRAMES_MAX, DeferredReply};
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Caller, Node};
-use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
+use crate::node::{FrameOrigin, Node};
+use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 
 /// The buffer space reserved for each read.
 const READ_BYTES: usize = 16 * 1024;
@@ -24,7 +24,7 @@ const READ_BYTES: usize = 16 * 1024;
 /// frames. This size plus one reply bounds the memory for a client that does not read.
 const WRITE_BYTES: usize = 64 * 1024;
 
-const CALLER: Caller = Caller::known(ListenerKind::Stream);
+const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Stream);
 
 /// Serves connections until the shutdown closes them and all received frames are answered.
 pub async fn serve(socket: UnixListener, node: Arc<Node>, shutdown: Shutdown) {
@@ -59,8 +59,8 @@ struct StreamConnection<'n> {
     input: Vec<u8>,
     /// Replies that are not written yet.
     output: Vec<u8>,
-    /// Replies that wait for a deferred check, at most [`HELD_FRAMES_MAX`].
-    deferred: FuturesUnordered<LateReply<'n>>,
+    /// Replies that wait for a deferred check, at most [`DEFERRED_FRAMES_MAX`].
+    deferred: FuturesUnordered<DeferredReply<'n>>,
     /// The client broke the framing, so the connection writes its pending replies and closes.
     is_closing: bool,
 }
@@ -81,7 +81,7 @@ impl<'n> StreamConnection<'n> {
     async fn run(mut self, mut shutdown: Shutdown) {
         let ended = tokio::select! {
             ended = self.serve() => ended,
-            () = shutdown.reached(Phase::Closing) => self.finish().await,
+            () = shutdown.reached(ShutdownPhase::Closing) => self.finish().await,
         };
         if matches!(ended, StreamCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Stream, ListenerFault::Timeout);
@@ -102,7 +102,7 @@ impl<'n> StreamConnection<'n> {
 
     /// Drains the input buffer and the socket at shutdown.
     async fn finish(&mut self) -> StreamCloseReason {
-        if let Ok(end) = tokio::time::timeout(LAST_LOOK, self.serve()).await {
+        if let Ok(end) = tokio::time::timeout(FINAL_READ, self.serve()).await {
             return end;
         }
         match self.finish_frames().await {
@@ -113,7 +113,7 @@ impl<'n> StreamConnection<'n> {
 
     /// Waits for input or for a deferred reply.
     async fn progress(&mut self) -> Result<(), StreamCloseReason> {
-        let wants_more = self.deferred.len() < HELD_FRAMES_MAX;
+        let wants_more = self.deferred.len() < DEFERRED_FRAMES_MAX;
         self.reserve_input();
         loop {
             tokio::select! {
@@ -202,7 +202,7 @@ impl<'n> StreamConnection<'n> {
             if self.output.len() >= WRITE_BYTES {
                 break InputOutcome::OutputFull;
             }
-            if self.deferred.len() >= HELD_FRAMES_MAX {
+            if self.deferred.len() >= DEFERRED_FRAMES_MAX {
                 break InputOutcome::WantsMore;
             }
             let rest = &self.input[taken..];
@@ -210,14 +210,14 @@ impl<'n> StreamConnection<'n> {
                 Ok(Some(length)) if length <= rest.len() => length,
                 Ok(_) => break InputOutcome::WantsMore,
                 Err(error) => {
-                    self.node.refuse_frame(error, rest, &mut self.output, CALLER);
+                    self.node.refuse_frame(error, rest, &mut self.output, ORIGIN);
                     self.is_closing = true;
                     continue;
                 }
             };
             let frame = &rest[..length];
             let now_ns = self.node.clock().now_ns();
-            match self.node.answer_frame(now_ns, frame, &mut self.output, CALLER) {
+            match self.node.answer_frame(now_ns, frame, &mut self.output, ORIGIN) {
                 Ok(deferred) => self.deferred.extend(deferred),
                 Err(error) => self.is_closing = error.closes_stream(),
             }
@@ -275,7 +275,7 @@ mod tests {
     use wire::{ErrorCode, RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
-    use crate::scripted::{Scripted, patient_frame};
+    use crate::scripted::{Scripted, deferrable_frame};
     use crate::shutdown::Stop;
 
     const FRAMES: u64 = 1_000;
@@ -402,7 +402,7 @@ mod tests {
     async fn shutdown_answers_received_frames_and_closes() {
         let mut served = serve_pair(10);
         served.client.write_all(&[frame(1), frame(2)].concat()).await.expect("buffer space");
-        served.stop.advance(Phase::Closing);
+        served.stop.advance(ShutdownPhase::Closing);
         assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (1, 9));
         assert_eq!(id_and_remaining(&read_frame(&mut served.client).await), (2, 8));
         assert_eq!(served.client.read(&mut [0]).await.ok(), Some(0));
@@ -442,7 +442,7 @@ mod tests {
 
     /// Six checks of one key: the node's share covers five, and the sixth is deferred.
     fn six_checks(id: u64) -> Vec<u8> {
-        patient_frame(id, "bob", 6)
+        deferrable_frame(id, "bob", 6)
     }
 
     fn id_of(frame: &[u8]) -> u64 {
@@ -494,7 +494,7 @@ mod tests {
     async fn a_connection_has_a_bounded_number_of_frames_that_wait() {
         let (node, peer) = Scripted::node(10);
         let mut served = serve_node(Arc::clone(&node));
-        let waiting = HELD_FRAMES_MAX + 6;
+        let waiting = DEFERRED_FRAMES_MAX + 6;
         let all: Vec<u8> = std::iter::once(six_checks(1))
             .chain((0..waiting).map(|_| seventh()))
             .flatten()
@@ -506,7 +506,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
         let taken = usize::try_from(node.counters().frames(ListenerKind::Stream)).expect("few");
-        assert_eq!(taken, HELD_FRAMES_MAX);
+        assert_eq!(taken, DEFERRED_FRAMES_MAX);
         peer.acknowledge();
         let mut ids = Vec::new();
         while ids.len() < waiting + 2 {

@@ -15,8 +15,8 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::net::UdpSocket;
 
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Caller, Node};
-use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
+use crate::node::{FrameOrigin, Node};
+use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 
 /// The number of datagrams that the listener answers before it yields to other tasks.
 const BURST: usize = 64;
@@ -35,15 +35,15 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 /// `is_exposed` means that other hosts can reach the socket. Source addresses can then be forged,
 /// so no reply is longer than its request.
 pub async fn serve(socket: UdpSocket, is_exposed: bool, node: Arc<Node>, mut shutdown: Shutdown) {
-    let caller = Caller { is_forgeable: is_exposed, ..Caller::known(ListenerKind::Udp) };
+    let origin = FrameOrigin { is_forgeable: is_exposed, ..FrameOrigin::known(ListenerKind::Udp) };
     let deferred = FuturesUnordered::new();
-    let mut service = UdpService { socket: &socket, node: &node, caller, deferred };
+    let mut service = UdpService { socket: &socket, node: &node, origin, deferred };
     tokio::select! {
         never = service.answer_all() => match never {},
-        () = shutdown.reached(Phase::Closing) => {}
+        () = shutdown.reached(ShutdownPhase::Closing) => {}
     }
     // The timeout is the normal exit: the socket is drained by then.
-    let _ = tokio::time::timeout(LAST_LOOK, service.answer_all()).await;
+    let _ = tokio::time::timeout(FINAL_READ, service.answer_all()).await;
     while let Some((answer, sender)) = service.deferred.next().await {
         service.send(&answer, sender);
     }
@@ -55,7 +55,7 @@ type DeferredDatagram<'n> = Pin<Box<dyn Future<Output = (Vec<u8>, SocketAddr)> +
 struct UdpService<'n> {
     socket: &'n UdpSocket,
     node: &'n Node,
-    caller: Caller,
+    origin: FrameOrigin,
     /// Replies that wait for a deferred check, at most [`DEFERRED_DATAGRAMS_MAX`].
     deferred: FuturesUnordered<DeferredDatagram<'n>>,
 }
@@ -104,10 +104,10 @@ impl UdpService<'_> {
             answer.clear();
             let frame = &datagram[..length];
             let now_ns = self.node.clock().now_ns();
-            let may_hold = self.deferred.len() < DEFERRED_DATAGRAMS_MAX;
-            let caller = Caller { may_hold, ..self.caller };
+            let may_defer = self.deferred.len() < DEFERRED_DATAGRAMS_MAX;
+            let origin = FrameOrigin { may_defer, ..self.origin };
             // The node counts any error and writes its error frame to `answer`.
-            let deferred = self.node.answer_frame(now_ns, frame, answer, caller);
+            let deferred = self.node.answer_frame(now_ns, frame, answer, origin);
             if let Ok(Some(deferred)) = deferred {
                 self.deferred.push(Box::pin(async move { (deferred.await, sender) }));
             } else if !answer.is_empty() {
@@ -147,7 +147,7 @@ mod tests {
 
     use super::*;
     use crate::labels::CheckOutcome;
-    use crate::scripted::{Scripted, patient_frame};
+    use crate::scripted::{Scripted, deferrable_frame};
     use crate::shutdown::Stop;
 
     async fn serve_loopback() -> (UdpSocket, Arc<Node>, Stop, JoinHandle<()>) {
@@ -208,7 +208,7 @@ mod tests {
         let (client, _node, stop, task) = serve_loopback().await;
         client.send(&frame(1)).await.expect("buffer space");
         client.send(&frame(2)).await.expect("buffer space");
-        stop.advance(Phase::Closing);
+        stop.advance(ShutdownPhase::Closing);
         assert_eq!(id_of_next(&client).await, 1);
         assert_eq!(id_of_next(&client).await, 2);
         task.await.expect("no panic");
@@ -216,7 +216,7 @@ mod tests {
 
     /// Six checks of one key: the node's share covers five, and the sixth is deferred.
     fn six_checks(id: u64) -> Vec<u8> {
-        patient_frame(id, "bob", 6)
+        deferrable_frame(id, "bob", 6)
     }
 
     #[tokio::test]
@@ -232,7 +232,7 @@ mod tests {
 
     /// One check that is deferred behind [`six_checks`].
     fn seventh(id: u64) -> Vec<u8> {
-        patient_frame(id, "bob", 1)
+        deferrable_frame(id, "bob", 1)
     }
 
     #[tokio::test]
@@ -250,7 +250,7 @@ mod tests {
             assert_eq!(id_of_next(&client).await, id);
         }
         let counters = node.counters();
-        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 10);
         assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 10);
         let all = 6 + DEFERRED_DATAGRAMS_MAX as u64 - 1 + 10;
         let decided = || {
@@ -262,15 +262,15 @@ mod tests {
             peer.acknowledge();
             tokio::task::yield_now().await;
         }
-        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 10);
         assert_eq!(node.limiter().counts().rules[0].units, 10);
         // The socket is below the bound again, so the sixth check is deferred and then allowed.
-        client.send(&patient_frame(7, "carol", 6)).await.expect("buffer space");
+        client.send(&deferrable_frame(7, "carol", 6)).await.expect("buffer space");
         while counters.checks(ListenerKind::Udp, CheckOutcome::Allowed) < 16 {
             peer.acknowledge();
             tokio::task::yield_now().await;
         }
-        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::HoldLimit), 10);
+        assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 10);
     }
 
     #[tokio::test]
@@ -284,8 +284,8 @@ mod tests {
             deferred.push(Box::pin(async move { (id.to_le_bytes().to_vec(), to) }));
         }
         deferred.push(Box::pin(std::future::pending()));
-        let caller = Caller::known(ListenerKind::Udp);
-        let mut service = UdpService { socket: &socket, node: &node, caller, deferred };
+        let origin = FrameOrigin::known(ListenerKind::Udp);
+        let mut service = UdpService { socket: &socket, node: &node, origin, deferred };
         socket.writable().await.expect("a socket");
         service.send_ready();
         assert_eq!(service.deferred.len(), 1);
@@ -303,8 +303,8 @@ mod tests {
         client.send(&six_checks(1)).await.expect("buffer space");
         client.send(&frame(2)).await.expect("buffer space");
         assert_eq!(id_of_next(&client).await, 2);
-        stop.advance(Phase::Closing);
-        tokio::time::sleep(2 * LAST_LOOK).await;
+        stop.advance(ShutdownPhase::Closing);
+        tokio::time::sleep(2 * FINAL_READ).await;
         peer.acknowledge();
         assert_eq!(id_of_next(&client).await, 1);
         task.await.expect("no panic");

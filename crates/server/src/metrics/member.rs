@@ -7,9 +7,9 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::{Encoded, counter, counter_family, gauge, gauge_family};
+use crate::ceiling::ClusterProfile;
 use crate::engine::MemberStatus;
 use crate::node::Node;
-use crate::proof::Surroundings;
 
 pub(super) fn encode(
     encoder: &mut DescriptorEncoder<'_>,
@@ -20,7 +20,7 @@ pub(super) fn encode(
     encode_peers(encoder, &status.cluster)?;
     encode_traffic(encoder, &status.cluster.counts)?;
     encode_shares(encoder, status)?;
-    encode_limits(encoder, node, &status.surroundings())?;
+    encode_limits(encoder, node, &status.cluster_profile())?;
     gauge(
         encoder,
         "rlnode_cluster_certificate_end_time_seconds",
@@ -213,7 +213,7 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
         (
             "rlnode_cluster_holds_refused",
             "Checks not deferred because too many were already waiting",
-            status.holds_refused(),
+            status.deferrals_refused(),
         ),
         (
             "rlnode_cluster_rows_full",
@@ -247,7 +247,7 @@ fn encode_shares(encoder: &mut DescriptorEncoder<'_>, status: &MemberStatus) -> 
 fn encode_limits(
     encoder: &mut DescriptorEncoder<'_>,
     node: &Node,
-    profile: &Surroundings,
+    profile: &ClusterProfile,
 ) -> Encoded {
     let plan = node.limiter().plan();
     let counts = node.limiter().counts().rules;

@@ -27,14 +27,14 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 
 /// A text format that Prometheus reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum MetricsFormat {
     /// Prometheus text, version 0.0.4.
     Prometheus,
     /// OpenMetrics text, version 1.0.0.
     OpenMetrics,
 }
 
-impl Format {
+impl MetricsFormat {
     /// Returns OpenMetrics if the `Accept` header names it, else Prometheus text.
     pub fn accepted_by(accept: &str) -> Self {
         if accept.contains("application/openmetrics-text") {
@@ -54,13 +54,13 @@ impl Format {
 }
 
 /// Encodes the current metrics of `node`, including the cluster metrics if `member` is given.
-pub fn encode(node: &Arc<Node>, member: Option<MemberStatus>, format: Format) -> String {
+pub fn encode(node: &Arc<Node>, member: Option<MemberStatus>, format: MetricsFormat) -> String {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(NodeCollector(Arc::clone(node), member)));
     let mut out = String::new();
     let encoded = match format {
-        Format::Prometheus => prometheus_text::encode(&mut out, &registry),
-        Format::OpenMetrics => text::encode(&mut out, &registry),
+        MetricsFormat::Prometheus => prometheus_text::encode(&mut out, &registry),
+        MetricsFormat::OpenMetrics => text::encode(&mut out, &registry),
     };
     debug_assert!(encoded.is_ok(), "writing to a string does not fail");
     out
@@ -138,13 +138,13 @@ fn encode_reloads(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded {
         encoder,
         "rlnode_config_in_force",
         "1 if the current configuration file is active",
-        u64::from(state.pending.is_none()),
+        u64::from(state.failure.is_none()),
     )?;
     gauge(
         encoder,
         "rlnode_config_last_success_timestamp_seconds",
         "Unix time at which the configuration was last loaded successfully",
-        state.in_force_unix_ms / 1_000,
+        state.activated_unix_ms / 1_000,
     )?;
     gauge(
         encoder,
@@ -344,21 +344,21 @@ mod tests {
     use limiter::Request;
 
     use super::*;
-    use crate::audit::{Audit, Sample};
+    use crate::audit::{AuditHandle, KeySample};
     use crate::scripted::{Scripted, sample};
 
     const MANUAL: &str = include_str!("../../../../docs/operating.md");
 
     fn lines(node: &Arc<Node>) -> Vec<String> {
-        encode(node, None, Format::Prometheus).lines().map(ToOwned::to_owned).collect()
+        encode(node, None, MetricsFormat::Prometheus).lines().map(ToOwned::to_owned).collect()
     }
 
     /// The lines of a cluster member with an audit, which exports every metric.
     fn lines_of_member() -> Vec<String> {
         let (node, _) = Scripted::node(1);
-        let (audit, _) = Audit::new(Sample::one_in(1));
+        let (audit, _) = AuditHandle::new(KeySample::one_in(1));
         let node = Arc::into_inner(node).expect("the only reference").with_audit(Some(audit));
-        let text = encode(&Arc::new(node), Some(sample()), Format::Prometheus);
+        let text = encode(&Arc::new(node), Some(sample()), MetricsFormat::Prometheus);
         text.lines().map(ToOwned::to_owned).collect()
     }
 
@@ -457,13 +457,16 @@ mod tests {
 
     #[test]
     fn the_accept_header_selects_openmetrics() {
-        assert_eq!(Format::accepted_by(""), Format::Prometheus);
-        assert_eq!(Format::accepted_by("text/plain;version=0.0.4"), Format::Prometheus);
+        assert_eq!(MetricsFormat::accepted_by(""), MetricsFormat::Prometheus);
+        assert_eq!(
+            MetricsFormat::accepted_by("text/plain;version=0.0.4"),
+            MetricsFormat::Prometheus
+        );
         let accept = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.1";
-        assert_eq!(Format::accepted_by(accept), Format::OpenMetrics);
+        assert_eq!(MetricsFormat::accepted_by(accept), MetricsFormat::OpenMetrics);
         let node = Node::with_burst(1);
-        assert!(encode(&node, None, Format::OpenMetrics).ends_with("# EOF\n"));
-        assert!(!encode(&node, None, Format::Prometheus).contains("# EOF"));
+        assert!(encode(&node, None, MetricsFormat::OpenMetrics).ends_with("# EOF\n"));
+        assert!(!encode(&node, None, MetricsFormat::Prometheus).contains("# EOF"));
     }
 
     /// The names in backticks at the start of the manual's rows under `heading`.

@@ -83,7 +83,7 @@ mod tests {
     use client::Environment;
 
     use super::*;
-    use crate::config::{Node, parse};
+    use crate::config::{HostContext, parse};
 
     const LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
     const CLUSTER: &str = "[cluster]\nname = \"edge\"\nlisten = \"127.0.0.1:7401\"\n\
@@ -91,7 +91,7 @@ mod tests {
                            tls = { ca = \"ca.pem\", cert = \"n.pem\", key = \"n.key\" }\n";
 
     fn read(text: &str) -> Config {
-        let node = Node { name: "edge-1".to_owned(), environment: Environment::default() };
+        let node = HostContext { name: "edge-1".to_owned(), environment: Environment::default() };
         let read = parse(format!("{text}{LIMIT}").as_bytes(), Path::new("f.toml"), &node);
         read.unwrap_or_else(|errors| panic!("{errors}"))
     }

@@ -21,7 +21,7 @@ use crate::node::Node;
 #[derive(Debug)]
 pub struct Reloader {
     file: PathBuf,
-    host: config::Node,
+    host: config::HostContext,
     /// The settings that the node started with and keeps until a restart.
     restart_only: SettingHashes,
     /// Whether an open listener needs the per-request limit.
@@ -99,7 +99,12 @@ impl Node {
 impl Reloader {
     /// Creates the reloader for a node that started with `config`. `content` identifies `file`
     /// just before `config` was read from it.
-    pub fn new(file: PathBuf, host: config::Node, config: &Config, content: FileContent) -> Self {
+    pub fn new(
+        file: PathBuf,
+        host: config::HostContext,
+        config: &Config,
+        content: FileContent,
+    ) -> Self {
         let last = LastReload { content, active: SettingHashes::reloadable(config) };
         Self {
             file,

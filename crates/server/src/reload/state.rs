@@ -11,7 +11,7 @@ use super::{ReloadError, Reloaded};
 pub struct Reloads {
     successes: AtomicU64,
     failures: AtomicU64,
-    in_force_ns: AtomicU64,
+    activated_ns: AtomicU64,
     state: Mutex<FileState>,
 }
 
@@ -19,9 +19,9 @@ pub struct Reloads {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileState {
     /// When the file was last activated, in milliseconds of Unix time.
-    pub in_force_unix_ms: u64,
+    pub activated_unix_ms: u64,
     /// Why the current file is not active. `None` means that it is.
-    pub pending: Option<ReloadFailure>,
+    pub failure: Option<ReloadFailure>,
     /// The names of the changed settings that need a restart.
     pub needs_restart: Vec<&'static str>,
 }
@@ -38,8 +38,8 @@ pub struct ReloadFailure {
 impl Reloads {
     /// Records the activation of the file at startup.
     pub fn begin(&self, now_ns: u64, unix_ms: u64) {
-        self.in_force_ns.store(now_ns, Ordering::Relaxed);
-        self.state.lock().in_force_unix_ms = unix_ms;
+        self.activated_ns.store(now_ns, Ordering::Relaxed);
+        self.state.lock().activated_unix_ms = unix_ms;
     }
 
     pub(super) fn record(
@@ -52,18 +52,18 @@ impl Reloads {
         match outcome {
             Ok(reloaded) => {
                 self.successes.fetch_add(1, Ordering::Relaxed);
-                self.in_force_ns.store(now_ns, Ordering::Relaxed);
+                self.activated_ns.store(now_ns, Ordering::Relaxed);
                 *state = FileState {
-                    in_force_unix_ms: unix_ms,
-                    pending: None,
+                    activated_unix_ms: unix_ms,
+                    failure: None,
                     needs_restart: reloaded.needs_restart.clone(),
                 };
             }
             Err(error) => {
                 self.failures.fetch_add(1, Ordering::Relaxed);
                 let since_unix_ms =
-                    state.pending.as_ref().map_or(unix_ms, |pending| pending.since_unix_ms);
-                state.pending = Some(ReloadFailure { since_unix_ms, error: error.to_string() });
+                    state.failure.as_ref().map_or(unix_ms, |failure| failure.since_unix_ms);
+                state.failure = Some(ReloadFailure { since_unix_ms, error: error.to_string() });
             }
         }
     }
@@ -74,8 +74,8 @@ impl Reloads {
     }
 
     /// When the file was last activated, by the node's clock, or 0 if the node has no file.
-    pub fn in_force_ns(&self) -> u64 {
-        self.in_force_ns.load(Ordering::Relaxed)
+    pub fn activated_ns(&self) -> u64 {
+        self.activated_ns.load(Ordering::Relaxed)
     }
 
     /// The number of failed reloads.

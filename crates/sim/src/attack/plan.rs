@@ -4,7 +4,7 @@ use limiter::Accuracy;
 
 use crate::clock::{MS, SECOND};
 use crate::network::Partition;
-use crate::scenario::{Allowed, Scenario, ScriptAction, all_nodes};
+use crate::scenario::{LimitSpec, Scenario, ScriptAction, all_nodes};
 use crate::workload::Arrival;
 
 /// A microsecond, the time unit of attacks, in nanoseconds.
@@ -152,20 +152,20 @@ impl AttackFault {
 
 impl Attack {
     /// The limit that is attacked.
-    pub fn spec(&self) -> Allowed {
+    pub fn spec(&self) -> LimitSpec {
         let (burst, period_ns) = (self.burst, self.window_ms * MS);
         match self.accuracy {
             Accuracy::Balanced => {
-                Allowed::balanced(burst, burst, period_ns).with_max_wait(self.wait_ms * MS)
+                LimitSpec::balanced(burst, burst, period_ns).with_max_wait(self.wait_ms * MS)
             }
-            Accuracy::Fast => Allowed::fast(burst, burst, period_ns),
+            Accuracy::Fast => LimitSpec::fast(burst, burst, period_ns),
         }
     }
 
     /// Builds the scenario. Drops the requests beyond `REQUESTS_MAX`.
     pub fn scenario(&self) -> Scenario {
         let mut scenario = Scenario::new(self.nodes, self.spec(), self.seed);
-        let hot = Allowed::balanced(50, 1000, SECOND);
+        let hot = LimitSpec::balanced(50, 1000, SECOND);
         let keys = self.moves.iter().map(|step| step.key + 1).max().unwrap_or(1);
         if keys > 1 {
             scenario.add_limit(hot);

@@ -1,11 +1,11 @@
 //! Runs the traffic of a comparison on a simulated cluster. The seed picks the node of each call.
 
-use super::meter::{DecisionMeter, Worst};
-use super::parameters::Numbers;
+use super::meter::{DecisionMeter, PeakWindow};
+use super::parameters::ComparedParameters;
 use super::series::Series;
-use super::{KEY, Setup, slot_ns, start_unix_ns};
+use super::{ComparisonSetup, KEY, slot_ns, start_unix_ns};
 use crate::clock::SECOND;
-use crate::scenario::{Algorithm, Scenario};
+use crate::scenario::{Scenario, SimAlgorithm};
 use crate::simulation::Simulation;
 
 /// The largest simulated cluster. The work grows with the square of the size.
@@ -15,15 +15,15 @@ pub const DURATION_NS_MAX: u64 = 1_800 * SECOND;
 
 /// What a cluster admitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FleetJudgement {
+pub struct ClusterMeasurements {
     /// The admitted calls.
     pub allowed: u64,
     /// The admitted units.
     pub units: u64,
     /// The two seconds with the most admitted units.
-    pub worst_two_seconds: Worst,
+    pub worst_two_seconds: PeakWindow,
     /// The period of the limit with the most admitted units.
-    pub worst_period: Worst,
+    pub worst_period: PeakWindow,
 }
 
 /// Runs the traffic of `setup` through `algorithm` on `nodes` nodes, with 1 ms links, a `max_wait`
@@ -32,12 +32,12 @@ pub struct FleetJudgement {
 /// # Errors
 /// Fails with a message for the user if the parameters cannot be simulated.
 pub fn run_on_cluster(
-    setup: &Setup,
-    algorithm: Algorithm,
+    setup: &ComparisonSetup,
+    algorithm: SimAlgorithm,
     nodes: usize,
-) -> Result<FleetJudgement, String> {
-    let numbers = &setup.numbers;
-    if setup.traffic.duration_ns(numbers) > DURATION_NS_MAX {
+) -> Result<ClusterMeasurements, String> {
+    let parameters = &setup.parameters;
+    if setup.traffic.duration_ns(parameters) > DURATION_NS_MAX {
         return Err(format!(
             "a cluster is simulated for {} s at most; use a shorter period, such as a tenth of \
              the period with a tenth of the limit",
@@ -45,29 +45,29 @@ pub fn run_on_cluster(
         ));
     }
     // Reject invalid parameters with the same message as the standalone node.
-    numbers.plan(algorithm)?;
-    let mut scenario = scenario(algorithm, numbers, setup.seed, nodes);
-    scenario.arrivals = setup.traffic.arrivals(numbers, setup.seed, nodes)?;
+    parameters.plan(algorithm)?;
+    let mut scenario = scenario(algorithm, parameters, setup.seed, nodes);
+    scenario.arrivals = setup.traffic.arrivals(parameters, setup.seed, nodes)?;
     let arrivals = scenario.arrivals.clone();
     let record = Simulation::run(scenario)?;
-    let start_ns = start_unix_ns(numbers.rate.period_ns);
+    let start_ns = start_unix_ns(parameters.rate.period_ns);
     // Deferred checks and queue delays change the order, so sort by the time at which calls
     // proceed.
-    let mut passed: Vec<(u64, u64)> = Vec::new();
+    let mut admitted: Vec<(u64, u64)> = Vec::new();
     for (arrival, outcome) in arrivals.iter().zip(&record.outcomes).filter(|(_, it)| it.allowed) {
         let at_ns = u64::try_from(record.scenario_ns(outcome.at_ns))
             .expect("requests arrive after the warm-up");
         let at_ns = at_ns.saturating_add(outcome.delay_ns);
-        passed.push((start_ns.saturating_add(at_ns), arrival.cost));
+        admitted.push((start_ns.saturating_add(at_ns), arrival.cost));
     }
-    passed.sort_unstable();
-    let series = Series::new(start_ns, slot_ns(numbers.rate));
-    let mut meter = DecisionMeter::new(numbers.rate.period_ns, 1, series);
-    for (at_ns, cost) in passed {
+    admitted.sort_unstable();
+    let series = Series::new(start_ns, slot_ns(parameters.rate));
+    let mut meter = DecisionMeter::new(parameters.rate.period_ns, 1, series);
+    for (at_ns, cost) in admitted {
         meter.admit(at_ns, KEY, cost, 0);
     }
     let measurements = meter.finish();
-    Ok(FleetJudgement {
+    Ok(ClusterMeasurements {
         allowed: measurements.allowed,
         units: measurements.units,
         worst_two_seconds: measurements.worst_two_seconds,
@@ -76,9 +76,14 @@ pub fn run_on_cluster(
 }
 
 /// A cluster without faults or requests.
-fn scenario(algorithm: Algorithm, numbers: &Numbers, seed: u64, nodes: usize) -> Scenario {
-    let mut scenario = Scenario::new(nodes, numbers.spec(algorithm), seed);
-    scenario.unix_ns = start_unix_ns(numbers.rate.period_ns);
+fn scenario(
+    algorithm: SimAlgorithm,
+    parameters: &ComparedParameters,
+    seed: u64,
+    nodes: usize,
+) -> Scenario {
+    let mut scenario = Scenario::new(nodes, parameters.spec(algorithm), seed);
+    scenario.unix_ns = start_unix_ns(parameters.rate.period_ns);
     // Inspect rarely: a comparison ignores the invariants, which the simulator's own runs check.
     scenario.inspect_every_ns = SECOND;
     scenario
@@ -89,16 +94,16 @@ mod tests {
     use limiter::Rate;
 
     use super::*;
-    use crate::compare::Traffic;
+    use crate::compare::TrafficPattern;
 
-    fn setup(count: u64, period_ns: u64, traffic: Traffic) -> Setup {
-        let numbers = Numbers { rate: Rate { count, period_ns }, burst: count };
-        Setup { numbers, traffic, seed: 7, algorithms: Algorithm::ALL.to_vec() }
+    fn setup(count: u64, period_ns: u64, traffic: TrafficPattern) -> ComparisonSetup {
+        let parameters = ComparedParameters { rate: Rate { count, period_ns }, burst: count };
+        ComparisonSetup { parameters, traffic, seed: 7, algorithms: SimAlgorithm::ALL.to_vec() }
     }
 
     #[test]
     fn a_cluster_admits_about_as_much_as_one_node_with_every_algorithm() {
-        for traffic in [Traffic::Steady, Traffic::WindowEdge] {
+        for traffic in [TrafficPattern::Steady, TrafficPattern::WindowEdge] {
             let setup = setup(200, 4 * SECOND, traffic);
             let alone = crate::compare::compare(&setup).unwrap();
             for (algorithm, alone) in alone.lanes {
@@ -116,8 +121,8 @@ mod tests {
 
     #[test]
     fn a_traffic_that_would_take_hours_is_refused() {
-        let setup = setup(100, 600 * SECOND, Traffic::Steady);
-        let error = run_on_cluster(&setup, Algorithm::TokenBucket, 3).unwrap_err();
+        let setup = setup(100, 600 * SECOND, TrafficPattern::Steady);
+        let error = run_on_cluster(&setup, SimAlgorithm::TokenBucket, 3).unwrap_err();
         assert!(error.contains("1800 s at most"), "{error}");
     }
 }

@@ -2,10 +2,10 @@
 
 use limiter::{Request, RequestError, StoreConfig, WhenFull};
 
-use super::Algorithm;
+use super::SimAlgorithm;
 use super::exact_node::ExactNode;
-use super::meter::{DecisionMeter, Judgement};
-use super::parameters::Numbers;
+use super::meter::{AlgorithmMeasurements, DecisionMeter};
+use super::parameters::ComparedParameters;
 use super::series::Series;
 
 /// The maximum number of keys whose windows and denials are tracked at one time.
@@ -20,7 +20,7 @@ const USAGE_EVERY: u64 = 1_024;
 
 /// One call of the compared traffic.
 #[derive(Clone, Copy, Debug)]
-pub struct Call<'a> {
+pub struct ComparedCall<'a> {
     /// The Unix time of the call, in nanoseconds.
     pub unix_ns: u64,
     /// The identity of the caller.
@@ -31,26 +31,26 @@ pub struct Call<'a> {
 
 /// One algorithm's run in a comparison.
 #[derive(Debug)]
-pub struct Lane {
+pub struct AlgorithmRun {
     node: ExactNode,
     meter: DecisionMeter,
     calls: u64,
 }
 
-impl Lane {
+impl AlgorithmRun {
     /// Starts a node at `start_unix_ns`. The slots of its series are initially `slot_ns` wide.
     ///
     /// # Errors
     /// Fails with a message for the user if the algorithm does not support the parameters.
     pub fn new(
-        algorithm: Algorithm,
-        numbers: &Numbers,
+        algorithm: SimAlgorithm,
+        parameters: &ComparedParameters,
         start_unix_ns: u64,
         slot_ns: u64,
     ) -> Result<Self, String> {
-        let node = ExactNode::new(numbers.plan(algorithm)?, store(ENTRIES_MAX), start_unix_ns);
+        let node = ExactNode::new(parameters.plan(algorithm)?, store(ENTRIES_MAX), start_unix_ns);
         let series = Series::new(start_unix_ns, slot_ns);
-        let meter = DecisionMeter::new(numbers.rate.period_ns, MEASURED_KEYS_MAX, series);
+        let meter = DecisionMeter::new(parameters.rate.period_ns, MEASURED_KEYS_MAX, series);
         Ok(Self { node, meter, calls: 0 })
     }
 
@@ -59,8 +59,8 @@ impl Lane {
     ///
     /// # Errors
     /// Fails without counting the call if its key exceeds the limiter's bounds.
-    pub fn handle_call(&mut self, call: &Call<'_>) -> Result<bool, RequestError> {
-        let Call { unix_ns, key, cost } = *call;
+    pub fn handle_call(&mut self, call: &ComparedCall<'_>) -> Result<bool, RequestError> {
+        let ComparedCall { unix_ns, key, cost } = *call;
         let request = Request::check(b"", key).with_cost(cost);
         let decision = self.node.decide(unix_ns, &request)?;
         self.meter.handle(unix_ns, key, cost, &decision.verdict);
@@ -73,7 +73,7 @@ impl Lane {
     }
 
     /// Ends the run and returns its measurements.
-    pub fn finish(mut self) -> Judgement {
+    pub fn finish(mut self) -> AlgorithmMeasurements {
         self.sample_memory();
         self.meter.memory().overflowed = self.node.limiter().counts().full;
         self.meter.finish()

@@ -2,10 +2,10 @@
 
 use limiter::{Request, Usage};
 
-use super::Algorithm;
+use super::SimAlgorithm;
 use super::exact_node::ExactNode;
 use super::lane::store;
-use super::parameters::Numbers;
+use super::parameters::ComparedParameters;
 use crate::workload::Arrival;
 
 /// The number of keys that make the same calls. They fill a table of 2,048 slots to about the
@@ -43,19 +43,19 @@ impl TableMemory {
 /// Replays the busiest period of `arrivals` for many keys. A single key would only measure the
 /// minimum size of a table.
 pub(super) fn measure(
-    algorithm: Algorithm,
-    numbers: &Numbers,
+    algorithm: SimAlgorithm,
+    parameters: &ComparedParameters,
     start_unix_ns: u64,
     arrivals: &[Arrival],
 ) -> Result<TableMemory, String> {
-    let arrivals = fullest(arrivals, numbers.rate.period_ns);
+    let arrivals = fullest(arrivals, parameters.rate.period_ns);
     let mut keys = KEYS;
     while keys > KEYS_MIN && keys * arrivals.len() > DECISIONS_MAX {
         keys /= 4;
     }
     let names: Vec<String> = (0..keys).map(|key| format!("client-{key}")).collect();
     let store = store(keys as u64 * 2);
-    let mut node = ExactNode::new(numbers.plan(algorithm)?, store, start_unix_ns);
+    let mut node = ExactNode::new(parameters.plan(algorithm)?, store, start_unix_ns);
     let mut memory = TableMemory::default();
     for arrival in arrivals {
         let unix_ns = start_unix_ns.saturating_add(arrival.at_ns);

@@ -14,7 +14,7 @@ const ADMISSIONS_MAX: usize = 2_000_000;
 
 /// The window of a given length in which one key had the most admitted units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Worst {
+pub struct PeakWindow {
     /// The units admitted in the window.
     pub units: u64,
     /// The Unix time of the first admission, in nanoseconds.
@@ -34,7 +34,7 @@ pub struct Delays {
 
 /// The measurements of one algorithm.
 #[derive(Clone, Debug)]
-pub struct Judgement {
+pub struct AlgorithmMeasurements {
     /// The admitted calls.
     pub allowed: u64,
     /// The denied calls.
@@ -42,11 +42,11 @@ pub struct Judgement {
     /// The admitted units.
     pub units: u64,
     /// The peak second. Windows are half-open: calls exactly one second apart do not share one.
-    pub worst_second: Worst,
+    pub worst_second: PeakWindow,
     /// The peak two seconds.
-    pub worst_two_seconds: Worst,
+    pub worst_two_seconds: PeakWindow,
     /// The peak period of the limit.
-    pub worst_period: Worst,
+    pub worst_period: PeakWindow,
     /// The longest run of denials of one key, in nanoseconds. A run lasts until the key's next
     /// admission, or else until its last denial.
     pub longest_denial_ns: u64,
@@ -67,7 +67,7 @@ pub struct Judgement {
 /// Accumulates the measurements of one algorithm.
 #[derive(Clone, Debug)]
 pub(super) struct DecisionMeter {
-    measurements: Judgement,
+    measurements: AlgorithmMeasurements,
     lengths_ns: [u64; 3],
     keys: BTreeMap<Box<[u8]>, KeyHistory>,
     keys_max: usize,
@@ -95,13 +95,13 @@ struct WindowCursor {
 impl DecisionMeter {
     /// Measures windows of 1 s, 2 s and `period_ns`, for at most `keys_max` keys at a time.
     pub(super) fn new(period_ns: u64, keys_max: usize, series: Series) -> Self {
-        let measurements = Judgement {
+        let measurements = AlgorithmMeasurements {
             allowed: 0,
             denied: 0,
             units: 0,
-            worst_second: Worst::default(),
-            worst_two_seconds: Worst::default(),
-            worst_period: Worst::default(),
+            worst_second: PeakWindow::default(),
+            worst_two_seconds: PeakWindow::default(),
+            worst_period: PeakWindow::default(),
             longest_denial_ns: 0,
             longest_wait: Wait::ZERO,
             never: 0,
@@ -123,7 +123,7 @@ impl DecisionMeter {
 
     /// Records the `verdict` on one call.
     pub(super) fn handle(&mut self, at_ns: u64, key: &[u8], cost: u64, verdict: &Verdict<'_>) {
-        self.measurements.series.asked(at_ns, cost);
+        self.measurements.series.requested(at_ns, cost);
         if verdict.allowed {
             self.admit(at_ns, key, cost, verdict.delay.to_ns());
         } else {
@@ -141,7 +141,7 @@ impl DecisionMeter {
         let leaves_ns = at_ns.saturating_add(delay_ns);
         self.measurements.allowed += 1;
         self.measurements.units = self.measurements.units.saturating_add(cost);
-        self.measurements.series.passed(leaves_ns, cost);
+        self.measurements.series.admitted(leaves_ns, cost);
         let delays = &mut self.measurements.delays;
         delays.delayed += u64::from(delay_ns > 0);
         delays.total_ns += u128::from(delay_ns);
@@ -153,7 +153,7 @@ impl DecisionMeter {
         &mut self.measurements.memory
     }
 
-    pub(super) fn finish(self) -> Judgement {
+    pub(super) fn finish(self) -> AlgorithmMeasurements {
         self.measurements
     }
 
@@ -180,7 +180,7 @@ impl DecisionMeter {
         let before = key.admissions.len();
         key.admit(leaves_ns, units, &self.lengths_ns);
         self.admissions = self.admissions + key.admissions.len() - before;
-        let Judgement { worst_second, worst_two_seconds, worst_period, .. } =
+        let AlgorithmMeasurements { worst_second, worst_two_seconds, worst_period, .. } =
             &mut self.measurements;
         for (worst, window) in
             [worst_second, worst_two_seconds, worst_period].into_iter().zip(key.windows)
@@ -188,7 +188,7 @@ impl DecisionMeter {
             let units = u64::try_from(window.units).unwrap_or(u64::MAX);
             if units > worst.units {
                 let from_unix_ns = key.admissions[window.first].0;
-                *worst = Worst { units, from_unix_ns };
+                *worst = PeakWindow { units, from_unix_ns };
             }
         }
     }
@@ -280,9 +280,9 @@ mod tests {
             meter.handle(at_ns, key, 1, &verdict(true, 0, 0));
         }
         let measurements = meter.finish();
-        assert_eq!(measurements.worst_second, Worst { units: 2, from_unix_ns: 0 });
-        assert_eq!(measurements.worst_two_seconds, Worst { units: 3, from_unix_ns: 0 });
-        assert_eq!(measurements.worst_period, Worst { units: 5, from_unix_ns: 0 });
+        assert_eq!(measurements.worst_second, PeakWindow { units: 2, from_unix_ns: 0 });
+        assert_eq!(measurements.worst_two_seconds, PeakWindow { units: 3, from_unix_ns: 0 });
+        assert_eq!(measurements.worst_period, PeakWindow { units: 5, from_unix_ns: 0 });
         assert_eq!((measurements.allowed, measurements.denied, measurements.units), (7, 0, 7));
     }
 
@@ -323,8 +323,9 @@ mod tests {
         assert_eq!(measurements.worst_second.units, 1);
         let Delays { delayed, total_ns, longest_ns } = measurements.delays;
         assert_eq!((delayed, total_ns, longest_ns), (2, 3_000_000_000, 2 * SECOND));
-        let passed: Vec<_> = measurements.series.slots().iter().map(|slot| slot.passed).collect();
-        assert_eq!(passed, [1, 1, 1]);
+        let admitted: Vec<_> =
+            measurements.series.slots().iter().map(|slot| slot.admitted).collect();
+        assert_eq!(admitted, [1, 1, 1]);
     }
 
     #[test]

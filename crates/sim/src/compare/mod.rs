@@ -18,33 +18,33 @@ mod traffic;
 use limiter::Rate;
 
 pub use exact_node::ExactNode;
-pub use fleet::{DURATION_NS_MAX, FleetJudgement, NODES_MAX, run_on_cluster};
-pub use lane::{Call, Lane, MEASURED_KEYS_MAX};
+pub use fleet::{ClusterMeasurements, DURATION_NS_MAX, NODES_MAX, run_on_cluster};
+pub use lane::{AlgorithmRun, ComparedCall, MEASURED_KEYS_MAX};
 pub use memory::TableMemory;
-pub use meter::{Delays, Judgement, Worst};
-pub use parameters::Numbers;
-pub use series::{SLOTS_MAX, Series, Slot};
-pub use traffic::{LIMIT_MAX, Traffic};
+pub use meter::{AlgorithmMeasurements, Delays, PeakWindow};
+pub use parameters::ComparedParameters;
+pub use series::{SLOTS_MAX, Series, SeriesSlot};
+pub use traffic::{LIMIT_MAX, TrafficPattern};
 
-pub use crate::scenario::Algorithm;
+pub use crate::scenario::SimAlgorithm;
 use crate::workload::Arrival;
 
 /// The input of a comparison.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub struct ComparisonSetup {
     /// The parameters that all algorithms share.
-    pub numbers: Numbers,
+    pub parameters: ComparedParameters,
     /// The traffic.
-    pub traffic: Traffic,
+    pub traffic: TrafficPattern,
     /// The seed of the traffic.
     pub seed: u64,
     /// The algorithms, in the order of the results.
-    pub algorithms: Vec<Algorithm>,
+    pub algorithms: Vec<SimAlgorithm>,
 }
 
 /// The results of a comparison.
 #[derive(Clone, Debug)]
-pub struct Comparison {
+pub struct AlgorithmComparison {
     /// Unix time at which the traffic begins, in nanoseconds: a whole number of periods.
     pub start_unix_ns: u64,
     /// The duration of the traffic, in nanoseconds.
@@ -52,7 +52,7 @@ pub struct Comparison {
     /// The number of calls.
     pub calls: u64,
     /// Each algorithm's measurements, or the reason why it does not support the parameters.
-    pub lanes: Vec<(Algorithm, Result<Judgement, String>)>,
+    pub lanes: Vec<(SimAlgorithm, Result<AlgorithmMeasurements, String>)>,
 }
 
 /// The key of all generated calls.
@@ -63,35 +63,35 @@ const KEY: &[u8] = b"client-1";
 /// # Errors
 /// Fails with a message for the user if no traffic can be generated for the parameters. If only one
 /// algorithm rejects them, its entry in the results has the error.
-pub fn compare(setup: &Setup) -> Result<Comparison, String> {
-    let arrivals = setup.traffic.arrivals(&setup.numbers, setup.seed, 1)?;
-    let start_unix_ns = start_unix_ns(setup.numbers.rate.period_ns);
-    let numbers = &setup.numbers;
-    let run = |algorithm: Algorithm| {
-        let mut measurements = run(algorithm, numbers, start_unix_ns, &arrivals)?;
-        measurements.memory = memory::measure(algorithm, numbers, start_unix_ns, &arrivals)?;
+pub fn compare(setup: &ComparisonSetup) -> Result<AlgorithmComparison, String> {
+    let arrivals = setup.traffic.arrivals(&setup.parameters, setup.seed, 1)?;
+    let start_unix_ns = start_unix_ns(setup.parameters.rate.period_ns);
+    let parameters = &setup.parameters;
+    let run = |algorithm: SimAlgorithm| {
+        let mut measurements = run(algorithm, parameters, start_unix_ns, &arrivals)?;
+        measurements.memory = memory::measure(algorithm, parameters, start_unix_ns, &arrivals)?;
         Ok(measurements)
     };
     let lanes = setup.algorithms.iter().map(|algorithm| (*algorithm, run(*algorithm)));
-    Ok(Comparison {
+    Ok(AlgorithmComparison {
         start_unix_ns,
-        duration_ns: setup.traffic.duration_ns(&setup.numbers),
+        duration_ns: setup.traffic.duration_ns(&setup.parameters),
         calls: arrivals.len() as u64,
         lanes: lanes.collect(),
     })
 }
 
 fn run(
-    algorithm: Algorithm,
-    numbers: &Numbers,
+    algorithm: SimAlgorithm,
+    parameters: &ComparedParameters,
     start_unix_ns: u64,
     arrivals: &[Arrival],
-) -> Result<Judgement, String> {
-    let slot_ns = slot_ns(numbers.rate);
-    let mut lane = Lane::new(algorithm, numbers, start_unix_ns, slot_ns)?;
+) -> Result<AlgorithmMeasurements, String> {
+    let slot_ns = slot_ns(parameters.rate);
+    let mut lane = AlgorithmRun::new(algorithm, parameters, start_unix_ns, slot_ns)?;
     for arrival in arrivals {
         let unix_ns = start_unix_ns.saturating_add(arrival.at_ns);
-        let call = Call { unix_ns, key: KEY, cost: arrival.cost };
+        let call = ComparedCall { unix_ns, key: KEY, cost: arrival.cost };
         lane.handle_call(&call).map_err(|error| error.to_string())?;
     }
     Ok(lane.finish())

@@ -5,11 +5,11 @@ pub const SLOTS_MAX: usize = 480;
 
 /// The counts of one time slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Slot {
+pub struct SeriesSlot {
     /// The requested units.
-    pub asked: u64,
+    pub requested: u64,
     /// The admitted units. Queued units count when they leave the queue.
-    pub passed: u64,
+    pub admitted: u64,
 }
 
 /// Consecutive time slots of equal width.
@@ -17,7 +17,7 @@ pub struct Slot {
 pub struct Series {
     start_ns: u64,
     slot_ns: u64,
-    slots: Vec<Slot>,
+    slots: Vec<SeriesSlot>,
 }
 
 impl Series {
@@ -37,7 +37,7 @@ impl Series {
     }
 
     /// The slots, up to the last one in use.
-    pub fn slots(&self) -> &[Slot] {
+    pub fn slots(&self) -> &[SeriesSlot] {
         &self.slots
     }
 
@@ -51,33 +51,33 @@ impl Series {
     }
 
     /// Counts requested units.
-    pub fn asked(&mut self, at_ns: u64, units: u64) {
+    pub fn requested(&mut self, at_ns: u64, units: u64) {
         let slot = self.slot(at_ns);
-        slot.asked = slot.asked.saturating_add(units);
+        slot.requested = slot.requested.saturating_add(units);
     }
 
     /// Counts admitted units.
-    pub fn passed(&mut self, at_ns: u64, units: u64) {
+    pub fn admitted(&mut self, at_ns: u64, units: u64) {
         let slot = self.slot(at_ns);
-        slot.passed = slot.passed.saturating_add(units);
+        slot.admitted = slot.admitted.saturating_add(units);
     }
 
-    fn slot(&mut self, at_ns: u64) -> &mut Slot {
+    fn slot(&mut self, at_ns: u64) -> &mut SeriesSlot {
         let since_ns = at_ns.saturating_sub(self.start_ns);
         while since_ns / self.slot_ns >= SLOTS_MAX as u64 {
             self.widen();
         }
         let index = usize::try_from(since_ns / self.slot_ns).expect("the index is below SLOTS_MAX");
         if index >= self.slots.len() {
-            self.slots.resize(index + 1, Slot::default());
+            self.slots.resize(index + 1, SeriesSlot::default());
         }
         &mut self.slots[index]
     }
 
     fn widen(&mut self) {
-        let sum = |pair: &[Slot]| Slot {
-            asked: pair.iter().fold(0, |sum, slot| sum.saturating_add(slot.asked)),
-            passed: pair.iter().fold(0, |sum, slot| sum.saturating_add(slot.passed)),
+        let sum = |pair: &[SeriesSlot]| SeriesSlot {
+            requested: pair.iter().fold(0, |sum, slot| sum.saturating_add(slot.requested)),
+            admitted: pair.iter().fold(0, |sum, slot| sum.saturating_add(slot.admitted)),
         };
         self.slots = self.slots.chunks(2).map(sum).collect();
         self.slot_ns = self.slot_ns.saturating_mul(2);
@@ -91,23 +91,27 @@ mod tests {
     #[test]
     fn units_are_counted_in_their_slots() {
         let mut series = Series::new(100, 10);
-        series.asked(100, 1);
-        series.passed(109, 2);
-        series.asked(110, 4);
-        let slots = [Slot { asked: 1, passed: 2 }, Slot { asked: 4, passed: 0 }];
+        series.requested(100, 1);
+        series.admitted(109, 2);
+        series.requested(110, 4);
+        let slots =
+            [SeriesSlot { requested: 1, admitted: 2 }, SeriesSlot { requested: 4, admitted: 0 }];
         assert_eq!((series.slots(), series.slot_ns()), (&slots[..], 10));
         let widened = series.widened(15);
-        assert_eq!((widened.slots(), widened.slot_ns()), (&[Slot { asked: 5, passed: 2 }][..], 20));
+        assert_eq!(
+            (widened.slots(), widened.slot_ns()),
+            (&[SeriesSlot { requested: 5, admitted: 2 }][..], 20)
+        );
     }
 
     #[test]
     fn however_long_it_gets_the_slots_are_bounded_and_nothing_is_lost() {
         let mut series = Series::new(0, 1);
         for at_ns in (0..SLOTS_MAX as u64 * 5).chain([u64::MAX]) {
-            series.asked(at_ns, 1);
+            series.requested(at_ns, 1);
         }
         assert!(series.slots().len() <= SLOTS_MAX);
-        let asked: u64 = series.slots().iter().map(|slot| slot.asked).sum();
-        assert_eq!(asked, SLOTS_MAX as u64 * 5 + 1);
+        let requested: u64 = series.slots().iter().map(|slot| slot.requested).sum();
+        assert_eq!(requested, SLOTS_MAX as u64 * 5 + 1);
     }
 }

@@ -3,7 +3,7 @@
 
 use rng::Rng;
 
-use super::parameters::Numbers;
+use super::parameters::ComparedParameters;
 use crate::clock::{MS, SECOND};
 use crate::workload::Arrival;
 
@@ -15,7 +15,7 @@ const NODES_STREAM: u64 = 0x40de;
 
 /// A pattern of calls for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Traffic {
+pub enum TrafficPattern {
     /// Evenly spaced calls at 1.5 times the limit, for five periods.
     Steady,
     /// Three bursts of twice the limit, 1.5 periods apart.
@@ -28,7 +28,7 @@ pub enum Traffic {
     Poisson,
 }
 
-impl Traffic {
+impl TrafficPattern {
     /// Every pattern.
     pub const ALL: [Self; 5] =
         [Self::Steady, Self::Burst, Self::WindowEdge, Self::PageLoad, Self::Poisson];
@@ -50,9 +50,9 @@ impl Traffic {
     }
 
     /// The duration of the traffic, in nanoseconds.
-    pub fn duration_ns(self, numbers: &Numbers) -> u64 {
+    pub fn duration_ns(self, parameters: &ComparedParameters) -> u64 {
         let periods = if self == Self::WindowEdge { 2 } else { 5 };
-        numbers.rate.period_ns.saturating_mul(periods)
+        parameters.rate.period_ns.saturating_mul(periods)
     }
 
     /// Generates the calls in time order, and spreads them randomly over `nodes` nodes.
@@ -61,11 +61,11 @@ impl Traffic {
     /// Fails with a message for the user if the limit or the period is out of range.
     pub fn arrivals(
         self,
-        numbers: &Numbers,
+        parameters: &ComparedParameters,
         seed: u64,
         nodes: usize,
     ) -> Result<Vec<Arrival>, String> {
-        let (limit, period_ns) = (numbers.rate.count, numbers.rate.period_ns);
+        let (limit, period_ns) = (parameters.rate.count, parameters.rate.period_ns);
         if limit == 0 || limit > LIMIT_MAX {
             return Err(format!(
                 "generated traffic supports limits of 1 to {LIMIT_MAX}, not {limit}; scale the \
@@ -145,12 +145,12 @@ mod tests {
     use super::*;
     use limiter::Rate;
 
-    fn numbers(count: u64, period_ns: u64) -> Numbers {
-        Numbers { rate: Rate { count, period_ns }, burst: count }
+    fn parameters(count: u64, period_ns: u64) -> ComparedParameters {
+        ComparedParameters { rate: Rate { count, period_ns }, burst: count }
     }
 
-    fn times(traffic: Traffic, limit: u64, period_ns: u64) -> Vec<u64> {
-        let arrivals = traffic.arrivals(&numbers(limit, period_ns), 1, 1).unwrap();
+    fn times(traffic: TrafficPattern, limit: u64, period_ns: u64) -> Vec<u64> {
+        let arrivals = traffic.arrivals(&parameters(limit, period_ns), 1, 1).unwrap();
         arrivals.into_iter().map(|arrival| arrival.at_ns).collect()
     }
 
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn the_edge_is_met_from_both_sides_within_two_seconds() {
-        let times = times(Traffic::WindowEdge, 100, MINUTE);
+        let times = times(TrafficPattern::WindowEdge, 100, MINUTE);
         assert_eq!(times.len(), 200);
         assert_eq!((times[0], times[99]), (59 * SECOND, 59 * SECOND + 990 * MS));
         assert_eq!((times[100], times[199]), (60 * SECOND, 60 * SECOND + 990 * MS));
@@ -167,37 +167,38 @@ mod tests {
     #[test]
     fn each_traffic_has_its_number_of_calls_in_order_and_within_its_time() {
         for (traffic, calls) in [
-            (Traffic::Steady, 750),
-            (Traffic::Burst, 600),
-            (Traffic::WindowEdge, 200),
-            (Traffic::PageLoad, 600),
-            (Traffic::Poisson, 600),
+            (TrafficPattern::Steady, 750),
+            (TrafficPattern::Burst, 600),
+            (TrafficPattern::WindowEdge, 200),
+            (TrafficPattern::PageLoad, 600),
+            (TrafficPattern::Poisson, 600),
         ] {
             let times = times(traffic, 100, MINUTE);
             assert_eq!(times.len(), calls, "{}", traffic.name());
             assert!(times.is_sorted());
-            let end_ns = traffic.duration_ns(&numbers(100, MINUTE));
+            let end_ns = traffic.duration_ns(&parameters(100, MINUTE));
             assert!(times.iter().all(|at_ns| *at_ns < end_ns), "{}", traffic.name());
         }
     }
 
     #[test]
     fn any_limit_and_period_that_is_not_refused_makes_traffic() {
-        for traffic in Traffic::ALL {
-            assert_eq!(Traffic::from_name(traffic.name()), Some(traffic));
+        for traffic in TrafficPattern::ALL {
+            assert_eq!(TrafficPattern::from_name(traffic.name()), Some(traffic));
             for (limit, period_ns) in [(1, MS), (7, u64::MAX / 16), (LIMIT_MAX, SECOND)] {
                 assert!(!times(traffic, limit, period_ns).is_empty());
             }
             for (limit, period_ns) in [(0, SECOND), (LIMIT_MAX + 1, SECOND), (1, MS - 1)] {
-                assert!(traffic.arrivals(&numbers(limit, period_ns), 1, 1).is_err());
+                assert!(traffic.arrivals(&parameters(limit, period_ns), 1, 1).is_err());
             }
         }
     }
 
     #[test]
     fn the_seed_decides_the_times_and_the_nodes() {
-        let draw =
-            |seed, nodes| Traffic::Poisson.arrivals(&numbers(100, SECOND), seed, nodes).unwrap();
+        let draw = |seed, nodes| {
+            TrafficPattern::Poisson.arrivals(&parameters(100, SECOND), seed, nodes).unwrap()
+        };
         assert_eq!(draw(7, 3), draw(7, 3));
         assert_ne!(draw(7, 1), draw(8, 1));
         // The cluster size does not change the times.

@@ -11,7 +11,7 @@ use crate::attack::Family;
 use crate::attack::finds::AttackFinds;
 use crate::clock::{MS, SECOND};
 use crate::outage::{OutageKind, outage};
-use crate::scenario::{Algorithm, Allowed, Scenario, ScriptAction, halves};
+use crate::scenario::{LimitSpec, Scenario, ScriptAction, SimAlgorithm, halves};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
 const HOUR: u64 = 3_600 * SECOND;
@@ -21,7 +21,7 @@ const SKEW_MS: i64 = 250;
 
 #[derive(Clone, Copy)]
 struct AlgorithmColumn {
-    algorithm: Algorithm,
+    algorithm: SimAlgorithm,
     skew_ms: i64,
 }
 
@@ -33,7 +33,7 @@ struct WorkloadRow {
 
 impl AlgorithmColumn {
     fn all() -> impl Iterator<Item = Self> {
-        Algorithm::ALL.into_iter().flat_map(|algorithm| {
+        SimAlgorithm::ALL.into_iter().flat_map(|algorithm| {
             let skews: &[i64] = if algorithm.has_windows() { &[0, SKEW_MS] } else { &[0] };
             skews.iter().map(move |skew_ms| Self { algorithm, skew_ms: *skew_ms })
         })
@@ -251,7 +251,7 @@ fn at_edge(
 }
 
 fn small(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Result<String, String> {
-    let spec = Allowed::balanced(20, 20, SECOND);
+    let spec = LimitSpec::balanced(20, 20, SECOND);
     let mut at = |times: f64, for_s| {
         let scenario = flow(nodes, spec, 3, (&NodeSpread::all(nodes), 20.0 * times, for_s));
         worst(runner, column, [scenario])
@@ -267,7 +267,7 @@ fn small(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Resul
 }
 
 fn pages(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Result<String, String> {
-    let mut scenario = Scenario::new(nodes, Allowed::balanced(20, 1, SECOND), 1);
+    let mut scenario = Scenario::new(nodes, LimitSpec::balanced(20, 1, SECOND), 1);
     scenario.arrivals =
         WorkloadBuilder::new(9).page_loads(nodes, 8, 30 * SECOND, 50 * 30 * SECOND).done();
     scenario.inspect_every_ns = SECOND;
@@ -280,7 +280,7 @@ fn guesses(
     column: AlgorithmColumn,
 ) -> Result<String, String> {
     let scenario = |seed| {
-        let mut scenario = Scenario::new(nodes, Allowed::balanced(5, 5, HOUR / 4), seed);
+        let mut scenario = Scenario::new(nodes, LimitSpec::balanced(5, 5, HOUR / 4), seed);
         let mut workload = WorkloadBuilder::new(seed * 13 + 10);
         for minute in 0..60 {
             for node in 0..nodes {
@@ -333,7 +333,7 @@ fn earned_share(
 ) -> Result<String, String> {
     let scenario = |seed| {
         // The ten-second window begins before the partition and ends long after it.
-        let mut scenario = Scenario::new(nodes, Allowed::balanced(1000, 100, SECOND), seed);
+        let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1000, 100, SECOND), seed);
         scenario.links.partitions = vec![partition(4 * SECOND, 6 * SECOND, first(nodes))];
         let mut workload = WorkloadBuilder::new(41 + seed);
         workload.poisson(&NodeSpread::one(0), PoissonLoad::of(95.0), SECOND, 4 * SECOND);
@@ -386,7 +386,7 @@ fn outages(
 ) -> Result<String, String> {
     let (mut over, mut used, mut error) = (0.0, f64::INFINITY, 0.0);
     for kind in OutageKind::ALL {
-        let scenario = outage(nodes, kind, 1, Allowed::balanced(100, 100, HOUR), 1);
+        let scenario = outage(nodes, kind, 1, LimitSpec::balanced(100, 100, HOUR), 1);
         let report = runner.simulate(&column.of(scenario))?;
         keep_max(&mut over, report.overshoot_units);
         keep_max(&mut error, report.level_error());
@@ -425,7 +425,7 @@ fn finds(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Resul
 }
 
 fn queue(runner: &mut RowRunner, nodes: usize, column: AlgorithmColumn) -> Result<String, String> {
-    if column.algorithm != Algorithm::LeakyQueue {
+    if column.algorithm != SimAlgorithm::LeakyQueue {
         return Ok("–".into());
     }
     let mut figures = Vec::new();
@@ -454,16 +454,16 @@ mod tests {
     #[test]
     fn every_algorithm_has_a_column_and_windows_one_more() {
         let names: Vec<String> = AlgorithmColumn::all().map(AlgorithmColumn::name).collect();
-        assert_eq!(names.len(), Algorithm::ALL.len() + 2);
+        assert_eq!(names.len(), SimAlgorithm::ALL.len() + 2);
         assert!(names.contains(&"sliding-window, 250 ms apart".to_owned()));
     }
 
     #[test]
     fn skew_applies_to_every_second_node() {
-        let column = AlgorithmColumn { algorithm: Algorithm::FixedWindow, skew_ms: SKEW_MS };
+        let column = AlgorithmColumn { algorithm: SimAlgorithm::FixedWindow, skew_ms: SKEW_MS };
         let scenario = column.of(Scenario::new(4, default_limit(), 1));
         let ahead: Vec<i64> = scenario.walls.iter().map(|wall| wall.ahead_ms).collect();
         assert_eq!(ahead, [0, 250, 0, 250]);
-        assert_eq!(scenario.truth[0].algorithm, Algorithm::FixedWindow);
+        assert_eq!(scenario.truth[0].algorithm, SimAlgorithm::FixedWindow);
     }
 }

@@ -4,7 +4,7 @@
 use super::steady::{default_limit, flow};
 use super::{RequirementRow, RowRunner, SIZES, keep_max};
 use crate::clock::{MS, SECOND};
-use crate::scenario::{Allowed, Scenario};
+use crate::scenario::{LimitSpec, Scenario};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder, seconds};
 
 const HOUR: u64 = 3_600 * SECOND;
@@ -90,7 +90,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "92 / 100 %; 9 %; 0",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, Allowed::balanced(50, 1000, SECOND)),
+        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(50, 1000, SECOND)),
     },
     RequirementRow {
         requirement: "9. B = 20, 20/s: the same, 20x <= 12",
@@ -103,7 +103,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "74 / 78 %; 3 %; 0",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, Allowed::balanced(20, 20, SECOND)),
+        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(20, 20, SECOND)),
     },
     RequirementRow {
         requirement: "9. B = 5, 5/s: within the limit; utilisation is the price",
@@ -116,7 +116,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "19 / 17 %; 0 %; 0",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, Allowed::balanced(5, 5, SECOND)),
+        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, SECOND)),
     },
     RequirementRow {
         requirement: "9. the same in `fast`: <= 8 units per node over",
@@ -129,7 +129,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "100 / 100 %; 192 %; 95",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| small(runner, nodes, Allowed::fast(5, 5, SECOND)),
+        make: |runner, nodes| small(runner, nodes, LimitSpec::fast(5, 5, SECOND)),
     },
     RequirementRow {
         requirement: "9. B = 5, 5 per 15 min: >= 95 %, 0 over",
@@ -142,7 +142,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "96 / 98 %; 0 %; 0",
         ],
         sizes: &[2, 3, 5, 10],
-        make: |runner, nodes| small(runner, nodes, Allowed::balanced(5, 5, HOUR / 4)),
+        make: |runner, nodes| small(runner, nodes, LimitSpec::balanced(5, 5, HOUR / 4)),
     },
     RequirementRow {
         requirement: "10. parallel guesses on all nodes, 5/15 min: 0 over; honest: >= 99.9 %",
@@ -201,7 +201,7 @@ fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Result<String,
     for seed in 0..40 {
         for (index, worst) in worst.iter_mut().enumerate() {
             let mut scenario = Scenario::new(nodes, default_limit(), seed);
-            scenario.add_limit(Allowed::balanced(50, 1000, SECOND));
+            scenario.add_limit(LimitSpec::balanced(50, 1000, SECOND));
             let mut workload = WorkloadBuilder::new(130 + seed);
             let late_ns = workload.rng().below(4 * MS);
             let at_ns = 3 * SECOND;
@@ -227,7 +227,7 @@ fn under_flush_threshold(runner: &mut RowRunner, nodes: usize) -> Result<String,
 }
 
 fn page_loads(runner: &mut RowRunner, nodes: usize, size: u64) -> Result<String, String> {
-    let mut scenario = Scenario::new(nodes, Allowed::balanced(20, 1, SECOND), 1);
+    let mut scenario = Scenario::new(nodes, LimitSpec::balanced(20, 1, SECOND), 1);
     let loads = if nodes > 10 { 20 } else { 100 };
     scenario.arrivals =
         WorkloadBuilder::new(9).page_loads(nodes, size, 30 * SECOND, loads * 30 * SECOND).done();
@@ -240,7 +240,7 @@ fn page_loads(runner: &mut RowRunner, nodes: usize, size: u64) -> Result<String,
 }
 
 fn minute_bursts(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let mut scenario = Scenario::new(nodes, Allowed::balanced(100, 100, 60 * SECOND), 1);
+    let mut scenario = Scenario::new(nodes, LimitSpec::balanced(100, 100, 60 * SECOND), 1);
     let loads = if nodes > 10 { 10 } else { 60 };
     scenario.arrivals =
         WorkloadBuilder::new(9).page_loads(nodes, 30, 60 * SECOND, loads * 60 * SECOND).done();
@@ -248,7 +248,7 @@ fn minute_bursts(runner: &mut RowRunner, nodes: usize) -> Result<String, String>
     Ok(format!("{:.1} %", runner.simulate(&scenario)?.utilisation_percent))
 }
 
-fn small(runner: &mut RowRunner, nodes: usize, spec: Allowed) -> Result<String, String> {
+fn small(runner: &mut RowRunner, nodes: usize, spec: LimitSpec) -> Result<String, String> {
     let per_s = spec.rate.count as f64 * SECOND as f64 / spec.rate.period_ns as f64;
     let for_s = if per_s < 1.0 { 20_000.0 } else { (4000.0 / per_s).clamp(15.0, 200.0) };
     let spread = NodeSpread::all(nodes);
@@ -274,7 +274,7 @@ fn small(runner: &mut RowRunner, nodes: usize, spec: Allowed) -> Result<String, 
 }
 
 fn logins(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let spec = Allowed::balanced(5, 5, HOUR / 4);
+    let spec = LimitSpec::balanced(5, 5, HOUR / 4);
     let mut over = 0.0;
     for seed in 1..=10 {
         let mut scenario = Scenario::new(nodes, spec, seed);
@@ -334,7 +334,7 @@ fn large_costs(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
 fn far_peer(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut figures = Vec::new();
     for wait_ms in [5, 40] {
-        let spec = Allowed::balanced(20, 1, SECOND).with_max_wait(wait_ms * MS);
+        let spec = LimitSpec::balanced(20, 1, SECOND).with_max_wait(wait_ms * MS);
         let mut scenario = Scenario::new(nodes, spec, 1);
         let loads = if nodes > 10 { 20 } else { 100 };
         scenario.arrivals = WorkloadBuilder::new(9)
@@ -357,7 +357,7 @@ mod tests {
 
     #[test]
     fn a_login_bucket_refills_in_a_quarter_of_an_hour() {
-        let spec = Allowed::balanced(5, 5, HOUR / 4);
+        let spec = LimitSpec::balanced(5, 5, HOUR / 4);
         let bucket = Exact::bucket(spec.burst, spec.rate);
         assert_eq!(bucket.refilled_after(0, 0, spec.window_ns()), bucket.full());
     }

@@ -5,7 +5,7 @@ use super::steady::{default_limit, flow};
 use super::{RequirementRow, RowRunner, SIZES, keep_max, keep_min};
 use crate::clock::{MS, SECOND};
 use crate::network::Partition;
-use crate::scenario::{Allowed, Scenario, ScriptAction, all_nodes, halves};
+use crate::scenario::{LimitSpec, Scenario, ScriptAction, all_nodes, halves};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder, seconds};
 
 const SOME: [usize; 4] = [2, 3, 5, 10];
@@ -204,7 +204,7 @@ fn burst_after_resync(runner: &mut RowRunner, nodes: usize) -> Result<String, St
 fn flaps(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let mut worst = 0.0;
     for seed in 0..20 {
-        let mut scenario = Scenario::new(nodes, Allowed::balanced(50, 1000, SECOND), seed);
+        let mut scenario = Scenario::new(nodes, LimitSpec::balanced(50, 1000, SECOND), seed);
         let mut workload = WorkloadBuilder::new(32 + seed);
         for turn in 0..11 {
             let from_ns = 4 * SECOND + turn * 1_160 * MS;
@@ -226,7 +226,7 @@ fn earned_share(runner: &mut RowRunner, nodes: usize) -> Result<String, String> 
     for count in [1000, 100] {
         let mut worst = 0.0;
         for seed in 0..10 {
-            let mut scenario = Scenario::new(nodes, Allowed::balanced(1000, count, SECOND), seed);
+            let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1000, count, SECOND), seed);
             scenario.links.partitions = vec![partition(4 * SECOND, 6 * SECOND, first(nodes))];
             let mut workload = WorkloadBuilder::new(41 + seed);
             let load = PoissonLoad::of(0.95 * count as f64);
@@ -295,7 +295,7 @@ fn loss_and_pauses(runner: &mut RowRunner, nodes: usize) -> Result<String, Strin
 }
 
 fn evicted(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let mut scenario = Scenario::new(nodes, Allowed::balanced(1000, 10, SECOND), 1);
+    let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1000, 10, SECOND), 1);
     let mut workload = WorkloadBuilder::new(4);
     workload.burst(0, 0, 5, SECOND, MS);
     for node in nodes / 2..nodes {

@@ -5,7 +5,7 @@ use super::faults::partition;
 use super::{RequirementRow, RowRunner, SIZES, keep_max, keep_min};
 use crate::clock::{MS, SECOND};
 use crate::outage::{OutageKind, outage};
-use crate::scenario::{Allowed, Scenario, halves};
+use crate::scenario::{LimitSpec, Scenario, halves};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
 const HOUR: u64 = 3_600 * SECOND;
@@ -28,7 +28,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "94.00 %; 0.0; 0.00",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(100, 100, HOUR), 1),
+        make: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(100, 100, HOUR), 1),
     },
     RequirementRow {
         requirement: "13. the same 20 times",
@@ -41,7 +41,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "94.17 %; 0.0; 0.00",
         ],
         sizes: &SOME,
-        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(100, 100, HOUR), 20),
+        make: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(100, 100, HOUR), 20),
     },
     RequirementRow {
         requirement: "13. 10,000/day: over <= 0.1 % of B, level right to 1 unit",
@@ -54,7 +54,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "100.00 %; 2.6; 0.00",
         ],
         sizes: &SIZES,
-        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(10_000, 10_000, DAY), 1),
+        make: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(10_000, 10_000, DAY), 1),
     },
     RequirementRow {
         requirement: "13. the same 20 times",
@@ -67,21 +67,21 @@ pub(super) const ROWS: &[RequirementRow] = &[
             "100.00 %; 2.6; 0.00",
         ],
         sizes: &SOME,
-        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(10_000, 10_000, DAY), 20),
+        make: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(10_000, 10_000, DAY), 20),
     },
     RequirementRow {
         requirement: "13. 1000/s",
         figures: OUTAGE,
         reference: ["100.00 %; 0.0; 0.00"; 5],
         sizes: &SIZES,
-        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(1000, 1000, SECOND), 1),
+        make: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(1000, 1000, SECOND), 1),
     },
     RequirementRow {
         requirement: "13. the same 20 times",
         figures: OUTAGE,
         reference: ["100.00 %; 0.0; 0.00"; 5],
         sizes: &SOME,
-        make: |runner, nodes| outages(runner, nodes, Allowed::balanced(1000, 1000, SECOND), 20),
+        make: |runner, nodes| outages(runner, nodes, LimitSpec::balanced(1000, 1000, SECOND), 20),
     },
     RequirementRow {
         requirement: "13. 100/h, half/half for 2 h, 0.4x on both sides: level error 0",
@@ -134,7 +134,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
 fn outages(
     runner: &mut RowRunner,
     nodes: usize,
-    spec: Allowed,
+    spec: LimitSpec,
     times: u64,
 ) -> Result<String, String> {
     let (mut used, mut over, mut error) = (f64::INFINITY, 0.0, 0.0);
@@ -159,7 +159,7 @@ fn long_partition(
     times: f64,
 ) -> Result<String, String> {
     let for_ns = 2 * HOUR;
-    let mut scenario = Scenario::new(nodes, Allowed::balanced(100, 100, HOUR), 3);
+    let mut scenario = Scenario::new(nodes, LimitSpec::balanced(100, 100, HOUR), 3);
     scenario.forget_after_ns = DAY;
     scenario.links.partitions = vec![partition(10 * SECOND, 10 * SECOND + for_ns, halves(nodes))];
     let mut workload = WorkloadBuilder::new(5);

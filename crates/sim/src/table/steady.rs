@@ -4,7 +4,7 @@
 use super::{RequirementRow, RowRunner, SIZES, keep_max, keep_min};
 use crate::clock::SECOND;
 use crate::report::percent;
-use crate::scenario::{Allowed, Scenario};
+use crate::scenario::{LimitSpec, Scenario};
 use crate::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
 
 pub(super) const ROWS: &[RequirementRow] = &[
@@ -74,14 +74,14 @@ pub(super) const ROWS: &[RequirementRow] = &[
 ];
 
 /// A burst of 1000 units, refilled at 1000 per second.
-pub(super) fn default_limit() -> Allowed {
-    Allowed::balanced(1000, 1000, SECOND)
+pub(super) fn default_limit() -> LimitSpec {
+    LimitSpec::balanced(1000, 1000, SECOND)
 }
 
 /// A Poisson load of `per_s` requests per second, for `for_s` seconds.
 pub(super) fn flow(
     nodes: usize,
-    spec: Allowed,
+    spec: LimitSpec,
     seed: u64,
     (spread, per_s, for_s): (&NodeSpread, f64, u64),
 ) -> Scenario {
@@ -160,7 +160,7 @@ fn quiet_during_flood(runner: &mut RowRunner, nodes: usize) -> Result<String, St
 
 fn messages(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
     let spread = NodeSpread::all(nodes);
-    let small = Allowed::balanced(50, 1000, SECOND);
+    let small = LimitSpec::balanced(50, 1000, SECOND);
     let within = runner.simulate(&flow(nodes, default_limit(), 1, (&spread, 950.0, 20)))?;
     let above = runner.simulate(&flow(nodes, small, 1, (&spread, 1500.0, 20)))?;
     let flood = runner.simulate(&flow(nodes, default_limit(), 1, (&spread, 20_000.0, 10)))?;
@@ -190,7 +190,7 @@ fn drift(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
 }
 
 fn large_bucket(runner: &mut RowRunner, nodes: usize) -> Result<String, String> {
-    let spec = Allowed::balanced(10_000_000, 115, SECOND);
+    let spec = LimitSpec::balanced(10_000_000, 115, SECOND);
     let mut scenario = flow(nodes, spec, 1, (&NodeSpread::all(nodes), 115.0 * 0.9, 600));
     scenario.probes.push(602 * SECOND);
     let (record, _) = runner.record(&scenario)?;

@@ -8,17 +8,17 @@ use sim::network::Partition;
 use sim::scenario::halves;
 use sim::search::{Class, SearchOptions};
 use sim::workload::WorkloadBuilder;
-use sim::{Algorithm, Allowed, Scenario, ScriptAction};
+use sim::{LimitSpec, Scenario, ScriptAction, SimAlgorithm};
 
 use crate::{default_limit, flow, run_checked};
 
 /// All algorithms but the token bucket, which the other tests cover.
-const OTHERS: [Algorithm; 5] = [
-    Algorithm::LeakyBucket,
-    Algorithm::LeakyQueue,
-    Algorithm::FixedWindow,
-    Algorithm::SlidingWindow,
-    Algorithm::SlidingLog,
+const OTHERS: [SimAlgorithm; 5] = [
+    SimAlgorithm::LeakyBucket,
+    SimAlgorithm::LeakyQueue,
+    SimAlgorithm::FixedWindow,
+    SimAlgorithm::SlidingWindow,
+    SimAlgorithm::SlidingLog,
 ];
 
 #[test]
@@ -42,7 +42,7 @@ fn usage_counts_once_under_mixed_faults() {
 
 #[test]
 fn usage_counts_once_under_wall_clock_skew() {
-    for algorithm in [Algorithm::FixedWindow, Algorithm::SlidingWindow] {
+    for algorithm in [SimAlgorithm::FixedWindow, SimAlgorithm::SlidingWindow] {
         for class in Class::ALL {
             for seed in 0..3 {
                 let options = SearchOptions { algorithm, skew_ms: 250 };
@@ -87,7 +87,7 @@ fn halves_keep_to_their_partition_quotas() {
 fn replicated_usage_survives_a_crash() {
     for algorithm in OTHERS {
         // A node admits and replicates 40 of 100 units. After a crash it gets requests for all 100.
-        let mut scenario = Scenario::new(3, Allowed::balanced(100, 100, 3_600 * SECOND), 1);
+        let mut scenario = Scenario::new(3, LimitSpec::balanced(100, 100, 3_600 * SECOND), 1);
         scenario = scenario.by(algorithm);
         let mut workload = WorkloadBuilder::new(1);
         workload.burst(0, 0, 40, SECOND, SECOND);
@@ -112,20 +112,20 @@ fn a_window_that_begins_is_shared_at_once() {
         }
         workload.done()
     };
-    let mut scenario = Scenario::new(3, default_limit(), 7).by(Algorithm::FixedWindow);
+    let mut scenario = Scenario::new(3, default_limit(), 7).by(SimAlgorithm::FixedWindow);
     scenario.arrivals = around(3 * SECOND);
     let (_, report) = run_checked(&scenario);
     let admitted: u64 = report.admitted.iter().sum();
     assert!((1980..=2200).contains(&admitted), "{admitted} of twice a thousand: {report:?}");
-    let (_, report) = run_checked(&scenario.by(Algorithm::SlidingLog));
+    let (_, report) = run_checked(&scenario.by(SimAlgorithm::SlidingLog));
     let admitted: u64 = report.admitted.iter().sum();
     assert!((980..=1050).contains(&admitted), "{admitted} of a thousand: {report:?}");
 }
 
 #[test]
 fn calls_of_a_burst_leave_a_queue_on_one_node_evenly_and_in_order() {
-    let mut scenario = Scenario::new(3, Allowed::balanced(100, 50, SECOND), 2);
-    scenario = scenario.by(Algorithm::LeakyQueue);
+    let mut scenario = Scenario::new(3, LimitSpec::balanced(100, 50, SECOND), 2);
+    scenario = scenario.by(SimAlgorithm::LeakyQueue);
     let mut workload = WorkloadBuilder::new(2);
     workload.burst(1, 0, 100, 3 * SECOND, 400 * MS);
     scenario.arrivals = workload.done();

@@ -3,7 +3,7 @@
 use sim::clock::{MS, SECOND};
 use sim::network::Partition;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Allowed, Scenario, ScriptAction};
+use sim::{LimitSpec, Scenario, ScriptAction};
 
 use crate::{default_limit, run_checked};
 
@@ -85,7 +85,8 @@ fn a_restarted_node_misses_no_usage() {
 #[test]
 fn a_restart_during_a_partition_creates_no_units() {
     for seed in 0..20 {
-        let mut scenario = Scenario::new(3, Allowed::balanced(1_000, 1_000, 3_600 * SECOND), seed);
+        let mut scenario =
+            Scenario::new(3, LimitSpec::balanced(1_000, 1_000, 3_600 * SECOND), seed);
         scenario.links.delay_ns.iter_mut().flatten().for_each(|delay_ns| *delay_ns = 20 * MS);
         let mut workload = WorkloadBuilder::new(seed);
         // All nodes compete for the whole bucket. The seed shifts the partition across the time in

@@ -2,7 +2,7 @@
 
 use sim::clock::{MS, SECOND};
 use sim::workload::WorkloadBuilder;
-use sim::{Algorithm, Allowed, Scenario, SimOutcome};
+use sim::{LimitSpec, Scenario, SimAlgorithm, SimOutcome};
 
 use crate::run_checked;
 
@@ -57,13 +57,13 @@ fn for_each_limit(
     max_wait_ns: u64,
     delay_ns: u64,
     retry_on: RetryOn,
-    check: impl Fn(&str, Allowed, ClientTally),
+    check: impl Fn(&str, LimitSpec, ClientTally),
 ) {
-    use Algorithm::{FixedWindow, SlidingLog, SlidingWindow, TokenBucket};
+    use SimAlgorithm::{FixedWindow, SlidingLog, SlidingWindow, TokenBucket};
     for algorithm in [TokenBucket, FixedWindow, SlidingWindow, SlidingLog] {
         for (nodes, burst, period) in [(2, 10, 5), (3, 1, 5), (3, 10, 5), (10, 1, 5), (10, 5, 900)]
         {
-            let spec = Allowed::balanced(burst, burst, period * SECOND);
+            let spec = LimitSpec::balanced(burst, burst, period * SECOND);
             let spec = spec.with_max_wait(max_wait_ns).by(algorithm);
             let mut scenario = Scenario::new(nodes, spec, burst + period);
             scenario.links.delay_ns.iter_mut().flatten().for_each(|ns| *ns = delay_ns);
@@ -106,7 +106,7 @@ fn with_slow_peers_a_retrying_client_gets_every_unit() {
 
 /// Allows two denials in a row: one until the limit has a unit, and one until this node may admit
 /// it.
-fn has_every_unit(limit: &str, spec: Allowed, tally: ClientTally) {
+fn has_every_unit(limit: &str, spec: LimitSpec, tally: ClientTally) {
     assert!(tally.units as u64 >= spec.burst, "{limit}: {} units", tally.units);
     assert!(tally.denials <= 2, "{limit}: {} denials in a row", tally.denials);
 }

@@ -3,7 +3,7 @@
 use sim::clock::{MS, SECOND};
 use sim::network::Partition;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Algorithm, Allowed, RunRecord, Scenario, ScriptAction};
+use sim::{LimitSpec, RunRecord, Scenario, ScriptAction, SimAlgorithm};
 
 use crate::run_checked;
 
@@ -11,7 +11,7 @@ const MONTH: u64 = 30 * 86_400 * SECOND;
 
 /// 1000 units a month, and a reading of all levels at the end.
 fn monthly(nodes: usize, seed: u64, end_s: u64) -> Scenario {
-    let mut scenario = Scenario::new(nodes, Allowed::balanced(1_000, 1_000, MONTH), seed);
+    let mut scenario = Scenario::new(nodes, LimitSpec::balanced(1_000, 1_000, MONTH), seed);
     scenario.end_ns = end_s * SECOND;
     scenario.settle_ns = 10 * SECOND;
     scenario.probes = vec![(end_s + 9) * SECOND];
@@ -69,7 +69,7 @@ fn usage_in_a_third_nodes_snapshot_is_not_counted_twice() {
 #[test]
 fn usage_that_one_peer_received_before_a_crash_reaches_all() {
     // Node 0 admits a burst, and crashes before node 2 has received the usage.
-    for algorithm in Algorithm::ALL {
+    for algorithm in SimAlgorithm::ALL {
         let mut scenario = monthly(3, 1, 12).by(algorithm);
         let (from_ns, to_ns) = (2 * SECOND, 3 * SECOND);
         scenario.links.partitions =

@@ -2,7 +2,7 @@
 
 use sim::clock::{MS, SECOND};
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Allowed, Scenario};
+use sim::{LimitSpec, Scenario};
 
 use crate::{default_limit, flow, run_checked};
 
@@ -36,7 +36,7 @@ fn an_even_flood_is_let_through_at_the_limit_and_evenly() {
 
 #[test]
 fn many_hot_keys_share_the_budget_of_early_flushes() {
-    let mut scenario = Scenario::new(3, Allowed::balanced(50, 100, SECOND), 6);
+    let mut scenario = Scenario::new(3, LimitSpec::balanced(50, 100, SECOND), 6);
     scenario.keys = vec![0; 60];
     let mut workload = WorkloadBuilder::new(6);
     for key in 0..scenario.keys.len() {
@@ -70,7 +70,7 @@ fn large_costs_are_admitted_among_small_ones() {
 
 #[test]
 fn a_burst_on_an_idle_key_waits_for_an_acknowledgement_and_passes() {
-    let mut scenario = Scenario::new(5, Allowed::balanced(20, 1, SECOND), 9);
+    let mut scenario = Scenario::new(5, LimitSpec::balanced(20, 1, SECOND), 9);
     let mut workload = WorkloadBuilder::new(9);
     (0..4).for_each(|turn| workload.burst(turn, 0, 8, (1 + 30 * turn as u64) * SECOND, MS));
     scenario.arrivals = workload.done();

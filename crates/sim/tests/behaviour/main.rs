@@ -18,7 +18,7 @@ mod seeds;
 
 use sim::clock::SECOND;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Allowed, RunRecord, Scenario, SimReport, simulate};
+use sim::{LimitSpec, RunRecord, Scenario, SimReport, simulate};
 
 /// Runs a scenario, and asserts that every invariant holds and that the cluster settles.
 fn run_checked(scenario: &Scenario) -> (RunRecord, SimReport) {
@@ -30,12 +30,12 @@ fn run_checked(scenario: &Scenario) -> (RunRecord, SimReport) {
 }
 
 /// A burst of 1000 units, refilled at 1000 per second.
-fn default_limit() -> Allowed {
-    Allowed::balanced(1000, 1000, SECOND)
+fn default_limit() -> LimitSpec {
+    LimitSpec::balanced(1000, 1000, SECOND)
 }
 
 /// A Poisson load, spread evenly over all nodes.
-fn flow(nodes: usize, spec: Allowed, per_s: f64, for_s: u64, seed: u64) -> Scenario {
+fn flow(nodes: usize, spec: LimitSpec, per_s: f64, for_s: u64, seed: u64) -> Scenario {
     let mut scenario = Scenario::new(nodes, spec, seed);
     let mut workload = WorkloadBuilder::new(seed);
     workload.poisson(&NodeSpread::all(nodes), PoissonLoad::of(per_s), 0, for_s * SECOND);

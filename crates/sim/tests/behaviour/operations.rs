@@ -4,7 +4,7 @@ use sim::clock::{MS, SECOND};
 use sim::network::Partition;
 use sim::scenario::all_nodes;
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Allowed, Scenario, ScriptAction};
+use sim::{LimitSpec, Scenario, ScriptAction};
 
 use crate::run_checked;
 
@@ -14,7 +14,7 @@ const NODES: usize = 5;
 /// A bucket of 10,000 units with almost no refill. All nodes get three bursts of two seconds, over
 /// links with jitter and loss.
 fn scenario(seed: u64) -> Scenario {
-    let mut scenario = Scenario::new(NODES, Allowed::balanced(10_000, 1, HOUR), seed);
+    let mut scenario = Scenario::new(NODES, LimitSpec::balanced(10_000, 1, HOUR), seed);
     scenario.links.jitter_ns = 60 * MS;
     scenario.links.loss_ppm = 100_000;
     let mut workload = WorkloadBuilder::new(seed);

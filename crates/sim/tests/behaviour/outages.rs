@@ -2,7 +2,7 @@
 
 use sim::clock::SECOND;
 use sim::outage::{OutageKind, outage};
-use sim::{Allowed, Scenario};
+use sim::{LimitSpec, Scenario};
 
 use crate::run_checked;
 
@@ -21,7 +21,7 @@ fn assert_nothing_lost(scenario: &Scenario, over: f64, what: &str) {
 fn a_hundred_an_hour_survives_one_outage_of_every_kind() {
     for nodes in [2, 3, 10] {
         for kind in OutageKind::ALL {
-            let scenario = outage(nodes, kind, 1, Allowed::balanced(100, 100, HOUR), 1);
+            let scenario = outage(nodes, kind, 1, LimitSpec::balanced(100, 100, HOUR), 1);
             assert_nothing_lost(&scenario, 0.0, &format!("N = {nodes}, {kind:?}"));
         }
     }
@@ -31,7 +31,7 @@ fn a_hundred_an_hour_survives_one_outage_of_every_kind() {
 fn a_hundred_an_hour_survives_twenty_outages_of_every_kind() {
     for nodes in [2, 3] {
         for kind in OutageKind::ALL {
-            let scenario = outage(nodes, kind, 20, Allowed::balanced(100, 100, HOUR), 2);
+            let scenario = outage(nodes, kind, 20, LimitSpec::balanced(100, 100, HOUR), 2);
             assert_nothing_lost(&scenario, 0.0, &format!("N = {nodes}, {kind:?}, 20 times"));
         }
     }
@@ -41,7 +41,7 @@ fn a_hundred_an_hour_survives_twenty_outages_of_every_kind() {
 fn ten_thousand_a_day_survive_outages_with_a_thousandth_over_at_most() {
     for times in [1, 20] {
         for kind in OutageKind::ALL {
-            let spec = Allowed::balanced(10_000, 10_000, 24 * HOUR);
+            let spec = LimitSpec::balanced(10_000, 10_000, 24 * HOUR);
             let scenario = outage(3, kind, times, spec, 3);
             assert_nothing_lost(&scenario, 10.0, &format!("{kind:?}, {times} times"));
         }

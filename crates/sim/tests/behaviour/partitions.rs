@@ -4,7 +4,7 @@ use sim::clock::{MS, SECOND};
 use sim::network::Partition;
 use sim::scenario::{all_nodes, halves};
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Allowed, Scenario};
+use sim::{LimitSpec, Scenario};
 
 use crate::{default_limit, flow, run_checked};
 
@@ -52,7 +52,7 @@ fn a_one_way_partition_acts_like_a_full_one() {
 #[test]
 fn a_link_that_flaps_admits_nothing_for_free() {
     for nodes in [2, 3] {
-        let mut scenario = Scenario::new(nodes, Allowed::balanced(50, 1000, SECOND), 5);
+        let mut scenario = Scenario::new(nodes, LimitSpec::balanced(50, 1000, SECOND), 5);
         let mut workload = WorkloadBuilder::new(5);
         for turn in 0..8 {
             let from_ns = 4 * SECOND + turn * 1_160 * MS;

@@ -4,7 +4,7 @@
 use sim::clock::{MS, SECOND};
 use sim::network::Partition;
 use sim::workload::WorkloadBuilder;
-use sim::{Algorithm, Allowed, Scenario, ScriptAction};
+use sim::{LimitSpec, Scenario, ScriptAction, SimAlgorithm};
 
 use crate::run_checked;
 
@@ -13,9 +13,9 @@ use crate::run_checked;
 /// admitted units of each run.
 fn passed(fault: impl Fn(&mut Scenario, u64)) -> Vec<u64> {
     let mut passed = Vec::new();
-    for algorithm in Algorithm::ALL {
+    for algorithm in SimAlgorithm::ALL {
         for step in 0..10 {
-            let spec = Allowed::balanced(100, 100, 86_400 * SECOND).by(algorithm);
+            let spec = LimitSpec::balanced(100, 100, 86_400 * SECOND).by(algorithm);
             let mut scenario = Scenario::new(3, spec, step);
             let mut workload = WorkloadBuilder::new(step);
             workload.one(0, 0, 0, 90);
@@ -58,7 +58,7 @@ fn the_reservations_of_a_crashed_node_count_as_usage() {
 #[test]
 fn units_that_a_paused_node_kept_are_not_lost_with_a_snapshot() {
     let mut scenario =
-        Scenario::new(3, Allowed::balanced(100, 100, 86_400 * SECOND).with_max_wait(0), 1);
+        Scenario::new(3, LimitSpec::balanced(100, 100, 86_400 * SECOND).with_max_wait(0), 1);
     let mut workload = WorkloadBuilder::new(1);
     workload.one(0, 0, 0, 90);
     workload.costly_burst((2, 0), (90, 1), 12 * SECOND, 9 * SECOND);

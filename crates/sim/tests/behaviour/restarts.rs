@@ -2,7 +2,7 @@
 
 use sim::clock::{MS, SECOND};
 use sim::workload::{NodeSpread, PoissonLoad, WorkloadBuilder};
-use sim::{Allowed, Scenario, ScriptAction};
+use sim::{LimitSpec, Scenario, ScriptAction};
 
 use crate::{default_limit, flow, run_checked};
 
@@ -22,7 +22,7 @@ fn nodes_that_start_together_form_a_cluster_within_two_seconds() {
 #[test]
 fn a_rolling_restart_forgets_nothing() {
     // The cluster admits 4 of 10 units. After every node has restarted, it admits exactly 6 more.
-    let mut scenario = Scenario::new(3, Allowed::balanced(10, 10, 24 * HOUR), 4);
+    let mut scenario = Scenario::new(3, LimitSpec::balanced(10, 10, 24 * HOUR), 4);
     let mut workload = WorkloadBuilder::new(4);
     (0..4).for_each(|k| workload.one(SECOND + k * 200 * MS, 0, 0, 1));
     for node in 0..3 {
@@ -116,7 +116,7 @@ fn the_second_of_a_pair_keeps_to_its_half_until_an_operator_removes_the_first() 
 }
 
 /// Restarts each host in turn with new parameters, under load.
-fn host_by_host(from: Allowed, to: Allowed, truth: Allowed) {
+fn host_by_host(from: LimitSpec, to: LimitSpec, truth: LimitSpec) {
     let mut scenario = Scenario::new(3, from, 21);
     scenario.versions.push(vec![to]);
     scenario.truth = vec![truth];
@@ -138,11 +138,11 @@ fn host_by_host(from: Allowed, to: Allowed, truth: Allowed) {
 
 #[test]
 fn a_limit_raised_host_by_host_stays_within_the_larger() {
-    let larger = Allowed::balanced(2000, 1500, SECOND);
+    let larger = LimitSpec::balanced(2000, 1500, SECOND);
     host_by_host(default_limit(), larger, larger);
 }
 
 #[test]
 fn a_limit_lowered_host_by_host_stays_within_the_larger() {
-    host_by_host(default_limit(), Allowed::balanced(300, 400, SECOND), default_limit());
+    host_by_host(default_limit(), LimitSpec::balanced(300, 400, SECOND), default_limit());
 }

@@ -30,7 +30,7 @@ fn overshoot_percent_max(class: Class) -> f64 {
 
 #[test]
 fn clients_get_every_unit_and_accurate_waits_with_every_algorithm() {
-    for algorithm in sim::Algorithm::ALL {
+    for algorithm in sim::SimAlgorithm::ALL {
         for (nodes, seeds) in [(2, 30), (3, 20), (10, 5)] {
             for seed in 0..seeds {
                 let faults = SearchOptions::of(algorithm)

@@ -14,9 +14,11 @@ mod request_writer;
 
 pub use error::{ErrorCode, FrameError, Status, WriteError, write_error};
 pub use header::{frame_id, frame_length};
-pub use reply::{Answer, Answers, Detail, Details, Reply, ServerFrame, decode_reply};
+pub use reply::{
+    Answers, DecodedAnswer, DecodedDetail, Details, ReplyFrame, ServerFrame, decode_reply,
+};
 pub use reply_writer::{PausedReply, ReplyWriter};
-pub use request::{Check, Checks, RequestFrame};
+pub use request::{Checks, DecodedCheck, RequestFrame};
 pub use request_writer::RequestWriter;
 
 /// The version that this crate reads and writes.

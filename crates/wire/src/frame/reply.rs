@@ -13,7 +13,7 @@ use crate::cursor::ByteReader;
 #[derive(Clone, Copy, Debug)]
 pub enum ServerFrame<'a> {
     /// The answers to the checks of one request.
-    Reply(Reply<'a>),
+    Reply(ReplyFrame<'a>),
     /// The node rejected a whole request, and nothing was spent.
     Error {
         /// The request's id, or 0 if the node could not read it.
@@ -34,7 +34,7 @@ pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
     let header = FrameHeader::read(bytes)?;
     match header.known_kind()? {
         FrameKind::Request => Err(FrameError::Kind(header.kind)),
-        FrameKind::Reply => Reply::read(&header, bytes).map(ServerFrame::Reply),
+        FrameKind::Reply => ReplyFrame::read(&header, bytes).map(ServerFrame::Reply),
         FrameKind::Error => {
             let mut body = ByteReader::new(header.body(bytes)?);
             let mut fields = || Some((body.u16()?, body.u8()?, body.u8()?));
@@ -47,14 +47,14 @@ pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
 
 /// A validated reply frame that borrows from its input.
 #[derive(Clone, Copy, Debug)]
-pub struct Reply<'a> {
+pub struct ReplyFrame<'a> {
     /// The id of the request that it answers.
     pub id: u64,
     count: u16,
     records: &'a [u8],
 }
 
-impl<'a> Reply<'a> {
+impl<'a> ReplyFrame<'a> {
     fn read(header: &FrameHeader, bytes: &'a [u8]) -> Result<Self, FrameError> {
         header.check_version()?;
         let records = header.body(bytes)?;
@@ -88,7 +88,7 @@ impl<'a> Reply<'a> {
 
 /// A node's answer to one check: a decoded [`limiter::Decision`].
 #[derive(Clone, Debug)]
-pub struct Answer<'a> {
+pub struct DecodedAnswer<'a> {
     /// Whether the request may proceed.
     pub allowed: bool,
     /// The deciding limit, as `name` or `name/override`. Empty if no limit matched. The values
@@ -122,28 +122,28 @@ pub struct Answer<'a> {
 
 /// One limit's verdict on a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Detail<'a> {
+pub struct DecodedDetail<'a> {
     /// `name`, or `name/override`.
     pub limit_name: &'a str,
     /// Whether this limit allows the request.
     pub allowed: bool,
-    /// As [`Answer::reason`].
+    /// As [`DecodedAnswer::reason`].
     pub reason: Option<Reason>,
     /// Whether the limit only counts and reports, without affecting the decision.
     pub shadow: bool,
-    /// As [`Answer::limit`].
+    /// As [`DecodedAnswer::limit`].
     pub limit: Option<u64>,
-    /// As [`Answer::remaining`].
+    /// As [`DecodedAnswer::remaining`].
     pub remaining: Option<u64>,
-    /// As [`Answer::reset_after`].
+    /// As [`DecodedAnswer::reset_after`].
     pub reset_after: Wait,
-    /// As [`Answer::retry_after`].
+    /// As [`DecodedAnswer::retry_after`].
     pub retry_after: Wait,
-    /// As [`Answer::delay`].
+    /// As [`DecodedAnswer::delay`].
     pub delay: Wait,
 }
 
-/// The answers of a frame; see [`Reply::answers`].
+/// The answers of a frame; see [`ReplyFrame::answers`].
 #[derive(Clone, Debug)]
 pub struct Answers<'a> {
     left: usize,
@@ -151,7 +151,7 @@ pub struct Answers<'a> {
 }
 
 impl<'a> Iterator for Answers<'a> {
-    type Item = Result<Answer<'a>, Status>;
+    type Item = Result<DecodedAnswer<'a>, Status>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
@@ -165,7 +165,7 @@ impl<'a> Iterator for Answers<'a> {
 
 impl ExactSizeIterator for Answers<'_> {}
 
-/// The details of an answer; see [`Answer::details`].
+/// The details of an answer; see [`DecodedAnswer::details`].
 #[derive(Clone, Debug)]
 pub struct Details<'a> {
     left: u8,
@@ -173,7 +173,7 @@ pub struct Details<'a> {
 }
 
 impl<'a> Iterator for Details<'a> {
-    type Item = Detail<'a>;
+    type Item = DecodedDetail<'a>;
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
@@ -188,7 +188,7 @@ impl<'a> Iterator for Details<'a> {
 impl ExactSizeIterator for Details<'_> {}
 
 /// Reads the next record, but leaves its details undecoded.
-fn read_record<'a>(cursor: &mut ByteReader<'a>) -> Option<Result<Answer<'a>, Status>> {
+fn read_record<'a>(cursor: &mut ByteReader<'a>) -> Option<Result<DecodedAnswer<'a>, Status>> {
     let mut fields = cursor.sized()?;
     let status = fields.u8()?;
     let flags = fields.u8()?;
@@ -209,7 +209,7 @@ fn read_record<'a>(cursor: &mut ByteReader<'a>) -> Option<Result<Answer<'a>, Sta
     if let Some(status) = Status::from_u8(status) {
         return Some(Err(status));
     }
-    Some(Ok(Answer {
+    Some(Ok(DecodedAnswer {
         allowed: flags & ANSWER_ALLOWED != 0,
         limit_name,
         reason: Reason::ALL.get(usize::from(reason)).copied(),
@@ -226,7 +226,7 @@ fn read_record<'a>(cursor: &mut ByteReader<'a>) -> Option<Result<Answer<'a>, Sta
     }))
 }
 
-fn read_detail<'a>(cursor: &mut ByteReader<'a>) -> Option<Detail<'a>> {
+fn read_detail<'a>(cursor: &mut ByteReader<'a>) -> Option<DecodedDetail<'a>> {
     let mut fields = cursor.sized()?;
     let flags = fields.u8()?;
     let reason = fields.u8()?;
@@ -239,7 +239,7 @@ fn read_detail<'a>(cursor: &mut ByteReader<'a>) -> Option<Detail<'a>> {
     let retry_after = fields.u64()?;
     let delay = fields.u64()?;
     let limit_name = std::str::from_utf8(fields.bytes(usize::from(name_len))?).ok()?;
-    Some(Detail {
+    Some(DecodedDetail {
         limit_name,
         allowed: flags & ANSWER_ALLOWED != 0,
         reason: Reason::ALL.get(usize::from(reason)).copied(),

@@ -70,7 +70,7 @@ impl<'a> RequestFrame<'a> {
 
 /// One check of a frame.
 #[derive(Clone, Debug)]
-pub struct Check<'a> {
+pub struct DecodedCheck<'a> {
     /// The request for the limiter.
     pub request: Request<'a>,
     /// How long the node may defer the check, in microseconds. `None` means the node's default.
@@ -85,7 +85,7 @@ pub struct Checks<'a> {
 }
 
 impl<'a> Iterator for Checks<'a> {
-    type Item = Result<Check<'a>, Status>;
+    type Item = Result<DecodedCheck<'a>, Status>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
@@ -149,7 +149,7 @@ impl<'a> RequestRecord<'a> {
     }
 
     #[inline]
-    fn to_check(&self) -> Result<Check<'a>, Status> {
+    fn to_check(&self) -> Result<DecodedCheck<'a>, Status> {
         let op = match self.op {
             1 => Op::Check,
             2 => Op::Peek,
@@ -180,7 +180,7 @@ impl<'a> RequestRecord<'a> {
             terms: None,
         };
         let is_explicit = self.max_wait_us != MAX_WAIT_DEFAULT;
-        Ok(Check { request, max_wait_us: is_explicit.then_some(self.max_wait_us) })
+        Ok(DecodedCheck { request, max_wait_us: is_explicit.then_some(self.max_wait_us) })
     }
 }
 

@@ -14,7 +14,8 @@ use bincode::{BorrowDecode, Encode};
 use limiter::MEMBERS_MAX;
 
 use super::control::{
-    Answer, Cursor, Hello, LimitNumbers, Position, Refusal, Refused, SnapshotRequest,
+    Cursor, Hello, HelloAnswer, LimitNumbers, Position, RefusalReason, RefusedFrame,
+    SnapshotRequest,
 };
 use super::error::{PayloadError, PeerWriteError};
 use super::frame::{FrameType, PeerFrameWriter};
@@ -151,12 +152,12 @@ pub(super) struct AnswerBytes<'b> {
 }
 
 impl<'b> AnswerBytes<'b> {
-    pub(super) fn of(answer: &'b Answer) -> Result<Self, PeerWriteError> {
+    pub(super) fn of(answer: &'b HelloAnswer) -> Result<Self, PeerWriteError> {
         Ok(Self { cursor: CursorBytes::of(answer.cursor), hello: HelloBytes::of(&answer.hello)? })
     }
 
-    pub(super) fn check(self) -> Result<Answer, PayloadError> {
-        Ok(Answer { hello: self.hello.check()?, cursor: self.cursor.to_cursor() })
+    pub(super) fn check(self) -> Result<HelloAnswer, PayloadError> {
+        Ok(HelloAnswer { hello: self.hello.check()?, cursor: self.cursor.to_cursor() })
     }
 }
 
@@ -204,15 +205,18 @@ pub(super) struct RefusedBytes<'b> {
 }
 
 impl<'b> RefusedBytes<'b> {
-    pub(super) fn of(refusal: Refusal, text: &'b str) -> Self {
+    pub(super) fn of(refusal: RefusalReason, text: &'b str) -> Self {
         Self { refusal: refusal.to_u8(), text }
     }
 
-    pub(super) fn check(self) -> Result<Refused, PayloadError> {
+    pub(super) fn check(self) -> Result<RefusedFrame, PayloadError> {
         if self.text.len() > REFUSED_TEXT_BYTES_MAX {
             return Err(PayloadError::Bound);
         }
-        Ok(Refused { refusal: Refusal::from_u8(self.refusal), text: self.text.to_owned() })
+        Ok(RefusedFrame {
+            refusal: RefusalReason::from_u8(self.refusal),
+            text: self.text.to_owned(),
+        })
     }
 }
 

@@ -44,7 +44,7 @@ pub struct Hello {
 
 impl Hello {
     /// Returns the highest protocol version that both sides support, if any. Without one, the
-    /// receiver refuses the hello with [`Refusal::Protocol`].
+    /// receiver refuses the hello with [`RefusalReason::Protocol`].
     pub fn common_protocol(&self) -> Option<u16> {
         let highest = self.protocol_max.min(PEER_VERSION_MAX);
         (highest >= self.protocol_min.max(PEER_VERSION_MIN)).then_some(highest)
@@ -75,7 +75,7 @@ pub struct Cursor {
 
 /// The acceptor's answer to a hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct HelloAnswer {
     /// The acceptor's own hello.
     pub hello: Hello,
     /// How far the acceptor has received the dialler's frames.
@@ -91,7 +91,7 @@ pub struct Done {
 
 /// Why a node refuses a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum RefusalReason {
     /// The peer belongs to another cluster. Code 1.
     Cluster,
     /// The peer has a different secret. Code 2.
@@ -116,7 +116,7 @@ pub enum Refusal {
     Unknown(u8),
 }
 
-impl Refusal {
+impl RefusalReason {
     /// Every refusal that this version knows.
     pub const ALL: [Self; 10] = [
         Self::Cluster,
@@ -174,9 +174,9 @@ impl Refusal {
 
 /// The last frame of a refused connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RefusedFrame {
     /// The reason.
-    pub refusal: Refusal,
+    pub refusal: RefusalReason,
     /// An explanation for operators that names the differing values. At most
     /// [`REFUSED_TEXT_BYTES_MAX`] bytes.
     pub text: String,
@@ -212,7 +212,7 @@ pub fn write_hello(out: &mut Vec<u8>, hello: &Hello) -> Result<(), PeerWriteErro
 ///
 /// # Errors
 /// As [`write_hello`].
-pub fn write_answer(out: &mut Vec<u8>, answer: &Answer) -> Result<(), PeerWriteError> {
+pub fn write_answer(out: &mut Vec<u8>, answer: &HelloAnswer) -> Result<(), PeerWriteError> {
     codec::append(out, FrameType::Answer, codec::AnswerBytes::of(answer)?)
 }
 
@@ -223,7 +223,7 @@ pub fn write_done(out: &mut Vec<u8>, done: Done) {
 }
 
 /// Appends a refusal to `out`, truncating `text` to [`REFUSED_TEXT_BYTES_MAX`] bytes.
-pub fn write_refused(out: &mut Vec<u8>, refusal: Refusal, text: &str) {
+pub fn write_refused(out: &mut Vec<u8>, refusal: RefusalReason, text: &str) {
     let text = &text[..text.floor_char_boundary(REFUSED_TEXT_BYTES_MAX)];
     let written = codec::append(out, FrameType::Refused, codec::RefusedBytes::of(refusal, text));
     debug_assert!(written.is_ok(), "a bounded text is always written");

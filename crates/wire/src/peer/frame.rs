@@ -5,7 +5,7 @@ use limiter::Act;
 use super::batch::BatchFrame;
 use super::codec;
 use super::commands;
-use super::control::{Answer, Done, Hello, Refused, SnapshotRequest};
+use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
 use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
@@ -108,11 +108,11 @@ pub enum PeerFrame<'b> {
     /// Starts a handshake. The dialler sends it at once.
     Hello(Hello),
     /// Answers a hello that was accepted.
-    Answer(Answer),
+    Answer(HelloAnswer),
     /// Ends a handshake.
     Done(Done),
     /// Ends a connection.
-    Refused(Refused),
+    Refused(RefusedFrame),
     /// The sender's new usage.
     Batch(BatchFrame<'b>),
     /// Acknowledges that all batches and resync frames before `next` were applied.

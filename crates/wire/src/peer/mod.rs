@@ -25,8 +25,8 @@ mod varint;
 pub use batch::{BatchFrame, BatchWriter, Deltas};
 pub use commands::write_acts;
 pub use control::{
-    Answer, Cursor, Done, Hello, LimitNumbers, Position, Refusal, Refused, SnapshotRequest,
-    write_answer, write_done, write_hello, write_refused, write_snapshot_request,
+    Cursor, Done, Hello, HelloAnswer, LimitNumbers, Position, RefusalReason, RefusedFrame,
+    SnapshotRequest, write_answer, write_done, write_hello, write_refused, write_snapshot_request,
 };
 pub use credit::{CREDITS_MAX, CreditsFrame, CreditsOf, write_credits};
 pub use error::{PeerFrameError, PeerWriteError};

@@ -6,7 +6,7 @@ mod properties;
 mod vectors;
 
 use limiter::{Decision, Freshness, Reason, Verdict, Wait};
-use wire::{Reply, RequestFrame, RequestWriter, ServerFrame};
+use wire::{ReplyFrame, RequestFrame, RequestWriter, ServerFrame};
 
 /// A check's fields as a comparable tuple.
 type CheckParts<'a> = (limiter::Op, &'a [u8], &'a [u8], Pairs<'a>, Costs<'a>, bool, Option<u32>);
@@ -36,7 +36,7 @@ fn request_frame(id: u64, requests: &[limiter::Request<'_>]) -> Vec<u8> {
     bytes
 }
 
-fn reply(bytes: &[u8]) -> Reply<'_> {
+fn reply(bytes: &[u8]) -> ReplyFrame<'_> {
     match wire::decode_reply(bytes) {
         Ok(ServerFrame::Reply(reply)) => reply,
         other => panic!("no reply: {other:?}"),

@@ -3,8 +3,8 @@
 
 use limiter::{Decision, Freshness, Op, Reason, Request, Verdict, Wait};
 use wire::{
-    Detail, ErrorCode, ReplyWriter, RequestFrame, RequestWriter, ServerFrame, Status, frame_length,
-    write_error,
+    DecodedDetail, ErrorCode, ReplyWriter, RequestFrame, RequestWriter, ServerFrame, Status,
+    frame_length, write_error,
 };
 
 use crate::{decision, parts, reply, request_frame, verdict};
@@ -182,8 +182,8 @@ fn the_protocol_document_explains_every_byte_of_the_vectors_that_it_shows() {
 }
 
 /// Returns the detail that `verdict` must decode to.
-pub(crate) fn detail_of<'a>(verdict: &Verdict<'a>) -> Detail<'a> {
-    Detail {
+pub(crate) fn detail_of<'a>(verdict: &Verdict<'a>) -> DecodedDetail<'a> {
+    DecodedDetail {
         limit_name: verdict.limit_name,
         allowed: verdict.allowed,
         reason: Some(verdict.reason),

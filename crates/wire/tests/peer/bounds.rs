@@ -4,9 +4,9 @@ use limiter::{Delta, MEMBERS_MAX, Standing, Sum, When};
 use wire::peer::{
     BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, HEAL_SUMS_MAX, Hello, LIMITS_MAX, LimitNumbers,
     PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError, Position,
-    REFUSED_TEXT_BYTES_MAX, Refusal, SHIFT_MAX, SMALL_FRAME_BYTES_MAX, SNAPSHOT_REQUEST_BYTES_MAX,
-    SNAPSHOT_STANDINGS_MAX, SnapshotHead, SnapshotRequest, decode_peer, peer_frame_length,
-    write_forget, write_heal, write_hello, write_refused, write_snapshot_chunk,
+    REFUSED_TEXT_BYTES_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX,
+    SNAPSHOT_REQUEST_BYTES_MAX, SNAPSHOT_STANDINGS_MAX, SnapshotHead, SnapshotRequest, decode_peer,
+    peer_frame_length, write_forget, write_heal, write_hello, write_refused, write_snapshot_chunk,
     write_snapshot_request, write_timed_standings, write_timed_sums,
 };
 
@@ -176,7 +176,7 @@ fn a_long_refusal_text_is_truncated_at_a_character_boundary() {
     ];
     for (text, kept) in cases {
         let mut out = Vec::new();
-        write_refused(&mut out, Refusal::Busy, &text);
+        write_refused(&mut out, RefusalReason::Busy, &text);
         let PeerFrame::Refused(read) = frame(&out) else { panic!("no refusal") };
         assert_eq!(read.text, text[..kept]);
         assert!(kept <= REFUSED_TEXT_BYTES_MAX);

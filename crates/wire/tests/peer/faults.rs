@@ -1,7 +1,8 @@
 //! The decoder rejects invalid frames with the right error.
 
 use wire::peer::{
-    BatchFrame, PeerDecoded, PeerFrame, PeerFrameError, Refusal, decode_peer, peer_frame_length,
+    BatchFrame, PeerDecoded, PeerFrame, PeerFrameError, RefusalReason, decode_peer,
+    peer_frame_length,
 };
 
 use crate::vectors::{self, WRITTEN, bytes};
@@ -243,13 +244,13 @@ fn a_demand_of_0_that_is_written_reads_as_none() {
 #[test]
 fn refusals_round_trip_and_each_has_a_word() {
     for number in 0..=u8::MAX {
-        let refusal = Refusal::from_u8(number);
+        let refusal = RefusalReason::from_u8(number);
         assert_eq!(refusal.to_u8(), number);
-        assert_eq!(matches!(refusal, Refusal::Unknown(_)), !(1..=10).contains(&number));
-        assert_eq!(refusal.as_str() == "unknown", matches!(refusal, Refusal::Unknown(_)));
+        assert_eq!(matches!(refusal, RefusalReason::Unknown(_)), !(1..=10).contains(&number));
+        assert_eq!(refusal.as_str() == "unknown", matches!(refusal, RefusalReason::Unknown(_)));
     }
-    let words: std::collections::BTreeSet<_> = Refusal::ALL.map(Refusal::as_str).into();
-    assert_eq!(words.len(), Refusal::ALL.len());
+    let words: std::collections::BTreeSet<_> = RefusalReason::ALL.map(RefusalReason::as_str).into();
+    assert_eq!(words.len(), RefusalReason::ALL.len());
 }
 
 #[test]

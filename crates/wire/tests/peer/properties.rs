@@ -4,10 +4,10 @@ use limiter::{Bucket, Delta, MEMBERS_MAX, Standing, Sum, When};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use wire::peer::{
-    Answer, BatchWriter, Cursor, Done, Hello, LimitNumbers, PeerFrame, Position, Refusal,
-    SnapshotHead, SnapshotRequest, peer_frame_length, write_ack, write_answer, write_done,
-    write_forget, write_heal, write_heal_ack, write_hello, write_refused, write_snapshot_chunk,
-    write_snapshot_request, write_timed_standings, write_timed_sums,
+    BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitNumbers, PeerFrame, Position,
+    RefusalReason, SnapshotHead, SnapshotRequest, peer_frame_length, write_ack, write_answer,
+    write_done, write_forget, write_heal, write_heal_ack, write_hello, write_refused,
+    write_snapshot_chunk, write_snapshot_request, write_timed_standings, write_timed_sums,
 };
 
 use crate::{NOW_NS, ago, exhaust, frame, framed};
@@ -159,7 +159,7 @@ proptest! {
 
     #[test]
     fn answers_round_trip(hello in hello(), cursor in cursor()) {
-        let answer = Answer { hello, cursor };
+        let answer = HelloAnswer { hello, cursor };
         let bytes = written(|out| write_answer(out, &answer).unwrap());
         let PeerFrame::Answer(read) = frame(&bytes) else { panic!("no answer") };
         prop_assert_eq!(read, answer);
@@ -174,7 +174,7 @@ proptest! {
 
     #[test]
     fn refusals_round_trip(number: u8, text in text()) {
-        let bytes = written(|out| write_refused(out, Refusal::from_u8(number), &text));
+        let bytes = written(|out| write_refused(out, RefusalReason::from_u8(number), &text));
         let PeerFrame::Refused(read) = frame(&bytes) else { panic!("no refusal") };
         prop_assert_eq!((read.refusal.to_u8(), read.text), (number, text));
     }

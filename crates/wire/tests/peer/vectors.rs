@@ -2,10 +2,10 @@
 
 use limiter::{About, Act, Bucket, Delta, Given, Holds, Rate, Standing, Subject, Sum, Terms, When};
 use wire::peer::{
-    Answer, BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, LimitNumbers, PeerFrame,
-    Position, Refusal, SnapshotRequest, peer_frame_length, write_ack, write_acts, write_answer,
-    write_clock, write_credits, write_done, write_forget, write_heal, write_heal_ack, write_hello,
-    write_leave, write_limits, write_ping, write_refused, write_snapshot_chunk,
+    BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, HelloAnswer, LimitNumbers, PeerFrame,
+    Position, RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_acts,
+    write_answer, write_clock, write_credits, write_done, write_forget, write_heal, write_heal_ack,
+    write_hello, write_leave, write_limits, write_ping, write_refused, write_snapshot_chunk,
     write_snapshot_request, write_terms, write_timed_standings, write_timed_sums,
 };
 
@@ -78,7 +78,7 @@ fn written(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 }
 
 /// Returns the message of `answer.hex`.
-pub(crate) fn answer() -> Answer {
+pub(crate) fn answer() -> HelloAnswer {
     let hello = Hello {
         protocol_min: 1,
         protocol_max: 2,
@@ -95,7 +95,7 @@ pub(crate) fn answer() -> Answer {
         unix_ms: 0,
         size: 3,
     };
-    Answer { hello, cursor: Cursor { life: INCARNATION, next: 42 } }
+    HelloAnswer { hello, cursor: Cursor { life: INCARNATION, next: 42 } }
 }
 
 /// Returns the deltas of `batch.hex`.
@@ -135,9 +135,9 @@ fn the_end_of_a_handshake_has_the_bytes_of_its_vector() {
 #[test]
 fn a_refusal_has_the_bytes_of_its_vector() {
     let vector = bytes(REFUSED);
-    assert_eq!(written(|out| write_refused(out, Refusal::Secret, "another secret")), vector);
+    assert_eq!(written(|out| write_refused(out, RefusalReason::Secret, "another secret")), vector);
     let PeerFrame::Refused(read) = frame(&vector) else { panic!("no refusal") };
-    assert_eq!((read.refusal, read.text.as_str()), (Refusal::Secret, "another secret"));
+    assert_eq!((read.refusal, read.text.as_str()), (RefusalReason::Secret, "another secret"));
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn the_protocol_document_lists_every_type_with_its_bound_and_every_refusal() {
         let row = document.lines().find(row).unwrap();
         assert!(row.ends_with(&format!("| {bound} |")), "{row}");
     }
-    for refusal in Refusal::ALL {
+    for refusal in RefusalReason::ALL {
         let row = format!("| {} | `{}` |", refusal.to_u8(), refusal.as_str());
         assert!(document.contains(&row), "{row}");
     }

@@ -2,12 +2,12 @@
 //! order and within the limiter's bounds.
 #![no_main]
 
+use lab::compare::trace::TraceReader;
 use limiter::{ENDPOINT_BYTES_MAX, KEY_BYTES_MAX};
-use lab::compare::trace::Trace;
 use rlnode_fuzz::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut trace = Trace::new(bytes, None);
+    let mut trace = TraceReader::new(bytes, None);
     let (mut calls, mut last_ns) = (0, 0);
     // Compressed bytes alone are refused as a whole.
     while let Ok(Some(call)) = trace.next_call() {

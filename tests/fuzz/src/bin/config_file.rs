@@ -5,11 +5,11 @@
 use std::path::Path;
 
 use limiter::{Limiter, Op, Request, StoreConfig};
-use server::config::{self, Node};
 use rlnode_fuzz::fuzz_target;
+use server::config::{self, HostContext};
 
 fuzz_target!(|bytes: &[u8]| {
-    let node = Node { name: "edge-1".into(), environment: client::Environment::default() };
+    let node = HostContext { name: "edge-1".into(), environment: client::Environment::default() };
     let config = match config::parse(bytes, Path::new("/etc/cluster.toml"), &node) {
         Ok(config) => config,
         Err(errors) => {

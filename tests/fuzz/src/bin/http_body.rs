@@ -2,13 +2,13 @@
 #![no_main]
 
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX};
-use server::listener::http::check::{Questions, parse_body};
 use rlnode_fuzz::fuzz_target;
+use server::listener::http::check::{CheckBody, parse_body};
 
 fuzz_target!(|bytes: &[u8]| {
     let questions = match parse_body(bytes) {
-        Ok(Questions::One(question)) => vec![*question],
-        Ok(Questions::Many(questions)) => {
+        Ok(CheckBody::One(question)) => vec![*question],
+        Ok(CheckBody::Many(questions)) => {
             assert!((1..=wire::CHECKS_MAX).contains(&questions.len()));
             questions
         }

@@ -2,8 +2,8 @@
 #![no_main]
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use server::listener::http::parse_forwarded;
 use rlnode_fuzz::{Input, fuzz_target};
+use server::listener::http::parse_forwarded;
 
 const HEADERS: [&str; 7] = [
     "x-forwarded-method",
@@ -28,7 +28,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let query = String::from_utf8_lossy(input.rest());
     match parse_forwarded(&query, &headers) {
-        Ok(forwarded) => drop(forwarded.question.to_request().validate()),
+        Ok(forwarded) => drop(forwarded.check.to_request().validate()),
         Err(error) => assert!(!error.to_string().is_empty()),
     }
 });

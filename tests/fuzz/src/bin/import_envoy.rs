@@ -3,18 +3,18 @@
 
 use std::path::Path;
 
-use server::config;
-use lab::import::{self, Source};
+use lab::import::{self, ImportSource};
 use rlnode_fuzz::fuzz_target;
+use server::config;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    match import::envoy(&[Source { name: "c.yaml", text }]) {
+    match import::envoy(&[ImportSource { name: "c.yaml", text }]) {
         Err(error) => assert!(!error.is_empty()),
         Ok(imported) if imported.limits == 0 => {}
         Ok(imported) => {
             let environment = client::Environment::default();
-            let node = config::Node { name: "fuzz".into(), environment };
+            let node = config::HostContext { name: "fuzz".into(), environment };
             let config = config::parse(imported.file.as_bytes(), Path::new("c.toml"), &node)
                 .unwrap_or_else(|errors| panic!("{errors}\n{}", imported.file));
             assert_eq!(config.plan.limits().len(), imported.limits);

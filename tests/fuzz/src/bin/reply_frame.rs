@@ -4,8 +4,8 @@
 use limiter::{Decision, Verdict, Wait};
 use rlnode_fuzz::fuzz_target;
 use wire::{
-    Answer, Detail, FRAME_BYTES_MAX, LIMIT_NAME_BYTES_MAX, Reply, ReplyWriter, ServerFrame, Status,
-    decode_reply, frame_length, write_error,
+    DecodedAnswer, DecodedDetail, FRAME_BYTES_MAX, LIMIT_NAME_BYTES_MAX, ReplyFrame, ReplyWriter,
+    ServerFrame, Status, decode_reply, frame_length, write_error,
 };
 
 fuzz_target!(|bytes: &[u8]| {
@@ -24,9 +24,9 @@ fuzz_target!(|bytes: &[u8]| {
     }
 });
 
-fn check_reply(bytes: &[u8], reply: &Reply<'_>) {
+fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
     assert_eq!(frame_length(bytes), Ok(Some(bytes.len())));
-    let answers: Vec<Result<Answer<'_>, Status>> = reply.answers().collect();
+    let answers: Vec<Result<DecodedAnswer<'_>, Status>> = reply.answers().collect();
     assert_eq!(answers.len(), reply.len());
     let decided: Option<Vec<_>> = answers.iter().map(decision_of).collect();
     let Some(decided) = decided else {
@@ -56,10 +56,11 @@ fn check_reply(bytes: &[u8], reply: &Reply<'_>) {
     }
 }
 
-fn assert_same(answer: &Answer<'_>, again: &Answer<'_>) {
-    let head =
-        |a: &Answer<'_>| (a.allowed, a.reason, a.freshness, a.limit, a.remaining, a.stale_ms);
-    let times = |a: &Answer<'_>| (a.reset_after, a.reset_at_ms, a.retry_after, a.delay);
+fn assert_same(answer: &DecodedAnswer<'_>, again: &DecodedAnswer<'_>) {
+    let head = |a: &DecodedAnswer<'_>| {
+        (a.allowed, a.reason, a.freshness, a.limit, a.remaining, a.stale_ms)
+    };
+    let times = |a: &DecodedAnswer<'_>| (a.reset_after, a.reset_at_ms, a.retry_after, a.delay);
     assert_eq!(head(answer), head(again));
     assert_eq!(times(answer), times(again));
     assert_eq!(answer.limit_name, again.limit_name);
@@ -71,14 +72,14 @@ fn assert_same(answer: &Answer<'_>, again: &Answer<'_>) {
 type Decided<'a> = Result<(Decision<'a>, Option<u64>), Status>;
 
 /// The decision that the answer was made of; none if no node of this version could have made it.
-fn decision_of<'a>(answer: &Result<Answer<'a>, Status>) -> Option<Decided<'a>> {
+fn decision_of<'a>(answer: &Result<DecodedAnswer<'a>, Status>) -> Option<Decided<'a>> {
     let answer = match answer {
         Ok(answer) => answer,
         Err(status) => return Some(Err(*status)),
     };
     let details: Option<Vec<_>> =
         answer.details.clone().map(|detail| verdict_of(&detail)).collect();
-    let verdict = verdict_of(&Detail {
+    let verdict = verdict_of(&DecodedDetail {
         limit_name: answer.limit_name,
         allowed: answer.allowed,
         reason: answer.reason,
@@ -98,7 +99,7 @@ fn decision_of<'a>(answer: &Result<Answer<'a>, Status>) -> Option<Decided<'a>> {
     Some(Ok((decision, answer.reset_at_ms)))
 }
 
-fn verdict_of<'a>(detail: &Detail<'a>) -> Option<Verdict<'a>> {
+fn verdict_of<'a>(detail: &DecodedDetail<'a>) -> Option<Verdict<'a>> {
     (detail.limit_name.len() <= LIMIT_NAME_BYTES_MAX).then_some(Verdict {
         limit_name: detail.limit_name,
         allowed: detail.allowed,

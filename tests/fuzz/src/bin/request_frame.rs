@@ -3,7 +3,7 @@
 
 use limiter::Op;
 use rlnode_fuzz::fuzz_target;
-use wire::{Check, RequestFrame, RequestWriter, frame_id, frame_length};
+use wire::{DecodedCheck, RequestFrame, RequestWriter, frame_id, frame_length};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(frame) = RequestFrame::decode(bytes) else {
@@ -13,7 +13,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(frame_id(bytes), frame.id);
     assert_eq!(frame.checks().count(), frame.len());
 
-    let checks: Vec<Check<'_>> = frame.checks().flatten().collect();
+    let checks: Vec<DecodedCheck<'_>> = frame.checks().flatten().collect();
     let mut written = Vec::new();
     let mut writer = RequestWriter::new(&mut written, frame.id);
     for check in &checks {
@@ -36,7 +36,7 @@ fuzz_target!(|bytes: &[u8]| {
 type Fields<'a, 'c> =
     (Op, &'a [u8], &'a [u8], &'c [(&'a [u8], &'a [u8])], &'c [(&'a [u8], u64)], bool, Option<u32>);
 
-fn fields<'a, 'c>(check: &'c Check<'a>) -> Fields<'a, 'c> {
+fn fields<'a, 'c>(check: &'c DecodedCheck<'a>) -> Fields<'a, 'c> {
     let request = &check.request;
     (
         request.op,

@@ -81,7 +81,7 @@ pub struct TraceCounts {
 }
 
 /// Reads the calls of a trace in time order.
-pub struct Trace<R> {
+pub struct TraceReader<R> {
     reader: R,
     /// The name of the key field. `None` means the format's default.
     key: Option<String>,
@@ -94,7 +94,7 @@ pub struct Trace<R> {
     counts: TraceCounts,
 }
 
-impl<R: BufRead> Trace<R> {
+impl<R: BufRead> TraceReader<R> {
     /// Creates a reader that takes keys from the field named `key`. It detects the format from the
     /// first readable line.
     pub fn new(reader: R, key: Option<String>) -> Self {
@@ -288,7 +288,7 @@ mod tests {
     }
 
     fn read_bytes(bytes: &[u8], key: Option<&str>) -> (Vec<TraceCall>, TraceCounts) {
-        let mut trace = Trace::new(bytes, key.map(ToOwned::to_owned));
+        let mut trace = TraceReader::new(bytes, key.map(ToOwned::to_owned));
         let mut calls = Vec::new();
         while let Some(call) = trace.next_call().expect("bytes can be read") {
             calls.push(call);
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn a_compressed_file_is_refused_with_what_to_do() {
-        let mut trace = Trace::new(&[0x1f, 0x8b, 8, 0][..], None);
+        let mut trace = TraceReader::new(&[0x1f, 0x8b, 8, 0][..], None);
         let error = trace.next_call().expect_err("no text");
         assert!(error.to_string().contains("zcat"), "{error}");
     }

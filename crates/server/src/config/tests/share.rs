@@ -3,7 +3,7 @@
 use limiter::{Limiter, Operation, Quota, Rate, Request, StoreConfig, Terms, WhenFull};
 
 use super::{CLUSTER_LINES, ONE_LIMIT, accepted, explain, node, only_error, parse, refused};
-use crate::config::Exception;
+use crate::config::OverrideParameters;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -174,7 +174,7 @@ fn operator_overrides_and_per_request_limits_are_not_divided() {
     let request = Request::check(b"", b"alice");
     assert_eq!(limit_of(&request), Some(3));
     let plan = limiter.plan();
-    let exception = Exception { rate: Some("60/min"), ..Exception::default() };
+    let exception = OverrideParameters { rate: Some("60/min"), ..OverrideParameters::default() };
     let quota = exception.quota(plan.rules()[0].quota()).expect("a quota");
     let given = Operation::Override { request: request.clone(), limit: "a", quota, for_ns: None };
     limiter.operate(0, &given).expect("the override fits");

@@ -120,12 +120,14 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::listener::envoy::messages::{Descriptor, Entry, RateLimitRequest, UInt64Value};
+    use crate::listener::envoy::messages::{
+        DescriptorEntry, RateLimitDescriptor, RateLimitRequest, UInt64Value,
+    };
 
     #[test]
     fn fields_are_counted_as_they_are_decoded() {
-        let entry = Entry { key: "user".into(), value: vec![0xff; 300] };
-        let descriptor = Descriptor {
+        let entry = DescriptorEntry { key: "user".into(), value: vec![0xff; 300] };
+        let descriptor = RateLimitDescriptor {
             entries: vec![entry; 3],
             hits_addend: Some(UInt64Value { value: u64::MAX }),
             is_negative_hits: true,

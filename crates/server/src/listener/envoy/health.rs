@@ -10,8 +10,8 @@ use tonic::Status;
 use super::RATE_LIMIT_SERVICE;
 use super::calls::OpenCall;
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
-use crate::node::{Node, Readiness};
-use crate::shutdown::{Phase, Shutdown};
+use crate::node::{Node, NodeReadiness};
+use crate::shutdown::{Shutdown, ShutdownPhase};
 
 /// How often a `Watch` call polls the node's readiness.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,8 +25,8 @@ fn is_known(service: &str) -> bool {
 
 fn serving(node: &Node) -> ServingStatus {
     match node.readiness() {
-        Readiness::Ready => ServingStatus::Serving,
-        Readiness::Starting | Readiness::Stopping => ServingStatus::NotServing,
+        NodeReadiness::Ready => ServingStatus::Serving,
+        NodeReadiness::Starting | NodeReadiness::Stopping => ServingStatus::NotServing,
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn watch(
             }
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
-                () = shutdown.reached(Phase::Closing) => return None,
+                () = shutdown.reached(ShutdownPhase::Closing) => return None,
             }
         }
     }))

@@ -7,8 +7,8 @@ use limiter::{
     KEY_BYTES_MAX,
 };
 
-use super::messages::Entry;
-use super::values::Values;
+use super::messages::DescriptorEntry;
+use super::values::ValuePattern;
 use crate::path::Paths;
 
 /// The maximum number of mappings in the configuration, because matching scans them linearly.
@@ -83,12 +83,12 @@ impl Template {
 
 /// A rule that turns matching descriptors into requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mapping {
+pub struct DescriptorMapping {
     /// The domain to match. `None` matches any domain.
     pub domain: Option<String>,
     /// The name and value pattern of each entry. A descriptor must have exactly these entries, in
     /// any order. Repeated names match in order.
-    pub descriptor: Vec<(String, Values)>,
+    pub descriptor: Vec<(String, ValuePattern)>,
     /// The template of the key.
     pub key: Template,
     /// The template of the endpoint.
@@ -102,13 +102,13 @@ pub struct Mapping {
     pub unit: Option<String>,
 }
 
-impl Mapping {
+impl DescriptorMapping {
     fn matches(&self, domain: &str, entries: &[NormalisedEntry<'_>]) -> bool {
         self.domain.as_ref().is_none_or(|own| own == domain)
             && self.descriptor.len() == entries.len()
             && self.numbered().all(|(name, nth, values)| {
                 let mut named = entries.iter().filter(|entry| entry.name == name);
-                named.nth(nth).is_some_and(|entry| values.take(&entry.normalised))
+                named.nth(nth).is_some_and(|entry| values.matches(&entry.normalised))
             })
     }
 
@@ -134,7 +134,7 @@ impl Mapping {
     }
 
     /// Yields each entry with the number of earlier entries of the same name.
-    fn numbered(&self) -> impl Iterator<Item = (&str, usize, &Values)> {
+    fn numbered(&self) -> impl Iterator<Item = (&str, usize, &ValuePattern)> {
         self.descriptor.iter().enumerate().map(|(at, (name, values))| {
             let before = self.descriptor.iter().take(at);
             (name.as_str(), before.filter(|(other, _)| other == name).count(), values)
@@ -149,9 +149,9 @@ impl Mapping {
 
     /// Whether some descriptor would match both mappings, and neither is more specific.
     pub fn ties_with(&self, other: &Self) -> bool {
-        let overlaps = |(name, nth, values): (&str, usize, &Values)| {
+        let overlaps = |(name, nth, values): (&str, usize, &ValuePattern)| {
             let theirs = other.numbered().find(|(own, at, _)| (*own, *at) == (name, nth));
-            theirs.is_some_and(|(_, _, theirs)| values.meet(theirs))
+            theirs.is_some_and(|(_, _, theirs)| values.overlaps(theirs))
         };
         let names = |mapping: &Self| {
             mapping.descriptor.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>()
@@ -182,12 +182,17 @@ pub struct MappedRequest {
 
 /// All mappings of the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mappings(pub Vec<Mapping>);
+pub struct DescriptorMappings(pub Vec<DescriptorMapping>);
 
-impl Mappings {
+impl DescriptorMappings {
     /// Maps a descriptor to a request with the most specific matching mapping, or with the default
     /// mapping if none matches.
-    pub fn meaning(&self, paths: Paths, domain: &str, entries: &[Entry]) -> MappedRequest {
+    pub fn map_descriptor(
+        &self,
+        paths: Paths,
+        domain: &str,
+        entries: &[DescriptorEntry],
+    ) -> MappedRequest {
         let entries: Vec<_> =
             entries.iter().map(|entry| NormalisedEntry::new(paths, entry)).collect();
         let matching = self.0.iter().filter(|mapping| mapping.matches(domain, &entries));
@@ -208,7 +213,7 @@ struct NormalisedEntry<'e> {
 }
 
 impl<'e> NormalisedEntry<'e> {
-    fn new(paths: Paths, entry: &'e Entry) -> Self {
+    fn new(paths: Paths, entry: &'e DescriptorEntry) -> Self {
         let value = entry.value.as_slice();
         let is_path = value.starts_with(b"/");
         let normalised = if is_path { paths.endpoint(value) } else { Cow::Borrowed(value) };
@@ -280,21 +285,27 @@ fn find<'s, 'e>(entries: &'s [NormalisedEntry<'e>], name: &str) -> Option<&'s No
 mod tests {
     use super::*;
 
-    fn entries(pairs: &[(&str, &str)]) -> Vec<Entry> {
-        let entry =
-            |(key, value): &(&str, &str)| Entry { key: (*key).to_owned(), value: (*value).into() };
+    fn entries(pairs: &[(&str, &str)]) -> Vec<DescriptorEntry> {
+        let entry = |(key, value): &(&str, &str)| DescriptorEntry {
+            key: (*key).to_owned(),
+            value: (*value).into(),
+        };
         pairs.iter().map(entry).collect()
     }
 
-    fn mapping(domain: Option<&str>, descriptor: &[(&str, Option<&str>)], key: &str) -> Mapping {
+    fn mapping(
+        domain: Option<&str>,
+        descriptor: &[(&str, Option<&str>)],
+        key: &str,
+    ) -> DescriptorMapping {
         let entry = |(name, value): &(&str, Option<&str>)| {
-            ((*name).to_owned(), value.map_or(Values::Any, Values::parse))
+            ((*name).to_owned(), value.map_or(ValuePattern::Any, ValuePattern::parse))
         };
-        Mapping {
+        DescriptorMapping {
             domain: domain.map(ToOwned::to_owned),
             descriptor: descriptor.iter().map(entry).collect(),
             key: Template::parse(key).expect("a template"),
-            ..Mapping::default()
+            ..DescriptorMapping::default()
         }
     }
 
@@ -312,8 +323,9 @@ mod tests {
     /// PR-14: a mapping matches within one descriptor, which must have all of its entries.
     #[test]
     fn a_mapping_matches_all_entries_and_no_others() {
-        let mapped = Mappings(vec![mapping(None, &[("a", None), ("b", None)], "{b}{a}")]);
-        let key = |pairs: &[(&str, &str)]| mapped.meaning(Paths::Normal, "d", &entries(pairs)).key;
+        let mapped = DescriptorMappings(vec![mapping(None, &[("a", None), ("b", None)], "{b}{a}")]);
+        let key =
+            |pairs: &[(&str, &str)]| mapped.map_descriptor(Paths::Normal, "d", &entries(pairs)).key;
         assert_eq!(key(&[("a", "1"), ("b", "2")]), b"21");
         assert_eq!(key(&[("b", "2"), ("a", "1")]), b"21");
         assert_eq!(key(&[("a", "1")]), b"1", "the default mapping");
@@ -326,8 +338,9 @@ mod tests {
         let value = mapping(None, &[("a", Some("1"))], "value");
         let domain = mapping(Some("d"), &[("a", None)], "domain");
         for order in [[&any, &value, &domain], [&domain, &value, &any], [&value, &any, &domain]] {
-            let mapped = Mappings(order.into_iter().cloned().collect());
-            let key = |domain, a| mapped.meaning(Paths::Normal, domain, &entries(&[("a", a)])).key;
+            let mapped = DescriptorMappings(order.into_iter().cloned().collect());
+            let key =
+                |domain, a| mapped.map_descriptor(Paths::Normal, domain, &entries(&[("a", a)])).key;
             assert_eq!(key("d", "1"), b"domain");
             assert_eq!(key("e", "1"), b"value");
             assert_eq!(key("e", "2"), b"any");
@@ -338,9 +351,9 @@ mod tests {
         let first = mapping(None, &[("a", Some("1")), ("b", None)], "first");
         let second = mapping(None, &[("a", None), ("b", Some("2"))], "second");
         assert!(!first.ties_with(&second), "the first entry that differs decides");
-        let both = Mappings(vec![second.clone(), first]);
+        let both = DescriptorMappings(vec![second.clone(), first]);
         assert_eq!(
-            both.meaning(Paths::Normal, "d", &entries(&[("b", "2"), ("a", "1")])).key,
+            both.map_descriptor(Paths::Normal, "d", &entries(&[("b", "2"), ("a", "1")])).key,
             b"first"
         );
         let turned = mapping(None, &[("b", None), ("a", Some("1"))], "turned");
@@ -353,8 +366,8 @@ mod tests {
     fn wildcards_rank_between_exact_values_and_any() {
         let like = |values| mapping(None, &[("path", values)], values.unwrap_or("any"));
         let all = [None, Some("/a/*"), Some("/a/b/*"), Some("/a/b/c"), Some("*.png")].map(like);
-        let mapped = Mappings(all.to_vec());
-        let key = |path| mapped.meaning(Paths::Normal, "d", &entries(&[("path", path)])).key;
+        let mapped = DescriptorMappings(all.to_vec());
+        let key = |path| mapped.map_descriptor(Paths::Normal, "d", &entries(&[("path", path)])).key;
         for (path, decides) in [
             ("/a/b/c", "/a/b/c"),
             ("/a/b/d", "/a/b/*"),
@@ -372,8 +385,9 @@ mod tests {
     #[test]
     fn repeated_names_match_in_order() {
         let twice = mapping(None, &[("generic_key", Some("a")), ("generic_key", Some("b"))], "ab");
-        let mapped = Mappings(vec![twice]);
-        let key = |pairs: &[(&str, &str)]| mapped.meaning(Paths::Normal, "d", &entries(pairs)).key;
+        let mapped = DescriptorMappings(vec![twice]);
+        let key =
+            |pairs: &[(&str, &str)]| mapped.map_descriptor(Paths::Normal, "d", &entries(pairs)).key;
         assert_eq!(key(&[("generic_key", "a"), ("generic_key", "b")]), b"ab");
         assert_eq!(key(&[("generic_key", "b"), ("generic_key", "a")]), b"a", "the default mapping");
     }
@@ -385,9 +399,9 @@ mod tests {
         mapped.endpoint = Template::parse("{user}").expect("a template");
         mapped.attributes = vec![("user".into(), mapped.key.clone())];
         let long = "x".repeat(5_000);
-        for mappings in [Mappings(vec![mapped]), Mappings::default()] {
+        for mappings in [DescriptorMappings(vec![mapped]), DescriptorMappings::default()] {
             for pairs in [vec![("user", "")], vec![("user", &*long), ("path", &long)], Vec::new()] {
-                let result = mappings.meaning(Paths::Normal, "d", &entries(&pairs));
+                let result = mappings.map_descriptor(Paths::Normal, "d", &entries(&pairs));
                 let mut request = limiter::Request::check(&result.endpoint, &result.key);
                 for (name, value) in &result.attributes {
                     request = request.with_attribute(name, value);
@@ -395,14 +409,20 @@ mod tests {
                 assert_eq!(request.validate(), Ok(()), "{pairs:?}");
             }
         }
-        let result = Mappings::default().meaning(Paths::Normal, "d", &entries(&[("user", &long)]));
+        let result = DescriptorMappings::default().map_descriptor(
+            Paths::Normal,
+            "d",
+            &entries(&[("user", &long)]),
+        );
         assert_eq!(
             (result.key.len(), result.attributes[1].1.len()),
             (5_000, 5_000),
             "nothing is truncated"
         );
         assert_eq!(
-            Mappings::default().meaning(Paths::Normal, "d", &entries(&[("user", "")])).key,
+            DescriptorMappings::default()
+                .map_descriptor(Paths::Normal, "d", &entries(&[("user", "")]))
+                .key,
             b"-"
         );
     }
@@ -410,7 +430,7 @@ mod tests {
     #[test]
     fn the_default_mapping_uses_conventional_entry_names() {
         let result = |pairs: &[(&str, &str)]| {
-            Mappings::default().meaning(Paths::Normal, "edge", &entries(pairs))
+            DescriptorMappings::default().map_descriptor(Paths::Normal, "edge", &entries(pairs))
         };
         let by_address =
             result(&[("remote_address", "192.0.2.7"), ("path", "/x"), ("method", "GET")]);
@@ -444,18 +464,21 @@ mod tests {
         let mut mapped = mapping(None, &[("user", None), ("route", None)], "{user}");
         mapped.endpoint = Template::parse("{route}").expect("a template");
         mapped.attributes = vec![("user".into(), mapped.key.clone())];
-        let mapped = Mappings(vec![mapped]);
+        let mapped = DescriptorMappings(vec![mapped]);
         for name in names {
             let sent = entries(&[("route", "/x?y"), ("user", name)]);
-            for mappings in [&mapped, &Mappings::default()] {
-                let result = mappings.meaning(Paths::Normal, "d", &sent);
+            for mappings in [&mapped, &DescriptorMappings::default()] {
+                let result = mappings.map_descriptor(Paths::Normal, "d", &sent);
                 assert_eq!(result.key, name.as_bytes());
                 let user = result.attributes.iter().find(|(named, _)| named == b"user");
                 assert_eq!(user.expect("an attribute").1, name.as_bytes());
             }
         }
-        let key =
-            |name| Mappings::default().meaning(Paths::Normal, "d", &entries(&[(name, "/x?y")])).key;
+        let key = |name| {
+            DescriptorMappings::default()
+                .map_descriptor(Paths::Normal, "d", &entries(&[(name, "/x?y")]))
+                .key
+        };
         assert_eq!(["path", ":path", "user"].map(key), [&b"/x"[..], b"/x", b"/x?y"]);
     }
 
@@ -463,10 +486,10 @@ mod tests {
     fn values_with_invalid_utf8_stay_distinct() {
         let mut mapped = mapping(None, &[("user", Some("a*"))], "{user}");
         mapped.endpoint = Template::parse("{user}").expect("a template");
-        for mappings in [Mappings(vec![mapped]), Mappings::default()] {
+        for mappings in [DescriptorMappings(vec![mapped]), DescriptorMappings::default()] {
             for value in [b"a\xff", b"a\xfe"] {
-                let sent = [Entry { key: "user".into(), value: value.to_vec() }];
-                assert_eq!(mappings.meaning(Paths::Normal, "d", &sent).key, value);
+                let sent = [DescriptorEntry { key: "user".into(), value: value.to_vec() }];
+                assert_eq!(mappings.map_descriptor(Paths::Normal, "d", &sent).key, value);
             }
         }
     }
@@ -478,21 +501,21 @@ mod tests {
             mapping(None, &[("route", Some("/login")), ("user", None)], "{user} {route}");
         mapped.endpoint = Template::parse("POST {route}").expect("a template");
         mapped.attributes = vec![("path".into(), Template::parse("{route}").expect("a template"))];
-        let mappings = Mappings(vec![mapped]);
+        let mappings = DescriptorMappings(vec![mapped]);
         let pair = |name: &str, value: &str| (name.as_bytes().to_vec(), value.as_bytes().to_vec());
         for path in ["/login", "/login?x=1", "//login", "/%6cogin", "/a/../login"] {
             let sent = entries(&[("route", path), ("user", "https://a/b?c")]);
-            let result = mappings.meaning(Paths::Normal, "d", &sent);
+            let result = mappings.map_descriptor(Paths::Normal, "d", &sent);
             assert_eq!(result.endpoint, b"POST /login", "{path}");
             assert_eq!(result.key, b"https://a/b?c /login", "{path}");
             assert_eq!(result.attributes, [pair("path", "/login")], "{path}");
             let sent = entries(&[("method", "POST"), ("path", path)]);
-            let result = Mappings::default().meaning(Paths::Normal, "d", &sent);
+            let result = DescriptorMappings::default().map_descriptor(Paths::Normal, "d", &sent);
             assert_eq!(
                 (result.endpoint, result.key),
                 (b"POST /login".to_vec(), b"/login".to_vec())
             );
-            let as_sent = Mappings::default().meaning(Paths::AsSent, "d", &sent);
+            let as_sent = DescriptorMappings::default().map_descriptor(Paths::AsSent, "d", &sent);
             assert_eq!(as_sent.endpoint, format!("POST {path}").into_bytes());
         }
     }

@@ -11,7 +11,7 @@ pub struct RateLimitRequest {
     pub domain: String,
     /// The descriptors. Each gets its own status in the response.
     #[prost(message, repeated, tag = "2")]
-    pub descriptors: Vec<Descriptor>,
+    pub descriptors: Vec<RateLimitDescriptor>,
     /// The cost of descriptors without their own `hits_addend`. 0 means 1.
     #[prost(uint32, tag = "3")]
     pub hits_addend: u32,
@@ -19,10 +19,10 @@ pub struct RateLimitRequest {
 
 /// `RateLimitDescriptor`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Descriptor {
+pub struct RateLimitDescriptor {
     /// Names and values.
     #[prost(message, repeated, tag = "1")]
-    pub entries: Vec<Entry>,
+    pub entries: Vec<DescriptorEntry>,
     /// The cost. 0 makes the check a peek.
     #[prost(message, optional, tag = "3")]
     pub hits_addend: Option<UInt64Value>,
@@ -33,7 +33,7 @@ pub struct Descriptor {
 
 /// `RateLimitDescriptor.Entry`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Entry {
+pub struct DescriptorEntry {
     /// The name.
     #[prost(string, tag = "1")]
     pub key: String,
@@ -204,13 +204,13 @@ mod tests {
         \x1a\x0bper-address\x18\xff\xff\
         \xff\xff\x0f\"\x03\x08\xd0\x05\x1a\x12\x0a\x0bretry-after\x12\x03720*\x02{}";
 
-    fn entry(key: &str, value: &str) -> Entry {
-        Entry { key: key.into(), value: value.into() }
+    fn entry(key: &str, value: &str) -> DescriptorEntry {
+        DescriptorEntry { key: key.into(), value: value.into() }
     }
 
     #[test]
     fn decodes_a_request_from_the_reference_encoder() {
-        let descriptor = |entries, hits: Option<u64>| Descriptor {
+        let descriptor = |entries, hits: Option<u64>| RateLimitDescriptor {
             entries,
             hits_addend: hits.map(|value| UInt64Value { value }),
             is_negative_hits: false,
@@ -226,7 +226,8 @@ mod tests {
         };
         assert_eq!(RateLimitRequest::decode(CALL).expect("a message"), call);
         // That package lacks the refund field, a boolean with tag 4.
-        let refund = Descriptor::decode(&b"\x0a\x03\x0a\x01a\x20\x01"[..]).expect("a message");
+        let refund =
+            RateLimitDescriptor::decode(&b"\x0a\x03\x0a\x01a\x20\x01"[..]).expect("a message");
         assert!(refund.is_negative_hits);
     }
 

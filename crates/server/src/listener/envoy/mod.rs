@@ -38,7 +38,7 @@ use super::accept::{Accept, serve_connections};
 use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
-use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
+use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongMessagePermits};
 use calls::{CallTracker, OpenCall};
 use frames::Http2Filter;
@@ -115,9 +115,9 @@ async fn serve_connection(
             let _ = connection.await;
             return;
         }
-        () = shutdown.reached(Phase::Closing) => {
+        () = shutdown.reached(ShutdownPhase::Closing) => {
             // An unread call may already be in the socket.
-            match tokio::time::timeout(LAST_LOOK, connection.as_mut()).await {
+            match tokio::time::timeout(FINAL_READ, connection.as_mut()).await {
                 Ok(ended) => ended,
                 Err(_) => {
                     connection.as_mut().graceful_shutdown();

@@ -7,10 +7,10 @@ use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Op, Request};
 use tonic::Status;
 
 use super::mapping::MappedRequest;
-use super::messages::{Descriptor, RateLimitRequest, RateLimitResponse};
+use super::messages::{RateLimitDescriptor, RateLimitRequest, RateLimitResponse};
 use super::response::{DescriptorDecision, response};
 use crate::labels::ListenerKind;
-use crate::node::{Asked, DEFAULT_MAX_WAIT, Node, Undecided};
+use crate::node::{DEFAULT_MAX_WAIT, Node, Submission, Undecided};
 
 /// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
 pub(super) const DESCRIPTORS_MAX: usize = 64;
@@ -23,8 +23,8 @@ struct DescriptorRequest {
 
 impl DescriptorRequest {
     /// `addend` is the cost of a descriptor that has none of its own.
-    fn new(node: &Node, domain: &str, descriptor: &Descriptor, addend: u64) -> Self {
-        let mapped = node.mappings().meaning(node.paths(), domain, &descriptor.entries);
+    fn new(node: &Node, domain: &str, descriptor: &RateLimitDescriptor, addend: u64) -> Self {
+        let mapped = node.mappings().map_descriptor(node.paths(), domain, &descriptor.entries);
         let op = match (descriptor.is_negative_hits, mapped.debit) {
             (true, _) => Op::Refund,
             (false, true) => Op::Debit,
@@ -103,20 +103,20 @@ async fn decide_all<'n>(
     let now_ns = node.clock().now_ns();
     let mut decided = match checks.as_slice() {
         // Only a single check can be deferred.
-        [check] => match node.ask(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
-            Asked::Decided(decision) => vec![decision],
-            Asked::Held(deferred) => vec![deferred.await],
+        [check] => match node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
+            Submission::Decided(decision) => vec![decision],
+            Submission::Deferred(deferred) => vec![deferred.await],
         },
-        checks => node.ask_together(now_ns, checks, ListenerKind::Envoy)?,
+        checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy)?,
     }
     .into_iter();
     let mut decisions = Vec::with_capacity(requests.len());
     for request in &requests {
         let decision = match request.op {
             Op::Check => decided.next(),
-            _ => match node.ask(now_ns, request, ListenerKind::Envoy, Some(Duration::ZERO))? {
-                Asked::Decided(decision) => Some(decision),
-                Asked::Held(deferred) => Some(deferred.await),
+            _ => match node.submit(now_ns, request, ListenerKind::Envoy, Some(Duration::ZERO))? {
+                Submission::Decided(decision) => Some(decision),
+                Submission::Deferred(deferred) => Some(deferred.await),
             },
         };
         decisions.extend(

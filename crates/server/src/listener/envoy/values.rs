@@ -9,32 +9,32 @@ pub const VALUES_BYTES_MAX: usize = 1_024;
 
 /// A pattern for the value of a descriptor entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Values {
+pub enum ValuePattern {
     /// Matches every value, including the empty one.
     Any,
     /// The literal pieces around the `*` wildcards, at least two. A matching value starts with the
     /// first piece, contains the others in order, and ends with the last.
-    Like(Vec<String>),
+    Wildcard(Vec<String>),
     /// Matches only this value.
     Exactly(String),
 }
 
-impl Values {
+impl ValuePattern {
     /// Parses a pattern in which `*` matches any text, including the empty text.
     pub fn parse(text: &str) -> Self {
         if text.contains('*') {
-            Self::Like(text.split('*').map(ToOwned::to_owned).collect())
+            Self::Wildcard(text.split('*').map(ToOwned::to_owned).collect())
         } else {
             Self::Exactly(text.to_owned())
         }
     }
 
     /// Whether `value` matches the pattern.
-    pub fn take(&self, value: &[u8]) -> bool {
+    pub fn matches(&self, value: &[u8]) -> bool {
         match self {
             Self::Any => true,
             Self::Exactly(own) => own.as_bytes() == value,
-            Self::Like(pieces) => matches_wildcard(pieces, value),
+            Self::Wildcard(pieces) => matches_wildcard(pieces, value),
         }
     }
 
@@ -42,17 +42,17 @@ impl Values {
     pub fn rank(&self) -> (u8, usize) {
         match self {
             Self::Any => (0, 0),
-            Self::Like(pieces) => (1, pieces.iter().map(String::len).sum()),
+            Self::Wildcard(pieces) => (1, pieces.iter().map(String::len).sum()),
             Self::Exactly(_) => (2, 0),
         }
     }
 
-    /// The text that [`Values::parse`] turns into this pattern, or `None` for [`Values::Any`].
+    /// The text that [`ValuePattern::parse`] turns into this pattern, or `None` for [`ValuePattern::Any`].
     pub fn text(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Any => None,
             Self::Exactly(value) => Some(Cow::Borrowed(value)),
-            Self::Like(pieces) => Some(Cow::Owned(pieces.join("*"))),
+            Self::Wildcard(pieces) => Some(Cow::Owned(pieces.join("*"))),
         }
     }
 
@@ -67,15 +67,15 @@ impl Values {
     }
 
     /// Whether some value matches both patterns.
-    pub fn meet(&self, other: &Self) -> bool {
+    pub fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Any, _) | (_, Self::Any) => true,
             (Self::Exactly(value), values) | (values, Self::Exactly(value)) => {
-                values.take(value.as_bytes())
+                values.matches(value.as_bytes())
             }
             // Only the ends must be compatible: a value can contain the middle pieces of one
             // pattern followed by those of the other.
-            (Self::Like(own), Self::Like(theirs)) => {
+            (Self::Wildcard(own), Self::Wildcard(theirs)) => {
                 let (start, _, end) = split_ends(own);
                 let (their_start, _, their_end) = split_ends(theirs);
                 (start.starts_with(their_start) || their_start.starts_with(start))
@@ -85,22 +85,22 @@ impl Values {
     }
 
     /// Whether this pattern matches every value that `other` matches.
-    pub fn cover(&self, other: &Self) -> bool {
+    pub fn covers(&self, other: &Self) -> bool {
         match other {
             Self::Any => *self == Self::Any,
-            Self::Exactly(value) => self.take(value.as_bytes()),
+            Self::Exactly(value) => self.matches(value.as_bytes()),
             // No piece contains `*`, so only a wildcard of this pattern can match a `*` of the
             // other.
-            Self::Like(pieces) => match self {
+            Self::Wildcard(pieces) => match self {
                 Self::Exactly(_) => false,
-                _ => self.take(pieces.join("*").as_bytes()),
+                _ => self.matches(pieces.join("*").as_bytes()),
             },
         }
     }
 }
 
-/// Writes `=pattern`, or nothing for [`Values::Any`].
-impl std::fmt::Display for Values {
+/// Writes `=pattern`, or nothing for [`ValuePattern::Any`].
+impl std::fmt::Display for ValuePattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.text().map_or(Ok(()), |text| write!(f, "={text}"))
     }
@@ -151,27 +151,27 @@ mod tests {
             ("a*a", &["aa", "aba"], &["a", "ab"]),
             ("*a*b*", &["ab", "xaxbx"], &["ba", "a"]),
         ] {
-            let values = Values::parse(text);
-            assert!(takes.iter().all(|value| values.take(value.as_bytes())), "{text}");
-            assert!(!refuses.iter().any(|value| values.take(value.as_bytes())), "{text}");
+            let values = ValuePattern::parse(text);
+            assert!(takes.iter().all(|value| values.matches(value.as_bytes())), "{text}");
+            assert!(!refuses.iter().any(|value| values.matches(value.as_bytes())), "{text}");
         }
     }
 
     #[test]
     fn paths_have_a_normal_form_and_other_values_none() {
-        let normal = |text| Values::parse(text).normal_path();
+        let normal = |text| ValuePattern::parse(text).normal_path();
         assert_eq!(normal("/x?y=1").as_deref(), Some("/x"));
         assert_eq!(normal("/a//*/%6c").as_deref(), Some("/a/*/l"));
         for text in ["/a/*", "/login", "a//b", "*//b", ""] {
             assert_eq!(normal(text), None, "{text}");
         }
-        assert_eq!(Values::Any.normal_path(), None);
+        assert_eq!(ValuePattern::Any.normal_path(), None);
     }
 
     #[test]
     fn more_letters_are_more_specific() {
-        let ranks = ["*", "a*", "a*b", "a"].map(|text| Values::parse(text).rank());
-        assert!(ranks.is_sorted() && Values::Any.rank() < ranks[0]);
+        let ranks = ["*", "a*", "a*b", "a"].map(|text| ValuePattern::parse(text).rank());
+        assert!(ranks.is_sorted() && ValuePattern::Any.rank() < ranks[0]);
     }
 
     fn pattern() -> impl Strategy<Value = String> {
@@ -182,20 +182,20 @@ mod tests {
         #[test]
         fn matching_agrees_with_the_model(text in pattern(), value in "[ab]{0,6}") {
             prop_assert_eq!(
-                Values::parse(&text).take(value.as_bytes()),
+                ValuePattern::parse(&text).matches(value.as_bytes()),
                 model(text.as_bytes(), value.as_bytes())
             );
         }
 
         #[test]
         fn overlap_and_cover_are_sound(one in pattern(), other in pattern(), value in "[ab]{0,6}") {
-            let (first, second) = (Values::parse(&one), Values::parse(&other));
+            let (first, second) = (ValuePattern::parse(&one), ValuePattern::parse(&other));
             let (by_first, by_second) =
-                (first.take(value.as_bytes()), second.take(value.as_bytes()));
-            prop_assert!(!(by_first && by_second) || first.meet(&second));
-            prop_assert!(!first.cover(&second) || !by_second || by_first);
-            prop_assert_eq!(first.meet(&second), second.meet(&first));
-            prop_assert!(first.cover(&first) && Values::Any.cover(&first));
+                (first.matches(value.as_bytes()), second.matches(value.as_bytes()));
+            prop_assert!(!(by_first && by_second) || first.overlaps(&second));
+            prop_assert!(!first.covers(&second) || !by_second || by_first);
+            prop_assert_eq!(first.overlaps(&second), second.overlaps(&first));
+            prop_assert!(first.covers(&first) && ValuePattern::Any.covers(&first));
         }
     }
 }

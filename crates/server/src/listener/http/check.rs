@@ -101,7 +101,7 @@ impl ParsedCheck {
 
 /// The parsed body of `POST /v1/check`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Questions {
+pub enum CheckBody {
     /// One check, answered by one decision.
     One(Box<ParsedCheck>),
     /// `{"checks": [...]}`: 1 to [`CHECKS_MAX`], answered by a list.
@@ -133,7 +133,7 @@ impl std::error::Error for InvalidHttpRequest {}
 ///
 /// # Errors
 /// The body is not JSON of the documented form, has an unknown field, or exceeds a bound.
-pub fn parse_body(body: &[u8]) -> Result<Questions, InvalidHttpRequest> {
+pub fn parse_body(body: &[u8]) -> Result<CheckBody, InvalidHttpRequest> {
     let JsonObject::<RawCheckBody>(raw) = parse_json(body)?;
     raw.validate_body()
 }
@@ -288,10 +288,10 @@ fn validate_all(
 }
 
 impl RawCheckBody {
-    fn validate_body(mut self) -> Result<Questions, InvalidHttpRequest> {
+    fn validate_body(mut self) -> Result<CheckBody, InvalidHttpRequest> {
         match self.checks.take() {
-            None => self.validate().map(Box::new).map(Questions::One),
-            Some(checks) if self == Self::default() => validate_all(checks).map(Questions::Many),
+            None => self.validate().map(Box::new).map(CheckBody::One),
+            Some(checks) if self == Self::default() => validate_all(checks).map(CheckBody::Many),
             Some(_) => Err(InvalidHttpRequest::new(
                 "`checks` is mixed with fields of a single check; move them into its elements",
             )),
@@ -305,7 +305,7 @@ impl RawCheckBody {
             ));
         }
         let key = key_of(self.key.map(String::into_bytes), self.key_b64.as_deref())?;
-        let question = ParsedCheck::new(self.endpoint, key, self.attributes)?;
+        let check = ParsedCheck::new(self.endpoint, key, self.attributes)?;
         let costs = match (self.cost, self.costs) {
             (None, None) => Vec::new(),
             (Some(cost), None) => vec![(DEFAULT_UNIT.as_bytes().to_vec(), cost.0)],
@@ -332,7 +332,7 @@ impl RawCheckBody {
             costs,
             max_wait_ms,
             details: self.details.unwrap_or(false),
-            ..question
+            ..check
         })
     }
 }
@@ -410,7 +410,7 @@ mod tests {
 
     fn one(body: &str) -> ParsedCheck {
         match parse_body(body.as_bytes()) {
-            Ok(Questions::One(question)) => *question,
+            Ok(CheckBody::One(check)) => *check,
             other => panic!("{body}: {other:?}"),
         }
     }
@@ -424,21 +424,21 @@ mod tests {
 
     #[test]
     fn a_key_is_enough() {
-        let question = one(r#"{"key":"alice"}"#);
-        assert_eq!(question.key, b"alice");
-        assert_eq!(question.op, Op::Check);
-        assert_eq!(question.endpoint, b"");
-        assert!(question.costs.is_empty() && !question.details && question.max_wait_ms.is_none());
+        let check = one(r#"{"key":"alice"}"#);
+        assert_eq!(check.key, b"alice");
+        assert_eq!(check.op, Op::Check);
+        assert_eq!(check.endpoint, b"");
+        assert!(check.costs.is_empty() && !check.details && check.max_wait_ms.is_none());
     }
 
     #[test]
     fn every_field_arrives_in_the_request() {
-        let question = one(
+        let check = one(
             r#"{"op":"debit","endpoint":"POST /x","key_b64":"/w==","details":true,"max_wait_ms":3,
                 "costs":{"bytes":18446744073709551615,"requests":0},
                 "attributes":{"plan":"pro","ip":"::1"}}"#,
         );
-        let request = question.to_request();
+        let request = check.to_request();
         assert_eq!(request.op, Op::Debit);
         assert_eq!(request.endpoint, b"POST /x");
         assert_eq!(request.key, [0xff]);
@@ -448,7 +448,7 @@ mod tests {
             request.attributes.as_slice(),
             [(&b"plan"[..], &b"pro"[..]), (&b"ip"[..], &b"::1"[..])]
         );
-        assert_eq!(question.max_wait_ms, Some(3));
+        assert_eq!(check.max_wait_ms, Some(3));
     }
 
     #[test]
@@ -510,7 +510,7 @@ mod tests {
         assert!(refusal(&checks(0)).contains("is empty"));
         assert!(matches!(
             parse_body(checks(CHECKS_MAX).as_bytes()),
-            Ok(Questions::Many(checks)) if checks.len() == CHECKS_MAX
+            Ok(CheckBody::Many(checks)) if checks.len() == CHECKS_MAX
         ));
         assert!(refusal(&checks(CHECKS_MAX + 1)).contains("256 at most"));
         assert!(refusal(r#"{"key":"k","max_wait_ms":60001}"#).contains("above 60000"));

@@ -10,7 +10,7 @@ use crate::engine::MemberStatus;
 
 /// A node's cluster as the node sees it. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterStatus {
+pub struct ClusterStatusJson {
     /// Name of the cluster.
     pub name: String,
     /// The region of this node, or empty if none is configured.
@@ -32,7 +32,7 @@ pub struct ClusterStatus {
     /// missing.
     pub advice: Option<String>,
     /// The other members, sorted by name. Members that never connected come last.
-    pub peers: Vec<PeerStatus>,
+    pub peers: Vec<PeerStatusJson>,
     /// The counters and gauges.
     #[serde(flatten)]
     pub counts: ClusterCounts,
@@ -85,7 +85,7 @@ pub struct ClusterCounts {
 
 /// The state of a peer as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerStatus {
+pub struct PeerStatusJson {
     /// The peer's name. `None` means that it is expected but has never connected.
     pub name: Option<String>,
     /// The peer's region.
@@ -120,7 +120,7 @@ pub struct PeerStatus {
     pub flapping: bool,
 }
 
-impl ClusterStatus {
+impl ClusterStatusJson {
     /// Converts the status of a member to its JSON form.
     pub fn new(member: &MemberStatus) -> Self {
         let MemberStatus { cluster: status, refusals, forget_after_ns, .. } = member;
@@ -135,7 +135,7 @@ impl ClusterStatus {
             certificate_ends_s: member.certificate_ends_s,
             unresolved: member.unresolved.iter().cloned().collect(),
             advice: member.kept_out.clone().or_else(|| advice(status, forget_after_ns / 1_000_000)),
-            peers: status.peers.iter().map(PeerStatus::new).collect(),
+            peers: status.peers.iter().map(PeerStatusJson::new).collect(),
             counts: ClusterCounts {
                 splits: counts.splits,
                 heals: counts.heals,
@@ -147,7 +147,7 @@ impl ClusterStatus {
                 bytes_received: counts.bytes_received,
                 held: status.held as u64,
                 held_total: shares.held,
-                holds_refused: member.holds_refused(),
+                holds_refused: member.deferrals_refused(),
                 share_denied: shares.share_denied,
                 motions: shares.motions,
                 charges: shares.charges,
@@ -162,7 +162,7 @@ impl ClusterStatus {
     }
 }
 
-impl PeerStatus {
+impl PeerStatusJson {
     pub(super) fn new(peer: &cluster::PeerStatus) -> Self {
         Self {
             name: peer.name.clone(),
@@ -219,9 +219,9 @@ mod tests {
     use super::*;
     use crate::scripted::{peer, sample};
 
-    fn status_of(cluster: &cluster::Status) -> ClusterStatus {
+    fn status_of(cluster: &cluster::Status) -> ClusterStatusJson {
         let cluster = cluster.clone();
-        ClusterStatus::new(&MemberStatus { cluster, ..sample() })
+        ClusterStatusJson::new(&MemberStatus { cluster, ..sample() })
     }
 
     #[test]
@@ -258,6 +258,6 @@ mod tests {
     fn the_json_round_trips() {
         let status = status_of(&sample().cluster);
         let text = serde_json::to_string(&status).expect("JSON");
-        assert_eq!(serde_json::from_str::<ClusterStatus>(&text).expect("the same"), status);
+        assert_eq!(serde_json::from_str::<ClusterStatusJson>(&text).expect("the same"), status);
     }
 }

@@ -3,7 +3,7 @@
 use limiter::{Decision, Verdict};
 use serde::Serialize;
 
-use crate::clock::Clock;
+use crate::clock::BootClock;
 
 /// A decision as `POST /v1/check` returns it. Infinite waits and absent numbers are null.
 #[derive(Debug, Serialize)]
@@ -21,7 +21,7 @@ impl<'d> DecisionJson<'d> {
     pub(super) fn new(
         decision: &'d Decision<'_>,
         has_details: bool,
-        clock: &Clock,
+        clock: &BootClock,
         now_ns: u64,
     ) -> Self {
         let detail = |verdict: &'d Verdict<'_>| VerdictDetailJson {
@@ -51,7 +51,7 @@ struct VerdictJson<'d> {
 }
 
 impl<'d> VerdictJson<'d> {
-    fn new(verdict: &'d Verdict<'_>, clock: &Clock, now_ns: u64) -> Self {
+    fn new(verdict: &'d Verdict<'_>, clock: &BootClock, now_ns: u64) -> Self {
         Self {
             allowed: verdict.allowed,
             limit_name: verdict.limit_name,
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn waits_are_rounded_up_to_milliseconds_and_never_is_null() {
-        let clock = Clock::new();
+        let clock = BootClock::new();
         let decision = Decision {
             verdict: Verdict {
                 limit_name: "per-key",

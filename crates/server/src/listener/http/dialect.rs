@@ -36,7 +36,7 @@ impl Dialect {
     }
 
     /// The dialect that uses the same header names with a different meaning.
-    pub fn rival(self) -> Self {
+    pub fn conflicting(self) -> Self {
         match self {
             Self::XRateLimit => Self::XRateLimitDelta,
             Self::XRateLimitDelta => Self::XRateLimit,
@@ -84,15 +84,15 @@ impl fmt::Debug for Dialects {
 
 /// The active dialects of a node, which a reload can change.
 #[derive(Debug)]
-pub struct Spoken(AtomicU8);
+pub struct ActiveDialects(AtomicU8);
 
-impl Default for Spoken {
+impl Default for ActiveDialects {
     fn default() -> Self {
         Self(AtomicU8::new(Dialects::default().0))
     }
 }
 
-impl Spoken {
+impl ActiveDialects {
     /// Returns the active dialects.
     pub fn get(&self) -> Dialects {
         Dialects(self.0.load(Ordering::Relaxed))

@@ -23,7 +23,7 @@ const ATTRIBUTE_PREFIX: &str = "x-ratelimit-attribute-";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
     /// The check. It always requests details, because the response headers list every limit.
-    pub question: ParsedCheck,
+    pub check: ParsedCheck,
     /// The status of a denial: 429, or 403 for gateways that support no other.
     pub denied: StatusCode,
 }
@@ -77,7 +77,7 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, In
     if attributes.len() > ATTRIBUTES_MAX {
         return Err(too_many("attributes", attributes.len(), ATTRIBUTES_MAX));
     }
-    let question = ParsedCheck {
+    let check = ParsedCheck {
         op: Op::Check,
         endpoint,
         key,
@@ -86,7 +86,7 @@ pub fn parse_forwarded(query: &str, headers: &HeaderMap) -> Result<Forwarded, In
         max_wait_ms: raw.max_wait_ms,
         details: true,
     };
-    Ok(Forwarded { question, denied: raw.denied.unwrap_or(StatusCode::TOO_MANY_REQUESTS) })
+    Ok(Forwarded { check, denied: raw.denied.unwrap_or(StatusCode::TOO_MANY_REQUESTS) })
 }
 
 /// Parses the query of `GET /v1/why`, without its `?`. It has the parameters of `GET /v1/auth`, and
@@ -100,7 +100,7 @@ pub(super) fn parse_why(query: &str) -> Result<ParsedCheck, InvalidHttpRequest> 
         let why = "`deny` and `max_wait_ms` do not apply to `/v1/why`; leave them out";
         return Err(InvalidHttpRequest::new(why));
     }
-    Ok(parse_forwarded(query, &HeaderMap::new())?.question)
+    Ok(parse_forwarded(query, &HeaderMap::new())?.check)
 }
 
 /// The parameters of the query, before they are merged with the headers.
@@ -312,29 +312,29 @@ mod tests {
 
     #[test]
     fn the_query_is_decoded_once() {
-        let question = parsed("key=a%3Ab+c%2Bd%252F&endpoint=GET%20/x", &[]).question;
-        assert_eq!(question.key, b"a:b c+d%2F");
-        assert_eq!(question.endpoint, b"GET /x");
+        let check = parsed("key=a%3Ab+c%2Bd%252F&endpoint=GET%20/x", &[]).check;
+        assert_eq!(check.key, b"a:b c+d%2F");
+        assert_eq!(check.endpoint, b"GET /x");
     }
 
     #[test]
     fn keys_are_bytes_in_the_query_and_in_headers() {
-        assert_eq!(parsed("key=%ff%00", &[]).question.key, b"\xff\x00");
-        assert_eq!(parsed("key_b64=/w==", &[]).question.key, b"\xff");
-        assert_eq!(parsed("", &[(KEY, b"\xff%2F")]).question.key, b"\xff%2F");
-        assert_eq!(parsed("key=100%&cost=1", &[]).question.key, b"100%");
-        assert_eq!(parsed("key=%zz%4", &[]).question.key, b"%zz%4");
+        assert_eq!(parsed("key=%ff%00", &[]).check.key, b"\xff\x00");
+        assert_eq!(parsed("key_b64=/w==", &[]).check.key, b"\xff");
+        assert_eq!(parsed("", &[(KEY, b"\xff%2F")]).check.key, b"\xff%2F");
+        assert_eq!(parsed("key=100%&cost=1", &[]).check.key, b"100%");
+        assert_eq!(parsed("key=%zz%4", &[]).check.key, b"%zz%4");
     }
 
     #[test]
     fn the_endpoint_comes_from_the_forwarded_method_and_path() {
         let forwarded: Pairs<'_> = &[(METHOD, b"POST"), (URI, b"/search%20x?q=1?2"), (KEY, b"k")];
-        assert_eq!(parsed("", forwarded).question.endpoint, b"POST /search%20x");
-        assert_eq!(parsed("endpoint=login", forwarded).question.endpoint, b"login");
+        assert_eq!(parsed("", forwarded).check.endpoint, b"POST /search%20x");
+        assert_eq!(parsed("endpoint=login", forwarded).check.endpoint, b"login");
         let named: Pairs<'_> = &[(METHOD, b"GET"), (ENDPOINT, b"named"), (KEY, b"k")];
-        assert_eq!(parsed("", named).question.endpoint, b"named");
-        assert_eq!(parsed("", &[(URI, b"/x"), (KEY, b"k")]).question.endpoint, b"/x");
-        assert_eq!(parsed("key=k", &[]).question.endpoint, b"");
+        assert_eq!(parsed("", named).check.endpoint, b"named");
+        assert_eq!(parsed("", &[(URI, b"/x"), (KEY, b"k")]).check.endpoint, b"/x");
+        assert_eq!(parsed("key=k", &[]).check.endpoint, b"");
     }
 
     /// A gateway's client must not escape its limits by omitting its token.
@@ -348,9 +348,9 @@ mod tests {
             ("", &[(ENDPOINT, b"login")]),
             ("", &[("x-ratelimit-attribute-ip", b"::1")]),
         ] {
-            assert_eq!(parsed(query, pairs).question.key, b"-", "{query}");
+            assert_eq!(parsed(query, pairs).check.key, b"-", "{query}");
         }
-        assert_eq!(parsed("key=", &[]).question.key, b"", "the limiter refuses it");
+        assert_eq!(parsed("key=", &[]).check.key, b"", "the limiter refuses it");
         let broken = parse_forwarded("key_b64=!", &headers(&[(URI, b"/x")]));
         assert!(broken.expect_err("no base64").message.contains("not base64"));
     }
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn an_empty_path_means_the_root() {
         let uri: Pairs<'_> = &[(METHOD, b"GET"), (URI, b"?x=1"), (KEY, b"k")];
-        assert_eq!(parsed("", uri).question.endpoint, b"GET /");
+        assert_eq!(parsed("", uri).check.endpoint, b"GET /");
     }
 
     #[test]
@@ -377,14 +377,14 @@ mod tests {
                 "{refused}"
             );
         }
-        let question = parsed("attr.ip=::1&cost.bytes=5&deny=403", pairs).question;
-        assert_eq!((&*question.key, &*question.endpoint), (&b"header"[..], &b"login"[..]));
-        assert_eq!(question.costs, [(b"bytes".to_vec(), 5), (b"requests".to_vec(), 9)]);
+        let check = parsed("attr.ip=::1&cost.bytes=5&deny=403", pairs).check;
+        assert_eq!((&*check.key, &*check.endpoint), (&b"header"[..], &b"login"[..]));
+        assert_eq!(check.costs, [(b"bytes".to_vec(), 5), (b"requests".to_vec(), 9)]);
         let attributes = [(b"ip".to_vec(), b"::1".to_vec()), (b"plan".to_vec(), b"free".to_vec())];
-        assert_eq!(question.attributes, attributes);
+        assert_eq!(check.attributes, attributes);
         // An explicit endpoint takes precedence over the forwarded method and path.
         let pairs: Pairs<'_> = &[(METHOD, b"GET"), (URI, b"/a")];
-        assert_eq!(parsed("key=k&endpoint=login", pairs).question.endpoint, b"login");
+        assert_eq!(parsed("key=k&endpoint=login", pairs).check.endpoint, b"login");
     }
 
     #[test]
@@ -430,7 +430,7 @@ mod tests {
     fn lists_are_bounded() {
         let attributes = |n: usize| (0..n).map(|i| format!("&attr.a{i}=v")).collect::<String>();
         let taken = parsed(&format!("key=k{}", attributes(ATTRIBUTES_MAX)), &[]);
-        assert_eq!(taken.question.attributes.len(), ATTRIBUTES_MAX);
+        assert_eq!(taken.check.attributes.len(), ATTRIBUTES_MAX);
         let message = refusal(&format!("key=k{}", attributes(ATTRIBUTES_MAX + 1)));
         assert!(message.contains("16 at most"), "{message}");
         let message = refusal("key=k&cost=1&cost.a=1&cost.b=1&cost.c=1&cost.d=1");
@@ -440,7 +440,7 @@ mod tests {
     #[test]
     fn a_gateway_can_set_max_wait() {
         let wait = |query: &str| parse_forwarded(query, &HeaderMap::new());
-        let max_wait = |query: &str| wait(query).expect(query).question.max_wait_ms;
+        let max_wait = |query: &str| wait(query).expect(query).check.max_wait_ms;
         assert_eq!(max_wait("key=a"), None);
         assert_eq!(max_wait("key=a&max_wait_ms=0"), Some(0));
         assert_eq!(max_wait("key=a&max_wait_ms=60000"), Some(MAX_WAIT_MS_MAX));

@@ -25,14 +25,14 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use dialect::{Dialect, Dialects, Spoken};
+pub use dialect::{ActiveDialects, Dialect, Dialects};
 pub use forwarded::{Forwarded, parse_forwarded};
 
 use super::accept::{Accept, serve_connections};
 use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
-use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
+use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use routes::ClientRole;
 
 /// The request headers must be complete this long after the connection opened or the last response
@@ -88,9 +88,9 @@ async fn serve_connection(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = shutdown.reached(Phase::Closing) => {
+        () = shutdown.reached(ShutdownPhase::Closing) => {
             // An unread request may already be in the socket. Its response ends the connection.
-            match tokio::time::timeout(LAST_LOOK, connection.as_mut()).await {
+            match tokio::time::timeout(FINAL_READ, connection.as_mut()).await {
                 Ok(ended) => ended,
                 Err(_) => {
                     connection.as_mut().graceful_shutdown();

@@ -13,13 +13,13 @@ use limiter::{Banned, Network, Op, Operated, Operation, OperationError, Overridd
 use serde::Serialize;
 
 use super::check::{
-    InvalidHttpRequest, JsonObject, JsonU64, Pairs, ParsedCheck, Questions, key_of, parse_body,
+    CheckBody, InvalidHttpRequest, JsonObject, JsonU64, Pairs, ParsedCheck, key_of, parse_body,
     parse_json, to_base64,
 };
 use super::decision_json::DecisionJson;
 use super::problem::ProblemDetails;
 use super::routes::{self, ClientRole};
-use crate::config::{Exception, exception_in_words};
+use crate::config::{OverrideParameters, describe_override};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::Node;
 
@@ -193,8 +193,8 @@ impl RawKeyCommand {
         Ok(units)
     }
 
-    fn exception(&self) -> Exception<'_> {
-        Exception {
+    fn exception(&self) -> OverrideParameters<'_> {
+        OverrideParameters {
             rate: self.rate.as_deref(),
             burst: self.burst.map(|burst| burst.0),
             limit: self.limit.as_deref(),
@@ -263,30 +263,30 @@ async fn run_command(
 
 async fn execute(node: &Node, route: KeyRoute, body: &Bytes) -> Result<Operated, KeyRouteError> {
     let mut raw = RawKeyCommand::read(body, route)?;
-    let question;
+    let check;
     let operation = match route {
         KeyRoute::Ban => Operation::Ban { subject: raw.subject()?, for_ns: raw.for_ns()? },
         KeyRoute::Unban => Operation::Unban { subject: raw.subject()? },
         KeyRoute::Reset => {
-            question = raw.target()?;
+            check = raw.target()?;
             let limit = raw.limit_name.as_deref();
-            Operation::Reset { request: question.to_request(), limit }
+            Operation::Reset { request: check.to_request(), limit }
         }
         KeyRoute::Grant => {
-            question = raw.target()?;
+            check = raw.target()?;
             let (units, limit) = (raw.units()?, raw.limit_name.as_deref());
-            Operation::Grant { request: question.to_request(), limit, units }
+            Operation::Grant { request: check.to_request(), limit, units }
         }
         KeyRoute::Override => {
-            question = raw.target()?;
+            check = raw.target()?;
             let (limit, for_ns) = (raw.limit_name()?, raw.for_ns()?);
             let quota = node.exception(limit, &raw.exception())?;
-            Operation::Override { request: question.to_request(), limit, quota, for_ns }
+            Operation::Override { request: check.to_request(), limit, quota, for_ns }
         }
         KeyRoute::EndOverride => {
-            question = raw.target()?;
+            check = raw.target()?;
             let limit = raw.limit_name()?;
-            Operation::EndOverride { request: question.to_request(), limit }
+            Operation::EndOverride { request: check.to_request(), limit }
         }
     };
     Ok(node.operate(&operation).await?)
@@ -298,17 +298,17 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
         Ok(body) => body,
         Err(problem) => return (*problem).into_response(),
     };
-    let mut question = match parse_body(&body) {
-        Ok(Questions::One(question)) if question.op == Op::Check => question,
+    let mut check = match parse_body(&body) {
+        Ok(CheckBody::One(check)) if check.op == Op::Check => check,
         Ok(_) => {
             let message = "this route accepts neither `op` nor `checks`; send a single request";
             return routes::refuse_invalid(&node, InvalidHttpRequest::new(message));
         }
         Err(error) => return routes::refuse_invalid(&node, error),
     };
-    question.op = op;
-    question.details = true;
-    let submitted = routes::submit(&node, node.clock().now_ns(), &question);
+    check.op = op;
+    check.details = true;
+    let submitted = routes::submit(&node, node.clock().now_ns(), &check);
     match routes::await_decision(&node, submitted).await {
         (at_ns, Ok(decision)) => {
             Json(DecisionJson::new(&decision, true, node.clock(), at_ns)).into_response()
@@ -379,7 +379,7 @@ async fn overrides(State(node): State<Arc<Node>>) -> Response {
     let row = |it: Overridden| Row {
         subject: SubjectJson::of_key(it.key),
         limit_name: it.limit,
-        quota: exception_in_words(&it.quota),
+        quota: describe_override(&it.quota),
         remaining_ms: it.for_ns.map(to_ms),
     };
     let overridden = node.limiter().overridden(node.clock().now_ns());

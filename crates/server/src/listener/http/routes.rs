@@ -17,18 +17,18 @@ use limiter::{Decision, Replaced};
 use member::ForgetFailure;
 use serde::Serialize;
 
-use super::check::{CHECKS_MAX, InvalidHttpRequest, ParsedCheck, Questions, parse_body};
+use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse_body};
 use super::decision_json::DecisionJson;
 use super::forwarded::{Forwarded, parse_forwarded, parse_why};
 use super::operations;
 use super::problem::ProblemDetails;
 use super::response_headers::rate_limit_headers;
-use super::status::Status;
-use super::why::Why;
-use crate::engine::ForgetError;
+use super::status::NodeStatusJson;
+use super::why::WhyJson;
+use crate::engine::ForgetMemberError;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::metrics;
-use crate::node::{Asked, Node, Readiness, Undecided};
+use crate::node::{Node, NodeReadiness, Submission, Undecided};
 use crate::reload::{ReloadError, Reloaded};
 
 /// Operators filter the log by this name, so it does not follow the module path.
@@ -82,7 +82,7 @@ async fn add_common_headers(
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    if node.readiness() == Readiness::Stopping {
+    if node.readiness() == NodeReadiness::Stopping {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -120,18 +120,17 @@ async fn check(State(node): State<Arc<Node>>, request: Request) -> Response {
         Err(problem) => return (*problem).into_response(),
     };
     measured(&node, async |now_ns| match parse_body(&body) {
-        Ok(Questions::One(question)) => answer_one(&node, now_ns, &question).await,
-        Ok(Questions::Many(checks)) => answer_many(&node, now_ns, &checks).await,
+        Ok(CheckBody::One(check)) => answer_one(&node, now_ns, &check).await,
+        Ok(CheckBody::Many(checks)) => answer_many(&node, now_ns, &checks).await,
         Err(error) => refuse_invalid(&node, error),
     })
     .await
 }
 
-async fn answer_one(node: &Node, now_ns: u64, question: &ParsedCheck) -> Response {
-    match await_decision(node, submit(node, now_ns, question)).await {
+async fn answer_one(node: &Node, now_ns: u64, check: &ParsedCheck) -> Response {
+    match await_decision(node, submit(node, now_ns, check)).await {
         (at_ns, Ok(decision)) => {
-            Json(DecisionJson::new(&decision, question.details, node.clock(), at_ns))
-                .into_response()
+            Json(DecisionJson::new(&decision, check.details, node.clock(), at_ns)).into_response()
         }
         (_, Err(undecided)) => refuse_undecided(undecided),
     }
@@ -144,16 +143,16 @@ async fn answer_many(node: &Node, now_ns: u64, checks: &[ParsedCheck]) -> Respon
     }
 
     // Submit all checks before awaiting any, so that their waits overlap.
-    let submitted: Vec<_> = checks.iter().map(|question| submit(node, now_ns, question)).collect();
+    let submitted: Vec<_> = checks.iter().map(|check| submit(node, now_ns, check)).collect();
     let decided =
         join_all(submitted.into_iter().map(|submitted| await_decision(node, submitted))).await;
     if let [(_, Err(Undecided::Starting)), ..] = decided[..] {
         return refuse_undecided(Undecided::Starting);
     }
-    let elements = checks.iter().zip(&decided).map(|(question, decided)| match decided {
+    let elements = checks.iter().zip(&decided).map(|(check, decided)| match decided {
         (at_ns, Ok(decision)) => BatchElementJson::Decision(DecisionJson::new(
             decision,
-            question.details,
+            check.details,
             node.clock(),
             *at_ns,
         )),
@@ -180,8 +179,8 @@ async fn auth(
 }
 
 async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Response {
-    let question = forwarded.question.with_paths(node.paths());
-    let (at_ns, decision) = match await_decision(node, submit(node, now_ns, &question)).await {
+    let check = forwarded.check.with_paths(node.paths());
+    let (at_ns, decision) = match await_decision(node, submit(node, now_ns, &check)).await {
         (at_ns, Ok(decision)) => (at_ns, decision),
         (_, Err(undecided)) => {
             if let Undecided::Request(error) = undecided {
@@ -205,11 +204,11 @@ async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Res
     }
 }
 
-pub(super) type SubmittedAt<'n> = (u64, Result<Asked<'n>, Undecided>);
+pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n>, Undecided>);
 
-pub(super) fn submit<'n>(node: &'n Node, now_ns: u64, question: &ParsedCheck) -> SubmittedAt<'n> {
-    let max_wait = question.max_wait_ms.map(Duration::from_millis);
-    (now_ns, node.ask(now_ns, &question.to_request(), ListenerKind::Http, max_wait))
+pub(super) fn submit<'n>(node: &'n Node, now_ns: u64, check: &ParsedCheck) -> SubmittedAt<'n> {
+    let max_wait = check.max_wait_ms.map(Duration::from_millis);
+    (now_ns, node.submit(now_ns, &check.to_request(), ListenerKind::Http, max_wait))
 }
 
 /// Waits for the decision if it is deferred, and returns it with the time at which it was made.
@@ -218,8 +217,8 @@ pub(super) async fn await_decision<'n>(
     (submitted_ns, submitted): SubmittedAt<'n>,
 ) -> (u64, Result<Decision<'n>, Undecided>) {
     match submitted {
-        Ok(Asked::Decided(decision)) => (submitted_ns, Ok(decision)),
-        Ok(Asked::Held(deferred)) => {
+        Ok(Submission::Decided(decision)) => (submitted_ns, Ok(decision)),
+        Ok(Submission::Deferred(deferred)) => {
             let decision = deferred.await;
             (node.clock().now_ns(), Ok(decision))
         }
@@ -227,8 +226,8 @@ pub(super) async fn await_decision<'n>(
     }
 }
 
-async fn status(State(node): State<Arc<Node>>) -> Json<Status> {
-    Json(Status::of(&node).await)
+async fn status(State(node): State<Arc<Node>>) -> Json<NodeStatusJson> {
+    Json(NodeStatusJson::of(&node).await)
 }
 
 /// Serves the OpenAPI description of this listener.
@@ -239,11 +238,11 @@ async fn openapi() -> Response {
 
 /// Explains the decision that a request would get, without counting or changing anything.
 async fn why(State(node): State<Arc<Node>>, RawQuery(query): RawQuery) -> Response {
-    let question = match parse_why(query.as_deref().unwrap_or_default()) {
-        Ok(question) => question.with_paths(node.paths()),
+    let check = match parse_why(query.as_deref().unwrap_or_default()) {
+        Ok(check) => check.with_paths(node.paths()),
         Err(error) => return refuse_invalid(&node, error),
     };
-    match Why::of(&node, &question.to_request()).await {
+    match WhyJson::of(&node, &check.to_request()).await {
         Ok(why) => Json(why).into_response(),
         Err(error) => {
             node.counters().count_fault(ListenerKind::Http, ListenerFault::BadCheck);
@@ -267,10 +266,12 @@ async fn forget(State(node): State<Arc<Node>>, Path(name): Path<String>) -> Resp
         }
         Err(error) => {
             let status = match error {
-                ForgetError::Refused(ForgetFailure::Refused(cluster::ForgetError::Unknown)) => {
-                    StatusCode::NOT_FOUND
+                ForgetMemberError::Refused(ForgetFailure::Refused(
+                    cluster::ForgetError::Unknown,
+                )) => StatusCode::NOT_FOUND,
+                ForgetMemberError::Standalone | ForgetMemberError::Refused(_) => {
+                    StatusCode::CONFLICT
                 }
-                ForgetError::Alone | ForgetError::Refused(_) => StatusCode::CONFLICT,
             };
             ProblemDetails::new(status, format!("`{}`: {error}", name.escape_debug()))
                 .into_response()
@@ -309,15 +310,15 @@ async fn livez() -> &'static str {
 async fn readyz(State(node): State<Arc<Node>>) -> (StatusCode, String) {
     let readiness = node.readiness();
     let status = match readiness {
-        Readiness::Ready => StatusCode::OK,
-        Readiness::Starting | Readiness::Stopping => StatusCode::SERVICE_UNAVAILABLE,
+        NodeReadiness::Ready => StatusCode::OK,
+        NodeReadiness::Starting | NodeReadiness::Stopping => StatusCode::SERVICE_UNAVAILABLE,
     };
     (status, format!("{}\n", readiness.as_str()))
 }
 
 async fn show_metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Response {
     let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    let format = metrics::Format::accepted_by(accept.unwrap_or_default());
+    let format = metrics::MetricsFormat::accepted_by(accept.unwrap_or_default());
     let member = node.engine().member_status().await;
     let text = metrics::encode(&node, member, format);
     ([(header::CONTENT_TYPE, format.content_type())], text).into_response()
@@ -376,7 +377,7 @@ pub(super) async fn read_body(
 
 /// Logs a refused request, at most once per minute.
 pub(super) fn warn_of_refusal(node: &Node, why: impl Display) {
-    if let Some(held_back) = node.refused().pass(node.clock().now_ns()) {
+    if let Some(held_back) = node.refusal_throttle().pass(node.clock().now_ns()) {
         tracing::warn!(
             target: LOG_TARGET,
             held_back,
@@ -494,7 +495,7 @@ mod tests {
     #[tokio::test]
     async fn why_predicts_the_decision_and_changes_nothing() {
         let node = Node::with_burst(2);
-        node.set_readiness(Readiness::Ready);
+        node.set_readiness(NodeReadiness::Ready);
         let check = async || send(&node, Method::POST, "/v1/check", r#"{"key":"alice"}"#).await;
         check().await;
         let before = (node.limiter().counts(), node.limiter().usage());
@@ -526,7 +527,7 @@ mod tests {
     #[tokio::test]
     async fn why_parses_the_gateway_query_and_explains_errors() {
         let node = Node::with_burst(1);
-        node.set_readiness(Readiness::Ready);
+        node.set_readiness(NodeReadiness::Ready);
         for (query, want) in [
             ("", "there is no key"),
             ("key=", "the key is empty"),
@@ -551,8 +552,10 @@ mod tests {
         for _ in 0..5 {
             let _ = node.decide(now_ns, &request, ListenerKind::Udp);
         }
-        let deferred = node.ask(now_ns, &request, ListenerKind::Udp, None);
-        let Ok(Asked::Held(deferred)) = deferred else { panic!("the check must be deferred") };
+        let deferred = node.submit(now_ns, &request, ListenerKind::Udp, None);
+        let Ok(Submission::Deferred(deferred)) = deferred else {
+            panic!("the check must be deferred")
+        };
         let explained = get_of(&node, "/v1/why?endpoint=GET%20/&key=alice").await.json();
         let bucket = &explained["limits"][0]["applied"]["bucket"];
         let figures = ["held", "allowance", "in_flight", "remaining"].map(|name| &bucket[name]);
@@ -646,11 +649,11 @@ mod tests {
     async fn readiness_follows_the_node_and_a_stop_ends_connections() {
         let node = Node::with_burst(1);
         assert_eq!(get_of(&node, "/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
-        node.set_readiness(Readiness::Ready);
+        node.set_readiness(NodeReadiness::Ready);
         let ready = get_of(&node, "/readyz").await;
         assert_eq!((ready.status, &*ready.body), (StatusCode::OK, "ready\n"));
         assert_eq!(ready.header("connection"), None);
-        node.set_readiness(Readiness::Stopping);
+        node.set_readiness(NodeReadiness::Stopping);
         let stopping = get_of(&node, "/readyz").await;
         assert_eq!(stopping.status, StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(stopping.header("connection"), Some("close"));
@@ -663,7 +666,7 @@ mod tests {
         get_of(&node, "/v1/auth?key=alice").await;
         get_of(&node, "/v1/auth?key=alice").await;
         let answer = get_of(&node, "/v1/status").await;
-        let status: Status = serde_json::from_str(&answer.body).expect("a status");
+        let status: NodeStatusJson = serde_json::from_str(&answer.body).expect("a status");
         assert_eq!(status.limits[0].name, "per-key");
         assert_eq!((status.limits[0].allowed, status.limits[0].denied), (1, 1));
         assert_eq!(status.store.entries, 1);

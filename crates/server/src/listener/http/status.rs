@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use limiter::RuleCounts;
 use serde::{Deserialize, Serialize};
 
-use super::cluster_status::ClusterStatus;
-use crate::audit::Audit;
+use super::cluster_status::ClusterStatusJson;
+use crate::audit::AuditHandle;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::Node;
 
@@ -16,7 +16,7 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// The state of the node and its counters since it started. Fields may be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct NodeStatusJson {
     /// Version of the program.
     pub version: String,
     /// Name of the node.
@@ -35,7 +35,7 @@ pub struct Status {
     pub file: FileStatus,
     /// The node's cluster, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<ClusterStatus>,
+    pub cluster: Option<ClusterStatusJson>,
     /// The audit counters, if auditing is enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditStatus>,
@@ -93,11 +93,11 @@ impl FileStatus {
         let (reloads, state) = (node.reloads(), node.reloads().state());
         Self {
             limits_hash: format!("{:016x}", plan.fingerprint()),
-            in_force_at_ms: state.in_force_unix_ms,
+            in_force_at_ms: state.activated_unix_ms,
             reloads: reloads.successes(),
             failed_reloads: reloads.failures(),
-            failing_since_ms: state.pending.as_ref().map(|pending| pending.since_unix_ms),
-            error: state.pending.map(|pending| pending.error),
+            failing_since_ms: state.failure.as_ref().map(|failure| failure.since_unix_ms),
+            error: state.failure.map(|failure| failure.error),
             needs_restart: state.needs_restart.into_iter().map(str::to_owned).collect(),
         }
     }
@@ -123,7 +123,7 @@ pub struct AuditStatus {
 }
 
 impl AuditStatus {
-    fn new(audit: &Audit) -> Self {
+    fn new(audit: &AuditHandle) -> Self {
         let counts = audit.counts();
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Self {
@@ -198,7 +198,7 @@ pub struct ListenerStatus {
     pub connections: u64,
 }
 
-impl Status {
+impl NodeStatusJson {
     /// Collects the current status of `node`.
     pub async fn of(node: &Node) -> Self {
         let member = node.engine().member_status().await;
@@ -224,7 +224,7 @@ impl Status {
                 debits_clipped: counts.debits_clipped,
             },
             file: FileStatus::of(node, &plan),
-            cluster: member.as_ref().map(ClusterStatus::new),
+            cluster: member.as_ref().map(ClusterStatusJson::new),
             audit: node.audit().map(AuditStatus::new),
             limits: rules.map(|(rule, counts)| LimitStatus::new(rule.name(), counts)).collect(),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),

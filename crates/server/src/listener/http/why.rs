@@ -4,15 +4,15 @@ use limiter::{Applied, BucketState, Counted, Fit, Lack, LimitWhy, Plan, Request,
 use limiter::{Selector, Wait};
 use serde::{Deserialize, Serialize};
 
-use super::cluster_status::PeerStatus;
+use super::cluster_status::PeerStatusJson;
 use crate::engine::MemberStatus;
-use crate::node::{Node, Readiness};
+use crate::node::{Node, NodeReadiness};
 
 const NS_PER_MS: u64 = 1_000_000;
 
 /// An explanation of the decision that a request would get. Fields may be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Why {
+pub struct WhyJson {
     /// Name of the node.
     pub node: String,
     /// `starting`, `ready` or `stopping`.
@@ -170,10 +170,10 @@ pub struct ClusterWhy {
     /// automatically.
     pub isolated: bool,
     /// The other members, sorted by name. Members that never connected come last.
-    pub peers: Vec<PeerStatus>,
+    pub peers: Vec<PeerStatusJson>,
 }
 
-impl Why {
+impl WhyJson {
     /// Explains the decision that `request` would get, without counting or changing anything.
     ///
     /// # Errors
@@ -201,7 +201,7 @@ impl Why {
             configuration_read_s: read_s,
             configuration_age_ms: age_ns / NS_PER_MS,
             now_ms: node.clock().unix_ms(now_ns, Wait::ZERO),
-            next: (readiness != Readiness::Starting).then_some(next),
+            next: (readiness != NodeReadiness::Starting).then_some(next),
             limits: why.limits.iter().map(|limit| limit_of(node, &why.plan, limit)).collect(),
             other_limits: why.others as u64,
             cluster: member.as_ref().map(ClusterWhy::new),
@@ -217,7 +217,7 @@ impl ClusterWhy {
             members: status.members as u64,
             reached: status.reached as u64,
             isolated: status.isolated,
-            peers: status.peers.iter().map(PeerStatus::new).collect(),
+            peers: status.peers.iter().map(PeerStatusJson::new).collect(),
         }
     }
 }

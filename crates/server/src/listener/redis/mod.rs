@@ -25,7 +25,7 @@ use super::write_timeout::WriteTimeout;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::log::Throttle;
 use crate::node::Node;
-use crate::shutdown::{LAST_LOOK, Phase, Shutdown};
+use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use command::{AfterReply, Execution};
 use session::RedisSession;
 
@@ -114,7 +114,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     async fn run(mut self, mut shutdown: Shutdown) {
         let ended = tokio::select! {
             ended = self.serve() => ended,
-            () = shutdown.reached(Phase::Closing) => self.finish().await,
+            () = shutdown.reached(ShutdownPhase::Closing) => self.finish().await,
         };
         if matches!(ended, RedisCloseReason::Timeout) {
             self.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Timeout);
@@ -133,7 +133,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
 
     /// Drains the input buffer and the socket at shutdown.
     async fn finish(&mut self) -> RedisCloseReason {
-        match tokio::time::timeout(LAST_LOOK, self.serve()).await {
+        match tokio::time::timeout(FINAL_READ, self.serve()).await {
             Ok(end) => end,
             Err(_) => self.answer().await.err().unwrap_or(RedisCloseReason::Client),
         }

@@ -81,8 +81,8 @@ async fn shutdown_loses_no_reply() {
     let mut served = Served::of(&node);
     served.send(&format!("{}PING\r\n", CHECK.repeat(6))).await;
     served.wait_for_checks(6).await;
-    served.stop.advance(Phase::Closing);
-    tokio::time::sleep(2 * LAST_LOOK).await;
+    served.stop.advance(ShutdownPhase::Closing);
+    tokio::time::sleep(2 * FINAL_READ).await;
     peer.acknowledge();
     let replies = served.rest().await;
     assert_eq!(replies.matches("allowed\r\n:1").count(), 6, "{replies}");

@@ -14,7 +14,9 @@ use super::hpack::tests::{Form, authority};
 use super::received::{InboundFrames, NoPreface, PREFACE};
 use super::*;
 use crate::labels::ListenerKind;
-use crate::listener::envoy::messages::{Descriptor, Entry, HealthCheckRequest, RateLimitRequest};
+use crate::listener::envoy::messages::{
+    DescriptorEntry, HealthCheckRequest, RateLimitDescriptor, RateLimitRequest,
+};
 use crate::listener::envoy::serve_connection;
 use crate::node::Node;
 use crate::shutdown::Stop;
@@ -64,10 +66,10 @@ fn message(message: &impl Message) -> Vec<u8> {
 }
 
 fn request_body() -> Vec<u8> {
-    let entry = Entry { key: "user".into(), value: "alice".into() };
+    let entry = DescriptorEntry { key: "user".into(), value: "alice".into() };
     message(&RateLimitRequest {
         domain: "edge".into(),
-        descriptors: vec![Descriptor { entries: vec![entry], ..Default::default() }],
+        descriptors: vec![RateLimitDescriptor { entries: vec![entry], ..Default::default() }],
         hits_addend: 0,
     })
 }

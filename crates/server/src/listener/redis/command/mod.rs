@@ -17,7 +17,7 @@ use wire::resp::{Arguments, RespVersion, RespWriter};
 
 use super::session::RedisSession;
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Asked, Node, Undecided};
+use crate::node::{Node, Submission, Undecided};
 use table::{RedisCommand, RedisCommandKind};
 
 /// A reply that is not ready yet. Dropping it cancels a deferred check, which then costs nothing.
@@ -119,8 +119,8 @@ impl<'n> CommandContext<'_, 'n> {
         let (node, version) = (self.node, self.session.version);
         let is_sampled = node.counters().count_frame(ListenerKind::Redis);
         let now_ns = node.clock().now_ns();
-        match node.ask(now_ns, request, ListenerKind::Redis, max_wait) {
-            Ok(Asked::Decided(decision)) => {
+        match node.submit(now_ns, request, ListenerKind::Redis, max_wait) {
+            Ok(Submission::Decided(decision)) => {
                 write(&mut self.reply(), node, now_ns, &decision);
                 if is_sampled {
                     let took_ns = node.clock().now_ns().saturating_sub(now_ns);
@@ -128,7 +128,7 @@ impl<'n> CommandContext<'_, 'n> {
                 }
                 Execution::Done(AfterReply::Continue)
             }
-            Ok(Asked::Held(held)) => Execution::Pending(Box::pin(async move {
+            Ok(Submission::Deferred(held)) => Execution::Pending(Box::pin(async move {
                 let decision = held.await;
                 let mut out = Vec::new();
                 let at_ns = node.clock().now_ns();

@@ -5,7 +5,7 @@ use limiter::{Network, Operated, Operation, OperationError, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
 use super::{CommandContext, Execution, RedisErrorText, is_word, unsigned};
-use crate::config::{Exception, parse_time};
+use crate::config::{OverrideParameters, parse_time};
 use crate::listener::http::check::ParsedCheck;
 
 /// The arguments of `RL.RESET`.
@@ -224,7 +224,7 @@ pub(super) fn override_key<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'
     if !call.authorise() {
         return Execution::Done(super::AfterReply::Continue);
     }
-    let exception = Exception {
+    let exception = OverrideParameters {
         rate: options.rate,
         burst: options.burst,
         limit: options.count,

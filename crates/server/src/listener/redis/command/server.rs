@@ -5,12 +5,12 @@ use wire::resp::RespWriter;
 use super::connection::VERSION;
 use super::table::{COMMANDS, RedisCommand};
 use super::{AfterReply, CommandContext, Execution, is_word};
-use crate::node::Readiness;
+use crate::node::NodeReadiness;
 
 /// `INFO [section]`: just enough for the readiness checks of client libraries.
 pub(super) fn info<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let node = call.node;
-    let is_loading = node.readiness() == Readiness::Starting;
+    let is_loading = node.readiness() == NodeReadiness::Starting;
     let text = format!(
         "# Server\r\nredis_version:{VERSION}\r\nredis_mode:standalone\r\nrlnode_version:{}\r\n\
          rlnode_node:{}\r\nuptime_in_seconds:{}\r\n# Persistence\r\nloading:{}\r\n\

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use server::display;
-use server::listener::http::cluster_status::{ClusterStatus, PeerStatus};
+use server::listener::http::cluster_status::{ClusterStatusJson, PeerStatusJson};
 
 use super::explain::format_latency_warning;
 
@@ -15,7 +15,7 @@ const WARN_BEFORE_S: i64 = 30 * 86_400;
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 
 /// Formats the cluster's size, its peers, and any warnings. `unix_s` is the current time.
-pub(super) fn format_cluster(cluster: &ClusterStatus, unix_s: i64) -> String {
+pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String {
     let counts = &cluster.counts;
     let mut text = format!(
         "cluster {}: reaches {} of {} members; {} partitions, {} resyncs",
@@ -71,7 +71,7 @@ pub(super) fn format_cluster(cluster: &ClusterStatus, unix_s: i64) -> String {
 }
 
 /// Formats a peer: `edge-2: counted, heard 40 ms ago, lag 0 ms, round trip 400 us`.
-pub(super) fn format_peer(peer: &PeerStatus) -> String {
+pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
     let ms = |ms| display::wait(Some(Duration::from_millis(ms)));
     let mut text = match &peer.name {
         Some(name) => format!("{name}: {}", peer.state),
@@ -103,7 +103,7 @@ pub(super) fn format_peer(peer: &PeerStatus) -> String {
 }
 
 /// Returns a warning if the peer's wall clock is too far off.
-fn format_clock_skew(peer: &PeerStatus) -> Option<String> {
+fn format_clock_skew(peer: &PeerStatusJson) -> Option<String> {
     let skew_ms = peer.skew_ms.filter(|_| peer.clock_off)?;
     Some(format!(
         "the wall clock of `{}` is {} {} this node's: synchronise both \
@@ -129,7 +129,7 @@ member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, diff
  parameters for per-key, does not have login, has 1 limits that this node does not have
 member c: missing for 20 s, round trip 400 us, region eu, different \
  parameters for per-key, does not have login, has 1 limits that this node does not have
-** 2/3 of every limit without `c`; forgotten by itself in 40 s, or now by `rlnode node forget c`
+** 2/3 of every limit without `c`; removed automatically in 40 s, or now by `rlnode node forget c`
 shares: 2 deferred now, 0 in total, 0 denied; 0 hot buckets, 0 with unreplicated usage, \
  deepest debt 0 %
 refused: 3 for authority

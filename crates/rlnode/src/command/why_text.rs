@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use server::display;
 use server::listener::http::why::{
-    AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, Why,
+    AppliedWhy, BucketWhy, ClusterWhy, LimitOfWhy, NextWhy, RuleWhy, WhyJson,
 };
 
-use super::cluster_words::format_peer;
+use super::cluster_text::format_peer;
 
 /// Formats the next decision, each limit with its bucket, the peers and the node. `unix_ms` is the
 /// current time on this host.
-pub(super) fn format_why(why: &Why, unix_ms: u64) -> String {
+pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     let stale = match why.freshness.as_str() {
         "stale" => format!(" for {}", wait(u64::from(why.stale_ms))),
         _ => String::new(),
@@ -274,8 +274,8 @@ mod tests {
         }
     }
 
-    fn why(limits: Vec<LimitOfWhy>) -> Why {
-        Why {
+    fn why(limits: Vec<LimitOfWhy>) -> WhyJson {
+        WhyJson {
             node: "b".into(),
             readiness: "ready".into(),
             freshness: "synced".into(),
@@ -386,7 +386,7 @@ clock: the node's wall clock matches this host's; only windows follow it
 
     #[test]
     fn a_starting_node_and_a_clock_that_is_off_say_so() {
-        let starting = Why { next: None, cluster: None, ..why(Vec::new()) };
+        let starting = WhyJson { next: None, cluster: None, ..why(Vec::new()) };
         let words = format_why(&starting, NOW_MS + 5_000);
         assert!(words.contains("next check: no answer, the node is starting\n"), "{words}");
         assert!(words.contains("clock: the node's wall clock is 5 s behind;"), "{words}");

@@ -17,7 +17,7 @@ const ROUND_TRIPS: u64 = 4;
 
 /// The properties of a cluster that determine the ceiling of its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Surroundings {
+pub struct ClusterProfile {
     /// Members, this node included; at least 1.
     pub members: usize,
     /// Nanoseconds between sync rounds.
@@ -26,7 +26,7 @@ pub struct Surroundings {
     pub round_trip_us: Option<u64>,
 }
 
-impl Surroundings {
+impl ClusterProfile {
     /// The assumed time for every member to acknowledge a batch: 20 ms or four times the slowest
     /// round trip, whichever is longer.
     pub fn acknowledged_within_ms(&self) -> u64 {
@@ -65,7 +65,7 @@ pub fn slowest<'p>(
 }
 
 /// Returns a warning if the slowest peer cannot acknowledge within the default `max_wait`.
-pub fn warning_of_distance(slowest: Option<(&str, u64)>) -> Option<String> {
+pub fn latency_warning(slowest: Option<(&str, u64)>) -> Option<String> {
     let (peer, round_trip_us) = slowest?;
     // A deferred check needs a flush, a round trip and some margin: 2.5 round trips in all.
     let needed = Duration::from_micros(round_trip_us.saturating_mul(5) / 2);
@@ -91,8 +91,8 @@ mod tests {
     const HUNDRED_PER_HOUR: Quota =
         Quota::TokenBucket { rate: Rate { count: 100, period_ns: 3_600_000_000_000 }, burst: 100 };
 
-    fn of(members: usize, round_trip_us: Option<u64>) -> Surroundings {
-        Surroundings { members, sync_interval_ns: 200_000_000, round_trip_us }
+    fn of(members: usize, round_trip_us: Option<u64>) -> ClusterProfile {
+        ClusterProfile { members, sync_interval_ns: 200_000_000, round_trip_us }
     }
 
     #[test]
@@ -127,16 +127,16 @@ mod tests {
     fn a_slow_peer_causes_a_warning_with_advice() {
         let near = [("a", Some(400)), ("b", None), ("c", Some(2_000))];
         assert_eq!(slowest(near.into_iter()), Some(("c", 2_000)));
-        assert_eq!(warning_of_distance(slowest(near.into_iter())), None);
-        assert_eq!(warning_of_distance(None), None);
-        let words = warning_of_distance(Some(("b", 8_000))).expect("it is far");
+        assert_eq!(latency_warning(slowest(near.into_iter())), None);
+        assert_eq!(latency_warning(None), None);
+        let words = latency_warning(Some(("b", 8_000))).expect("it is far");
         assert_eq!(
             words,
             "the round trip to `b` takes 8 ms, but a deferred check waits only 5 ms by \
              default, so it is denied too early with the reason `share`; let requests wait \
              25 ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits"
         );
-        let farthest = warning_of_distance(Some(("b", 3_000_000))).expect("it is far");
+        let farthest = latency_warning(Some(("b", 3_000_000))).expect("it is far");
         assert!(farthest.contains("let requests wait 1000 ms"), "{farthest}");
     }
 }
