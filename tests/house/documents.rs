@@ -6,28 +6,55 @@ use crate::{Findings, assert_finds, assert_holds};
 /// Files that people write, by how their names end.
 const WRITTEN: [&str; 7] = [".rs", ".toml", ".md", ".sh", "scripts/gate", ".ci/run", ".conf"];
 
-/// Every relative link of a Markdown file leads to a file or folder of the repository.
+/// Every relative link of a Markdown file leads to a file, a folder or a heading.
 fn links_lead_somewhere(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for (path, text) in tree.ending_in(&[".md"]) {
-        let mut fenced = false;
-        for (number, line) in (1..).zip(text.lines()) {
-            if line.trim_start().starts_with("```") {
-                fenced = !fenced;
-            }
-            if fenced {
-                continue;
-            }
-            for link in links(line) {
-                let file = link.split('#').next().unwrap_or("");
-                let is_elsewhere = file.is_empty() || link.contains("://");
-                if !is_elsewhere && !joined(path, file).is_some_and(|to| tree.contains(&to)) {
+        for (number, line) in unfenced_lines(text) {
+            for link in links(line).filter(|link| !link.contains("://")) {
+                if !leads_somewhere(tree, path, link) {
                     findings.push(format!("{path}:{number}: there is no `{link}`"));
                 }
             }
         }
     }
     findings
+}
+
+fn leads_somewhere(tree: &Tree, from: &str, link: &str) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { Some(from.to_owned()) } else { joined(from, file) };
+    target.is_some_and(|target| match anchor {
+        "" => tree.contains(&target),
+        _ => tree.text(&target).is_some_and(|text| anchors(text).any(|it| it == anchor)),
+    })
+}
+
+/// The numbered lines of a page, without its code blocks.
+fn unfenced_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut is_fenced = false;
+    (1..).zip(text.lines()).filter(move |(_, line)| {
+        is_fenced ^= line.trim_start().starts_with("```");
+        !is_fenced
+    })
+}
+
+/// The anchors that Markdown renderers derive from the headings of a page.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    unfenced_lines(text).filter(|(_, line)| line.starts_with('#')).map(|(_, line)| {
+        let heading = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        heading.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+    })
+}
+
+/// The README links to every page of the manual.
+fn pages_are_indexed(tree: &Tree) -> Findings {
+    let readme = tree.text("README.md").expect("the repository has a README");
+    let is_page = |path: &str| path.strip_prefix("docs/").is_some_and(|name| !name.contains('/'));
+    tree.ending_in(&[".md"])
+        .filter(|(path, _)| is_page(path) && !links(readme).any(|link| link == *path))
+        .map(|(path, _)| format!("README.md: link to `{path}`"))
+        .collect()
 }
 
 /// Targets of the inline links in a line of Markdown.
@@ -79,9 +106,20 @@ fn finds_a_link_that_leads_nowhere() {
                   ```\n[code](nowhere)\n```\n[here](#here) [folder](.) ![image](img/a.png \"A\")";
     assert_finds(
         links_lead_somewhere,
-        &[("README.md", "[docs](docs)"), ("docs/manual.md", manual)],
-        &["`gone.md`", "`../../x`", "docs/manual.md:5: there is no `img/a.png`"],
+        &[("README.md", "## `Start`\n[docs](docs)"), ("docs/manual.md", manual)],
+        &["`gone.md`", "`../../x`", "`#here`", "docs/manual.md:5: there is no `img/a.png`"],
     );
+}
+
+#[test]
+fn the_readme_lists_every_page() {
+    assert_holds(pages_are_indexed);
+}
+
+#[test]
+fn finds_a_page_that_the_readme_does_not_list() {
+    let files = [("README.md", "[a](docs/a.md)"), ("docs/a.md", ""), ("docs/b.md", "")];
+    assert_finds(pages_are_indexed, &files, &["`docs/b.md`"]);
 }
 
 #[test]

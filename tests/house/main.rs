@@ -8,6 +8,8 @@ mod faults;
 mod manifests;
 mod sources;
 mod tree;
+mod types;
+mod words;
 
 use tree::Tree;
 

@@ -91,7 +91,7 @@ const CONFINED: [(&str, &[&str]); 11] = [
     ),
     ("axum", &["rlnode-server", "rlnode", "rlnode-fuzz"]),
     ("tonic", &["rlnode-server"]),
-    ("clap", &["rlnode-server", "rlnode", "rlbench", "rlbench-rateguard"]),
+    ("clap", &["rlnode", "rlbench", "rlbench-rateguard"]),
     ("ratatui", &["rlnode-lab"]),
     ("foca", &["rlnode-member"]),
     ("quinn", &["rlnode-member"]),

@@ -40,14 +40,13 @@ fn sources(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
     tree.ending_in(&[".rs"])
 }
 
-fn is_test_file(path: &str) -> bool {
+pub(crate) fn is_test_file(path: &str) -> bool {
     path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
 }
 
-/// The lines before the module of tests that ends a file.
-fn code_lines(text: &str) -> impl Iterator<Item = &str> {
-    let before_tests = text.split("\n#[cfg(test)]\nmod ").next().unwrap_or(text);
-    before_tests.lines()
+/// The text before the test module that ends a file.
+pub(crate) fn before_tests(text: &str) -> &str {
+    text.split_once("\n#[cfg(test)]\nmod tests {").map_or(text, |(code, _)| code)
 }
 
 /// Every file says first what it is.
@@ -65,7 +64,7 @@ fn files_are_short(tree: &Tree) -> Findings {
         let (lines, lines_max) = if is_test_file(path) {
             (text.lines().count(), TEST_FILE_LINES_MAX)
         } else {
-            (code_lines(text).count(), CODE_LINES_MAX)
+            (before_tests(text).lines().count(), CODE_LINES_MAX)
         };
         let is_excepted = LONG_FILES.iter().any(|(file, _)| *file == path);
         if lines > lines_max && !is_excepted {
@@ -103,7 +102,7 @@ fn logic_names_no_outside_world(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     let logic = sources(tree).filter(|(path, _)| LOGIC.iter().any(|root| path.starts_with(root)));
     for (path, text) in logic.filter(|(path, _)| !is_test_file(path)) {
-        for (number, line) in (1..).zip(code_lines(text)) {
+        for (number, line) in (1..).zip(before_tests(text).lines()) {
             let is_comment = line.trim_start().starts_with("//");
             let word = OUTSIDE_WORLD.iter().find(|word| line.contains(**word));
             if let Some(word) = word.filter(|_| !is_comment) {

@@ -58,12 +58,14 @@ impl Tree {
         self.files.contains_key(path) || self.files.keys().any(|file| file.starts_with(&folder))
     }
 
-    /// Path and text of every file whose name ends in one of `endings`.
+    /// The path and text of every file.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.files.iter().map(|(path, text)| (path.as_str(), text.as_str()))
+    }
+
+    /// The path and text of every file whose name ends in one of `endings`.
     pub(crate) fn ending_in(&self, endings: &[&str]) -> impl Iterator<Item = (&str, &str)> {
-        self.files
-            .iter()
-            .filter(|(path, _)| endings.iter().any(|ending| path.ends_with(ending)))
-            .map(|(path, text)| (path.as_str(), text.as_str()))
+        self.files().filter(|(path, _)| endings.iter().any(|ending| path.ends_with(ending)))
     }
 }
 
