@@ -135,8 +135,8 @@ impl RawListen {
     ) -> Self {
         let udp = read_addresses(&mut section, "udp", parse_udp_address, node, problems);
         let http = read_addresses(&mut section, "http", parse_address, node, problems);
-        let redis = read_optional_listener(&mut section, "redis", node, problems);
-        let envoy = read_optional_listener(&mut section, "envoy", node, problems);
+        let redis = read_optional_listener(&mut section, "redis", general.redis, node, problems);
+        let envoy = read_optional_listener(&mut section, "envoy", general.envoy, node, problems);
         let unix = read_unix(&mut section, node, folder, problems);
         let mode = read_mode(&mut section, problems).or(general.mode);
         let group = read_group(&mut section, problems).or(general.group);
@@ -162,8 +162,8 @@ impl RawListen {
             unix: unix.or(general.unix),
             mode,
             group,
-            redis: redis.or(general.redis),
-            envoy: envoy.or(general.envoy),
+            redis,
+            envoy,
         }
     }
 
@@ -273,14 +273,15 @@ fn read_addresses(
 }
 
 /// Reads the addresses of an optional listener. `true` gives an empty list, which enables only the
-/// unix socket. `None` means that the setting is absent or `false`.
+/// unix socket. `None` means that the listener is off.
 fn read_optional_listener(
     section: &mut ConfigSection<'_, '_>,
     name: &'static str,
+    inherited: Option<Spanned<Vec<SocketAddr>>>,
     node: &str,
     problems: &mut Problems,
 ) -> Option<Spanned<Vec<SocketAddr>>> {
-    let value = section.take(name)?;
+    let Some(value) = section.take(name) else { return inherited };
     match value.get_ref().as_bool() {
         Some(true) => Some(Spanned::new(value.span(), Vec::new())),
         Some(false) => None,
@@ -621,5 +622,14 @@ mod tests {
             let message = refused(table);
             assert!(message.contains(want), "{table}: {message}");
         }
+    }
+
+    #[test]
+    fn a_node_turns_off_a_listener_that_the_others_have() {
+        let file = "[listen]\nredis = true\nenvoy = true\n[node.a.listen]\nredis = false\n\
+                    [[limit]]\nname = \"l\"\nrate = \"1/s\"\n";
+        let host = HostContext { name: "a".into(), environment: environment() };
+        let listen = crate::config::parse(file.as_bytes(), Path::new("f"), &host).unwrap().listen;
+        assert_eq!((listen.redis.unix, listen.envoy.unix), (false, true));
     }
 }
