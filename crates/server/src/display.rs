@@ -26,9 +26,11 @@ pub fn wait(wait: Option<Duration>) -> String {
     let (high, high_unit, low, low_unit) = if seconds < S_PER_H {
         (seconds / S_PER_MIN, "min", seconds % S_PER_MIN, "s")
     } else if seconds < 2 * S_PER_DAY {
-        (seconds / S_PER_H, "h", (seconds % S_PER_H).div_ceil(S_PER_MIN), "min")
+        let seconds = seconds.next_multiple_of(S_PER_MIN);
+        (seconds / S_PER_H, "h", seconds % S_PER_H / S_PER_MIN, "min")
     } else {
-        (seconds / S_PER_DAY, "days", (seconds % S_PER_DAY).div_ceil(S_PER_H), "h")
+        let seconds = seconds.next_multiple_of(S_PER_H);
+        (seconds / S_PER_DAY, "days", seconds % S_PER_DAY / S_PER_H, "h")
     };
     if low == 0 {
         format!("{high} {high_unit}")
@@ -62,6 +64,8 @@ mod tests {
             (125_000_000_000, "2 min 5 s"),
             (3_600_000_000_000, "1 h"),
             (3_600_000_000_001, "1 h 1 min"),
+            (7_199_000_000_000, "2 h"),
+            (259_199_000_000_000, "3 days"),
             (273_600_000_000_000, "3 days 4 h"),
         ];
         for (ns, words) in cases {
