@@ -103,3 +103,14 @@ async fn exec_completes_after_the_client_disconnects() {
     served.task.await.expect("no panic");
     assert_eq!(node.limiter().counts().rules[0].units, CHECKS as u64);
 }
+
+#[tokio::test]
+async fn an_operator_command_refuses_too_many_attributes() {
+    let (node, _) = Scripted::node(10);
+    let mut served = Served::of(&node);
+    let attributes: String =
+        (0..=limiter::ATTRIBUTES_MAX).map(|n| format!(" ATTR a{n} v")).collect();
+    served.send(&format!("RL.RESET bob /{attributes}\r\n")).await;
+    served.client.shutdown().await.expect("a socket");
+    assert_eq!(served.rest().await, "-ERR there are more than 16 attributes\r\n");
+}

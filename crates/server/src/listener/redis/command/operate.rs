@@ -1,7 +1,7 @@
 //! Operator commands: `RL.RESET`, `RL.GRANT`, `RL.BAN`, `RL.UNBAN`, `RL.OVERRIDE` and
 //! `RL.ENDOVERRIDE`.
 
-use limiter::{Network, Operated, Operation, OperationError, Subject};
+use limiter::{ATTRIBUTES_MAX, Network, Operated, Operation, OperationError, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
 use super::{CommandContext, Execution, RedisErrorText, is_word, unsigned};
@@ -56,6 +56,9 @@ impl<'c> OperatorOptions<'c> {
             let word = known.iter().find(|word| is_word(option, word)).copied();
             rest = match (word, after) {
                 (Some("ATTR"), [name, value, after @ ..]) => {
+                    if options.attributes.len() == ATTRIBUTES_MAX {
+                        return Err(format!("ERR there are more than {ATTRIBUTES_MAX} attributes"));
+                    }
                     options.attributes.push((name.to_vec(), value.to_vec()));
                     after
                 }
