@@ -250,7 +250,7 @@ fn encode_limits(
     profile: &ClusterProfile,
 ) -> Encoded {
     let plan = node.limiter().plan();
-    let counts = node.limiter().counts().rules;
+    let counts = node.limiter().counts_of(&plan).rules;
     let debts = node.limiter().deepest_debts(&plan);
     let ceiling_of = |rule: &Rule| {
         let accuracy = plan.limits().get(rule.at().limit)?.accuracy;
