@@ -181,7 +181,7 @@ fn attack(words: &[String], sizes: Vec<usize>, emit: &mut impl FnMut(&str)) -> R
     session.seeds = (numbers.get(1).copied().unwrap_or(0), seeds);
     let violations = session.run(&mut finds, |line| {
         // Progress lines become comments in the data.
-        emit(&if is_data { format!("# {line}") } else { line.to_owned() });
+        emit(&if is_data { format!("# {}", line.replace('\n', "\n# ")) } else { line.to_owned() });
     })?;
     if is_data {
         emit(finds.measured()?.to_string().trim_end());
