@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{Rate, Reason, Request};
+use limiter::{Rate, Request};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -249,8 +249,8 @@ fn interpret(
 ) -> Result<TurnReply, AcquireError> {
     match answer.source {
         Source::Fallback(_) => return Ok(TurnReply::Undecided),
-        // Without a matching limit, the node does not pace the calls.
-        Source::Node if answer.allowed && answer.reason == Some(Reason::Unmatched) => {
+        // No limit applied, so the node does not pace the calls.
+        Source::Node if answer.allowed && answer.limit_name.is_empty() => {
             return Ok(TurnReply::Undecided);
         }
         Source::Node => {}

@@ -11,7 +11,7 @@ use client::{
     AcquireError, Address, Client, Error, OnSilence, Options, Pacer, PacerError, Rate, Status,
     blocking,
 };
-use limiter::{Decision, Reason, RequestError, Wait};
+use limiter::{Decision, RequestError, Wait};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -312,7 +312,7 @@ async fn local_rate_applies_without_a_matching_limit() {
             let frame = listener.receive();
             listener.send(&answer(&frame, |_| {
                 let mut decision = turn(Duration::ZERO);
-                decision.verdict.reason = Reason::Unmatched;
+                decision.verdict.limit_name = "";
                 decision
             }));
         }
