@@ -42,7 +42,7 @@ impl Bound {
         for address in &listen.udp {
             bound
                 .bind_udp(*address, workers)
-                .map_err(|error| ListenError::at_port(Transport::Udp, *address, error))?;
+                .map_err(|error| ListenError::at_port(ListenerKind::Udp, *address, error))?;
         }
         bound.bind_tcp(&listen.http, ListenerKind::Http, BoundListener::Http)?;
         bound.bind_tcp(&listen.redis.tcp, ListenerKind::Redis, BoundListener::Redis)?;
@@ -84,7 +84,7 @@ impl Bound {
     ) -> Result<(), ListenError> {
         for address in addresses {
             let (socket, bound_at) = tcp_listener(*address)
-                .map_err(|error| ListenError::at_port(Transport::Tcp, *address, error))?;
+                .map_err(|error| ListenError::at_port(listener, *address, error))?;
             self.sockets.push(wrap(socket));
             self.add_address(listener, bound_at);
         }
@@ -192,6 +192,8 @@ fn group_id_in(groups: &str, name: &str) -> Option<u32> {
 pub enum ListenError {
     /// A port cannot be bound.
     Port {
+        /// The listener, whose name is also its setting.
+        listener: ListenerKind,
         /// UDP or TCP.
         transport: Transport,
         /// The configured address.
@@ -224,10 +226,11 @@ pub enum ListenError {
 }
 
 impl ListenError {
-    fn at_port(transport: Transport, address: SocketAddr, error: io::Error) -> Self {
+    fn at_port(listener: ListenerKind, address: SocketAddr, error: io::Error) -> Self {
+        let transport = if listener == ListenerKind::Udp { Transport::Udp } else { Transport::Tcp };
         let holder =
             (error.kind() == ErrorKind::AddrInUse).then(|| holder_of(transport, address)).flatten();
-        Self::Port { transport, address, holder, error }
+        Self::Port { listener, transport, address, holder, error }
     }
 }
 
@@ -240,11 +243,8 @@ impl From<SocketFileError> for ListenError {
 impl fmt::Display for ListenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Port { transport, address, holder, error } => {
-                let setting = match transport {
-                    Transport::Udp => "udp",
-                    Transport::Tcp => "http",
-                };
+            Self::Port { listener, transport, address, holder, error } => {
+                let setting = listener.as_str();
                 write!(f, "cannot listen on {} `{address}`: ", transport.as_str())?;
                 match (error.kind(), holder) {
                     (ErrorKind::AddrInUse, Some(holder)) => {
@@ -368,5 +368,13 @@ mod tests {
         make_private(&folder).expect("its own folder");
         fs::set_permissions(&folder, PermissionsExt::from_mode(0o755)).expect("a mode");
         assert!(matches!(make_private(&folder), Err(ListenError::SharedFolder { .. })));
+    }
+
+    #[test]
+    fn a_port_error_names_the_setting_of_its_listener() {
+        let address = "127.0.0.1:1".parse().unwrap();
+        let error =
+            ListenError::at_port(ListenerKind::Redis, address, ErrorKind::PermissionDenied.into());
+        assert!(error.to_string().contains("set `redis` in [listen]"), "{error}");
     }
 }
