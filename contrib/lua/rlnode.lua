@@ -1,23 +1,23 @@
--- Questions to a node and its answers, as bytes: version 1 of the frame of docs/protocol.md, one check each.
+-- Encodes checks and decodes replies in version 1 of the binary protocol (docs/protocol.md), one check per frame.
 --
--- Plain Lua 5.1 to 5.4 and LuaJIT, without a socket: nginx and HAProxy have their own (rlnode_nginx.lua,
--- rlnode_haproxy.lua). Numbers above 2^53 are read to the precision of a double where Lua has no integers.
+-- Runs on Lua 5.1 to 5.4 and LuaJIT. It does no I/O, because nginx and HAProxy each have their own socket API.
+-- On a Lua without integers, values above 2^53 lose precision.
 
 local rlnode = {}
 
 local HEADER_BYTES = 20
 local RECORD_BYTES = 64
 local REQUEST, REPLY = 1, 2
--- What a field of eight bytes says where there is no number, and no end to a wait.
+-- In an eight-byte field, this value means "no value" or "never".
 local NONE = ("\255"):rep(8)
 
 rlnode.HEADER_BYTES = HEADER_BYTES
--- The longest answer to one check without details: a name has 129 bytes at most.
+-- The longest reply to one check without details. A rule's name has at most 129 bytes.
 rlnode.ANSWER_BYTES_MAX = HEADER_BYTES + RECORD_BYTES + 129
 
--- Why a check is no question that a caller of a gateway could shorten: see rlnode.question.
+-- The error of rlnode.question for an oversized check. Callers can provoke it, so a gateway must not fail open on it.
 rlnode.TOO_LONG = "the check does not fit into a frame of 65507 bytes"
--- The key of a caller that shows none, as the node has it for other gateways.
+-- The key for anonymous callers. The node uses the same key for other gateways.
 rlnode.EMPTY_KEY = "-"
 
 local FRAME_BYTES_MAX = 65507
@@ -26,7 +26,7 @@ local REASONS = { [0] = "ok", "limit", "share", "isolated", "deny", "banned", "u
 
 local floor, byte, char = math.floor, string.byte, string.char
 
--- `number` in `bytes` bytes, the lowest first.
+-- Encodes a little-endian integer.
 local function packed(number, bytes)
     local out = {}
     for at = 1, bytes do
@@ -36,7 +36,7 @@ local function packed(number, bytes)
     return table.concat(out)
 end
 
--- The number in the `count` bytes of `bytes` from `at` on.
+-- Decodes a little-endian integer of `count` bytes at index `at`.
 local function unpacked(bytes, at, count)
     local number = 0
     for index = at + count - 1, at, -1 do
@@ -45,7 +45,7 @@ local function unpacked(bytes, at, count)
     return number
 end
 
--- The eight bytes from `at` on; nil: there is no number.
+-- Decodes an eight-byte field. Returns nil for NONE.
 local function unpacked64(bytes, at)
     if bytes:sub(at, at + 7) == NONE then
         return nil
@@ -61,12 +61,12 @@ local function is_text(text, least, most)
     return type(text) == "string" and #text >= least and (not most or #text <= most)
 end
 
--- A segment of a path: what means the same escaped or not is not, and every other escape has upper-case digits.
+-- Decodes needless escapes, converts the others to upper case, and escapes bytes that a URL cannot contain.
 local function normal_segment(segment)
     segment = segment:gsub("%%(%x?%x?)", function(digits)
         local decoded = #digits == 2 and char(tonumber(digits, 16))
         if not decoded then
-            -- It begins no escape.
+            -- This `%` starts no escape, so it is literal.
             return "%25" .. digits
         end
         return decoded:find("^[A-Za-z0-9._~{}-]") and decoded or "%" .. digits:upper()
@@ -76,8 +76,8 @@ local function normal_segment(segment)
     end))
 end
 
--- The normal form of an endpoint that is a path, or a word and a path, as the node has it for other gateways
--- (docs/http.md): `POST //%6cogin?x=1` is `POST /login`. What is no path stays as it is.
+-- Normalises a path, with an optional word before it: `POST //%6cogin?x=1` becomes `POST /login`. Other endpoints stay
+-- unchanged. The result must equal the node's own normal form (docs/http.md#paths).
 function rlnode.normal(endpoint)
     local word, target = endpoint:match("^([^ /]+ )(.*)$")
     if not word then
@@ -107,30 +107,30 @@ function rlnode.normal(endpoint)
     return word .. "/" .. table.concat(segments, "/") .. (is_folder and "/" or "")
 end
 
--- The frame that asks for one check; nil and why, where it cannot be meant.
+-- Encodes one check as a frame. Returns nil and an error message if the check is invalid.
 --
--- check.id          number that the answer repeats, 0 to 2^48
--- check.key         who calls, not empty
--- check.endpoint    what is called
--- check.cost        in requests, 0 to 2^53; 1 if it is left out
--- check.attributes  further facts by name, at most 16
+-- check.id          an integer from 0 to 2^48, which the reply repeats
+-- check.key         the caller's identity, not empty
+-- check.endpoint    the endpoint (default: empty)
+-- check.cost        the cost in requests, from 0 to 2^53 (default: 1)
+-- check.attributes  a table of at most 16 strings by name
 --
--- All of it fits into a frame of 65,507 bytes, or the fault is rlnode.TOO_LONG.
+-- The error is rlnode.TOO_LONG if the frame would exceed 65,507 bytes.
 function rlnode.question(check)
     if not is_whole(check.id, 0, 2 ^ 48) then
-        return nil, "the id is no whole number from 0 to 2^48"
+        return nil, "the id must be a whole number from 0 to 2^48"
     end
     if not is_text(check.key, 1) then
-        return nil, "the key is no text, or empty"
+        return nil, "the key must be a non-empty string"
     end
     local endpoint = check.endpoint or ""
     if not is_text(endpoint, 0) then
-        return nil, "the endpoint is no text"
+        return nil, "the endpoint must be a string"
     end
     local attributes, count = {}, 0
     for name, value in pairs(check.attributes or {}) do
         if not is_text(name, 1, 64) or not is_text(value, 0) then
-            return nil, "an attribute has a name that is not of 1 to 64 bytes, or a value that is no text"
+            return nil, "an attribute needs a name of 1 to 64 bytes and a string value"
         end
         count = count + 1
         attributes[count] = char(#name) .. packed(#value, 2) .. name .. value
@@ -142,13 +142,13 @@ function rlnode.question(check)
     local cost = ""
     if check.cost ~= nil then
         if not is_whole(check.cost, 0, 2 ^ 53) then
-            return nil, "the cost is no whole number from 0 to 2^53"
+            return nil, "the cost must be a whole number from 0 to 2^53"
         end
-        -- The unit without a name is `requests`.
+        -- An empty unit name means `requests`.
         cost = "\0" .. packed(check.cost, 8)
     end
     local fields = char(1, 0)
-        -- The node may hold the check for as long as its file says.
+        -- This max_wait selects the node's default.
         .. "\255\255\255\255"
         .. char(count, cost == "" and 0 or 1)
         .. packed(#check.key, 2)
@@ -165,7 +165,7 @@ function rlnode.question(check)
     return "RL" .. char(1, REQUEST) .. packed(length, 4) .. packed(check.id, 8) .. "\0\0\1\0" .. record
 end
 
--- Of a frame that begins with `header`: its length and id; nil where that is no frame that a node sends.
+-- Returns the length and id from a frame's header, or nil if the header is invalid.
 function rlnode.frame(header)
     if #header < HEADER_BYTES or header:sub(1, 2) ~= "RL" then
         return nil
@@ -177,34 +177,34 @@ function rlnode.frame(header)
     return length, unpacked(header, 9, 8)
 end
 
--- The answer in the frame `bytes`; nil and why, where the node decided nothing.
+-- Decodes a reply into the table below. Returns nil and an error message if the frame has no decision.
 --
--- allowed      whether the request may go on
--- reason       a word of docs/protocol.md; nil: one that is newer than this
--- limit_name   the limit that decided; empty: none matched
+-- allowed      whether the request may proceed
+-- reason       a reason from docs/protocol.md, or nil if this module does not know its code
+-- limit_name   the deciding limit, or empty if none matched
 -- limit, remaining, reset_at_s (Unix time), reset_after_s, retry_after_s
---              rounded up to seconds; nil: there is no number, or it is never
--- delay_s      how long to wait before going on, although allowed, in seconds with a fraction
+--              times are rounded up to seconds; nil means "no value" or "never"
+-- delay_s      how long an allowed request must wait for its turn, in fractional seconds
 function rlnode.answer(bytes)
     local length = rlnode.frame(bytes)
     if not length or #bytes < length or byte(bytes, 3) ~= 1 then
-        return nil, "what came is no frame of version 1"
+        return nil, "the reply is not a version 1 frame"
     end
     if byte(bytes, 4) ~= REPLY then
         return nil, "the node refused the frame"
     end
     local at = HEADER_BYTES + 1
     if length < HEADER_BYTES + RECORD_BYTES or unpacked(bytes, 19, 2) ~= 1 then
-        return nil, "what came is no answer to one check"
+        return nil, "the reply does not contain exactly one decision"
     end
     local record = unpacked(bytes, at, 2)
     local name = byte(bytes, at + 6)
     if record < RECORD_BYTES + name or HEADER_BYTES + record > length then
-        return nil, "the answer is cut short"
+        return nil, "the reply is truncated"
     end
     local status = byte(bytes, at + 2)
     if status ~= 0 then
-        return nil, "the node says status " .. status
+        return nil, "the node returned status " .. status
     end
     local function seconds(offset, per_second)
         local number = unpacked64(bytes, at + offset)
@@ -224,7 +224,7 @@ function rlnode.answer(bytes)
     }
 end
 
--- The headers that tell a client of `answer`, by name. Nothing is said where there is no number.
+-- Returns the response headers for a decision, by name. Omits headers that have no value.
 function rlnode.headers(answer)
     local headers = {}
     if not answer.limit or not answer.remaining then
@@ -235,7 +235,7 @@ function rlnode.headers(answer)
     if answer.reset_at_s then
         headers["X-RateLimit-Reset"] = ("%d"):format(answer.reset_at_s)
     end
-    -- A string of structured fields; the file of a node has no names with other bytes in them.
+    -- Escape for a structured field string. Limit names contain no other bytes that need it.
     local name = answer.limit_name:gsub('[\\"]', "\\%0")
     local time = answer.reset_after_s
     if not answer.allowed then

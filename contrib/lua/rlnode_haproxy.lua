@@ -1,15 +1,15 @@
--- The client of a node in HAProxy: an action that asks over the node's unix socket, and leaves what it heard in
--- variables. docs/recipes/haproxy.md is its page.
+-- An HAProxy action that sends a check over the node's unix socket and stores the decision in variables.
+-- See docs/recipes/haproxy.md.
 --
--- `http-request lua.rlnode ADDRESS TIMEOUT_MS`: ADDRESS as in `unix@/run/rlnode/rlnode.sock`.
+-- Usage: `http-request lua.rlnode ADDRESS TIMEOUT_MS`, with an address such as `unix@/run/rlnode/rlnode.sock`.
 --
--- Reads   txn.rlnode.key       who calls; all callers without a key are one
---         txn.rlnode.endpoint  what is called; method and path where it is not set
---         txn.rlnode.paths     "as-sent": a path stays as it is; else one path is one endpoint, however it is spelled
---         txn.rlnode.cost      in requests; 1 where it is not set
--- Writes  txn.rlnode.verdict   "allowed", "denied" or "silent": no answer in time
+-- Reads   txn.rlnode.key       the caller's identity; callers without one share a key
+--         txn.rlnode.endpoint  the endpoint (default: method and path)
+--         txn.rlnode.paths     "as-sent" turns path normalisation off
+--         txn.rlnode.cost      the cost in requests (default: 1)
+-- Writes  txn.rlnode.verdict   "allowed", "denied", or "silent" if there is no decision
 --         txn.rlnode.limit, .remaining, .reset, .state, .retry_after
---                              values of the headers, where they say something
+--                              the values of the response headers, if any
 
 local rlnode = require("rlnode")
 
@@ -21,8 +21,8 @@ local VARIABLES = {
     ["Retry-After"] = "retry_after",
 }
 
--- For so long it is not asked again when it did not answer: a request waits for a node that is stopped, and those
--- that follow do not.
+-- How long this thread skips a node that did not respond. Otherwise every request would wait for a stalled node
+-- until the timeout.
 local AWAY_S = 0.2
 
 local last_id = 0
@@ -33,7 +33,7 @@ local function now_s()
     return now.sec + now.usec / 1e6
 end
 
--- The answer of the node; nil: none, and whether that is because the client sends too much.
+-- Returns the decision or nil. The second result is true if the check is too long for a frame.
 local function ask(address, timeout_s, check)
     if now_s() < away_until_s then
         return nil
@@ -52,7 +52,7 @@ local function ask(address, timeout_s, check)
     if socket:connect(address) == 1 and socket:send(question) then
         local header = socket:receive(rlnode.HEADER_BYTES)
         local length, id = rlnode.frame(header or "")
-        -- One question on this connection: another id is no answer to it.
+        -- The connection carries one check, so a reply with another id is invalid.
         if length and id == check.id and length > rlnode.HEADER_BYTES then
             local rest = socket:receive(length - rlnode.HEADER_BYTES)
             answer = rest and rlnode.answer(header .. rest)
@@ -79,7 +79,7 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
     end
     local cost = txn:get_var("txn.rlnode.cost")
     if cost and not tostring(cost):find("^%d+$") then
-        -- As at the listeners: no sign, no fraction, no other notation. A free or silent pass would be worse.
+        -- Accept only digits, like the node's listeners. Deny, so that a bad cost cannot bypass the limit.
         txn:set_var("txn.rlnode.verdict", "denied")
         return
     end
@@ -89,7 +89,7 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
         cost = cost and tonumber(cost),
     })
     if not answer then
-        -- A client must not pass because it sends much.
+        -- An oversized request must not bypass the limit.
         txn:set_var("txn.rlnode.verdict", is_too_long and "denied" or "silent")
         return
     end

@@ -1,5 +1,5 @@
--- The client of a node in nginx: asks over UDP for each request, answers 429 itself, and has a count of its own for
--- when the node does not answer. For the access phase; docs/recipes/nginx-lua.md is its page.
+-- An nginx client for the access phase. It checks each request over UDP and returns 429 on a denial. It can count
+-- locally while the node does not respond. See docs/recipes/nginx-lua.md.
 
 local rlnode = require("rlnode")
 
@@ -7,7 +7,7 @@ local limiter = {}
 limiter.__index = limiter
 
 local PROBLEM = '{"type":"about:blank","title":"%s","status":%d}\n'
--- Names a frame. A socket is of one request, so that this is for late answers of ports that are used again.
+-- Each request has its own socket, but ports are reused. The id exposes a late reply to an earlier request.
 local last_id = 0
 
 local function checked(is_sound, name, meaning)
@@ -16,17 +16,17 @@ local function checked(is_sound, name, meaning)
     end
 end
 
--- A limiter that asks by these options. An error names the one that cannot be meant.
+-- Creates a limiter. Raises an error that names an invalid option.
 --
--- address     of the node's UDP door, "127.0.0.1"
--- port        of it, 7400
--- timeout_ms  how long to wait for an answer, 20
--- paths       "normal": one path is one endpoint, however it is spelled; "as-sent": without its query, as it is
--- silent      what becomes of a request when the node does not answer: "open", "closed" (503), or "local"
--- away_s      for how long it is not asked again then, 0.2
--- dict        the lua_shared_dict where workers share what they know of that, "rlnode"
--- limit       of "local": requests that one key has in a window of this host, the limit by the number of hosts
--- window_s    of "local": length of that window
+-- address     the address of the node's UDP listener (default: "127.0.0.1")
+-- port        its port (default: 7400)
+-- timeout_ms  how long to wait for a reply (default: 20)
+-- paths       "normal" (default) normalises paths; "as-sent" drops only the query
+-- silent      the failure mode: "open" (default), "closed" (503) or "local"
+-- away_s      how long to skip a node that did not respond (default: 0.2)
+-- dict        the lua_shared_dict for the outage flag and local counters (default: "rlnode")
+-- limit       for "local": requests per key and window; use the cluster's limit divided by the number of hosts
+-- window_s    for "local": the length of the window
 local function new(options)
     local self = setmetatable({
         address = options.address or "127.0.0.1",
@@ -54,7 +54,7 @@ local function new(options)
     return self
 end
 
--- The answer of the node; nil, why, and whether it is silent, where there is none.
+-- Returns the decision. On failure, returns nil, an error message, and whether the node failed to respond.
 function limiter:ask(check)
     last_id = (last_id + 1) % 2 ^ 48
     check.id = last_id
@@ -84,7 +84,7 @@ function limiter:ask(check)
             break
         end
         local _, id = rlnode.frame(bytes)
-        -- An answer to another question is none.
+        -- Ignore late replies to earlier checks.
         if id == check.id then
             answer, error_text = rlnode.answer(bytes)
             is_silent = false
@@ -106,12 +106,12 @@ local function finish(status, title, headers)
     return ngx.exit(status)
 end
 
--- Whether this host's own count lets `key` pass, and the seconds until it may again.
+-- Counts a request locally. Returns whether it may pass, and the seconds until the window ends.
 function limiter:counts(key)
     local now = ngx.now()
     local window = math.floor(now / self.window_s)
     local ends_s = math.ceil((window + 1) * self.window_s - now)
-    -- Where the dict has no room the oldest counts go, which lets through too many rather than too few.
+    -- A full dictionary evicts the oldest counters, which errs towards admitting requests.
     local count = self.dict:incr("count:" .. window .. ":" .. key, 1, 0, 2 * self.window_s)
     return (count or 0) <= self.limit, math.max(ends_s, 1)
 end
@@ -129,12 +129,12 @@ function limiter:fall_back(key)
     end
 end
 
--- Lets the request of this moment go on or ends it. `check` is as of rlnode.question; without an endpoint it is
--- method and path, and without a key that of all callers that show none.
+-- Checks the current request and ends it on a denial. `check` has the fields of rlnode.question, except `id`.
+-- The endpoint defaults to the method and path, and the key to rlnode.EMPTY_KEY.
 function limiter:access(check)
     if check.endpoint == nil then
         local path = ngx.var.request_uri:gsub("%?.*$", "")
-        -- nginx leaves nothing else of `http://host?query`.
+        -- For `http://host?query`, request_uri contains only the query.
         check.endpoint = ngx.req.get_method() .. " " .. (path == "" and "/" or path)
     end
     if self.paths == "normal" then
@@ -150,11 +150,11 @@ function limiter:access(check)
         if not answer then
             ngx.log(ngx.WARN, "rlnode: no answer: ", fault)
         end
-        -- A client must not pass because it sends much.
+        -- An oversized request must not bypass the limit.
         if fault == rlnode.TOO_LONG then
             return finish(431, "Request Header Fields Too Large", {})
         end
-        -- A question that cannot be meant says nothing of the node, or one caller could send it away for all.
+        -- An invalid check must not mark the node as down, or one caller could disable it for all callers.
         if is_silent then
             self.dict:set("away", true, self.away_s)
         end
