@@ -3,10 +3,10 @@
 #
 #   scripts/fuzz.sh [--keep] SECONDS [TARGET...]
 #
-# Without TARGET every file of tests/fuzz/src/bin is run. A finding stops the run with status 1 and
-# the command that reproduces it. Inputs that reach new code are dropped at the end; with --keep the
-# smallest of them join the committed corpus. Needs a C++ compiler (CXX, else c++), which builds
-# libFuzzer, and neither nightly Rust nor cargo-fuzz.
+# Without TARGET, it runs every file in tests/fuzz/src/bin. A failure stops the run with status 1
+# and prints the command that reproduces it. The script discards inputs that reach new code; --keep
+# adds the smallest of them to the committed corpus. It needs a C++ compiler (CXX, or c++) to build
+# libFuzzer, but neither nightly Rust nor cargo-fuzz.
 set -euo pipefail
 
 usage() {
@@ -32,12 +32,13 @@ if [[ ${#targets[@]} -eq 0 ]]; then
 fi
 for target in "${targets[@]}"; do
     if [[ ! -f src/bin/$target.rs ]]; then
-        echo "fuzz: no target \`$target\`; there are: $(cd src/bin && echo *.rs | sed 's/\.rs//g')" >&2
+        echo "fuzz: no target \`$target\`; the targets are: $(cd src/bin && echo *.rs | sed 's/\.rs//g')" >&2
         exit 2
     fi
 done
 
-# The counters that libFuzzer steers by. With --target the flags spare build scripts and macros.
+# These flags add the coverage counters that guide libFuzzer. With --target, cargo does not apply
+# them to build scripts and procedural macros.
 host=$(rustc -vV | sed -n 's/^host: //p')
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module \
@@ -52,13 +53,13 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 mkdir -p "$artifacts"
 
-# Fuzzes target $1 and writes its report to a log of its own.
+# Fuzzes target $1 and writes its report to a separate log.
 fuzz() {
     local target=$1 binary=$CARGO_TARGET_DIR/$host/release/$1
     local corpus=$PWD/corpus/$target finds=$scratch/$target log=$scratch/$target.log
     mkdir -p "$corpus" "$finds"
-    # The first folder takes what is found. Frames are at most 65,507 bytes, but short inputs find
-    # more in the same time, and the bounds have tests of their own.
+    # libFuzzer writes new inputs to the first folder. A frame can have 65,507 bytes, but short
+    # inputs find more in the same time, and other tests cover the bounds.
     if ! "$binary" -max_total_time="$seconds" -max_len=8192 -timeout=10 -rss_limit_mb=2048 \
         -artifact_prefix="$artifacts/$target-" -print_final_stats=1 \
         "$finds" "$corpus" >"$log" 2>&1; then
@@ -76,10 +77,10 @@ fuzz() {
     fi
 }
 
-# A target keeps one processor busy, so as many run at a time as there are. Status 255 starts no more.
+# Run one target per CPU. Status 255 stops xargs from starting further targets.
 export -f fuzz
 export CARGO_TARGET_DIR host seconds keep scratch artifacts
 echo "fuzz: ${#targets[@]} targets, $seconds s each, $(nproc) at a time"
 printf '%s\n' "${targets[@]}" |
     xargs -P "$(nproc)" -I '{}' bash -uo pipefail -c 'fuzz "{}" || exit 255' || exit 1
-echo "fuzz: no finding"
+echo "fuzz: no failures"
