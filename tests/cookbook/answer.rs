@@ -1,10 +1,10 @@
-//! An answer of the cookbook: ``denied by `login`, again in 15m``.
+//! Parses and checks the `answer` column, such as ``denied by `login`, again in 15m``.
 
 use limiter::{Decision, Reason, Verdict, Wait};
 
 use crate::time::duration_ns;
 
-/// What a row expects. What it does not name may be anything.
+/// The decision that a row expects. A field that is `None` matches any value.
 #[derive(Debug, Default)]
 pub(crate) struct Expected<'d> {
     allowed: bool,
@@ -19,9 +19,9 @@ pub(crate) struct Expected<'d> {
 }
 
 impl<'d> Expected<'d> {
-    pub(crate) fn read(text: &'d str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &'d str) -> Result<Self, String> {
         let mut parts = text.split(", ");
-        let verdict = parts.next().unwrap_or_default();
+        let verdict = parts.next().expect("`split` yields at least one part");
         let mut expected = Self::default();
         match verdict {
             "allowed" => expected.allowed = true,
@@ -32,12 +32,12 @@ impl<'d> Expected<'d> {
             }
         }
         for part in parts {
-            expected.read_part(part).ok_or_else(|| unknown(part))?;
+            expected.parse_part(part).ok_or_else(|| unknown(part))?;
         }
         Ok(expected)
     }
 
-    fn read_part(&mut self, part: &'d str) -> Option<()> {
+    fn parse_part(&mut self, part: &'d str) -> Option<()> {
         let wait = |text| duration_ns(text).map(Wait::from_ns);
         if let Some(left) = part.strip_suffix(" left") {
             self.remaining = Some(left.parse().ok()?);
@@ -57,14 +57,15 @@ impl<'d> Expected<'d> {
         Some(())
     }
 
-    /// Compares a decision: its verdict for each call of a row, its numbers for the last.
+    /// Compares `decision` with the row. Every call must match the outcome and the denying limit;
+    /// only the last call must match the other fields.
     pub(crate) fn compare(&self, decision: &Decision<'_>, is_last: bool) -> Result<(), String> {
         let verdict = &decision.verdict;
         if verdict.allowed != self.allowed {
-            return Err(shown(verdict));
+            return Err(describe(verdict));
         }
         if let Some(name) = self.limit_name {
-            same("by", verdict.limit_name, name)?;
+            compare_text("by", verdict.limit_name, name)?;
         }
         if !is_last {
             return Ok(());
@@ -72,19 +73,19 @@ impl<'d> Expected<'d> {
         if let Some(remaining) = self.remaining
             && verdict.remaining != Some(remaining)
         {
-            return Err(format!("{} left, not {remaining}", number(verdict.remaining)));
+            return Err(format!("{} left, not {remaining}", count_text(verdict.remaining)));
         }
-        same_wait("again in", verdict.retry_after, self.retry_after)?;
-        same_wait("full in", verdict.reset_after, self.reset_after)?;
-        same_wait("leaves in", verdict.delay, self.delay)?;
+        compare_wait("again in", verdict.retry_after, self.retry_after)?;
+        compare_wait("full in", verdict.reset_after, self.reset_after)?;
+        compare_wait("leaves in", verdict.delay, self.delay)?;
         if let Some(reason) = self.reason {
-            same("reason", verdict.reason.as_str(), reason)?;
+            compare_text("reason", verdict.reason.as_str(), reason)?;
         }
         let Some(name) = self.would_deny else { return Ok(()) };
         let shadow = decision.details.iter().find(|detail| detail.limit_name == name);
         match shadow {
             Some(detail) if detail.shadow && !detail.allowed => Ok(()),
-            Some(_) => Err(format!("`{name}` would allow, or decides")),
+            Some(_) => Err(format!("`{name}` would allow, or is not a shadow limit")),
             None => Err(format!("`{name}` does not apply")),
         }
     }
@@ -95,12 +96,12 @@ fn quoted(text: &str) -> Option<&str> {
 }
 
 fn unknown(part: &str) -> String {
-    format!("`{part}` is no part of an answer")
+    format!("`{part}` is not a valid part of an answer")
 }
 
-fn shown(verdict: &Verdict<'_>) -> String {
+fn describe(verdict: &Verdict<'_>) -> String {
     if verdict.allowed {
-        return format!("allowed, {} left", number(verdict.remaining));
+        return format!("allowed, {} left", count_text(verdict.remaining));
     }
     let by = match verdict.reason {
         Reason::Unmatched => String::new(),
@@ -109,18 +110,18 @@ fn shown(verdict: &Verdict<'_>) -> String {
     format!("denied{by}, again in {} ns", verdict.retry_after.to_ns())
 }
 
-fn number(number: Option<u64>) -> String {
-    number.map_or_else(|| "no number".into(), |number| number.to_string())
+fn count_text(count: Option<u64>) -> String {
+    count.map_or_else(|| "no count".into(), |count| count.to_string())
 }
 
-fn same(what: &str, is: &str, expected: &str) -> Result<(), String> {
-    if is == expected { Ok(()) } else { Err(format!("{what} `{is}`, not `{expected}`")) }
+fn compare_text(label: &str, actual: &str, expected: &str) -> Result<(), String> {
+    if actual == expected { Ok(()) } else { Err(format!("{label} `{actual}`, not `{expected}`")) }
 }
 
-fn same_wait(what: &str, is: Wait, expected: Option<Wait>) -> Result<(), String> {
+fn compare_wait(label: &str, actual: Wait, expected: Option<Wait>) -> Result<(), String> {
     match expected {
-        Some(expected) if is != expected => {
-            Err(format!("{what} {} ns, not {}", is.to_ns(), expected.to_ns()))
+        Some(expected) if actual != expected => {
+            Err(format!("{label} {} ns, not {}", actual.to_ns(), expected.to_ns()))
         }
         _ => Ok(()),
     }

@@ -1,11 +1,11 @@
-//! A call of the cookbook: ``5 × `debit POST /chat key=acme plan=pro tokens:1200` ``.
+//! Parses the `call` column, such as ``5 × `debit POST /chat key=acme plan=pro tokens:1200` ``.
 
 use limiter::{Op, Request};
 
-/// Who asks where a call names no key: limits that have `{key}` in their key say which they mean.
-const ANYONE: &str = "anyone";
+/// The key of a call without `key=`.
+const DEFAULT_KEY: &str = "anyone";
 
-/// What a row asks, and how often.
+/// The request of a row, and how many times to send it.
 #[derive(Debug)]
 pub(crate) struct Call<'d> {
     pub(crate) times: u32,
@@ -17,39 +17,46 @@ pub(crate) struct Call<'d> {
 }
 
 impl<'d> Call<'d> {
-    pub(crate) fn read(text: &'d str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &'d str) -> Result<Self, String> {
         let (times, quoted) = match text.split_once(" × ") {
             None => (1, text),
             Some((times, quoted)) => {
-                (times.parse().map_err(|_| format!("`{times}` is no number of calls"))?, quoted)
+                (times.parse().map_err(|_| format!("`{times}` is not a number of calls"))?, quoted)
             }
         };
         let quoted = quoted.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
-        let call = quoted.ok_or("a call stands in backticks")?;
+        let call = quoted.ok_or("put the call in backticks")?;
         let (op, call) = operation(call);
+        // An endpoint may contain spaces, so it extends to the first parameter.
         let mut words = call.split(' ').filter(|word| parameter(word).is_some());
         let endpoint = match words.next() {
             None => call,
             Some(first) => {
-                // It is a part of `call`, so the distance of their beginnings is where it stands.
+                // `first` is a slice of `call`, so the address difference is its offset.
                 let at = first.as_ptr().addr() - call.as_ptr().addr();
                 call[..at].trim_end()
             }
         };
-        let mut read =
-            Self { times, op, endpoint, key: ANYONE, attributes: Vec::new(), costs: Vec::new() };
+        let mut parsed = Self {
+            times,
+            op,
+            endpoint,
+            key: DEFAULT_KEY,
+            attributes: Vec::new(),
+            costs: Vec::new(),
+        };
         for word in call[endpoint.len()..].split_whitespace() {
             match parameter(word) {
                 None => return Err(format!("`{word}` is neither `name=value` nor `unit:cost`")),
-                Some(Parameter::Attribute("key", key)) => read.key = key,
-                Some(Parameter::Attribute(name, value)) => read.attributes.push((name, value)),
-                Some(Parameter::Cost(unit, cost)) => read.costs.push((unit, cost)),
+                Some(Parameter::Attribute("key", key)) => parsed.key = key,
+                Some(Parameter::Attribute(name, value)) => parsed.attributes.push((name, value)),
+                Some(Parameter::Cost(unit, cost)) => parsed.costs.push((unit, cost)),
             }
         }
-        Ok(read)
+        Ok(parsed)
     }
 
-    /// The request, which asks for every limit that applies.
+    /// Builds the request, with details enabled so that the decision lists every matching limit.
     pub(crate) fn request(&self) -> Request<'d> {
         let mut request =
             Request::check(self.endpoint.as_bytes(), self.key.as_bytes()).with_op(self.op);
@@ -84,13 +91,16 @@ fn parameter(word: &str) -> Option<Parameter<'_>> {
 }
 
 #[test]
-fn calls_are_read_as_written() {
+fn parses_calls() {
     let text = "3 × `debit POST /chat key=acme ip=2001:db8::1 tokens:12`";
-    let call = Call::read(text).expect("a call");
+    let call = Call::parse(text).expect("the call is valid");
     assert_eq!((call.times, call.op, call.endpoint), (3, Op::Debit, "POST /chat"));
     assert_eq!((call.key, call.attributes), ("acme", vec![("ip", "2001:db8::1")]));
     assert_eq!(call.costs, [("tokens", 12)]);
-    let call = Call::read("`GET /`").expect("a call");
-    assert_eq!((call.times, call.op, call.endpoint, call.key), (1, Op::Check, "GET /", ANYONE));
-    assert!(Call::read("x × `GET /`").is_err_and(|error| error.contains("`x`")));
+    let call = Call::parse("`GET /`").expect("the call is valid");
+    assert_eq!(
+        (call.times, call.op, call.endpoint, call.key),
+        (1, Op::Check, "GET /", DEFAULT_KEY)
+    );
+    assert!(Call::parse("x × `GET /`").is_err_and(|error| error.contains("`x`")));
 }

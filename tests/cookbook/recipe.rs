@@ -1,22 +1,22 @@
-//! The recipes of a document: under a heading a file and what it does.
+//! Extracts the recipes from a Markdown document.
 
 use crate::answer::Expected;
 use crate::call::Call;
-use crate::time::At;
+use crate::time::{RowTime, midnight_ns};
 
-/// The first line of a table of calls.
-const HEAD: &str = "| at | call | answer |";
+/// The header row of a table of calls.
+const TABLE_HEADER: &str = "| at | call | answer |";
 
-/// One recipe.
+/// A section with a configuration and the calls that demonstrate it.
 #[derive(Debug)]
 pub(crate) struct Recipe<'d> {
     pub(crate) title: &'d str,
     /// The configuration file.
     pub(crate) file: String,
-    /// What the wall clock says when its clock begins.
-    pub(crate) began_unix_ns: u64,
+    /// The wall-clock time at which the recipe starts.
+    pub(crate) start_unix_ns: u64,
     pub(crate) rows: Vec<Row<'d>>,
-    /// Its rows are at dates.
+    /// Whether the `at` column has dates instead of offsets.
     has_dates: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Row<'d> {
     pub(crate) answer: Expected<'d>,
 }
 
-/// Reads a document. A heading with neither file nor table is no recipe.
+/// Parses a document. Skips sections that have neither a configuration nor a table of calls.
 pub(crate) fn recipes(document: &str) -> Result<Vec<Recipe<'_>>, String> {
     let mut recipes: Vec<Recipe<'_>> = Vec::new();
     let mut lines = (1..).zip(document.lines());
@@ -39,34 +39,35 @@ pub(crate) fn recipes(document: &str) -> Result<Vec<Recipe<'_>>, String> {
             recipes.push(Recipe {
                 title,
                 file: String::new(),
-                began_unix_ns: 0,
+                start_unix_ns: 0,
                 rows: Vec::new(),
                 has_dates: false,
             });
         } else if line == "```toml" {
             let Some(recipe) = recipes.last_mut() else {
-                return Err(format!("line {number}: a file before the first recipe"));
+                return Err(format!("line {number}: TOML before the first recipe"));
             };
             let inside = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != "```");
             inside.for_each(|line| recipe.file.extend([line, "\n"]));
-        } else if line == HEAD {
+        } else if line == TABLE_HEADER {
             let Some(recipe) = recipes.last_mut() else {
                 return Err(format!("line {number}: calls before the first recipe"));
             };
+            // Skip the delimiter row.
             lines.next();
             let rows = lines.by_ref().take_while(|(_, line)| line.starts_with('|'));
             for (number, row) in rows {
-                recipe.add(number, row).map_err(|fault| format!("line {number}: {fault}"))?;
+                recipe.add(number, row).map_err(|error| format!("line {number}: {error}"))?;
             }
         }
     }
     recipes.retain(|recipe| !recipe.file.is_empty() || !recipe.rows.is_empty());
     for recipe in &recipes {
         if recipe.file.is_empty() {
-            return Err(format!("{}: there is no file", recipe.title));
+            return Err(format!("{}: no configuration", recipe.title));
         }
         if recipe.rows.is_empty() {
-            return Err(format!("{}: nothing is asked", recipe.title));
+            return Err(format!("{}: no table of calls", recipe.title));
         }
     }
     Ok(recipes)
@@ -75,28 +76,25 @@ pub(crate) fn recipes(document: &str) -> Result<Vec<Recipe<'_>>, String> {
 impl<'d> Recipe<'d> {
     fn add(&mut self, line: usize, row: &'d str) -> Result<(), String> {
         let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
-        let [at, call, answer] = cells[..] else { return Err("a row has three cells".into()) };
-        let At { unix_ns, is_date } = At::read(at).ok_or_else(|| format!("`{at}` is no time"))?;
+        let [at, call, answer] = cells[..] else { return Err("a row needs three cells".into()) };
+        let RowTime { unix_ns, is_date } =
+            RowTime::parse(at).ok_or_else(|| format!("`{at}` is not a time"))?;
         match self.rows.last() {
-            // Times count from midnight; the first date is when the clock begins.
+            // A table of dates starts at its first date, and a table of offsets at `0s`.
             None => {
                 self.has_dates = is_date;
-                self.began_unix_ns = if is_date { unix_ns } else { midnight_ns() };
+                self.start_unix_ns = if is_date { unix_ns } else { midnight_ns() };
             }
             Some(_) if is_date != self.has_dates => {
-                return Err("a table has dates or times, not both".into());
+                return Err("use dates or offsets, not both".into());
             }
             Some(before) if unix_ns < before.unix_ns => {
-                return Err("it is earlier than the row before".into());
+                return Err("the time is before the previous row".into());
             }
             Some(_) => {}
         }
-        let (call, answer) = (Call::read(call)?, Expected::read(answer)?);
+        let (call, answer) = (Call::parse(call)?, Expected::parse(answer)?);
         self.rows.push(Row { line, unix_ns, call, answer });
         Ok(())
     }
-}
-
-fn midnight_ns() -> u64 {
-    At::read("0s").map_or(0, |at| at.unix_ns)
 }

@@ -1,24 +1,23 @@
-//! Times of the cookbook: `1h 30m` behind midnight of a Monday, or a date and a time in UTC.
+//! Parses the `at` column: an offset such as `1h 30m`, or a date and time in UTC.
 
 use time::{Date, Month, PrimitiveDateTime, Time};
 
-/// What `0s` means: Monday, 1 June 2026, midnight UTC.
+/// Offsets count from midnight UTC on Monday, 1 June 2026.
 const MONDAY: (i32, u8, u8) = (2026, 6, 1);
 
-/// When a row is asked.
+/// The time at which a row runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct At {
+pub(crate) struct RowTime {
     /// Nanoseconds since the Unix epoch.
     pub(crate) unix_ns: u64,
-    /// It was written as a date.
+    /// Whether the row gives a date instead of an offset.
     pub(crate) is_date: bool,
 }
 
-impl At {
-    pub(crate) fn read(text: &str) -> Option<Self> {
-        let midnight_ns = unix_ns(MONDAY, Time::MIDNIGHT)?;
-        if let Some(since_ns) = duration_ns(text) {
-            return Some(Self { unix_ns: midnight_ns.checked_add(since_ns)?, is_date: false });
+impl RowTime {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        if let Some(offset_ns) = duration_ns(text) {
+            return Some(Self { unix_ns: midnight_ns().checked_add(offset_ns)?, is_date: false });
         }
         let (date, time) = text.split_once(' ')?;
         let [year, month, day] = numbers(date, '-')?;
@@ -31,18 +30,23 @@ impl At {
     }
 }
 
+/// The Unix time of the offset `0s`.
+pub(crate) fn midnight_ns() -> u64 {
+    unix_ns(MONDAY, Time::MIDNIGHT).expect("`MONDAY` is a valid date")
+}
+
 fn unix_ns((year, month, day): (i32, u8, u8), time: Time) -> Option<u64> {
     let date = Date::from_calendar_date(year, Month::try_from(month).ok()?, day).ok()?;
     let instant = PrimitiveDateTime::new(date, time).assume_utc();
     u64::try_from(instant.unix_timestamp_nanos()).ok()
 }
 
-fn numbers(text: &str, between: char) -> Option<[u32; 3]> {
-    let numbers: Option<Vec<u32>> = text.split(between).map(|part| part.parse().ok()).collect();
+fn numbers(text: &str, separator: char) -> Option<[u32; 3]> {
+    let numbers: Option<Vec<u32>> = text.split(separator).map(|part| part.parse().ok()).collect();
     numbers?.try_into().ok()
 }
 
-/// A duration in nanoseconds: whole numbers with their units, summed.
+/// Parses a sum of integers with units, such as `1h 30m`, into nanoseconds.
 pub(crate) fn duration_ns(text: &str) -> Option<u64> {
     let mut sum_ns = None;
     for part in text.split_whitespace() {
@@ -64,12 +68,12 @@ pub(crate) fn duration_ns(text: &str) -> Option<u64> {
 }
 
 #[test]
-fn times_are_read_as_written() {
-    let at = |text| At::read(text).map(|at| (at.unix_ns / 1_000_000, at.is_date));
+fn parses_offsets_and_dates() {
+    let at = |text| RowTime::parse(text).map(|at| (at.unix_ns / 1_000_000, at.is_date));
     assert_eq!(at("0s"), Some((1_780_272_000_000, false)));
     assert_eq!(at("1h 30m 5ms"), Some((1_780_277_400_005, false)));
     assert_eq!(at("2026-10-24 22:30:00"), Some((1_792_881_000_000, true)));
     for text in ["", "0", "soon", "5 s", "2026-02-30 00:00:00", "2026-10-24", "2026-10-24 22:30"] {
-        assert_eq!(At::read(text), None, "{text}");
+        assert_eq!(RowTime::parse(text), None, "{text}");
     }
 }

@@ -1,18 +1,20 @@
-//! Rules about what is written for people: links lead somewhere, nothing is left unfinished.
+//! Rules for documents: links resolve, the README lists every page, and no work is marked
+//! unfinished.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// Files that people write, by how their names end.
-const WRITTEN: [&str; 7] = [".rs", ".toml", ".md", ".sh", "scripts/gate", ".ci/run", ".conf"];
+/// Path suffixes of the files that are searched for markers of unfinished work.
+const SOURCE_SUFFIXES: [&str; 7] =
+    [".rs", ".toml", ".md", ".sh", "scripts/gate", ".ci/run", ".conf"];
 
-/// Every relative link of a Markdown file leads to a file, a folder or a heading.
-fn links_lead_somewhere(tree: &Tree) -> Findings {
+/// Every relative link in a Markdown file resolves to a file, a folder or a heading.
+fn links_resolve(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for (path, text) in tree.ending_in(&[".md"]) {
         for (number, line) in unfenced_lines(text) {
             for link in links(line).filter(|link| !link.contains("://")) {
-                if !leads_somewhere(tree, path, link) {
+                if !link_resolves(tree, path, link) {
                     findings.push(format!("{path}:{number}: there is no `{link}`"));
                 }
             }
@@ -21,9 +23,9 @@ fn links_lead_somewhere(tree: &Tree) -> Findings {
     findings
 }
 
-fn leads_somewhere(tree: &Tree, from: &str, link: &str) -> bool {
+fn link_resolves(tree: &Tree, from: &str, link: &str) -> bool {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let target = if file.is_empty() { Some(from.to_owned()) } else { joined(from, file) };
+    let target = if file.is_empty() { Some(from.to_owned()) } else { resolve_path(from, file) };
     target.is_some_and(|target| match anchor {
         "" => tree.contains(&target),
         _ => tree.text(&target).is_some_and(|text| anchors(text).any(|it| it == anchor)),
@@ -62,8 +64,8 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next())
 }
 
-/// The path that a relative link in the file `from` leads to; none if it leaves the repository.
-fn joined(from: &str, link: &str) -> Option<String> {
+/// Resolves a relative link in the file `from`. Returns `None` if the link leaves the repository.
+fn resolve_path(from: &str, link: &str) -> Option<String> {
     let mut parts: Vec<&str> = from.split('/').collect();
     parts.pop();
     for part in link.split('/') {
@@ -76,14 +78,14 @@ fn joined(from: &str, link: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// No file names work that was left for later.
-fn nothing_is_left_unfinished(tree: &Tree) -> Findings {
-    // Split, so that this file does not find itself.
+/// No file contains a marker of unfinished work.
+fn no_unfinished_markers(tree: &Tree) -> Findings {
+    // The markers are split so that this file does not match them.
     let words =
         [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("X", "XX"), concat!("HA", "CK")];
     let macros = [concat!("to", "do!"), concat!("unimple", "mented!")];
     let mut findings = Findings::new();
-    for (path, text) in tree.ending_in(&WRITTEN) {
+    for (path, text) in tree.ending_in(&SOURCE_SUFFIXES) {
         for (number, line) in (1..).zip(text.lines()) {
             let mut tokens = line.split(|c: char| !c.is_alphanumeric() && c != '_');
             let mark = macros.into_iter().find(|name| line.contains(name));
@@ -96,16 +98,16 @@ fn nothing_is_left_unfinished(tree: &Tree) -> Findings {
 }
 
 #[test]
-fn every_link_leads_somewhere() {
-    assert_holds(links_lead_somewhere);
+fn every_link_resolves() {
+    assert_holds(links_resolve);
 }
 
 #[test]
-fn finds_a_link_that_leads_nowhere() {
+fn finds_broken_links() {
     let manual = "[up](../README.md#start) [gone](gone.md), [out](../../x) [web](https://x/y)\n\
                   ```\n[code](nowhere)\n```\n[here](#here) [folder](.) ![image](img/a.png \"A\")";
     assert_finds(
-        links_lead_somewhere,
+        links_resolve,
         &[("README.md", "## `Start`\n[docs](docs)"), ("docs/manual.md", manual)],
         &["`gone.md`", "`../../x`", "`#here`", "docs/manual.md:5: there is no `img/a.png`"],
     );
@@ -124,18 +126,18 @@ fn finds_a_page_that_the_readme_does_not_list() {
 
 #[test]
 fn no_file_is_left_unfinished() {
-    assert_holds(nothing_is_left_unfinished);
+    assert_holds(no_unfinished_markers);
 }
 
 #[test]
-fn finds_what_was_left_unfinished() {
+fn finds_markers_of_unfinished_work() {
     let code = format!(
         "fn f() {{\n    {}()\n}}\n// {}: later\n",
         concat!("to", "do!"),
         concat!("X", "XX")
     );
     assert_finds(
-        nothing_is_left_unfinished,
+        no_unfinished_markers,
         &[
             ("a.rs", &code),
             ("b.md", "mktemp name.XXXXXX and todo lists are fine"),

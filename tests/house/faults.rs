@@ -1,24 +1,24 @@
-//! Rules about docs/faults.md: what it says that a test holds is held by a test that exists.
+//! Rules that keep docs/faults.md consistent with the tests that it cites.
 
 use std::collections::BTreeMap;
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// The page that lists the faults of others and the tests against them.
+/// The page that lists faults of other products and the tests that guard against them.
 const PAGE: &str = "docs/faults.md";
 
-/// What a row says that no test can hold yet.
-const LATER: &str = "comes with";
+/// Marks a row whose test awaits a future feature.
+const PENDING_MARKER: &str = "comes with";
 
-/// Every test that the page names exists in the file that it names.
+/// Every test that the page cites exists in the cited file.
 fn named_tests_exist(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
-    for (number, line) in (1..).zip(tree.text(PAGE).unwrap_or_default().lines()) {
+    for (number, line) in (1..).zip(page(tree).lines()) {
         for span in code_spans(line) {
             let Some((file, test)) = span.split_once(".rs::") else {
-                if is_name_of_a_test(span) {
-                    findings.push(format!("{PAGE}:{number}: say in which file `{span}` is"));
+                if is_test_name(span) {
+                    findings.push(format!("{PAGE}:{number}: name the file of `{span}`"));
                 }
                 continue;
             };
@@ -31,24 +31,23 @@ fn named_tests_exist(tree: &Tree) -> Findings {
     findings
 }
 
-/// Every fault has one row, which says what holds it off.
-fn faults_are_held_off(tree: &Tree) -> Findings {
+/// Every fault has exactly one row, which names a test.
+fn faults_have_tests(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for (id, rows) in rows(tree) {
         if let [_, second, ..] = rows.as_slice() {
             findings.push(format!("{PAGE}:{}: `{id}` has a row already", second.0));
         }
-        for (number, held_by) in rows {
-            if code_spans(held_by).next().is_none() && !held_by.contains(LATER) {
-                findings.push(format!("{PAGE}:{number}: say which test holds `{id}` off"));
+        for (number, tests) in rows {
+            if code_spans(tests).next().is_none() && !tests.contains(PENDING_MARKER) {
+                findings.push(format!("{PAGE}:{number}: name a test for `{id}`"));
             }
         }
     }
     findings
 }
 
-/// A test that says which fault it is against says it of a fault of the page, and its file stands in
-/// the row.
+/// If a doc comment cites a fault id, the page has a row for that id, and the row names the file.
 fn tests_are_listed(tree: &Tree) -> Findings {
     let rows = rows(tree);
     let mut findings = Findings::new();
@@ -67,34 +66,39 @@ fn tests_are_listed(tree: &Tree) -> Findings {
     findings
 }
 
-/// Of each fault its rows: the line, and what it says that holds the fault off.
+fn page(tree: &Tree) -> &str {
+    tree.text(PAGE).expect("docs/faults.md exists")
+}
+
+/// Maps each fault id to its rows. A row is a line number and the cell that lists the tests.
 fn rows(tree: &Tree) -> BTreeMap<&str, Vec<(usize, &str)>> {
     let mut rows = BTreeMap::<&str, Vec<(usize, &str)>>::new();
-    for (number, line) in (1..).zip(tree.text(PAGE).unwrap_or_default().lines()) {
+    for (number, line) in (1..).zip(page(tree).lines()) {
         let mut cells = line.split('|').skip(1).map(str::trim);
-        if let (Some(id), Some(_), Some(held_by)) = (cells.next(), cells.next(), cells.next())
+        if let (Some(id), Some(_), Some(tests)) = (cells.next(), cells.next(), cells.next())
             && is_id(id)
         {
-            rows.entry(id).or_default().push((number, held_by));
+            rows.entry(id).or_default().push((number, tests));
         }
     }
     rows
 }
 
-/// Two capitals, a dash and two digits.
+/// A fault id consists of two capital letters, a dash and two digits.
 fn is_id(word: &str) -> bool {
-    let is_right = |place: usize, byte: u8| match place {
+    let is_valid = |index: usize, byte: u8| match index {
         0 | 1 => byte.is_ascii_uppercase(),
         2 => byte == b'-',
         _ => byte.is_ascii_digit(),
     };
-    word.len() == 5 && word.bytes().enumerate().all(|(place, byte)| is_right(place, byte))
+    word.len() == 5 && word.bytes().enumerate().all(|(index, byte)| is_valid(index, byte))
 }
 
-/// Five words or more: no setting, metric or field is called so.
-fn is_name_of_a_test(span: &str) -> bool {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-    span.chars().all(is_plain) && span.matches('_').count() >= 4
+/// Treats five or more snake-case words as a test name. The settings, metrics and fields on the
+/// page have shorter names.
+fn is_test_name(span: &str) -> bool {
+    let is_snake_case = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    span.chars().all(is_snake_case) && span.matches('_').count() >= 4
 }
 
 fn code_spans(line: &str) -> impl Iterator<Item = &str> {
@@ -107,29 +111,30 @@ fn every_test_that_the_page_names_exists() {
 }
 
 #[test]
-fn finds_a_test_that_is_named_and_not_there() {
-    let page = "`a/b.rs::holds_it` `a/b.rs::holds`, `c.rs::holds_it`\n`what_one_node_says_it_holds` `a_b`\n";
+fn finds_a_cited_test_that_does_not_exist() {
+    let page = "`a/b.rs::denies_it` `a/b.rs::denies`, `c.rs::denies_it`\n\
+                `a_test_without_its_file` `a_b`\n";
     assert_finds(
         named_tests_exist,
-        &[(PAGE, page), ("a/b.rs", "fn holds_it() {}"), ("a/c.rs", "fn holds_it() {}")],
-        &["`a/b.rs::holds`", "`c.rs::holds_it`", "`what_one_node_says_it_holds`"],
+        &[(PAGE, page), ("a/b.rs", "fn denies_it() {}"), ("a/c.rs", "fn denies_it() {}")],
+        &["`a/b.rs::denies`", "`c.rs::denies_it`", "`a_test_without_its_file`"],
     );
 }
 
 #[test]
-fn every_fault_is_held_off() {
-    assert_holds(faults_are_held_off);
+fn every_fault_has_a_test() {
+    assert_holds(faults_have_tests);
 }
 
 #[test]
-fn finds_a_fault_that_nothing_holds_off() {
-    let page = "| id | fault | held off by |\n|---|---|---|\n| AB-01 | x | `a.rs::b` |\n\
+fn finds_a_duplicate_row_and_a_fault_without_a_test() {
+    let page = "| id | fault | tests |\n|---|---|---|\n| AB-01 | x | `a.rs::b` |\n\
                 | AB-02 | `x` | |\n| AB-03 | x | comes with the reload |\n| AB-01 | y | `a.rs::b` |\n";
-    assert_finds(faults_are_held_off, &[(PAGE, page)], &["`AB-01` has a row", "holds `AB-02` off"]);
+    assert_finds(faults_have_tests, &[(PAGE, page)], &["`AB-01` has a row", "a test for `AB-02`"]);
 }
 
 #[test]
-fn every_test_against_a_fault_is_listed() {
+fn every_test_that_cites_a_fault_is_listed() {
     assert_holds(tests_are_listed);
 }
 

@@ -1,7 +1,8 @@
-//! The rules of the house that a machine can check, held against the tree as it lies on disk.
+//! Checks the files of the repository against CONVENTIONS.md.
 //!
-//! A rule is a function from the tree to findings, and every rule has a test that it finds what it
-//! is for. What a compiler or clippy checks already is not repeated here.
+//! A rule is a function from the file tree to findings. Each rule has two tests: one applies it to
+//! the repository, and one shows that it detects a violation. The rules do not repeat the lints of
+//! rustc and clippy.
 
 mod documents;
 mod faults;
@@ -13,18 +14,18 @@ mod words;
 
 use tree::Tree;
 
-/// What a rule found: the place, and what to do about it.
+/// One message per violation, with its location and the fix.
 type Findings = Vec<String>;
 
-/// Holds one rule against the repository.
+/// Asserts that the repository satisfies `rule`.
 #[track_caller]
 fn assert_holds(rule: fn(&Tree) -> Findings) {
     let findings = rule(&Tree::read());
     assert!(findings.is_empty(), "\n{}\n", findings.join("\n"));
 }
 
-/// Holds one rule against made-up files, and expects findings that name each of `expected`, in
-/// that order and no others.
+/// Applies `rule` to `files`, given as paths and contents. Expects exactly one finding per entry of
+/// `expected`, in the same order and containing that entry.
 #[track_caller]
 fn assert_finds(rule: fn(&Tree) -> Findings, files: &[(&str, &str)], expected: &[&str]) {
     let findings = rule(&Tree::of(files));

@@ -1,11 +1,11 @@
-//! Rules about manifests and the lock file: who may import whom, and where crates come from.
+//! Rules for manifests and lock files: dependency direction, versions, lints and crate sources.
 
 use toml::{Table, Value};
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// Every package of ours, and the packages of ours that it may import.
+/// Each of our packages, with those of our packages that it may import.
 const MAY_IMPORT: [(&str, &[&str]); 15] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
@@ -63,7 +63,7 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
             "rlnode-lab",
         ],
     ),
-    // Another limiter behind our frame, and nothing of ours that decides.
+    // It serves another limiter over our wire protocol and needs only our types and codec.
     ("rlbench-rateguard", &["rlnode-limiter", "rlnode-wire"]),
     (
         "rlnode-fuzz",
@@ -71,10 +71,10 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
     ),
 ];
 
-/// Packages of others that only some of ours may import. A name stands for its family too:
-/// `tokio` is also `tokio-util`.
+/// Third-party packages, each with the only packages of ours that may import it. A name covers its
+/// family: `tokio` also matches `tokio-util`.
 const CONFINED: [(&str, &[&str]); 11] = [
-    // Codecs of wire formats stay where bytes become types.
+    // Only the wire crate encodes and decodes frames.
     ("bincode", &["rlnode-wire"]),
     ("wincode", &["rlnode-wire"]),
     (
@@ -95,31 +95,30 @@ const CONFINED: [(&str, &[&str]); 11] = [
     ("ratatui", &["rlnode-lab"]),
     ("foca", &["rlnode-member"]),
     ("quinn", &["rlnode-member"]),
-    // For `rlnode import`; a node that serves reads no YAML.
+    // Only `rlnode import` reads YAML; the server does not.
     ("saphyr", &["rlnode-lab"]),
     ("rustls", &["rlnode-member"]),
 ];
 
-/// The fuzz targets are a workspace of their own: the macro that makes a target needs `unsafe`.
+/// The fuzz targets form a separate workspace because `fuzz_target!` needs `unsafe`.
 const FUZZ_MANIFEST: &str = "tests/fuzz/Cargo.toml";
 
-/// Workspaces of their own, which the table of versions does not reach.
-const APART: [&str; 2] = [FUZZ_MANIFEST, "bench/rateguard/Cargo.toml"];
+/// Manifests outside the root workspace, which cannot inherit its versions.
+const SEPARATE_WORKSPACES: [&str; 2] = [FUZZ_MANIFEST, "bench/rateguard/Cargo.toml"];
 
-/// The one place that crates come from.
+/// The only permitted crate source.
 const CRATES_IO: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
 /// One line of a dependency table.
 struct Dependency<'t> {
-    /// The package that it names, whatever it is called in the code.
+    /// The real package name, even if the manifest renames it.
     package: &'t str,
-    /// The package is ours: it has a path, not a version.
+    /// Whether this is a path dependency.
     is_ours: bool,
-    /// What the manifest says.
-    written: &'t Value,
+    /// The entry as written in the manifest, before inheritance.
+    spec: &'t Value,
 }
 
-/// A manifest, parsed.
 struct Manifest<'t> {
     path: &'t str,
     table: Table,
@@ -130,7 +129,7 @@ impl Manifest<'_> {
         text_at(&self.table, &["package", "name"]).unwrap_or("")
     }
 
-    /// Every dependency: plain, for tests, for builds, for one platform.
+    /// All normal, dev and build dependencies, including the platform-specific ones.
     fn dependencies<'t>(&'t self, workspace: Option<&'t Table>) -> Vec<Dependency<'t>> {
         let targets = self.table.get("target").and_then(Value::as_table);
         let per_target = targets.into_iter().flat_map(Table::values).filter_map(Value::as_table);
@@ -142,27 +141,23 @@ impl Manifest<'_> {
                     .filter_map(|kind| table.get(kind)?.as_table())
             })
             .flatten()
-            .map(|(name, written)| dependency(name, written, workspace))
+            .map(|(name, spec)| dependency(name, spec, workspace))
             .collect()
     }
 }
 
-fn dependency<'t>(
-    name: &'t str,
-    written: &'t Value,
-    workspace: Option<&'t Table>,
-) -> Dependency<'t> {
-    let inherited = workspace.filter(|_| is_inherited(written)).and_then(|table| table.get(name));
-    let meant = inherited.unwrap_or(written);
+fn dependency<'t>(name: &'t str, spec: &'t Value, workspace: Option<&'t Table>) -> Dependency<'t> {
+    let inherited = workspace.filter(|_| is_inherited(spec)).and_then(|table| table.get(name));
+    let resolved = inherited.unwrap_or(spec);
     Dependency {
-        package: meant.get("package").and_then(Value::as_str).unwrap_or(name),
-        is_ours: meant.get("path").is_some(),
-        written,
+        package: resolved.get("package").and_then(Value::as_str).unwrap_or(name),
+        is_ours: resolved.get("path").is_some(),
+        spec,
     }
 }
 
-fn is_inherited(written: &Value) -> bool {
-    written.get("workspace").and_then(Value::as_bool) == Some(true)
+fn is_inherited(spec: &Value) -> bool {
+    spec.get("workspace").and_then(Value::as_bool) == Some(true)
 }
 
 fn text_at<'t>(table: &'t Table, keys: &[&str]) -> Option<&'t str> {
@@ -170,7 +165,7 @@ fn text_at<'t>(table: &'t Table, keys: &[&str]) -> Option<&'t str> {
     rest.iter().try_fold(table.get(*first)?, |value, key| value.get(key))?.as_str()
 }
 
-/// Every manifest, the workspace's first.
+/// Parses every manifest. The root manifest comes first.
 fn manifests(tree: &Tree) -> Vec<Manifest<'_>> {
     let mut all: Vec<_> = tree
         .ending_in(&["Cargo.toml"])
@@ -196,7 +191,7 @@ fn imports_point_one_way(tree: &Tree) -> Findings {
     for manifest in &manifests {
         let importer = manifest.package();
         let Some((_, allowed)) = MAY_IMPORT.iter().find(|(name, _)| *name == importer) else {
-            findings.push(format!("{}: give `{importer}` its place in MAY_IMPORT", manifest.path));
+            findings.push(format!("{}: add `{importer}` to MAY_IMPORT", manifest.path));
             continue;
         };
         for imported in manifest.dependencies(versions).iter().filter(|d| d.is_ours) {
@@ -209,14 +204,14 @@ fn imports_point_one_way(tree: &Tree) -> Findings {
     findings
 }
 
-/// Runtimes, transports and front ends stay in the crates of [`CONFINED`].
+/// Only the packages listed in [`CONFINED`] import runtimes, transports and user interfaces.
 fn runtimes_stay_at_the_edge(tree: &Tree) -> Findings {
     let manifests = manifests(tree);
     let versions = versions(&manifests);
     let mut findings = Findings::new();
     for manifest in &manifests {
         for dependency in manifest.dependencies(versions) {
-            let confined = CONFINED.iter().find(|(name, _)| is_of_family(dependency.package, name));
+            let confined = CONFINED.iter().find(|(name, _)| is_in_family(dependency.package, name));
             if confined.is_some_and(|(_, allowed)| !allowed.contains(&manifest.package())) {
                 let (importer, package) = (manifest.package(), dependency.package);
                 findings.push(format!("{}: `{importer}` imports `{package}`", manifest.path));
@@ -226,44 +221,44 @@ fn runtimes_stay_at_the_edge(tree: &Tree) -> Findings {
     findings
 }
 
-fn is_of_family(package: &str, name: &str) -> bool {
+fn is_in_family(package: &str, name: &str) -> bool {
     package.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(['-', '_']))
 }
 
-/// Members take every version from the workspace's table, and no version is open.
-fn versions_are_bounded_and_stand_in_one_place(tree: &Tree) -> Findings {
+/// Members inherit every version from the workspace, and every version has an upper bound.
+fn versions_are_bounded_and_inherited(tree: &Tree) -> Findings {
     let manifests = manifests(tree);
     let mut findings = Findings::new();
-    for (name, written) in versions(&manifests).into_iter().flatten() {
-        findings.extend(open_version("Cargo.toml", name, written));
+    for (name, spec) in versions(&manifests).into_iter().flatten() {
+        findings.extend(unbounded_version("Cargo.toml", name, spec));
     }
     for manifest in &manifests {
         for dependency in manifest.dependencies(None) {
-            let (path, package, written) = (manifest.path, dependency.package, dependency.written);
-            if is_inherited(written) {
+            let (path, package, spec) = (manifest.path, dependency.package, dependency.spec);
+            if is_inherited(spec) {
                 continue;
             }
-            findings.extend(open_version(path, package, written));
-            if !APART.contains(&path) {
-                findings.push(format!("{path}: say `{package}.workspace = true`"));
+            findings.extend(unbounded_version(path, package, spec));
+            if !SEPARATE_WORKSPACES.contains(&path) {
+                findings.push(format!("{path}: set `{package}.workspace = true`"));
             }
         }
     }
     findings
 }
 
-fn open_version(path: &str, name: &str, written: &Value) -> Option<String> {
-    let version = written.as_str().or_else(|| written.get("version")?.as_str());
-    let is_open = match version {
+fn unbounded_version(path: &str, name: &str, spec: &Value) -> Option<String> {
+    let version = spec.as_str().or_else(|| spec.get("version")?.as_str());
+    let is_unbounded = match version {
         Some(version) => version.contains('*') || version.trim_start().starts_with('>'),
-        None => written.get("path").is_none(),
+        None => spec.get("path").is_none(),
     };
-    is_open.then(|| format!("{path}: give `{name}` a version with an upper end"))
+    is_unbounded.then(|| format!("{path}: give `{name}` a version with an upper bound"))
 }
 
-/// Members take their lints from the workspace, which forbids `unsafe`; a workspace of its own has the
-/// same.
-fn lints_are_the_workspaces(tree: &Tree) -> Findings {
+/// Members inherit the lints of the root workspace, which forbids `unsafe`. Separate workspaces
+/// declare the same lints, except for the fuzz targets.
+fn lints_are_inherited(tree: &Tree) -> Findings {
     let manifests = manifests(tree);
     let root = manifests.first().map(|manifest| &manifest.table);
     let lints_of = |table: &Table| table.get("workspace")?.get("lints").cloned();
@@ -271,16 +266,16 @@ fn lints_are_the_workspaces(tree: &Tree) -> Findings {
     for manifest in manifests.iter().filter(|manifest| manifest.path != FUZZ_MANIFEST) {
         let inherits = manifest.table.get("lints").is_some_and(is_inherited);
         if !inherits {
-            findings.push(format!("{}: say `lints.workspace = true`", manifest.path));
+            findings.push(format!("{}: set `lints.workspace = true`", manifest.path));
         }
-        let is_apart = manifest.table.contains_key("workspace");
-        if is_apart && lints_of(&manifest.table) != root.and_then(lints_of) {
-            findings.push(format!("{}: has lints that are not the root's", manifest.path));
+        let is_workspace = manifest.table.contains_key("workspace");
+        if is_workspace && lints_of(&manifest.table) != root.and_then(lints_of) {
+            findings.push(format!("{}: use the same lints as the root", manifest.path));
         }
     }
     let unsafe_code = ["workspace", "lints", "rust", "unsafe_code"];
     if root.and_then(|table| text_at(table, &unsafe_code)) != Some("forbid") {
-        findings.push("Cargo.toml: say `unsafe_code = \"forbid\"` for the workspace".into());
+        findings.push("Cargo.toml: set `unsafe_code = \"forbid\"` for the workspace".into());
     }
     findings
 }
@@ -288,8 +283,8 @@ fn lints_are_the_workspaces(tree: &Tree) -> Findings {
 /// Crates come from crates.io, and no manifest, lock file or cargo setting names another host.
 fn crates_come_from_crates_io(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
-    let places = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml", ".cargo/config"];
-    for (path, text) in tree.ending_in(&places) {
+    let suffixes = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml", ".cargo/config"];
+    for (path, text) in tree.ending_in(&suffixes) {
         for (number, line) in (1..).zip(text.lines()) {
             if line.contains("://") && !line.contains(&format!("\"{CRATES_IO}\"")) {
                 findings.push(format!("{path}:{number}: names a host: {line}"));
@@ -299,10 +294,10 @@ fn crates_come_from_crates_io(tree: &Tree) -> Findings {
     for manifest in manifests(tree) {
         let tables = versions(std::slice::from_ref(&manifest)).into_iter().flatten();
         let own = manifest.dependencies(None);
-        let written = tables
+        let spec = tables
             .map(|(name, value)| (name.as_str(), value))
-            .chain(own.iter().map(|dependency| (dependency.package, dependency.written)));
-        for (name, value) in written {
+            .chain(own.iter().map(|dependency| (dependency.package, dependency.spec)));
+        for (name, value) in spec {
             if ["git", "registry", "registry-index"].iter().any(|key| value.get(key).is_some()) {
                 findings.push(format!("{}: take `{name}` from crates.io", manifest.path));
             }
@@ -317,22 +312,22 @@ fn our_packages_import_each_other_one_way() {
 }
 
 #[test]
-fn finds_an_import_against_the_direction() {
+fn finds_an_import_in_the_wrong_direction() {
     let root = "[workspace.dependencies]\nclient = { path = 'c', package = 'rlnode-client' }\n\
                 [package]\nname = 'rlnode'\n[dependencies]\nclient.workspace = true";
     let wire = "[package]\nname = 'rlnode-wire'\n[dev-dependencies]\nclient.workspace = true";
     let limiter = "[package]\nname = 'rlnode-limiter'\n[target.'cfg(unix)'.dependencies]\n\
                    rlnode = { path = '../..' }";
-    let stranger = "[package]\nname = 'rlnode-helper'";
+    let unlisted = "[package]\nname = 'rlnode-helper'";
     assert_finds(
         imports_point_one_way,
         &[
             ("Cargo.toml", root),
             ("crates/limiter/Cargo.toml", limiter),
-            ("crates/stranger/Cargo.toml", stranger),
+            ("crates/unlisted/Cargo.toml", unlisted),
             ("crates/wire/Cargo.toml", wire),
         ],
-        &["imports `rlnode`", "place in MAY_IMPORT", "imports `rlnode-client`"],
+        &["imports `rlnode`", "to MAY_IMPORT", "imports `rlnode-client`"],
     );
 }
 
@@ -342,7 +337,7 @@ fn runtimes_and_transports_stay_at_the_edge() {
 }
 
 #[test]
-fn finds_a_runtime_in_the_logic() {
+fn finds_a_runtime_in_a_core_crate() {
     let wire = "[package]\nname = 'rlnode-wire'\n[dependencies]\ntokio-util = '1'\ntokyo = '1'";
     let limiter = "[package]\nname = 'rlnode-limiter'\n[dependencies]\n\
                    rt = { package = 'tokio', version = '1' }";
@@ -355,16 +350,16 @@ fn finds_a_runtime_in_the_logic() {
 }
 
 #[test]
-fn every_version_is_bounded_and_stands_in_the_workspace() {
-    assert_holds(versions_are_bounded_and_stand_in_one_place);
+fn every_version_is_bounded_and_inherited() {
+    assert_holds(versions_are_bounded_and_inherited);
 }
 
 #[test]
-fn finds_an_open_version_and_one_outside_the_workspace() {
+fn finds_unbounded_and_uninherited_versions() {
     let root = "[workspace.dependencies]\na = '1.*'\nb = { features = [] }\nc = '1.2.3'\n\
                 [dependencies]\nc.workspace = true";
     assert_finds(
-        versions_are_bounded_and_stand_in_one_place,
+        versions_are_bounded_and_inherited,
         &[
             ("Cargo.toml", root),
             ("crates/x/Cargo.toml", "[dependencies]\nd = '4'"),
@@ -376,15 +371,15 @@ fn finds_an_open_version_and_one_outside_the_workspace() {
 }
 
 #[test]
-fn every_crate_has_the_workspaces_lints() {
-    assert_holds(lints_are_the_workspaces);
+fn every_crate_inherits_the_workspace_lints() {
+    assert_holds(lints_are_inherited);
 }
 
 #[test]
 fn finds_a_crate_with_lints_of_its_own() {
     let root = "[workspace.lints.rust]\nunsafe_code = 'warn'\n[lints]\nworkspace = true";
     assert_finds(
-        lints_are_the_workspaces,
+        lints_are_inherited,
         &[
             ("Cargo.toml", root),
             ("bench/x/Cargo.toml", "[workspace.lints.rust]\n[lints]\nworkspace = true"),

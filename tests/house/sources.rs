@@ -1,23 +1,24 @@
-//! Rules about Rust sources: how a file begins, how long it gets, what it may not say.
+//! Rules for Rust sources: module docs, file length, lint suppressions, I/O and names.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// Most lines of a file before its tests: what a reader can hold, with room above the 400 that
-/// CONVENTIONS.md asks for.
+/// The maximum length of a file without its tests. It leaves a margin above the 400 lines that
+/// CONVENTIONS.md recommends.
 const CODE_LINES_MAX: usize = 500;
 
-/// Most lines of a file that holds nothing but tests, which are read one at a time.
+/// The maximum length of a test file. It is higher because a reader takes tests one at a time.
 const TEST_FILE_LINES_MAX: usize = 800;
 
 /// Files that may be longer, each with the reason.
 const LONG_FILES: [(&str, &str); 0] = [];
 
-/// Where the decision and the codecs live: no socket, file, clock, thread or environment.
-const LOGIC: [&str; 3] = ["crates/limiter/src/", "crates/wire/src/", "crates/cluster/src/"];
+/// The crates that must not use sockets, files, clocks, threads or the environment.
+const SANS_IO_CRATES: [&str; 3] =
+    ["crates/limiter/src/", "crates/wire/src/", "crates/cluster/src/"];
 
-/// What logic does not name outside its tests.
-const OUTSIDE_WORLD: [&str; 12] = [
+/// Items that [`SANS_IO_CRATES`] may use only in tests.
+const IO_ITEMS: [&str; 12] = [
     "std::fs",
     "std::env",
     "std::process",
@@ -32,8 +33,8 @@ const OUTSIDE_WORLD: [&str; 12] = [
     "UnixStream",
 ];
 
-/// Names that say nothing about what is in a file.
-const EMPTY_NAMES: [&str; 8] =
+/// Names that do not describe the contents of a module.
+const VAGUE_NAMES: [&str; 8] =
     ["util", "utils", "common", "helper", "helpers", "manager", "misc", "shared"];
 
 fn sources(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
@@ -49,15 +50,14 @@ pub(crate) fn before_tests(text: &str) -> &str {
     text.split_once("\n#[cfg(test)]\nmod tests {").map_or(text, |(code, _)| code)
 }
 
-/// Every file says first what it is.
-fn files_open_with_their_purpose(tree: &Tree) -> Findings {
+fn files_have_module_docs(tree: &Tree) -> Findings {
     sources(tree)
         .filter(|(_, text)| !text.starts_with("//! "))
-        .map(|(path, _)| format!("{path}: say in the first line, with `//!`, what the file is"))
+        .map(|(path, _)| format!("{path}: start the file with a `//!` comment on its purpose"))
         .collect()
 }
 
-/// No file is longer than its bound, and no exception outlives its need.
+/// No file exceeds its maximum length, and [`LONG_FILES`] has no stale entry.
 fn files_are_short(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for (path, text) in sources(tree) {
@@ -66,21 +66,23 @@ fn files_are_short(tree: &Tree) -> Findings {
         } else {
             (before_tests(text).lines().count(), CODE_LINES_MAX)
         };
-        let is_excepted = LONG_FILES.iter().any(|(file, _)| *file == path);
-        if lines > lines_max && !is_excepted {
+        let is_exempt = LONG_FILES.iter().any(|(file, _)| *file == path);
+        if lines > lines_max && !is_exempt {
             findings.push(format!("{path}: has {lines} lines, {lines_max} allowed; split by idea"));
-        } else if lines <= lines_max && is_excepted {
-            findings.push(format!("{path}: is short enough; take it off LONG_FILES"));
+        } else if lines <= lines_max && is_exempt {
+            findings.push(format!("{path}: is short enough; remove it from LONG_FILES"));
         }
     }
-    let gone = LONG_FILES.iter().filter(|(path, reason)| !tree.contains(path) || reason.is_empty());
-    findings
-        .extend(gone.map(|(path, _)| format!("{path}: is gone or has no reason; see LONG_FILES")));
+    let stale =
+        LONG_FILES.iter().filter(|(path, reason)| !tree.contains(path) || reason.is_empty());
+    findings.extend(
+        stale.map(|(path, _)| format!("{path}: is missing or has no reason; see LONG_FILES")),
+    );
     findings
 }
 
-/// Lints are silenced by `expect` alone, and a test is skipped for a stated reason alone.
-fn nothing_is_silenced_without_a_reason(tree: &Tree) -> Findings {
+/// Only `expect` suppresses a lint, and every ignored test gives a reason.
+fn suppressions_have_reasons(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for (path, text) in sources(tree) {
         for (number, line) in (1..).zip(text.lines()) {
@@ -97,29 +99,30 @@ fn nothing_is_silenced_without_a_reason(tree: &Tree) -> Findings {
     findings
 }
 
-/// The decision and the codecs name nothing of the world outside.
-fn logic_names_no_outside_world(tree: &Tree) -> Findings {
+/// The limiter, the codecs and the cluster state machine do no I/O.
+fn core_does_no_io(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
-    let logic = sources(tree).filter(|(path, _)| LOGIC.iter().any(|root| path.starts_with(root)));
-    for (path, text) in logic.filter(|(path, _)| !is_test_file(path)) {
+    let core =
+        sources(tree).filter(|(path, _)| SANS_IO_CRATES.iter().any(|root| path.starts_with(root)));
+    for (path, text) in core.filter(|(path, _)| !is_test_file(path)) {
         for (number, line) in (1..).zip(before_tests(text).lines()) {
             let is_comment = line.trim_start().starts_with("//");
-            let word = OUTSIDE_WORLD.iter().find(|word| line.contains(**word));
+            let word = IO_ITEMS.iter().find(|word| line.contains(**word));
             if let Some(word) = word.filter(|_| !is_comment) {
-                findings.push(format!("{path}:{number}: `{word}` belongs into an outer crate"));
+                findings.push(format!("{path}:{number}: `{word}` belongs in an outer crate"));
             }
         }
     }
     findings
 }
 
-/// Files and functions are named by the terms of the field.
-fn names_say_something(tree: &Tree) -> Findings {
+/// No module has a vague name, and no function name starts with `get_`.
+fn names_are_specific(tree: &Tree) -> Findings {
     let mut findings = Findings::new();
     for (path, text) in sources(tree) {
-        let parts = path.strip_suffix(".rs").unwrap_or(path).split('/');
-        if let Some(part) = parts.into_iter().find(|part| EMPTY_NAMES.contains(part)) {
-            findings.push(format!("{path}: `{part}` says nothing; name the idea"));
+        let parts = path.strip_suffix(".rs").expect("a source path ends in `.rs`").split('/');
+        if let Some(part) = parts.into_iter().find(|part| VAGUE_NAMES.contains(part)) {
+            findings.push(format!("{path}: `{part}` is vague; name the contents"));
         }
         for (number, line) in (1..).zip(text.lines()) {
             let declaration = line.trim_start();
@@ -133,14 +136,14 @@ fn names_say_something(tree: &Tree) -> Findings {
 }
 
 #[test]
-fn every_file_opens_with_its_purpose() {
-    assert_holds(files_open_with_their_purpose);
+fn every_file_starts_with_a_module_doc() {
+    assert_holds(files_have_module_docs);
 }
 
 #[test]
-fn finds_a_file_without_a_purpose() {
+fn finds_a_file_without_a_module_doc() {
     assert_finds(
-        files_open_with_their_purpose,
+        files_have_module_docs,
         &[("a.rs", "//! The clock.\n"), ("b.rs", "use x;\n"), ("c.rs", ""), ("d.rs", "// A note.")],
         &["b.rs", "c.rs", "d.rs"],
     );
@@ -152,7 +155,7 @@ fn every_file_is_short() {
 }
 
 #[test]
-fn finds_a_file_that_is_too_long_and_counts_no_tests() {
+fn finds_a_long_file_without_counting_its_test_module() {
     let longest = "x\n".repeat(CODE_LINES_MAX);
     let too_long = format!("{longest}x\n");
     let with_tests = format!("{longest}#[cfg(test)]\nmod tests {{\n{longest}}}\n");
@@ -172,8 +175,8 @@ fn finds_a_file_that_is_too_long_and_counts_no_tests() {
 }
 
 #[test]
-fn every_silence_has_its_reason() {
-    assert_holds(nothing_is_silenced_without_a_reason);
+fn every_suppression_has_a_reason() {
+    assert_holds(suppressions_have_reasons);
 }
 
 #[test]
@@ -182,37 +185,37 @@ fn finds_an_allow_and_a_bare_ignore() {
     let good =
         "#[expect(dead_code, reason = \"x\")]\n#[ignore = \"an hour\"]\nfn allow(x: u8) {}\n";
     assert_finds(
-        nothing_is_silenced_without_a_reason,
+        suppressions_have_reasons,
         &[("bad.rs", bad), ("good.rs", good)],
         &["bad.rs:1", "bad.rs:2", "bad.rs:3"],
     );
 }
 
 #[test]
-fn the_logic_names_no_outside_world() {
-    assert_holds(logic_names_no_outside_world);
+fn the_core_crates_do_no_io() {
+    assert_holds(core_does_no_io);
 }
 
 #[test]
-fn finds_a_socket_in_the_logic() {
+fn finds_io_in_a_core_crate() {
     let bad = "use std::net::{IpAddr, UdpSocket};\n// a UdpSocket\nuse std::fs::File;\n\
                #[cfg(test)]\nmod tests {\n    use std::thread;\n}\n";
     assert_finds(
-        logic_names_no_outside_world,
+        core_does_no_io,
         &[("crates/rlnode/src/a.rs", bad), ("crates/wire/src/a.rs", bad)],
         &["crates/wire/src/a.rs:1", "crates/wire/src/a.rs:3"],
     );
 }
 
 #[test]
-fn every_name_says_something() {
-    assert_holds(names_say_something);
+fn every_name_is_specific() {
+    assert_holds(names_are_specific);
 }
 
 #[test]
-fn finds_a_name_that_says_nothing() {
+fn finds_vague_names() {
     assert_finds(
-        names_say_something,
+        names_are_specific,
         &[
             ("a/util.rs", "fn forget_it() {}\n"),
             ("b.rs", concat!("    pub(crate) fn ", "get_x() {}\n")),

@@ -1,43 +1,54 @@
-//! The tree that rules are held against: paths, and the text of the files that people write.
+//! An in-memory copy of the repository's files, which the rules inspect.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-/// Folders that hold nothing that people write: history, build products, inputs for fuzzing.
-const SKIPPED_FOLDERS: [&str; 5] = [".git", "target", "artifacts", "corpus", "coverage"];
+/// Folders with generated contents: git history, build output, fuzzing data and Python caches.
+const SKIPPED_FOLDERS: [&str; 8] = [
+    ".git",
+    "target",
+    "artifacts",
+    "corpus",
+    "coverage",
+    "__pycache__",
+    ".mypy_cache",
+    ".ruff_cache",
+];
 
-/// Deepest folder below the root that is read; a link that leads in a circle ends here.
+/// The maximum folder depth. It stops the traversal of a symlink cycle.
 const DEPTH_MAX: usize = 12;
 
-/// Every file of the repository, by its path from the root, written with `/`.
+/// The files of the repository, keyed by their `/`-separated path from the root.
 #[derive(Debug, Default)]
 pub(crate) struct Tree {
-    /// Text, empty where the file is not text.
+    /// The contents are empty if the file is binary or unreadable.
     files: BTreeMap<String, String>,
 }
 
 impl Tree {
-    /// The repository that this test was built from.
+    /// Reads the repository that this test was built from.
     pub(crate) fn read() -> Self {
         let mut tree = Self::default();
         tree.read_folder(Path::new(env!("CARGO_MANIFEST_DIR")), "", 0);
         tree
     }
 
-    /// A tree of made-up files.
+    /// Builds a tree from paths and contents.
     pub(crate) fn of(files: &[(&str, &str)]) -> Self {
         let owned = files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned()));
         Self { files: owned.collect() }
     }
 
     fn read_folder(&mut self, folder: &Path, prefix: &str, depth: usize) {
-        assert!(depth <= DEPTH_MAX, "`{}` lies too deep", folder.display());
+        assert!(depth <= DEPTH_MAX, "`{}` is nested too deeply", folder.display());
         for entry in fs::read_dir(folder).expect("a folder of the repository is readable") {
             let entry = entry.expect("an entry of the repository is readable");
             let name = entry.file_name().into_string().expect("a file name is UTF-8");
             let path = entry.path();
             if !path.is_dir() {
+                // A working tree may contain unreadable entries, such as the sockets of the
+                // examples.
                 let bytes = fs::read(&path).unwrap_or_default();
                 let text = String::from_utf8(bytes).unwrap_or_default();
                 self.files.insert(format!("{prefix}{name}"), text);
@@ -52,7 +63,7 @@ impl Tree {
         self.files.get(path).map(String::as_str)
     }
 
-    /// A file, or a folder with a file in it, has this path.
+    /// Whether `path` is a file or a non-empty folder.
     pub(crate) fn contains(&self, path: &str) -> bool {
         let folder = format!("{path}/");
         self.files.contains_key(path) || self.files.keys().any(|file| file.starts_with(&folder))
@@ -70,7 +81,7 @@ impl Tree {
 }
 
 #[test]
-fn reads_this_file_and_its_folder_and_no_build_product() {
+fn reads_sources_and_skips_build_output() {
     let tree = Tree::read();
     assert_eq!(tree.text("tests/house/tree.rs"), Some(include_str!("tree.rs")));
     assert!(tree.contains("tests/house"));
