@@ -1,6 +1,6 @@
-//! Writes the seeds of the frame's targets into `corpus/`: the byte vectors of the wire crate, and
-//! frames at their bounds. Run it from this folder after a change of the vectors:
-//! `cargo run --example seed_corpus`.
+//! Writes the seeds of the frame targets into `corpus/`: the test vectors of the wire crate, and
+//! frames at their bounds. After changing the vectors, run `cargo run --example seed_corpus` in
+//! `tests/fuzz`.
 
 use std::error::Error;
 use std::path::Path;
@@ -17,7 +17,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let path = entry?.path();
         let frame = vector(&fs::read_to_string(&path)?)?;
         let name =
-            path.file_stem().and_then(|name| name.to_str()).ok_or("a name that is no text")?;
+            path.file_stem().and_then(|name| name.to_str()).ok_or("a file name is not UTF-8")?;
         let target = if name.starts_with("request") { "request_frame" } else { "reply_frame" };
         seed(&corpus, target, name, &frame)?;
         stream.push((name.to_owned(), frame));
@@ -32,9 +32,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         let path = entry?.path();
         let frame = vector(&fs::read_to_string(&path)?)?;
         let name =
-            path.file_stem().and_then(|name| name.to_str()).ok_or("a name that is no text")?;
+            path.file_stem().and_then(|name| name.to_str()).ok_or("a file name is not UTF-8")?;
         seed(&corpus, "peer_frame", name, &frame)?;
-        // The target takes a type and a payload too.
+        // The target also accepts a frame type followed by a payload.
         let (header, payload) = frame.split_at(8);
         seed(&corpus, "peer_frame", &format!("{name}_payload"), &[&header[..1], payload].concat())?;
     }
@@ -58,7 +58,7 @@ fn seed(corpus: &Path, target: &str, name: &str, bytes: &[u8]) -> io::Result<()>
     fs::write(folder.join(name), bytes)
 }
 
-/// The bytes of a vector: hexadecimal, `#` begins a comment.
+/// Parses a test vector: hexadecimal bytes, where `#` starts a comment.
 fn vector(text: &str) -> Result<Vec<u8>, Box<dyn Error>> {
     let words =
         text.lines().flat_map(|line| line.split('#').next().unwrap_or("").split_whitespace());

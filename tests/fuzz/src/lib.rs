@@ -1,30 +1,29 @@
-//! What all fuzz targets share. A target is one file in `src/bin`: `#![no_main]`, and
-//! [`fuzz_target!`] with a closure that panics where the property does not hold.
+//! Support code for the fuzz targets. A target is one `#![no_main]` file in `src/bin` that calls
+//! [`fuzz_target!`] with a closure. The closure panics if an input violates the property.
 //!
-//! `scripts/fuzz.sh` finds, builds and runs the targets; their seeds lie in `corpus/TARGET`, those
-//! of the frame written by `examples/seed_corpus.rs`.
+//! `scripts/fuzz.sh` builds and runs the targets. Their seeds are in `corpus/TARGET`;
+//! `examples/seed_corpus.rs` generates those of the frame targets.
 
 pub use libfuzzer_sys::fuzz_target;
 
-/// The bytes of an input, handed out in pieces of the target's choosing. When they are used up,
-/// every number is 0, so that each input means something.
+/// A cursor over a fuzz input. It yields zeros once exhausted, so every input is a valid test case.
 #[derive(Debug)]
 pub struct Input<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Input<'a> {
-    /// An input that nothing was taken from.
+    /// Creates a cursor at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
-    /// Whether everything was taken.
+    /// Whether the input is exhausted.
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The next byte.
+    /// Takes the next byte, or returns 0 if the input is exhausted.
     pub fn byte(&mut self) -> u8 {
         match self.rest {
             [first, rest @ ..] => {
@@ -35,7 +34,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The next bytes, as many as a leading byte says but no more than there are.
+    /// Takes a length byte and then that many bytes, or fewer if the input ends first.
     pub fn short_bytes(&mut self) -> &'a [u8] {
         let len = usize::from(self.byte()).min(self.rest.len());
         let (taken, rest) = self.rest.split_at(len);
@@ -43,7 +42,7 @@ impl<'a> Input<'a> {
         taken
     }
 
-    /// Everything that is left.
+    /// Returns the remaining bytes.
     pub fn rest(self) -> &'a [u8] {
         self.rest
     }

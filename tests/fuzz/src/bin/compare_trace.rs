@@ -1,5 +1,5 @@
-//! Any bytes as a trace for `rlnode compare`: they are read to their end, and what comes out of them is in
-//! order and within the limiter's bounds.
+//! The trace reader of `rlnode compare` terminates on any input. It yields requests in time order
+//! and within the limiter's bounds.
 #![no_main]
 
 use lab::compare::trace::TraceReader;
@@ -9,7 +9,7 @@ use rlnode_fuzz::fuzz_target;
 fuzz_target!(|bytes: &[u8]| {
     let mut trace = TraceReader::new(bytes, None);
     let (mut calls, mut last_ns) = (0, 0);
-    // Compressed bytes alone are refused as a whole.
+    // The reader fails only on compressed input. It skips and counts unreadable lines.
     while let Ok(Some(call)) = trace.next_call() {
         assert!(call.unix_ns >= last_ns);
         assert!((1..=KEY_BYTES_MAX).contains(&call.key.len()));

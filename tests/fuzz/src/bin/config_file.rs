@@ -1,5 +1,5 @@
-//! A configuration file of any bytes is read or refused with messages that can be shown; one that is
-//! read can be explained and decides requests.
+//! The configuration parser rejects an input with a message, or returns a configuration that
+//! `explain` and the limiter can use.
 #![no_main]
 
 use std::path::Path;
@@ -19,7 +19,7 @@ fuzz_target!(|bytes: &[u8]| {
     };
     assert!(!config::explain(&config, None).expect("every limit is explained").is_empty());
     for rule in config.plan.rules() {
-        config::explain(&config, Some(rule.name())).expect("each rule by its name");
+        config::explain(&config, Some(rule.name())).expect("every rule is found by name");
     }
     let limiter = Limiter::new(
         config.plan,
@@ -33,7 +33,7 @@ fuzz_target!(|bytes: &[u8]| {
     for op in [Op::Check, Op::Debit, Op::Refund] {
         let request = Request::check(b"GET /users/7", b"alice").with_op(op);
         let request = request.with_attribute(b"ip", b"192.0.2.1").with_attribute(b"plan", b"pro");
-        let verdict = limiter.decide(1 << 60, &request).expect("within the bounds").verdict;
+        let verdict = limiter.decide(1 << 60, &request).expect("a valid request").verdict;
         assert!(verdict.remaining.unwrap_or(0) <= verdict.limit.unwrap_or(0));
     }
 });

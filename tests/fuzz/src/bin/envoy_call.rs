@@ -1,4 +1,4 @@
-//! A message of any bytes is no call of Envoy, or each of its descriptors is a request within the bounds.
+//! Every descriptor of a decodable Envoy request maps to a request within the limiter's bounds.
 #![no_main]
 
 use limiter::Request;
@@ -26,7 +26,7 @@ fuzz_target!(|bytes: &[u8]| {
             for (name, value) in &meant.attributes {
                 request = request.with_attribute(name, value);
             }
-            // A refusal could let the call pass.
+            // An invalid request would cause an error, and Envoy may admit the call on errors.
             assert_eq!(request.validate(), Ok(()));
         }
     }

@@ -1,4 +1,4 @@
-//! A body of `POST /v1/check` of any bytes is a question within its bounds, or refused in words.
+//! Any body of `POST /v1/check` yields checks with bounded lists, or an error message.
 #![no_main]
 
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX};
@@ -19,7 +19,7 @@ fuzz_target!(|bytes: &[u8]| {
     };
     for question in &questions {
         assert!(question.attributes.len() <= ATTRIBUTES_MAX && question.costs.len() <= COSTS_MAX);
-        // Bounds that the limiter judges may still be broken; judging them must not fail otherwise.
+        // The request may still exceed the limiter's bounds, but validation must not panic.
         let _ = question.to_request().validate();
     }
 });

@@ -1,4 +1,4 @@
-//! A query and headers of `GET /v1/auth` of any bytes are a question, or refused in words.
+//! Any query and headers of `GET /v1/auth` yield a check or an error message.
 #![no_main]
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};

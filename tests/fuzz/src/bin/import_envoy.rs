@@ -1,4 +1,4 @@
-//! A text of any bytes is refused in words, or becomes a file that a node takes.
+//! The Envoy importer rejects an input with a message, or produces a valid configuration.
 #![no_main]
 
 use std::path::Path;

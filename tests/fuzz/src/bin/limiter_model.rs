@@ -1,4 +1,4 @@
-//! The limiter answers any calls under any limits as the obvious model does, to the unit.
+//! The limiter agrees exactly with the reference model, for any token buckets and requests.
 #![no_main]
 
 #[path = "../../../../crates/limiter/tests/behaviour/model.rs"]
@@ -13,14 +13,14 @@ use rlnode_fuzz::{Input, fuzz_target};
 
 const SECOND: u64 = 1_000_000_000;
 const START: u64 = 86_400 * SECOND;
-/// Calls in one run: enough to fill, empty and refill every bucket there is.
+/// Enough calls to fill, drain and refill every bucket in one run.
 const CALLS_MAX: usize = 256;
 
 fuzz_target!(|bytes: &[u8]| {
     let mut input = Input::new(bytes);
     let limits: Vec<Limit> = (0..1 + input.byte() % 3).map(|at| limit(at, &mut input)).collect();
-    // One shard, because the model has one time for all; a small one, so that it is swept and rebuilt
-    // but never too full for the few keys there are.
+    // The store has one shard because the model has a single clock. The shard is small enough to be
+    // swept and rebuilt, but large enough for the few keys of a run.
     let store = StoreConfig {
         memory_bytes: 1 << 20,
         entries_max: Some(64),
@@ -37,7 +37,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         now = step(now, &mut input);
         let request = request(&mut input);
-        let verdict = real.decide(now, &request).expect("within the bounds").verdict;
+        let verdict = real.decide(now, &request).expect("a valid request").verdict;
         let retry = verdict.retry_after.to_ns();
         let answer = Answer {
             allowed: verdict.allowed,
@@ -82,7 +82,7 @@ fn limit(at: u8, input: &mut Input<'_>) -> Limit {
     limit
 }
 
-/// Time between two calls: mostly little, sometimes years, sometimes back.
+/// Returns the time of the next call. Most steps are small; some span years or go backwards.
 fn step(now: u64, input: &mut Input<'_>) -> u64 {
     let pick = input.byte();
     let by = u64::from(pick >> 2) + 1;

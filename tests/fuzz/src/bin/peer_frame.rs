@@ -1,7 +1,7 @@
-//! A peer's frame that can be read, written again, reads the same.
+//! Every decodable peer frame survives a round trip through the encoder.
 //!
-//! The input is tried as it is, and as the type of a frame with its payload behind it: a right
-//! length is hard to guess.
+//! The fuzzer rarely guesses a correct length field. The target therefore tries each input twice:
+//! as a whole frame, and as a frame type followed by a payload.
 #![no_main]
 
 use limiter::{Delta, Standing, Sum, When};
@@ -13,7 +13,8 @@ use wire::peer::{
     write_snapshot_request, write_terms, write_timed_standings, write_timed_sums,
 };
 
-/// When frames are written and read: in whole milliseconds, so that an age above it is one, too.
+/// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
+/// clamped to it survives the round trip.
 const NOW_NS: u64 = 1_000_000_000_000_000_000;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -35,13 +36,13 @@ fn check(bytes: &[u8]) {
     assert!(written.len() <= bytes.len());
     let again = match decode_peer(&written) {
         Ok(PeerDecoded::Frame(again)) => again,
-        other => panic!("what was written reads as {other:?}"),
+        other => panic!("the encoded frame decodes as {other:?}"),
     };
     assert_eq!(told(&frame), told(&again));
     assert_eq!(rewritten(&again), written);
 }
 
-/// The frame as this version writes it.
+/// Encodes the frame again.
 fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut written = Ok(());
@@ -89,12 +90,12 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }
-    written.expect("what was read is within its bounds");
+    written.expect("a decoded frame is within its bounds");
     out
 }
 
-/// Everything that the frame says but how many sections of a batch were skipped. What a batch says of
-/// one kind keeps its order, and the kinds are told one after the other.
+/// Renders a frame for comparison, without the count of skipped batch sections. The deltas of a
+/// batch keep their order only within each kind, so they are grouped by kind.
 fn told(frame: &PeerFrame<'_>) -> String {
     match frame {
         PeerFrame::Batch(batch) => {
@@ -110,7 +111,7 @@ fn told(frame: &PeerFrame<'_>) -> String {
         PeerFrame::Heal(heal) => {
             let sums: Vec<Sum> = heal.sums().collect();
             assert_eq!(sums.len(), heal.sums().len());
-            format!("heal {} {} {} {sums:?}", heal.seq, heal.upto, heal.last)
+            format!("resync {} {} {} {sums:?}", heal.seq, heal.upto, heal.last)
         }
         PeerFrame::TimedSums(timed) => {
             let sums: Vec<Sum> = timed.sums(NOW_NS).collect();

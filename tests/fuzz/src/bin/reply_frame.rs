@@ -1,4 +1,4 @@
-//! A reply frame that can be read, written again, reads the same but for details that are cut.
+//! Every decodable reply frame survives a round trip, except that its details may be truncated.
 #![no_main]
 
 use limiter::{Decision, Verdict, Wait};
@@ -14,7 +14,7 @@ fuzz_target!(|bytes: &[u8]| {
         Ok(ServerFrame::Error { id, code, .. }) => {
             let mut written = Vec::new();
             write_error(&mut written, id, code);
-            let again = decode_reply(&written).expect("what was written is sound");
+            let again = decode_reply(&written).expect("the encoded frame decodes");
             let ServerFrame::Error { id: id_again, code: code_again, .. } = again else {
                 panic!("an error became {again:?}")
             };
@@ -44,7 +44,7 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
     writer.finish();
     assert!(written.len() <= FRAME_BYTES_MAX);
     let Ok(ServerFrame::Reply(again)) = decode_reply(&written) else {
-        panic!("what was written is no reply")
+        panic!("the encoded frame does not decode as a reply")
     };
     assert_eq!((again.id, again.len()), (reply.id, reply.len()));
     for (answer, again) in answers.iter().zip(again.answers()) {
@@ -71,7 +71,8 @@ fn assert_same(answer: &DecodedAnswer<'_>, again: &DecodedAnswer<'_>) {
 
 type Decided<'a> = Result<(Decision<'a>, Option<u64>), Status>;
 
-/// The decision that the answer was made of; none if no node of this version could have made it.
+/// Reconstructs the decision behind an answer. Returns `None` if no node of this version could have
+/// sent the answer.
 fn decision_of<'a>(answer: &Result<DecodedAnswer<'a>, Status>) -> Option<Decided<'a>> {
     let answer = match answer {
         Ok(answer) => answer,

@@ -1,4 +1,4 @@
-//! A request frame that can be read, written again, reads the same.
+//! Every decodable request frame survives a round trip through the encoder.
 #![no_main]
 
 use limiter::Op;
@@ -17,7 +17,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut written = Vec::new();
     let mut writer = RequestWriter::new(&mut written, frame.id);
     for check in &checks {
-        writer.check(&check.request, check.max_wait_us).expect("what was read fits");
+        writer.check(&check.request, check.max_wait_us).expect("a decoded check fits");
     }
     writer.finish();
     if checks.is_empty() {
@@ -25,11 +25,11 @@ fuzz_target!(|bytes: &[u8]| {
         return;
     }
     assert!(written.len() <= bytes.len());
-    let again = RequestFrame::decode(&written).expect("what was written is sound");
+    let again = RequestFrame::decode(&written).expect("the encoded frame decodes");
     assert_eq!(again.id, frame.id);
     assert_eq!(again.len(), checks.len());
     for (check, again) in checks.iter().zip(again.checks()) {
-        assert_eq!(fields(check), fields(&again.expect("only sound checks were written")));
+        assert_eq!(fields(check), fields(&again.expect("only valid checks were written")));
     }
 });
 

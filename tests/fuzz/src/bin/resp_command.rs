@@ -1,5 +1,5 @@
-//! Bytes of any kind are a command of the Redis protocol, its beginning, or an error, and nothing else; what is read
-//! reads the same when it comes in two pieces, and when it is written again.
+//! The RESP parser classifies any input as a command, an incomplete command or an error. A command
+//! parses the same if it arrives in two pieces, and it survives a round trip.
 #![no_main]
 
 use rlnode_fuzz::fuzz_target;
@@ -12,15 +12,15 @@ fuzz_target!(|bytes: &[u8]| {
     assert!(length > 0 && length <= bytes.len() && length <= COMMAND_BYTES_MAX);
     assert!(arguments.len() <= ARGUMENTS_MAX);
     assert!(arguments.iter().all(|argument| argument.len() <= ARGUMENT_BYTES_MAX));
-    // A line of a binary protocol is no command.
+    // Bytes of a binary protocol must not parse as an inline command.
     let is_text = |name: &&[u8]| !name.iter().any(u8::is_ascii_control);
     assert!(bytes[0] == b'*' || arguments.first().is_none_or(is_text));
-    // What follows does not matter, and what has not come whole is waited for.
+    // The parser ignores trailing bytes and waits for the rest of an incomplete command.
     assert_eq!(parse(&bytes[..length]), Ok(Parsed::Command(arguments.clone(), length)));
     for end in [1, length / 2, length - 1] {
         let is_whole =
             matches!(parse(&bytes[..end.min(length - 1)]), Ok(Parsed::Command(..)) | Err(_));
-        assert!(!is_whole, "read whole from {end} of {length} bytes");
+        assert!(!is_whole, "the parser finished after only {end} of {length} bytes");
     }
     let mut written = Vec::new();
     let mut writer = RespWriter::new(&mut written, RespVersion::V2);
@@ -30,7 +30,7 @@ fuzz_target!(|bytes: &[u8]| {
         Ok(Parsed::Command(again, whole)) => {
             assert_eq!((again.as_slice(), whole), (arguments.as_slice(), written.len()));
         }
-        // Words of a line take more bytes as an array.
+        // An inline command grows when encoded as an array, and may then exceed the size limit.
         other => assert!(bytes[0] != b'*', "{other:?}"),
     }
 });

@@ -1,4 +1,4 @@
-//! However a stream is cut into reads, the same frames are found in it, and the same end.
+//! A stream yields the same frames and the same final state, however it is split into reads.
 #![no_main]
 
 use rlnode_fuzz::{Input, fuzz_target};
@@ -13,7 +13,7 @@ fuzz_target!(|bytes: &[u8]| {
     whole.read(stream);
     let mut pieces = Stream::default();
     let mut rest = stream;
-    // A length of 0 is a read of 256 bytes; without lengths it is one byte at a time.
+    // A length of 0 means 256 bytes. Without lengths, each read takes one byte.
     let mut read_lens = read_lens.iter().map(|len| usize::from(len.wrapping_sub(1)) + 1).cycle();
     while !rest.is_empty() {
         let len = read_lens.next().unwrap_or(1).min(rest.len());
@@ -24,7 +24,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(pieces, whole);
 });
 
-/// The reading end of a stream, as a door has it.
+/// Reassembles frames as a stream listener does.
 #[derive(Debug, Default, PartialEq)]
 struct Stream {
     frames: Vec<Vec<u8>>,
@@ -48,7 +48,7 @@ impl Stream {
                 Err(fault) => {
                     assert!(fault.closes_stream());
                     self.fault = Some(fault);
-                    // What had come with the fault depends on the reads.
+                    // The bytes buffered at the time of the error depend on the read sizes.
                     self.buffer.clear();
                     return;
                 }
