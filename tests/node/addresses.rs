@@ -1,10 +1,10 @@
-//! The attribute `ip` as proxies write it: one caller is one bucket, in the lists too.
+//! Normalisation of the `ip` attribute, for buckets and for the allow and ban lists.
 
 use crate::support::{Config, Node, Place, Surface, check, run};
 
 const BY_ADDRESS: &str = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"1/h\"\n";
 
-/// Spellings of some addresses: as gateways, Node.js, Java and the header `Forwarded` write them.
+/// Each row spells one address as gateways, Node.js, Java or the `Forwarded` header do.
 const SPELLINGS: [&[&str]; 7] = [
     &["192.0.2.7", "192.0.2.7:1234", "192.0.2.7:1235", "10.9.8.7, 192.0.2.7", "\"192.0.2.7:80\""],
     &["[2001:db8::1]:443", "[2001:db8::1]:444", "[2001:db8::1]", "2001:db8::1"],
@@ -35,7 +35,7 @@ fn an_address_is_one_bucket_however_it_is_written() {
     }
 }
 
-/// Gateways forward the address in a header, with the port that the client came from.
+/// Gateways forward the address in a header, including the client's source port.
 #[test]
 fn a_gateway_may_forward_an_address_with_its_port() {
     let node = Node::start(&Config::new(BY_ADDRESS));
@@ -61,7 +61,7 @@ fn lists_and_bans_know_an_address_however_it_is_written() {
     let ban = |ip: &str| run(&["key", "ban", "--ip", ip, "--addr", &address]);
     assert_eq!(ban("192.0.2.0/24").code, Some(0));
     assert_eq!(["192.0.2.7:1", "10.0.0.7, 192.0.2.7"].map(reason), ["banned"; 2]);
-    // One who copies an address out of a log is told what to write.
+    // An operator who pastes an address from a log gets a hint.
     let refused = ban("[2001:db8::1]:443");
     assert!(
         refused.code != Some(0) && refused.stderr.contains("write `2001:db8::1`"),

@@ -1,5 +1,5 @@
-//! Every algorithm at every door: one random sequence of questions, asked by turns at all of them, and
-//! each answer compared with that of a limiter in this process that was asked the same.
+//! Runs every algorithm through every listener, and compares the answers with those of an
+//! in-process reference limiter.
 
 use std::time::Duration;
 
@@ -16,42 +16,43 @@ use crate::support::http::percent_encoded;
 use crate::support::{Caller, Config, HttpConnection, Node, Noise, Surface, check, pause};
 
 const NS_PER_MS: u64 = 1_000_000;
-/// Units of each limit, in thirty days: so long that no unit comes back, and no window ends, while a
-/// test runs, but for one run in a million.
+/// The units per [`PERIOD`]. The period is so long that nothing refills during a test, and a window
+/// ends in only one run in a million.
 const LIMIT: u64 = 20;
 const PERIOD: &str = "30d";
 const PERIOD_NS: u64 = 30 * 86_400 * 1_000 * NS_PER_MS;
 const KEYS: [&str; 3] = ["alice", "bob", "carol"];
-/// What rounding, and a wall clock that is told once a second, may make of a time.
+/// The tolerance for rounding, and for a wall clock that the node samples once a second.
 const ROUNDING_MS: u64 = 5;
 
-/// What a door told.
+/// A decision as one API reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Told {
     allowed: bool,
     limit: Option<u64>,
     remaining: Option<u64>,
-    /// Which limit decided and why; the gateway's door tells it of denials alone, and no reason.
+    /// `/v1/auth` reports the limit's name only in denials, and never the reason.
     limit_name: Option<String>,
     reason: Option<String>,
     times: Times,
 }
 
-/// Times in milliseconds; none inside for never.
+/// The durations of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Times {
+    // Milliseconds. `None` means never.
     Exact {
         retry_after: Option<u64>,
         reset_after: Option<u64>,
         delay: Option<u64>,
     },
-    /// `Retry-After`, in seconds; none also where the call was allowed.
+    /// `Retry-After`, in seconds. `None` means allowed, or denied for ever.
     Headers {
         retry_after_s: Option<u64>,
     },
 }
 
-/// A place to ask.
+/// A way to send a check.
 enum Door {
     Surface(Surface, Caller),
     Auth(HttpConnection),
@@ -82,7 +83,7 @@ impl Door {
         }
     }
 
-    /// The gateway's door takes checks alone.
+    /// `/v1/auth` supports only checks.
     fn takes(&self, op: Op) -> bool {
         !matches!(self, Self::Auth(_)) || op == Op::Check
     }
@@ -158,7 +159,7 @@ fn rounded_up_ms(ns: u128) -> u64 {
     u64::try_from(ns.div_ceil(u128::from(NS_PER_MS))).expect("a time of this century")
 }
 
-/// A limiter in this process with the limits of the node, told this time of both clocks.
+/// An in-process limiter with the node's limits, synchronised to these clock readings.
 fn twin((now_ns, unix_ns): (u64, u64)) -> Limiter {
     let limits = Algorithm::ALL.map(|it| {
         let mut limit = Limit::new(it.name(), it.quota(LIMIT, PERIOD_NS));
@@ -178,7 +179,7 @@ fn decide<'l>(limiter: &'l Limiter, now_ns: u64, request: &Request<'_>) -> Verdi
     limiter.decide(now_ns, request).expect("a request within the bounds").verdict
 }
 
-/// A random question: mostly checks, some of more than there is, some of nothing.
+/// Draws an operation, usually a check, and a cost, which may be 0 or exceed the limit.
 fn question(noise: &mut Noise) -> (Op, u64) {
     let op = match noise.below(20) {
         0..=13 => Op::Check,
@@ -195,7 +196,7 @@ fn question(noise: &mut Noise) -> (Op, u64) {
     (op, cost)
 }
 
-/// Expects that a door told what `verdict` says, times within `slack_ms`.
+/// Asserts that `actual` matches `verdict`, with durations within `slack_ms`.
 #[track_caller]
 fn assert_same(told: &Told, verdict: &Verdict<'_>, slack_ms: u64, what: &str) {
     let known = (told.allowed, told.limit, told.remaining);
@@ -231,8 +232,8 @@ fn assert_same(told: &Told, verdict: &Verdict<'_>, slack_ms: u64, what: &str) {
     }
 }
 
-/// P7, P2, P4: the same sequence has the same answers at every door and in the library, `remaining`
-/// is within 0 and the limit, and what was denied or only asked changes no later answer.
+/// P7, P2, P4: all listeners and the library give the same answers, `remaining` never exceeds the
+/// limit, and neither denials nor peeks affect later answers.
 #[test]
 fn a_random_sequence_has_the_same_answers_at_every_door() {
     const QUESTIONS: usize = 1_500;
@@ -240,6 +241,7 @@ fn a_random_sequence_has_the_same_answers_at_every_door() {
         let node = Node::start(&Config::new(&Algorithm::limit_of_each(LIMIT, PERIOD)));
         let mut doors = Door::all(&node);
         let clocks = (boot_ns(), unix_ns());
+        // The second limiter sees only the requests that should change state.
         let (same, spared) = (twin(clocks), twin(clocks));
         let mut noise = Noise::seeded(seed);
         let mut slack_ms = ROUNDING_MS;
@@ -279,7 +281,7 @@ fn a_random_sequence_has_the_same_answers_at_every_door() {
     }
 }
 
-/// Every door tells the same of every key in the end.
+/// Asserts that every API reports the same final state for every key.
 #[track_caller]
 fn assert_eq_everywhere(doors: &mut [Door], same: &Limiter, slack_ms: u64) {
     for algorithm in Algorithm::ALL {
@@ -298,8 +300,8 @@ fn assert_eq_everywhere(doors: &mut [Door], same: &Limiter, slack_ms: u64) {
     }
 }
 
-/// P3, as far as a real clock shows it: whoever waits as told passes, by every algorithm. That a
-/// nanosecond less fails is shown on virtual time.
+/// P3, as far as a real clock can show it. Tests on virtual time show that waiting a nanosecond
+/// less fails.
 #[test]
 fn waiting_as_told_passes_by_every_algorithm() {
     let node = Node::start(&Config::new(&Algorithm::limit_of_each(3, "150ms")));
@@ -328,8 +330,7 @@ fn waiting_as_told_passes_by_every_algorithm() {
     });
 }
 
-/// A burst of a hundred at fifty a second leaves the queue twenty milliseconds apart, as every door
-/// tells it; the next one waits outside.
+/// At 50/s, a burst of 100 gets slots 20 ms apart, and the next call is denied.
 #[test]
 fn a_queue_tells_every_door_when_each_call_may_leave() {
     let limit = "[[limit]]\nname = \"queue\"\nalgorithm = \"leaky-bucket\"\nqueue = true\n\

@@ -1,4 +1,4 @@
-//! What a fleet let through, recorded by its nodes and judged by `rlnode audit`.
+//! Audit files, and their analysis by `rlnode audit`.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,7 @@ use crate::support::{Config, Ended, Fleet, Node, Surface, check, pause, run_in, 
 /// A hundred an hour for each key, every key recorded.
 const RECORDED: &str = "[audit]\nsample = \"1/1\"\n\n\
                         [[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n";
-/// The record calls a cluster whole a second after it said so itself.
+/// The audit treats a cluster as connected only a second after the nodes report it.
 const SETTLED: Duration = Duration::from_millis(2_500);
 
 fn audit(fleet: &Fleet, arguments: &[&str]) -> Ended {
@@ -28,7 +28,7 @@ fn report(fleet: &Fleet, code: i32) -> Value {
     serde_json::from_str(&ended.stdout).expect("a JSON object")
 }
 
-/// Spends at all nodes at once, one key after the other, and gives what passed of each.
+/// Loads all nodes concurrently, key by key, and returns the admitted units per key.
 fn load(nodes: &[Node], keys: &[&str]) -> Vec<u64> {
     let passed = |key: &&str| {
         let counts: Vec<_> = std::thread::scope(|scope| {
@@ -46,8 +46,7 @@ fn load(nodes: &[Node], keys: &[&str]) -> Vec<u64> {
     keys.iter().map(passed).collect()
 }
 
-/// Three nodes spend three keys at once; what they recorded is what their callers saw, to the unit, and
-/// the worst window of each key is all of it.
+/// The recorded usage is exact, and the worst window of each key contains all of it.
 #[test]
 fn a_fleet_that_stopped_has_recorded_what_its_callers_saw() {
     let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
@@ -77,14 +76,14 @@ fn a_fleet_that_stopped_has_recorded_what_its_callers_saw() {
     windows.sort_by_key(|window| window["units"].as_u64());
     passed.sort_unstable();
     for (window, passed) in windows.iter().zip(&passed) {
-        // The refill of some seconds is less than a unit: no shorter window is worse.
+        // A few seconds refill less than one unit, so no shorter window is worse.
         assert_eq!(window["units"], *passed, "{window}");
         assert_eq!(window["nodes"], serde_json::json!(["a", "b", "c"]));
         let below = window["excess_milliunits"].as_i64().expect("a number");
         let whole = (i64::try_from(*passed).expect("a hundred") - 100) * 1_000;
         assert!((whole - 999..=whole).contains(&below), "{window}");
     }
-    // All processes of one machine have one clock.
+    // All processes on one machine share a clock.
     assert_eq!(cluster["clock_error_us"], 0);
     let words = audit(&fleet, &[]).stdout;
     assert!(words.ends_with("no limit is above its ceiling\n"), "{words}");
@@ -93,8 +92,7 @@ fn a_fleet_that_stopped_has_recorded_what_its_callers_saw() {
     assert!(shown.stderr.contains("`per-key`"), "{shown:?}");
 }
 
-/// What a killed node had not written is all that is missing, and the report says that it did not stop
-/// in order.
+/// The report also flags the unclean shutdown.
 #[test]
 fn a_killed_node_loses_what_it_had_not_written_and_the_report_says_so() {
     let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
@@ -125,8 +123,8 @@ fn a_killed_node_loses_what_it_had_not_written_and_the_report_says_so() {
     assert!(words.contains("did not shut down cleanly"), "{words}");
 }
 
-/// A node that was killed and started again has two records. Where the first is not brought, others tell
-/// that there was one: the name alone would not.
+/// A restarted node has one file per incarnation. If the first file is missing, the node's name
+/// still appears in the audit, so only its peers' records can reveal the gap.
 #[test]
 fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another() {
     let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
@@ -169,7 +167,8 @@ fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another()
     assert!(words.ends_with(&end), "{words}");
 }
 
-/// The files are the user's alone, hold no key, and a cut one is read up to there.
+/// Only the owner can read the files, and they contain no keys. A truncated file is read up to the
+/// damage.
 #[test]
 fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
     let fleet = Fleet::new(&["a"], RECORDED);
@@ -201,7 +200,8 @@ fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
     assert!(ended.stderr.contains("not an rlnode audit file"), "{ended:?}");
 }
 
-/// A limit that is no bucket is named with what it let through, and the last sentence does not speak for it.
+/// The audit judges only buckets. It lists the usage of other limits, and excludes them from its
+/// verdict.
 #[test]
 fn a_limit_that_is_not_judged_is_said_to_be_so() {
     let node = Node::start(&Config::new(

@@ -1,4 +1,4 @@
-//! `rlnode cert`: what an operator runs once for a cluster, and what it must never do.
+//! `rlnode cert`: creating an authority and issuing node certificates.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -19,7 +19,7 @@ fn mode_of(folder: &Path, file: &str) -> u32 {
     metadata.unwrap_or_else(|error| panic!("{file}: {error}")).permissions().mode() & 0o777
 }
 
-/// The lines of the secret in a file of a key.
+/// Extracts the base64 cluster secret from a key file.
 fn secret_of(folder: &Path, file: &str) -> String {
     let text = text_of(folder, file);
     let after = text.split_once("-----BEGIN RLNODE SECRET-----\n").expect("a secret").1;
@@ -40,7 +40,7 @@ fn refused(folder: &Path, arguments: &[&str]) -> String {
     stderr
 }
 
-/// Two commands make everything that three nodes need, in the current folder.
+/// `init` and `issue` create all files for three nodes in the current directory.
 #[test]
 fn two_commands_make_the_files_of_a_cluster() {
     let folder = folder();
@@ -66,7 +66,7 @@ fn two_commands_make_the_files_of_a_cluster() {
     assert_ne!(secret_of(another.path(), "ca.key"), secret, "two clusters have two secrets");
 }
 
-/// A folder of one's own, made with nobody else let in, and one certificate for a whole fleet.
+/// `--dir` creates a private directory, and `--node '*'` issues one certificate for all nodes.
 #[test]
 fn a_fleet_may_share_a_certificate() {
     let folder = folder();
@@ -79,7 +79,6 @@ fn a_fleet_may_share_a_certificate() {
     assert_eq!(mode_of(Path::new(dir), "fleet.key"), 0o600);
 }
 
-/// A file that is there is never replaced, unless that is asked for.
 #[test]
 fn nothing_is_replaced_unasked() {
     let folder = folder();
@@ -90,7 +89,7 @@ fn nothing_is_replaced_unasked() {
 
     let said = refused(folder, &["cert", "init"]);
     assert!(said.contains("`ca.pem` is there already; move it away, or give --force"), "{said}");
-    // One name that is taken leaves the others unmade too.
+    // If one node's file exists, the command writes no files for the other nodes either.
     let said = refused(folder, &["cert", "issue", "--node", "z", "--node", "a"]);
     assert!(said.contains("`a.pem` is there already"), "{said}");
     assert!(!folder.join("z.pem").exists() && !folder.join("z.key").exists());
@@ -106,7 +105,6 @@ fn nothing_is_replaced_unasked() {
     assert_eq!(fs::read_dir(folder).expect("a folder").count(), 4, "nothing is left beside");
 }
 
-/// What cannot be done says what to do instead.
 #[test]
 fn faults_are_told_with_what_to_do() {
     let folder = folder();

@@ -1,4 +1,4 @@
-//! Several nodes as one: what is spent at one is spent at all, also across starts, stops and blips.
+//! Replication of usage across a cluster, through starts, stops, crashes and pauses.
 
 use std::fs;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use crate::support::fleet::{
 use crate::support::time::PATIENCE;
 use crate::support::{Fleet, Node, Place, Stopwatch, Surface, check, pause, run, run_in};
 
-/// The five commands of the manual: certificates, and three nodes from the file that is shipped.
+/// Follows the tutorial: creates certificates, and starts three nodes from the example file.
 #[test]
 fn three_nodes_from_the_shipped_file_hold_one_limit() {
     let folder = Arc::new(tempfile::tempdir().expect("a folder for temporary files"));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/three-nodes.toml");
     let mut text = fs::read_to_string(path).expect("the shipped file");
-    // The same file at addresses that are free here.
+    // Move the example to addresses that no other test uses.
     let host = std::process::id() % 250 + 1;
     for (port, own) in [("7412", "1"), ("7422", "2"), ("7432", "3")] {
         let shipped = format!("127.0.0.1:{port}");
@@ -58,14 +58,14 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
         assert!(status.stdout.contains("cluster laptop: reaches 3 of 3 members"), "{status:?}");
         assert!(status.stdout.contains("member a: counted, heard "), "{}", status.stdout);
     }
-    // What is left can be spent, and not more.
+    // Exactly the remaining units can be spent.
     assert_eq!(drain(&[&b, &c, &a], "alice"), 60);
     for node in [&a, &b, &c] {
         await_left(node, "alice", 0);
     }
 }
 
-/// Two nodes have other numbers, as while a file is changed node by node: one of them has a tenth.
+/// One node starts with a tenth of the limit, as during a rolling configuration change.
 #[test]
 fn a_limit_that_is_raised_node_by_node_keeps_what_was_used() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -90,7 +90,7 @@ fn a_limit_that_is_raised_node_by_node_keeps_what_was_used() {
     assert_eq!(drain(&[b, a], "alice"), 40);
 }
 
-/// A node that was killed takes the counts from the others, and what it let through is not forgotten.
+/// The snapshot includes the units that the node itself admitted before the crash.
 #[test]
 fn a_node_that_crashed_comes_back_with_the_counts() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
@@ -98,7 +98,7 @@ fn a_node_that_crashed_comes_back_with_the_counts() {
     assert_eq!(spend(&nodes[0], "alice", 25) + spend(&nodes[2], "alice", 15), 40);
     await_left(&nodes[1], "alice", 60);
     nodes.pop().expect("c").crash();
-    // Two thirds of the limit are left to two of three, less what was spent.
+    // Two of three members get two thirds of the remaining units.
     await_cluster(&nodes[0], "has lost `c`", |cluster| cluster["reached"] == 2);
     assert_eq!(spend(&nodes[0], "alice", 5), 5);
     let c = fleet.spawn("c").await_ready();
@@ -109,8 +109,7 @@ fn a_node_that_crashed_comes_back_with_the_counts() {
     assert_eq!(drain(&[&c, &nodes[0], &nodes[1]], "alice"), 55);
 }
 
-/// A process that stood still for two seconds knows within one what happened meanwhile, and so do
-/// the others: nothing is counted twice, nothing comes back.
+/// After a pause of two seconds, the resync neither duplicates nor loses usage.
 #[test]
 fn a_node_that_stood_still_catches_up_within_a_second() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
@@ -132,8 +131,8 @@ fn a_node_that_stood_still_catches_up_within_a_second() {
     assert_eq!(drain(&[&nodes[1], &nodes[2], &nodes[0]], "alice"), 50);
 }
 
-/// A stop tells the last of what was let through, leaves, and takes less than five seconds; the others
-/// have the whole limit at once.
+/// A stopping node replicates its last usage and leaves within five seconds. The remaining members
+/// get the whole limit at once.
 #[test]
 fn a_node_that_stops_leaves_at_once_and_loses_nothing() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
@@ -142,7 +141,7 @@ fn a_node_that_stops_leaves_at_once_and_loses_nothing() {
     let mut caller = c.caller(Surface::Stream);
     c.signal(rustix::process::Signal::TERM);
     let stopwatch = Stopwatch::start();
-    // It is answered to the end.
+    // The node still answers while it shuts down.
     let passed: usize = (0..40).map(|_| ask_at_once(&mut caller, "alice", 1)).sum();
     assert_eq!(passed, 40);
     let status = c.wait(PATIENCE);
@@ -156,7 +155,7 @@ fn a_node_that_stops_leaves_at_once_and_loses_nothing() {
     }
 }
 
-/// Every node is restarted, one after the other, and of ten units six are left all the time.
+/// Six of ten units remain after every node has restarted in turn.
 #[test]
 fn a_rolling_restart_forgets_nothing() {
     let fleet = Fleet::new(&["a", "b", "c"], "[[limit]]\nname = \"per-key\"\nrate = \"10/h\"\n");
@@ -176,9 +175,9 @@ fn a_rolling_restart_forgets_nothing() {
     assert_eq!(drain(&nodes.iter().collect::<Vec<_>>(), "alice"), 6);
 }
 
-/// Nearly the whole burst of an idle key can be spent at one node: what is more than its share is held
-/// until the peers know, and a frame is answered when its last check is decided. The last units wait
-/// for the members whose turn it is.
+/// One node can admit nearly the whole burst of an idle key. It defers the checks above its share
+/// until the peers acknowledge, and replies once it has decided the whole frame. The last units may
+/// be assigned to other members.
 #[test]
 fn a_burst_at_one_node_is_held_for_its_peers_and_passes() {
     let limit = "[[limit]]\nname = \"per-key\"\nrate = \"20/h\"\n";
@@ -199,7 +198,7 @@ fn a_burst_at_one_node_is_held_for_its_peers_and_passes() {
     let passed = decisions.iter().filter(|it| it["allowed"] == true).count();
     assert!((16..=20).contains(&passed), "{answer}");
     assert!(nodes[0].metrics().sum("rlnode_cluster_held_total", &[]) > 0);
-    // Who does not wait is told that units are left, and when to ask again.
+    // A client that cannot wait gets the reason `share`: units remain, so it can retry.
     let denied =
         http.request("POST", "/v1/check", &[], br#"{"key":"n","cost":20,"max_wait_ms":0}"#);
     assert_eq!(denied.json()["reason"], "share", "{denied:?}");

@@ -1,5 +1,4 @@
-//! Every algorithm on several real nodes: counted once, known everywhere, divided in a cut, and not
-//! forgotten by restarts.
+//! Replication, partitions and restarts with every algorithm.
 
 use std::time::Duration;
 
@@ -14,15 +13,14 @@ use crate::support::{Fleet, Node, Surface, check, pause};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const CLUSTER: &str = "name = \"test\"";
-/// So long that nothing comes back, and no window ends, while a test runs.
+/// A period so long that nothing refills, and no window ends, during a test.
 const LONG: &str = "30d";
-/// Twice that.
+/// Twice [`LONG`].
 const LONGEST_MS: u64 = 2 * 30 * 86_400_000;
-/// Some exchanges in which nothing is spent.
+/// Long enough for several idle sync rounds.
 const QUIET: Duration = Duration::from_secs(2);
 
-/// Spends a unit by every algorithm on this node, so many times, some milliseconds apart: over several
-/// exchanges.
+/// Spends `units` with every algorithm, spread over several sync rounds.
 #[track_caller]
 fn spend_by_each(node: &Node, units: usize) {
     for _ in 0..units {
@@ -50,9 +48,8 @@ fn assert_left_by_each(nodes: &[Node], units: u64) {
     }
 }
 
-/// PE-01: thirty calls at one node are thirty on all, and stay thirty, by every algorithm; also when a
-/// fifth of what the nodes say to each other is doubled, a fifth comes in another order, and they lose
-/// each other in the middle of it.
+/// PE-01: every node counts each call exactly once, even with a partition and with links that
+/// duplicate and reorder a fifth of all packets.
 #[test]
 fn what_was_spent_is_counted_once_on_every_node() {
     let limits = Algorithm::key_of_each(100, LONG);
@@ -88,14 +85,13 @@ fn what_was_spent_is_counted_once_on_every_node() {
     assert_left_by_each(&nodes, 55);
 }
 
-/// PE-02: what one of two nodes has let through the other denies, by every algorithm, and both tell how
-/// long it still lasts, ever less.
+/// PE-02: once one node has admitted the only unit, both deny, and the reported wait decreases.
 #[test]
 fn a_node_that_saw_nothing_denies_like_the_one_that_saw_it() {
     let fleet = Fleet::new(&["a", "b"], &Algorithm::key_of_each(1, LONG));
     let nodes = fleet.start();
     for algorithm in Algorithm::ALL {
-        // One unit of one: it passes at the member whose turn it is, and the other knows.
+        // Only the member whose turn it is can admit the single unit.
         let at = usize::from(spend(&nodes[0], algorithm.name(), 1) == 0);
         assert!(at == 0 || spend(&nodes[1], algorithm.name(), 1) == 1, "{algorithm:?}");
     }
@@ -107,15 +103,16 @@ fn a_node_that_saw_nothing_denies_like_the_one_that_saw_it() {
             let answer = callers[call % 2].decide(&check("GET /", algorithm.name()));
             assert!(!answer.allowed, "{algorithm:?}, call {call}: {answer:?}");
             let wait_ms = answer.retry_after_ms.expect("a wait helps");
-            // Nodes count what they heard by their own clocks; a sliding window may wait for two.
+            // Each node times replicated usage by its own clock. A sliding window may need two
+            // periods.
             assert!(wait_ms <= LONGEST_MS && wait_ms <= last_ms.saturating_add(250), "{answer:?}");
             last_ms = wait_ms;
         }
     }
 }
 
-/// PE-07: in a cut that lasts over the end of a window, each side has its part of the whole next window,
-/// and the parts sum to the limit.
+/// PE-07: if a partition outlasts a window, each group gets its quota of the whole next window, and
+/// the quotas sum to the limit.
 #[test]
 fn both_sides_of_a_cut_have_their_part_of_the_next_window() {
     const WINDOW_MS: u64 = 4_000;
@@ -127,14 +124,14 @@ fn both_sides_of_a_cut_have_their_part_of_the_next_window() {
     await_apart(&nodes, 2);
     let freshness = |node: &Node| node.caller(Surface::Http).decide(&check("GET /", "x")).freshness;
     assert_eq!([0, 1, 2].map(|node| freshness(&nodes[node])), ["split"; 3]);
-    // Just after the beginning of a window that nobody has used.
+    // Wait until just after the start of a fresh window.
     pause(Duration::from_millis(WINDOW_MS - unix_ms() % WINDOW_MS + 50));
     let began = unix_ms() / WINDOW_MS;
     let (rest, apart) = (drain(&[&nodes[0], &nodes[1]], "alice"), drain(&[&nodes[2]], "alice"));
     if unix_ms() / WINDOW_MS == began {
         assert_eq!((rest, apart), (60, 30));
     } else {
-        // The machine took longer than a window: no more than two of them.
+        // The machine was so slow that the test spanned two windows.
         assert!(rest + apart <= 180, "{rest} and {apart}");
     }
     relay.rejoin(2);
@@ -142,8 +139,7 @@ fn both_sides_of_a_cut_have_their_part_of_the_next_window() {
     assert_eq!([0, 1, 2].map(|node| freshness(&nodes[node])), ["synced"; 3]);
 }
 
-/// RS-01: each of three nodes is restarted, one after the other, and nothing of what was spent by any
-/// algorithm is forgotten.
+/// RS-01: restarting three nodes in turn loses no usage.
 #[test]
 fn a_rolling_restart_forgets_nothing_by_any_algorithm() {
     let fleet = Fleet::new(&NAMES, &Algorithm::key_of_each(10, LONG));
@@ -161,7 +157,7 @@ fn a_rolling_restart_forgets_nothing_by_any_algorithm() {
     }
 }
 
-/// RS-04: a node that joins knows what was spent by every algorithm from the moment that it is ready.
+/// RS-04: a node loads the usage of every algorithm before it becomes ready.
 #[test]
 fn a_node_denies_what_is_spent_from_its_first_answer() {
     let limits = Algorithm::key_of_each(10, LONG);

@@ -1,4 +1,4 @@
-//! A cluster of which something is missing: what the rest does by itself, and what a person does.
+//! Clusters with missing or differently configured members: automatic and manual recovery.
 
 use std::time::Duration;
 
@@ -7,18 +7,18 @@ use crate::support::fleet::{
 };
 use crate::support::{Fleet, Refusal, Surface, check, pause, process, run};
 
-/// Members say every tenth of a second that they live.
+/// Long enough for several heartbeats, which members send every 100 ms.
 const HEARD: Duration = Duration::from_millis(400);
 
-/// Of a pair whose first by name is gone, the other stays on its half, says so, and has the whole limit
-/// when somebody says that the first will not come back.
+/// If the first node by name dies, the second reports that it is isolated, and keeps half the limit
+/// until an operator removes the first.
 #[test]
 fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
     assert_eq!(spend(&nodes[0], "alice", 40), 40);
     await_left(&nodes[1], "alice", 60);
-    // What came last before a cut counts as the other side's until it was heard of once more.
+    // The last usage before a partition counts as the other side's, unless a heartbeat follows it.
     pause(HEARD);
     nodes.remove(0).crash();
     let b = &nodes[0];
@@ -34,7 +34,7 @@ fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
     assert!(status.stdout.contains("`rlnode node forget a`"), "{}", status.stdout);
     assert_eq!(b.metrics().sum("rlnode_cluster_isolated", &[]), 1);
 
-    // Not over TCP, not this node, not somebody who is unknown.
+    // The command is refused over TCP, for the node itself, and for an unknown name.
     let http = b.http().to_string();
     let refused = run(&["node", "forget", "a", "--addr", &http]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
@@ -49,13 +49,13 @@ fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
     assert_eq!((forgot.code, forgot.stdout.as_str()), (Some(0), "forgot `a`: 1 members\n"));
     assert_eq!(left(b, "alice"), 60);
     assert_eq!(b.cluster()["isolated"], false);
-    // Who comes back is a member again, with the counts.
+    // A forgotten node can rejoin, and loads the usage.
     let a = fleet.spawn("a").await_ready();
     await_reached(&a, 2);
     await_left(&a, "alice", 60);
 }
 
-/// Who may use the sockets may not therefore operate the node: that is for its user and root.
+/// Access to the socket does not grant operator rights. Only the node's user and root have them.
 #[test]
 fn a_stranger_at_the_unix_socket_forgets_nobody() {
     const NOBODY: u32 = 65_534;
@@ -83,7 +83,7 @@ fn a_stranger_at_the_unix_socket_forgets_nobody() {
     assert_eq!(a.cluster()["members"], 2);
 }
 
-/// The first of a pair takes the whole limit over by itself when the other is gone for long enough.
+/// The first node by name takes over the whole limit after `forget_after`.
 #[test]
 fn the_first_of_a_pair_forgets_the_second_by_itself() {
     let lines = "name = \"test\"\nforget_after = \"2s\"";
@@ -100,7 +100,7 @@ fn the_first_of_a_pair_forgets_the_second_by_itself() {
     assert_eq!(left(a, "alice"), 100);
 }
 
-/// A limit may say what an isolated node does, instead of going on with its part.
+/// A limit can replace the partition quota with allowing or denying everything.
 #[test]
 fn an_isolated_node_does_what_each_limit_says() {
     let limits = "[[limit]]\nname = \"open\"\nendpoint = \"/open\"\nrate = \"2/h\"\n\
@@ -120,7 +120,7 @@ fn an_isolated_node_does_what_each_limit_says() {
     assert_eq!((denied.allowed, denied.reason.as_str()), (false, "isolated"));
 }
 
-/// A node that has met nobody yet says so: it decides nothing until it is sure, then it has its part.
+/// The node reports `starting` and decides nothing while it looks for its peers.
 #[test]
 fn a_node_that_starts_alone_waits_and_then_has_its_part() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -141,7 +141,7 @@ fn a_node_that_starts_alone_waits_and_then_has_its_part() {
     assert_eq!(a.caller(Surface::Http).decide(&check("GET /", "alice")).freshness, "split");
 }
 
-/// With `ready = "early"` a node answers from its part before it knows more.
+/// With `ready = "early"`, a node uses its partition quota before it has met its peers.
 #[test]
 fn a_node_may_answer_early_from_its_part() {
     let lines = "name = \"test\"\nready = \"early\"";
@@ -152,12 +152,12 @@ fn a_node_may_answer_early_from_its_part() {
     assert!(["starting", "split"].contains(&answer.freshness.as_str()), "{answer:?}");
 }
 
-/// Nodes with different files go on counting together, each by its own numbers, and say so.
+/// The nodes share usage, but each applies its own parameters and reports the difference.
 #[test]
 fn nodes_with_different_files_count_together_and_show_the_drift() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let a = fleet.spawn("a");
-    // The file is read at the start.
+    // Once `a` listens, it has read the original file.
     assert!(a.log().wait_for("listening door=\"http\"", Duration::from_secs(9)));
     let more = "[[limit]]\nname = \"per-key\"\nrate = \"200/h\"\n\
                 [[limit]]\nname = \"login\"\nendpoint = \"/login\"\nrate = \"5/h\"\n";

@@ -1,4 +1,4 @@
-//! Who may join a cluster: everybody else is refused by name, counted, and does no harm.
+//! Peer authentication. A cluster refuses foreign nodes, counts the refusals, and keeps working.
 
 use std::net::UdpSocket;
 
@@ -10,7 +10,7 @@ use crate::support::fleet::{
 use crate::support::time::{PATIENCE, unix_ms};
 use crate::support::{Fleet, Node, Noise, Refusal, Surface, check, run, wait_until};
 
-/// A pair, and a process that is not of it but knows where it is.
+/// A running pair `a` and `b`, with the configuration for a third node `x` that tries to join.
 struct Intruded {
     fleet: Fleet,
     nodes: Vec<Node>,
@@ -25,8 +25,7 @@ impl Intruded {
         Self { fleet, nodes }
     }
 
-    /// Waits until one of the pair refused somebody for `reason`, and expects that nothing else
-    /// changed.
+    /// Waits until either node counts a refusal for `reason`, and asserts that `x` is not a peer.
     #[track_caller]
     fn assert_refuses(&self, reason: &str) {
         let refused =
@@ -44,8 +43,7 @@ impl Intruded {
     }
 }
 
-/// Nodes of these names, of which the last has files of an authority of its own, as after a second
-/// `rlnode cert init`.
+/// A cluster whose last node has a different authority, as after a second `rlnode cert init`.
 fn fleet_with_stranger(names: &[&str], lines: &str) -> Fleet {
     let fleet = Fleet::with(names, lines, HUNDRED_PER_HOUR);
     let folder = fleet.folder();
@@ -66,7 +64,7 @@ fn fleet_with_stranger(names: &[&str], lines: &str) -> Fleet {
     fleet
 }
 
-/// Waits until `node` says that it stays out, and expects that it answers no check.
+/// Waits until `node` logs that it stays `starting`, and asserts that it decides no checks.
 #[track_caller]
 fn assert_stays_out(node: &Node) {
     assert!(node.log().wait_for("this node stays `starting`: ", PATIENCE), "{}", node.log().text());
@@ -76,8 +74,8 @@ fn assert_stays_out(node: &Node) {
     assert_eq!((http.get("/readyz").status, http.get("/v1/auth?key=alice").status), (503, 503));
 }
 
-/// A node with files of another authority holds no part beside the cluster, says why, and is a member as soon as
-/// it starts with the right files.
+/// The node must not use a partition quota on top of the cluster's limit. It logs the reason, and
+/// joins once it restarts with the right files.
 #[test]
 fn a_node_of_another_authority_stays_starting() {
     let lines = "name = \"test\"\nforget_after = \"2s\"";
@@ -108,7 +106,8 @@ fn a_node_of_another_authority_stays_starting() {
     assert_eq!(left(&x, "alice"), 0);
 }
 
-/// Neither of two nodes can tell whose files are wrong: the one that served goes on, also when it restarts.
+/// Neither node knows whose files are wrong. The one that was serving continues, even after a
+/// restart.
 #[test]
 fn a_node_restarts_beside_one_of_another_authority() {
     let fleet = fleet_with_stranger(&["a", "x"], "name = \"test\"");
@@ -121,8 +120,8 @@ fn a_node_restarts_beside_one_of_another_authority() {
     assert_stays_out(&x);
 }
 
-/// A node whose certificate and `ca.pem` are of two authorities knows that it is the wrong one, and keeps no other
-/// from starting.
+/// If its own `ca.pem` did not sign its certificate, a node knows that it is at fault. It does not
+/// keep other nodes from starting.
 #[test]
 fn a_node_whose_certificate_does_not_fit_its_authority_stays_starting() {
     for is_certificate_wrong in [true, false] {
@@ -147,7 +146,8 @@ fn a_node_whose_certificate_does_not_fit_its_authority_stays_starting() {
     }
 }
 
-/// The certificates of a cluster may all end on one day: its nodes start nonetheless, each on its part.
+/// All certificates of a cluster may expire on the same day. Each node then uses its partition
+/// quota.
 #[test]
 fn nodes_whose_certificates_have_ended_start() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -161,7 +161,7 @@ fn nodes_whose_certificates_have_ended_start() {
     }
 }
 
-/// Writes the files of `name` anew, with a certificate that was good until ten days ago.
+/// Replaces the certificate of `name` with one that expired ten days ago.
 fn issue_expired(fleet: &Fleet, name: &str) {
     const DAY_S: i64 = 86_400;
     let folder = fleet.folder();
@@ -174,29 +174,29 @@ fn issue_expired(fleet: &Fleet, name: &str) {
     write("key", files.key).expect("a file in our own folder");
 }
 
-/// PE-19: a certificate of another authority does not even begin.
+/// PE-19: a certificate from another authority fails the handshake.
 #[test]
 fn another_authority_is_refused() {
     let intruded = Intruded::new();
-    // The nodes that run have read theirs.
+    // The running nodes have already loaded their files.
     intruded.fleet.certify(&["cert", "init", "--force"]);
     intruded.fleet.certify(&["cert", "issue", "--node", "x", "--force"]);
     let _x = intruded.fleet.spawn("x");
     intruded.assert_refuses("authority");
 }
 
-/// PE-19: a certificate of the right authority and name, but of the past, is as good as none.
+/// PE-19: the right authority and name do not excuse an expired certificate.
 #[test]
 fn an_expired_certificate_is_refused() {
     let intruded = Intruded::new();
     issue_expired(&intruded.fleet, "x");
     let x = intruded.fleet.spawn("x");
     intruded.assert_refuses("authority");
-    // As one that is cut off: dates alone keep no node from its part.
+    // The node starts as if partitioned: expiry alone does not cost it its quota.
     x.await_ready();
 }
 
-/// A node of another cluster is told so, although its certificate is good.
+/// The node's certificate is valid, but its cluster name differs. It logs the reason.
 #[test]
 fn another_cluster_is_refused() {
     let intruded = Intruded::new();
@@ -212,7 +212,7 @@ fn another_cluster_is_refused() {
 fn another_secret_is_refused() {
     let intruded = Intruded::new();
     let (folder, other) = (intruded.fleet.folder(), Fleet::new(&["x"], HUNDRED_PER_HOUR));
-    // The key of `x` as it is, with the secret of another cluster behind it.
+    // Keep the private key of `x`, and append the secret of another cluster.
     let own = std::fs::read_to_string(folder.join("x.key")).expect("a key");
     let key = own.split("-----BEGIN RLNODE").next().expect("a key alone");
     let others = std::fs::read_to_string(other.folder().join("x.key")).expect("a key");
@@ -222,12 +222,12 @@ fn another_secret_is_refused() {
     intruded.assert_refuses("secret");
 }
 
-/// PE-22: a second process of a name that lives is refused, and the first is not disturbed.
+/// PE-22: the cluster refuses a second process with a live node's name, and keeps the first.
 #[test]
 fn a_second_node_of_a_name_is_refused() {
     let intruded = Intruded::new();
     let fleet = &intruded.fleet;
-    // A certificate that is good for any name, at the address of `x`, in a folder of its own.
+    // Start a second `b` at the address of `x`, with a wildcard certificate and its own directory.
     fleet.certify(&["cert", "issue", "--node", "*"]);
     let text = std::fs::read_to_string(fleet.folder().join("cluster.toml")).expect("the file");
     let text = text
@@ -247,7 +247,6 @@ fn a_second_node_of_a_name_is_refused() {
     assert!(second.log().wait_for("refused by", PATIENCE), "{}", second.log().text());
 }
 
-/// A node cannot start under a name that its certificate does not prove, nor without its files.
 #[test]
 fn a_node_whose_files_do_not_fit_does_not_start() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -269,7 +268,7 @@ fn a_node_whose_files_do_not_fit_does_not_start() {
     assert!(ended.stderr.contains("rlnode cert"), "{}", ended.stderr);
 }
 
-/// PE-19: whatever arrives at the peer port, the nodes go on.
+/// PE-19: random datagrams do not disturb replication.
 #[test]
 fn garbage_at_the_peer_port_is_harmless() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -279,11 +278,11 @@ fn garbage_at_the_peer_port_is_harmless() {
     for round in 0..2_000 {
         let length = noise.below(1_400);
         let mut bytes = noise.bytes(length);
-        // Half of them begin as QUIC's long header does.
+        // Half of them look like a QUIC long header.
         if let Some(first) = bytes.first_mut().filter(|_| round % 2 == 0) {
             *first |= 0xc0;
         }
-        // A socket whose queue is full drops it, as a network would.
+        // A full socket may drop the datagram, as a network would.
         let _ = socket.send_to(&bytes, fleet.at(0));
     }
     assert_eq!(spend(&nodes[0], "alice", 40), 40);

@@ -1,4 +1,4 @@
-//! The command line: what an operator types in the first minute, and what comes back.
+//! The basic commands: their output, exit codes and help.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::{Config, Ended, Node, Place, process, run, run_in};
 
-/// The file as it is shipped, at ports that are free and a socket in its own folder.
+/// The shipped `cluster.toml`, moved to free ports and a private socket.
 fn shipped() -> String {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster.toml");
     let mut text = fs::read_to_string(path).expect("the shipped file");
@@ -29,8 +29,7 @@ fn check(node: &Node, arguments: &[&str]) -> Ended {
     run(&[&["check"], arguments, &["--addr", address]].concat())
 }
 
-/// With the shipped file, `rlnode check "GET /" alice` prints the right numbers; exit 0
-/// while allowed, 1 when denied.
+/// `rlnode check` exits with 0 if the request is allowed, and with 1 if it is denied.
 #[test]
 fn check_prints_the_numbers_of_the_shipped_file() {
     let node = Place::with_text(&shipped()).start();
@@ -57,7 +56,6 @@ fn check_prints_the_numbers_of_the_shipped_file() {
     assert_eq!(health.code, Some(0), "{health:?}");
 }
 
-/// The same at every door that the command knows.
 #[test]
 fn check_asks_by_any_address() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -74,7 +72,7 @@ fn check_asks_by_any_address() {
     assert!(ended.stdout.contains("96 of 100 left"), "{ended:?}");
 }
 
-/// A node whose file names no socket is found without an address, by whoever has its environment.
+/// A command needs no address if it shares the node's environment.
 #[test]
 fn check_finds_the_default_socket() {
     let place = Place::with_text(
@@ -96,7 +94,7 @@ fn check_finds_the_default_socket() {
     }
 }
 
-/// `--json` gives the names of the HTTP answer.
+/// `--json` uses the field names of the HTTP API.
 #[test]
 fn check_prints_json() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -112,7 +110,7 @@ fn check_prints_json() {
     assert_eq!(json["details"][0]["limit_name"], "per-key");
 }
 
-/// No answer is 2, whatever the reason, and says what to look at.
+/// Every failure to get an answer exits with 2, and prints only to standard error.
 #[test]
 fn a_question_without_an_answer_exits_2() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -143,7 +141,7 @@ fn a_question_without_an_answer_exits_2() {
     assert!(ended.stderr.contains("key"), "{}", ended.stderr);
 }
 
-/// `status` shows the node in words and in the JSON of HTTP.
+/// `status` prints text, or the JSON of the HTTP API.
 #[test]
 fn status_shows_the_node() {
     let node = Node::start(&Config::of_rate("2/h"));
@@ -164,8 +162,7 @@ fn status_shows_the_node() {
     }
 }
 
-/// `validate` takes the shipped file as it is; `explain` says what it does, and knows the live
-/// figures of a node.
+/// With `--addr`, `explain` also shows the counters of a running node.
 #[test]
 fn validate_and_explain_read_the_shipped_file() {
     let place = Place::with_text(&shipped());
@@ -192,7 +189,7 @@ fn validate_and_explain_read_the_shipped_file() {
     assert!(!live.stdout.contains("login:"), "{}", live.stdout);
 }
 
-/// Every command has help; completions and the manual know every command.
+/// Every command appears in the help, the completions and the manual page.
 #[test]
 fn help_completions_and_manual_come_from_one_definition() {
     const COMMANDS: [&str; 10] = [
@@ -228,7 +225,7 @@ fn help_completions_and_manual_come_from_one_definition() {
     assert_eq!(version.stdout, format!("rlnode {}\n", env!("CARGO_PKG_VERSION")));
 }
 
-/// A reader that has had enough, such as `head`, is no error.
+/// A reader such as `head` may close the pipe early.
 #[test]
 fn a_closed_pipe_is_no_error() {
     let place = Place::with_text(&shipped());
@@ -243,7 +240,7 @@ fn a_closed_pipe_is_no_error() {
     }
 }
 
-/// Logs can be had as one JSON object per line, and as loud as one wants.
+/// `--log-format json` writes one object per line. An invalid `--log` filter is a usage error.
 #[test]
 fn logs_can_be_json_and_quiet() {
     let place = Place::new(&Config::of_rate("1/h"));

@@ -1,4 +1,4 @@
-//! `rlnode compare`: what somebody sees who has a limit to choose, or a log and a file.
+//! `rlnode compare`: comparing algorithms, and replaying logs against a configuration.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::support::{Ended, run, run_in};
 
 /// The manual of the command.
 const MANUAL: &str = include_str!("../../docs/compare.md");
-/// What people see first, with the same figures.
+/// The README quotes the same output.
 const README: &str = include_str!("../../README.md");
 
 fn folder() -> tempfile::TempDir {
@@ -29,8 +29,7 @@ fn refused(arguments: &[&str]) -> String {
     stderr
 }
 
-/// The two traffics side by side: one line for each algorithm under its configured name, 200 in two
-/// seconds through the fixed window and 100 through the log.
+/// In two seconds, the fixed window admits 200 calls and the sliding log admits 100.
 #[test]
 fn window_edge_alone_shows_what_each_algorithm_lets_through() {
     let text = printed(&["--traffic", "window-edge"]);
@@ -59,7 +58,6 @@ fn window_edge_alone_shows_what_each_algorithm_lets_through() {
     }
 }
 
-/// Every name of the JSON stands in the manual.
 #[test]
 fn the_json_says_the_same_in_documented_names() {
     let text = printed(&[
@@ -100,7 +98,6 @@ fn assert_documented(value: &Value) {
     }
 }
 
-/// The picture and the page are written, stand alone, and are the same each time.
 #[test]
 fn pictures_are_files_of_their_own() {
     let folder = folder();
@@ -119,7 +116,7 @@ fn pictures_are_files_of_their_own() {
         assert!(svg.contains(name) && html.contains(name), "{name}");
     }
     assert!(html.starts_with("<!doctype html>") && html.len() < 500_000, "{}", html.len());
-    // Three limits, five traffics, the one asked for first.
+    // Three limits times five traffic patterns. The requested one comes first.
     assert_eq!(html.matches("<section ").count(), 15);
     assert!(html.contains("<section data-limit=\"10/s\" data-traffic=\"burst\">"));
     assert_eq!(draw("b"), [svg, html]);
@@ -136,7 +133,7 @@ nothing of the kind
 192.0.2.2 - - [01/Dec/2026:11:00:00 +0100] \"GET / HTTP/1.1\" 200 5 \"-\" \"curl\"
 ";
 
-/// Who would have been denied yesterday under tomorrow's file.
+/// Shows which callers a new configuration would have denied.
 #[test]
 fn a_log_is_run_through_the_limits_of_a_file() {
     let folder = folder();
@@ -171,7 +168,7 @@ fn a_log_is_run_through_the_limits_of_a_file() {
     assert_eq!(hours, [2, 2]);
 }
 
-/// A file that only a node with a table of its own can read.
+/// The example is valid only for a node that has its own table in it.
 #[test]
 fn the_file_of_three_nodes_is_read_as_one_of_them_does() {
     const FILE: &str = include_str!("../../examples/three-nodes.toml");
@@ -186,7 +183,7 @@ fn the_file_of_three_nodes_is_read_as_one_of_them_does() {
     assert_eq!(ended.code, Some(1), "{ended:?}");
 }
 
-/// The same log, with a choice of who the callers are, through every algorithm.
+/// `--key` selects the column that identifies the caller.
 #[test]
 fn a_log_is_run_through_every_algorithm() {
     let folder = folder();
@@ -214,7 +211,6 @@ fn a_log_is_run_through_every_algorithm() {
     assert_documented(&report);
 }
 
-/// What cannot be done is said with what to do instead.
 #[test]
 fn what_cannot_be_compared_is_refused() {
     for (arguments, words) in [
@@ -233,7 +229,7 @@ fn what_cannot_be_compared_is_refused() {
     }
 }
 
-/// A file that is not valid is refused as everywhere: exit 1, with its line.
+/// As in other commands, an invalid configuration exits with 1.
 #[test]
 fn a_file_that_is_not_valid_is_refused_with_its_line() {
     let folder = folder();

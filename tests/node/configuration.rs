@@ -1,11 +1,11 @@
-//! Files with faults: refused as a whole, by the node and by `validate` alike, in the same words.
+//! Invalid configuration files. The node and `validate` refuse them with the same message.
 
 use std::fs;
 use std::time::Duration;
 
 use crate::support::{Config, Ended, Node, Place, Surface, check, run_in};
 
-/// What the node and `validate` both say to a file that neither may take.
+/// Asserts that the node and `validate` refuse the file identically, and returns the message.
 #[track_caller]
 fn refusal_of(place: &Place) -> String {
     let path = place.config_path();
@@ -20,7 +20,7 @@ fn refusal_of(place: &Place) -> String {
     started.stderr
 }
 
-/// Expects a refusal with file, line, the line itself and a caret under `word`.
+/// Asserts a refusal that gives the position, quotes the line, and puts a caret under `word`.
 #[track_caller]
 fn assert_points_at(text: &str, word: &str, message: &str) {
     let place = Place::with_text(text);
@@ -41,7 +41,7 @@ const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"10/s\"\n";
 const WEEK: &str =
     "[[limit]]\nname = \"a\"\nalgorithm = \"fixed-window\"\nlimit = \"5 per calendar-week\"\n";
 
-/// CF-01: a name with a letter changed, a dash, another case or in another place is never ignored.
+/// CF-01: a misspelt or misplaced setting is never ignored.
 #[test]
 fn misspelt_names_are_refused_where_they_stand() {
     let listen = "[listen]\nudp = \"127.0.0.1:0\"\n";
@@ -71,7 +71,7 @@ fn misspelt_names_are_refused_where_they_stand() {
     }
 }
 
-/// CF-01: a name that stands there twice is refused.
+/// CF-01: covers both a repeated setting and a repeated limit.
 #[test]
 fn names_that_stand_there_twice_are_refused() {
     let said = refusal_of(&Place::with_text(&format!("{LIMIT}rate = \"20/s\"\n")));
@@ -80,7 +80,7 @@ fn names_that_stand_there_twice_are_refused() {
     assert!(said.contains("the other one"), "{said}");
 }
 
-/// CF-03, AR-13: numbers without a unit, with a strange one, nought and nonsense.
+/// CF-03, AR-13: missing or unknown units, zero, and malformed numbers.
 #[test]
 fn rates_that_say_nothing_are_refused() {
     for rate in [
@@ -105,8 +105,8 @@ fn rates_that_say_nothing_are_refused() {
     }
 }
 
-/// CF-03, AR-13, LM-01, TM-11: the same of a count per window. A month is one of the calendar, or 30 days,
-/// and never one for the other.
+/// CF-03, AR-13, LM-01, TM-11: a bare `month` is also refused, because it could mean a calendar
+/// month or 30 days.
 #[test]
 fn limits_per_window_that_say_nothing_are_refused() {
     for limit in [
@@ -143,13 +143,13 @@ fn limits_per_window_that_say_nothing_are_refused() {
             "there is no time zone `Mars/Base`",
         ),
     ] {
-        // A name that is refused leaves the limit without a number.
+        // `period` is not a setting, so that case still needs a `limit`.
         let limit = if line.starts_with("period") { "limit = \"10 per 1m\"\n" } else { "" };
         assert_points_at(&format!("{fixed}{limit}{line}\n"), word, message);
     }
 }
 
-/// CF-06: a limit that cannot work is a fault, not a warning.
+/// CF-06: a limit that cannot work is an error, not a warning.
 #[test]
 fn limits_that_cannot_work_are_refused() {
     let cases = [
@@ -183,7 +183,7 @@ fn limits_that_cannot_work_are_refused() {
     }
 }
 
-/// A cluster without certificates is refused, on loopback too, and so is one that no peer can find.
+/// A cluster needs peer addresses and certificates, even on loopback.
 #[test]
 fn clusters_that_nobody_could_trust_or_find_are_refused() {
     let text = |lines: &str| format!("{LIMIT}[cluster]\nname = \"edge\"\n{lines}\n");
@@ -232,7 +232,7 @@ fn overrides_that_could_tie_are_refused_with_both_lines() {
     assert!(said.contains("the other one"), "{said}");
 }
 
-/// LM-08, at the start: of a file that is wrong in one place nothing holds, and every fault is told.
+/// LM-08, at startup: the node applies nothing from the file, and reports every error.
 #[test]
 fn a_file_with_one_fault_is_refused_as_a_whole() {
     let text = format!("{LIMIT}[[limit]]\nname = \"b\"\nrate = \"0/s\"\nbursts = 1\n");
@@ -240,7 +240,7 @@ fn a_file_with_one_fault_is_refused_as_a_whole() {
     assert!(said.contains(":6:8: ") && said.contains(":7:1: "), "{said}");
 }
 
-/// LM-08, at the start: no file, an empty file, a folder, and what is no TOML at all.
+/// LM-08, at startup: also covers a directory in place of the file.
 #[test]
 fn files_that_are_none_are_refused() {
     let said = refusal_of(&Place::with_text(""));
@@ -264,7 +264,7 @@ fn files_that_are_none_are_refused() {
     }
 }
 
-/// A file is told all its faults at once, up to a number, and the rest are counted.
+/// The message gives the number of omitted errors.
 #[test]
 fn many_faults_are_told_at_once_and_the_rest_counted() {
     let text = format!("{LIMIT}{}", "[[limit]]\nname = \"x\"\nrate = \"0/s\"\n".repeat(200));
@@ -273,7 +273,6 @@ fn many_faults_are_told_at_once_and_the_rest_counted() {
     assert!(said.contains(" more"), "{said}");
 }
 
-/// The settings at the top of the file hold: `unmatched` and `show_keys`.
 #[test]
 fn what_no_limit_matches_is_answered_as_the_file_says() {
     let limit = "[[limit]]\nname = \"api\"\nendpoint = \"/api/*\"\nrate = \"1/h\"\n";
@@ -291,7 +290,7 @@ fn what_no_limit_matches_is_answered_as_the_file_says() {
     }
 }
 
-/// Keys of people do not get into logs, unless the file says so.
+/// Keys may be personal data, so only `show_keys` puts them in the log.
 #[test]
 fn logs_show_hashes_unless_the_file_says_otherwise() {
     for (line, shows) in [("show_keys = false", false), ("show_keys = true", true)] {

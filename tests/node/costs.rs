@@ -1,4 +1,4 @@
-//! Costs: nothing, more than is left, more than there ever is, and what is no cost at all.
+//! Costs that are zero, unaffordable, above the capacity or malformed.
 
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use crate::support::process::run;
 use crate::support::resp::{RespClient, Value, command};
 use crate::support::{Answer, Config, Node, Place, Stopwatch, Surface, check, pause, run_in};
 
-/// A question as the gateway's door takes it.
 fn auth_target(key: &str, cost: u64) -> String {
     format!("/v1/auth?key={}&cost={cost}", percent_encoded(key.as_bytes()))
 }
@@ -18,7 +17,7 @@ fn numbers(answer: &Answer) -> (bool, Option<u64>, Option<u64>) {
     (answer.allowed, answer.remaining, answer.retry_after_ms)
 }
 
-/// CO-01: a cost above the capacity is denied for ever, says so, and charges nothing.
+/// CO-01: the denial has no retry time, because waiting cannot help.
 #[test]
 fn a_cost_above_the_capacity_never_passes_and_charges_nothing() {
     let node = Node::start(&Config::of_rate("3/2s"));
@@ -37,7 +36,7 @@ fn a_cost_above_the_capacity_never_passes_and_charges_nothing() {
     assert_eq!(node.connection().get(&auth_target("auth", 3)).status, 200);
 }
 
-/// CO-03: a denied call takes nothing of what was left.
+/// CO-03: a denied call leaves the level unchanged.
 #[test]
 fn a_denied_cost_takes_nothing() {
     let node = Node::start(&Config::of_rate("10/h"));
@@ -58,7 +57,7 @@ fn a_denied_cost_takes_nothing() {
     }
 }
 
-/// CO-04: cost 0 asks and spends nothing: no entry is made, and it fits an empty bucket too.
+/// CO-04: a check of cost 0 passes even if the bucket is empty.
 #[test]
 fn cost_0_spends_nothing_and_makes_no_entry() {
     let node = Node::start(&Config::of_rate("5/h"));
@@ -95,7 +94,7 @@ fn cost_0_spends_nothing_and_makes_no_entry() {
     assert_eq!(node.connection().get(&auth_target("Udp", 0)).status, 200);
 }
 
-/// CO-05: a negative cost is no cost. It is refused, gives nothing back, and the connection goes on.
+/// CO-05: a negative cost must not act as a refund. The connection stays open.
 #[test]
 fn a_negative_cost_is_refused_and_gives_nothing_back() {
     let node = Node::start(&Config::of_rate("1/h"));
@@ -110,7 +109,7 @@ fn a_negative_cost_is_refused_and_gives_nothing_back() {
         assert_eq!(refused.status, 400, "{cost}: {refused:?}");
         assert_eq!(connection.get(&auth_target("drained", 1)).status, 429, "{cost}");
     }
-    // A frame has no sign: these are costs beyond any capacity.
+    // Costs in frames are unsigned, so these bit patterns exceed any capacity.
     for surface in Surface::FRAMES {
         let mut caller = node.caller(surface);
         for cost in [u64::MAX, i64::MIN.unsigned_abs()] {
@@ -141,7 +140,7 @@ fn huge_costs_are_denied_and_wrap_nothing() {
     assert_eq!(node.connection().get(&auth_target("auth", 1)).status, 200);
 }
 
-/// AR-07: what remains counts down to 0 and stays there.
+/// AR-07: `remaining` never underflows.
 #[test]
 fn remaining_counts_down_to_0_and_stays_there() {
     let node = Node::start(&Config::of_rate("3/h"));
@@ -171,7 +170,7 @@ fn waits_are_rounded_up() {
         let wait_ms = caller.decide(&check("", &key)).retry_after_ms.expect("a wait helps");
         let least_ms = 1_500_u64.saturating_sub(stopwatch.elapsed_ms());
         assert!((least_ms..=1_500).contains(&wait_ms), "{surface:?}: {wait_ms}");
-        // Both in one question: nothing has elapsed between them.
+        // No time passes between two checks in one batch.
         let both = format!("{key}, both");
         let answers = caller.ask_all(&[check("", &both), check("", &both)]);
         let denied = answers[1].as_ref().expect("a decision");
@@ -186,7 +185,7 @@ fn waits_are_rounded_up() {
     assert!((least_s..=2).contains(&wait_s), "{wait_s}");
 }
 
-/// AR-09: whoever waits as told passes.
+/// AR-09: the reported wait is never too short.
 #[test]
 fn waiting_as_told_passes() {
     let node =
@@ -210,7 +209,7 @@ fn waiting_as_told_passes() {
     assert_eq!(connection.get(&auth_target("auth", 1)).status, 200);
 }
 
-/// PR-16: what is denied at one door is denied at all, and looks denied.
+/// PR-16: all listeners deny the same checks, and report them as denied.
 #[test]
 fn a_denial_looks_like_one_at_every_door() {
     let node = Node::start(&Config::of_rate("5/h"));
@@ -234,7 +233,7 @@ fn a_denial_looks_like_one_at_every_door() {
     }
 }
 
-/// Debits are never denied and are paid back; refunds give back, and never above the capacity.
+/// A debit is never denied, and may create debt. A refund never exceeds the capacity.
 #[test]
 fn debits_and_refunds_are_the_same_at_every_door() {
     let node = Node::start(&Config::of_rate("10/h"));
@@ -267,14 +266,14 @@ fn debits_and_refunds_are_the_same_at_every_door() {
     }
 }
 
-/// Where a number of units can be written, with what stands before it and behind it.
+/// A position where a client can write a number of units, with the surrounding text.
 #[derive(Clone, Copy, Debug)]
 enum Written {
-    /// A word of a command of the Redis protocol.
+    /// An argument of a Redis command.
     Redis(&'static [&'static str], &'static [&'static str]),
-    /// An argument of the program.
+    /// A command-line argument.
     Argument(&'static [&'static str]),
-    /// A JSON body of a path.
+    /// A field in the JSON body for a route.
     Json(&'static str, &'static str, &'static str),
     /// A parameter of `/v1/auth`.
     Query(&'static str),
@@ -306,7 +305,7 @@ const WRITTEN: [Written; 20] = [
 ];
 
 impl Written {
-    /// Whether `number` is taken there.
+    /// Whether the node or the command accepts `number` in this position.
     fn takes(self, node: &Node, number: &str) -> bool {
         match self {
             Self::Redis(before, after) => {
@@ -341,7 +340,7 @@ impl Written {
         }
     }
 
-    /// Whether the notation itself has no such number, or takes the spaces around it away.
+    /// Whether the enclosing syntax forbids this spelling, or trims its spaces.
     fn is_left_out(self, number: &str) -> bool {
         match self {
             Self::Json(..) => number.starts_with("00") || number.trim() != number,
@@ -351,7 +350,7 @@ impl Written {
     }
 }
 
-/// A number of units is written in decimal digits and nothing else, wherever a client writes it.
+/// Every position accepts only decimal digits.
 #[test]
 fn numbers_of_units_are_written_alike_at_every_listener() {
     let node = Node::start(&Config::of_rate("9/h").listen("redis = true\n"));
@@ -382,7 +381,7 @@ fn numbers_of_units_are_written_alike_at_every_listener() {
     }
 }
 
-/// The file has the whole numbers of TOML, where `+5` is 5. None may be below zero.
+/// TOML allows spellings such as `+5`. The value must still be positive.
 #[test]
 fn numbers_of_the_file_are_whole_numbers_of_toml() {
     let is_taken = |burst: &str| {

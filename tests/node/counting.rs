@@ -1,4 +1,4 @@
-//! One bucket for all: whatever the number of connections, ports and threads, a limit is one number.
+//! Concurrency: all connections, ports and threads share the same buckets.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -13,14 +13,14 @@ use crate::support::{
     Config, Node, Noise, Refusal, Stopwatch, Surface, check, frame_of, wait_until,
 };
 
-/// CC-01: a check and its count are one step, across 64 connections over every door.
+/// CC-01: deciding and charging are atomic across all listeners.
 #[test]
 fn of_64_connections_over_every_door_exactly_100_checks_pass() {
     of_64_connections_exactly_100_pass(&Node::start(&Config::of_rate("100/h")));
 }
 
-/// Asks `node`, which lets each key through 100 times, 100 times from each of 64 connections over all
-/// doors: exactly 100 checks pass, and each remaining is told once.
+/// Sends 100 checks on each of 64 connections to a node whose limit is 100. Asserts that exactly
+/// 100 pass, each with a different `remaining`.
 pub(crate) fn of_64_connections_exactly_100_pass(node: &Node) {
     const CONNECTIONS: usize = 64;
     const CHECKS_EACH: usize = 100;
@@ -82,8 +82,7 @@ fn two_hundred_ports_and_fifty_connections_share_ten_units() {
     assert_eq!(passed, 10);
 }
 
-/// CC-05: checks of one frame that a second limit denies charge the first nothing, also when many
-/// connections ask at once.
+/// CC-05: a check that one limit denies costs nothing in the other, even under concurrency.
 #[test]
 fn a_denial_by_one_limit_charges_no_other() {
     let node = Node::start(&Config::new(
@@ -108,8 +107,7 @@ fn a_denial_by_one_limit_charges_no_other() {
     assert_eq!(shared, 2, "one for x, one for y");
 }
 
-/// CC-07: a thousand requests that are half, malformed or dropped leave no lock held and nothing
-/// open; afterwards each of a thousand keys is answered, and at once.
+/// CC-07: truncated, malformed and abandoned requests leak no locks or file descriptors.
 #[test]
 fn failed_requests_leave_nothing_held() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -151,7 +149,7 @@ fn failed_requests_leave_nothing_held() {
         })
         .collect();
     times.sort_unstable();
-    // All were answered. The slowest few may have waited for a processor that other tests keep busy.
+    // Use the 99th percentile, because other tests compete for the processors.
     assert!(times[989] < Duration::from_millis(50), "{:?}", times[989]);
     drop(caller);
     wait_until("as few open files as before", Duration::from_secs(5), || {
@@ -159,7 +157,6 @@ fn failed_requests_leave_nothing_held() {
     });
 }
 
-/// A frame that is refused as a whole decides none of its checks.
 #[test]
 fn a_refused_frame_charges_none_of_its_checks() {
     let node = Node::start(&Config::of_rate("100/h"));

@@ -1,4 +1,4 @@
-//! UDP: datagrams that are no frames, and senders that are not there any more.
+//! The UDP listener: malformed datagrams, vanished senders, and amplification.
 
 use std::net::{Ipv4Addr, UdpSocket};
 
@@ -8,7 +8,7 @@ use crate::support::config::PLENTY;
 use crate::support::process::leave_out;
 use crate::support::{Caller, Config, Metrics, Node, Noise, Surface, check, frame_of};
 
-/// Datagrams sent before the node is waited for, few enough to wait in its socket.
+/// The datagrams sent before waiting for the node. They all fit in its receive buffer.
 const BURST: usize = 64;
 
 /// A sender that knows how many of its datagrams the node has seen.
@@ -34,8 +34,8 @@ impl<'n> Sender<'n> {
         }
     }
 
-    /// Sends a sound frame and waits for its answer. All that was sent before is seen by then,
-    /// since one socket of the node receives all of it in order.
+    /// Sends a valid frame and waits for the reply. One socket receives all of this sender's
+    /// datagrams in order, so the node has then processed the earlier ones.
     fn ask(&mut self) {
         self.id += 1;
         self.sent += 1;
@@ -63,7 +63,7 @@ fn faults(metrics: &Metrics) -> u64 {
     metrics.sum("rlnode_errors_total", &[("door", "udp")])
 }
 
-/// PR-01: every beginning of a frame is counted as malformed, and charges nothing.
+/// PR-01: every proper prefix of a frame counts as malformed, and charges nothing.
 #[test]
 fn the_beginnings_of_a_frame_are_malformed() {
     let node = Node::start(&Config::with_plenty());
@@ -80,7 +80,7 @@ fn the_beginnings_of_a_frame_are_malformed() {
     assert_eq!(node.caller(Surface::Udp).decide(&alice).remaining, Some(PLENTY - 1));
 }
 
-/// PR-01: no flip of any byte stops the door, whatever it makes of the frame.
+/// PR-01: the listener survives the corruption of any byte.
 #[test]
 fn frames_with_any_byte_flipped_do_no_harm() {
     let node = Node::start(&Config::with_plenty());
@@ -100,7 +100,7 @@ fn frames_with_any_byte_flipped_do_no_harm() {
     assert!(metrics.errors("udp", "malformed") > 0);
 }
 
-/// PR-01: lengths that say more or less than there is.
+/// PR-01: length fields that are too large or too small.
 #[test]
 fn lengths_that_lie_are_malformed() {
     let node = Node::start(&Config::with_plenty());
@@ -130,13 +130,13 @@ fn lengths_that_lie_are_malformed() {
     for lie in &lies {
         sender.send(lie);
     }
-    // A key that is shorter than said leaves bytes behind, which a later version may use.
+    // A smaller key length is valid: it leaves trailing bytes, which a later version may use.
     sender.send(&with(30, 4));
     let metrics = sender.finish();
     assert_eq!(faults(&metrics), u64::try_from(lies.len()).expect("small"));
 }
 
-/// PR-01: the longest datagram, as a frame and as none.
+/// PR-01: valid and invalid datagrams of the maximum size.
 #[test]
 fn the_longest_datagrams_are_read_whole() {
     let node = Node::start(&Config::with_plenty());
@@ -154,7 +154,7 @@ fn the_longest_datagrams_are_read_whole() {
     assert_eq!(long.remaining, Some(PLENTY - 2), "the padded frame was decided");
 }
 
-/// PR-01: a hundred thousand random datagrams, half of them behind a true header.
+/// PR-01: half of the datagrams start with a valid header.
 #[test]
 fn random_datagrams_do_no_harm() {
     const DATAGRAMS: usize = 100_000;
@@ -176,8 +176,8 @@ fn random_datagrams_do_no_harm() {
     assert!(metrics.errors("udp", "malformed") > 90_000, "{:?}", faults(&metrics));
 }
 
-/// PR-03: clients that have closed their port when the answer comes. Answers to port 0 cannot be
-/// asked for without the right to forge packets.
+/// PR-03: clients close their port before the reply arrives. Source port 0 is not covered, because
+/// it needs the privilege to forge packets.
 #[test]
 fn senders_that_are_gone_stop_nothing() {
     let node = Node::start(&Config::with_plenty());
@@ -192,7 +192,7 @@ fn senders_that_are_gone_stop_nothing() {
         }
     }
     sender.ask();
-    // One that stays and never reads: the kernel drops what finds no room.
+    // This client never reads, so the kernel drops the replies that overflow its buffer.
     let mut deaf = node.caller(Surface::Udp);
     let many = frame_of(1, &vec![check("GET /", "deaf"); 200]);
     for _ in 0..1_000 {
@@ -201,8 +201,8 @@ fn senders_that_are_gone_stop_nothing() {
     sender.ask();
 }
 
-/// A port that others than this host can reach sends nobody more than was sent to it, gives nothing
-/// back, and is warned of at the start.
+/// A port that other hosts can reach must not amplify traffic or accept refunds. The node warns
+/// about it at startup.
 #[test]
 fn beyond_loopback_no_answer_is_longer_than_its_question() {
     let Some(address) = address_beyond_loopback() else {
@@ -249,8 +249,8 @@ fn beyond_loopback_no_answer_is_longer_than_its_question() {
     }
 }
 
-/// An IPv4 address of this host that is not of loopback, as the kernel's routes have it: a line with
-/// the address, and below it one that says that it is the host's own.
+/// Finds a non-loopback IPv4 address of this host. In `fib_trie`, the line after a local address is
+/// `/32 host LOCAL`.
 fn address_beyond_loopback() -> Option<Ipv4Addr> {
     let routes = std::fs::read_to_string("/proc/net/fib_trie").ok()?;
     let mut address = None;

@@ -1,4 +1,4 @@
-//! `rlnode demo`: what somebody sees who has nothing but the program.
+//! `rlnode demo`, with and without a terminal.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, Write};
@@ -16,14 +16,14 @@ use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use crate::support::process::{Background, RLNODE, rlnode};
 use crate::support::{Ended, run_in, wait_until};
 
-/// How long anything may take that a test waits for.
+/// The timeout of every wait in this module.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir().expect("a folder for temporary files")
 }
 
-/// Runs a demo to its end, which takes longer than other commands may.
+/// Runs the demo to completion, with a longer timeout than other commands get.
 #[track_caller]
 fn run_long(folder: &Path, arguments: &[&str]) -> Ended {
     let said = || tempfile::tempfile().expect("a file");
@@ -57,7 +57,7 @@ fn shown(folder: &Path, arguments: &[&str]) -> String {
     stdout
 }
 
-/// The numbers in the line of `text` that has `words`.
+/// Extracts the numbers from the first line of `text` that contains `words`.
 #[track_caller]
 fn numbers(text: &str, words: &str) -> Vec<u64> {
     let line = text.lines().find(|line| line.contains(words)).unwrap_or_else(|| panic!("{text}"));
@@ -67,12 +67,11 @@ fn numbers(text: &str, words: &str) -> Vec<u64> {
         .collect()
 }
 
-/// Every event is told with what came of it, and the fleet holds one limit: nodes that count each for
-/// themselves would have let half more through.
+/// The demo prints each event and its result. Independent nodes would admit 50 % more.
 #[test]
 fn three_nodes_hold_one_limit_in_lines() {
     let folder = folder();
-    // Time between the events for nodes that notice late on a busy machine.
+    // The gaps let the nodes detect each event on a busy machine.
     let script = "1s burst, 2s cut c, 8s heal c, 9s lull";
     let text = shown(folder.path(), &["--plain", "--script", script]);
     for words in [
@@ -92,14 +91,14 @@ fn three_nodes_hold_one_limit_in_lines() {
     let sum = numbers(&text, "calls were admitted;");
     let [admitted, asked, .., allowance] = sum[..] else { panic!("{sum:?}") };
     assert!(allowance >= 200 + 200 * 11, "{text}");
-    // What a cut may cost is a part of the burst.
+    // A partition may overshoot by a fraction of the burst.
     assert!(admitted <= allowance + 100, "{text}");
     assert!(admitted > 200 && asked > admitted, "{text}");
     let central = numbers(&text, "an exact central limiter")[0];
     assert!(central <= allowance && central >= 200, "{text}");
 }
 
-/// A node that was killed comes back with the counts of the others, with any number of nodes.
+/// Also covers a cluster size other than the default.
 #[test]
 fn a_node_that_is_killed_joins_again() {
     let folder = folder();
@@ -118,7 +117,7 @@ fn a_node_that_is_killed_joins_again() {
     }
 }
 
-/// The picture for a page is written where it is asked for, and nowhere else.
+/// `--picture` writes the named file and no other.
 #[test]
 fn the_picture_at_the_end_is_written_as_svg() {
     let folder = folder();
@@ -136,7 +135,6 @@ fn the_picture_at_the_end_is_written_as_svg() {
     assert_eq!(fs::read_dir(folder.path()).expect("our folder").count(), 1);
 }
 
-/// What cannot be played is refused before anything starts.
 #[test]
 fn what_cannot_be_shown_is_refused() {
     let folder = folder();
@@ -152,11 +150,11 @@ fn what_cannot_be_shown_is_refused() {
     }
 }
 
-/// A script that says when the calls have begun, and the word by which it is seen.
+/// A script whose only event shows that the load has started, and the word that this event prints.
 const BEGUN: [&str; 2] = ["--script", "50ms lull"];
 const BEGUN_WORD: &str = "lull:";
 
-/// A demo at a terminal of its own.
+/// A demo that runs on its own pseudo-terminal.
 struct AtTerminal {
     child: Background,
     master: File,
@@ -186,7 +184,7 @@ impl AtTerminal {
         let master = File::from(master);
         let seen = Arc::new(Mutex::new(Vec::new()));
         let (mut reader, into) = (master.try_clone().expect("a further one"), Arc::clone(&seen));
-        // It ends with an error when nobody has the other end open any more.
+        // The read fails once the last descriptor of the other end closes.
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(count @ 1..) = reader.read(&mut bytes) {
@@ -200,7 +198,8 @@ impl AtTerminal {
         String::from_utf8_lossy(&self.seen.lock()).into_owned()
     }
 
-    /// Waits until `word` was drawn. Of several words only what is new is sent.
+    /// Waits until the demo draws `word`. It redraws only changed cells, so a phrase may arrive in
+    /// pieces.
     #[track_caller]
     fn wait_for_word(&self, word: &str) {
         let what = format!("`{word}` at the terminal");
@@ -216,7 +215,8 @@ impl AtTerminal {
         !modes.intersects(LocalModes::ECHO | LocalModes::ICANON)
     }
 
-    /// Waits for its end, and expects the terminal to be as it was, with the summary on it.
+    /// Waits for the demo to exit, and asserts that it restored the terminal and then printed the
+    /// summary.
     #[track_caller]
     fn expect_end(mut self) {
         let mut code = None;
@@ -236,7 +236,6 @@ impl AtTerminal {
     }
 }
 
-/// At a terminal it draws, takes keys, and gives the terminal back.
 #[test]
 fn at_a_terminal_keys_make_things_happen() {
     let folder = folder();
@@ -246,14 +245,14 @@ fn at_a_terminal_keys_make_things_happen() {
     assert!(demo.is_raw());
     demo.press("1c");
     demo.wait_for_word("off");
-    // The first letter of `synced` stays.
+    // `split` replaces `synced`, so its first letter is not redrawn.
     demo.wait_for_word("plit");
     demo.press("q");
     demo.expect_end();
     assert_eq!(fs::read_dir(folder.path()).expect("our folder").count(), 0);
 }
 
-/// However it ends, the terminal is given back: by ^C, which is a key there, and by a signal.
+/// Covers signals and Ctrl-C, which is an ordinary key in raw mode.
 #[test]
 fn the_terminal_is_given_back_however_it_ends() {
     let folder = folder();

@@ -1,4 +1,4 @@
-//! A node that is out of file descriptors: calm, still answering, and whole again afterwards.
+//! The limit on open files: raising it, reaching it, and recovering.
 
 use std::fs;
 use std::os::unix::net::UnixStream;
@@ -10,8 +10,8 @@ use crate::support::fleet::await_whole;
 use crate::support::process::cpu_ms;
 use crate::support::{Config, Fleet, Node, Place, Stopwatch, Surface, check, pause, wait_until};
 
-/// PR-10: with 64 open files and 500 connections the node neither spins nor floods its log, UDP is
-/// answered, its peer stays linked, and soon after they are gone there is room again.
+/// PR-10: with 64 descriptors and 500 connections, the node neither spins nor floods its log. It
+/// answers UDP, stays linked to its peer, and accepts again soon after the connections close.
 #[test]
 fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
     let limit = "[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = 1000000\n";
@@ -58,7 +58,7 @@ fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
     }
 }
 
-/// The soft limit becomes the hard one; one that is below what the doors may take is told with both numbers.
+/// The log gives both the limit and the number that the listeners may need.
 #[test]
 fn open_files_are_raised_to_the_hard_limit_and_too_few_are_told() {
     let place = Place::new(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\n"));
@@ -75,7 +75,7 @@ fn open_files_are_raised_to_the_hard_limit_and_too_few_are_told() {
     assert!(log.contains(&format!("needed={needed}")), "{log}");
 }
 
-/// A door takes more connections than a proxy of many workers opens, and answers on the last of them.
+/// This is more connections than a proxy with many workers opens.
 #[test]
 fn a_door_takes_thousands_of_idle_connections_beside_one_that_asks() {
     const IDLE: usize = 6_000;

@@ -1,15 +1,15 @@
-//! How soon members find each other: after a cut at once, and on a machine with little processor time at all.
+//! How quickly members connect: after a partition, and when CPU time is scarce.
 
 use std::time::Duration;
 
 use crate::support::fleet::{HUNDRED_PER_HOUR, await_apart, await_whole};
 use crate::support::{Fleet, Stopwatch, pause, process, wait_until};
 
-/// How soon links return with the network: a dial is never further than half a second away. As long again is for a
-/// machine on which all tests run at once.
+/// The deadline for links to return after a partition. Members dial at least every half second, and
+/// the rest is margin for a busy test machine.
 const BACK_WITHIN: Duration = Duration::from_secs(2);
 
-/// While a member is cut off, the others dial it in vain, and it them. That makes no dial come late when the cut heals.
+/// Failed dials during a partition must not delay the first dial after it.
 #[test]
 fn links_return_with_the_network_after_a_cut_of_seconds() {
     const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -17,7 +17,7 @@ fn links_return_with_the_network_after_a_cut_of_seconds() {
     let nodes = fleet.start();
     relay.isolate(5);
     await_apart(&nodes, 5);
-    // Long enough for all that follows from dials without an answer.
+    // Long enough for unanswered dials to time out and be retried.
     pause(Duration::from_secs(4));
     relay.rejoin(5);
     let clock = Stopwatch::start();
@@ -27,14 +27,12 @@ fn links_return_with_the_network_after_a_cut_of_seconds() {
     assert!(taken < BACK_WITHIN, "{taken:?}");
 }
 
-/// Members, all on one processor.
 const MEMBERS: usize = 40;
 
-/// How long they may take until each reaches all others.
+/// The deadline for the cluster to form.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Members that start at once on one processor find and count each other: what they do to meet leaves time for
-/// it to succeed.
+/// When all members start at once, their connection attempts must not starve each other.
 #[test]
 #[ignore = "up to two minutes: scripts/long starved"]
 fn forty_members_on_one_processor_reach_each_other() {
@@ -47,7 +45,7 @@ fn forty_members_on_one_processor_reach_each_other() {
         wait_until("every node is ready", PATIENCE, || node.is_ready());
     }
     let is_whole = || {
-        // Each look takes time that the nodes need.
+        // Poll rarely, because status requests take CPU time from the nodes.
         pause(Duration::from_secs(1));
         nodes.iter().all(|node| node.cluster()["reached"] == MEMBERS)
     };

@@ -1,4 +1,4 @@
-//! One limit, every door: the same numbers whoever asks and however, and however badly others behave.
+//! All listeners give the same answers, and a misbehaving client does not affect others.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -13,10 +13,10 @@ use crate::support::time::PATIENCE;
 use crate::support::{Answer, Config, HttpConnection, Node, Stopwatch, Surface, check, frame_of};
 
 const LIMIT: u64 = 100;
-/// What one unit takes to come back at 100 an hour.
+/// The refill time of one unit at 100 per hour.
 const UNIT_MS: u64 = 36_000;
 
-/// Asks `LIMIT` + 1 times for a key of its own, one at a time.
+/// Sends `LIMIT` + 1 sequential checks for a fresh key.
 fn ask_until_denied(node: &Node, surface: Surface) -> (Vec<Answer>, Stopwatch) {
     let mut caller = node.caller(surface);
     let stopwatch = Stopwatch::start();
@@ -25,7 +25,6 @@ fn ask_until_denied(node: &Node, surface: Surface) -> (Vec<Answer>, Stopwatch) {
     (answers, stopwatch)
 }
 
-/// The 101st of 100 is denied with the right wait, at each door with the same numbers.
 #[test]
 fn the_101st_of_100_is_denied_with_the_same_numbers_at_every_door() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -45,8 +44,7 @@ fn the_101st_of_100_is_denied_with_the_same_numbers_at_every_door() {
     }
 }
 
-/// All checks of one frame, or of one body, are decided at one time, so the numbers are
-/// exact to the millisecond.
+/// All checks in a frame or body share one timestamp, so the wait is exact to the millisecond.
 #[test]
 fn the_101st_of_100_in_one_question_waits_36_seconds_to_the_millisecond() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -65,7 +63,7 @@ fn the_101st_of_100_in_one_question_waits_36_seconds_to_the_millisecond() {
     }
 }
 
-/// The gateway's door says it with a status and headers.
+/// `/v1/auth` reports the decision in the status and headers.
 #[test]
 fn the_gateways_door_answers_200_and_then_429() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -89,7 +87,6 @@ fn the_gateways_door_answers_200_and_then_429() {
     assert_eq!(connection.get("/v1/auth?key=alice&deny=403").status, 403);
 }
 
-/// The answers survive clients that die in the middle of a question or of its answer.
 #[test]
 fn clients_that_die_in_the_middle_charge_nothing_and_stop_nobody() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -103,7 +100,7 @@ fn clients_that_die_in_the_middle_charge_nothing_and_stop_nobody() {
         }
     }
     for cut in [1, 20, question.len() - body.len(), question.len() - 1] {
-        // Closed in two ways: with an end, and with a reset as of a process that was killed.
+        // Close once with FIN, and once with RST like a killed process.
         let mut stream = TcpStream::connect(node.http()).expect("the node listens");
         stream.write_all(&question[..cut]).expect("it is sent");
         drop(stream);
@@ -119,11 +116,10 @@ fn clients_that_die_in_the_middle_charge_nothing_and_stop_nobody() {
     }
 }
 
-/// A client that asks and does not read is not read from either, costs no memory, holds up
-/// nobody, and gets every answer in the end.
+/// The node stops reading from a client that does not read its replies, which bounds memory.
 #[test]
 fn a_slow_reader_holds_up_nobody_and_loses_nothing() {
-    /// Their answers are several times what the sockets and the node hold.
+    /// The replies are several times larger than the buffers of the sockets and the node.
     const FRAMES: u64 = 20_000;
     let node = Node::start(&Config::with_plenty());
     let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");

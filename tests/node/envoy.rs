@@ -1,4 +1,4 @@
-//! Envoy's rate limit service, asked by gRPC without Envoy.
+//! The Envoy listener, tested with a plain gRPC client.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn user(name: &str) -> Descriptor {
     Descriptor::of(&[("generic_key", "user"), ("user", name)])
 }
 
-/// The codes of all statuses: whether each descriptor is over its limit.
+/// Whether each descriptor is over its limit.
 fn over(reply: &Reply) -> Vec<bool> {
     reply.statuses.iter().map(|status| status.is_over).collect()
 }
@@ -58,8 +58,8 @@ fn calls_are_counted_and_denied_with_what_envoy_needs() {
     assert_eq!((checks("allowed"), checks("denied")), (6, 1));
 }
 
-/// PR-14: entries of several descriptors are not merged, statuses come in order, and a denial by one charges
-/// none.
+/// PR-14: the node does not merge descriptors, and returns their statuses in order. If it denies
+/// one, it charges none.
 #[test]
 fn descriptors_are_decided_together_and_told_apart() {
     let node = node();
@@ -75,12 +75,12 @@ fn descriptors_are_decided_together_and_told_apart() {
         assert_eq!(reply.statuses[0].remaining, 55, "a denied call counts nowhere");
         assert_eq!(reply.statuses[2].name, "");
     }
-    // `generic_key` and `user` in descriptors of their own are not the mapped one.
+    // The mapping does not match if its entries are in separate descriptors.
     let apart = [Descriptor::of(&[("generic_key", "user")]), Descriptor::of(&[("user", "alice")])];
     let reply = client.ask(&call("edge", &apart)).expect("an answer");
     assert_eq!(over(&reply), [false, false]);
     assert_eq!(reply.statuses[1].name, "", "no limit of the user's applies");
-    // Another domain is another mapping.
+    // The mapping applies only to its own domain.
     let elsewhere = client.ask(&call("other", &[user("alice")])).expect("an answer");
     assert_eq!(elsewhere.statuses[0].name, "user", "by the usual names, with the key of its own");
     let unknown = Descriptor::of(&[("nobody", "knows")]);
@@ -92,7 +92,7 @@ fn descriptors_are_decided_together_and_told_apart() {
     assert_eq!(client.ask(&call("edge", &many)).expect_err("refused").code(), 3);
 }
 
-/// What a call costs: 0 of the call is 1, 0 of a descriptor is a peek, and none wraps.
+/// 0 means one hit on a call, but a peek on a descriptor. Large values do not wrap.
 #[test]
 fn hits_are_taken_at_both_levels() {
     let node = node();
@@ -136,7 +136,7 @@ fn what_is_known_afterwards_is_charged_and_given_back() {
     assert_eq!(ask(call("edge", &[refund])), (false, 60), "full, and no more");
 }
 
-/// PR-15: many calls at once, cancelled ones among them, and a ping now and then end no connection.
+/// PR-15: concurrent calls, cancellations and pings do not close the connection.
 #[test]
 fn many_calls_of_one_connection_are_answered() {
     let node = node();
@@ -168,7 +168,7 @@ fn health_follows_the_node_and_strangers_are_refused() {
     }
     assert_eq!(client.health("nobody").expect_err("unknown").code(), 5, "NOT_FOUND");
     assert_eq!(client.method("/envoy.service.ratelimit.v2.RateLimitService/ShouldRateLimit"), 12);
-    // No HTTP/2 at all.
+    // Not HTTP/2.
     let answered = GrpcClient::send_garbage(&node, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     assert!(!answered.starts_with(b"HTTP/1.1 200"));
     let faults =
@@ -190,7 +190,7 @@ fn the_unix_socket_is_the_same_door() {
     assert_eq!(node.caller(Surface::Stream).decide(&peek).remaining, Some(59), "one bucket");
 }
 
-/// Bytes that are no question are refused one by one and counted, and nobody else suffers.
+/// The node refuses and counts each malformed message separately.
 #[test]
 fn garbage_is_refused_and_the_connection_goes_on() {
     let node = node();
@@ -200,9 +200,9 @@ fn garbage_is_refused_and_the_connection_goes_on() {
         [&[0], &length[..], message].concat()
     };
     let too_long = framed(&vec![0; 4 * 1024 * 1024 + 1]);
-    // Half a million descriptors of nothing, each of which would take memory.
+    // Half a million empty descriptors, each of which would allocate.
     let too_many = framed(&b"\x12\x00".repeat(500_000));
-    // Lengths that lie, wire types that are none, text that is no text, and a group that never ends.
+    // Wrong lengths, invalid wire types, invalid UTF-8, and an unterminated group.
     let messages: [&[u8]; 6] = [
         b"\x0a\xff\xff\xff\xff\x0f",
         b"\x0f",
@@ -222,7 +222,7 @@ fn garbage_is_refused_and_the_connection_goes_on() {
         assert!([3, 8, 11, 12, 13].contains(&code), "{code}: {:02x?}", body.get(..16));
         refused += 1;
     }
-    // A message of nothing is one without a domain.
+    // An empty message decodes, but lacks a domain.
     assert_eq!(client.raw(framed(b"")), 3);
     let reply = client.ask(&call("edge", &[user("alice")])).expect("the connection goes on");
     assert_eq!(reply.statuses[0].remaining, 59);
@@ -230,7 +230,7 @@ fn garbage_is_refused_and_the_connection_goes_on() {
     assert_eq!(node.metrics().sum("rlnode_errors_total", &kinds), refused + 1);
 }
 
-/// What callers send is never a reason to let them pass: values of any length have their limit.
+/// A caller must not be able to bypass a limit by choosing the length of a value.
 #[test]
 fn long_and_empty_values_are_limited_too() {
     let node = node();
@@ -248,7 +248,7 @@ fn long_and_empty_values_are_limited_too() {
     }
 }
 
-/// Envoy puts the bytes of a header into the call as they are.
+/// Envoy copies the raw bytes of a header into the call.
 #[test]
 fn values_that_are_no_text_are_limited_and_told_apart() {
     let node = Node::start(&Config::of_rate("2/h").listen("envoy = \"127.0.0.1:0\"\n"));
@@ -261,8 +261,8 @@ fn values_that_are_no_text_are_limited_and_told_apart() {
     assert_eq!(node.metrics().errors("envoy", "malformed"), 0);
 }
 
-/// All headers that Envoy takes of one request, in each of all descriptors that a call may have. More of them come
-/// at a time than the node reads at a time.
+/// Each call has the maximum number of descriptors, with the largest header that Envoy accepts. The
+/// test sends more such calls than the node reads concurrently.
 #[test]
 fn a_long_token_on_a_route_with_many_descriptors_is_limited() {
     let node = node();
@@ -276,7 +276,7 @@ fn a_long_token_on_a_route_with_many_descriptors_is_limited() {
     assert_eq!(replies.iter().flatten().filter(|reply| !reply.is_over).count(), 5);
 }
 
-/// A name of a caller may look like a path. Two spellings of it are two callers.
+/// Two spellings of such a key are two callers.
 #[test]
 fn a_caller_whose_name_begins_with_a_slash_is_known_by_it() {
     let limits = "[ban]\nkeys = [\"/O=Example Inc/CN=mallory\"]\n\

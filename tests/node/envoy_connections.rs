@@ -1,4 +1,4 @@
-//! Connections of Envoy's rate limit service: names that Envoy sends, and calls that are refused.
+//! Connections to the Envoy listener: unusual `:authority` values, and refused calls.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::support::grpc::{Descriptor, GrpcClient, RawGrpcClient, call};
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Node, wait_until};
 
-/// What the log says of a call that gets no decision.
+/// The log message for a call that gets no decision.
 const REFUSED: &str = "a call was refused; Envoy lets its request pass";
 
 fn node() -> Node {
@@ -43,7 +43,7 @@ fn a_limit_holds_whatever_the_cluster_of_envoy_is_called() {
     assert_eq!(node.metrics().errors("envoy", "malformed"), 0);
 }
 
-/// A call that is refused before anything of it is read is counted and logged all the same.
+/// The HTTP/2 layer refuses this call before the service sees it.
 #[test]
 fn a_call_that_http2_refuses_is_counted_and_logged() {
     let node = node();
@@ -64,7 +64,7 @@ fn a_call_that_http2_refuses_is_counted_and_logged() {
     assert!(!reply.is_over);
 }
 
-/// So is one whose message cannot be read, with the reason that the client gets.
+/// The log gives the same reason that the client gets.
 #[test]
 fn a_call_that_grpc_refuses_is_counted_and_logged() {
     for (body, reason) in [
@@ -82,7 +82,6 @@ fn a_call_that_grpc_refuses_is_counted_and_logged() {
     }
 }
 
-/// A client that goes away in the middle is none of these.
 #[test]
 fn a_client_that_goes_away_is_no_fault() {
     let node = node();

@@ -1,4 +1,4 @@
-//! The doors that speak another's protocol beside our own: one bucket, one answer, and nothing lost at the end.
+//! The Envoy and Redis listeners match the native ones in buckets, decisions and graceful shutdown.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Barrier, Mutex};
@@ -26,7 +26,7 @@ impl Door {
     }
 }
 
-/// A client at one of them.
+/// A client for any listener.
 pub(crate) enum Client {
     Own(Caller),
     Envoy(Box<GrpcClient>),
@@ -43,7 +43,7 @@ impl Client {
         }
     }
 
-    /// Whether `cost` units of `key` pass, and what is left.
+    /// Checks `cost` units of `key`. Returns whether they passed, and the remaining units.
     #[track_caller]
     pub(crate) fn ask(&mut self, key: &str, cost: u64) -> (bool, u64) {
         match self {
@@ -74,7 +74,7 @@ pub(crate) fn node(config: Config) -> Node {
     Node::start(&config.listen("envoy = \"127.0.0.1:0\"\nredis = \"127.0.0.1:0\"\n"))
 }
 
-/// KY-07: a key is the same bucket whoever asks for it.
+/// KY-07: a key's bucket does not depend on the protocol.
 #[test]
 fn a_key_is_the_same_bucket_for_envoy_and_redis_too() {
     const KEY: &str = "a:b c+d%2F";
@@ -89,7 +89,7 @@ fn a_key_is_the_same_bucket_for_envoy_and_redis_too() {
     assert_eq!(everywhere(), vec![(false, 0); doors.len()]);
 }
 
-/// CC-01: a check and its count are one step, across 64 connections over every door.
+/// CC-01: deciding and charging are atomic across 64 connections to all listeners.
 #[test]
 fn of_64_connections_over_all_protocols_exactly_100_checks_pass() {
     const CONNECTIONS: usize = 64;
@@ -115,7 +115,7 @@ fn of_64_connections_over_all_protocols_exactly_100_checks_pass() {
     assert_eq!(passed, (0..100).collect::<Vec<_>>());
 }
 
-/// PR-16: what is denied is denied, and looks so, whatever it cost.
+/// PR-16: every protocol reports a denial as one, whatever the cost.
 #[test]
 fn a_denial_looks_like_one_to_envoy_and_redis() {
     let node = node(Config::of_rate("5/h"));
@@ -134,8 +134,7 @@ fn a_denial_looks_like_one_to_envoy_and_redis() {
     }
 }
 
-/// SD-01: under load readiness goes first while Envoy and Redis are still answered, and then the process ends
-/// with 0 in time.
+/// SD-01: under load, the node first becomes unready, and then exits with 0 in time.
 #[test]
 fn readiness_goes_first_and_envoy_and_redis_are_answered() {
     let mut node = node(Config::with_plenty());
@@ -164,8 +163,7 @@ fn readiness_goes_first_and_envoy_and_redis_are_answered() {
     assert_eq!(node.wait(GRACE).code(), Some(0));
 }
 
-/// SD-01: no call that was sent is lost when the node stops: Envoy is told to send no more, and what it sent
-/// before is answered.
+/// SD-01: a stopping node sends GOAWAY, and answers every call that it accepted before.
 #[test]
 fn calls_of_envoy_under_way_are_answered_before_the_end() {
     let mut node = node(Config::with_plenty());

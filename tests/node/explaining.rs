@@ -1,4 +1,4 @@
-//! What a cluster says of itself: what is proven of a limit on it, and why a key is answered as it is.
+//! `rlnode explain` and `rlnode why` in a cluster: the ceiling of a limit, and the state of a key.
 
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ fn ask_why(node: &Node, arguments: &[&str]) -> Ended {
     ended
 }
 
-/// What `node` says of `alice` at `GET /`.
+/// The output of `rlnode why --json` for `key` at `GET /`.
 fn why_json(node: &Node, key: &str) -> Value {
     let ended = ask_why(node, &["GET /", key, "--json"]);
     serde_json::from_str(&ended.stdout).expect("JSON")
@@ -28,7 +28,7 @@ fn explain(fleet: &Fleet, arguments: &[&str]) -> String {
     ended.stdout
 }
 
-/// A running node gives the members and the round trip that the bound of a limit depends on.
+/// The ceiling depends on the member count and round-trip time, which a running node supplies.
 #[test]
 fn explain_tells_the_bound_for_the_cluster_that_runs() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
@@ -41,7 +41,7 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
     assert!(refused.stdout.contains(by_file), "{}", refused.stdout);
 
     let nodes = fleet.start();
-    // A round trip is that of a batch.
+    // Nodes measure round trips on batches, so the test needs some usage.
     assert_eq!(spend(&nodes[0], "alice", 5), 5);
     await_cluster(&nodes[0], "has measured", |cluster| {
         let peers = cluster["peers"].as_array().expect("a list");
@@ -65,7 +65,7 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
     assert!(told.contains("\n  worst found:  "), "{told}");
     assert!(!told.contains("exact"), "{told}");
 
-    // Every limit has its bound in the list of all, and the node tells the same ceiling as a metric.
+    // The list of all limits includes the ceiling, and the node exports it as a metric.
     let all = explain(&fleet, &["--addr", &address]);
     let proven = "  proven:       at most 100 + 100/h x t + ";
     let (_, rest) = all.split_once(proven).expect("it is told");
@@ -76,7 +76,6 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
     assert!(ceiling(&nodes[0]) > 0);
 }
 
-/// What a limit refuses although units are left, and what it let through too much, is counted for each.
 #[test]
 fn both_sides_of_a_limit_are_counted() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -93,13 +92,13 @@ fn both_sides_of_a_limit_are_counted() {
     let address = nodes[0].stream_path().display().to_string();
     let status = run(&["status", "--addr", &address]).stdout;
     assert!(status.contains("1 denied, 1 of them with units left"), "{status}");
-    // A debit charges whatever is left, and the other node hears of it.
+    // A debit ignores the level, so it creates debt that replicates to the peer.
     ask(r#"{"key":"bob","op":"debit","cost":130}"#);
     wait_until("the debt is known", SOON, || of(&nodes[1], "debt_units") > 0);
     assert!((29..=30).contains(&of(&nodes[1], "debt_units")));
 }
 
-/// What was spent at one node another can account for, and asking spends nothing.
+/// `why` itself spends nothing and creates no entry.
 #[test]
 fn why_tells_of_a_key_that_was_spent_elsewhere() {
     let limits = format!(
@@ -139,7 +138,7 @@ fn why_tells_of_a_key_that_was_spent_elsewhere() {
     }
     assert_eq!((entries(b), decisions(b)), before);
 
-    // The most specific override, and a key that is empty.
+    // The most specific override wins, and an empty key is refused.
     let search = ask_why(b, &["POST /search", "alice"]).stdout;
     assert!(search.contains("`per-key/search` decides\n"), "{search}");
     let address = b.stream_path().display().to_string();
@@ -148,7 +147,7 @@ fn why_tells_of_a_key_that_was_spent_elsewhere() {
     assert!(refused.stderr.contains("the key is empty"), "{}", refused.stderr);
 }
 
-/// While a peer stands still the others say so, what of the limit is theirs, and what it does not know.
+/// `why` reports the missing peer, the partition quota and the unreplicated usage.
 #[test]
 fn why_tells_of_a_peer_that_stands_still() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
@@ -176,7 +175,7 @@ fn why_tells_of_a_peer_that_stands_still() {
     assert_eq!((&bucket["part"], &bucket["charge"]), (&100.into(), &0.into()));
 }
 
-/// A limit that is too small for its cluster is warned of in the same words everywhere.
+/// All three use the same words for a limit that is too small for its cluster.
 #[test]
 fn a_limit_out_of_range_is_warned_of_by_validate_explain_and_the_start() {
     let limits = "[[limit]]\nname = \"per-key\"\nrate = \"2/h\"\naccuracy = \"fast\"\n";
@@ -192,7 +191,6 @@ fn a_limit_out_of_range_is_warned_of_by_validate_explain_and_the_start() {
     assert!(told.contains(&format!("  warning:      {warning}")), "{told}");
 }
 
-/// What `validate` takes and `explain` says of each algorithm.
 #[test]
 fn explain_says_how_each_algorithm_counts() {
     let node = Node::start(&Config::new(

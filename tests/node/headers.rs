@@ -1,11 +1,11 @@
-//! The headers of the gateway's door: whole, in their units, and true.
+//! The response headers of `/v1/auth`: presence, units and values.
 
 use std::time::Duration;
 
 use crate::support::time::unix_ms;
 use crate::support::{Config, Node, Stopwatch, Surface, check, pause};
 
-/// HD-01: the reset is told on every answer, allowed or not, and grows as units are spent.
+/// HD-01: both allowed and denied responses carry the reset time, which grows with usage.
 #[test]
 fn every_answer_tells_when_the_limit_is_full_again() {
     let node =
@@ -23,7 +23,7 @@ fn every_answer_tells_when_the_limit_is_full_again() {
         assert_eq!(response.header("Retry-After").is_some(), !is_allowed);
         assert_eq!(response.header("RateLimit-Policy"), Some("\"slow\";q=5;w=50"));
 
-        // To whoever may not go on it says when to come back, to all others when it is full again.
+        // `t` is the retry time in a denial, and otherwise the time until the bucket is full.
         let reset_s = spent * 10;
         let in_ms = if is_allowed { reset_s * 1_000 } else { 10_000 };
         let least_s = in_ms.saturating_sub(elapsed_ms).div_ceil(1_000);
@@ -35,14 +35,14 @@ fn every_answer_tells_when_the_limit_is_full_again() {
             assert_eq!(response.number("Retry-After"), t);
         }
 
-        // HD-02: this one is a date in Unix seconds. A second for the clocks to differ.
+        // HD-02: this header is a Unix time in seconds. The tolerance covers clock skew.
         let reset_at_s = response.number("X-RateLimit-Reset");
         let expected_s = (asked_at_ms + reset_s * 1_000 - elapsed_ms) / 1_000;
         assert!(reset_at_s.abs_diff(expected_s) <= 2, "{reset_at_s}, expected {expected_s}");
     }
 }
 
-/// HD-02: every door tells the same reset, each in its unit, and it comes true.
+/// HD-02: every listener reports the same reset time, and a check passes at that time.
 #[test]
 fn the_reset_is_in_its_unit_and_comes_true() {
     let node = Node::start(&Config::new(
@@ -59,7 +59,7 @@ fn the_reset_is_in_its_unit_and_comes_true() {
             assert_eq!(answer.reset_after_ms, Some(window_ms), "{surface:?}");
             let reset_at_ms = answer.reset_at_ms.expect("a date");
             let expected = asked_at_ms + window_ms;
-            // A second for a clock that is taken over once a second.
+            // The node samples the wall clock only once a second.
             assert!((expected - 1_000..expected + 2_000).contains(&reset_at_ms), "{surface:?}");
         }
     }
@@ -80,8 +80,8 @@ fn retry_after_is_whole_and_above_0_on_each_denial() {
     assert!(denied > 100, "{denied}");
 }
 
-/// Asks `node` for one key as long as `time`, and says how often it was allowed and denied. `Retry-After`
-/// is 1 on each denial and stands on no other answer.
+/// Checks one key repeatedly for `time`, and returns the allowed and denied counts. Asserts that
+/// `Retry-After` is 1 on every denial and absent otherwise.
 pub(crate) fn allowed_and_denied(node: &Node, time: Duration) -> (u64, u64) {
     let mut connection = node.connection();
     let stopwatch = Stopwatch::start();
@@ -103,7 +103,7 @@ pub(crate) fn allowed_and_denied(node: &Node, time: Duration) -> (u64, u64) {
     (allowed, denied)
 }
 
-/// HD-06: the wait is exact, the same for all who were denied together: no jitter unless asked for.
+/// HD-06: by default, callers that are denied together get the same exact wait.
 #[test]
 fn waits_are_exact_for_everybody() {
     let node = Node::start(&Config::of_rate("1/60s"));
@@ -119,7 +119,7 @@ fn waits_are_exact_for_everybody() {
     }
 }
 
-/// Several limits: each is listed, the deciding one first, and the numbers are its own.
+/// The deciding limit comes first, and supplies the values of the `X-RateLimit` headers.
 #[test]
 fn every_limit_that_applied_is_listed() {
     let node = Node::start(&Config::new(
@@ -141,7 +141,7 @@ fn every_limit_that_applied_is_listed() {
     }
 }
 
-/// Headers tell the length of the window that is now: months differ.
+/// Calendar months differ in length.
 #[test]
 fn the_policy_of_a_calendar_window_is_the_length_of_this_one() {
     let node = Node::start(&Config::new(

@@ -1,5 +1,4 @@
-//! The corners of HTTP/1.1: what a client may say in more than one way, and what no two programs may read
-//! differently.
+//! HTTP/1.1 edge cases: alternative encodings, and ambiguities that allow request smuggling.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,7 +10,7 @@ use crate::support::{Config, Node, wait_until};
 
 const BODY: &str = r#"{"key":"alice"}"#;
 
-/// Sends `bytes` over a connection of their own and reads what comes until the node closes it.
+/// Sends `bytes` on a new connection, and reads until the node closes it.
 #[track_caller]
 fn said_until_closed(node: &Node, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(node.http()).expect("the node listens");
@@ -22,18 +21,18 @@ fn said_until_closed(node: &Node, bytes: &[u8]) -> String {
     String::from_utf8(said).expect("text")
 }
 
-/// The statuses in what a node said.
+/// Extracts the status codes from raw responses.
 fn statuses(said: &str) -> Vec<&str> {
     let lines = said.lines().filter(|line| line.starts_with("HTTP/1."));
     lines.filter_map(|line| line.split(' ').nth(1)).collect()
 }
 
-/// A question in a body, with the `headers` that say how long it is.
+/// A raw `POST /v1/check`. `headers` must declare the length of the body.
 fn post(headers: &str, body: &str) -> String {
     format!("POST /v1/check HTTP/1.1\r\nHost: x\r\n{headers}\r\n{body}")
 }
 
-/// What is left of the key of [`BODY`], by a peek that spends nothing.
+/// Peeks at the remaining units of the key in [`BODY`].
 #[track_caller]
 fn left(node: &Node) -> u64 {
     let peek = br#"{"key":"alice","op":"peek"}"#;
@@ -41,7 +40,7 @@ fn left(node: &Node) -> u64 {
     response.json()["remaining"].as_u64().expect("a number")
 }
 
-/// Waits until `count` errors of `kind` are counted: the node ends a connection before it counts why.
+/// Waits for `count` errors of `kind`. The node closes a connection before it counts the error.
 #[track_caller]
 fn wait_until_counted(node: &Node, kind: &str, count: u64) {
     wait_until("every refusal is counted", PATIENCE, || {
@@ -49,7 +48,7 @@ fn wait_until_counted(node: &Node, kind: &str, count: u64) {
     });
 }
 
-/// A request behind another that ends the connection once it is answered.
+/// A final pipelined request, which closes the connection.
 const LAST: &str = "GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
 #[test]
@@ -68,7 +67,7 @@ fn a_client_that_waits_for_leave_to_send_its_body_gets_it() {
             (200, &(PLENTY - spent).into())
         );
     }
-    // Where no body comes there is nothing to wait for.
+    // A request without a body gets no interim response.
     let response = connection.request("GET", "/livez", &[("Expect", "100-continue")], b"");
     assert_eq!((response.status, &*response.text()), (200, "alive\n"));
 }
@@ -94,8 +93,8 @@ fn a_body_in_chunks_is_one_body_and_ends_where_it_says() {
     }
 }
 
-/// A gateway in front may take another of two lengths for the true one: what follows could then be a
-/// request that nobody let through. So it is not read.
+/// A gateway may resolve conflicting lengths differently, so the following bytes could be a
+/// smuggled request.
 #[test]
 fn nothing_is_read_behind_a_body_whose_length_is_in_doubt() {
     let node = Node::start(&Config::with_plenty());
@@ -123,7 +122,7 @@ fn nothing_is_read_behind_a_body_whose_length_is_in_doubt() {
     }
     assert_eq!(left(&node), PLENTY, "nothing was charged");
 
-    // Chunks go before a length, and the connection ends with the answer.
+    // `Transfer-Encoding` overrides `Content-Length`, and the node then closes the connection.
     let chunks = format!("{length:x}\r\n{BODY}\r\n0\r\n\r\n");
     for headers in [
         "Content-Length: 3\r\nTransfer-Encoding: chunked\r\n",
@@ -211,7 +210,7 @@ fn http_1_0_ends_the_connection_unless_it_asks_to_keep_it() {
     assert_eq!(statuses(&said), ["200", "200", "200"]);
 }
 
-/// At each bound the last that is taken and the first that is not.
+/// Tests both sides of each bound.
 #[test]
 fn a_url_and_the_number_of_headers_are_taken_up_to_their_bounds() {
     let node = Node::start(&Config::with_plenty());
@@ -236,7 +235,7 @@ fn a_url_and_the_number_of_headers_are_taken_up_to_their_bounds() {
     wait_until_counted(&node, "too_large", 2);
 }
 
-/// Each ends its own connection, spends nothing, and is counted.
+/// Each request closes its connection, charges nothing, and counts as an error.
 #[test]
 fn what_is_not_http_is_refused_before_it_is_a_question() {
     let node = Node::start(&Config::with_plenty());
@@ -253,7 +252,7 @@ fn what_is_not_http_is_refused_before_it_is_a_question() {
         let shown = String::from_utf8_lossy(bytes);
         assert_eq!(statuses(&said_until_closed(&node, bytes)), ["400"], "{shown}");
     }
-    // Another protocol is told nothing that it could not read.
+    // An HTTP/2 client gets no response, because it could not parse one.
     assert_eq!(said_until_closed(&node, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), "");
     wait_until_counted(&node, "malformed", 7);
     assert_eq!(left(&node), PLENTY);
@@ -261,7 +260,7 @@ fn what_is_not_http_is_refused_before_it_is_a_question() {
     assert_eq!(statuses(&said_until_closed(&node, &good)), ["200", "200"]);
 }
 
-/// Which host is meant may decide in front of the node: two programs must not read it differently.
+/// A gateway may route by `Host`, so the header must be unambiguous.
 #[test]
 fn a_request_names_one_host() {
     let node = Node::start(&Config::with_plenty());

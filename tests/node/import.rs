@@ -1,4 +1,5 @@
-//! `rlnode import envoy`: the file of Envoy's reference service, and a node that decides by what became of it.
+//! `rlnode import envoy`: converts a configuration of Envoy's reference service, and runs a node on
+//! the result.
 
 use std::fs;
 
@@ -7,8 +8,8 @@ use tempfile::TempDir;
 use crate::support::grpc::{Descriptor, GrpcClient, call};
 use crate::support::{Config, Ended, Node, run_in};
 
-/// What operators of that service write: a value, all others, several entries, a few values of one, no limit,
-/// none at all, one that is only watched, and stars.
+/// A typical configuration: exact and default values, nesting, aliases, unlimited and zero limits,
+/// shadow mode, and wildcards.
 const CONFIG: &str = "\
 domain: shop
 descriptors:
@@ -20,7 +21,7 @@ descriptors:
         rate_limit: { unit: year, requests_per_unit: 2 }
   - key: message_type
     rate_limit: { unit: year, requests_per_unit: 4, name: messages }
-  # The address of a partner, a closed one, and everybody else's.
+  # A partner's address, a blocked address, and all others.
   - key: remote_address
     value: 192.0.2.1
     rate_limit: { unlimited: true }
@@ -110,7 +111,7 @@ fn a_node_decides_by_what_was_imported_as_the_service_did() {
     assert_eq!(status.statuses[0].name, "shop:message_type=marketing.to_number");
 }
 
-/// Tokens are long, and those of one issuer differ in their last bytes.
+/// Tokens from one issuer may differ only in their last bytes.
 #[test]
 fn a_limit_for_each_token_and_path_tells_long_tokens_apart() {
     let config = "domain: api\ndescriptors:\n  - key: authorization\n    descriptors:\n      - key: path\n        \

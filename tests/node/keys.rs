@@ -1,4 +1,4 @@
-//! Keys are opaque bytes: never empty, never cut, and the same bucket whichever door they come by.
+//! Keys are opaque, non-empty bytes. No listener truncates or alters them.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use limiter::Request;
 use crate::support::http::percent_encoded;
 use crate::support::{Config, Node, Refusal, Surface, check, pause};
 
-/// KY-02: an empty key is refused at every door, and is nobody's bucket.
+/// KY-02: an empty key never selects a bucket.
 #[test]
 fn an_empty_key_is_refused_at_every_door() {
     let node = Node::start(&Config::of_rate("1/h"));
@@ -27,7 +27,7 @@ fn an_empty_key_is_refused_at_every_door() {
     }
 }
 
-/// KY-02: the table never holds more keys than it may, whichever keys come.
+/// KY-02: no sequence of keys grows the table beyond `max_entries`.
 #[test]
 fn the_table_never_holds_more_than_its_cap() {
     let tables = "[memory]\nmax_entries = 2\n\
@@ -39,12 +39,12 @@ fn the_table_never_holds_more_than_its_cap() {
         assert_eq!(answer.is_ok_and(|it| it.allowed), !key.is_empty(), "{key}");
         let entries = node.metrics().sum("rlnode_entries", &[]);
         assert!(entries <= 2, "{entries} after `{key}`");
-        // A thousandth of a second brings a bucket of this limit to rest.
+        // A bucket of this limit becomes idle after a millisecond.
         pause(Duration::from_millis(5));
     }
 }
 
-/// KY-03: keys that differ in the last byte alone are two keys, however long.
+/// KY-03: the node never truncates a key.
 #[test]
 fn long_keys_that_differ_in_their_last_byte_are_two() {
     let node = Node::start(&Config::of_rate("1/h"));
@@ -64,7 +64,7 @@ fn long_keys_that_differ_in_their_last_byte_are_two() {
     }
 }
 
-/// KY-07: one key is one bucket at every door, and HTTP decodes it once.
+/// KY-07: in particular, HTTP percent-decodes a key exactly once.
 #[test]
 fn a_key_is_the_same_bucket_at_every_door() {
     const KEY: &str = "a:b c+d%2F";
@@ -94,7 +94,7 @@ fn a_key_is_the_same_bucket_at_every_door() {
     }
 }
 
-/// Keys, endpoints and attributes that are no text at all are as good as others.
+/// Keys, endpoints and attributes need not be UTF-8.
 #[test]
 fn keys_are_bytes() {
     let node = Node::start(&Config::of_rate("1/h"));

@@ -1,4 +1,5 @@
-//! A log that is slow, full or closed stops nothing, and loses no line that it could take.
+//! A slow, full or closed log never blocks the node. The node drops only lines that it cannot
+//! write.
 
 mod long;
 
@@ -19,14 +20,14 @@ use crate::support::{
     Config, Fleet, HttpConnection, Node, Place, Surface, check, frame_of, wait_until,
 };
 
-/// Every check at this endpoint is denied, which is a log line at `debug`.
+/// The node denies every check at this endpoint, and logs each denial at `debug`.
 const DENIED: &str = "GET /denied";
-/// More denials than a pipe and the queue of the log hold.
+/// Enough denials to overflow both a pipe and the log queue.
 const MANY: usize = 20_000;
 /// Checks in one frame.
 const FRAME: usize = 200;
 
-/// A place for a node that logs each denial, with its key.
+/// A fixture for a node that logs each denial with its key.
 #[track_caller]
 fn place_of_denials() -> Arc<Place> {
     let limits = format!(
@@ -36,7 +37,7 @@ fn place_of_denials() -> Arc<Place> {
     Place::new(&Config::new(&limits).top("show_keys = true"))
 }
 
-/// Starts a node whose standard error the shell opens as `redirection` says.
+/// Spawns a node with this shell redirection of its standard error.
 #[track_caller]
 fn spawn(place: &Arc<Place>, redirection: &str) -> Node {
     let mut command = place.command_after(&format!("exec {redirection}"));
@@ -44,7 +45,8 @@ fn spawn(place: &Arc<Place>, redirection: &str) -> Node {
     Node::spawn_unready(Arc::clone(place), command)
 }
 
-/// The same, and waits until the node is ready. Its log cannot tell.
+/// Like [`spawn`], but waits until the node is ready. It polls `/readyz`, because the log is
+/// redirected.
 #[track_caller]
 fn start(place: &Arc<Place>, redirection: &str) -> Node {
     await_ready(spawn(place, redirection))
@@ -60,7 +62,7 @@ fn await_ready(mut node: Node) -> Node {
     node
 }
 
-/// A pipe with a name in the folder of a node.
+/// A named pipe in a node's directory.
 struct Pipe(PathBuf);
 
 impl Pipe {
@@ -70,13 +72,14 @@ impl Pipe {
         Self(path)
     }
 
-    /// Opens it for a writer that may come later.
+    /// Opens both ends, so that neither this call nor a later writer blocks.
     #[track_caller]
     fn open(&self) -> File {
         File::options().read(true).write(true).open(&self.0).expect("the pipe")
     }
 
-    /// A reader of what is in it and what comes, to the end of the last writer. There must be one.
+    /// Replaces `opened` with a read-only handle, which sees EOF when the last writer closes. The
+    /// node must already have the pipe open.
     #[track_caller]
     fn reader(&self, opened: File) -> File {
         let reader = File::open(&self.0).expect("the pipe");
@@ -84,7 +87,7 @@ impl Pipe {
         reader
     }
 
-    /// Writes into it until it holds no more.
+    /// Writes until the pipe is full.
     #[track_caller]
     fn fill(&self) {
         let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("a flag");
@@ -95,7 +98,7 @@ impl Pipe {
     }
 }
 
-/// Has the node deny and log a check of each of these keys, in order.
+/// Makes the node deny and log one check per key, in order.
 #[track_caller]
 fn deny(node: &Node, keys: std::ops::Range<usize>) {
     let mut caller = node.caller(Surface::Stream);
@@ -107,7 +110,7 @@ fn deny(node: &Node, keys: std::ops::Range<usize>) {
     }
 }
 
-/// Where a node that [`spawn`] started answers over UDP.
+/// The UDP address of a node that [`spawn`] started.
 #[track_caller]
 fn udp_address(node: &Node) -> SocketAddr {
     let status = node.status();
@@ -116,7 +119,7 @@ fn udp_address(node: &Node) -> SocketAddr {
     udp["addresses"][0].as_str().and_then(|address| address.parse().ok()).expect("an address")
 }
 
-/// The node answers a check over UDP, a unix socket and HTTP.
+/// Asserts that the node answers over UDP, a unix socket and HTTP.
 #[track_caller]
 fn assert_answers(node: &Node) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
@@ -134,8 +137,8 @@ fn dropped(node: &Node, reason: &str) -> u64 {
     node.metrics().sum("rlnode_log_lines_dropped_total", &[("reason", reason)])
 }
 
-/// Whole lines, among which are those of the denied keys from 0 on, in order. Where some are missing a line
-/// says how many. Gives the number of keys, and how many of them are missing.
+/// Asserts that all lines are complete, that the denied keys count up from 0, and that a notice
+/// gives the size of each gap. Returns the total number of keys and the number dropped.
 #[track_caller]
 fn read_denials<'l>(lines: impl IntoIterator<Item = &'l str>) -> (usize, usize) {
     let (mut next, mut missing) = (0, 0);
@@ -153,7 +156,8 @@ fn read_denials<'l>(lines: impl IntoIterator<Item = &'l str>) -> (usize, usize) 
     (next, missing)
 }
 
-/// A lost member is a log line of all others, so that the end of one must not be the end of all.
+/// Every member logs the loss of a peer. If a failed write were fatal, one crash would kill them
+/// all.
 #[test]
 fn members_whose_log_has_no_reader_outlive_the_loss_of_another() {
     let names = ["a", "b", "c"];
@@ -187,7 +191,7 @@ fn a_node_without_a_log_starts_answers_and_stops() {
 #[test]
 fn a_disk_with_room_again_gets_whole_lines_and_the_number_of_missing_ones() {
     let place = place_of_denials();
-    // A file that may not grow is a full disk to its writer.
+    // A file size limit simulates a full disk.
     let node = start(&place, "2>>node.log; ulimit -S -f 64");
     let mut denied = 0;
     wait_until("a full disk", PATIENCE, || {
@@ -243,7 +247,7 @@ fn all_that_was_logged_before_a_stop_arrives() {
     let opened = pipe.open();
     let mut node = start(&place, "2>node.log");
     let log = Log::read(pipe.reader(opened));
-    // No more than the queue holds, however slow the reader is.
+    // These lines fit in the queue, however slow the reader is.
     deny(&node, 0..10 * FRAME);
     node.signal(Signal::TERM);
     assert_eq!(node.wait(PATIENCE).code(), Some(0));
@@ -251,7 +255,7 @@ fn all_that_was_logged_before_a_stop_arrives() {
     assert_eq!(read_denials(log.lines().iter().map(String::as_str)), (10 * FRAME, 0));
 }
 
-/// A place whose node logs a line, and then does not start.
+/// A fixture whose node logs a line and then fails to start.
 #[track_caller]
 fn place_without_a_start() -> Arc<Place> {
     Place::new(&Config::of_rate("1/s").top("[admin]\ntoken_file = \"missing\""))
@@ -282,7 +286,7 @@ fn a_stalled_reader_delays_the_end_of_no_failed_start() {
     assert_eq!(spawn(&place, "2>node.log").wait(PATIENCE).code(), Some(1));
 }
 
-/// The file may lie on a disk that does not answer. A pipe in its place answers as little.
+/// A named pipe simulates a configuration file on a hung disk.
 #[test]
 fn a_configuration_file_that_cannot_be_read_delays_no_answer_and_no_stop() {
     let node = start(&place_of_denials(), "2>/dev/null");
@@ -294,7 +298,8 @@ fn a_configuration_file_that_cannot_be_read_delays_no_answer_and_no_stop() {
     node.stop();
 }
 
-/// Waits until another process opens the pipe to read it, and keeps it waiting for what it reads.
+/// Waits until another process opens the pipe for reading. The returned handle keeps that read
+/// blocked.
 #[track_caller]
 fn await_reader(pipe: &Path) -> File {
     let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).expect("a flag");

@@ -1,4 +1,4 @@
-//! Long tokens and paths: counted like short ones, at every listener and on every node.
+//! Long keys, paths and attributes count like short ones, at every listener and on every node.
 
 use crate::every_door::{Client, Door, node};
 use crate::support::fleet::await_left;
@@ -6,7 +6,7 @@ use crate::support::process::memory_kib;
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Ended, Fleet, Node, Refusal, Surface, check, run, wait_until};
 
-/// A token of `length` bytes. Those of two users differ in their last byte alone.
+/// A token of `length` bytes. The tokens of two users differ only in their last byte.
 fn token(length: usize, user: char) -> String {
     format!("eyJhbGci{}{user}", "x".repeat(length - 9))
 }
@@ -43,7 +43,7 @@ fn a_long_token_is_one_bucket_at_every_listener() {
     }
 }
 
-/// What a client appends to a path does not lead past the limits of the path.
+/// A client cannot bypass a limit by padding the path.
 #[test]
 fn a_long_path_is_counted_by_its_limits() {
     let limit = |name: &str, endpoint: &str| {
@@ -68,7 +68,6 @@ fn a_long_path_is_counted_by_its_limits() {
     }
 }
 
-/// A bucket of its own for each value of an attribute, however long.
 #[test]
 fn a_long_attribute_is_a_bucket_of_its_own_at_every_listener() {
     let limit = "[[limit]]\nname = \"session\"\nkey = \"{session}\"\nrate = \"1/h\"\n";
@@ -84,7 +83,7 @@ fn a_long_attribute_is_a_bucket_of_its_own_at_every_listener() {
     }
 }
 
-/// A key is as long as its message may be; what is longer is refused as a whole and never cut.
+/// Only the message size bounds a key. The node refuses a longer key instead of truncating it.
 #[test]
 fn a_key_that_its_message_cannot_hold_is_refused() {
     let node = Node::start(&Config::of_rate("1/h"));
@@ -131,7 +130,7 @@ fn an_operator_acts_on_a_long_key() {
     assert!(allowed(&alice) && !allowed(&bob));
 }
 
-/// The members of a cluster know a long key as the same caller, also after one of them started again.
+/// All members map a long key to the same bucket, even after a restart.
 #[test]
 fn a_long_key_is_one_bucket_and_one_ban_in_a_cluster() {
     let fleet = Fleet::new(&["a", "b"], "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n");

@@ -1,7 +1,7 @@
-//! The built binary as its users meet it: real processes, real sockets, real time.
+//! End-to-end tests of the built binary, with real processes, sockets and clocks.
 //!
-//! Each module is a promise to a kind of user. A test starts its own node in its own folder at ports
-//! that the system chooses, so that all of them can run at once.
+//! Each test starts its own nodes in a temporary directory and on free ports, so all tests can run
+//! in parallel.
 
 mod addresses;
 mod algorithms;

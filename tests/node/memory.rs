@@ -1,13 +1,13 @@
-//! A bounded table: a flood of keys costs no more than its cap, frees nobody and starves nobody.
+//! The memory cap: a flood of keys neither exceeds it, resets other keys, nor starves them.
 
 use std::time::Duration;
 
 use crate::support::{Answer, Caller, Config, Node, Stopwatch, Surface, check, pause, wait_until};
 
-/// The level of the line that says that the table is full.
+/// The log level of the message about a full table.
 const WARNING: &str = " WARN ";
 
-/// Asks once for each key, in as few frames as they fit into.
+/// Checks each key once, in as few frames as possible.
 fn ask_each(caller: &mut Caller, keys: &[String]) -> Vec<Answer> {
     let mut answers = Vec::with_capacity(keys.len());
     for keys in keys.chunks(wire::CHECKS_MAX) {
@@ -25,8 +25,7 @@ fn config(memory: &str, limit: &str) -> Config {
     Config::new(&format!("[memory]\n{memory}\n[[limit]]\nname = \"per-key\"\n{limit}\n"))
 }
 
-/// ME-01: a flood of distinct keys stays within the cap, is answered throughout, and the entries go
-/// once they are at rest.
+/// ME-01: the node answers throughout the flood, and removes the entries once they are idle.
 #[test]
 fn a_flood_of_keys_stays_within_the_cap_and_is_forgotten() {
     const ENTRIES_MAX: u64 = 10_000;
@@ -41,13 +40,13 @@ fn a_flood_of_keys_stays_within_the_cap_and_is_forgotten() {
         peak = peak.max(entries);
     }
     assert!(peak > ENTRIES_MAX / 4, "the flood never filled the table: {peak}");
-    // A round of the sweep takes ten seconds; half of one shows that it goes on by itself.
+    // A full sweep takes ten seconds. Half of one proves that it runs in the background.
     wait_until("half of the entries gone", Duration::from_secs(9), || {
         node.metrics().sum("rlnode_entries", &[]) < peak / 2
     });
 }
 
-/// ME-02: a drained key stays denied whatever floods the table: before, during and after its use.
+/// ME-02: the node never evicts a drained key to make space for new ones.
 #[test]
 fn a_flood_of_keys_does_not_free_a_drained_one() {
     let node = Node::start(&config("max_entries = 1000", "rate = \"1/60s\"\nburst = 10"));
@@ -72,8 +71,8 @@ fn a_flood_of_keys_does_not_free_a_drained_one() {
     assert!(node.metrics().sum("rlnode_entries", &[]) <= 1_000);
 }
 
-/// ME-03: when the table is full of keys in use, new ones share one bucket: not none, and not one
-/// each. It is counted, and logged once.
+/// ME-03: when no entry is idle, new keys share an overflow bucket. The node counts each such
+/// check, and logs one warning.
 #[test]
 fn new_keys_of_a_full_table_share_one_bucket() {
     let node = Node::start(&config("max_entries = 1000", "rate = \"2/h\""));
@@ -94,7 +93,7 @@ fn new_keys_of_a_full_table_share_one_bucket() {
     assert_eq!(node.log().count(WARNING), 1, "{}", node.log().text());
 }
 
-/// ME-03: `when_full` says otherwise.
+/// ME-03: `when_full` can allow or deny new keys instead.
 #[test]
 fn when_full_decides_what_new_keys_get() {
     for (when_full, allowed, reason) in [("allow", 500, "ok"), ("deny", 0, "full")] {
@@ -108,7 +107,7 @@ fn when_full_decides_what_new_keys_get() {
     }
 }
 
-/// ME-03: as keys come to rest they make room, and new ones have buckets of their own again.
+/// ME-03: new keys replace idle entries, and get their own buckets again.
 #[test]
 fn a_full_table_recovers_as_keys_come_to_rest() {
     let node = Node::start(&config("max_entries = 1000", "rate = \"2/s\""));
@@ -119,7 +118,7 @@ fn a_full_table_recovers_as_keys_come_to_rest() {
     assert!(answers.iter().all(|it| it.remaining == Some(1)), "{answers:?}");
 }
 
-/// Without the options of its allocator a node holds freed tables for seconds, and exceeds its cap.
+/// Without its allocator options, a node retains freed tables for seconds and exceeds its cap.
 #[test]
 fn freed_memory_is_given_back_by_a_thread_of_its_own() {
     let node = Node::start(&Config::of_rate("1/s"));

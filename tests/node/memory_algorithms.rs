@@ -1,4 +1,4 @@
-//! The bounded table with every algorithm: what a key costs, who is forgotten and who is not.
+//! Memory use and eviction with every algorithm.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::support::algorithm::Algorithm;
 use crate::support::process::memory_kib;
 use crate::support::{Answer, Caller, Config, Node, Surface, check, pause, wait_until};
 
-/// Asks once for each of these keys at `endpoint`, in as few frames as they fit into.
+/// Checks `count` distinct keys at `endpoint`, in as few frames as possible.
 fn ask_each(caller: &mut Caller, endpoint: &str, name: &str, count: usize) -> Vec<Answer> {
     let keys: Vec<_> = (0..count).map(|number| format!("{name}-{number}")).collect();
     let mut answers = Vec::with_capacity(count);
@@ -17,8 +17,7 @@ fn ask_each(caller: &mut Caller, endpoint: &str, name: &str, count: usize) -> Ve
     answers
 }
 
-/// ME-02: whichever algorithm counts it, a key that has spent all it had stays denied while new keys
-/// flood the table: used last before, during and after the flood.
+/// ME-02: a drained key stays denied, whether its last check came before or during the flood.
 #[test]
 fn a_flood_of_keys_frees_no_drained_one_of_any_algorithm() {
     const FLOOD: usize = 8_000;
@@ -49,8 +48,7 @@ fn a_flood_of_keys_frees_no_drained_one_of_any_algorithm() {
     }
 }
 
-/// ME-01, ME-04: entries of every algorithm go once they are at rest, though the only key that is asked
-/// is always denied.
+/// ME-01, ME-04: the node removes idle entries even if it denies all current traffic.
 #[test]
 fn entries_of_every_algorithm_are_swept_while_one_key_is_denied() {
     const KEYS: usize = 2_000;
@@ -64,17 +62,17 @@ fn entries_of_every_algorithm_are_swept_while_one_key_is_denied() {
     assert!(caller.decide(&check("slow", "busy")).allowed);
     let entries = || node.metrics().sum("rlnode_entries", &[]);
     let made = entries();
-    // What is asked for later finds those before at rest and may take their places.
+    // Later keys may have replaced earlier ones that were already idle.
     assert!(made > 1_000, "{made}");
-    // A round of the sweep takes ten seconds; half of one shows that it goes on by itself.
+    // A full sweep takes ten seconds. Half of one proves that it runs in the background.
     wait_until("half of the entries gone", Duration::from_secs(9), || {
         assert!(!caller.decide(&check("slow", "busy")).allowed);
         entries() < made / 2
     });
 }
 
-/// ME-08: a log takes memory for what is in it and not for what its limit would allow, at most 16 bytes
-/// for each unit, and gives it back when the units count no more.
+/// ME-08: a log takes at most 16 bytes per recorded unit, whatever its limit, and frees them when
+/// the units expire.
 #[test]
 fn a_log_takes_memory_for_what_is_in_it() {
     const LOG_MAX: u64 = 10_000;
@@ -108,7 +106,7 @@ fn a_log_takes_memory_for_what_is_in_it() {
     let log = bytes() - before;
     assert!((8 * LOG_MAX..=16 * LOG_MAX).contains(&log), "{log} bytes for a full log");
     pause(Duration::from_millis(2_100));
-    // The next call finds that nothing of it counts.
+    // The next check finds that all units have expired.
     assert_eq!(caller.decide(&check("short", "full")).remaining, Some(LOG_MAX - 1));
     assert!(bytes() <= before + LOG_MAX, "{} bytes after the period, {before} before", bytes());
 }

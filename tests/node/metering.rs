@@ -1,4 +1,4 @@
-//! The metrics: every check counted once, nothing that grows with the keys, everything there from 0.
+//! Metrics count every check once, have a bounded number of series, and start at 0.
 
 use std::time::Duration;
 
@@ -43,14 +43,14 @@ fn no_key_endpoint_or_client_adds_a_series() {
     assert!(fastest < Duration::from_millis(100), "a scrape took {fastest:?}");
 }
 
-/// The names without the buckets of histograms, which appear as they fill.
+/// The series names, except histogram buckets, which appear only once they have samples.
 fn series_of(metrics: &Metrics) -> Vec<String> {
     let is_steady = |name: &&str| !name.contains("_bucket");
     metrics.names().into_iter().filter(is_steady).map(str::to_owned).collect()
 }
 
-/// MT-03: allowed, denied and errors add up to the calls at each door; units are counted apart from
-/// calls, peeks as peeks.
+/// MT-03: at each listener, the outcomes sum to the number of calls, whatever their costs. Peeks
+/// have their own outcome.
 #[test]
 fn every_check_is_counted_once() {
     let node = Node::start(&Config::of_rate("10/h"));
@@ -70,13 +70,13 @@ fn every_check_is_counted_once() {
         caller.decide(&check("", &own).with_op(Op::Debit).with_cost(2));
         caller.decide(&check("", &own).with_op(Op::Refund).with_cost(2));
     }
-    // The door's own faults are not checks.
+    // Protocol errors do not count as checks.
     for _ in 0..10 {
         node.caller(Surface::Stream).send(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
         let refused = node.connection().request("POST", "/v1/check", &[], b"{");
         assert_eq!(refused.status, 400);
     }
-    // Nobody waits for what a door says to garbage, so that the last of it may be counted later.
+    // The stream client did not wait for replies, so the counter may lag.
     wait_until("every fault is counted", PATIENCE, || {
         node.metrics().errors("stream", "malformed") == 10
     });
@@ -104,7 +104,7 @@ fn every_check_is_counted_once() {
     assert_eq!(of_limit("peek"), 10 * 5);
 }
 
-/// MT-03: what the gateway's door lets through and refuses is counted like everything else.
+/// MT-03: `/v1/auth` uses the same counters as other checks.
 #[test]
 fn the_gateways_questions_are_counted() {
     let node = Node::start(&Config::of_rate("10/h"));
@@ -120,7 +120,7 @@ fn the_gateways_questions_are_counted() {
     assert_eq!(metrics.sum("rlnode_units_total", &[("limit", "per-key")]), 10);
 }
 
-/// MT-04: a limit that nobody has met yet is there at 0, and so is every kind of error.
+/// MT-04: the series for unused limits and for errors exist from the start.
 #[test]
 fn everything_is_there_at_0_from_the_start() {
     let node = Node::start(&Config::new(TWO_LIMITS));
@@ -145,7 +145,7 @@ fn everything_is_there_at_0_from_the_start() {
     assert_eq!(series_of(&after), series_of(&start));
 }
 
-/// `GET /v1/status` says the same as the metrics, in JSON.
+/// `GET /v1/status` has the same figures as the metrics.
 #[test]
 fn status_says_what_the_node_did() {
     let node = Node::start(&Config::of_rate("10/h"));

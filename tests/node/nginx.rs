@@ -1,4 +1,4 @@
-//! The recipe of `docs/recipes/nginx.md` as it stands there, in the real nginx.
+//! Runs the configuration from `docs/recipes/nginx.md` in real nginx.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,15 +14,15 @@ use crate::support::process::Background;
 use crate::support::{Config, HttpConnection, Node, Place, Stopwatch, process, wait_until};
 
 const RECIPE: &str = include_str!("../../docs/recipes/nginx.md");
-/// Where packages put it.
+/// The usual install locations.
 const PROGRAMS: [&str; 3] = ["/usr/sbin/nginx", "/usr/local/sbin/nginx", "/usr/bin/nginx"];
-/// The recipe's time-outs, and what the tests make of them: a machine that runs all tests at once may
-/// not run the node for 20 ms.
+/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
+/// ms.
 const TIMEOUT: (&str, &str) = ("_timeout 20ms;", "_timeout 400ms;");
 const FRONT: &str = "front.sock";
 const APPLICATION: &str = "application.sock";
 
-/// The limit of the recipe, and one that shows that method and path arrive.
+/// The recipe's limit. The override shows that the method and path reach the node.
 fn config() -> Config {
     Config::new(
         "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n\
@@ -42,7 +42,7 @@ fn block(name: &str) -> &'static str {
         .unwrap_or_else(|| panic!("the recipe has no block `{name}`"))
 }
 
-/// What the node's silence means.
+/// How nginx handles requests while the node does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Silence {
     Open,
@@ -50,7 +50,7 @@ enum Silence {
     Local,
 }
 
-/// The whole configuration: an application, and in front of it the recipe with the node's address.
+/// A complete file with a stub application, and the recipe in front of it.
 fn nginx_conf(silence: Silence, node_address: &str) -> String {
     let upstream = block("upstream");
     assert_eq!(upstream.matches("127.0.0.1:7480").count(), 1);
@@ -96,7 +96,7 @@ impl Nginx {
     fn start(program: &Path, conf: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let at = folder.path().display();
-        // nginx takes the path of a unix socket from its own folder only if it is absolute.
+        // nginx does not resolve unix socket paths against its prefix, so make them absolute.
         let conf = conf.replace("unix:front", &format!("unix:{at}/front"));
         let conf = conf.replace("unix:application", &format!("unix:{at}/application"));
         fs::write(folder.path().join("nginx.conf"), conf).expect("a file in our own folder");
@@ -127,7 +127,7 @@ impl Nginx {
     }
 }
 
-/// The program; none where it is not installed.
+/// Finds nginx. Reports a skip and returns `None` if it is missing.
 #[track_caller]
 fn installed() -> Option<PathBuf> {
     let found = PROGRAMS.iter().map(PathBuf::from).find(|path| path.exists());
@@ -137,14 +137,15 @@ fn installed() -> Option<PathBuf> {
     found
 }
 
-/// 100 pass and the rest get 429, each with its headers, and the application is seen by the 100.
+/// Asserts that 100 requests reach the application and the rest get 429, all with rate limit
+/// headers.
 #[track_caller]
 fn flood(nginx: &Nginx) {
     let mut connection = nginx.connection();
     let stopwatch = Stopwatch::start();
     let (mut passed, mut denied) = (0, 0);
     for _ in 0..130 {
-        // What a client says of itself reaches no limit.
+        // Spoofed headers must not affect the limit.
         let own = [("X-RateLimit-Key", "another"), ("X-RateLimit-Endpoint", "free")];
         let response = connection.request("GET", "/page?query", &own, b"");
         assert_eq!(response.number("X-RateLimit-Limit"), 100, "{response:?}");
@@ -175,7 +176,7 @@ fn flood(nginx: &Nginx) {
     assert_eq!((passed, denied), (100, 30));
 }
 
-/// Method and path reach the node, bodies the application alone.
+/// Asserts that the node gets the method and path, but not the body.
 #[track_caller]
 fn search(nginx: &Nginx) {
     let mut connection = nginx.connection();
@@ -185,7 +186,7 @@ fn search(nginx: &Nginx) {
     assert_eq!(statuses, [200, 200, 429, 429]);
 }
 
-/// The recipe with a node on TCP, open: a node that is stopped, or gone, lets requests pass.
+/// Requests pass while the node is suspended or dead. This test uses TCP.
 #[test]
 fn the_open_recipe_limits_and_lets_pass_when_the_node_is_silent() {
     let Some(program) = installed() else { return };
@@ -215,8 +216,7 @@ fn assert_passes_unlimited(nginx: &Nginx) {
     assert_eq!(response.header("Retry-After"), None);
 }
 
-/// The recipe with a node on its unix socket, closed: silence is 503, and over as soon as the node
-/// is back.
+/// Requests get 503 until the node returns. This test uses the unix socket.
 #[test]
 fn the_closed_recipe_limits_and_says_503_when_the_node_is_silent() {
     let Some(program) = installed() else { return };
@@ -247,7 +247,7 @@ fn assert_unavailable(nginx: &Nginx) {
     assert_eq!(response.json()["status"], 503);
 }
 
-/// The recipe in which nginx counts by itself while the node is silent: five pass, and then one in twelve seconds.
+/// Without the node, nginx admits five requests, and then one every twelve seconds.
 #[test]
 fn the_local_recipe_limits_and_counts_when_the_node_is_silent() {
     let Some(program) = installed() else { return };
@@ -268,7 +268,6 @@ fn the_local_recipe_limits_and_counts_when_the_node_is_silent() {
     assert_eq!(nginx.connection().get("/page").header("X-RateLimit-Limit"), None);
 }
 
-/// A client's spellings of one path are one request, and so a bucket.
 #[test]
 fn one_path_has_one_limit_however_it_is_spelled() {
     let Some(program) = installed() else { return };
@@ -289,7 +288,7 @@ fn one_path_has_one_limit_however_it_is_spelled() {
     }
 }
 
-/// Whatever a client sends as its token, or that it sends none, it has a limit.
+/// Every token is limited, even a missing one.
 #[test]
 fn no_token_leads_past_the_limit() {
     let Some(program) = installed() else { return };
@@ -308,11 +307,11 @@ fn no_token_leads_past_the_limit() {
     }
     assert_eq!(statuses(&[]), [200, 200, 429]);
     assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 3], "as without one");
-    // No server but nginx takes these, the node neither.
+    // nginx accepts control characters in a header, unlike other servers and the node.
     assert_eq!(statuses(&[("X-Api-Key", "a\u{1}")]), [429; 3]);
 }
 
-/// A 403 of the application is the application's.
+/// nginx must not mistake the application's 403 for a denial.
 #[test]
 fn the_applications_own_403_is_left_alone() {
     let Some(program) = installed() else { return };
@@ -323,7 +322,7 @@ fn the_applications_own_403_is_left_alone() {
     assert_eq!(response.number("X-RateLimit-Remaining"), 99);
 }
 
-/// The block that adds an attribute fits into the question.
+/// The recipe's `attributes` block works in the subrequest.
 #[test]
 fn an_attribute_can_be_added() {
     let Some(program) = installed() else { return };

@@ -1,4 +1,4 @@
-//! What operators do to keys, over HTTP and by the command line, on one node and on three.
+//! Operator commands over HTTP and the command line, on one node and in a cluster.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,7 @@ use crate::support::{
 
 pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
-/// A node of a hundred an hour that is operated by [`TOKEN`].
+/// A node with two limits, whose admin token is [`TOKEN`].
 pub(crate) fn node_with_token() -> Node {
     let config = Config::new(
         "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n\
@@ -48,7 +48,7 @@ fn operator(node: &Node, arguments: &[&str]) -> Ended {
     run(&[&["key"], arguments, &["--addr", &address]].concat())
 }
 
-/// What the command says, which must succeed.
+/// Runs `rlnode key`, asserts success, and returns the output.
 #[track_caller]
 fn said(node: &Node, arguments: &[&str]) -> String {
     let ended = operator(node, arguments);
@@ -56,7 +56,7 @@ fn said(node: &Node, arguments: &[&str]) -> String {
     ended.stdout
 }
 
-/// Over TCP an act needs the token, whole; without it nothing is changed, and it is counted.
+/// A refused command changes nothing, and counts as an error.
 #[test]
 fn only_the_token_lets_somebody_act_from_elsewhere() {
     let node = node_with_token();
@@ -79,7 +79,7 @@ fn only_the_token_lets_somebody_act_from_elsewhere() {
     assert_eq!(left(&node, "alice"), 100);
     let acts = node.metrics().sum("rlnode_operations_total", &[("operation", "reset")]);
     assert_eq!(acts, 1);
-    // The command with the token's file, and with a wrong one.
+    // The command line works with the token file, and fails without it.
     let http = node.http().to_string();
     let file = node.place().folder().join("token").display().to_string();
     let peek = ["key", "peek", "alice", "--addr", &http];
@@ -87,7 +87,7 @@ fn only_the_token_lets_somebody_act_from_elsewhere() {
     assert_eq!(run(&peek).code, Some(1));
 }
 
-/// Without a token in the file nobody acts from elsewhere, and is told how it could be.
+/// The refusal over TCP names the setting that would allow the command.
 #[test]
 fn without_a_token_operators_come_by_the_unix_socket() {
     let node = Node::start(&Config::of_rate("100/h"));
@@ -99,7 +99,6 @@ fn without_a_token_operators_come_by_the_unix_socket() {
     assert_eq!(post(&mut unix, "/v1/keys/reset", "", &json!({ "key": "alice" })).status, 200);
 }
 
-/// A token that others may read, or none at all, keeps the node from starting.
 #[test]
 fn a_token_that_is_no_secret_keeps_the_node_from_starting() {
     let config =
@@ -114,7 +113,7 @@ fn a_token_that_is_no_secret_keeps_the_node_from_starting() {
     assert!(ended.stderr.contains("chmod 600"), "{ended:?}");
 }
 
-/// What an act cannot mean is refused with what to send, and changes nothing.
+/// The error explains what to send, and nothing changes.
 #[test]
 fn bodies_that_mean_nothing_are_refused() {
     let node = node_with_token();
@@ -159,7 +158,6 @@ fn bodies_that_mean_nothing_are_refused() {
     assert_eq!(unix.get("/v1/keys/bans").json(), json!({ "bans": [] }));
 }
 
-/// Each act by the command line, with what it changes.
 #[test]
 fn every_act_does_what_it_says() {
     let node = node_with_token();
@@ -172,7 +170,7 @@ fn every_act_does_what_it_says() {
     assert_eq!(said(&node, &["peek", "alice"]), "per-key: 90 of 100 left\nlog: 44 of 50 left\n");
     said(&node, &["refund", "alice", "--cost", "2"]);
     assert_eq!(said(&node, &["peek", "alice"]), "per-key: 92 of 100 left\nlog: 46 of 50 left\n");
-    // No more than there is to give.
+    // A grant stops at the capacity.
     assert_eq!(
         said(&node, &["grant", "alice", "--units", "1000"]),
         "2 buckets, 12 units given back\n"
@@ -202,7 +200,7 @@ fn every_act_does_what_it_says() {
     assert_eq!(refused.code, Some(1), "{refused:?}");
 }
 
-/// Told to one of three, an act holds on all of them, and on one that comes later.
+/// It also reaches a node that starts later.
 #[test]
 fn an_act_on_one_node_holds_on_all() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);

@@ -1,4 +1,4 @@
-//! One request is one endpoint, however its path is spelled: at the listeners that gateways ask.
+//! Path normalisation at the listeners for gateways: all spellings of a path are one endpoint.
 
 use std::fs;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::support::http::percent_encoded;
 use crate::support::time::PATIENCE;
 use crate::support::{Config, HttpConnection, Node, Surface, check, run, run_in, wait_until};
 
-/// A client's ways to write the path `/login`, each of which a server in front of the node takes.
+/// Spellings of `/login` that a gateway accepts from its clients.
 pub(crate) const LOGIN: [&str; 10] = [
     "/login",
     "/login?x=1",
@@ -22,14 +22,14 @@ pub(crate) const LOGIN: [&str; 10] = [
     "/login?%zz",
 ];
 
-/// Limits that name a path, and one for each key.
+/// One limit on a path, and one on each key.
 fn config() -> Config {
     let login = "[[limit]]\nname = \"login\"\nendpoint = \"POST /login\"\nrate = \"100/h\"\n";
     let per_key = "[[limit]]\nname = \"per-key\"\nrate = \"1000/h\"\n";
     Config::new(&[login, per_key].concat()).listen("envoy = \"127.0.0.1:0\"")
 }
 
-/// What is left of the limit that decides, and its name, for a question of a gateway with these headers.
+/// Sends a gateway's request, and returns the name and remaining units of the deciding limit.
 #[track_caller]
 fn ask(connection: &mut HttpConnection, target: &str, headers: &[(&str, &str)]) -> (String, u64) {
     let response = connection.request("GET", target, headers, b"");
@@ -55,7 +55,7 @@ fn a_gateways_path_is_one_endpoint_however_it_is_spelled() {
             left -= 1;
             assert_eq!(ask(&mut connection, target, headers), ("login".into(), left), "{path}");
         }
-        // The same bucket is explained.
+        // `/v1/why` finds the same bucket.
         let why = connection.get(&in_query.replace("/v1/auth", "/v1/why")).json();
         let applied = &why["limits"][0]["applied"];
         assert_eq!(applied["bucket"]["remaining"], left, "{path}: {why}");
@@ -91,7 +91,7 @@ fn a_path_of_envoy_is_one_endpoint_however_it_is_spelled() {
     }
 }
 
-/// Applications choose the names of their endpoints.
+/// Applications choose their own endpoint names, which need not be paths.
 #[test]
 fn endpoints_of_applications_are_taken_as_they_are() {
     let limit = |name: &str, endpoint: &str| {
@@ -106,7 +106,7 @@ fn endpoints_of_applications_are_taken_as_they_are() {
     }
 }
 
-/// `paths` is the file's to choose while the node runs, at every listener of gateways.
+/// The setting `paths` applies to both `/v1/auth` and the Envoy listener.
 #[test]
 fn a_reload_leaves_paths_as_they_are_sent() {
     let node = Node::start(&config());
@@ -137,7 +137,7 @@ fn a_reload_leaves_paths_as_they_are_sent() {
     assert!(refused.stderr.contains("`paths`"), "{refused:?}");
 }
 
-/// The file is read, and its operator is told which spelling matches.
+/// The file stays valid, and the warning gives the spelling that would match.
 #[test]
 fn patterns_that_no_gateway_meets_are_warned_of() {
     let limits = "[[limit]]\nname = \"a\"\nendpoint = \"/caf\u{e9}\"\nrate = \"1/s\"\n\
@@ -173,7 +173,7 @@ fn patterns_that_no_gateway_meets_are_warned_of() {
     assert_eq!(said.matches("paths of gateways count as they are sent").count(), 1, "{said}");
 }
 
-/// A file of the first release, which had no such setting, may name an endpoint with its query.
+/// A file written for the first release lacks `paths`, and may name an endpoint with a query.
 #[test]
 fn a_limit_on_another_spelling_keeps_what_it_matches() {
     let limits =
@@ -186,7 +186,8 @@ fn a_limit_on_another_spelling_keeps_what_it_matches() {
     assert_eq!(statuses, [200, 200, 429]);
 }
 
-/// A gateway that lets failures pass lets a refused request pass: so nothing that its client chooses is refused.
+/// A gateway that fails open admits refused requests, so a client must not be able to cause a
+/// refusal.
 #[test]
 fn what_a_gateways_client_chooses_is_counted_and_never_refused() {
     let node = Node::start(&Config::of_rate("2/h"));
@@ -217,20 +218,20 @@ fn what_a_gateways_client_chooses_is_counted_and_never_refused() {
             assert_eq!(connection.receive().expect("an answer").status, status, "{shown}");
         }
     }
-    // nginx sends no header for a token that is not there.
+    // nginx omits the header if the token is missing.
     let keyless = [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/")];
     assert_eq!(connection.request("GET", "/v1/auth", &keyless, b"").status, 429, "as an empty one");
     assert_eq!(node.metrics().errors("http", "malformed"), 0);
 }
 
-/// What is refused nevertheless is counted, and the log says so once a minute.
+/// The node logs such refusals at most once a minute.
 #[test]
 fn a_refused_question_of_a_gateway_is_counted_and_logged() {
     let node = Node::start(&Config::of_rate("2/h"));
     for _ in 0..5 {
         assert_eq!(node.connection().get("/v1/auth?kye=alice").status, 400);
     }
-    // No HTTP: control characters in a token.
+    // A control character in the token makes this invalid HTTP.
     let mut connection = node.connection();
     let broken = b"GET /v1/auth HTTP/1.1\r\nHost: x\r\nX-RateLimit-Key: a\x01\r\n\r\n";
     connection.send(broken).expect("it is sent");

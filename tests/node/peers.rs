@@ -1,5 +1,4 @@
-//! Peers that come again and again, all at once, from elsewhere, or never finish: who is counted, what
-//! is left of them, and that nobody waits for them.
+//! Membership under churn: restarts, address changes, mass joins and stalled handshakes.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +17,7 @@ use crate::support::process::{self, memory_kib, open_files, threads};
 use crate::support::time::PATIENCE;
 use crate::support::{Fleet, Node, Surface, check, pause, wait_until};
 
-/// The address of a node in the file, with another last part.
+/// Changes the last octet of a node's peer address in the configuration file.
 fn elsewhere(fleet: &Fleet, node: &str, from: u8, to: u8) {
     let path = fleet.folder().join("cluster.toml");
     let text = fs::read_to_string(&path).expect("the file");
@@ -30,8 +29,7 @@ fn elsewhere(fleet: &Fleet, node: &str, from: u8, to: u8) {
     fs::write(path, text.replace(&old, &new)).expect("our own file");
 }
 
-/// PE-13: a node that is gone is forgotten and stays forgotten; when it comes back, each time at an
-/// address where it never was, it is one member and not one more.
+/// PE-13: a dead node stays forgotten. When it returns at a new address, it counts as one member.
 #[test]
 fn a_node_that_comes_back_elsewhere_is_the_same_member() {
     let lines = "name = \"test\"\nforget_after = \"2s\"";
@@ -54,7 +52,7 @@ fn a_node_that_comes_back_elsewhere_is_the_same_member() {
             });
             await_left(node, "alice", 0);
         }
-        // It leaves, so that nobody has to wait until it is forgotten.
+        // Stop cleanly, to avoid waiting for `forget_after`.
         c.stop();
         for node in &nodes {
             await_reached(node, 2);
@@ -62,10 +60,11 @@ fn a_node_that_comes_back_elsewhere_is_the_same_member() {
     }
 }
 
-/// A limit of which nothing comes back while a test runs.
+/// A limit that refills nothing during a test.
 const EIGHTY: &str = "[[limit]]\nname = \"per-key\"\nrate = \"80/30d\"\n";
 
-/// PE-08: of four nodes each half counts the other, so that both together spend one limit.
+/// PE-08: each half of a partition still counts the other's members, so their quotas sum to the
+/// limit.
 #[test]
 fn both_halves_of_four_spend_one_limit() {
     let (fleet, relay) = Fleet::behind_relay(&["a", "b", "c", "d"], "name = \"test\"", EIGHTY, 8);
@@ -84,8 +83,7 @@ fn both_halves_of_four_spend_one_limit() {
     }
 }
 
-/// PE-08: two of four that stay when the others have crashed have their half, and the whole once the
-/// others are forgotten.
+/// PE-08: the two survivors have half the limit until they forget the crashed nodes.
 #[test]
 fn two_of_four_have_the_whole_limit_when_the_others_are_forgotten() {
     let lines = "name = \"test\"\nforget_after = \"3s\"";
@@ -102,13 +100,13 @@ fn two_of_four_have_the_whole_limit_when_the_others_are_forgotten() {
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 80);
 }
 
-/// What a node holds that peers could make it hold more of.
+/// The node's open files and threads, which peer churn could leak.
 fn held(node: &Node) -> (usize, usize) {
     (open_files(node.id()), threads(node.id()))
 }
 
-/// Ends a peer and starts it again, so many times, by turns as an operator and as a crash would, and
-/// expects the other to hold no more than after the first time.
+/// Restarts a peer `times` times, alternating stops and crashes. Asserts that the other node's
+/// resource use does not grow after the first restart.
 #[track_caller]
 fn restart_peer(times: usize) {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
@@ -121,7 +119,7 @@ fn restart_peer(times: usize) {
         await_whole(&nodes);
         let a = &nodes[0];
         let (before, memory_before_kib) = *before.get_or_insert((held(a), memory_kib(a.id())));
-        // What belonged to the last connection goes with it, a little later.
+        // The node releases the old connection's resources asynchronously.
         wait_until("as many files and threads as after the first", PATIENCE, || {
             let now = held(a);
             now.0 <= before.0 && now.1 <= before.1
@@ -133,7 +131,7 @@ fn restart_peer(times: usize) {
     process::say(&format!("{grown_kib} KiB more after {times} restarts than after one"));
 }
 
-/// PE-21: a peer that ends and starts again, six times, leaves nothing behind at the other.
+/// PE-21: restarts of a peer leak no files, threads or memory.
 #[test]
 fn restarts_of_a_peer_leave_nothing_behind() {
     restart_peer(6);
@@ -145,7 +143,7 @@ fn fifty_restarts_of_a_peer_leave_nothing_behind() {
     restart_peer(50);
 }
 
-/// Ends what runs beside a test, also when the test fails.
+/// Stops a background thread, even if the test panics.
 struct EndsAtDrop<'t>(&'t AtomicBool);
 
 impl Drop for EndsAtDrop<'_> {
@@ -154,15 +152,14 @@ impl Drop for EndsAtDrop<'_> {
     }
 }
 
-/// PE-16: six nodes join one at once that has the counts of many keys and goes on answering. Each
-/// takes them from one peer, and has them when it is ready.
+/// PE-16: each joining node loads one snapshot of many keys, while the seed node keeps answering.
 #[test]
 fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
     const KEYS: usize = 20_000;
     let names = ["s", "a", "b", "c", "d", "e", "f"];
     // No unit refills during the test, however slow the machine is.
     let fleet = Fleet::new(&names, &HUNDRED_PER_HOUR.replace("100/h", "100/30d"));
-    // It waits for the others for three seconds, and then begins with its part.
+    // The seed waits three seconds for its peers, and then starts with its partition quota.
     let seed = fleet.spawn("s").await_ready();
     let keys: Vec<_> = (0..KEYS).map(|number| format!("key-{number}")).collect();
     let mut caller = seed.caller(Surface::Stream);
@@ -197,7 +194,8 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
                 }
             }
         };
-        // A node that does not reach every member yet has its part of what is left, and never more.
+        // Until a node reaches every member, it reports only its partition quota of the remaining
+        // units.
         each_key_on_each(&|left| left <= 99);
         for node in joined.iter().chain([&seed]) {
             await_reached(node, names.len());
@@ -213,11 +211,10 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
     drop(joined);
 }
 
-/// TM-04: a node that stood still sends what it has to tell once, and not once for every exchange
-/// that it missed.
+/// TM-04: a resumed node sends its pending usage once, not once per missed sync round.
 #[test]
 fn the_exchanges_of_a_pause_are_not_made_up_for() {
-    /// The interval of exchanges is 200 ms.
+    /// The sync interval is 200 ms.
     const ROUNDS_MAX: u64 = 1 + 1_000 / 200;
     let limit = format!("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {PLENTY}\n");
     let fleet = Fleet::new(&["a", "b", "c"], &limit);
@@ -238,19 +235,18 @@ fn the_exchanges_of_a_pause_are_not_made_up_for() {
         pause(Duration::from_millis(20));
     }
     let rounds = (sent() - before) / 2;
-    // One more for a second that took longer on a busy machine.
+    // Allow one extra round on a busy machine.
     assert!(rounds <= ROUNDS_MAX + 1, "{rounds} rounds in a second");
     await_whole(&nodes);
     await_left(&nodes[0], "alice", PLENTY - 55);
 }
 
-/// PE-20: hundreds of handshakes that begin and never go on hold up no node that joins, and nothing is
-/// left of them.
+/// PE-20: hundreds of stalled handshakes neither delay a joining node nor leak resources.
 #[test]
 fn stalled_handshakes_hold_up_nobody() {
     let (fleet, relay) =
         Fleet::behind_relay(&["a", "b", "x"], "name = \"test\"", HUNDRED_PER_HOUR, 20);
-    // Whatever is sent to `x` is lost, so that none of its handshakes gets any further.
+    // Drop all packets to `x`, so that its handshakes stall.
     [0, 1].iter().for_each(|other| relay.block(*other, 2));
     let a = fleet.spawn("a").await_ready();
     let files_before = open_files(a.id());
@@ -279,14 +275,14 @@ fn stalled_handshakes_hold_up_nobody() {
     let x = Endpoint::bind(&config, sender).expect("a free address");
     let begin = |count: usize| (0..count).filter(|_| x.dial(relay.front(0))).count();
     assert_eq!(begin(200), 200);
-    // They arrive, and `a` turns away what is too many.
+    // `a` refuses the handshakes above its limit.
     wait_until("handshakes arrive", PATIENCE, || relay.counts(2, 0).forwarded >= 200);
     let b = fleet.spawn("b").await_ready();
     for node in [&a, &b] {
         await_cluster(node, "reaches the other", |cluster| cluster["reached"] == 2);
     }
     assert_eq!(spend(&b, "alice", 10), 10);
-    // Three times as many, again and again.
+    // Two more waves triple the number of handshakes.
     for _ in 0..2 {
         while let Ok(event) = events.try_recv() {
             assert!(matches!(event, Event::NotDialed { .. }), "{event:?}");
@@ -304,15 +300,15 @@ fn stalled_handshakes_hold_up_nobody() {
     runtime.shutdown_background();
 }
 
-/// PE-03: a node alone with the load has the whole limit, not a third; and what it has used the others
-/// have not.
+/// PE-03: a node that gets all the load may use the whole limit, not a third. Its usage counts on
+/// the other nodes.
 #[test]
 fn a_healthy_fleet_does_not_divide_by_its_size() {
     let limit = "[[limit]]\nname = \"per-key\"\nrate = \"1/60s\"\nburst = 90\n";
     let fleet = Fleet::new(&["a", "b", "c"], limit);
     let nodes = fleet.start();
     let alone = spend(&nodes[0], "alice", 100);
-    // The last units, fewer than there are members, pass where it is their turn.
+    // The last units, fewer than the members, pass only at the member whose turn it is.
     assert!((88..=90).contains(&alone), "{alone}");
     assert_eq!(alone + drain(&[&nodes[1], &nodes[2], &nodes[0]], "alice"), 90);
     for (node, passed, rest) in [(0, 34, 56), (1, 34, 22)] {

@@ -1,4 +1,4 @@
-//! A stranger's client: bytes laid out by hand from `docs/protocol.md`, without our own codec.
+//! Tests the frame protocol with bytes built by hand from `docs/protocol.md`, without our codec.
 
 use std::collections::HashMap;
 use std::fs;
@@ -16,7 +16,7 @@ fn node_of_the_manual() -> Node {
     Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"10/s\"\nburst = 100\n"))
 }
 
-/// The fenced blocks of the manual that begin with `language`.
+/// The manual's code blocks in `language`.
 fn blocks(language: &str) -> Vec<String> {
     let fence = format!("```{language}\n");
     MANUAL
@@ -26,7 +26,7 @@ fn blocks(language: &str) -> Vec<String> {
         .collect()
 }
 
-/// The bytes of a block of hexadecimal digits with remarks.
+/// Parses a hex dump with `#` comments.
 fn bytes_of(block: &str) -> Vec<u8> {
     block
         .lines()
@@ -36,7 +36,7 @@ fn bytes_of(block: &str) -> Vec<u8> {
         .collect()
 }
 
-/// One record of a request, by the table.
+/// A request record, laid out as the manual specifies.
 #[derive(Clone)]
 struct Record {
     op: u8,
@@ -88,7 +88,7 @@ impl Record {
     }
 }
 
-/// A number as every field has it: unsigned, little-endian, in `N` bytes.
+/// Encodes an unsigned little-endian integer of `N` bytes.
 #[track_caller]
 fn number<const N: usize>(value: usize) -> [u8; N] {
     let bytes = value.to_le_bytes();
@@ -97,7 +97,7 @@ fn number<const N: usize>(value: usize) -> [u8; N] {
     *field
 }
 
-/// A whole frame, by the table.
+/// Encodes a frame as the manual specifies.
 fn frame(version: u8, kind: u8, flags: u16, count: usize, id: u64, body: &[u8]) -> Vec<u8> {
     let mut frame = b"RL".to_vec();
     frame.extend_from_slice(&[version, kind]);
@@ -114,7 +114,7 @@ fn request(id: u64, records: &[Record]) -> Vec<u8> {
     frame(1, 1, 0, records.len(), id, &body)
 }
 
-/// The error frame with this code, by the table.
+/// Encodes an error frame as the manual specifies.
 fn error(code: u16, id: u64) -> Vec<u8> {
     let [low, high] = code.to_le_bytes();
     frame(1, 3, 0, 0, id, &[low, high, 1, 1])
@@ -149,7 +149,6 @@ fn exchange(caller: &mut Caller, bytes: &[u8]) -> Vec<u8> {
     caller.receive().expect("an answer")
 }
 
-/// The example of the manual, byte by byte, at every door of frames.
 #[test]
 fn the_example_of_the_manual_is_true_to_the_byte() {
     let examples: Vec<_> =
@@ -159,7 +158,7 @@ fn the_example_of_the_manual_is_true_to_the_byte() {
     for surface in Surface::FRAMES {
         let node = node_of_the_manual();
         let mut reply = exchange(&mut node.caller(surface), &asked);
-        // The date is that of another day: 8 bytes at 32 of the record.
+        // Only the timestamp differs: 8 bytes at offset 32 of the record.
         let date = 20 + 32..20 + 40;
         assert!(u64_at(&reply, date.start) > u64_at(&expected, date.start));
         reply[date.clone()].copy_from_slice(&expected[date]);
@@ -167,7 +166,7 @@ fn the_example_of_the_manual_is_true_to_the_byte() {
     }
 }
 
-/// The client of the manual, run as it stands, but for the port.
+/// Runs the manual's Python client with only the port changed.
 #[test]
 fn the_client_of_the_manual_works() {
     let source = blocks("python").pop().expect("a client");
@@ -224,7 +223,7 @@ fn every_field_of_a_request_counts() {
         let expected = [
             ([0, 1, 0, 4], "calls", 9),
             ([0, 1, 0, 4], "calls/pro", 999),
-            // 6 of 10 calls are left, and 1,000 of 5,000 bytes: the smaller part decides.
+            // 6 of 10 calls and 1,000 of 5,000 bytes are left. The smaller fraction decides.
             ([0, 1, 0, 4], "volume", 1_000),
             ([0, 0, 1, 4], "volume", 1_000),
             ([0, 1, 0, 4], "volume", 1_000),
@@ -255,7 +254,7 @@ fn details_list_every_limit() {
     assert!(rest.is_empty());
 }
 
-/// What is wrong with one check has its status, and the others of its frame are decided.
+/// The node still decides the other checks in the frame.
 #[test]
 fn faults_of_one_check_have_their_status() {
     const LONG: [u8; 65] = [b'x'; 65];
@@ -291,7 +290,7 @@ fn faults_of_one_check_have_their_status() {
     }
 }
 
-/// The table of faults of the manual: which error a datagram or message gets, and which gets none.
+/// Follows the manual's table of errors. Some messages get no reply.
 #[test]
 fn faults_of_a_message_are_answered_as_the_manual_says() {
     let node = node_of_the_manual();
@@ -323,14 +322,14 @@ fn faults_of_a_message_are_answered_as_the_manual_says() {
                 let answer = caller.receive().expect("an answer");
                 assert_eq!(answer, error(*code, 9), "{surface:?}: {what}");
             }
-            // Whatever came before, the next is answered, and by its own answer.
+            // The next valid request gets its own reply, with no stray reply before it.
             let reply = exchange(&mut caller, &request(10, &[Record::check(b"bob")]));
             assert_eq!(u64_at(&reply, 8), 10, "{surface:?} after {what}");
         }
     }
 }
 
-/// The same on a stream, where some faults leave no next frame to find.
+/// The node closes a stream if it cannot find the start of the next frame.
 #[test]
 fn faults_on_a_stream_close_it_or_not_as_the_manual_says() {
     let node = node_of_the_manual();
@@ -365,14 +364,14 @@ fn faults_on_a_stream_close_it_or_not_as_the_manual_says() {
         let mut answer = Vec::new();
         match stream.read_to_end(&mut answer) {
             Ok(_) => {}
-            // The node closes before it has read the rest of what makes no sense.
+            // The node closes with unread input, which resets the connection.
             Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{what}"),
         }
         assert_eq!(answer, expected, "{what}");
     }
 }
 
-/// Padding is ignored, whatever it is.
+/// Padding need not be zero.
 #[test]
 fn padding_is_ignored() {
     let node = node_of_the_manual();
@@ -385,7 +384,6 @@ fn padding_is_ignored() {
     }
 }
 
-/// Every door counts every fault.
 #[test]
 fn every_fault_is_counted_at_its_door() {
     let node = node_of_the_manual();

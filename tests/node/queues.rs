@@ -1,15 +1,15 @@
-//! A leaky bucket that is a queue: every door tells a call its turn.
+//! A leaky bucket in queue mode, which assigns each call a delay.
 
 use serde_json::Value;
 
 use crate::support::{Config, Node, Stopwatch, Surface, check, run};
 
-/// One call an hour, so that no turn comes while a test runs.
+/// One call per hour, so the queue does not advance during a test.
 const QUEUE: &str = "[[limit]]\nname = \"queue\"\nalgorithm = \"leaky-bucket\"\nrate = \"1/h\"\n\
                      burst = 3\nqueue = true\n";
 const HOUR_MS: u64 = 3_600_000;
 
-/// The turn of a call with `ahead` before it, a moment of the test later or earlier.
+/// Asserts the delay of a call with `ahead` calls before it, allowing for the elapsed time.
 #[track_caller]
 fn assert_turn(delay_ms: Option<u64>, ahead: u64, stopwatch: &Stopwatch) {
     let (delay_ms, turn_ms) = (delay_ms.expect("a delay"), ahead * HOUR_MS);
@@ -34,7 +34,7 @@ fn every_door_tells_a_call_its_turn_and_denies_what_finds_no_place() {
     }
 }
 
-/// A gateway cannot be told to wait: at its door a queue passes what a meter passes.
+/// A gateway cannot apply a delay, so `/v1/auth` admits the same calls as a plain leaky bucket.
 #[test]
 fn at_the_door_of_a_gateway_a_queue_is_a_meter() {
     let node = Node::start(&Config::new(QUEUE));

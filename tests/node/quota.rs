@@ -1,4 +1,4 @@
-//! A client gets all that is left of a limit, and no more: on real nodes, by every algorithm.
+//! In a cluster, a client can use exactly the remaining units of a limit, with every algorithm.
 
 use std::fs;
 use std::process::Command;
@@ -13,9 +13,9 @@ use crate::support::time::PATIENCE;
 use crate::support::{Answer, Fleet, Node, Surface, check, pause, process, wait_until};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
-/// So long that nothing comes back, and no window ends, while a test runs.
+/// A period so long that nothing refills, and no window ends, during a test.
 const LONG: &str = "300d";
-/// Denials in a row that a busy machine explains. The simulator allows one.
+/// The consecutive denials tolerated on a busy machine. The simulator allows only one.
 const DENIALS_MAX: usize = 20;
 
 #[test]
@@ -144,7 +144,7 @@ fn rejoining(size: usize) -> Client {
     client
 }
 
-/// A client that waits as it is told, and asks the same node again.
+/// A client that waits for `retry_after`, and then retries at the same node.
 #[derive(Debug, Default)]
 struct Client {
     /// How often each of its requests was denied before it passed.
@@ -152,7 +152,7 @@ struct Client {
 }
 
 impl Client {
-    /// Spends `cost` of `key` by every algorithm.
+    /// Spends `cost` units of `key` with every algorithm.
     fn spend(&mut self, node: &Node, key: &str, cost: u64) {
         for algorithm in Algorithm::ALL {
             self.denials.push(denials(node, &check(algorithm.name(), key).with_cost(cost)));
@@ -177,7 +177,7 @@ fn peek(node: &Node, algorithm: Algorithm, key: &str) -> Answer {
     node.caller(Surface::Stream).decide(&check(algorithm.name(), key).with_op(Op::Peek))
 }
 
-/// Within seconds every node has `units` left by every algorithm.
+/// Waits until every node has `units` left with every algorithm.
 #[track_caller]
 fn assert_left(nodes: &[Node], key: &str, units: u64) {
     for node in nodes {

@@ -1,4 +1,4 @@
-//! The Redis protocol, byte by byte.
+//! The Redis listener, tested with raw RESP.
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
@@ -23,7 +23,7 @@ fn integers(value: &Value) -> Vec<i64> {
     value.array().iter().map(Value::integer).collect()
 }
 
-/// PR-08: the numbers of `CL.THROTTLE`, and what it refuses, with the connection kept.
+/// PR-08: covers the reply values and the errors, which keep the connection open.
 #[test]
 fn cl_throttle_answers_as_redis_cell_does() {
     let node = node();
@@ -54,7 +54,7 @@ fn cl_throttle_answers_as_redis_cell_does() {
     assert_eq!(integers(&client.line("cl.throttle low 0 1 10")), [0, 1, 0, -1, 10]);
 }
 
-/// LM-01: zero is refused, and the node goes on.
+/// LM-01: the node refuses a zero count or period, and keeps running.
 #[test]
 fn cl_throttle_refuses_limits_of_nothing() {
     let node = node();
@@ -82,7 +82,7 @@ fn cl_throttle_counts_rates_above_a_unit_per_millisecond() {
     assert!(replies.iter().filter(|reply| integers(reply)[0] == 0).count() >= 6_000);
 }
 
-/// AR-06, CO-05: a huge or negative cost charges nothing and gives nothing.
+/// AR-06, CO-05: a huge or negative cost neither charges nor refunds.
 #[test]
 fn costs_that_cannot_be_meant_change_nothing() {
     let node = node();
@@ -100,7 +100,7 @@ fn costs_that_cannot_be_meant_change_nothing() {
     assert_eq!(client.map("RL.CHECK drained /")["allowed"], Value::Integer(0), "still drained");
 }
 
-/// `THROTTLE` has the fields of throttlecrab, in its order, and the same bucket.
+/// `THROTTLE` replies in throttlecrab's field order, and shares its buckets with `CL.THROTTLE`.
 #[test]
 fn throttle_answers_as_throttlecrab_does() {
     let node = node();
@@ -146,7 +146,7 @@ fn questions_have_every_field_in_both_versions() {
     assert_eq!(left(&node, "alice"), 9, "the bucket of every other door");
 }
 
-/// PR-05: however commands are cut or joined, each is answered in its place.
+/// PR-05: the replies do not depend on how the client divides its writes.
 #[test]
 fn commands_cut_anywhere_are_answered_in_order() {
     let node = node();
@@ -179,7 +179,7 @@ fn commands_cut_anywhere_are_answered_in_order() {
     }
 }
 
-/// What is no command is told so, and the connection ends; nobody else is disturbed.
+/// The client gets an error first, and other connections are unaffected.
 #[test]
 fn what_is_no_command_ends_the_connection() {
     let node = node();
@@ -204,7 +204,7 @@ fn what_is_no_command_ends_the_connection() {
     assert!(steady.has_ended());
 }
 
-/// Acts on keys are for operators: at the unix socket the node's user, elsewhere whoever has the token.
+/// They need the node's user at the unix socket, or the admin token elsewhere.
 #[test]
 fn operators_act_on_keys() {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -222,7 +222,7 @@ fn operators_act_on_keys() {
     assert!(tcp.line("RL.RESET alice /").error().starts_with("NOPERM"));
     assert_eq!(node.metrics().errors("redis", "forbidden"), 3);
     assert_eq!(tcp.line(&format!("AUTH default {TOKEN}")), Value::Word("OK".into()));
-    // What stands behind an act in one write is carried out after it.
+    // A check that is pipelined after an operator command sees its effect.
     let replies = tcp.pipeline(b"RL.RESET alice / LIMIT per-key\r\nRL.CHECK alice /\r\n", 2);
     assert_eq!(integers(&replies[0]), [1, 4]);
     assert_eq!(replies[1].clone().pairs()["remaining"], Value::Integer(9));
@@ -236,7 +236,7 @@ fn operators_act_on_keys() {
     assert!(unix.line("RL.BAN WHO alice").error().contains("KEY <key>"));
 }
 
-/// What clients say when they connect is answered so that they go on.
+/// Client libraries send these commands when they connect.
 #[test]
 fn the_first_words_of_clients_are_understood() {
     let node = node();
@@ -256,7 +256,7 @@ fn the_first_words_of_clients_are_understood() {
     assert_eq!(client.line("COMMAND DOCS"), Value::Map(Vec::new()));
 }
 
-/// A client that asks and reads nothing is bounded, and costs nobody else anything.
+/// Backpressure bounds the client's buffers, and other clients are unaffected.
 #[test]
 fn a_client_that_reads_nothing_is_not_read_either() {
     let node = node();
@@ -277,13 +277,13 @@ fn a_client_that_reads_nothing_is_not_read_either() {
     });
 }
 
-/// A client that reads slowly while the node stops gets whole replies, in their order, and then the end.
+/// A slow reader gets complete replies in order, and then EOF.
 #[test]
 fn a_stop_leaves_out_no_reply_and_cuts_none() {
     let node = node();
     let socket = node.stream_path().with_extension("redis");
     let mut client = RespClient::over(UnixStream::connect(&socket).expect("the socket"));
-    // More than the socket and the node have room for while the client does not read.
+    // The replies overflow the buffers of the socket and the node.
     let number = |number: usize| format!("{number:0100}");
     client
         .send((0..3_200).map(|n| format!("ECHO {}\r\n", number(n))).collect::<String>().as_bytes());

@@ -1,4 +1,4 @@
-//! The file is read again while the node runs: what was used is kept, and a bad file changes nothing.
+//! Configuration reloads keep usage, and an invalid file changes nothing.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -17,7 +17,7 @@ use crate::support::{
     Answer, Config, HttpConnection, Node, Place, Surface, check, pause, run, wait_until,
 };
 
-/// Longest time from a change of the file to its being in force.
+/// The deadline for a node to notice and apply a changed file.
 const IN_FORCE: Duration = Duration::from_secs(2);
 
 fn per_key(rate: &str, burst: u64) -> String {
@@ -32,14 +32,14 @@ fn file_of(node: &Node) -> Value {
     node.status()["file"].clone()
 }
 
-/// The text of a file with these limits and the listeners of the node's own.
+/// The node's configuration file, with its limits replaced by `limits`.
 fn text_of(node: &Node, limits: &str) -> String {
     let written = fs::read_to_string(node.place().config_path()).expect("the file");
     let listen = written.split("[[limit]]").next().expect("the listeners");
     format!("{listen}{limits}")
 }
 
-/// Puts `limits` in force by SIGHUP; gives whether the node took them.
+/// Writes `text` to the file and sends SIGHUP. Returns whether the reload succeeded.
 #[track_caller]
 fn hang_up(node: &Node, text: &str) -> bool {
     fs::write(node.place().config_path(), text).expect("our own file");
@@ -52,7 +52,7 @@ fn hang_up(node: &Node, text: &str) -> bool {
     count(&file_of(node))[0] > before[0]
 }
 
-/// LM-02: the same file a hundred times gives nobody anything.
+/// LM-02: a hundred reloads of the same file refill nothing.
 #[test]
 fn the_same_file_again_fills_no_bucket() {
     let node = Node::start(&Config::new(&per_key("1/min", 10)));
@@ -69,7 +69,6 @@ fn the_same_file_again_fills_no_bucket() {
     assert_eq!(file_of(&node)["reloads"], 100);
 }
 
-/// What tells clients of their limits is the file's to choose, while the node runs.
 #[test]
 fn headers_are_as_the_file_says() {
     let node = Node::start(&Config::new(&per_key("1/min", 10)));
@@ -93,7 +92,7 @@ fn headers_are_as_the_file_says() {
     assert_eq!(named(), format!("ratelimit ratelimit-policy {x}"));
 }
 
-/// LM-03: a raised limit reaches keys in use at once, less what they used.
+/// LM-03: a raised limit applies to existing keys at once, and keeps their usage.
 #[test]
 fn a_raised_limit_reaches_keys_in_use() {
     let window = |limit: u64| {
@@ -112,7 +111,7 @@ fn a_raised_limit_reaches_keys_in_use() {
     assert!(!ask(&node, "alice").allowed, "11 of 10 are used");
 }
 
-/// LM-08, AR-13, CF-01: whatever is wrong with the file, what was in force stays so, and it is told where.
+/// LM-08, AR-13, CF-01: the previous limits stay active, and the error gives its position.
 #[test]
 fn a_bad_file_changes_nothing() {
     let node = Node::start(&Config::new(&per_key("10/h", 10)));
@@ -160,7 +159,7 @@ fn a_bad_file_changes_nothing() {
     assert_eq!(node.caller(Surface::Stream).decide(&peek).remaining, Some(6), "nothing was lost");
 }
 
-/// LM-08: a file that the node's user may not read changes nothing, and is read when it may be again.
+/// LM-08: the node loads the file once it has read permission again.
 #[test]
 fn a_file_that_may_not_be_read_changes_nothing() {
     const NOBODY: u32 = 65_534;
@@ -189,7 +188,7 @@ fn a_file_that_may_not_be_read_changes_nothing() {
     assert!(file_of(&node)["error"].is_null());
 }
 
-/// LM-06: another window goes on with what counts, and a limit that comes back begins with nothing.
+/// LM-06: changing a window's length keeps its usage, but removing the limit discards it.
 #[test]
 fn a_limit_that_is_taken_out_and_put_back_begins_with_nothing() {
     let window = |length: &str| {
@@ -211,7 +210,6 @@ fn a_limit_that_is_taken_out_and_put_back_begins_with_nothing() {
     assert_eq!(ask(&node, "alice").remaining, Some(4));
 }
 
-/// Lists are read again with the limits, and come before them.
 #[test]
 fn lists_of_the_file_come_before_the_limits() {
     let limits = per_key("2/h", 2);
@@ -234,7 +232,7 @@ fn lists_of_the_file_come_before_the_limits() {
     assert!(!ask(&node, "alice").allowed && ask(&node, "bob").allowed);
 }
 
-/// What the command has read is not read again by the node itself, and a fault is told once, with its place.
+/// The file watcher does not repeat a reload that the command did, so an error is logged only once.
 #[test]
 fn a_reload_by_command_is_one_and_its_fault_is_told() {
     let node = Node::start(&Config::new(&per_key("10/h", 10)));
@@ -268,7 +266,7 @@ fn a_reload_by_command_is_one_and_its_fault_is_told() {
     assert_eq!(node.log().count("reload failed"), 1);
 }
 
-/// A door that is open until the node is restarted goes on as it was, whatever the file says of it.
+/// Removing a listener from the file takes effect only after a restart.
 #[test]
 fn the_redis_door_has_its_limit_as_long_as_it_is_open() {
     let limits = per_key("10/h", 10);
@@ -287,7 +285,7 @@ fn the_redis_door_has_its_limit_as_long_as_it_is_open() {
     assert_eq!(throttle(), 1);
 }
 
-/// What needs a restart is told, and keeps nothing else from being in force.
+/// All other changes apply at once.
 #[test]
 fn what_waits_for_a_restart_is_named() {
     let node = Node::start(&Config::new(&per_key("10/h", 10)));
@@ -308,19 +306,19 @@ fn what_waits_for_a_restart_is_named() {
         status.stdout.contains("** settings of the file that wait for a restart: memory.max"),
         "{status:?}"
     );
-    // Not for everybody.
+    // Only operators may reload.
     let mut tcp = HttpConnection::tcp(node.http()).expect("a connection");
     assert_eq!(tcp.request("POST", "/v1/reload", &[], b"").status, 403);
 }
 
-/// LM-09: written in place in two halves, replaced by a rename, reached by a link that moves: each is in force
-/// in time, and there is never a moment without limits.
+/// LM-09: covers a two-step write in place, a swapped symlink and a rename. The node applies each
+/// in time, and is never without limits.
 #[test]
 fn every_way_to_change_the_file_is_seen() {
     let folder = tempfile::tempdir().expect("a folder");
     let node = linked_node(folder.path());
     let is_over = AtomicBool::new(false);
-    // A half that lay there for long on a busy machine may be met, and is refused then.
+    // On a busy machine, a partial file may last long enough for the node to read and refuse it.
     let mut long_halves = 0;
     std::thread::scope(|scope| {
         let asker = scope.spawn(|| {
@@ -378,10 +376,10 @@ fn every_way_to_change_the_file_is_seen() {
     assert!(failed <= long_halves, "{failed} failed, {long_halves} halves lay there for long");
 }
 
-/// A half that would pass for a whole file, with fewer limits, is not taken for one.
+/// The first half of this file is a valid configuration with fewer limits.
 #[test]
 fn an_edit_under_way_is_never_in_force() {
-    /// What lies there for so long may be met: only on a machine that held this test up.
+    /// The node may load a partial file that lasts this long. That happens only if the test stalls.
     const LONG: Duration = Duration::from_millis(300);
     let second = "[[limit]]\nname = \"second\"\nkey = \"*\"\nrate = \"1000000/h\"\n";
     let node = Node::start(&Config::new(&(per_key("10/h", 100) + second)));
@@ -413,7 +411,7 @@ fn an_edit_under_way_is_never_in_force() {
     assert!(halves.into_inner() == 0 || longest > LONG, "a half lay there for {longest:?}");
 }
 
-/// A node whose file is a link to one behind a link, as a volume of Kubernetes has it.
+/// A node whose file is behind two symlinks, as in a Kubernetes volume.
 fn linked_node(folder: &Path) -> Node {
     let place = Place::new(&Config::new(&per_key("10/h", 100)));
     let (path, first): (PathBuf, _) = (place.config_path(), folder.join("v"));
@@ -424,8 +422,8 @@ fn linked_node(folder: &Path) -> Node {
     place.start()
 }
 
-/// LM-11, MT-04: counts of limits that stay go on, those of new ones are there at 0, and those of removed ones
-/// end.
+/// LM-11, MT-04: kept limits keep their counters, new limits start at 0, and removed limits lose
+/// their series.
 #[test]
 fn counts_outlive_a_change_of_others() {
     let other =
@@ -449,7 +447,7 @@ fn counts_outlive_a_change_of_others() {
     assert_eq!((allowed("per-key"), allowed("other"), allowed("fresh")), (Some(600), None, None));
 }
 
-/// A hundred files under load: no check fails, each is decided by one file, and every unit is counted.
+/// Each check sees exactly one configuration, and the metrics count every check.
 #[test]
 fn a_hundred_reloads_under_load_fail_no_check() {
     let limits = |prefix: &str| {

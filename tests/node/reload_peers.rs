@@ -1,4 +1,4 @@
-//! Peers that the file adds and takes away while the nodes run.
+//! Adding and removing peers by reloading the configuration.
 
 use std::fs;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::support::process::{self, memory_kib, open_files, threads};
 use crate::support::time::PATIENCE;
 use crate::support::{Fleet, Node, pause, wait_until};
 
-/// How long a peer that is not there is looked for: an address is dialled five times a second.
+/// How long the nodes get to dial an absent peer. They dial an address five times a second.
 const LOOKED_FOR: Duration = Duration::from_millis(100);
 
-/// Threads that the node keeps for a while for files and names, and of which it may need more at some times than
-/// at others: it looks at the file, activates limits and looks up peers.
+/// The tolerance for the blocking thread pool, whose size varies. The node uses the pool to read
+/// the file, activate limits and resolve peers.
 const BLOCKING_THREADS: usize = 4;
 
-/// Writes the file with the first so many nodes of the fleet as peers.
+/// Lists the first `count` nodes as `peers` in the configuration file.
 fn name_peers(fleet: &Fleet, count: usize) {
     let path = fleet.folder().join("cluster.toml");
     let text = fs::read_to_string(&path).expect("the file");
@@ -31,7 +31,7 @@ fn name_peers(fleet: &Fleet, count: usize) {
     fs::rename(&fresh, &path).expect("our own file");
 }
 
-/// Has `node` read the file, and waits until it has.
+/// Sends SIGHUP, and waits for the reload to succeed.
 #[track_caller]
 fn reload(node: &Node) {
     let reloads = || {
@@ -44,8 +44,8 @@ fn reload(node: &Node) {
     wait_until("the file was read", PATIENCE, || reloads() > before);
 }
 
-/// Adds a peer to the file of two nodes and takes it out again, so many times, and expects them to hold
-/// no more than after the first. In the middle the peer is there, joins, and leaves.
+/// Adds and removes a third peer `times` times, and asserts that resource use does not grow after
+/// the first round. In the middle round, the peer really joins and leaves.
 #[track_caller]
 fn change_peers(times: usize) {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
@@ -63,7 +63,7 @@ fn change_peers(times: usize) {
             let c = fleet.spawn("c").await_ready();
             nodes.iter().chain([&c]).for_each(|node| await_reached(node, 3));
             await_left(&c, "alice", 60);
-            // Whoever is named no longer is a member as before, until it leaves.
+            // A node that is removed from `peers` stays a member until it leaves.
             name_peers(&fleet, 2);
             nodes.iter().for_each(reload);
             pause(LOOKED_FOR);
@@ -76,7 +76,7 @@ fn change_peers(times: usize) {
         }
         await_whole(&nodes);
         let (before, memory_before_kib) = *before.get_or_insert((held(), memory_kib(a.id())));
-        // What belonged to a dial, or to the connection, goes with it, a little later.
+        // The node releases the resources of dials and connections asynchronously.
         wait_until("as many files and threads as after the first", PATIENCE, || {
             let now = held();
             now.0 <= before.0 && now.1 <= before.1 + BLOCKING_THREADS
@@ -93,7 +93,7 @@ fn change_peers(times: usize) {
     ));
 }
 
-/// PE-21: a peer that the file adds and takes away, twenty times, leaves nothing behind.
+/// PE-21: changes to `peers` leak no files, threads or memory.
 #[test]
 fn peers_that_come_and_go_in_the_file_leave_nothing_behind() {
     change_peers(20);

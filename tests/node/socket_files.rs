@@ -1,4 +1,4 @@
-//! Socket files: never stolen, never left in the way, and open to exactly who may ask.
+//! Unix socket files: conflicts, cleanup and permissions.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, symlink};
@@ -13,14 +13,14 @@ fn config() -> Config {
     Config::of_rate("1000/h")
 }
 
-/// Everything in the node's folder but its file.
+/// The entries of the node's directory, except its configuration file.
 fn left_behind(place: &Place) -> Vec<String> {
     let entries = fs::read_dir(place.folder()).expect("the folder is there");
     let names = entries.map(|entry| entry.expect("an entry").file_name().into_string());
     names.map(|name| name.expect("text")).filter(|name| name != "cluster.toml").collect()
 }
 
-/// PR-12: the socket files of a crash are in nobody's way.
+/// PR-12: stale socket files do not block a start.
 #[test]
 fn a_node_starts_after_a_crash() {
     let place = Place::new(&config());
@@ -32,7 +32,7 @@ fn a_node_starts_after_a_crash() {
     }
 }
 
-/// PR-12: a second node at the same path refuses, says why, and the first goes on.
+/// PR-12: the second node exits with an explanation, and the first keeps serving.
 #[test]
 fn a_second_node_refuses_and_the_first_goes_on() {
     let place = Place::new(&config());
@@ -47,7 +47,7 @@ fn a_second_node_refuses_and_the_first_goes_on() {
     }
 }
 
-/// PR-12: what is not a socket is left as it is, and the node says what it is.
+/// PR-12: the node never replaces a path that is not a socket, and reports its type.
 #[test]
 fn files_folders_and_links_are_left_alone() {
     for extension in ["sock", "seq", "http"] {
@@ -78,7 +78,7 @@ fn files_folders_and_links_are_left_alone() {
     }
 }
 
-/// PR-12: of two nodes that start at the same moment exactly one wins, in twenty races.
+/// PR-12: two nodes race for the same socket, twenty times.
 #[test]
 fn of_two_that_start_at_once_exactly_one_wins() {
     let place = Place::new(&config());
@@ -102,7 +102,7 @@ fn a_clean_stop_leaves_nothing_behind() {
     assert_eq!(left_behind(&place), Vec::<String>::new());
 }
 
-/// PR-12: the end of an old node does not take the socket of the one that has its path now.
+/// PR-12: a stopping node must not remove a socket that another node has since bound at its path.
 #[test]
 fn an_old_node_leaves_the_socket_of_the_new_one() {
     let place = Place::new(&config());
@@ -117,7 +117,7 @@ fn an_old_node_leaves_the_socket_of_the_new_one() {
     }
 }
 
-/// A port that is taken is named, with the process that has it.
+/// The error names the address and its setting.
 #[test]
 fn a_port_that_is_taken_is_named() {
     let first = Node::start(&config());
@@ -132,10 +132,10 @@ fn a_port_that_is_taken_is_named() {
     }
 }
 
-/// PR-13: mode and group are those of the file, whatever the umask.
+/// PR-13: `unix_mode` and `unix_group` apply to every socket.
 #[test]
 fn mode_and_group_are_as_the_file_says_whatever_the_umask() {
-    // Any user may give a file to a group of theirs; root may give it to any.
+    // Root may assign any group to a file. Other users may assign only their own groups.
     let groups = rustix::process::getgroups().expect("our groups");
     let own = rustix::process::getgid();
     let group = if rustix::process::geteuid().is_root() {
@@ -157,7 +157,7 @@ fn mode_and_group_are_as_the_file_says_whatever_the_umask() {
     }
 }
 
-/// PR-13: unless the file says otherwise, only the node's own user may ask.
+/// PR-13: by default, only the node's user may connect.
 #[test]
 fn sockets_are_the_users_own_by_default() {
     let place = Place::new(&config());
@@ -169,8 +169,8 @@ fn sockets_are_the_users_own_by_default() {
     }
 }
 
-/// PR-13: another user who tries from before the start never gets in; with a mode that lets
-/// everybody in the same attempt succeeds, so it is the mode that keeps them out.
+/// PR-13: another user retries from before the node starts, and never connects. Mode 0o666 is the
+/// control: it shows that only the mode keeps the user out.
 #[test]
 fn another_user_never_gets_in() {
     if !rustix::process::geteuid().is_root() {
@@ -181,7 +181,7 @@ fn another_user_never_gets_in() {
         let listen = format!("unix_mode = {mode}");
         let place = Place::new(&Config::with_plenty().listen(&listen));
         fs::set_permissions(place.folder(), fs::Permissions::from_mode(0o755)).expect("a mode");
-        // A copy, since the program may lie where the other user cannot go.
+        // Copy the binary, because the other user may lack access to the build directory.
         let program = place.folder().join("rlnode");
         fs::copy(RLNODE, &program).expect("a copy of the program");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a mode");

@@ -1,4 +1,4 @@
-//! Stopping under load: not ready first, then silent, and nothing that was asked is left unanswered.
+//! Graceful shutdown: the node becomes unready, answers all pending requests, and then exits.
 
 use std::fs::OpenOptions;
 use std::net::UdpSocket;
@@ -17,8 +17,8 @@ use crate::support::{
 /// How long a stop may take.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// SD-01: under load on every door, readiness goes first while everything is still answered, old
-/// connections and new; then the process ends with 0 in time, and its socket files are gone.
+/// SD-01: under load, the unready node still serves old and new connections. It then removes its
+/// socket files, and exits with 0 in time.
 #[test]
 fn readiness_goes_first_and_everything_asked_is_answered() {
     let mut node = Node::start(&Config::with_plenty());
@@ -29,7 +29,7 @@ fn readiness_goes_first_and_everything_asked_is_answered() {
             scope.spawn(move || {
                 let mut caller = node.caller(surface);
                 while !is_over.load(Ordering::Relaxed) {
-                    // HTTP is told to close; a frame's connection lasts as long as the door.
+                    // A stopping node sends `Connection: close`, but keeps frame connections open.
                     if surface.door() == "http" {
                         caller = node.caller(surface);
                     }
@@ -58,8 +58,8 @@ fn readiness_goes_first_and_everything_asked_is_answered() {
     }
 }
 
-/// SD-01: what was received before the end is answered, also if it was not read yet, and then the
-/// connections end without a reset.
+/// SD-01: the node also answers requests that are still in its socket buffers, and then closes
+/// without a reset.
 #[test]
 fn questions_under_way_are_answered_before_the_end() {
     const FRAMES: u64 = 500;
@@ -89,13 +89,13 @@ fn questions_under_way_are_answered_before_the_end() {
     }
 }
 
-/// SD-01: UDP, which has no connection to close, is answered until the end.
+/// SD-01: UDP has no connection to drain, so the node answers until it exits.
 #[test]
 fn udp_is_answered_until_the_end() {
     let mut node = Node::start(&Config::with_plenty());
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     socket.connect(node.udp()).expect("an address of loopback");
-    // Short: a datagram that arrives in the moment of the end is lost without a word.
+    // The timeout is short, because a datagram that arrives during the exit gets no reply.
     socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a time-out");
     let frame = frame_of(1, &[check("", "alice")]);
     let stopwatch = Stopwatch::start();
@@ -112,7 +112,7 @@ fn udp_is_answered_until_the_end() {
     assert!(silent < Duration::from_secs(1), "silent for {silent:?} before the end");
 }
 
-/// A second signal ends it at once, even while connections are open.
+/// The node exits even if connections are open.
 #[test]
 fn a_second_signal_stops_at_once() {
     for signal in [Signal::TERM, Signal::INT] {
@@ -128,14 +128,14 @@ fn a_second_signal_stops_at_once() {
     }
 }
 
-/// A token on a disk that does not answer keeps the node from starting, and not from its end.
+/// A token file on a hung disk blocks the start, but must not block a stop.
 #[test]
 fn a_node_that_waits_for_a_file_at_its_start_can_be_stopped() {
     let place = Place::new(&Config::of_rate("1/s").top("[admin]\ntoken_file = \"token\""));
     let token = place.folder().join("token");
     mknodat(CWD, &token, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("a pipe");
     let mut node = Node::spawn_unready(Arc::clone(&place), place.command());
-    // It opens once the node does, which then waits for the first byte.
+    // This open returns once the node opens the pipe. The node then blocks on its read.
     let _silent = OpenOptions::new().write(true).open(&token).expect("the node reads");
     node.signal(Signal::TERM);
     assert_eq!(node.wait(GRACE).code(), Some(0));

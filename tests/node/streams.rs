@@ -1,4 +1,4 @@
-//! Streams: frames and requests cut and joined in any way, and connections that do nothing.
+//! Stream framing: requests split or joined in any way, and idle connections.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -14,12 +14,12 @@ use crate::support::{
     Config, HttpConnection, Node, Noise, Response, Stopwatch, Surface, check, frame_of, wait_until,
 };
 
-/// `count` frames that count one key down, with ids from 0.
+/// Encodes `count` frames that each check `key`, with ids from 0.
 fn frames(count: u64, key: &str) -> Vec<u8> {
     (0..count).flat_map(|id| frame_of(id, &[check("GET /", key)])).collect()
 }
 
-/// Sends `bytes` cut at every end in `cuts`, while the answers are read.
+/// Writes `bytes`, split at the offsets in `splits`, and reads the replies concurrently.
 fn answers_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<Vec<u8>> {
     let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
@@ -37,7 +37,7 @@ fn answers_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<
     })
 }
 
-/// Expects one decision after the other, in the order of the questions, each one unit further.
+/// Asserts that the replies are in request order, and that each has one unit less remaining.
 #[track_caller]
 fn assert_counts_down(answers: &[Vec<u8>]) {
     for (id, bytes) in (0..).zip(answers) {
@@ -68,7 +68,7 @@ fn frames_sent_byte_by_byte_are_answered() {
     assert_counts_down(&answers_to(&node, &bytes, &cuts, 200));
 }
 
-/// PR-05: two and a half frames per write, and cuts anywhere.
+/// PR-05: two and a half frames per write, and then random splits.
 #[test]
 fn frames_cut_anywhere_are_answered() {
     let node = Node::start(&Config::with_plenty());
@@ -87,7 +87,7 @@ fn frames_cut_anywhere_are_answered() {
     }
 }
 
-/// PR-05: an error is answered in its place, and the frames behind it are answered too.
+/// PR-05: the node also answers the frames after the refused one.
 #[test]
 fn a_frame_that_is_refused_is_answered_in_its_place() {
     let node = Node::start(&Config::with_plenty());
@@ -114,7 +114,7 @@ fn a_frame_that_is_refused_is_answered_in_its_place() {
     }
 }
 
-/// PR-05: messages of a seqpacket socket, a thousand under way at once.
+/// PR-05: a thousand messages, fifty at a time.
 #[test]
 fn messages_are_answered_in_order_however_many_are_under_way() {
     let node = Node::start(&Config::with_plenty());
@@ -129,7 +129,8 @@ fn messages_are_answered_in_order_however_many_are_under_way() {
     assert_counts_down(&answers);
 }
 
-/// Sends requests over a kept connection in the given cuts and reads their answers.
+/// Writes `bytes` on one HTTP connection, split at the offsets in `splits`, and reads the
+/// responses.
 fn responses_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<Response> {
     let mut connection = HttpConnection::tcp(node.http()).expect("the node listens");
     let mut begin = 0;
@@ -140,7 +141,7 @@ fn responses_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Ve
     (0..answers).map(|_| connection.receive().expect("an answer")).collect()
 }
 
-/// PR-05: the same over HTTP with a kept connection: pipelined, byte by byte, cut anywhere.
+/// PR-05: keep-alive requests in one write, byte by byte, and with random splits.
 #[test]
 fn http_requests_cut_anywhere_are_answered_in_order() {
     let node = Node::start(&Config::with_plenty());
@@ -165,7 +166,7 @@ fn http_requests_cut_anywhere_are_answered_in_order() {
     }
 }
 
-/// PR-05: a malformed question among others is refused in its place, on a connection that goes on.
+/// PR-05: an invalid request in a pipeline does not close the connection.
 #[test]
 fn an_http_question_that_is_refused_is_answered_in_its_place() {
     let node = Node::start(&Config::with_plenty());
@@ -183,9 +184,8 @@ fn an_http_question_that_is_refused_is_answered_in_its_place() {
     }
 }
 
-/// PR-11, as far as it shows within seconds: connections that send half a question, or nothing, or
-/// have closed their half, hold up nobody, and what they held is free once they go. That the node
-/// closes them by itself (20 and 30 seconds, and ten minutes) is tested where its patience is made.
+/// PR-11: stalled, idle and half-closed connections delay no other client, and leak no descriptors.
+/// The listeners' unit tests cover the timeouts (20 seconds, 30 seconds and ten minutes).
 #[test]
 fn connections_that_do_nothing_hold_up_nobody() {
     const EACH: usize = 100;
@@ -226,7 +226,7 @@ fn connections_that_do_nothing_hold_up_nobody() {
     });
 }
 
-/// A client that closes its half after its questions still gets every answer.
+/// A client that shuts down its write side still gets every reply.
 #[test]
 fn a_half_closed_connection_is_answered_to_its_end() {
     let node = Node::start(&Config::with_plenty());

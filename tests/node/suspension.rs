@@ -1,8 +1,8 @@
-//! A process that was stopped for a while: the time counts, and not more than a bucket holds.
+//! Buckets refill while the process is suspended, up to their capacity.
 //!
-//! A step of the wall clock (TM-02) is not shown here: nothing but the machine's own clock can be
-//! set without a foreign library. It is shown on the limiter, whose buckets have the time of
-//! `CLOCK_BOOTTIME` alone and whose windows are told of the wall clock once a second.
+//! Steps of the wall clock (TM-02) are not tested here, because faking one process's clock needs an
+//! external library. The limiter's tests cover them: buckets use only `CLOCK_BOOTTIME`, and windows
+//! get the wall clock once a second.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use rustix::process::Signal;
 
 use crate::support::{Answer, Config, Node, Refusal, Surface, check, pause};
 
-/// TM-04: two seconds of SIGSTOP fill what two seconds fill, capped at the capacity, and the timers
-/// of those two seconds do not all fire at once.
+/// TM-04: two seconds of SIGSTOP refill two seconds' worth of units, and the missed timers do not
+/// all fire at once.
 #[test]
 fn time_passes_for_a_stopped_process_up_to_the_capacity() {
     let node = Node::start(&Config::new(

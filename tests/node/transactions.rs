@@ -1,4 +1,4 @@
-//! Transactions of the Redis protocol, and requests of other protocols at its port.
+//! Redis transactions, and cross-protocol requests to the Redis listener.
 
 use std::os::unix::net::UnixStream;
 
@@ -9,7 +9,7 @@ use crate::support::resp::{RespClient, Value, command};
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Node};
 
-/// Most commands of a transaction, and most bytes of them together.
+/// The bounds of a transaction, in commands and in total bytes.
 const COMMANDS_MAX: usize = 1_024;
 const BYTES_MAX: usize = 128 * 1_024;
 const EXECABORT: &str = "-EXECABORT Transaction discarded because of previous errors.";
@@ -18,7 +18,7 @@ fn node() -> Node {
     Node::start(&Config::of_rate("100/h").listen("redis = \"127.0.0.1:0\"\n"))
 }
 
-/// What Redis answers to the same lines, word by word.
+/// The expected replies are those of Redis, verbatim.
 #[test]
 fn transactions_are_answered_as_redis_answers_them() {
     let node = node();
@@ -63,7 +63,7 @@ fn transactions_are_answered_as_redis_answers_them() {
     }
 }
 
-/// The write that clients make of a pipeline: nothing is spent before `EXEC`, and then all, one by one.
+/// Client libraries wrap pipelines in a transaction. The node charges nothing before `EXEC`.
 #[test]
 fn checks_wait_for_exec_and_are_spent_in_their_order() {
     let node = node();
@@ -99,7 +99,7 @@ fn a_transaction_with_a_refused_command_spends_nothing() {
     assert_eq!(node.metrics().errors("redis", "forbidden"), 1, "the reset");
 }
 
-/// What waits in a connection is bounded, and a transaction beyond it is refused whole.
+/// The queue of a transaction is bounded. Exceeding the bound aborts the whole transaction.
 #[test]
 fn a_transaction_that_is_too_long_spends_nothing() {
     let node = node();
@@ -120,7 +120,7 @@ fn a_transaction_that_is_too_long_spends_nothing() {
     assert_eq!(node.metrics().errors("redis", "too_large"), 2);
 }
 
-/// No key can be watched, which is told: an answer `OK` would promise that `EXEC` fails when it changes.
+/// The node cannot watch keys. Replying `OK` would promise that `EXEC` fails if the key changes.
 #[test]
 fn watch_is_refused_and_unwatch_has_nothing_to_do() {
     let node = node();
@@ -142,15 +142,15 @@ fn the_commands_of_transactions_are_listed() {
     let infos = client.line("COMMAND INFO exec cl.throttle nope");
     let [exec, throttle, Value::Null] = infos.array() else { panic!("{infos:?}") };
     assert_eq!(exec.array()[..2], [Value::Bulk(b"exec".to_vec()), Value::Integer(1)]);
-    // Name, fewest words, and where the key stands.
+    // The name is followed by the arity, the flags and the position of the first key.
     assert_eq!(throttle.array()[1], Value::Integer(-5));
     assert_eq!(throttle.array()[3], Value::Integer(1));
     let count = client.line("COMMAND COUNT").integer();
     assert_eq!(client.line("COMMAND").array().len(), usize::try_from(count).expect("a number"));
 }
 
-/// A page in a browser, or a server that fetches a URL for a stranger, can send a request here whose body has lines
-/// that are commands. The unix socket is asked, where its own user may do everything.
+/// A web page or a forged server-side request can send HTTP whose body contains Redis commands. The
+/// test uses the unix socket, where it has operator rights.
 #[test]
 fn a_request_of_another_protocol_ends_the_connection_and_does_nothing() {
     let node = node();
@@ -187,7 +187,7 @@ fn a_request_of_another_protocol_ends_the_connection_and_does_nothing() {
     assert_eq!(node.log().count("another protocol"), 1, "{}", node.log().text());
 }
 
-/// People type commands, and scripts send them with `nc`: a mistake among them ends nothing.
+/// People and `nc` scripts send inline commands, and a typo must not look like another protocol.
 #[test]
 fn lines_of_words_are_commands_still() {
     let node = node();

@@ -1,10 +1,10 @@
-//! Real trouble while every node is under load: cuts, one-way cuts, crashes, restarts, joins, pauses
-//! and bad weather. What passes stays within what the manual says, every node goes on answering, and
-//! in the end every node has the same account of what passed.
+//! Fault injection under load: partitions, one-way partitions, crashes, restarts, joins, pauses and
+//! lossy links. The overshoot must stay within its documented bound, every node must keep
+//! answering, and all nodes must finally agree on the usage.
 //!
-//! The load is about three times the limit, on all nodes. Two measures are taken: the excess over
-//! burst + rate * t in the worst window of any length, and an account, in a second limit that is
-//! never used up, of every unit that passed.
+//! The load is about three times the limit, spread over all nodes. The tests measure the overshoot
+//! in the worst window of any length. A second limit, which never runs out, counts every admitted
+//! unit.
 
 use std::time::Duration;
 
@@ -15,13 +15,12 @@ use crate::support::fleet::{await_apart, await_whole};
 use crate::support::load::{self, FAULT_FREE, OFTEN, RATE, SHARE};
 use crate::support::{Fleet, Load, Node, pause};
 
-/// How long the load runs before, between and after troubles.
+/// How long the load runs before, between and after faults.
 const A_WHILE: Duration = Duration::from_millis(700);
 /// Lines of `[cluster]`.
 const CLUSTER: &str = "name = \"test\"";
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// What a node lets through between two exchanges of the account, and a margin for a machine that is
-/// busy: what a crash forgets of it.
+/// The most usage that a crash may lose: the units of one sync round, doubled for a busy machine.
 const UNTOLD: u64 = 2 * RATE / 5;
 
 #[track_caller]
@@ -30,14 +29,13 @@ fn three_behind_a_relay(seed: u64) -> (Relay, Vec<Node>) {
     (relay, fleet.start())
 }
 
-/// One of three is cut off, twice. Both sides go on with their parts, and after each heal all have
-/// the same account.
+/// Both groups continue on their partition quotas, and agree on the usage after the resync.
 #[test]
 fn a_cut_under_load_costs_a_share_at_most() {
     cut_twice(1, |relay, _| relay.isolate(2), |relay, _| relay.rejoin(2));
 }
 
-/// One of three is not heard, and later hears nobody: each is a cut to both sides.
+/// One node first loses its outgoing packets, and later its incoming ones.
 #[test]
 fn a_one_way_cut_under_load_is_a_cut_for_both_sides() {
     let directions = |turn| [0, 1].map(|other| if turn == 0 { (2, other) } else { (other, 2) });
@@ -48,7 +46,7 @@ fn a_one_way_cut_under_load_is_a_cut_for_both_sides() {
     );
 }
 
-/// Loads three nodes, and twice lets `cut` part the third from the others, and mends it.
+/// Loads three nodes, and twice isolates and reconnects the third.
 #[track_caller]
 fn cut_twice(seed: u64, cut: impl Fn(&Relay, usize), mend: impl Fn(&Relay, usize)) {
     let (relay, nodes) = three_behind_a_relay(seed);
@@ -64,7 +62,7 @@ fn cut_twice(seed: u64, cut: impl Fn(&Relay, usize), mend: impl Fn(&Relay, usize
     load.stop().assert_sound(&nodes, SHARE + FAULT_FREE);
 }
 
-/// Loss, copies, reordering and delay on every path: streams repair all of it, later.
+/// Every link drops, duplicates, reorders and delays packets. QUIC streams turn that into latency.
 #[test]
 fn rough_weather_under_load_loses_and_doubles_nothing() {
     let (relay, nodes) = three_behind_a_relay(3);
@@ -85,12 +83,11 @@ fn rough_weather_under_load_loses_and_doubles_nothing() {
         .fold((0, 0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.duplicated, sum.2 + it.reordered));
     assert!(met.0 > 0 && met.1 > 0 && met.2 > 0, "the weather was fair: {met:?}");
     pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
-    // A stretch of loss may look like a cut.
+    // A run of losses may look like a partition.
     outcome.assert_sound(&nodes, SHARE + FAULT_FREE);
 }
 
-/// One node after the other is killed and comes back, while all are asked. Each crash forgets what
-/// was in flight, and no more.
+/// Each node crashes and restarts twice under load.
 #[test]
 fn crashes_in_a_loop_under_load_forget_what_was_in_flight() {
     let fleet = Fleet::new(&NAMES, &load::limits());
@@ -110,8 +107,7 @@ fn crashes_in_a_loop_under_load_forget_what_was_in_flight() {
     outcome.assert_forgotten(&nodes, crashes.unsigned_abs() * UNTOLD);
 }
 
-/// Every node is stopped and started again, one after the other: what it answered until then is
-/// known to all, to the unit.
+/// A node that stops cleanly first replicates all its usage.
 #[test]
 fn rolling_restarts_under_load_forget_nothing() {
     let fleet = Fleet::new(&NAMES, &load::limits());
@@ -128,7 +124,7 @@ fn rolling_restarts_under_load_forget_nothing() {
     outcome.assert_accounts(&nodes);
 }
 
-/// A third node joins two that are under load: it takes the counts, and then all three hold the limit.
+/// A third node loads a snapshot from a busy pair, and then all three enforce the limit.
 #[test]
 fn a_join_under_load_hands_out_nothing_twice() {
     let fleet = Fleet::with(&NAMES, &format!("{CLUSTER}\nexpect = 2"), &load::limits());
@@ -147,8 +143,8 @@ fn a_join_under_load_hands_out_nothing_twice() {
     outcome.assert_accounts(&nodes);
 }
 
-/// A node stands still for 0.4 s again and again, too short to be lost: it answers after each pause,
-/// and the others all the time.
+/// Pauses of 0.4 s are too short for the peers to declare the node unreachable. Every check gets an
+/// answer.
 #[test]
 fn a_node_that_is_paused_again_and_again_costs_nothing() {
     const PAUSES: usize = 4;
@@ -163,21 +159,22 @@ fn a_node_that_is_paused_again_and_again_costs_nothing() {
     }
     pause(A_WHILE);
     let outcome = load.stop();
-    // On a busy machine a pause may grow into a cut.
+    // On a busy machine, a pause may last long enough to become a partition.
     outcome.assert_held(FAULT_FREE + SHARE);
     outcome.assert_answered();
     outcome.assert_accounts(&nodes);
 }
 
-/// Ten nodes, five minutes, and every six seconds another trouble for another node, in an order that
-/// the seed gives. Run it alone, and in a release build, on a machine that does nothing else.
+/// Every six seconds, a different fault hits a different node. Run this test alone, in a release
+/// build, on an idle machine.
 #[test]
 #[ignore = "five minutes: scripts/long trouble"]
 fn ten_nodes_live_through_five_minutes_of_trouble() {
     const NODES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
     const SEED: u64 = 10;
     const TROUBLES: usize = 45;
-    /// A tenth of a burst, and what nothing happened to: 6.7 % of a burst (docs/simulation.md).
+    /// One node's share of the burst, and the overshoot without faults: 6.7 % of a burst
+    /// (docs/simulation.md).
     const TENTH: i64 = 20;
     const TEN_FAULT_FREE: i64 = 14;
     let (fleet, relay) = Fleet::behind_relay(&NODES, CLUSTER, &load::limits(), SEED);
@@ -205,12 +202,12 @@ fn ten_nodes_live_through_five_minutes_of_trouble() {
         await_whole(&nodes);
     }
     let outcome = load.stop();
-    // What a cut costs is paid back as debt after it; what a crash forgets is not.
+    // A partition's overshoot is repaid as debt, but the usage lost in crashes accumulates.
     outcome.assert_held((1 + crashes) * TENTH + TEN_FAULT_FREE);
     outcome.assert_forgotten(&nodes, crashes.unsigned_abs() * UNTOLD);
 }
 
-/// Brings a cut about and ends it again, some seconds later.
+/// Starts a partition, and ends it a few seconds later.
 #[track_caller]
 fn meet(nodes: &[Node], victim: usize, cut: impl FnOnce(), mend: impl FnOnce()) {
     cut();
@@ -219,7 +216,7 @@ fn meet(nodes: &[Node], victim: usize, cut: impl FnOnce(), mend: impl FnOnce()) 
     mend();
 }
 
-/// Cuts one direction between the victim and each other node.
+/// Blocks one direction between the victim and every other node.
 #[track_caller]
 fn one_way(relay: &Relay, nodes: &[Node], victim: usize, to: impl Fn(usize) -> (usize, usize)) {
     let others = || (0..nodes.len()).filter(|other| *other != victim).map(&to);
@@ -231,7 +228,7 @@ fn one_way(relay: &Relay, nodes: &[Node], victim: usize, to: impl Fn(usize) -> (
     );
 }
 
-/// Ends the node at this place and starts it again.
+/// Restarts the node at `index`.
 #[track_caller]
 fn replace(fleet: &Fleet, mut nodes: Vec<Node>, place: usize, end: impl FnOnce(Node)) -> Vec<Node> {
     let again = fleet.spawn_after(nodes.remove(place), end);

@@ -1,5 +1,5 @@
-//! Real trouble counted to the unit, with a limit that refills nothing while a test runs: what each
-//! side of a cut may spend, what a heal adds up, and what a crash forgets.
+//! Fault injection with exact counts: partition quotas, resyncs, and usage lost in crashes. The
+//! limit refills nothing during a test.
 
 use std::time::Duration;
 
@@ -13,21 +13,20 @@ use crate::support::{Fleet, Node, pause, process, wait_until};
 
 const CLUSTER: &str = "name = \"test\"";
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Members say every tenth of a second that they live. What came last before a cut counts as the
-/// other side's until it was heard of once more.
+/// Long enough for several heartbeats, which members send every 100 ms. The last usage before a
+/// partition counts as the other side's, unless a heartbeat follows it.
 const HEARD: Duration = Duration::from_millis(400);
-/// What a unit of a hundred an hour takes to come back.
+/// The refill time of one unit at 100 per hour.
 const UNIT_MS: u64 = 36_000;
-/// What one of three nodes may have in flight of a hundred units when none has shown a demand: a
-/// third, in whole units.
+/// One node's share of 100 units when none of three nodes has demand: a third, rounded up.
 const SHARE: usize = 34;
-/// And what one may have in flight when peers know of its demand alone: 0.2 / 3 + 0.8 of the level.
+/// The share of the only node with known demand: 0.2 / 3 + 0.8 of the level.
 const EARNED_SHARE: u64 = 87;
-/// By how many of a hundred units the echo may lower a level for what only some have heard of: 4 % of
-/// the burst (docs/simulation.md). It never raises one.
+/// How far drift correction may lower a level after partial replication: 4 % of the burst
+/// (docs/simulation.md). It never raises a level.
 const LOWERED: u64 = 4;
 
-/// Three nodes behind a relay of which `alice` has spent forty of a hundred.
+/// Starts three nodes behind a relay, and spends 40 of the 100 units of `alice`.
 #[track_caller]
 fn forty_spent(seed: u64) -> (Fleet, Relay, Vec<Node>) {
     let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, HUNDRED_PER_HOUR, seed);
@@ -40,7 +39,7 @@ fn forty_spent(seed: u64) -> (Fleet, Relay, Vec<Node>) {
     (fleet, relay, nodes)
 }
 
-/// The third of three is cut off from the others: 40 of the 60 units are theirs, 20 are its own.
+/// Asserts that the isolated third node gets 20 of the 60 remaining units, and the others get 40.
 #[track_caller]
 fn assert_parts(nodes: &[Node]) {
     await_reach(&nodes[2], 1);
@@ -51,7 +50,7 @@ fn assert_parts(nodes: &[Node]) {
     assert_eq!(drain(&[&nodes[2]], "alice"), 20);
 }
 
-/// All are together again, and know that nothing is left.
+/// Asserts that all nodes reconnect and agree that no units remain.
 #[track_caller]
 fn assert_healed_and_empty(nodes: &[Node]) {
     for node in nodes {
@@ -70,8 +69,7 @@ fn both_sides_of_a_cut_spend_their_parts_to_the_unit() {
     assert_healed_and_empty(&nodes);
 }
 
-/// A node that hears everybody and is heard by nobody has its own part alone, like one that is heard
-/// and hears nobody: reaching is mutual.
+/// Reachability is mutual, so a node is isolated if either direction fails.
 #[test]
 fn a_one_way_cut_divides_the_limit_as_a_whole_one_does() {
     for is_unheard in [true, false] {
@@ -84,8 +82,8 @@ fn a_one_way_cut_divides_the_limit_as_a_whole_one_does() {
     }
 }
 
-/// Two of three lose each other and the third reaches both. The groups overlap, and the part of the
-/// third is in both: so much can pass on top, and no more. It becomes debt that all three know.
+/// Two nodes lose each other while the third reaches both. Its quota belongs to both groups, so it
+/// can be spent twice. The overshoot becomes debt on all three nodes.
 #[test]
 fn groups_that_overlap_spend_the_part_of_who_is_in_both_twice_at_most() {
     let (_fleet, relay, nodes) = forty_spent(3);
@@ -111,13 +109,13 @@ fn groups_that_overlap_spend_the_part_of_who_is_in_both_twice_at_most() {
     }
 }
 
-/// Promise 3: a crash forgets at most what its node had in flight. Here nobody hears of what it let
-/// through last, so that is forgotten to the unit; what was acknowledged before is not.
+/// No peer receives the node's last usage, so the crash loses all of it. Acknowledged usage
+/// survives.
 #[test]
 fn a_crash_forgets_what_was_in_flight_and_nothing_else() {
     let (fleet, relay, mut nodes) = forty_spent(4);
     [0, 1].iter().for_each(|other| relay.block(2, *other));
-    // Of `bob` it may have a third, of `alice` what its demand of a moment ago has earned it.
+    // The node's share is a third for `bob`. For `alice`, it depends on the recent demand.
     let [bob, alice] = ["bob", "alice"].map(|key| grab(&nodes[2], key, 100));
     nodes.pop().expect("c").crash();
     process::say(&format!("a crash forgot {bob} of 100, and {alice} of 60 after a demand"));
@@ -132,14 +130,13 @@ fn a_crash_forgets_what_was_in_flight_and_nothing_else() {
     }
 }
 
-/// A crash within a millisecond of a spend, on a network where all is well: peers know some of it or
-/// none, and what they do not know was in flight. A demand that they acknowledged while the node still
-/// answered has made its share larger.
+/// On a healthy network, the peers may have received part of the usage before the crash. If they
+/// acknowledged the node's demand in time, its share has grown.
 #[test]
 fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
     let fleet = Fleet::new(&NAMES, HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
-    // Each is another: whoever comes and goes within a second, again and again, is not counted at once.
+    // Crash a different node each time, because peers do not count a flapping node at once.
     for (index, key) in ["k0", "k1", "k2"].into_iter().enumerate() {
         let node = nodes.remove(index);
         let passed = grab(&node, key, 100);

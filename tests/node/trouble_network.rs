@@ -1,5 +1,5 @@
-//! Real trouble on real links: each node on a host of its own, in a network namespace, behind a
-//! switch. Cables are pulled, frames get lost one way, routes go missing.
+//! Fault injection on kernel links, with each node in its own network namespace: pulled cables,
+//! one-way loss and missing routes.
 
 use std::time::Duration;
 
@@ -10,13 +10,12 @@ use crate::support::load::{self, FAULT_FREE, OFTEN, SHARE};
 use crate::support::{Fleet, Load, Network, pause};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// What came last before a cut counts as the other side's until it was heard of once more.
+/// The last usage before a partition counts as the other side's, unless a heartbeat follows it.
 const HEARD: Duration = Duration::from_millis(400);
-/// How long the load runs before, between and after troubles.
+/// How long the load runs before and during a fault.
 const A_WHILE: Duration = Duration::from_millis(700);
 
-/// The cable of one host is pulled and plugged in again: 40 units are left to two, 20 to one, and
-/// then all know that nothing is.
+/// The pair gets 40 units and the isolated node gets 20. After the resync, no node has any left.
 #[test]
 fn a_pulled_cable_divides_the_limit_to_the_unit() {
     let Some(network) = Network::open(NAMES.len()) else { return };
@@ -39,7 +38,7 @@ fn a_pulled_cable_divides_the_limit_to_the_unit() {
     }
 }
 
-/// What one host sends is lost on the way without an error; what is sent to it arrives.
+/// One host's outgoing packets are dropped silently, while its incoming packets arrive.
 #[test]
 fn frames_lost_one_way_under_load_cost_a_share_at_most() {
     let Some(network) = Network::open(NAMES.len()) else { return };
@@ -50,7 +49,7 @@ fn frames_lost_one_way_under_load_cost_a_share_at_most() {
     );
 }
 
-/// Two hosts have no route to the third: each of their datagrams is an error where it is sent.
+/// Two hosts have no route to the third, so their sends fail with an error.
 #[test]
 fn a_missing_route_under_load_costs_a_share_at_most() {
     let Some(network) = Network::open(NAMES.len()) else { return };
@@ -61,7 +60,7 @@ fn a_missing_route_under_load_costs_a_share_at_most() {
     );
 }
 
-/// Loads three nodes, lets `trouble` cut off the third, and mends it.
+/// Loads three nodes, isolates the third with `partition`, and reconnects it with `restore`.
 #[track_caller]
 fn under_load(network: &Network, trouble: impl Fn(), mend: impl Fn()) {
     let fleet = Fleet::on_hosts(&NAMES, &load::limits(), network);

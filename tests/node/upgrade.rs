@@ -1,6 +1,6 @@
-//! Nodes of a former release are replaced by nodes of this build one by one, under load, and back again.
+//! A rolling upgrade from a former release to this build, and a rollback, under load.
 //!
-//! The former program is named by a variable, since the tree does not hold it.
+//! The former binary is not in the repository, so an environment variable gives its path.
 
 use std::process::Command;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::support::{Fleet, Load, Node, pause, process};
 /// The variable that names the former program.
 const FORMER: &str = "RLNODE_FORMER";
 
-/// How long old and new nodes are asked together after each exchange.
+/// How long the mixed cluster runs after each replacement.
 const A_WHILE: Duration = Duration::from_millis(700);
 
-/// Units that pass in the window of the second limit: some are left until half of the nodes are exchanged.
+/// The limit of the fixed window. It lasts until about half of the replacements are done.
 const WINDOW: u64 = 2_500;
 
-/// Refusals that belong to the life of every cluster: two nodes dial each other, and one stops.
+/// Refusals that occur in any cluster: two nodes dial each other at once, or one is stopping.
 const ORDINARY: [&str; 2] = ["busy", "leaving"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ enum Program {
     This,
 }
 
-/// Six exchanges cost no more than one of them may, and every node has the same account of what passed.
+/// Six replacements stay within the overshoot allowed for one, and all nodes agree on the usage.
 #[test]
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn old_and_new_nodes_hold_a_bucket_together() {
@@ -51,7 +51,7 @@ fn old_and_new_nodes_hold_a_window_together() {
     outcome.assert_accounts(&nodes);
 }
 
-/// Loads three nodes of the former release, exchanges each for one of this build, and all of them back.
+/// Loads three nodes of the former release, upgrades them one by one, and then rolls them back.
 #[track_caller]
 fn upgrade_and_return(limits: &str) -> (load::Outcome, Vec<Node>) {
     let names = ["a", "b", "c"];
@@ -91,7 +91,7 @@ fn former() -> std::ffi::OsString {
     std::env::var_os(FORMER).expect("`scripts/upgrade FILE` names the former program")
 }
 
-/// No node takes another for one that does not belong here.
+/// Asserts that no node refused a peer as foreign or incompatible.
 #[track_caller]
 fn assert_none_refused(nodes: &[Node]) {
     for node in nodes {

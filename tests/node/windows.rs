@@ -1,5 +1,4 @@
-//! Fixed windows at the doors of a real node: they begin and end by the wall clock, every answer says
-//! when, and nobody gets more than one window for the pushing.
+//! Fixed windows follow the wall clock, report their end, and never admit more than their limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +8,7 @@ use crate::headers::allowed_and_denied;
 use crate::support::time::unix_ms;
 use crate::support::{Config, Node, Surface, check, pause};
 
-/// A limit of windows.
+/// A configuration with one fixed-window limit.
 fn windows(limit: &str) -> Config {
     Config::new(&format!(
         "[[limit]]\nname = \"windows\"\nalgorithm = \"fixed-window\"\nlimit = \"{limit}\"\n"
@@ -17,18 +16,17 @@ fn windows(limit: &str) -> Config {
 }
 
 const DAY_MS: u64 = 86_400_000;
-/// Windows that end while no test runs, but for one run in a million.
+/// A window so long that it ends during only one test run in a million.
 const LONG_MS: u64 = 30 * DAY_MS;
-/// What the wall clock may be off in a second, and the milliseconds that are rounded up.
+/// The tolerance for one second of wall clock drift, and for rounding.
 const ROUNDING_MS: u64 = 5;
 
-/// The end of the window of this length that a time lies in: windows are counted from the Unix epoch.
+/// The end of the window that contains `unix_ms`. Windows are aligned to the Unix epoch.
 fn end_of_window(unix_ms: u64, length_ms: u64) -> u64 {
     (unix_ms / length_ms + 1) * length_ms
 }
 
-/// HD-01: the end of the window is told on every answer, allowed or not, from the first to those after
-/// the last; all headers are on all of them.
+/// HD-01: both allowed and denied responses carry all rate limit headers.
 #[test]
 fn every_answer_tells_when_the_window_ends() {
     let node = Node::start(&windows("5 per 30d"));
@@ -52,8 +50,8 @@ fn every_answer_tells_when_the_window_ends() {
     }
 }
 
-/// HD-02: for windows of a second, a minute and thirty days every door tells the end of the window that
-/// the epoch gives, as a date and as a time to go, each in its unit; and it comes true.
+/// HD-02: every listener reports the window's end as a timestamp and as a duration, and a check
+/// passes at that time.
 #[test]
 fn the_end_of_a_window_is_that_of_the_epoch_at_every_door() {
     let limit = |name: &str, limit: &str| {
@@ -83,7 +81,7 @@ fn the_end_of_a_window_is_that_of_the_epoch_at_every_door() {
             assert!(slack.contains(&reset_after_ms), "{surface:?}, {name}: {reset_after_ms}");
         }
     }
-    // Within one window a second is denied, and at its end it passes.
+    // A second check in the same window is denied, and passes once the window ends.
     let mut caller = node.caller(Surface::Udp);
     loop {
         let first = caller.decide(&check("second", "true"));
@@ -101,8 +99,8 @@ fn the_end_of_a_window_is_that_of_the_epoch_at_every_door() {
     }
 }
 
-/// HD-03: over the ends of some three hundred windows `Retry-After` is 1 on each denial, never 0, less,
-/// or a fraction; and no window lets more than one through.
+/// HD-03: across about 300 window boundaries, `Retry-After` is never zero, negative or fractional,
+/// and no window admits more than one call.
 #[test]
 fn retry_after_is_1_over_the_ends_of_hundreds_of_windows() {
     const WINDOW_MS: u64 = 10;
@@ -110,12 +108,12 @@ fn retry_after_is_1_over_the_ends_of_hundreds_of_windows() {
     let started_ms = unix_ms();
     let (allowed, denied) = allowed_and_denied(&node, Duration::from_secs(3));
     let windows = unix_ms() / WINDOW_MS - started_ms / WINDOW_MS + 1;
-    // The wall clock of the node may have been told one millisecond later than ours.
+    // The node's wall clock may differ from ours by a millisecond.
     assert!(allowed <= windows + 1, "{allowed} in {windows} windows");
     assert!(allowed > 30 && denied > 100, "{allowed} and {denied}: the node was hardly asked");
 }
 
-/// HD-06: ten thousand that were denied in one window are all told its end: no jitter unless asked for.
+/// HD-06: by default, 10,000 callers that are denied in one window all get the same end time.
 #[test]
 fn everybody_is_told_the_end_of_the_window() {
     let node = Node::start(&windows("1 per 30d"));
@@ -127,7 +125,8 @@ fn everybody_is_told_the_end_of_the_window() {
         let answers = caller.ask_all(&twice);
         let told: Vec<_> =
             answers[125..].iter().map(|it| it.clone().expect("a decision")).collect();
-        // A frame has one time. A correction of the wall clock may fall into it, and then there are two.
+        // A frame has one timestamp, but a wall clock correction during it can produce a second
+        // wait.
         let waits: BTreeSet<_> = told.iter().map(|answer| answer.retry_after_ms).collect();
         assert!(waits.len() <= 2, "{waits:?}");
         for answer in &told {
@@ -138,15 +137,13 @@ fn everybody_is_told_the_end_of_the_window() {
     }
 }
 
-/// CC-01: a check and its count are one step, across 64 connections over every door: of one window
-/// exactly 100 pass, and each remaining is told once.
+/// CC-01: deciding and charging are atomic for windows too.
 #[test]
 fn of_64_connections_exactly_100_checks_pass_in_a_window() {
     of_64_connections_exactly_100_pass(&Node::start(&windows("100 per 30d")));
 }
 
-/// CC-05: what one window denies is charged to no other, in whichever order the limits stand, and also
-/// when many ask at once.
+/// CC-05: this holds for either order of the limits, and under concurrency.
 #[test]
 fn a_denial_by_one_window_charges_no_other() {
     let limit = |name: &str, key: &str, limit: u64| {

@@ -1,4 +1,4 @@
-//! The configuration of `docs/recipes/caddy.md` as it stands there, in the real Caddy.
+//! Runs the configuration from `docs/recipes/caddy.md` in real Caddy.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,8 +8,8 @@ use super::{Application, free_port};
 use crate::support::{Config, Node};
 
 const PAGE: &str = include_str!("../../../docs/recipes/caddy.md");
-/// The page's time-outs, and what tests make of them: a machine that runs all of them at once may not run the
-/// node for 20 ms.
+/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
+/// ms.
 const TIMEOUT: (&str, &str) = ("_timeout 20ms", "_timeout 300ms");
 
 fn caddyfile(silence: &str, port: u16, node: &str, application: &Application) -> String {
@@ -31,7 +31,7 @@ fn caddy(program: &Path, port: u16, conf: &str) -> Front {
     })
 }
 
-/// A node that is stopped, or gone, lets requests pass.
+/// Requests pass while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_limits_and_lets_pass_when_the_node_is_silent() {
@@ -44,7 +44,7 @@ fn caddy_limits_and_lets_pass_when_the_node_is_silent() {
     silence(&front, &place, node, [[10, 0, 0]; 2]);
 }
 
-/// An application that is gone is not the node's silence: nobody is asked twice.
+/// A dead application must not trigger the fallback or a second check.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_tells_the_applications_failure_from_the_nodes() {
@@ -58,7 +58,7 @@ fn caddy_tells_the_applications_failure_from_the_nodes() {
     assert_eq!(node.metrics().checks("http", "allowed"), 1);
 }
 
-/// The same, but they get 503, by the unix socket.
+/// Requests get 503 while the node is suspended or dead. This test uses the unix socket.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_limits_and_says_503_when_the_node_is_silent() {
@@ -78,7 +78,7 @@ fn caddy_limits_and_says_503_when_the_node_is_silent() {
     silence(&front, &place, node, [[0, 0, 10]; 2]);
 }
 
-/// The page's other node answers while the first does not, and holds its own count of the same limit.
+/// The fallback node is standalone, so it keeps its own count.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn caddy_asks_another_node_when_the_first_is_silent() {
@@ -93,7 +93,7 @@ fn caddy_asks_another_node_when_the_first_is_silent() {
         &[("127.0.0.1:7480", &address.to_string()), ("10.0.0.2:7480", &other.http().to_string())],
     );
     let fallback = format!("{upstreams}\n{}", block(PAGE, "caddyfile", "fallback"));
-    // Longer than the time-outs, as on the page.
+    // It must exceed the timeouts, as in the recipe.
     let fallback = replaced(&fallback, &[("lb_try_duration 60ms", "lb_try_duration 900ms")]);
     let conf = replaced(&conf, &[(&format!("forward_auth {address} {{"), &fallback)]);
     let front = caddy(&program, port, &conf);

@@ -1,5 +1,5 @@
-//! The HTTP door against `docs/openapi.json`, by a tester of contracts that others wrote: what the file allows is
-//! taken, what it does not is refused, and every answer is as it says.
+//! Tests the HTTP listener against `docs/openapi.json` with schemathesis. The node must accept
+//! valid requests, refuse invalid ones, and send only responses that match the schema.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::brought;
 use crate::operations::{TOKEN, node_with_token};
 
-/// schemathesis with the settings beside this file; what it leaves goes into `folder`.
+/// A schemathesis command that uses the settings in `http/` and writes its artefacts to `folder`.
 fn tester(program: &Path, url: &str, folder: &Path) -> Command {
     let house = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let settings = house.join("tests/node/clients/http");
@@ -22,8 +22,9 @@ fn tester(program: &Path, url: &str, folder: &Path) -> Command {
     command
 }
 
-/// Two thousand requests and more, each way: of ASCII alone, where a bound in characters is one in bytes, so that
-/// what is refused must be outside the file; and of any text.
+/// Makes two runs of over 2,000 requests each. The first uses only ASCII, where the schema's bounds
+/// in characters equal the node's bounds in bytes, so the node must accept every valid request. The
+/// second uses any text.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn every_answer_is_as_the_file_says() {

@@ -1,4 +1,4 @@
-//! The configuration of `docs/envoy.md` as it stands there, in the real Envoy.
+//! Runs the configuration from `docs/envoy.md` in real Envoy.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -15,11 +15,11 @@ use crate::support::process::Background;
 use crate::support::{Config, HttpConnection, Node, Place, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/envoy.md");
-/// The page's time-out, and what tests make of it: a machine that runs all of them at once may not run the
-/// node for 20 ms.
+/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
+/// ms.
 const TIMEOUT: (&str, &str) = ("timeout: 0.02s", "timeout: 0.5s");
 
-/// The page's rate limit of the address.
+/// The documented rate limit action for the client's address.
 const ADDRESS: &str = "                  - actions:\n                    - remote_address: {}\n";
 
 /// The block of the page whose first line is `# name`.
@@ -44,7 +44,7 @@ impl Envoy {
         Self::start_with(program, node, application, denies, |conf| conf)
     }
 
-    /// With the page's configuration as `change` leaves it.
+    /// Starts Envoy with the documented configuration, edited by `change`.
     #[track_caller]
     fn start_with(
         program: &Path,
@@ -106,8 +106,8 @@ fn program() -> Option<std::path::PathBuf> {
     brought("venv/lib/*/site-packages/envoy/_bin/envoy", "Envoy")
 }
 
-/// Five pass and the rest get 429, with the headers of the page and none of them twice; nothing reaches the
-/// application that was denied.
+/// Five requests pass and the rest get 429. Each documented header appears once, and no denied
+/// request reaches the application.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn envoy_counts_and_denies() {
@@ -138,8 +138,8 @@ fn envoy_counts_and_denies() {
     assert_eq!((checks("allowed"), checks("denied")), (5, 5));
 }
 
-/// A route with two rate limits sends two descriptors: one that is over its limit denies the request, and then
-/// none is spent.
+/// A route with two rate limits sends two descriptors. If either is over its limit, the node denies
+/// the request and charges neither.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn descriptors_of_one_request_are_spent_together() {
@@ -168,12 +168,12 @@ fn descriptors_of_one_request_are_spent_together() {
         envoy.log.text()
     );
     assert_eq!([(); 4].map(|()| get("alice")), [(429, 0); 4]);
-    // Of the address three are spent, and not seven.
+    // The address has spent three units, not seven.
     assert_eq!([(); 3].map(|()| get("bob").0), [200, 200, 429]);
     assert_eq!(application.seen(), 5);
 }
 
-/// Bytes are charged when a stream has ended, into debt, and the next request is denied until they are paid.
+/// The charge may create debt. The node denies further requests until the debt is repaid.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn bytes_are_charged_at_the_end_of_a_stream() {
@@ -190,13 +190,13 @@ fn bytes_are_charged_at_the_end_of_a_stream() {
         passed += 1;
         wait_until("the bytes are charged", Duration::from_secs(10), || charged() >= 11 * passed);
     }
-    // Ninety-one times eleven bytes are a thousand and one: in debt, nothing fits, not even a peek.
+    // 91 responses of 11 bytes make 1,001 bytes. A bucket in debt denies even a peek.
     assert_eq!(passed, 91);
     assert_eq!(application.seen(), 91);
 }
 
-/// A node that is gone, or silent, lets requests pass or denies them as the filter says, and is asked again when
-/// it is back.
+/// `failure_mode_deny` decides while the node is suspended or dead. Envoy uses the node again once
+/// it returns.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_silent_node_fails_open_or_closed() {
@@ -227,7 +227,6 @@ fn a_silent_node_fails_open_or_closed() {
     }
 }
 
-/// The same by the unix socket.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn envoy_asks_by_the_unix_socket() {
@@ -261,7 +260,7 @@ fn a_limit_holds_whatever_the_cluster_is_called() {
     }
 }
 
-/// Bytes that are no text, and a token as long as Envoy takes it on a route with several rate limits.
+/// Sends invalid UTF-8, and a token near Envoy's size limit, on a route with several rate limits.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn no_header_of_a_client_lifts_a_limit() {
@@ -283,7 +282,7 @@ fn no_header_of_a_client_lifts_a_limit() {
     assert_eq!(statuses, [200, 200, 200, 200, 200, 429, 429, 429], "{}", envoy.log.text());
 }
 
-/// Envoy has not read the node's settings yet when the first requests come.
+/// The first requests arrive before Envoy has read the node's HTTP/2 settings.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_burst_on_a_fresh_connection_is_limited() {
@@ -300,14 +299,14 @@ fn a_burst_on_a_fresh_connection_is_limited() {
     assert_eq!(node.metrics().errors("envoy", "too_many_checks"), 0);
 }
 
-/// A node that takes three requests an hour for each key of an endpoint.
+/// A node that admits three requests per hour and key at `endpoint`.
 fn three_an_hour(endpoint: &str) -> Node {
     let limit =
         format!("[[limit]]\nname = \"per-user\"\nendpoint = \"{endpoint}\"\nrate = \"3/h\"\n");
     Node::start(&Config::new(&limit).listen("envoy = \"127.0.0.1:0\"\n"))
 }
 
-/// A request without the header that a rate limit names is not limited by it, unless Envoy is told to.
+/// By default, Envoy skips a rate limit if the request lacks its header.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn requests_without_a_header_are_limited_as_the_page_says() {
@@ -341,7 +340,7 @@ fn requests_without_a_header_are_limited_as_the_page_says() {
     }
 }
 
-/// Envoy sends no descriptor whose cost is above a thousand million, or is no number: the request passes.
+/// Envoy drops a descriptor whose cost is above 10^9 or not a number, so the request passes.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_cost_that_envoy_does_not_send_limits_nothing() {

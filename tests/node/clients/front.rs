@@ -1,4 +1,4 @@
-//! A server that we did not write, in front of a node, with the configuration of a page of the manual.
+//! Runs a third-party proxy in front of a node, with a configuration from the docs.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use crate::support::log::Log;
 use crate::support::process::{Background, leave_out};
 use crate::support::{Config, HttpConnection, Node, Place, Response, wait_until};
 
-/// The folder of what is written in Lua.
+/// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
 
-/// The block of `page` in `language` whose first line is `# name`, without that line; of Lua, `-- name`.
+/// The code block of `page` whose first line is `# name` (`-- name` in Lua), without that line.
 #[track_caller]
 pub(super) fn block<'p>(page: &'p str, language: &str, name: &str) -> &'p str {
     let mark = if language == "lua" { "--" } else { "#" };
@@ -26,7 +26,7 @@ pub(super) fn block<'p>(page: &'p str, language: &str, name: &str) -> &'p str {
     rest.split("```").next().expect("its end")
 }
 
-/// `text` with every pair replaced, each of which stands there.
+/// Applies each replacement to `text`. Panics if a pattern does not occur.
 #[track_caller]
 pub(super) fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
     let mut text = text.to_owned();
@@ -37,7 +37,7 @@ pub(super) fn replaced(text: &str, pairs: &[(&str, &str)]) -> String {
     text
 }
 
-/// A program of a package; none: it is not installed, which is said.
+/// Finds an installed program. Reports a skip and returns `None` if it is missing.
 #[track_caller]
 pub(super) fn installed(name: &str) -> Option<PathBuf> {
     let folders = ["/usr/sbin", "/usr/bin", "/usr/local/sbin", "/usr/local/bin"];
@@ -48,8 +48,8 @@ pub(super) fn installed(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// The limit of the recipes, of five an hour so that tests are short, and one that shows that method and path
-/// arrive.
+/// The recipes' limit, lowered to five per hour to keep the tests short. The override shows that
+/// the method and path reach the node.
 pub(super) fn config() -> Config {
     Config::new(
         "[[limit]]\nname = \"per-key\"\nrate = \"5/h\"\n\
@@ -57,7 +57,7 @@ pub(super) fn config() -> Config {
     )
 }
 
-/// A running server.
+/// A running proxy.
 pub(super) struct Front {
     process: Background,
     pub(super) log: Log,
@@ -66,7 +66,8 @@ pub(super) struct Front {
 }
 
 impl Front {
-    /// Starts it with files in a folder of its own, by what `command` makes of that folder; it listens on `port`.
+    /// Writes `files` to a temporary directory, runs `command` there, and waits for it to listen on
+    /// `port`.
     #[track_caller]
     pub(super) fn start(
         port: u16,
@@ -95,21 +96,22 @@ impl Front {
         HttpConnection::tcp(self.address).expect("the server listens")
     }
 
-    /// How many of `count` requests got 200, 429 and 5xx, and the last answer.
+    /// Sends `count` requests. Returns the numbers of 200, 429 and 5xx responses, and the last
+    /// response.
     #[track_caller]
     pub(super) fn flood(&self, count: usize) -> ([usize; 3], Response) {
         flood(self.address, "/page?key=another", count)
     }
 }
 
-/// A node whose HTTP door has an address that it keeps over restarts.
+/// A fixture whose HTTP address stays the same across restarts.
 pub(super) fn place(config: &Config) -> (Arc<Place>, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     (Place::new(&config.clone().listen(&format!("http = \"{address}\""))), address)
 }
 
-/// Five pass and the rest get 429, each with its headers; nothing that was denied reaches the application, and
-/// nothing that a client says of itself the node.
+/// Asserts that five requests pass and the rest get 429, all with rate limit headers. Denied
+/// requests must not reach the application, and spoofed keys must not reach the node.
 #[track_caller]
 pub(super) fn limits(front: &Front, application: &Application) {
     application.seen();
@@ -141,7 +143,7 @@ pub(super) fn limits(front: &Front, application: &Application) {
         }
     }
     assert_eq!(application.seen(), 5);
-    // Method and path reach the node, however the path is spelled, and the body the application.
+    // The node gets the method and any spelling of the path. The application gets the body.
     let body = vec![b'x'; 100_000];
     let spellings = [
         "/search?q=1",
@@ -161,7 +163,8 @@ pub(super) fn limits(front: &Front, application: &Application) {
     assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", front.log.text());
 }
 
-/// The node is silent, and then gone, and then back: what `counts` says of ten requests each time, and limits again.
+/// Suspends, kills and restarts the node. `counts` has the expected statuses of ten requests while
+/// it is suspended, and of ten while it is dead. Limiting must resume after the restart.
 #[track_caller]
 pub(super) fn silence(front: &Front, place: &Arc<Place>, node: Node, counts: [[usize; 3]; 2]) {
     node.suspend();
@@ -173,7 +176,7 @@ pub(super) fn silence(front: &Front, place: &Arc<Place>, node: Node, counts: [[u
     node.crash();
     assert_eq!(front.flood(10).0, counts[1], "gone:\n{}", front.log.text());
     let _node = place.start();
-    // Each worker of the server finds out by itself.
+    // Each worker of the proxy detects the recovery separately.
     wait_until("it is asked again, and limits", Duration::from_secs(20), || {
         let (statuses, last) = front.flood(10);
         statuses == [0, 10, 0] && last.header("X-RateLimit-Remaining") == Some("0")

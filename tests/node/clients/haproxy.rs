@@ -1,4 +1,4 @@
-//! The configuration of `docs/recipes/haproxy.md` as it stands there, in the real HAProxy.
+//! Runs the configuration from `docs/recipes/haproxy.md` in real HAProxy.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,16 +8,17 @@ use super::{Application, free_port};
 use crate::support::{Config, Node};
 
 const PAGE: &str = include_str!("../../../docs/recipes/haproxy.md");
-/// The page's time-out, and what tests make of it: a machine that runs all of them at once may not run the node
-/// for 20 ms.
+/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
+/// ms.
 const TIMEOUT: (&str, &str) = ("rlnode.sock 20", "rlnode.sock 300");
 
-/// The page's file: with `silent`, the lines for when the node does not answer, and `more` sections.
+/// Assembles the recipe. `silent` names the block that handles an unresponsive node, and `more` a
+/// block of extra sections. Either may be empty.
 fn conf(silent: &str, more: &str, port: u16, node: &Node, application: &Application) -> String {
     let lines = |name: &str| if name.is_empty() { "" } else { block(PAGE, "haproxy", name) };
     let listen = format!("bind 127.0.0.1:{port}");
     let socket = format!("unix@{} ", node.stream_path().display());
-    // Behind the `return` of a denial.
+    // The fallback rules go after the `return` for denials.
     let front = block(PAGE, "haproxy", "frontend");
     let (head, rest) = front.split_once("\n\n    http-after-response").expect("the headers");
     let front = format!("{head}\n{}\n    http-after-response{rest}", lines(silent));
@@ -46,7 +47,7 @@ fn haproxy(program: &Path, port: u16, conf: &str) -> Front {
     })
 }
 
-/// A node that is stopped, or gone, lets requests pass.
+/// Requests pass while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn haproxy_limits_and_lets_pass_when_the_node_is_silent() {
@@ -58,7 +59,7 @@ fn haproxy_limits_and_lets_pass_when_the_node_is_silent() {
     silence(&front, &place, node, [[10, 0, 0]; 2]);
 }
 
-/// The same, but they get 503.
+/// Requests get 503 while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn haproxy_limits_and_says_503_when_the_node_is_silent() {
@@ -71,7 +72,7 @@ fn haproxy_limits_and_says_503_when_the_node_is_silent() {
     assert_eq!(application.seen(), 2 + 5, "of each node what its limits let through");
 }
 
-/// The same, but HAProxy's own table lets five through.
+/// HAProxy's own table admits five requests while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn haproxy_counts_by_itself_when_the_node_is_silent() {
@@ -83,7 +84,7 @@ fn haproxy_counts_by_itself_when_the_node_is_silent() {
     silence(&front, &place, node, [[5, 5, 0], [0, 10, 0]]);
 }
 
-/// A denial that no wait ends has no `Retry-After`, and no header is empty.
+/// A permanent denial has no `Retry-After`, and no header is empty.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn haproxy_says_nothing_that_the_node_does_not() {

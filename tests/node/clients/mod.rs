@@ -1,7 +1,7 @@
-//! Real programs in front of a node, and real clients of it: none of them is ours.
+//! Tests with third-party proxies and client libraries.
 //!
-//! `scripts/clients` brings what they need and runs them. A test whose program is missing says so and is left
-//! out; in CI it fails.
+//! `scripts/clients` installs them and runs these tests. If a program is missing, its test is
+//! skipped, or fails in CI.
 
 mod caddy;
 mod contract;
@@ -20,13 +20,13 @@ use std::thread;
 
 use crate::support::{HttpConnection, Response, process};
 
-/// The folder of what is brought: beside the programs that are built.
+/// The directory under `target` where `scripts/clients` installs its downloads.
 fn folder() -> PathBuf {
     let built = PathBuf::from(env!("CARGO_BIN_EXE_rlnode"));
     built.ancestors().nth(2).expect("the target folder").join("doors")
 }
 
-/// A file below the folder of what is brought; none: it is not there, which is said.
+/// Finds a file under [`folder`]. Reports a skip and returns `None` if it is missing.
 #[track_caller]
 fn brought(pattern: &str, what: &str) -> Option<PathBuf> {
     let found = find(&folder(), &pattern.split('/').collect::<Vec<_>>());
@@ -36,7 +36,7 @@ fn brought(pattern: &str, what: &str) -> Option<PathBuf> {
     found
 }
 
-/// The first path below `folder` that has these names; `*` stands for any one.
+/// The first path under `folder` with these components. `*` matches any one component.
 fn find(folder: &std::path::Path, names: &[&str]) -> Option<PathBuf> {
     let [name, rest @ ..] = names else { return folder.exists().then(|| folder.to_owned()) };
     if *name != "*" {
@@ -73,7 +73,7 @@ impl Application {
         Self { address, requests }
     }
 
-    /// Requests that it was sent since the last call.
+    /// The number of requests received since the last call.
     fn seen(&self) -> usize {
         self.requests.swap(0, Ordering::SeqCst)
     }
@@ -94,7 +94,7 @@ fn serve(mut stream: TcpStream, requests: &AtomicUsize) {
     }
 }
 
-/// How many answers of `count` GETs of `path` had which of 200, 429 and 5xx, and the last of them.
+/// Sends `count` GETs. Returns the numbers of 200, 429 and 5xx responses, and the last response.
 #[track_caller]
 fn flood(front: SocketAddr, path: &str, count: usize) -> ([usize; 3], Response) {
     let mut connection = HttpConnection::tcp(front).expect("the front listens");

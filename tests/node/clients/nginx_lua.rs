@@ -1,5 +1,5 @@
-//! The configuration of `docs/recipes/nginx-lua.md` as it stands there, in the real nginx, and the frames of
-//! `contrib/lua` beside those of this house.
+//! Runs the configuration from `docs/recipes/nginx-lua.md` in real nginx, and compares the codec of
+//! `contrib/lua` with the Rust one.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,14 +16,14 @@ use crate::support::process::leave_out;
 use crate::support::{Config, Place};
 
 const PAGE: &str = include_str!("../../../docs/recipes/nginx-lua.md");
-/// The page's time-out, and what tests make of it: a machine that runs all of them at once may not run the node
-/// for 20 ms.
+/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
+/// ms.
 const TIMEOUT: (&str, &str) = ("timeout_ms = 20,", "timeout_ms = 300,");
 const OPEN: &str = "        silent = \"open\",\n";
 const AS_SENT: &str = "        paths = \"as-sent\",\n";
 const MODULES: &str = "/usr/lib/nginx/modules";
 
-/// nginx, where it has the module.
+/// The nginx binary, if its Lua module is installed.
 #[track_caller]
 fn program() -> Option<PathBuf> {
     let program = installed("nginx")?;
@@ -35,7 +35,7 @@ fn program() -> Option<PathBuf> {
     Some(program)
 }
 
-/// A whole file around the page's `http` block and this `server` block.
+/// Wraps the contents of an `http` block and a `server` block in a complete file.
 fn conf(http: &str, server: &str, port: u16, application: Option<&Application>) -> String {
     let modules: String = ["ndk_http_module.so", "ngx_http_lua_module.so"]
         .iter()
@@ -54,7 +54,7 @@ fn conf(http: &str, server: &str, port: u16, application: Option<&Application>) 
     )
 }
 
-/// The page's file, asking the node at `node`; `silent` stands in place of what is done when it is silent.
+/// The recipe for the node at `node`. `silent` replaces the option for an unresponsive node.
 fn recipe(silent: &str, port: u16, node: SocketAddr, application: &Application) -> String {
     let at = format!("port = {},", node.port());
     let pairs = [TIMEOUT, ("/etc/nginx/lua", LUA), ("port = 7400,", &at), (OPEN, silent)];
@@ -71,13 +71,13 @@ fn nginx(program: &Path, port: u16, conf: &str) -> Front {
     })
 }
 
-/// A node whose UDP door has an address that it keeps over restarts.
+/// A fixture whose UDP address stays the same across restarts.
 fn place(config: &Config) -> (Arc<Place>, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     (Place::new(&config.clone().listen(&format!("udp = \"{address}\""))), address)
 }
 
-/// What becomes of ten requests when the node is silent, and of ten when it is gone.
+/// Tests the recipe with one failure mode. See [`assert_outage`] for `counts`.
 #[track_caller]
 fn recipe_holds(silent: &str, counts: [[usize; 3]; 2]) {
     let Some(program) = program() else { return };
@@ -88,28 +88,28 @@ fn recipe_holds(silent: &str, counts: [[usize; 3]; 2]) {
     silence(&front, &place, node, counts);
 }
 
-/// A node that is stopped, or gone, lets requests pass.
+/// Requests pass while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn nginx_with_lua_limits_and_lets_pass_when_the_node_is_silent() {
     recipe_holds(OPEN, [[10, 0, 0]; 2]);
 }
 
-/// The same, but they get 503.
+/// Requests get 503 while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn nginx_with_lua_limits_and_says_503_when_the_node_is_silent() {
     recipe_holds(&OPEN.replace("open", "closed"), [[0, 0, 10]; 2]);
 }
 
-/// The same, but nginx counts by itself and lets five through, of all its workers.
+/// nginx admits five requests across all its workers while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn nginx_with_lua_counts_by_itself_when_the_node_is_silent() {
     recipe_holds(block(PAGE, "nginx", "local"), [[5, 5, 0], [0, 10, 0]]);
 }
 
-/// Whatever a client sends as its key, or that it sends none, it has a limit: a refusal would let it pass.
+/// Every key must be limited, even a missing one, because a refused check fails open.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn no_key_leads_past_the_limit() {
@@ -132,7 +132,6 @@ fn no_key_leads_past_the_limit() {
     assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 6], "as without one");
 }
 
-/// A client's spellings of one path are one request, and so a bucket.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn one_path_has_one_limit_however_it_is_spelled() {
@@ -156,14 +155,13 @@ fn one_path_has_one_limit_however_it_is_spelled() {
     }
     drop(front);
 
-    // The operator may have paths left as they are sent.
+    // The operator can turn path normalisation off.
     let port = free_port();
     let conf = replaced(&recipe(OPEN, port, address, &application), &[(OPEN, AS_SENT)]);
     let front = nginx(&program, port, &conf);
     assert_eq!(["/login?x", "//login"].map(|path| front.connection().get(path).status), [429, 200]);
 }
 
-/// Options that cannot be meant are refused when nginx starts.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn options_that_cannot_be_meant_are_refused_at_the_start() {
@@ -187,7 +185,7 @@ fn options_that_cannot_be_meant_are_refused_at_the_start() {
     }
 }
 
-/// Lua that nginx runs for each request to `/`.
+/// Runs `code` as an nginx request handler, and returns its output.
 #[track_caller]
 fn said_by_lua(program: &Path, code: &str) -> String {
     let port = free_port();
@@ -199,7 +197,7 @@ fn said_by_lua(program: &Path, code: &str) -> String {
     response.text()
 }
 
-/// The frames of questions are those of the manual and of this house, byte for byte.
+/// The Lua encoder matches the Rust encoder byte for byte.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn lua_asks_in_the_same_bytes() {
@@ -227,7 +225,7 @@ fn lua_asks_in_the_same_bytes() {
         end
         "#,
     );
-    // As long as a frame may be.
+    // These fill a frame of the maximum size.
     let (long_key, long_endpoint) = ("k".repeat(1_100), "e".repeat(64_364));
     let two = Request::check(b"", b"\0\xff")
         .with_unit_cost(b"", 1 << 53)
@@ -257,7 +255,6 @@ fn frame_of(id: u64, request: &Request<'_>) -> String {
     hex(&frame)
 }
 
-/// Paths have the normal form that they have at the node.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn lua_spells_paths_as_the_node_does() {
@@ -274,7 +271,7 @@ fn lua_spells_paths_as_the_node_does() {
     assert_eq!(said, std::fs::read_to_string(list).expect("the list"));
 }
 
-/// Answers are read as they are meant, and what is cut short, longer, or none at all is not read as one.
+/// The decoder rejects truncated replies, and survives corrupted ones.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn lua_reads_answers_and_nothing_else() {
@@ -282,7 +279,7 @@ fn lua_reads_answers_and_nothing_else() {
     let golden = include_str!("../../../crates/wire/tests/frame/vectors/reply_allowed.hex");
     let golden = golden.lines().filter_map(|line| line.split('#').next());
     let allowed: String = golden.flat_map(str::split_whitespace).collect();
-    // Denied for ever: no flag, and all ones for the wait.
+    // A permanent denial: the flags are clear, and the wait is all ones.
     let mut denied = allowed.clone();
     denied.replace_range(46..48, "00");
     denied.replace_range(120..136, &"ff".repeat(8));

@@ -1,5 +1,4 @@
-//! Clients of Redis that others wrote, against the door: pipelined, in both versions of the protocol, and when
-//! the node is gone.
+//! Third-party Redis clients: pipelines, RESP2 and RESP3, and a dead node.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -20,7 +19,7 @@ fn script(name: &str) -> PathBuf {
     folder.join("tests/node/clients/redis").join(name)
 }
 
-/// What `program` prints.
+/// Runs `program`, and returns its output.
 #[track_caller]
 fn run(program: &Path, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
@@ -30,7 +29,7 @@ fn run(program: &Path, arguments: &[&str]) -> String {
     said
 }
 
-/// What `program` prints that reads `input`.
+/// Runs `program` with `input` on its standard input, and returns its output.
 #[track_caller]
 fn type_in(program: &Path, arguments: &[&str], input: &str) -> String {
     let mut command = Command::new(program);
@@ -43,8 +42,8 @@ fn type_in(program: &Path, arguments: &[&str], input: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Ten of twenty calls pass, the check answers, and so do the checks of a transaction; when the node is gone the
-/// client says so.
+/// Runs a client script. Ten of its twenty calls must pass, and checks must work inside and outside
+/// a transaction. Against a dead node, the script must print `gone`.
 #[track_caller]
 fn floods(program: &Path, before: &[&str], after: &[&str]) {
     let node = node();
@@ -90,7 +89,7 @@ fn ioredis() {
     floods(Path::new("node"), &before, &[]);
 }
 
-/// A call by a command's arguments, a transaction, and twenty calls through its pipe.
+/// Covers commands given as arguments, on standard input and with `--pipe`, and a transaction.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn redis_cli() {

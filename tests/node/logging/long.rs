@@ -1,5 +1,5 @@
-//! Five nodes for minutes whose logs are slow, stalled, full or closed, while they crash, pause, restart and
-//! read their file again.
+//! A soak test: five nodes crash, pause, restart and reload while their logs are slow, stalled,
+//! full or closed.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -20,24 +20,23 @@ use crate::support::{
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const SEED: u64 = 77;
-/// Seconds that the test takes unless the variable says otherwise.
+/// The default duration. [`SECONDS_VARIABLE`] overrides it.
 const SECONDS: u64 = 600;
 const SECONDS_VARIABLE: &str = "RLNODE_LONG_SECONDS";
-/// How long a running node may take for an answer, and a stop may take.
+/// The deadline for an answer or a stop.
 const DEADLINE: Duration = Duration::from_secs(8);
-/// Time between two troubles.
 const BETWEEN: Duration = Duration::from_millis(500);
-/// Time between two requests of one client: all in all some thousand a second.
+/// The pause between one client's requests. All clients together send a few thousand per second.
 const OFTEN: Duration = Duration::from_millis(1);
-/// One answer over UDP may be lost.
+/// A UDP reply may get lost, so clients retry.
 const UDP_TRIES: u32 = 4;
 
-/// What becomes of the lines of a node.
+/// The fault in a node's log.
 #[derive(Clone, Copy, Debug)]
 enum Log {
-    /// Some thousand bytes a second are read.
+    /// The reader consumes about 10 kB per second.
     Slow,
-    /// None is ever read.
+    /// The reader never reads.
     Stalled,
     /// The disk is full.
     Full,
@@ -47,7 +46,8 @@ enum Log {
 
 const LOGS: [Log; 4] = [Log::Slow, Log::Stalled, Log::Full, Log::Closed];
 
-/// Limits that deny most of the load, so that there is much to log. Each file has other numbers.
+/// Limits that deny most of the load, which produces many log lines. `number` varies the
+/// parameters.
 fn limits(number: usize) -> String {
     format!(
         "[[limit]]\nname = \"hot\"\nendpoint = \"GET /hot\"\nrate = \"{}/s\"\n\
@@ -56,22 +56,22 @@ fn limits(number: usize) -> String {
     )
 }
 
-/// What the clients of a node know of it.
+/// The state of a node that its client needs.
 #[derive(Debug)]
 struct Target {
     place: Arc<Place>,
     udp: Mutex<SocketAddr>,
-    /// Odd while the node is stopped, paused or starting: then nothing is expected of it.
+    /// Odd while the node is stopped, paused or starting, and so need not answer.
     disturbances: AtomicU64,
 }
 
 impl Target {
-    /// Begins or ends a time in which no answer is expected.
+    /// Begins or ends a period in which the node need not answer.
     fn disturb(&self) {
         self.disturbances.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Asks over UDP and HTTP. The node must answer unless it is disturbed.
+    /// Sends a check over UDP and one over HTTP. The node must answer unless it is disturbed.
     fn ask(&self, socket: &UdpSocket) {
         let before = self.disturbances.load(Ordering::SeqCst);
         let is_excused =
@@ -94,7 +94,7 @@ impl Target {
     }
 }
 
-/// Clients that ask all nodes without end.
+/// One client per node, which sends checks until it is stopped.
 struct Clients {
     is_over: Arc<AtomicBool>,
     threads: Vec<JoinHandle<u64>>,
@@ -122,7 +122,7 @@ impl Clients {
 
     #[track_caller]
     fn assert_answered(&self) {
-        // A thread ends early only by a panic, which says what was not answered.
+        // A thread exits early only by a panic, whose message has the details.
         assert!(!self.threads.iter().any(JoinHandle::is_finished), "a node did not answer");
     }
 
@@ -139,7 +139,7 @@ struct Member {
     target: Arc<Target>,
     log: Log,
     pipe: Pipe,
-    /// The reading end of a log that nothing reads yet.
+    /// The read end of the log, until a reader takes it.
     unread: Option<File>,
 }
 
@@ -158,7 +158,7 @@ impl Member {
         Self { node, target, log, pipe, unread }
     }
 
-    /// Waits until it is ready. From now on it must answer.
+    /// Waits until the node is ready. From then on, it must answer.
     #[track_caller]
     fn await_ready(mut self) -> Self {
         self.node = await_ready(self.node);
@@ -177,7 +177,7 @@ impl Member {
         self
     }
 
-    /// Pauses the process while `meanwhile` happens.
+    /// Suspends the process while `meanwhile` runs.
     #[track_caller]
     fn pause(&self, meanwhile: impl FnOnce()) {
         self.target.disturb();
@@ -187,7 +187,7 @@ impl Member {
         self.target.disturb();
     }
 
-    /// Ends the process by this signal. It exits with this code; none: the signal kills it.
+    /// Sends `signal`, and asserts the exit code. `None` means that the signal kills the process.
     #[track_caller]
     fn end(mut self, signal: Signal, code: Option<i32>) -> Arc<Target> {
         self.target.disturb();
@@ -212,7 +212,7 @@ fn duration() -> Duration {
     Duration::from_secs(seconds.map_or(SECONDS, |it| it.parse().expect("a number of seconds")))
 }
 
-/// The fleet and what happens to it, in an order that the seed gives.
+/// Injects a seeded sequence of faults into a cluster.
 struct Trouble {
     fleet: Fleet,
     noise: Noise,
@@ -237,7 +237,7 @@ impl Trouble {
         Self { fleet, noise, members, happened: [0; 4] }
     }
 
-    /// Something happens to one node; while it is paused, also to another.
+    /// Crashes, restarts, pauses or reloads one node. During a pause, another node crashes.
     #[track_caller]
     fn happen(&mut self) {
         let what = self.noise.below(self.happened.len());
@@ -273,8 +273,7 @@ fn any_log(noise: &mut Noise) -> Log {
     LOGS[noise.below(LOGS.len())]
 }
 
-/// No node exits unless it is told to, every node that runs answers in time, and a stop takes no longer than
-/// it may, whatever becomes of the log.
+/// No node exits on its own, and every node answers and stops in time.
 #[test]
 #[ignore = "ten minutes: scripts/long log"]
 fn five_nodes_live_through_trouble_with_their_logs() {

@@ -1,8 +1,7 @@
-//! The algorithms as a file names them, with the same numbers for each.
+//! Generates equivalent limits for every algorithm.
 
 use limiter::{Quota, Rate, Window};
 
-/// One way to count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Algorithm {
     TokenBucket,
@@ -35,7 +34,7 @@ impl Algorithm {
         }
     }
 
-    /// The lines of the file for `limit` units in `period`, such as `30d`.
+    /// The TOML settings for `limit` units per `period`, such as `30d`.
     pub(crate) fn lines(self, limit: u64, period: &str) -> String {
         match self {
             Self::TokenBucket | Self::LeakyBucket => {
@@ -50,7 +49,7 @@ impl Algorithm {
         }
     }
 
-    /// The same for the limiter.
+    /// The limiter's equivalent of [`Self::lines`].
     pub(crate) fn quota(self, limit: u64, period_ns: u64) -> Quota {
         let rate = Rate { count: limit, period_ns };
         match self {
@@ -63,7 +62,7 @@ impl Algorithm {
         }
     }
 
-    /// A limit of each, at an endpoint of its name.
+    /// One limit per algorithm. Each matches the endpoint that has the algorithm's name.
     pub(crate) fn limit_of_each(limit: u64, period: &str) -> String {
         let one = |it: &Self| {
             let (name, lines) = (it.name(), it.lines(limit, period));
@@ -72,7 +71,8 @@ impl Algorithm {
         Self::ALL.iter().map(one).collect()
     }
 
-    /// One limit of which each algorithm has an override, for the key of its name.
+    /// One limit with an override per algorithm. Each matches the key that has the algorithm's
+    /// name.
     pub(crate) fn key_of_each(limit: u64, period: &str) -> String {
         let one = |it: &Self| {
             let (name, lines) = (it.name(), it.lines(limit, period));

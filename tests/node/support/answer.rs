@@ -1,8 +1,8 @@
-//! An answer in one form, whichever door it came from, so that answers can be compared.
+//! A protocol-independent answer, so that tests can compare listeners.
 
 use serde_json::Value;
 
-/// A decision as its door told it. Waits are in milliseconds, rounded up as HTTP has them.
+/// A decision as a listener reported it. Durations are rounded up to milliseconds, as in HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) allowed: bool,
@@ -13,7 +13,7 @@ pub(crate) struct Answer {
     pub(crate) remaining: Option<u64>,
     pub(crate) reset_after_ms: Option<u64>,
     pub(crate) reset_at_ms: Option<u64>,
-    /// None: no wait helps.
+    /// `None` means that the request can never pass.
     pub(crate) retry_after_ms: Option<u64>,
     pub(crate) delay_ms: Option<u64>,
 }
@@ -21,16 +21,16 @@ pub(crate) struct Answer {
 /// Why there is no decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The frame was answered, this check was not decided.
+    /// The node accepted the frame but refused this check.
     Status(wire::Status),
-    /// The frame was refused as a whole.
+    /// The node refused the whole frame.
     Frame(wire::ErrorCode),
-    /// The HTTP status, and what the body says.
+    /// The HTTP status and body.
     Http(u16, String),
 }
 
 impl Answer {
-    /// Everything in it that does not depend on when it was given.
+    /// The fields that do not depend on the time of the check.
     pub(crate) fn timeless(&self) -> (bool, &str, &str, &str, Option<u64>, Option<u64>) {
         let Self { allowed, limit_name, reason, freshness, limit, remaining, .. } = self;
         (*allowed, limit_name, reason, freshness, *limit, *remaining)
@@ -51,7 +51,7 @@ impl Answer {
         }
     }
 
-    /// A decision of `POST /v1/check`.
+    /// Parses a decision from `POST /v1/check`.
     #[track_caller]
     pub(crate) fn from_json(json: &Value) -> Self {
         let field =

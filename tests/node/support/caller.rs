@@ -1,4 +1,4 @@
-//! A client at one door of a node: it asks a question and takes the answer, whatever the door.
+//! A blocking client for the frame and HTTP listeners.
 
 use std::io::{self, Read, Write};
 use std::net::UdpSocket;
@@ -14,10 +14,10 @@ use super::http::uninterrupted;
 use super::time::PATIENCE;
 use super::{Answer, HttpConnection, Node, Refusal};
 
-/// Room asked of the system for the answers that wait in a client's socket.
+/// The receive buffer of a UDP client, which queues unread replies.
 const BUFFER_BYTES: usize = 4 << 20;
 
-/// Where a question can be put.
+/// A listener that speaks one of the node's native protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Surface {
     Udp,
@@ -30,10 +30,10 @@ pub(crate) enum Surface {
 impl Surface {
     pub(crate) const ALL: [Self; 5] =
         [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::HttpUnix];
-    /// Those that speak the frame.
+    /// The listeners that speak the frame protocol.
     pub(crate) const FRAMES: [Self; 3] = [Self::Udp, Self::Stream, Self::Seqpacket];
 
-    /// The word for its door in metrics and logs.
+    /// The listener's name in metrics and logs.
     pub(crate) fn door(self) -> &'static str {
         match self {
             Self::Udp => "udp",
@@ -44,7 +44,7 @@ impl Surface {
     }
 }
 
-/// A client.
+/// A connection to one listener.
 #[derive(Debug)]
 pub(crate) struct Caller {
     transport: Transport,
@@ -76,7 +76,7 @@ impl Caller {
         Ok(Self { transport, last_id: 0 })
     }
 
-    /// Asks one question.
+    /// Sends one check, which the node may refuse.
     #[track_caller]
     pub(crate) fn ask(&mut self, request: &Request<'_>) -> Result<Answer, Refusal> {
         let mut answers = self.ask_all(std::slice::from_ref(request));
@@ -84,13 +84,13 @@ impl Caller {
         answers.pop().expect("one")
     }
 
-    /// Asks one question that must be decided.
+    /// Sends one check, and panics if the node refuses it.
     #[track_caller]
     pub(crate) fn decide(&mut self, request: &Request<'_>) -> Answer {
         self.ask(request).expect("a decision")
     }
 
-    /// Asks in one frame or body. A refusal of the whole stands once.
+    /// Sends all checks in one frame or body. If the node refuses it, the result is a single error.
     #[track_caller]
     pub(crate) fn ask_all(&mut self, requests: &[Request<'_>]) -> Vec<Result<Answer, Refusal>> {
         if let Transport::Http(connection) = &mut self.transport {
@@ -115,7 +115,7 @@ impl Caller {
         }
     }
 
-    /// Asks one question with details, and gives the names of the limits with what they have left.
+    /// Returns the name and remaining units of each matched limit. `request.details` must be set.
     #[track_caller]
     pub(crate) fn details(&mut self, request: &Request<'_>) -> Vec<(String, Option<u64>)> {
         if let Transport::Http(connection) = &mut self.transport {
@@ -139,7 +139,7 @@ impl Caller {
         answer.details.map(|it| (it.limit_name.to_owned(), it.remaining)).collect()
     }
 
-    /// Sends bytes as they are, at a door of frames.
+    /// Sends raw bytes.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.transport {
             Transport::Udp(socket) => socket.send(bytes).map(drop),
@@ -149,7 +149,7 @@ impl Caller {
         }
     }
 
-    /// Receives one frame, at a door of frames.
+    /// Receives one frame. Panics on an HTTP connection.
     pub(crate) fn receive(&mut self) -> io::Result<Vec<u8>> {
         match &mut self.transport {
             Transport::Udp(socket) => {
@@ -173,7 +173,7 @@ impl Caller {
         }
     }
 
-    /// The connection, at a door of HTTP.
+    /// The underlying HTTP connection. Panics on any other transport.
     #[track_caller]
     pub(crate) fn http(&mut self) -> &mut HttpConnection {
         match &mut self.transport {
@@ -188,7 +188,7 @@ pub(crate) fn check<'a>(endpoint: &'a str, key: &'a str) -> Request<'a> {
     Request::check(endpoint.as_bytes(), key.as_bytes())
 }
 
-/// A request frame.
+/// Encodes a request frame.
 #[track_caller]
 pub(crate) fn frame_of(id: u64, requests: &[Request<'_>]) -> Vec<u8> {
     let mut frame = Vec::new();
@@ -200,7 +200,7 @@ pub(crate) fn frame_of(id: u64, requests: &[Request<'_>]) -> Vec<u8> {
     frame
 }
 
-/// The body of `POST /v1/check` for one question.
+/// The body of `POST /v1/check` for one check.
 #[track_caller]
 pub(crate) fn json_of(request: &Request<'_>) -> Value {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("JSON takes text here");
@@ -275,7 +275,7 @@ fn seqpacket(node: &Node) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Reads one frame from a stream: a header, and then what its length says.
+/// Reads one frame from a stream.
 pub(crate) fn read_frame(stream: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut frame = vec![0; wire::HEADER_BYTES];
     stream.read_exact(&mut frame)?;

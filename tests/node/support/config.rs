@@ -1,10 +1,10 @@
-//! The configuration file of a node under test: its limits, and doors of its own.
+//! Builds the configuration file of a node under test.
 
 /// More units than any test spends.
 pub(crate) const PLENTY: u64 = 1_000_000;
 
-/// What the file says. Doors are on loopback at ports that the system chooses, and at unix sockets
-/// in the node's own folder.
+/// A configuration file. By default, the node listens on free loopback ports and on unix sockets in
+/// its own directory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Config {
     top: String,
@@ -13,7 +13,7 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// A file with these limits, or other tables, as they stand in TOML.
+    /// A file with these TOML tables, usually limits.
     pub(crate) fn new(tables: &str) -> Self {
         Self { tables: tables.to_owned(), ..Self::default() }
     }
@@ -23,7 +23,7 @@ impl Config {
         Self::new(&format!("[[limit]]\nname = \"per-key\"\nrate = \"{rate}\"\n"))
     }
 
-    /// One limit `per-key` that lets [`PLENTY`] units through, and none comes back while a test runs.
+    /// One limit `per-key` that admits [`PLENTY`] units and refills none during a test.
     pub(crate) fn with_plenty() -> Self {
         let limit = format!("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {PLENTY}\n");
         Self::new(&limit)
@@ -43,7 +43,7 @@ impl Config {
         self
     }
 
-    /// The file.
+    /// Renders the file.
     pub(crate) fn text(&self) -> String {
         let Self { top, listen, tables } = self;
         let mut doors = String::new();

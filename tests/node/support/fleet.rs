@@ -1,5 +1,5 @@
-//! A cluster of real processes from one file: certificates of its own, addresses that no other test
-//! has, and nodes that are started together or one by one.
+//! A cluster of real processes that share one configuration file. Each cluster has its own
+//! certificates and loopback addresses.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -18,42 +18,42 @@ use super::{Caller, Network, Node, Place, Surface, check, pause, run_in, wait_un
 /// One limit: 100 an hour for each key.
 pub(crate) const HUNDRED_PER_HOUR: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n";
 
-/// How soon every node knows what another let through: twice what is promised, since all tests share
-/// the machine.
+/// The deadline for usage to reach every node. It is twice the documented time, because all tests
+/// share the machine.
 pub(crate) const SOON: Duration = Duration::from_secs(2);
 
-/// Where peers listen: the port of each, at addresses that tell them apart.
+/// The peer port of every node. Nodes differ in their IP addresses.
 const PORT: u16 = 7401;
 
-/// A folder with a file and certificates for several nodes.
+/// A directory with the configuration and certificates of a cluster.
 #[derive(Debug)]
 pub(crate) struct Fleet {
     folder: Arc<TempDir>,
     names: Vec<String>,
     /// Where each node listens for peers, and sends from.
     listen: Vec<SocketAddr>,
-    /// Where each is dialled: there, or at its front of a relay.
+    /// Where peers dial each node: its `listen` address, or the relay's address for it.
     fronts: Vec<SocketAddr>,
-    /// The process in whose network namespace each runs; none: in the test's own.
+    /// The process that owns each node's network namespace. Empty if the nodes share the test's.
     hosts: Vec<u32>,
 }
 
 impl Fleet {
-    /// Nodes of these names under `limits`.
+    /// Prepares a cluster with these node names and limits.
     #[track_caller]
     pub(crate) fn new(names: &[&str], limits: &str) -> Self {
         Self::with(names, "name = \"test\"", limits)
     }
 
-    /// The same with lines of their own in `[cluster]`, its name among them.
+    /// Like [`Self::new`], with custom `[cluster]` settings, which must include `name`.
     #[track_caller]
     pub(crate) fn with(names: &[&str], lines: &str, limits: &str) -> Self {
         let listen = on_loopback(names.len());
         Self::placed(names, lines, limits, &listen, &listen, Vec::new())
     }
 
-    /// The same, and all that the nodes say to each other goes through a relay, where the nodes have
-    /// the places of their names.
+    /// Like [`Self::with`], but routes all peer traffic through a relay. The relay identifies a
+    /// node by its index in `names`.
     #[track_caller]
     pub(crate) fn behind_relay(
         names: &[&str],
@@ -67,7 +67,7 @@ impl Fleet {
         (Self::placed(names, lines, limits, &listen, &fronts, Vec::new()), relay)
     }
 
-    /// Nodes each on a host of its own.
+    /// Puts each node on its own host of `network`.
     #[track_caller]
     pub(crate) fn on_hosts(names: &[&str], limits: &str, network: &Network) -> Self {
         let listen: Vec<_> =
@@ -96,7 +96,7 @@ impl Fleet {
         fleet
     }
 
-    /// Writes the file anew. Nodes that run do not read it.
+    /// Writes or replaces the configuration file, without signalling running nodes.
     pub(crate) fn write(&self, lines: &str, limits: &str) {
         let peers: Vec<_> = self.fronts.iter().map(|front| format!("\"{front}\"")).collect();
         let mut text = format!(
@@ -126,7 +126,7 @@ impl Fleet {
         self.folder.path()
     }
 
-    /// Where the node of this index listens for peers.
+    /// The peer address of the node at `index`.
     pub(crate) fn at(&self, index: usize) -> SocketAddr {
         self.listen[index]
     }
@@ -146,7 +146,7 @@ impl Fleet {
         nodes
     }
 
-    /// Starts the node `name`, which is not ready yet.
+    /// Starts the node `name` without waiting for it to become ready.
     #[track_caller]
     pub(crate) fn spawn(&self, name: &str) -> Node {
         let place = self.place(name);
@@ -158,7 +158,7 @@ impl Fleet {
         Node::spawn_unready(place, command)
     }
 
-    /// Ends a node in this way and starts one of its name.
+    /// Terminates `node` with `end`, and spawns a new node of the same name.
     #[track_caller]
     pub(crate) fn spawn_after(&self, node: Node, end: impl FnOnce(Node)) -> Node {
         let name = node.place().node().to_owned();
@@ -167,8 +167,8 @@ impl Fleet {
     }
 }
 
-/// Addresses of loopback for one test: the processes of two runs of the tests are not the same, nor
-/// are two tests of one run.
+/// Allocates loopback addresses for one test. The process id separates concurrent test runs, and a
+/// counter separates the tests of one run.
 fn on_loopback(nodes: usize) -> Vec<SocketAddr> {
     static NEXT: AtomicU8 = AtomicU8::new(0);
     let process = u8::try_from(std::process::id() % 250).expect("below 250") + 1;
@@ -177,7 +177,7 @@ fn on_loopback(nodes: usize) -> Vec<SocketAddr> {
     hosts.map(|host| (Ipv4Addr::new(127, process, test, host), PORT).into()).collect()
 }
 
-/// Waits until each of `nodes`, which are all members, reaches all.
+/// Waits until every node reaches all others. `nodes` must be the whole cluster.
 #[track_caller]
 pub(crate) fn await_whole(nodes: &[Node]) {
     for node in nodes {
@@ -185,7 +185,7 @@ pub(crate) fn await_whole(nodes: &[Node]) {
     }
 }
 
-/// Waits until the one of `nodes` at `apart` is apart from all others, for itself and for them.
+/// Waits until both sides have noticed that the node at index `isolated` is partitioned off.
 #[track_caller]
 pub(crate) fn await_apart(nodes: &[Node], apart: usize) {
     for (index, node) in nodes.iter().enumerate() {
@@ -193,7 +193,7 @@ pub(crate) fn await_apart(nodes: &[Node], apart: usize) {
     }
 }
 
-/// Waits until `node` reaches as many members as there are, itself included.
+/// Waits until `node` counts `members` members, itself included, and reaches all of them.
 #[track_caller]
 pub(crate) fn await_reached(node: &Node, members: usize) {
     await_cluster(node, &format!("reaches {members} of {members}"), |cluster| {
@@ -201,47 +201,47 @@ pub(crate) fn await_reached(node: &Node, members: usize) {
     });
 }
 
-/// Waits until `node` reaches so many members, itself included, whatever their number.
+/// Waits until `node` reaches exactly `members` members, itself included. Others may be missing.
 #[track_caller]
 pub(crate) fn await_reach(node: &Node, members: usize) {
     await_cluster(node, &format!("reaches {members}"), |cluster| cluster["reached"] == members);
 }
 
-/// Waits until what `node` tells of its cluster is as it should be.
+/// Waits until the cluster status of `node` satisfies `condition`.
 #[track_caller]
 pub(crate) fn await_cluster(node: &Node, what: &str, is: impl Fn(&serde_json::Value) -> bool) {
     let name = node.place().node().to_owned();
     wait_until(&format!("`{name}` {what}"), PATIENCE, || is(&node.cluster()));
 }
 
-/// Units left of `per-key` to `key` as `node` tells a peek.
+/// Peeks at the units that `key` has left on `node`.
 #[track_caller]
 pub(crate) fn left(node: &Node, key: &str) -> u64 {
     let peek: Request<'_> = check("GET /", key).with_op(limiter::Op::Peek);
     node.caller(Surface::Stream).decide(&peek).remaining.expect("a number")
 }
 
-/// Milliseconds until the bucket of `key` is full again, as `node` tells a peek. Unlike what is left,
-/// it tells how deep in debt the bucket is.
+/// Peeks at the milliseconds until the bucket of `key` is full. Unlike [`left`], this reveals debt.
 #[track_caller]
 pub(crate) fn full_after_ms(node: &Node, key: &str) -> u64 {
     let peek: Request<'_> = check("GET /", key).with_op(limiter::Op::Peek);
     node.caller(Surface::Stream).decide(&peek).reset_after_ms.expect("a time")
 }
 
-/// How long a check may be held that should pass: all tests share the machine, and peers may be slow.
+/// The `max_wait` of a check that should pass. Peers may be slow, because all tests share the
+/// machine.
 const PATIENTLY: Duration = Duration::from_secs(1);
-/// How long one may be held that may well be denied.
+/// The `max_wait` of a check that is likely to be denied.
 const BRIEFLY: Duration = Duration::from_millis(100);
 
-/// Spends units of `per-key` one by one, and gives how many passed.
+/// Sends `units` checks one by one, and returns how many passed.
 #[track_caller]
 pub(crate) fn spend(node: &Node, key: &str, units: usize) -> usize {
     let mut caller = node.caller(Surface::Stream);
     (0..units).map(|_| ask_at_once(&mut caller, key, 1)).sum()
 }
 
-/// Asks `count` checks of one key in one frame that should all pass, and gives how many did.
+/// Sends `count` checks in one frame with a long `max_wait`, and returns how many passed.
 #[track_caller]
 pub(crate) fn ask_at_once(caller: &mut Caller, key: &str, count: usize) -> usize {
     ask(caller, key, count, PATIENTLY)
@@ -262,13 +262,13 @@ fn ask(caller: &mut Caller, key: &str, count: usize, max_wait: Duration) -> usiz
     reply.answers().filter(|answer| answer.as_ref().is_ok_and(|answer| answer.allowed)).count()
 }
 
-/// Asks `count` checks of one key in one frame that nobody waits for, and gives how many passed.
+/// Sends `count` checks in one frame that the node must not defer, and returns how many passed.
 #[track_caller]
 pub(crate) fn grab(node: &Node, key: &str, count: usize) -> usize {
     ask(&mut node.caller(Surface::Stream), key, count, Duration::ZERO)
 }
 
-/// Spends everything that is left of `per-key` to `key`, and gives how much that was.
+/// Spends all units that `key` has left, and returns their number.
 #[track_caller]
 pub(crate) fn drain(nodes: &[&Node], key: &str) -> usize {
     let mut passed = 0;
@@ -283,12 +283,12 @@ pub(crate) fn drain(nodes: &[&Node], key: &str) -> usize {
         if passed == before {
             return passed;
         }
-        // What one of them spent last is known to the others before they are asked again.
+        // Let the latest usage replicate before the next round.
         pause(SOON / 5);
     }
 }
 
-/// Waits until `node` tells that so much is left.
+/// Waits until `key` has exactly `units` left on `node`.
 #[track_caller]
 pub(crate) fn await_left(node: &Node, key: &str, units: u64) {
     let name = node.place().node().to_owned();

@@ -1,4 +1,4 @@
-//! A gRPC client of Envoy's rate limit service, over HTTP/2: what is sent is known to the byte.
+//! A low-level gRPC client for Envoy's rate limit service, with full control of the bytes sent.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -21,10 +21,10 @@ use super::time::PATIENCE;
 const ASK: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
-/// What stands for a status where the call was not sent.
+/// The pseudo status of a call that was never sent.
 const UNSENT: i32 = -2;
 
-/// A descriptor to ask about.
+/// A rate limit descriptor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Descriptor {
     entries: Vec<(String, Vec<u8>)>,
@@ -38,13 +38,13 @@ impl Descriptor {
         Self { entries: entries.iter().map(own).collect(), ..Self::default() }
     }
 
-    /// With one entry, whose value may be no text.
+    /// A descriptor with one entry, whose value need not be UTF-8.
     pub(crate) fn of_bytes(key: &str, value: &[u8]) -> Self {
         Self { entries: vec![(key.to_owned(), value.to_vec())], ..Self::default() }
     }
 }
 
-/// A call.
+/// A `ShouldRateLimit` request.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     domain: String,
@@ -52,7 +52,7 @@ pub(crate) struct Call {
     pub(crate) hits: u32,
 }
 
-/// A call of one hit.
+/// A call that costs one hit: the protocol treats a `hits_addend` of 0 as 1.
 pub(crate) fn call(domain: &str, descriptors: &[Descriptor]) -> Call {
     Call { domain: domain.to_owned(), descriptors: descriptors.to_vec(), hits: 0 }
 }
@@ -76,7 +76,7 @@ impl Call {
     }
 }
 
-/// An answer.
+/// A `ShouldRateLimit` response.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
     pub(crate) is_over: bool,
@@ -85,7 +85,7 @@ pub(crate) struct Reply {
     pub(crate) body: String,
 }
 
-/// What it says of a descriptor.
+/// The result for one descriptor.
 #[derive(Clone, Debug)]
 pub(crate) struct Status {
     pub(crate) is_over: bool,
@@ -96,7 +96,7 @@ pub(crate) struct Status {
     pub(crate) reset_s: Option<i64>,
 }
 
-/// Why there is none.
+/// A failed call.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     code: i32,
@@ -104,7 +104,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// The status of gRPC; below 0: the connection failed.
+    /// The gRPC status, or a negative number if the connection failed.
     pub(crate) fn code(&self) -> i32 {
         self.code
     }
@@ -117,21 +117,21 @@ impl Failure {
         Self { code: UNSENT, text: error.to_string() }
     }
 
-    /// Of a call that was sent, or was about to be. One that is behind the last that the node says it takes is as
-    /// good as not sent; a connection that ends before an answer fails otherwise.
+    /// Classifies a stream error. A graceful GOAWAY means that the node never accepted the stream,
+    /// so the call counts as unsent.
     fn of_stream(error: h2::Error) -> Self {
         let is_behind_the_last =
             error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR);
         if is_behind_the_last { Self::unsent(error) } else { Self::of(error) }
     }
 
-    /// The connection takes no calls any more, and this one was not sent, or not taken.
+    /// Whether the connection closed before the node accepted this call.
     pub(crate) fn is_unsent(&self) -> bool {
         self.code == UNSENT
     }
 }
 
-/// How a service is.
+/// The result of a gRPC health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthStatus {
     Serving,
@@ -178,7 +178,7 @@ impl GrpcClient {
             let (requests, mut connection) = builder.expect("HTTP/2");
             let pings = connection.ping_pong().expect("the first to ask");
             tokio::spawn(async move {
-                // It ends with the node or with the client; who asks next is told.
+                // The next call reports any connection error.
                 let _ = connection.await;
             });
             (requests, pings)
@@ -192,7 +192,7 @@ impl GrpcClient {
         self.runtime.block_on(async { within(asked(requests, ASK, body)).await }).map(reply_of)
     }
 
-    /// Asks `count` times at once.
+    /// Sends `count` concurrent copies of `call`.
     pub(crate) fn ask_at_once(&mut self, call: &Call, count: usize) -> Vec<Result<Reply, Failure>> {
         let body = call.bytes();
         let asked = (0..count).map(|_| {
@@ -211,14 +211,14 @@ impl GrpcClient {
         self.runtime.block_on(collect)
     }
 
-    /// Asks `count` times and gives each up at once.
+    /// Sends `count` copies of `call`, and cancels each immediately.
     pub(crate) fn cancel(&mut self, call: &Call, count: usize) {
         let body = call.bytes();
         let (mut requests, pings) = (self.requests.clone(), &mut self.pings);
         self.runtime.block_on(async {
             for sent in 0..count {
                 if sent % 100 == 99 {
-                    // As many clients would, this one goes on when the node has seen some.
+                    // Wait for the node to catch up, as many real clients would.
                     pings.ping(h2::Ping::opaque()).await.expect("a pong");
                 }
                 let ready =
@@ -248,7 +248,7 @@ impl GrpcClient {
         Ok(if response.status == 1 { HealthStatus::Serving } else { HealthStatus::NotServing })
     }
 
-    /// The status of a call of `path`.
+    /// Calls the method at `path`, and returns the gRPC status.
     pub(crate) fn method(&mut self, path: &'static str) -> i32 {
         let requests = self.requests.clone();
         let asked =
@@ -256,26 +256,26 @@ impl GrpcClient {
         self.runtime.block_on(asked).map_or_else(|failure| failure.code, |_| 0)
     }
 
-    /// The status of a question that is these bytes, with the five before a message or without.
+    /// Sends `body` without adding the 5-byte gRPC prefix, and returns the gRPC status.
     pub(crate) fn raw(&mut self, body: Vec<u8>) -> i32 {
         let requests = self.requests.clone();
         let asked = async { within(asked(requests, ASK, body.into())).await };
         self.runtime.block_on(asked).map_or_else(|failure| failure.code, |_| 0)
     }
 
-    /// What the door answers to bytes that are no HTTP/2.
+    /// Sends bytes that are not HTTP/2, and returns the listener's response.
     pub(crate) fn send_garbage(node: &Node, bytes: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(envoy_address(node)).expect("a connection");
         stream.set_read_timeout(Some(PATIENCE)).expect("a time");
         stream.write_all(bytes).expect("sent");
         let mut answer = Vec::new();
-        // A reset ends it as well as an end does.
+        // The node may close or reset the connection.
         let _ = stream.read_to_end(&mut answer);
         answer
     }
 }
 
-/// A client that writes its headers byte by byte: what it sends, other clients of HTTP/2 refuse to send.
+/// A client that encodes HTTP/2 by hand, to send headers that libraries reject.
 #[derive(Debug)]
 pub(crate) struct RawGrpcClient {
     stream: TcpStream,
@@ -289,11 +289,12 @@ impl RawGrpcClient {
         stream.set_read_timeout(Some(PATIENCE)).expect("a time");
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
         let mut client = Self { stream, last_call: 0 };
+        // An empty SETTINGS frame completes the preface.
         client.send(0x4, 0, 0, &[]);
         client
     }
 
-    /// Asks with this `:authority`, and more headers.
+    /// Sends `call` with this `:authority` and extra headers.
     #[track_caller]
     pub(crate) fn ask(
         &mut self,
@@ -312,12 +313,14 @@ impl RawGrpcClient {
             ("te", "trailers"),
         ];
         for (name, value) in own.iter().chain(headers) {
+            // An HPACK literal without indexing.
             fields.push(0);
             for text in [name, value] {
                 fields.push(u8::try_from(text.len()).ok().filter(|it| *it < 127).expect("short"));
                 fields.extend_from_slice(text.as_bytes());
             }
         }
+        // HEADERS with END_HEADERS, then DATA with END_STREAM.
         self.send(0x1, 0x4, self.last_call, &fields);
         self.send(0x0, 0x1, self.last_call, &call.bytes());
         self.answer()
@@ -329,7 +332,7 @@ impl RawGrpcClient {
         self.stream.write_all(&[&head, payload].concat()).expect("sent");
     }
 
-    /// The answer to the last call.
+    /// Reads the reply to the last call.
     #[track_caller]
     fn answer(&mut self) -> Result<Reply, Failure> {
         loop {
@@ -340,13 +343,14 @@ impl RawGrpcClient {
             self.stream.read_exact(&mut payload).map_err(Failure::of)?;
             let call = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
             if ![0, self.last_call].contains(&call) {
-                // The end of the answer before.
+                // The trailers of the previous reply.
                 continue;
             }
             match head[3] {
                 0x0 => return Ok(reply_of(payload)),
+                // RST_STREAM or GOAWAY.
                 0x3 | 0x7 => return Err(Failure::of(format!("refused: {payload:02x?}"))),
-                // An answer without a message is a status.
+                // A trailers-only response carries an error status.
                 0x1 if head[4] & 0x1 != 0 => return Err(Failure::of("a status")),
                 _ => {}
             }
@@ -384,7 +388,7 @@ async fn within<T>(asked: impl Future<Output = Result<T, Failure>>) -> Result<T,
     tokio::time::timeout(PATIENCE, asked).await.unwrap_or_else(|error| Err(Failure::of(error)))
 }
 
-/// The message that a call is answered with, with its five bytes before it.
+/// Performs a unary call, and returns the response message with its 5-byte prefix.
 async fn asked(
     requests: SendRequest<Bytes>,
     path: &'static str,

@@ -1,4 +1,4 @@
-//! HTTP/1.1 by hand, over TCP or a unix socket: what is sent is known to the byte.
+//! A minimal HTTP/1.1 client over TCP or a unix socket, with full control of the bytes sent.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -12,15 +12,15 @@ trait Transport: Read + Write + fmt::Debug + Send {}
 impl Transport for TcpStream {}
 impl Transport for UnixStream {}
 
-/// A connection that is kept open from one request to the next.
+/// A keep-alive connection.
 #[derive(Debug)]
 pub(crate) struct HttpConnection {
     transport: Box<dyn Transport>,
-    /// What was received beyond the last answer.
+    /// Bytes received after the end of the last response.
     received: Vec<u8>,
 }
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) status: u16,
@@ -44,12 +44,12 @@ impl HttpConnection {
         Ok(Self { transport: Box::new(stream), received: Vec::new() })
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.transport.write_all(bytes)
     }
 
-    /// Asks and waits for the answer.
+    /// Sends a request and waits for the response.
     #[track_caller]
     pub(crate) fn request(
         &mut self,
@@ -62,13 +62,13 @@ impl HttpConnection {
         self.receive().expect("the request is answered")
     }
 
-    /// `GET` without headers of its own.
+    /// Sends a `GET` without extra headers.
     #[track_caller]
     pub(crate) fn get(&mut self, target: &str) -> Response {
         self.request("GET", target, &[], b"")
     }
 
-    /// Receives the next answer, to the end of its body.
+    /// Receives the next response, including its body.
     pub(crate) fn receive(&mut self) -> io::Result<Response> {
         let head_end = loop {
             match self.received.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -128,7 +128,7 @@ impl HttpConnection {
 }
 
 impl Response {
-    /// The value of the header `name`, whatever its case.
+    /// Looks up a header, ignoring case. Panics if it appears twice.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut found = self.headers.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
         let value = found.next().map(|(_, value)| value.as_str());
@@ -136,7 +136,7 @@ impl Response {
         value
     }
 
-    /// The value of a header that is a whole number.
+    /// Parses the value of a header as an integer.
     #[track_caller]
     pub(crate) fn number(&self, name: &str) -> u64 {
         let value = self.header(name).unwrap_or_else(|| panic!("there is no `{name}`: {self:?}"));
@@ -154,8 +154,8 @@ impl Response {
     }
 }
 
-/// Receives again where the system broke off for a reason of its own, such as a machine that was
-/// suspended: with a time-out set it does not go on by itself.
+/// Retries `receive` on `EINTR`, as after a suspend. The kernel does not restart a read on a socket
+/// that has a timeout.
 pub(crate) fn uninterrupted<T>(mut receive: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match receive() {
@@ -165,7 +165,7 @@ pub(crate) fn uninterrupted<T>(mut receive: impl FnMut() -> io::Result<T>) -> io
     }
 }
 
-/// The bytes of a request with its length.
+/// Encodes a request.
 pub(crate) fn request_bytes(
     method: &str,
     target: &str,
@@ -186,7 +186,7 @@ pub(crate) fn request_bytes(
     bytes
 }
 
-/// `text` as a value in a query.
+/// Percent-encodes every byte, for use in a query.
 pub(crate) fn percent_encoded(text: &[u8]) -> String {
     text.iter().map(|byte| format!("%{byte:02X}")).collect()
 }

@@ -1,7 +1,7 @@
-//! Load on every node of a fleet while trouble goes on, and what became of each question.
+//! Generates load on a cluster during fault injection, and evaluates the decisions.
 //!
-//! One client for each node asks over its unix socket, one question after the other. It goes on
-//! through restarts of its node: a connection that breaks is made anew.
+//! One client per node sends sequential checks over the unix socket. It reconnects when its node
+//! restarts.
 
 use std::fmt;
 use std::io::Write;
@@ -19,18 +19,18 @@ use super::fleet::{SOON, await_left, await_reached, left};
 use super::time::PATIENCE;
 use super::{Node, Place, Stopwatch, check, pause, process, wait_until};
 
-/// The endpoint of [`limits`] that is loaded.
+/// The endpoint under load.
 const HOT: &str = "GET /hot";
-/// The key that is loaded.
+/// The key under load.
 pub(crate) const KEY: &str = "alice";
-/// Units a second of the limit that is loaded, and its burst.
+/// The rate per second, and the burst, of the limit `hot`.
 pub(crate) const RATE: u64 = 200;
-/// Units of the limit that keeps the account: more than any test spends, and none comes back while a
-/// test runs.
+/// The burst of the limit that serves as a usage counter. No test exhausts it, and it refills
+/// nothing during a test.
 pub(crate) const LEDGER: u64 = 1_000_000;
 
-/// Two limits: one that denies most of the load, and one that counts, to the unit, what passed. A peek
-/// elsewhere than at the hot endpoint reads that account alone.
+/// Two limits: `hot` denies most of the load, and `per-key` counts the admitted units exactly. A
+/// peek at any endpoint but [`HOT`] reads only that counter.
 pub(crate) fn limits() -> String {
     format!(
         "[[limit]]\nname = \"hot\"\nendpoint = \"/hot\"\nrate = \"{RATE}/s\"\n\
@@ -38,27 +38,26 @@ pub(crate) fn limits() -> String {
     )
 }
 
-/// What each client waits between an answer and its next question: three of them ask for about three
-/// times the limit.
+/// The pause between two checks of one client. Three clients offer about three times the limit.
 pub(crate) const OFTEN: Duration = Duration::from_millis(5);
 
-/// What one of three nodes may have in flight of a full bucket when all have a like demand, rounded
-/// up. It is what a cut costs until it is noticed, and what a crash forgets.
+/// One node's share of a full bucket when three nodes have equal demand, rounded up. It bounds the
+/// overshoot of an undetected partition, and the usage lost in a crash.
 pub(crate) const SHARE: i64 = 67;
-/// The worst excess of three nodes that nothing happened to: 7.9 % of a burst (docs/simulation.md).
+/// The worst overshoot of three nodes without faults: 7.9 % of a burst (docs/simulation.md).
 pub(crate) const FAULT_FREE: i64 = 16;
-/// Least part of what an exact limiter would have let through. It is low because all tests share the
-/// machine; a fleet that stood still, or fell back to the part of one node, would be below.
+/// The minimum utilisation. It is low because all tests share the machine. A cluster that stalled,
+/// or fell back to one node's partition quota, would still miss it.
 const USED_PERCENT_MIN: u64 = 50;
 
-/// Clients that ask without end.
+/// Clients that send checks until they are stopped.
 #[derive(Debug)]
 pub(crate) struct Load {
     is_over: Arc<AtomicBool>,
     clients: Vec<JoinHandle<Answers>>,
 }
 
-/// One question that was decided. Times are from the start of the load.
+/// One decided check. Times are relative to the start of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Decided {
     asked: Duration,
@@ -66,17 +65,17 @@ struct Decided {
     is_allowed: bool,
 }
 
-/// What one client heard.
+/// The results of one client.
 #[derive(Clone, Debug, Default)]
 struct Answers {
     decided: Vec<Decided>,
-    /// Questions to a node that was not ready yet.
+    /// Checks refused because the node was starting.
     starting: u64,
-    /// Connections that broke under a question, which was never answered.
+    /// Checks left unanswered because the connection broke.
     broken: u64,
 }
 
-/// What all clients heard.
+/// The results of all clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
     clients: Vec<Answers>,
@@ -84,8 +83,8 @@ pub(crate) struct Outcome {
 }
 
 impl Load {
-    /// Asks each of these nodes a question, waits for the answer and `between`, and asks again. A
-    /// node need not run yet.
+    /// Starts one client per node, which pauses for `interval` after each answer. The nodes need
+    /// not be running yet.
     pub(crate) fn start(places: &[Arc<Place>], between: Duration) -> Self {
         let is_over = Arc::<AtomicBool>::default();
         let clock = Stopwatch::start();
@@ -105,13 +104,13 @@ impl Load {
         Self { is_over, clients }
     }
 
-    /// Load on the nodes of a fleet, in order.
+    /// Starts load on running nodes.
     pub(crate) fn on(nodes: &[Node], between: Duration) -> Self {
         let places: Vec<_> = nodes.iter().map(|node| Arc::clone(node.place())).collect();
         Self::start(&places, between)
     }
 
-    /// Stops asking, and gives what was heard.
+    /// Stops the clients and collects their results.
     #[track_caller]
     pub(crate) fn stop(self) -> Outcome {
         self.is_over.store(true, Ordering::SeqCst);
@@ -131,7 +130,7 @@ struct Client {
 }
 
 impl Client {
-    /// Asks until the end or until the connection breaks.
+    /// Sends checks until the load stops or the connection breaks.
     fn connect_and_ask(&mut self, is_over: &AtomicBool, between: Duration) {
         let Ok(mut stream) = UnixStream::connect(&self.path) else { return };
         stream.set_read_timeout(Some(PATIENCE)).expect("a time");
@@ -141,7 +140,7 @@ impl Client {
             let frame = frame_of(1, &[check(HOT, KEY)]);
             let answer = stream.write_all(&frame).and_then(|()| read_frame(&mut stream));
             let Ok(bytes) = answer else {
-                // A node that lives answers: one that took its patience is as good as dead.
+                // A broken connection is expected, but a timeout means that the node hangs.
                 assert!(self.clock.elapsed() < asked + PATIENCE, "a question was not answered");
                 self.answers.broken += 1;
                 return;
@@ -179,8 +178,8 @@ impl Outcome {
         count(self.decided().filter(|it| it.is_allowed))
     }
 
-    /// What holds at the end of every trouble: no window is above its allowance by more than this, and
-    /// the limit was used.
+    /// Asserts that the overshoot is at most `overshoot_max`, and that the utilisation is
+    /// acceptable.
     #[track_caller]
     pub(crate) fn assert_held(&self, excess_max: i64) {
         process::say(&format!("{self} at most {excess_max} may be in excess"));
@@ -188,7 +187,7 @@ impl Outcome {
         assert!(self.used_percent() >= USED_PERCENT_MIN, "{self}");
     }
 
-    /// Every node has charged every unit that passed, once, and holds nobody up.
+    /// Asserts that every node counted each admitted unit exactly once, and has no deferred checks.
     #[track_caller]
     pub(crate) fn assert_accounts(&self, nodes: &[Node]) {
         for node in nodes {
@@ -198,28 +197,27 @@ impl Outcome {
         }
     }
 
-    /// After crashes every node has charged what passed, but for at most so many units that died with
-    /// their nodes. A check is charged before it is answered, so an answer may have died instead.
+    /// Asserts that crashes lost at most `units_max` units of usage. A node charges a check before
+    /// it replies, so an unanswered check may also have been counted.
     #[track_caller]
     pub(crate) fn assert_forgotten(&self, nodes: &[Node], units_max: u64) {
         let exact = LEDGER - self.allowed();
         let known = exact - self.broken()..=exact + units_max;
         for node in nodes {
             await_reached(node, nodes.len());
-            // Levels may differ for good in what a crash told to some only.
+            // Levels may differ permanently if a crashed node replicated to only some peers.
             wait_until(&format!("{known:?} left"), SOON, || known.contains(&left(node, KEY)));
         }
     }
 
-    /// Every node that was asked answered every question, and lived all the time.
+    /// Asserts that every node answered every check.
     #[track_caller]
     pub(crate) fn assert_answered(&self) {
         assert_eq!(self.broken(), 0, "{self}");
         assert!(self.clients.iter().all(|client| !client.decided.is_empty()), "{self}");
     }
 
-    /// What holds where no node ended: see [`Outcome::assert_held`], every question was answered, and
-    /// every node has the same account.
+    /// Asserts all invariants of a run in which no node exited.
     #[track_caller]
     pub(crate) fn assert_sound(&self, nodes: &[Node], excess_max: i64) {
         self.assert_held(excess_max);
@@ -227,21 +225,23 @@ impl Outcome {
         self.assert_accounts(nodes);
     }
 
-    /// Questions whose connection broke before the answer came: their nodes ended, or were about to.
+    /// The number of checks left unanswered because their node exited.
     pub(crate) fn broken(&self) -> u64 {
         self.clients.iter().map(|client| client.broken).sum()
     }
 
-    /// Units above burst + rate * t that passed for sure in the worst window of length t. A check was
-    /// decided between question and answer, so a window must hold both for the check to count in it.
+    /// A lower bound of the units admitted above burst + rate * t in the worst window of length t.
+    /// The exact time of a decision is unknown, so a check counts only in windows that contain both
+    /// its request and its reply.
     pub(crate) fn excess(&self) -> i64 {
         let mut allowed: Vec<_> = self.decided().filter(|it| it.is_allowed).copied().collect();
         allowed.sort_by_key(|it| it.answered);
         let mut asked: Vec<_> =
             allowed.iter().enumerate().map(|(place, it)| (it.asked, place)).collect();
         asked.sort_unstable();
-        // Windows begin at a question, the latest first, and end at an answer. The tree has the answers
-        // in order as its leaves, and above each part of them what passed in it and its best end.
+        // A window starts at a request and ends at a reply. Visit the starts from the latest to the
+        // earliest. A segment tree over the sorted replies stores, per range, the admitted units
+        // and the score of the best end.
         let leaves = allowed.len().next_power_of_two();
         let (mut passed, mut best) = (vec![0; 2 * leaves], vec![i64::MIN / 2; 2 * leaves]);
         let mut worst = i64::MIN / 2;
@@ -260,7 +260,7 @@ impl Outcome {
         (worst - signed(RATE) * UNIT).div_euclid(UNIT)
     }
 
-    /// What one exact bucket that was asked the same questions at the same times lets through.
+    /// The units that one exact central bucket admits for the same requests.
     pub(crate) fn central(&self) -> u64 {
         let mut asked: Vec<_> = self.decided().map(|it| it.asked).collect();
         asked.sort_unstable();
@@ -277,7 +277,7 @@ impl Outcome {
         passed
     }
 
-    /// What passed, in hundredths of what the exact bucket would have let through.
+    /// The admitted units, as a percentage of [`Self::central`].
     pub(crate) fn used_percent(&self) -> u64 {
         self.allowed() * 100 / self.central().max(1)
     }
@@ -306,10 +306,10 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Of a unit, so that what a nanosecond refills is whole.
+/// One unit in fixed point. The scale makes the refill per nanosecond an integer.
 const UNIT: i64 = 1_000_000_000;
 
-/// What the hot limit refills in this time, in parts of a unit.
+/// The refill of the limit `hot` over `time`, scaled by [`UNIT`].
 fn refilled(time: Duration) -> i64 {
     let ns = i64::try_from(time.as_nanos()).expect("a test ends within 64 bits of time");
     ns * signed(RATE)
@@ -323,7 +323,7 @@ fn count<T>(items: impl Iterator<Item = T>) -> u64 {
     u64::try_from(items.count()).expect("few items")
 }
 
-/// An outcome of one client, whose checks passed at these times, in milliseconds.
+/// Builds an outcome from the request and reply times of admitted checks.
 fn passed_at(times_ms: impl Iterator<Item = (u64, u64)>) -> Outcome {
     let ms = Duration::from_millis;
     let decided = times_ms
@@ -337,8 +337,7 @@ fn passed_at(times_ms: impl Iterator<Item = (u64, u64)>) -> Outcome {
     Outcome { clients: vec![client], began_and_ended: (ms(0), ms(0)) }
 }
 
-/// The measure measures: a burst and the refill are no excess, one more is, and slow answers excuse
-/// only what they may explain.
+/// Tests the measurement itself. Slow replies excuse only the refill during their latency.
 #[test]
 fn the_excess_is_what_is_above_burst_and_refill_in_the_worst_window() {
     let even = |times: u64| (0..times).map(|it| (it * 5, it * 5));

@@ -1,4 +1,4 @@
-//! What a process writes to its standard error, line by line, and waiting for a line of it.
+//! Collects the standard error of a process, and waits for lines in it.
 
 use std::io::{BufRead, BufReader, Read};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -24,7 +24,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Reads `source` to its end, in a thread of its own that ends when the writer does.
+    /// Reads `source` in a background thread until the writer closes it.
     pub(crate) fn read(source: impl Read + Send + 'static) -> Self {
         let shared = Arc::<Shared>::default();
         let written = Arc::clone(&shared);
@@ -44,17 +44,18 @@ impl Log {
         self.shared.lock().lines.clone()
     }
 
-    /// The whole of it as one text.
+    /// Every line so far, as one string.
     pub(crate) fn text(&self) -> String {
         self.lines().join("\n")
     }
 
-    /// Lines so far that hold `word`.
+    /// Counts the lines so far that contain `word`.
     pub(crate) fn count(&self, word: &str) -> usize {
         self.shared.lock().lines.iter().filter(|line| line.contains(word)).count()
     }
 
-    /// Waits until a line holds `word`; false if the log ends, or `at_most` passes, without one.
+    /// Waits for a line that contains `word`. Returns false if the log ends or `timeout` passes
+    /// first.
     pub(crate) fn wait_for(&self, word: &str, at_most: Duration) -> bool {
         let is_missing = |lines: &mut Lines| {
             !lines.is_over && !lines.lines.iter().any(|line| line.contains(word))

@@ -1,9 +1,9 @@
-//! The metrics of a node, as a reader of Prometheus's text format sees them.
+//! Parses a node's metrics in the Prometheus text format.
 
-/// One reading.
+/// One scrape.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
-    /// The series as written, name and labels, with its value.
+    /// Each series (name and labels, verbatim) with its value.
     series: Vec<(String, String)>,
 }
 
@@ -21,15 +21,15 @@ impl Metrics {
         Self { series }
     }
 
-    /// Every series, name and labels as written.
+    /// The name and labels of every series, verbatim.
     pub(crate) fn names(&self) -> Vec<&str> {
         self.series.iter().map(|(series, _)| series.as_str()).collect()
     }
 
-    /// The sum of every series of this name that has all of these labels.
+    /// Sums every series of this name that has all of these labels.
     ///
     /// # Panics
-    /// If there is none: a name that was misspelt would count nothing for ever.
+    /// If no series matches. Otherwise a misspelt name would always read as 0.
     #[track_caller]
     pub(crate) fn sum(&self, name: &str, labels: &[(&str, &str)]) -> u64 {
         let labels: Vec<String> =
@@ -47,7 +47,7 @@ impl Metrics {
         matching.iter().sum()
     }
 
-    /// The one series of this name with these labels; none: there is none.
+    /// The value of the series with this name and these labels, if it exists.
     #[track_caller]
     pub(crate) fn get(&self, name: &str, labels: &[(&str, &str)]) -> Option<u64> {
         let has = |series: &str| {
@@ -59,13 +59,13 @@ impl Metrics {
         found.next().map(|(_, value)| value.parse().expect("a whole number"))
     }
 
-    /// Checks at a door that ended so.
+    /// The number of checks with this outcome at a listener.
     #[track_caller]
     pub(crate) fn checks(&self, door: &str, outcome: &str) -> u64 {
         self.sum("rlnode_checks_total", &[("door", door), ("outcome", outcome)])
     }
 
-    /// Errors of one kind at a door.
+    /// The number of errors of this kind at a listener.
     #[track_caller]
     pub(crate) fn errors(&self, door: &str, kind: &str) -> u64 {
         self.sum("rlnode_errors_total", &[("door", door), ("kind", kind)])

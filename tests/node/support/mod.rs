@@ -1,4 +1,4 @@
-//! What the tests are made of: a node as a process, callers at its doors, and what it says of itself.
+//! The test harness: node processes, clients for each protocol, and readers for logs and metrics.
 
 pub(crate) mod algorithm;
 pub(crate) mod answer;

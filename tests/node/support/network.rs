@@ -1,6 +1,7 @@
-//! Hosts on a switch, in network namespaces: real links, addresses and neighbours to break. Nothing
-//! of the machine's own network is touched, and nothing of it is left: a namespace goes with the
-//! process that holds it, and that process with ours.
+//! Hosts on a virtual switch, built from network namespaces, for faults in real links and routes.
+//!
+//! The machine's own network is untouched. Each namespace disappears with its owning process, which
+//! exits with the test.
 
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
@@ -9,9 +10,9 @@ use super::process::{Background, Ended, finish, leave_out};
 use super::time::PATIENCE;
 use super::wait_until;
 
-/// The link of each host.
+/// The interface name on each host.
 const LINK: &str = "eth0";
-/// An address of hardware that no host has. What is sent there is lost without an error.
+/// A MAC address that no host has. Packets sent to it are dropped silently.
 const NOBODY: &str = "02:00:00:00:00:ff";
 
 /// The hosts and their switch.
@@ -21,12 +22,13 @@ pub(crate) struct Network {
     hosts: Vec<Namespace>,
 }
 
-/// A network namespace, held by a process that ends when its standard input does.
+/// A network namespace, owned by a process that exits when its standard input closes.
 #[derive(Debug)]
 struct Namespace(Background);
 
 impl Network {
-    /// So many hosts that reach each other. None where this machine does not let us make them.
+    /// Creates `hosts` connected hosts. Reports a skip and returns `None` if the machine forbids
+    /// it.
     pub(crate) fn open(hosts: usize) -> Option<Self> {
         match Self::try_open(hosts) {
             Ok(network) => Some(network),
@@ -67,7 +69,7 @@ impl Network {
         Ipv4Addr::new(10, 77, 0, u8::try_from(host + 1).expect("a few hosts"))
     }
 
-    /// The process that holds the host's namespace.
+    /// The id of the process that owns the host's namespace.
     pub(crate) fn host_process(&self, host: usize) -> u32 {
         self.hosts[host].process()
     }
@@ -78,13 +80,13 @@ impl Network {
         self.switch.must(&format!("link set {} down", port(host)));
     }
 
-    /// Plugs it in again.
+    /// Undoes [`Network::pull_cable`].
     #[track_caller]
     pub(crate) fn plug_in(&self, host: usize) {
         self.switch.must(&format!("link set {} up", port(host)));
     }
 
-    /// Loses what one host sends to another, without an error to the sender. The other way stays open.
+    /// Silently drops the packets from one host to another. The reverse direction stays open.
     #[track_caller]
     pub(crate) fn lose(&self, from: usize, to: usize) {
         let to = self.address(to);
@@ -92,26 +94,26 @@ impl Network {
         self.hosts[from].must(&lost);
     }
 
-    /// Ends [`Network::lose`].
+    /// Undoes [`Network::blackhole`].
     #[track_caller]
     pub(crate) fn find(&self, from: usize, to: usize) {
         self.hosts[from].must(&format!("neigh del {} dev {LINK}", self.address(to)));
     }
 
-    /// Refuses what one host sends to another with an error to the sender, as a missing route does.
+    /// Makes sends from one host to another fail, as a missing route does.
     #[track_caller]
     pub(crate) fn refuse(&self, from: usize, to: usize) {
         self.hosts[from].must(&format!("route add unreachable {}/32", self.address(to)));
     }
 
-    /// Ends [`Network::refuse`].
+    /// Undoes [`Network::break_route`].
     #[track_caller]
     pub(crate) fn admit(&self, from: usize, to: usize) {
         self.hosts[from].must(&format!("route del unreachable {}/32", self.address(to)));
     }
 }
 
-/// The end of a host's cable at the switch.
+/// The name of a host's port on the switch.
 fn port(host: usize) -> String {
     format!("port{host}")
 }
@@ -135,7 +137,7 @@ impl Namespace {
         self.0.0.id()
     }
 
-    /// Runs `ip` here.
+    /// Runs `ip` in this namespace.
     fn ip(&self, arguments: &str) -> Result<(), String> {
         let mut command = command_on(self.process(), "ip");
         command.args(arguments.split(' '));
@@ -149,14 +151,13 @@ impl Namespace {
     }
 }
 
-/// Whether this process has left our namespace.
 fn is_apart(child: &Child) -> bool {
     let namespace_of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();
     let theirs = namespace_of(&child.id().to_string());
     theirs.is_some() && theirs != namespace_of("self")
 }
 
-/// A command that becomes `program` in the network namespace of the process `host`.
+/// A command that executes `program` in the network namespace of the process `host`.
 pub(crate) fn command_on(host: u32, program: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");

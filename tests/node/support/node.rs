@@ -1,4 +1,4 @@
-//! A node as a process of its own: started from a file, asked where it listens, and ended for sure.
+//! Starts, inspects and stops a node process.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -17,16 +17,15 @@ use super::process::{RLNODE, finish, rlnode};
 use super::time::PATIENCE;
 use super::{Caller, Config, Ended, HttpConnection, Metrics, Surface, process, wait_until};
 
-/// What a node logs when every door is open.
+/// A node logs this when it is ready.
 const READY: &str = "ready node=";
-/// The unix socket of every node, in its place.
+/// The unix socket of a standalone node, relative to its directory.
 pub(crate) const SOCKET_FILE: &str = "n.sock";
-/// The name of every node that is alone.
+/// The name of a standalone node.
 pub(crate) const NODE_NAME: &str = "n1";
-/// Name of the configuration file.
 const CONFIG_FILE: &str = "cluster.toml";
 
-/// A folder with a configuration file, in which a node can be started, also several times.
+/// A temporary directory with a configuration file. A node can start in it repeatedly.
 #[derive(Debug)]
 pub(crate) struct Place {
     folder: Arc<TempDir>,
@@ -40,7 +39,7 @@ impl Place {
         Self::with_text(&config.text())
     }
 
-    /// A place whose file is this text.
+    /// Creates a fixture from the full text of a configuration file.
     #[track_caller]
     pub(crate) fn with_text(text: &str) -> Arc<Self> {
         let folder = tempfile::tempdir().expect("a folder for temporary files");
@@ -49,8 +48,8 @@ impl Place {
         Arc::new(Self { folder, node: NODE_NAME.to_owned(), socket_file })
     }
 
-    /// A place that shares its folder and file with the places of other nodes; its sockets have the
-    /// node's name.
+    /// Creates a fixture that shares its directory and file with other nodes. Its sockets are named
+    /// after the node.
     pub(crate) fn shared(folder: &Arc<TempDir>, node: &str) -> Arc<Self> {
         let (folder, socket_file) = (Arc::clone(folder), format!("{node}.sock"));
         Arc::new(Self { folder, node: node.to_owned(), socket_file })
@@ -107,7 +106,7 @@ impl Place {
         Node::spawn(Arc::clone(self), self.command())
     }
 
-    /// Starts a node that must not start, and waits for its end.
+    /// Starts a node that is expected to fail, and waits for it to exit.
     #[track_caller]
     pub(crate) fn start_in_vain(&self) -> Ended {
         finish(self.command())
@@ -125,19 +124,19 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node with this file in a place of its own.
+    /// Starts a node in a new fixture.
     #[track_caller]
     pub(crate) fn start(config: &Config) -> Self {
         Place::new(config).start()
     }
 
-    /// Runs a command that becomes a node, and waits until it is ready.
+    /// Runs `command`, and waits until the node is ready.
     #[track_caller]
     pub(crate) fn spawn(place: Arc<Place>, command: Command) -> Self {
         Self::spawn_unready(place, command).await_ready()
     }
 
-    /// Waits until it is ready, and learns where it listens.
+    /// Waits until the node is ready, and reads its listen addresses.
     #[track_caller]
     pub(crate) fn await_ready(mut self) -> Self {
         let is_ready = self.log.wait_for(READY, PATIENCE);
@@ -148,7 +147,8 @@ impl Node {
         self
     }
 
-    /// Runs a command that may become a node.
+    /// Runs `command` without waiting. The UDP and HTTP addresses are unset until
+    /// [`Self::await_ready`].
     #[track_caller]
     pub(crate) fn spawn_unready(place: Arc<Place>, mut command: Command) -> Self {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -158,7 +158,7 @@ impl Node {
         Self { child, log, place, udp: nowhere, http: nowhere }
     }
 
-    /// Whether it got ready; else it has ended.
+    /// Waits until the node is ready. Returns false if it exits or the wait times out.
     pub(crate) fn is_ready(&self) -> bool {
         self.log.wait_for(READY, PATIENCE)
     }
@@ -187,18 +187,18 @@ impl Node {
         &self.log
     }
 
-    /// Number of the process.
+    /// The process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// A client at one of its doors.
+    /// Connects to one of the node's listeners.
     #[track_caller]
     pub(crate) fn caller(&self, surface: Surface) -> Caller {
         Caller::connect(self, surface)
     }
 
-    /// A fresh connection for HTTP.
+    /// Opens an HTTP connection over the unix socket.
     #[track_caller]
     pub(crate) fn connection(&self) -> HttpConnection {
         HttpConnection::unix(&self.http_path()).expect("the node listens")
@@ -220,7 +220,7 @@ impl Node {
         Metrics::parse(&response.text())
     }
 
-    /// What it tells of its cluster in `GET /v1/status`.
+    /// The `cluster` object of `GET /v1/status`.
     #[track_caller]
     pub(crate) fn cluster(&self) -> Value {
         let cluster = self.status()["cluster"].take();
@@ -236,11 +236,11 @@ impl Node {
         kill_process(Pid::from_child(&self.child), signal).expect("the process is ours");
     }
 
-    /// Stops the process where it is, until it gets SIGCONT.
+    /// Suspends the process until it gets SIGCONT.
     #[track_caller]
     pub(crate) fn suspend(&self) {
         self.signal(Signal::STOP);
-        // The signal is under way when it is sent; each thread stops by itself.
+        // Signal delivery is asynchronous, and each thread stops separately.
         wait_until("every thread stopped", PATIENCE, || process::is_suspended(self.id()));
     }
 
@@ -248,7 +248,7 @@ impl Node {
         self.child.try_wait().expect("a child can be waited for").is_some()
     }
 
-    /// Waits for the end of the process.
+    /// Waits for the process to exit.
     #[track_caller]
     pub(crate) fn wait(&mut self, at_most: Duration) -> ExitStatus {
         let mut status = None;
@@ -259,7 +259,7 @@ impl Node {
         status.expect("it was awaited")
     }
 
-    /// Stops it as an operator does, and expects that to go well.
+    /// Sends SIGTERM, and asserts a clean exit.
     #[track_caller]
     pub(crate) fn stop(mut self) {
         self.signal(Signal::TERM);
@@ -267,7 +267,7 @@ impl Node {
         assert_eq!(status.code(), Some(0), "{status:?}:\n{}", self.log.text());
     }
 
-    /// Ends it as a crash does.
+    /// Kills the process with SIGKILL.
     #[track_caller]
     pub(crate) fn crash(mut self) {
         self.signal(Signal::KILL);
@@ -277,7 +277,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Errors say that it has ended already.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
@@ -291,7 +291,7 @@ fn show(text: &str) {
     eprintln!("{text}");
 }
 
-/// The first address of a door that is an IP address.
+/// The first IP socket address of a listener.
 fn address_of(status: &Value, door: &str) -> SocketAddr {
     let doors = status["doors"].as_array().expect("a list of doors");
     doors

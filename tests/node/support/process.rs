@@ -1,4 +1,4 @@
-//! Running a command to its end and taking what it printed.
+//! Runs commands, inspects processes through `/proc`, and reports skipped tests.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -11,29 +11,29 @@ use super::wait_until;
 /// The program under test.
 pub(crate) const RLNODE: &str = env!("CARGO_BIN_EXE_rlnode");
 
-/// How a command ended.
+/// The exit code and output of a command.
 #[derive(Clone, Debug)]
 pub(crate) struct Ended {
-    /// None if a signal ended it.
+    /// `None` if a signal killed the process.
     pub(crate) code: Option<i32>,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-/// The program with these arguments, and with nothing of this process's environment but the path.
+/// An `rlnode` command whose environment contains only a fixed `PATH`.
 pub(crate) fn rlnode(arguments: &[&str]) -> Command {
     let mut command = Command::new(RLNODE);
     command.args(arguments).env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin");
     command
 }
 
-/// Runs the program with these arguments to its end.
+/// Runs `rlnode` to completion.
 #[track_caller]
 pub(crate) fn run(arguments: &[&str]) -> Ended {
     finish(rlnode(arguments))
 }
 
-/// Runs the program in `folder`, which also takes its temporary files.
+/// Runs `rlnode` with `folder` as its working and temporary directory.
 #[track_caller]
 pub(crate) fn run_in(folder: &Path, arguments: &[&str]) -> Ended {
     let mut command = rlnode(arguments);
@@ -41,7 +41,7 @@ pub(crate) fn run_in(folder: &Path, arguments: &[&str]) -> Ended {
     finish(command)
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion, and captures its output.
 #[track_caller]
 pub(crate) fn finish(mut command: Command) -> Ended {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -58,7 +58,7 @@ pub(crate) fn finish(mut command: Command) -> Ended {
     Ended { code, stdout: text(stdout), stderr: text(stderr) }
 }
 
-/// Reads `source` to its end in a thread of its own, so that a full pipe stops nobody.
+/// Reads `source` in a background thread, so that a full pipe cannot block the child.
 fn read_whole(mut source: impl Read + Send + 'static) -> JoinHandle<String> {
     std::thread::spawn(move || {
         let mut text = String::new();
@@ -67,7 +67,7 @@ fn read_whole(mut source: impl Read + Send + 'static) -> JoinHandle<String> {
     })
 }
 
-/// A process beside the node. Dropping it kills it.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Background(pub(crate) Child);
 
@@ -79,7 +79,7 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        // Errors say that it has ended already.
+        // An error means that the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -87,7 +87,7 @@ impl Drop for Background {
 
 /// Processor time that the process `id` has used, in milliseconds.
 pub(crate) fn cpu_ms(id: u32) -> u64 {
-    /// What Linux counts it in, whatever the machine.
+    /// `USER_HZ`, which does not depend on the kernel's timer frequency.
     const TICKS_PER_S: u64 = 100;
     let stat = read_proc(id, "stat");
     let after_name = stat.rsplit(')').next().expect("a name in parentheses");
@@ -96,7 +96,7 @@ pub(crate) fn cpu_ms(id: u32) -> u64 {
     (next() + next()) * 1_000 / TICKS_PER_S
 }
 
-/// Memory of the process `id` that is in use, in KiB.
+/// The resident memory of the process `id`, in KiB.
 pub(crate) fn memory_kib(id: u32) -> u64 {
     let status = read_proc(id, "status");
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("a line of VmRSS");
@@ -126,14 +126,14 @@ fn read_proc(id: u32, file: &str) -> String {
     std::fs::read_to_string(format!("/proc/{id}/{file}")).expect("the process runs")
 }
 
-/// Says what a test measured, to whoever reads with `--nocapture` or of a test that failed.
+/// Prints a measurement. It is visible with `--nocapture`, or if the test fails.
 #[expect(clippy::print_stdout, reason = "the test harness shows it where it was asked for")]
 pub(crate) fn say(what: &str) {
     println!("{what}");
 }
 
-/// Leaves a test, or a part of it, out, and says so past the test harness, which would keep it to
-/// itself where nothing fails. In CI, where nobody reads it, that is a fault.
+/// Reports a skipped test, or part of one. It writes to standard error directly, because the
+/// harness hides the output of passing tests. In CI a skip would go unnoticed, so it panics there.
 #[track_caller]
 pub(crate) fn leave_out(what: &str) {
     assert!(!is_in_ci(), "left out, which in CI nothing may be: {what}");

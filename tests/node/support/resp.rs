@@ -1,4 +1,4 @@
-//! A client of the Redis protocol: what is sent is known to the byte.
+//! A minimal Redis client, with full control of the bytes sent.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -56,7 +56,7 @@ impl Value {
         }
     }
 
-    /// Names and values, of either version.
+    /// Converts a RESP3 map, or a flat RESP2 array of names and values.
     #[track_caller]
     pub(crate) fn pairs(self) -> BTreeMap<String, Self> {
         let name = |value: Self| String::from_utf8(value.bulk()).expect("a name");
@@ -89,13 +89,13 @@ impl Transport for UnixStream {
     }
 }
 
-/// A client.
+/// A connection to the Redis listener.
 #[derive(Debug)]
 pub(crate) struct RespClient {
     reader: BufReader<Box<dyn Transport>>,
 }
 
-/// Where the node speaks the Redis protocol over TCP.
+/// The TCP address of the Redis listener.
 #[track_caller]
 pub(crate) fn redis_address(node: &Node) -> SocketAddr {
     let status = node.status();
@@ -106,7 +106,7 @@ pub(crate) fn redis_address(node: &Node) -> SocketAddr {
     tcp.unwrap_or_else(|| panic!("no address over TCP in {addresses:?}"))
 }
 
-/// A command as client libraries send it.
+/// Encodes a command as an array of bulk strings, as client libraries do.
 pub(crate) fn command(words: &[&str]) -> Vec<u8> {
     let words = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
     format!("*{}\r\n{}", words.len(), words.collect::<String>()).into_bytes()
@@ -135,7 +135,7 @@ impl RespClient {
 
     #[track_caller]
     pub(crate) fn send(&mut self, bytes: &[u8]) {
-        // The node may have ended the connection in the middle: what it said before is read next.
+        // The node may close the connection during the write. The test still reads its reply.
         let _ = self.reader.get_mut().write_all(bytes);
     }
 
@@ -143,27 +143,27 @@ impl RespClient {
         self.reader.get_mut().write_all(bytes).is_ok()
     }
 
-    /// Sends a line of words and takes the reply.
+    /// Sends an inline command, and returns the reply.
     #[track_caller]
     pub(crate) fn line(&mut self, line: &str) -> Value {
         self.send(format!("{line}\r\n").as_bytes());
         self.receive()
     }
 
-    /// The same, where the reply is a map.
+    /// Like [`Self::line`], for a reply that is a map.
     #[track_caller]
     pub(crate) fn map(&mut self, line: &str) -> BTreeMap<String, Value> {
         self.line(line).pairs()
     }
 
-    /// Sends commands in one write and takes `count` replies.
+    /// Sends commands in one write, and reads `count` replies.
     #[track_caller]
     pub(crate) fn pipeline(&mut self, bytes: &[u8], count: usize) -> Vec<Value> {
         self.send(bytes);
         (0..count).map(|_| self.receive()).collect()
     }
 
-    /// Everything that the node writes until it ends the connection.
+    /// Reads until the node closes the connection.
     #[track_caller]
     pub(crate) fn rest(&mut self) -> String {
         let mut bytes = Vec::new();
@@ -173,7 +173,7 @@ impl RespClient {
         }
     }
 
-    /// Whether the node has ended the connection.
+    /// Whether the node has closed the connection.
     pub(crate) fn has_ended(&mut self) -> bool {
         let mut byte = [0];
         match self.reader.read(&mut byte) {
@@ -182,7 +182,7 @@ impl RespClient {
         }
     }
 
-    /// Takes one reply.
+    /// Reads one reply.
     #[track_caller]
     pub(crate) fn receive(&mut self) -> Value {
         let mut line = Vec::new();

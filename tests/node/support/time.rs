@@ -1,14 +1,15 @@
-//! The one place of these tests that reads a clock and sleeps. It measures no rate limit.
+//! Clock reads and sleeps, which `clippy.toml` bans in the other test modules.
 
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long an answer, a start or a stop may take. Generous: it only ends a test that has failed.
+/// The timeout for a reply, a start or a stop. It is generous, because only a failing test reaches
+/// it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(9);
 
-/// How often a condition that tells nobody when it changes is looked at.
+/// The polling interval of [`wait_until`].
 const POLL: Duration = Duration::from_millis(5);
 
-/// Time since it was made.
+/// Measures elapsed time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch(Instant);
 
@@ -27,13 +28,13 @@ impl Stopwatch {
     }
 }
 
-/// Lets time pass where the passing of time is what is tested.
+/// Sleeps. Use it only where the test needs time to pass, and [`wait_until`] otherwise.
 #[expect(clippy::disallowed_methods, reason = "the one place of the tests that sleeps")]
 pub(crate) fn pause(duration: Duration) {
     std::thread::sleep(duration);
 }
 
-/// Waits for a condition of another process, which cannot tell when it comes true.
+/// Polls a condition, and panics if it is still false after `timeout`.
 #[track_caller]
 pub(crate) fn wait_until(what: &str, at_most: Duration, mut is_true: impl FnMut() -> bool) {
     let stopwatch = Stopwatch::start();
@@ -43,7 +44,7 @@ pub(crate) fn wait_until(what: &str, at_most: Duration, mut is_true: impl FnMut(
     }
 }
 
-/// Unix time in milliseconds, as the machine's wall clock has it.
+/// The wall clock, as Unix time in milliseconds.
 #[expect(clippy::disallowed_methods, reason = "the one place of the tests that reads a clock")]
 pub(crate) fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");

@@ -1,5 +1,5 @@
-"""What is changed of the bodies that are made up: JSON knows one kind of number, and 5.0 is whole to a schema. The
-node takes whole numbers without a point alone, on purpose, and says so in words."""
+"""Converts whole floats in generated bodies to integers. JSON Schema treats 5.0 as an integer,
+but the node deliberately rejects a decimal point, which the schema can state only in prose."""
 
 import schemathesis
 

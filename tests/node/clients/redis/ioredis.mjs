@@ -1,5 +1,5 @@
-// Floods a key through ioredis: 20 calls in one pipeline, of which 10 are to pass, and 3 checks in a transaction, of
-// which 2 are. Prints what came of it.
+// Sends 20 pipelined calls through ioredis (10 should pass), then 3 checks in a transaction
+// (2 should pass), and prints the results.
 import { createRequire } from "node:module";
 
 const require = createRequire(process.argv[2] + "/");

@@ -1,5 +1,5 @@
-// Floods a key through node-redis: 20 calls at once, of which 10 are to pass, and 3 checks in a transaction, of which
-// 2 are. Prints what came of it.
+// Sends 20 concurrent calls through node-redis (10 should pass), then 3 checks in a transaction
+// (2 should pass), and prints the results.
 import { createRequire } from "node:module";
 
 const require = createRequire(process.argv[2] + "/");
@@ -10,7 +10,7 @@ const client = createClient({
   RESP: Number(process.argv[4]),
 });
 client.on("error", () => {});
-// The names and values of a check are a list in RESP2.
+// RESP2 returns a decision as a flat list of names and values.
 const field = (answer, name) =>
   Array.isArray(answer) ? answer[answer.indexOf(name) + 1] : (answer[name] ?? answer.get?.(name));
 try {

@@ -1,5 +1,5 @@
-"""Floods a key through redis-py: 20 calls in one pipeline, of which 10 are to pass, and 3 checks in a transaction, of
-which 2 are. Prints what came of it."""
+"""Sends 20 pipelined calls through redis-py (10 should pass), then 3 checks in a transaction
+(2 should pass), and prints the results."""
 
 import sys
 
@@ -9,7 +9,7 @@ port, protocol = int(sys.argv[1]), int(sys.argv[2])
 
 
 def fields(answer):
-    """The names and values of a check, which are a list in RESP2."""
+    """Converts a decision to a dict. RESP2 returns a flat list of names and values."""
     return answer if isinstance(answer, dict) else dict(zip(answer[::2], answer[1::2]))
 
 
