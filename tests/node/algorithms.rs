@@ -65,7 +65,7 @@ impl Door {
         let surfaces = Surface::ALL.map(|it| Self::Surface(it, node.caller(it)));
         let client = |address| {
             let options = Options { timeout: Duration::from_secs(5), ..Options::default() };
-            let client = Client::new(address, options).expect("options that fit together");
+            let client = Client::new(address, options).expect("valid options");
             Self::Library(Box::new(client))
         };
         let udp = Address::Udp { host: node.udp().ip().to_string(), port: node.udp().port() };
@@ -134,7 +134,7 @@ impl Door {
                     Op::Peek => client.peek(request),
                     Op::Debit => client.debit(request),
                     Op::Refund => client.refund(request),
-                    Op::Reset => panic!("no client resets"),
+                    Op::Reset => panic!("clients cannot reset"),
                 };
                 let answer = answer.expect("a decision");
                 let ms = |it: Option<Duration>| it.map(|it| rounded_up_ms(it.as_nanos()));
@@ -166,7 +166,7 @@ fn twin((now_ns, unix_ns): (u64, u64)) -> Limiter {
         limit.selector.endpoint = Some(it.name().to_owned());
         limit
     });
-    let plan = Plan::compile(limits.into(), Unmatched::Allow).expect("limits that can be meant");
+    let plan = Plan::compile(limits.into(), Unmatched::Allow).expect("valid limits");
     let when_full = WhenFull::Overflow;
     let store =
         StoreConfig { memory_bytes: 1 << 24, entries_max: None, when_full, secret: [3; 16] };
@@ -212,7 +212,7 @@ fn assert_same(told: &Told, verdict: &Verdict<'_>, slack_ms: u64, what: &str) {
             (Some(told), Some(expected)) => told.abs_diff(expected) <= slack_ms,
             (told, expected) => told == expected,
         };
-        assert!(is_near, "{what}: {what_time} is {told:?}, and {:?} here", wait.to_ms());
+        assert!(is_near, "{what}: {what_time} is {told:?}, expected {:?}", wait.to_ms());
     };
     match told.times {
         Times::Exact { retry_after, reset_after, delay } => {
@@ -255,14 +255,14 @@ fn a_random_sequence_has_the_same_answers_at_every_door() {
             let start = noise.below(doors.len());
             let count = doors.len();
             let door = (0..count).map(|it| (start + it) % count).find(|it| doors[*it].takes(op));
-            let door = &mut doors[door.expect("most doors take everything")];
+            let door = &mut doors[door.expect("most APIs support every operation")];
 
             let before_ns = boot_ns();
             let told = door.ask(&request);
             let took_ms = (boot_ns() - before_ns).div_ceil(NS_PER_MS);
             slack_ms = slack_ms.max(took_ms + ROUNDING_MS);
             let what = format!(
-                "seed {seed}, question {number}: {op:?} of {cost} by {key} at {}: {told:?}",
+                "seed {seed}, request {number}: {op:?} of {cost} by {key} at {}: {told:?}",
                 door.name()
             );
             let expected = decide(&same, before_ns, &request);
@@ -318,7 +318,7 @@ fn waiting_as_told_passes_by_every_algorithm() {
                         continue;
                     }
                     assert_eq!(answer.reason, Reason::Limit.as_str(), "{algorithm:?}");
-                    let wait_ms = answer.retry_after_ms.expect("a wait helps");
+                    let wait_ms = answer.retry_after_ms.expect("a finite retry time");
                     assert!(wait_ms > 0, "{algorithm:?}: {answer:?}");
                     pause(Duration::from_millis(wait_ms));
                     let again = caller.decide(&check(algorithm.name(), "alice").with_cost(2));

@@ -152,14 +152,14 @@ fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another()
     let whole = report(&fleet, 0);
     assert_eq!(whole["clusters"][0]["unrecorded"], Value::Array(vec![]));
     assert_eq!(whole["clusters"][0]["limits"][0]["admitted"], 60);
-    fs::remove_file(&first[0]).expect("our own file");
+    fs::remove_file(&first[0]).expect("a writable file");
     let report = report(&fleet, 0);
     let cluster = &report["clusters"][0];
     assert_eq!((&cluster["spends"], &cluster["unmet"]), (&20.into(), &0.into()));
-    let missing = cluster["unrecorded"].as_array().expect("what is missing");
-    let [b] = missing.as_slice() else { panic!("one start: {missing:?}") };
+    let missing = cluster["unrecorded"].as_array().expect("a list");
+    let [b] = missing.as_slice() else { panic!("expected one incarnation: {missing:?}") };
     assert_eq!(b["node"], "b");
-    let life = b["life"].as_str().expect("its life");
+    let life = b["life"].as_str().expect("an incarnation");
     assert!(first[0].to_string_lossy().contains(life), "{life} {first:?}");
     assert!(b["from_unix_ms"].as_i64() < b["until_unix_ms"].as_i64(), "{b}");
     let words = audit(&fleet, &[]).stdout;
@@ -173,7 +173,7 @@ fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another()
 fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
     let fleet = Fleet::new(&["a"], RECORDED);
     let nodes = fleet.start();
-    let key = "a-key-that-nobody-has-to-see";
+    let key = "a-key-that-must-stay-private";
     assert_eq!(spend(&nodes[0], key, 30), 30);
     let answer = nodes[0].caller(Surface::Http).decide(&check("GET /", key));
     assert!(answer.allowed);
@@ -190,11 +190,11 @@ fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
     let bytes = fs::read(file).expect("a file");
     assert!(!bytes.windows(key.len()).any(|window| window == key.as_bytes()));
     assert_eq!(report(&fleet, 0)["clusters"][0]["limits"][0]["admitted"], 31);
-    fs::write(file, &bytes[..bytes.len() - 1]).expect("our own file");
+    fs::write(file, &bytes[..bytes.len() - 1]).expect("a writable file");
     let report = report(&fleet, 0);
     let damage = report["damaged"][0]["at_byte"].as_u64().expect("where");
     assert!(damage > 8 && damage < bytes.len() as u64, "{report}");
-    fs::write(file, b"something else").expect("our own file");
+    fs::write(file, b"something else").expect("a writable file");
     let ended = audit(&fleet, &[]);
     assert_eq!(ended.code, Some(2), "{ended:?}");
     assert!(ended.stderr.contains("not an rlnode audit file"), "{ended:?}");

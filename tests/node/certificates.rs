@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::support::{Ended, run, run_in};
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir().expect("a folder for temporary files")
+    tempfile::tempdir().expect("a temporary directory")
 }
 
 fn text_of(folder: &Path, file: &str) -> String {
@@ -75,7 +75,7 @@ fn a_fleet_may_share_a_certificate() {
     made(folder.path(), &["cert", "init", "--dir", dir]);
     assert_eq!(mode_of(folder.path(), "deep/certs"), 0o700);
     let said = made(folder.path(), &["cert", "issue", "--node", "*", "--dir", dir, "--days", "30"]);
-    assert!(said.contains("fleet.key: for any node, which names itself, for 30 days"), "{said}");
+    assert!(said.contains("fleet.key: for any node name, for 30 days"), "{said}");
     assert_eq!(mode_of(Path::new(dir), "fleet.key"), 0o600);
 }
 
@@ -88,21 +88,21 @@ fn nothing_is_replaced_unasked() {
     let (authority, key) = (text_of(folder, "ca.key"), text_of(folder, "a.key"));
 
     let said = refused(folder, &["cert", "init"]);
-    assert!(said.contains("`ca.pem` is there already; move it away, or give --force"), "{said}");
+    assert!(said.contains("`ca.pem` already exists; move it away, or give --force"), "{said}");
     // If one node's file exists, the command writes no files for the other nodes either.
     let said = refused(folder, &["cert", "issue", "--node", "z", "--node", "a"]);
-    assert!(said.contains("`a.pem` is there already"), "{said}");
+    assert!(said.contains("`a.pem` already exists"), "{said}");
     assert!(!folder.join("z.pem").exists() && !folder.join("z.key").exists());
-    fs::remove_file(folder.join("a.pem")).expect("our own file");
+    fs::remove_file(folder.join("a.pem")).expect("a writable file");
     let said = refused(folder, &["cert", "issue", "--node", "a"]);
-    assert!(said.contains("`a.key` is there already"), "{said}");
+    assert!(said.contains("`a.key` already exists"), "{said}");
     assert_eq!((text_of(folder, "ca.key"), text_of(folder, "a.key")), (authority, key.clone()));
 
-    fs::set_permissions(folder.join("a.key"), PermissionsExt::from_mode(0o644)).expect("our own");
+    fs::set_permissions(folder.join("a.key"), PermissionsExt::from_mode(0o644)).expect("chmod");
     made(folder, &["cert", "issue", "--node", "a", "--force"]);
     assert_ne!(text_of(folder, "a.key"), key);
     assert_eq!(mode_of(folder, "a.key"), 0o600);
-    assert_eq!(fs::read_dir(folder).expect("a folder").count(), 4, "nothing is left beside");
+    assert_eq!(fs::read_dir(folder).expect("a folder").count(), 4, "no temporary file remains");
 }
 
 #[test]
@@ -113,22 +113,22 @@ fn faults_are_told_with_what_to_do() {
     assert!(said.contains("there is no `ca.pem`; make the authority with `rlnode cert init`"));
     made(folder, &["cert", "init"]);
     let cases = [
-        ("a/b", "`a/b` is no name for a node"),
-        ("", "`` is no name for a node"),
-        ("..", "is no name for a node"),
-        ("ca", "a node `ca` would have the files of the authority"),
-        ("fleet", "a node `fleet` would have the files of `--node '*'`"),
+        ("a/b", "`a/b` is not a valid node name"),
+        ("", "`` is not a valid node name"),
+        ("..", "is not a valid node name"),
+        ("ca", "a node `ca` would overwrite the files of the authority"),
+        ("fleet", "a node `fleet` would overwrite the files of `--node '*'`"),
     ];
     for (name, want) in cases {
         let said = refused(folder, &["cert", "issue", "--node", name]);
         assert!(said.contains(want), "{said}");
     }
     let said = refused(folder, &["cert", "issue", "--node", "a", "--node", "a"]);
-    assert!(said.contains("`--node a` is there twice"), "{said}");
+    assert!(said.contains("`--node a` is given twice"), "{said}");
 
-    fs::write(folder.join("ca.key"), "no key\n").expect("our own file");
+    fs::write(folder.join("ca.key"), "no key\n").expect("a writable file");
     let said = refused(folder, &["cert", "issue", "--node", "a"]);
-    assert!(said.contains("`ca.key` does not serve: there is no private key in it"), "{said}");
+    assert!(said.contains("`ca.key` cannot be used: it contains no private key"), "{said}");
     assert!(!folder.join("a.pem").exists());
 
     for wrong in [

@@ -15,7 +15,7 @@ use crate::support::{Fleet, Node, Place, Stopwatch, Surface, check, pause, run, 
 /// Follows the tutorial: creates certificates, and starts three nodes from the example file.
 #[test]
 fn three_nodes_from_the_shipped_file_hold_one_limit() {
-    let folder = Arc::new(tempfile::tempdir().expect("a folder for temporary files"));
+    let folder = Arc::new(tempfile::tempdir().expect("a temporary directory"));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/three-nodes.toml");
     let mut text = fs::read_to_string(path).expect("the shipped file");
     // Move the example to addresses that no other test uses.
@@ -30,7 +30,7 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
         assert_eq!(text.matches(&shipped).count(), 1, "{shipped}");
         text = text.replace(&shipped, "127.0.0.1:0");
     }
-    fs::write(folder.path().join("cluster.toml"), text).expect("a file in our own folder");
+    fs::write(folder.path().join("cluster.toml"), text).expect("the file is written");
     for arguments in [
         &["cert", "init", "--dir", "certs"][..],
         &["cert", "issue", "--dir", "certs", "--node", "a", "--node", "b", "--node", "c"],
@@ -74,16 +74,16 @@ fn a_limit_that_is_raised_node_by_node_keeps_what_was_used() {
     let of_b = "[node.b.cluster]\n";
     let tenth = whole.replace(of_b, &format!("{of_b}share = \"1 of 10\"\n"));
     assert_ne!(tenth, whole);
-    fs::write(&path, tenth).expect("a file in our own folder");
+    fs::write(&path, tenth).expect("the file is written");
     let nodes = fleet.start();
     let [a, b] = &nodes[..] else { panic!("two nodes") };
-    await_cluster(b, "sees other numbers", |cluster| cluster["peers"][0]["drift"][0] == "per-key");
+    await_cluster(b, "reports drift", |cluster| cluster["peers"][0]["drift"][0] == "per-key");
     assert_eq!(spend(a, "alice", 60), 60);
     await_left(b, "alice", 0);
     let fresh = path.with_extension("new");
-    fs::write(&fresh, whole).expect("a file in our own folder");
-    fs::rename(&fresh, &path).expect("a file in our own folder");
-    await_cluster(b, "has the same", |cluster| cluster["peers"][0]["drift"] == json!([]));
+    fs::write(&fresh, whole).expect("the file is written");
+    fs::rename(&fresh, &path).expect("the file is written");
+    await_cluster(b, "reports no drift", |cluster| cluster["peers"][0]["drift"] == json!([]));
     for node in [a, b] {
         await_left(node, "alice", 40);
     }

@@ -79,7 +79,7 @@ fn what_was_spent_is_counted_once_on_every_node() {
     await_left_by_each(&nodes, 55);
     let met = pairs().map(|(from, to)| relay.counts(from, to));
     let met = met.fold((0, 0), |sum, it| (sum.0 + it.duplicated, sum.1 + it.reordered));
-    assert!(met.0 > 0 && met.1 > 0, "the weather was fair: {met:?}");
+    assert!(met.0 > 0 && met.1 > 0, "the relay injected no faults: {met:?}");
     pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
     pause(QUIET);
     assert_left_by_each(&nodes, 55);
@@ -102,7 +102,7 @@ fn a_node_that_saw_nothing_denies_like_the_one_that_saw_it() {
         for call in 0..30 {
             let answer = callers[call % 2].decide(&check("GET /", algorithm.name()));
             assert!(!answer.allowed, "{algorithm:?}, call {call}: {answer:?}");
-            let wait_ms = answer.retry_after_ms.expect("a wait helps");
+            let wait_ms = answer.retry_after_ms.expect("a finite retry time");
             // Each node times replicated usage by its own clock. A sliding window may need two
             // periods.
             assert!(wait_ms <= LONGEST_MS && wait_ms <= last_ms.saturating_add(250), "{answer:?}");

@@ -60,15 +60,15 @@ fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
 fn a_stranger_at_the_unix_socket_forgets_nobody() {
     const NOBODY: u32 = 65_534;
     if !rustix::process::geteuid().is_root() {
-        return process::leave_out("a stranger at the unix socket: only root can become one");
+        return process::leave_out("another user at the unix socket: only root can switch users");
     }
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let file = fleet.folder().join("cluster.toml");
     let text = std::fs::read_to_string(&file).expect("the file");
     std::fs::write(&file, text.replace("[listen]\n", "[listen]\nunix_mode = 0o666\n"))
-        .expect("ours");
+        .expect("file I/O");
     let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(fleet.folder(), open).expect("our own folder");
+    std::fs::set_permissions(fleet.folder(), open).expect("a writable folder");
     let a = fleet.spawn("a").await_ready();
     let address = a.stream_path().display().to_string();
     let mut command = process::rlnode(&["node", "forget", "b", "--addr", &address]);
@@ -180,5 +180,5 @@ fn nodes_with_different_files_count_together_and_show_the_drift() {
     };
     assert_eq!((drift(&a, "b"), drift(&b, "a")), (2, 2));
     let status = run(&["status", "--addr", &a.stream_path().display().to_string()]);
-    assert!(status.stdout.contains("other numbers for per-key"), "{}", status.stdout);
+    assert!(status.stdout.contains("different parameters for per-key"), "{}", status.stdout);
 }

@@ -49,9 +49,10 @@ fn fleet_with_stranger(names: &[&str], lines: &str) -> Fleet {
     let folder = fleet.folder();
     let file = folder.join("cluster.toml");
     let text = std::fs::read_to_string(&file).expect("the file");
-    std::fs::write(file, text.replace("\"ca.pem\"", "\"{node}-ca.pem\"")).expect("ours");
+    std::fs::write(file, text.replace("\"ca.pem\"", "\"{node}-ca.pem\"")).expect("file I/O");
     for name in names {
-        std::fs::copy(folder.join("ca.pem"), folder.join(format!("{name}-ca.pem"))).expect("ours");
+        std::fs::copy(folder.join("ca.pem"), folder.join(format!("{name}-ca.pem")))
+            .expect("file I/O");
     }
     let stranger = names.last().expect("a name");
     fleet.certify(&["cert", "init", "--dir", "other"]);
@@ -59,7 +60,7 @@ fn fleet_with_stranger(names: &[&str], lines: &str) -> Fleet {
     let (certificate, key) = (format!("{stranger}.pem"), format!("{stranger}.key"));
     let authority = format!("{stranger}-ca.pem");
     for (from, to) in [("ca.pem", &authority), (&certificate, &certificate), (&key, &key)] {
-        std::fs::copy(folder.join("other").join(from), folder.join(to)).expect("ours");
+        std::fs::copy(folder.join("other").join(from), folder.join(to)).expect("file I/O");
     }
     fleet
 }
@@ -100,7 +101,8 @@ fn a_node_of_another_authority_stays_starting() {
     assert_stays_out(&x);
 
     fleet.certify(&["cert", "issue", "--node", "x", "--force"]);
-    std::fs::copy(fleet.folder().join("ca.pem"), fleet.folder().join("x-ca.pem")).expect("ours");
+    std::fs::copy(fleet.folder().join("ca.pem"), fleet.folder().join("x-ca.pem"))
+        .expect("file I/O");
     let x = fleet.spawn_after(x, Node::crash).await_ready();
     await_reached(&x, 3);
     assert_eq!(left(&x, "alice"), 0);
@@ -128,7 +130,7 @@ fn a_node_whose_certificate_does_not_fit_its_authority_stays_starting() {
         let fleet = fleet_with_stranger(&["a", "x"], "name = \"test\"");
         if is_certificate_wrong {
             let folder = fleet.folder();
-            std::fs::copy(folder.join("ca.pem"), folder.join("x-ca.pem")).expect("ours");
+            std::fs::copy(folder.join("ca.pem"), folder.join("x-ca.pem")).expect("file I/O");
         } else {
             fleet.certify(&["cert", "issue", "--node", "x", "--force"]);
         }
@@ -157,7 +159,7 @@ fn nodes_whose_certificates_have_ended_start() {
     for node in ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready) {
         assert_eq!(left(&node, "alice"), 50);
         let status = run(&["status", "--addr", &node.stream_path().display().to_string()]);
-        assert!(status.stdout.contains("the certificate of this node has ended"), "{status:?}");
+        assert!(status.stdout.contains("the certificate of this node has expired"), "{status:?}");
     }
 }
 
@@ -165,13 +167,13 @@ fn nodes_whose_certificates_have_ended_start() {
 fn issue_expired(fleet: &Fleet, name: &str) {
     const DAY_S: i64 = 86_400;
     let folder = fleet.folder();
-    let read = |file: &str| std::fs::read_to_string(folder.join(file)).expect("a file of ours");
+    let read = |file: &str| std::fs::read_to_string(folder.join(file)).expect("a readable file");
     let authority = Authority::read(&read("ca.pem"), &read("ca.key")).expect("our authority");
     let now_s = i64::try_from(unix_ms() / 1_000).expect("a date");
     let files = authority.issue(name, now_s - 40 * DAY_S, 30).expect("a certificate of last month");
     let write = |ending, text| std::fs::write(folder.join(format!("{name}.{ending}")), text);
-    write("pem", files.certificate).expect("a file in our own folder");
-    write("key", files.key).expect("a file in our own folder");
+    write("pem", files.certificate).expect("the file is written");
+    write("key", files.key).expect("the file is written");
 }
 
 /// PE-19: a certificate from another authority fails the handshake.
@@ -217,7 +219,8 @@ fn another_secret_is_refused() {
     let key = own.split("-----BEGIN RLNODE").next().expect("a key alone");
     let others = std::fs::read_to_string(other.folder().join("x.key")).expect("a key");
     let secret = others.split_once("-----BEGIN RLNODE").expect("a secret").1;
-    std::fs::write(folder.join("x.key"), format!("{key}-----BEGIN RLNODE{secret}")).expect("ours");
+    std::fs::write(folder.join("x.key"), format!("{key}-----BEGIN RLNODE{secret}"))
+        .expect("file I/O");
     let _x = intruded.fleet.spawn("x");
     intruded.assert_refuses("secret");
 }
@@ -261,7 +264,7 @@ fn a_node_whose_files_do_not_fit_does_not_start() {
     );
     assert!(!fleet.place("b").socket_path().exists());
 
-    std::fs::remove_file(folder.join("a.key")).expect("our own file");
+    std::fs::remove_file(folder.join("a.key")).expect("a writable file");
     let ended = fleet.place("a").start_in_vain();
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.stderr.contains("a.key`: cannot be read"), "{}", ended.stderr);

@@ -12,7 +12,7 @@ const MANUAL: &str = include_str!("../../docs/compare.md");
 const README: &str = include_str!("../../README.md");
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir().expect("a folder for temporary files")
+    tempfile::tempdir().expect("a temporary directory")
 }
 
 #[track_caller]
@@ -52,7 +52,7 @@ fn window_edge_alone_shows_what_each_algorithm_lets_through() {
         assert_eq!(of_it.len(), 1, "{name}:\n{text}");
         assert_eq!(of_it[0][1..6].join(" "), figures, "{name}:\n{text}");
     }
-    assert_eq!(printed(&[]), text, "it is what is compared unless told otherwise");
+    assert_eq!(printed(&[]), text, "`window-edge` is the default");
     for (file, shown) in [("docs/compare.md", MANUAL), ("README.md", README)] {
         assert!(shown.contains(&text), "{file} shows something else:\n{text}");
     }
@@ -159,7 +159,7 @@ fn a_log_is_run_through_the_limits_of_a_file() {
     let of: Vec<_> = limits
         .iter()
         .map(|it| {
-            (it["limit"].as_str().unwrap_or(""), it["allowed"].as_u64(), it["denied"].as_u64())
+            (it["limit"].as_str().expect("a name"), it["allowed"].as_u64(), it["denied"].as_u64())
         })
         .collect();
     assert_eq!(of, [("per-client", Some(3), Some(1)), ("logins", Some(1), Some(1))]);

@@ -29,11 +29,11 @@ fn assert_points_at(text: &str, word: &str, message: &str) {
     let (number, line) = (faulty + 1, text.lines().nth(faulty).expect("a line"));
     let column = line.find(word).expect("the word is there") + 1;
     let expected = format!("{}:{number}:{column}: ", place.config_path().display());
-    assert!(said.contains(&expected), "{said}\nhas no: {expected}");
+    assert!(said.contains(&expected), "{said}\ndoes not contain: {expected}");
     assert!(said.contains(&format!("{number} | {line}")), "{said}");
     let caret_line = format!("| {}^", " ".repeat(column - 1));
     assert!(said.contains(&caret_line), "{said}");
-    assert!(said.contains(message), "{said}\nhas no: {message}");
+    assert!(said.contains(message), "{said}\ndoes not contain: {message}");
 }
 
 const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"10/s\"\n";
@@ -258,7 +258,7 @@ fn files_that_are_none_are_refused() {
 
     let place = Place::with_text("");
     for bytes in [&b"\xff\xfe\0"[..], b"[[limit\n", b"limit = 3\n", b"{\"limit\":[]}"] {
-        fs::write(place.config_path(), bytes).expect("a file in our own folder");
+        fs::write(place.config_path(), bytes).expect("the file is written");
         let said = refusal_of(&place);
         assert!(said.contains("cluster.toml"), "{said}");
     }

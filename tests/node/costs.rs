@@ -167,7 +167,7 @@ fn waits_are_rounded_up() {
         let mut caller = node.caller(surface);
         let stopwatch = Stopwatch::start();
         assert!(caller.decide(&check("", &key)).allowed);
-        let wait_ms = caller.decide(&check("", &key)).retry_after_ms.expect("a wait helps");
+        let wait_ms = caller.decide(&check("", &key)).retry_after_ms.expect("a finite retry time");
         let least_ms = 1_500_u64.saturating_sub(stopwatch.elapsed_ms());
         assert!((least_ms..=1_500).contains(&wait_ms), "{surface:?}: {wait_ms}");
         // No time passes between two checks in one batch.
@@ -197,7 +197,7 @@ fn waiting_as_told_passes() {
         while waits < 10 {
             let answer = caller.decide(&check("", &key));
             if !answer.allowed {
-                pause(Duration::from_millis(answer.retry_after_ms.expect("a wait helps")));
+                pause(Duration::from_millis(answer.retry_after_ms.expect("a finite retry time")));
                 assert!(caller.decide(&check("", &key)).allowed, "{surface:?} after {answer:?}");
                 waits += 1;
             }

@@ -152,7 +152,7 @@ fn failed_requests_leave_nothing_held() {
     // Use the 99th percentile, because other tests compete for the processors.
     assert!(times[989] < Duration::from_millis(50), "{:?}", times[989]);
     drop(caller);
-    wait_until("as few open files as before", Duration::from_secs(5), || {
+    wait_until("file descriptors to be released", Duration::from_secs(5), || {
         open_files(node.id()) <= files_before
     });
 }

@@ -43,8 +43,8 @@ impl<'n> Sender<'n> {
         let frame = frame_of(self.id, &[check("GET /", "sound")]);
         self.caller.send(&frame).expect("it is sent");
         loop {
-            let bytes = self.caller.receive().expect("the sound frame is answered");
-            match wire::decode_reply(&bytes).expect("a node answers with frames alone") {
+            let bytes = self.caller.receive().expect("the valid frame is answered");
+            match wire::decode_reply(&bytes).expect("a valid frame") {
                 wire::ServerFrame::Reply(reply) if reply.id == self.id => return,
                 _ => {}
             }
@@ -206,7 +206,7 @@ fn senders_that_are_gone_stop_nothing() {
 #[test]
 fn beyond_loopback_no_answer_is_longer_than_its_question() {
     let Some(address) = address_beyond_loopback() else {
-        let what = "UDP beyond loopback: this host has no IPv4 address but those of loopback";
+        let what = "UDP beyond loopback: this host has no other IPv4 address";
         return leave_out(what);
     };
     let node = Node::start(&Config::with_plenty().listen(&format!("udp = \"{address}:0\"")));

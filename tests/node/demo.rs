@@ -18,9 +18,11 @@ use crate::support::{Ended, run_in, wait_until};
 
 /// The timeout of every wait in this module.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The script action that ends a partition.
+const HEAL: &str = "heal";
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir().expect("a folder for temporary files")
+    tempfile::tempdir().expect("a temporary directory")
 }
 
 /// Runs the demo to completion, with a longer timeout than other commands get.
@@ -28,19 +30,19 @@ fn folder() -> tempfile::TempDir {
 fn run_long(folder: &Path, arguments: &[&str]) -> Ended {
     let said = || tempfile::tempfile().expect("a file");
     let (mut stdout, mut stderr) = (said(), said());
-    let end = |file: &File| Stdio::from(file.try_clone().expect("a further descriptor"));
+    let end = |file: &File| Stdio::from(file.try_clone().expect("a second descriptor"));
     let mut command = rlnode(&["demo"]);
     command.args(arguments).current_dir(folder).env("TMPDIR", folder);
     command.stdin(Stdio::null()).stdout(end(&stdout)).stderr(end(&stderr));
     let mut child = Background(command.spawn().expect("the program"));
     let mut status = None;
-    wait_until("the end of the demo", PATIENCE, || {
+    wait_until("the demo to exit", PATIENCE, || {
         status = child.0.try_wait().expect("a child can be waited for");
         status.is_some()
     });
     let text = |file: &mut File| {
         let mut text = String::new();
-        file.rewind().expect("a file goes back");
+        file.rewind().expect("the file is seekable");
         file.read_to_string(&mut text).expect("commands print text");
         text
     };
@@ -52,7 +54,7 @@ fn run_long(folder: &Path, arguments: &[&str]) -> Ended {
 fn shown(folder: &Path, arguments: &[&str]) -> String {
     let Ended { code, stdout, stderr } = run_long(folder, arguments);
     assert_eq!((code, stderr.as_str()), (Some(0), ""), "{stdout}");
-    assert!(!stdout.contains('\u{1b}'), "codes for a terminal where there is none: {stdout:?}");
+    assert!(!stdout.contains('\u{1b}'), "escape codes without a terminal: {stdout:?}");
     assert_eq!(fs::read_dir(folder).expect("our folder").count(), 0, "something is left behind");
     stdout
 }
@@ -72,7 +74,7 @@ fn numbers(text: &str, words: &str) -> Vec<u64> {
 fn three_nodes_hold_one_limit_in_lines() {
     let folder = folder();
     // The gaps let the nodes detect each event on a busy machine.
-    let script = "1s burst, 2s cut c, 8s heal c, 9s lull";
+    let script = &format!("1s burst, 2s cut c, 8s {HEAL} c, 9s lull");
     let text = shown(folder.path(), &["--plain", "--script", script]);
     for words in [
         "3 nodes in this process hold one limit: 200/s, burst 200; seed 1\n",
@@ -80,8 +82,8 @@ fn three_nodes_hold_one_limit_in_lines() {
         " after burst: ",
         "cut C off\n",
         " after cut C: A and B hold 2/3, C 1/3\n",
-        "heal C\n",
-        " after heal C: A, B and C hold one limit\n",
+        &format!("{HEAL} C\n"),
+        &format!(" after {HEAL} C: A, B and C hold one limit\n"),
         "lull: the clients pause, and the bucket fills\n",
         "; A, B and C synced 3/3\n",
         "worst of all windows: ",
@@ -102,7 +104,7 @@ fn three_nodes_hold_one_limit_in_lines() {
 #[test]
 fn a_node_that_is_killed_joins_again() {
     let folder = folder();
-    let script = "1s kill b, 7s join b, 7.5s heal a";
+    let script = &format!("1s kill b, 7s join b, 7.5s {HEAL} a");
     let text = shown(folder.path(), &["--script", script, "--members", "5", "--seed", "7"]);
     for words in [
         "5 nodes in this process hold one limit: 200/s, burst 200; seed 7\n",
@@ -111,7 +113,7 @@ fn a_node_that_is_killed_joins_again() {
         ", B dead\n",
         "start B again\n",
         " after join B: A, B, C, D and E hold one limit\n",
-        "heal A: it is not running, or is not cut off\n",
+        &format!("{HEAL} A: it is not running, or is not cut off\n"),
     ] {
         assert!(text.contains(words), "`{words}` is missing:\n{text}");
     }
@@ -172,7 +174,7 @@ impl AtTerminal {
         let slave = OpenOptions::new().read(true).write(true).open(name).expect("it can be opened");
         let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
         tcsetwinsize(&slave, size).expect("it has a size");
-        let end = || Stdio::from(slave.try_clone().expect("a further descriptor"));
+        let end = || Stdio::from(slave.try_clone().expect("a second descriptor"));
         let mut command = rlnode(&["demo"]);
         command.args(arguments).env("TMPDIR", folder).env("TERM", "xterm-256color");
         let child: Child = command
@@ -183,7 +185,8 @@ impl AtTerminal {
             .unwrap_or_else(|error| panic!("{RLNODE}: {error}"));
         let master = File::from(master);
         let seen = Arc::new(Mutex::new(Vec::new()));
-        let (mut reader, into) = (master.try_clone().expect("a further one"), Arc::clone(&seen));
+        let (mut reader, into) =
+            (master.try_clone().expect("a second descriptor"), Arc::clone(&seen));
         // The read fails once the last descriptor of the other end closes.
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
@@ -220,19 +223,19 @@ impl AtTerminal {
     #[track_caller]
     fn expect_end(mut self) {
         let mut code = None;
-        wait_until("the end of the demo", PATIENCE, || {
+        wait_until("the demo to exit", PATIENCE, || {
             code = self.child.0.try_wait().expect("a child can be waited for");
             code.is_some()
         });
         assert_eq!(code.and_then(|status| status.code()), Some(0), "{}", self.text());
         self.wait_for_word("for the peers' acknowledgement");
-        assert!(!self.is_raw(), "the terminal is not given back");
+        assert!(!self.is_raw(), "the terminal was not restored");
         let text = self.text();
         let (begun, ended) = (text.rfind("\u{1b}[?1049h"), text.rfind("\u{1b}[?1049l"));
-        assert!(begun.is_some() && begun < ended, "the screen is not given back: {text:?}");
-        assert!(text.rfind("\u{1b}[?25l") < text.rfind("\u{1b}[?25h"), "the cursor is gone");
+        assert!(begun.is_some() && begun < ended, "the screen was not restored: {text:?}");
+        assert!(text.rfind("\u{1b}[?25l") < text.rfind("\u{1b}[?25h"), "the cursor is hidden");
         let summary = text.find("calls were admitted");
-        assert!(summary > ended, "the summary is on the screen that is gone");
+        assert!(summary > ended, "the summary is on the alternate screen");
     }
 }
 

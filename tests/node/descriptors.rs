@@ -24,8 +24,8 @@ fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
     let lines_before = node.log().lines().len();
     let connections: Vec<_> = (0..250)
         .flat_map(|_| {
-            let stream = UnixStream::connect(node.stream_path()).expect("a place in the queue");
-            let http = std::net::TcpStream::connect(node.http()).expect("a place in the queue");
+            let stream = UnixStream::connect(node.stream_path()).expect("a backlog slot");
+            let http = std::net::TcpStream::connect(node.http()).expect("a backlog slot");
             [Box::new(stream) as Box<dyn Send>, Box::new(http)]
         })
         .collect();
@@ -81,7 +81,7 @@ fn a_door_takes_thousands_of_idle_connections_beside_one_that_asks() {
     const IDLE: usize = 6_000;
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    setrlimit(Resource::Nofile, raised).expect("the hard limit may always be had");
+    setrlimit(Resource::Nofile, raised).expect("the soft limit can be raised");
     assert!(
         limit.maximum.is_none_or(|maximum| maximum > 8_000),
         "raise the hard limit of open files"
@@ -89,7 +89,7 @@ fn a_door_takes_thousands_of_idle_connections_beside_one_that_asks() {
     let node =
         Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = 9\n"));
     let connections: Vec<_> =
-        (0..IDLE).map(|_| UnixStream::connect(node.stream_path()).expect("a place")).collect();
+        (0..IDLE).map(|_| UnixStream::connect(node.stream_path()).expect("it listens")).collect();
     assert!(node.caller(Surface::Stream).decide(&check("GET /", "alice")).allowed);
     let open = || node.metrics().sum("rlnode_connections", &[("door", "stream")]);
     assert!(open() >= IDLE as u64, "{} connections are open", open());

@@ -38,7 +38,7 @@ fn the_101st_of_100_is_denied_with_the_same_numbers_at_every_door() {
         }
         let expected = (false, "per-key", "limit", "alone", Some(LIMIT), Some(0));
         assert_eq!(denied.timeless(), expected, "{surface:?}");
-        let wait_ms = denied.retry_after_ms.expect("a wait helps");
+        let wait_ms = denied.retry_after_ms.expect("a finite retry time");
         let least_ms = UNIT_MS.saturating_sub(stopwatch.elapsed_ms());
         assert!((least_ms..=UNIT_MS).contains(&wait_ms), "{surface:?}: {wait_ms} ms");
     }
@@ -123,8 +123,8 @@ fn a_slow_reader_holds_up_nobody_and_loses_nothing() {
     const FRAMES: u64 = 20_000;
     let node = Node::start(&Config::with_plenty());
     let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a time-out");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
     let mut writer = stream.try_clone().expect("a second handle");
     let memory_before_kib = memory_kib(node.id());
     std::thread::scope(|scope| {

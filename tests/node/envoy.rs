@@ -79,11 +79,11 @@ fn descriptors_are_decided_together_and_told_apart() {
     let apart = [Descriptor::of(&[("generic_key", "user")]), Descriptor::of(&[("user", "alice")])];
     let reply = client.ask(&call("edge", &apart)).expect("an answer");
     assert_eq!(over(&reply), [false, false]);
-    assert_eq!(reply.statuses[1].name, "", "no limit of the user's applies");
+    assert_eq!(reply.statuses[1].name, "", "no limit applies");
     // The mapping applies only to its own domain.
     let elsewhere = client.ask(&call("other", &[user("alice")])).expect("an answer");
-    assert_eq!(elsewhere.statuses[0].name, "user", "by the usual names, with the key of its own");
-    let unknown = Descriptor::of(&[("nobody", "knows")]);
+    assert_eq!(elsewhere.statuses[0].name, "user", "the default mapping applies");
+    let unknown = Descriptor::of(&[("unknown", "entry")]);
     assert!(!client.ask(&call("unknown", &[unknown])).expect("an answer").is_over);
     for wrong in [call("", &[user("alice")]), call("edge", &[])] {
         assert_eq!(client.ask(&wrong).expect_err("refused").code(), 3, "INVALID_ARGUMENT");
@@ -166,7 +166,7 @@ fn health_follows_the_node_and_strangers_are_refused() {
     for service in ["", "envoy.service.ratelimit.v3.RateLimitService"] {
         assert_eq!(client.health(service).expect("known"), HealthStatus::Serving);
     }
-    assert_eq!(client.health("nobody").expect_err("unknown").code(), 5, "NOT_FOUND");
+    assert_eq!(client.health("unknown").expect_err("unknown").code(), 5, "NOT_FOUND");
     assert_eq!(client.method("/envoy.service.ratelimit.v2.RateLimitService/ShouldRateLimit"), 12);
     // Not HTTP/2.
     let answered = GrpcClient::send_garbage(&node, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n");
@@ -224,7 +224,7 @@ fn garbage_is_refused_and_the_connection_goes_on() {
     }
     // An empty message decodes, but lacks a domain.
     assert_eq!(client.raw(framed(b"")), 3);
-    let reply = client.ask(&call("edge", &[user("alice")])).expect("the connection goes on");
+    let reply = client.ask(&call("edge", &[user("alice")])).expect("the connection is open");
     assert_eq!(reply.statuses[0].remaining, 59);
     let kinds = [("door", "envoy"), ("kind", "malformed")];
     assert_eq!(node.metrics().sum("rlnode_errors_total", &kinds), refused + 1);

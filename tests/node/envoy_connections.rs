@@ -60,7 +60,7 @@ fn a_call_that_http2_refuses_is_counted_and_logged() {
     assert!(node.log().wait_for(REFUSED, PATIENCE), "{}", node.log().text());
     assert_eq!(node.log().count(REFUSED), 1, "once a minute");
     assert_eq!(node.log().count("PROTOCOL_ERROR"), 1, "{}", node.log().text());
-    let reply = client.ask("rlnode", &[], &question).expect("the connection goes on");
+    let reply = client.ask("rlnode", &[], &question).expect("the connection is open");
     assert!(!reply.is_over);
 }
 

@@ -152,7 +152,7 @@ fn readiness_goes_first_and_envoy_and_redis_are_answered() {
         }
         wait_until("some load", GRACE, || asked.load(Ordering::Relaxed) > 200);
         node.signal(Signal::TERM);
-        wait_until("readiness to go", Duration::from_millis(500), || {
+        wait_until("readiness to fail", Duration::from_millis(500), || {
             node.connection().get("/readyz").status == 503
         });
         for door in [Door::Envoy, Door::Redis] {

@@ -68,7 +68,7 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
     // The list of all limits includes the ceiling, and the node exports it as a metric.
     let all = explain(&fleet, &["--addr", &address]);
     let proven = "  proven:       at most 100 + 100/h x t + ";
-    let (_, rest) = all.split_once(proven).expect("it is told");
+    let (_, rest) = all.split_once(proven).expect("the ceiling");
     assert!(rest.split(' ').next().is_some_and(|units| units.parse::<u64>().is_ok()), "{all}");
     assert!(rest.contains("\n  worst found:  "), "{all}");
     let ceiling =
@@ -131,7 +131,7 @@ fn why_tells_of_a_key_that_was_spent_elsewhere() {
     let entries = |node: &Node| node.metrics().sum("rlnode_entries", &[]);
     let decisions = |node: &Node| node.metrics().sum("rlnode_decisions_total", &[]);
     let before = (entries(b), decisions(b));
-    for key in ["nobody", "alice", "nobody"] {
+    for key in ["unknown", "alice", "unknown"] {
         let why = why_json(b, key);
         let has_entry = &why["limits"][0]["applied"]["bucket"]["has_entry"];
         assert_eq!(*has_entry, key == "alice", "{why}");
@@ -159,7 +159,7 @@ fn why_tells_of_a_peer_that_stands_still() {
     assert!(words.starts_with("node a: ready, split\n"), "{words}");
     assert!(words.contains("cluster test: reaches 2 of 3 members\n"), "{words}");
     assert!(words.contains("member c: missing for "), "{words}");
-    assert!(words.contains("; 10 spent that missing members do not know\n"), "{words}");
+    assert!(words.contains("; 10 not replicated to missing members\n"), "{words}");
     let why = why_json(&nodes[0], "alice");
     let bucket = &why["limits"][0]["applied"]["bucket"];
     let part = bucket["part"].as_u64().expect("a number");
@@ -213,6 +213,6 @@ fn explain_says_how_each_algorithm_counts() {
         "  lets through  1000 in each calendar week from sunday on\n",
         "  algorithm     fixed-window: each begins at a midnight of `Europe/Berlin`\n",
     ] {
-        assert!(told.stdout.contains(line), "{}\nhas no: {line}", told.stdout);
+        assert!(told.stdout.contains(line), "{}\ndoes not contain: {line}", told.stdout);
     }
 }

@@ -14,7 +14,7 @@ const BODY: &str = r#"{"key":"alice"}"#;
 #[track_caller]
 fn said_until_closed(node: &Node, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(node.http()).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream.write_all(bytes).expect("it is sent");
     let mut said = Vec::new();
     stream.read_to_end(&mut said).expect("the node closes");
@@ -59,7 +59,7 @@ fn a_client_that_waits_for_leave_to_send_its_body_gets_it() {
     let head = post(&format!("Expect: 100-continue\r\nContent-Length: {length}\r\n"), "");
     for spent in 1..=2 {
         connection.send(head.as_bytes()).expect("it is sent");
-        assert_eq!(connection.receive().expect("leave").status, 100);
+        assert_eq!(connection.receive().expect("an interim response").status, 100);
         connection.send(BODY.as_bytes()).expect("it is sent");
         let response = connection.receive().expect("an answer");
         assert_eq!(

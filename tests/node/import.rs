@@ -58,7 +58,7 @@ impl Folder {
     fn with(files: &[(&str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         for (name, text) in files {
-            fs::write(folder.path().join(name), text).expect("our own folder");
+            fs::write(folder.path().join(name), text).expect("a writable folder");
         }
         Self(folder)
     }
@@ -81,7 +81,8 @@ fn a_node_decides_by_what_was_imported_as_the_service_did() {
     assert_eq!((imported.code, imported.stderr.as_str()), (Some(0), ""));
     assert_eq!(folder.run("validate cluster.toml --node a").code, Some(0));
     let file = folder.read("cluster.toml");
-    let (_, tables) = file.split_once("[listen]\nenvoy = \"127.0.0.1:7481\"\n").expect("a door");
+    let (_, tables) =
+        file.split_once("[listen]\nenvoy = \"127.0.0.1:7481\"\n").expect("the Envoy listener");
     let node = Node::start(&Config::new(tables).listen("envoy = \"127.0.0.1:0\"\n"));
     let mut client = GrpcClient::connect(&node);
     let mut passed = |entries: &[(&str, &str)], asked: u32| {
@@ -119,7 +120,8 @@ fn a_limit_for_each_token_and_path_tells_long_tokens_apart() {
     let folder = Folder::with(&[("api.yaml", config)]);
     assert_eq!(folder.run("import envoy api.yaml -o cluster.toml").code, Some(0));
     let file = folder.read("cluster.toml");
-    let (_, tables) = file.split_once("[listen]\nenvoy = \"127.0.0.1:7481\"\n").expect("a door");
+    let (_, tables) =
+        file.split_once("[listen]\nenvoy = \"127.0.0.1:7481\"\n").expect("the Envoy listener");
     let node = Node::start(&Config::new(tables).listen("envoy = \"127.0.0.1:0\"\n"));
     let mut client = GrpcClient::connect(&node);
     for user in ["a", "b"] {
@@ -139,7 +141,7 @@ fn what_is_not_taken_over_is_told_and_has_an_exit_code() {
     let folder = Folder::with(&[("shop.yaml", &text)]);
     let imported = folder.run("import envoy shop.yaml");
     assert_eq!(imported.code, Some(1));
-    let line = "rlnode: not taken over: shop.yaml:10: message_type: `replaces` has no counterpart";
+    let line = "rlnode: not imported: shop.yaml:10: message_type: `replaces` has no counterpart";
     assert!(imported.stderr.starts_with(line), "{}", imported.stderr);
     assert!(
         imported.stdout.contains("# Differs from the source: shop.yaml:10: "),
@@ -149,14 +151,10 @@ fn what_is_not_taken_over_is_told_and_has_an_exit_code() {
     assert!(imported.stdout.contains("name = \"messages\""), "the rest is there");
     let harmless =
         CONFIG.replace("shadow_mode: true", "shadow_mode: true\n    detailed_metric: true");
-    fs::write(folder.0.path().join("shop.yaml"), harmless).expect("our own folder");
+    fs::write(folder.0.path().join("shop.yaml"), harmless).expect("a writable folder");
     let imported = folder.run("import envoy shop.yaml");
     assert_eq!(imported.code, Some(0), "{}", imported.stderr);
-    assert!(
-        imported.stderr.starts_with("rlnode: without effect: shop.yaml:"),
-        "{}",
-        imported.stderr
-    );
+    assert!(imported.stderr.starts_with("rlnode: no effect: shop.yaml:"), "{}", imported.stderr);
 }
 
 #[test]
@@ -177,10 +175,10 @@ fn what_cannot_be_read_writes_nothing() {
         ("empty.yaml", "domain: d\n"),
         ("bytes.yaml", "domain: d\n"),
     ]);
-    fs::write(folder.0.path().join("bytes.yaml"), [0xff, 0xfe, 0x00]).expect("our own folder");
+    fs::write(folder.0.path().join("bytes.yaml"), [0xff, 0xfe, 0x00]).expect("a writable folder");
     for (file, why) in [
         ("no.yaml", "no.yaml:"),
-        ("empty.yaml", "there is no limit in it"),
+        ("empty.yaml", "no limit can be imported"),
         ("bytes.yaml", "bytes.yaml: it cannot be read"),
         ("gone.yaml", "gone.yaml: it cannot be read"),
     ] {

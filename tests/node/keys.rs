@@ -20,7 +20,7 @@ fn an_empty_key_is_refused_at_every_door() {
                 other => panic!("{surface:?}: {other:?}"),
             }
         }
-        assert_eq!(caller.decide(&check("GET /", "somebody")).limit, Some(1));
+        assert_eq!(caller.decide(&check("GET /", "alice")).limit, Some(1));
     }
     for target in ["/v1/auth?key=", "/v1/auth?key_b64=", "/v1/auth"] {
         assert_eq!(node.connection().get(target).status, 400, "{target}");

@@ -123,7 +123,7 @@ fn udp_address(node: &Node) -> SocketAddr {
 #[track_caller]
 fn assert_answers(node: &Node) {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a time");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.send_to(&frame_of(1, &[check("/", "alice")]), udp_address(node)).expect("sent");
     socket.recv(&mut [0; 2_048]).expect("an answer over UDP");
     for surface in [Surface::Stream, Surface::HttpUnix] {
@@ -291,7 +291,7 @@ fn a_stalled_reader_delays_the_end_of_no_failed_start() {
 fn a_configuration_file_that_cannot_be_read_delays_no_answer_and_no_stop() {
     let node = start(&place_of_denials(), "2>/dev/null");
     let file = node.place().config_path();
-    fs::remove_file(&file).expect("our own file");
+    fs::remove_file(&file).expect("a writable file");
     let pipe = Pipe::new(file);
     let _writer = await_reader(&pipe.0);
     assert_answers(&node);
@@ -308,5 +308,5 @@ fn await_reader(pipe: &Path) -> File {
         writer = File::options().write(true).custom_flags(nonblocking).open(pipe).ok();
         writer.is_some()
     });
-    writer.expect("it was awaited")
+    writer.expect("the wait succeeded")
 }

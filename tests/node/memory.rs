@@ -65,7 +65,7 @@ fn a_flood_of_keys_does_not_free_a_drained_one() {
         assert!(!victim.allowed, "after {} keys", (round + 1) * 5_000);
     }
     let victim = caller.decide(&check("", "before"));
-    let wait_ms = victim.retry_after_ms.expect("a wait helps");
+    let wait_ms = victim.retry_after_ms.expect("a finite retry time");
     let least_ms = 60_000 - stopwatch.elapsed_ms();
     assert!((least_ms..=60_000).contains(&wait_ms), "{wait_ms} ms");
     assert!(node.metrics().sum("rlnode_entries", &[]) <= 1_000);
@@ -85,7 +85,7 @@ fn new_keys_of_a_full_table_share_one_bucket() {
     let passed: usize = (0..3)
         .map(|_| ask_each(&mut caller, &new).iter().filter(|answer| answer.allowed).count())
         .sum();
-    assert_eq!(passed, 0, "the keys before them have spent what they share");
+    assert_eq!(passed, 0, "earlier keys have drained the overflow bucket");
     let metrics = node.metrics();
     assert!(metrics.sum("rlnode_entries", &[]) <= 1_000);
     assert_eq!(metrics.sum("rlnode_full_total", &[]) - full_before, 1_500);
@@ -125,6 +125,7 @@ fn freed_memory_is_given_back_by_a_thread_of_its_own() {
     let threads = std::fs::read_dir(format!("/proc/{}/task", node.id())).expect("it runs");
     let names = threads.map(|thread| {
         let name = thread.expect("a thread").path().join("comm");
+        // The thread may have exited since the directory was listed.
         std::fs::read_to_string(name).unwrap_or_default()
     });
     let names: Vec<_> = names.collect();

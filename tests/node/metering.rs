@@ -161,8 +161,8 @@ fn status_says_what_the_node_did() {
     assert_eq!(status["limits"][0]["allowed"], 10);
     assert_eq!(status["limits"][0]["denied"], 2);
     assert_eq!(status["limits"][0]["units"], 10);
-    let doors = status["doors"].as_array().expect("a list of doors");
-    let stream = doors.iter().find(|door| door["door"] == "stream").expect("the stream door");
+    let doors = status["doors"].as_array().expect("a list of listeners");
+    let stream = doors.iter().find(|door| door["door"] == "stream").expect("the stream listener");
     assert_eq!(stream["checks"]["allowed"], 10);
     assert_eq!(stream["addresses"][0], node.stream_path().display().to_string());
 }

@@ -99,7 +99,7 @@ impl Nginx {
         // nginx does not resolve unix socket paths against its prefix, so make them absolute.
         let conf = conf.replace("unix:front", &format!("unix:{at}/front"));
         let conf = conf.replace("unix:application", &format!("unix:{at}/application"));
-        fs::write(folder.path().join("nginx.conf"), conf).expect("a file in our own folder");
+        fs::write(folder.path().join("nginx.conf"), conf).expect("the file is written");
         let mut child = Command::new(program)
             .arg("-p")
             .arg(folder.path())
@@ -306,7 +306,7 @@ fn no_token_leads_past_the_limit() {
         assert_eq!(statuses(&[("X-Api-Key", token)]), [200, 200, 429], "{token}");
     }
     assert_eq!(statuses(&[]), [200, 200, 429]);
-    assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 3], "as without one");
+    assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 3], "an empty key counts as a missing one");
     // nginx accepts control characters in a header, unlike other servers and the node.
     assert_eq!(statuses(&[("X-Api-Key", "a\u{1}")]), [429; 3]);
 }

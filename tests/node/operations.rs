@@ -24,8 +24,8 @@ pub(crate) fn node_with_token() -> Node {
     );
     let place = Place::new(&config);
     let file = place.folder().join("token");
-    fs::write(&file, TOKEN).expect("our own folder");
-    fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("ours");
+    fs::write(&file, TOKEN).expect("a writable folder");
+    fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("file I/O");
     place.start()
 }
 
@@ -107,8 +107,8 @@ fn a_token_that_is_no_secret_keeps_the_node_from_starting() {
     let ended = place.start_in_vain();
     assert!(ended.stderr.contains("token` cannot be read"), "{ended:?}");
     let file = place.folder().join("token");
-    fs::write(&file, TOKEN).expect("our own folder");
-    fs::set_permissions(&file, Permissions::from_mode(0o644)).expect("ours");
+    fs::write(&file, TOKEN).expect("a writable folder");
+    fs::set_permissions(&file, Permissions::from_mode(0o644)).expect("file I/O");
     let ended = place.start_in_vain();
     assert!(ended.stderr.contains("chmod 600"), "{ended:?}");
 }
@@ -150,7 +150,7 @@ fn bodies_that_mean_nothing_are_refused() {
         assert!(refused.text().contains(why), "{act} {body}: {}", refused.text());
     }
     for act in ["reset", "end-override"] {
-        let body = json!({ "key": "alice", "limit_name": "nobody" });
+        let body = json!({ "key": "alice", "limit_name": "unknown" });
         assert_eq!(post(&mut unix, &format!("/v1/keys/{act}"), "", &body).status, 404, "{act}");
     }
     assert_eq!(unix.get("/v1/keys/reset").status, 405);
@@ -196,7 +196,7 @@ fn every_act_does_what_it_says() {
     assert_eq!(said(&node, &["unban", "alice"]), "done\n");
     assert_eq!(said(&node, &["unban", "alice"]), "nothing to change\n");
     assert!(ask(&node, "alice").allowed);
-    let refused = operator(&node, &["reset", "alice", "--limit", "nobody"]);
+    let refused = operator(&node, &["reset", "alice", "--limit", "unknown"]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
 }
 
@@ -221,7 +221,7 @@ fn an_act_on_one_node_holds_on_all() {
     }
     let c = fleet.spawn_after(nodes.remove(2), Node::crash).await_ready();
     await_reached(&c, 3);
-    assert!(is_banned(&c), "it took the bans with the counts");
+    assert!(is_banned(&c), "the snapshot includes bans");
     assert_eq!(left(&c, "carol"), 5);
     said(&c, &["unban", "mallory"]);
     said(&c, &["end-override", "carol", "--limit", "per-key"]);

@@ -126,12 +126,12 @@ fn a_reload_leaves_paths_as_they_are_sent() {
         ("paths = \"as-sent\"\n", both("per-key", "per-key"), both("login", "per-key")),
         ("paths = \"normal\"\n", both("login", "login"), both("login", "login")),
     ] {
-        fs::write(&path, format!("{line}{text}")).expect("our own file");
+        fs::write(&path, format!("{line}{text}")).expect("a writable file");
         let reloaded = run(&["reload", "--addr", &socket]);
         assert_eq!(reloaded.code, Some(0), "{reloaded:?}");
         assert_eq!((named("//login"), named("/login?x")), (of_slashes, of_query), "{line}");
     }
-    fs::write(&path, format!("paths = \"clean\"\n{text}")).expect("our own file");
+    fs::write(&path, format!("paths = \"clean\"\n{text}")).expect("a writable file");
     let refused = run(&["reload", "--addr", &socket]);
     assert_ne!(refused.code, Some(0));
     assert!(refused.stderr.contains("`paths`"), "{refused:?}");
@@ -150,7 +150,8 @@ fn patterns_that_no_gateway_meets_are_warned_of() {
                   [[envoy]]\ndescriptor = [\"path=/x?y=1\"]\nkey = \"k\"\n";
     let folder = tempfile::tempdir().expect("a folder");
     let validate = |top: &str| {
-        fs::write(folder.path().join("c.toml"), format!("{top}{limits}")).expect("our own folder");
+        fs::write(folder.path().join("c.toml"), format!("{top}{limits}"))
+            .expect("a writable folder");
         let ended = run_in(folder.path(), &["validate", "c.toml", "--node", "a"]);
         assert_eq!(ended.code, Some(0), "{ended:?}");
         ended.stdout + &ended.stderr
@@ -220,7 +221,7 @@ fn what_a_gateways_client_chooses_is_counted_and_never_refused() {
     }
     // nginx omits the header if the token is missing.
     let keyless = [("X-Forwarded-Method", "GET"), ("X-Forwarded-Uri", "/")];
-    assert_eq!(connection.request("GET", "/v1/auth", &keyless, b"").status, 429, "as an empty one");
+    assert_eq!(connection.request("GET", "/v1/auth", &keyless, b"").status, 429, "the empty key");
     assert_eq!(node.metrics().errors("http", "malformed"), 0);
 }
 

@@ -26,7 +26,7 @@ fn elsewhere(fleet: &Fleet, node: &str, from: u8, to: u8) {
     let network = ip.strip_prefix("127.").and_then(|it| it.rsplit_once('.')).expect("loopback").0;
     let (old, new) = (listen(format!("{network}.{from}")), listen(format!("{network}.{to}")));
     assert_eq!(text.matches(&old).count(), 1, "{text}");
-    fs::write(path, text.replace(&old, &new)).expect("our own file");
+    fs::write(path, text.replace(&old, &new)).expect("a writable file");
 }
 
 /// PE-13: a dead node stays forgotten. When it returns at a new address, it counts as one member.
@@ -120,7 +120,7 @@ fn restart_peer(times: usize) {
         let a = &nodes[0];
         let (before, memory_before_kib) = *before.get_or_insert((held(a), memory_kib(a.id())));
         // The node releases the old connection's resources asynchronously.
-        wait_until("as many files and threads as after the first", PATIENCE, || {
+        wait_until("files and threads to be released", PATIENCE, || {
             let now = held(a);
             now.0 <= before.0 && now.1 <= before.1
         });
@@ -296,7 +296,7 @@ fn stalled_handshakes_hold_up_nobody() {
     drop(x);
     drop(entered);
     assert!(a.cluster()["peers"].as_array().expect("a list").iter().all(|it| it["name"] != "x"));
-    wait_until("as few open files as before", PATIENCE, || open_files(a.id()) <= files_before);
+    wait_until("file descriptors to be released", PATIENCE, || open_files(a.id()) <= files_before);
     runtime.shutdown_background();
 }
 

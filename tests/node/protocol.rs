@@ -22,7 +22,7 @@ fn blocks(language: &str) -> Vec<String> {
     MANUAL
         .split(&fence)
         .skip(1)
-        .map(|rest| rest.split("```").next().unwrap_or_default().to_owned())
+        .map(|rest| rest.split("```").next().expect("a split is never empty").to_owned())
         .collect()
 }
 
@@ -176,7 +176,7 @@ fn the_client_of_the_manual_works() {
     assert_eq!(source.matches(shipped).count(), 1);
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("client.py");
-    fs::write(&path, source.replace(shipped, &own)).expect("a file in our own folder");
+    fs::write(&path, source.replace(shipped, &own)).expect("the file is written");
     if Command::new("python3").arg("--version").output().is_err() {
         process::leave_out("the_client_of_the_manual_works: there is no python3");
         return;
@@ -307,7 +307,7 @@ fn faults_of_a_message_are_answered_as_the_manual_says() {
         ("a reply of another version", frame(2, 2, 0, 1, 9, &record), None),
         ("an unknown kind", frame(1, 4, 0, 1, 9, &record), None),
         ("another version", frame(2, 1, 0, 1, 9, &record), Some(2)),
-        ("a length that is not that of the message", short, Some(1)),
+        ("a length that differs from the message size", short, Some(1)),
         ("a length above the bound", long, Some(4)),
         ("frame flags", frame(1, 1, 0x8000, 1, 9, &record), Some(3)),
         ("no check", frame(1, 1, 0, 0, 9, &record), Some(1)),
@@ -359,7 +359,7 @@ fn faults_on_a_stream_close_it_or_not_as_the_manual_says() {
     ];
     for (what, bytes, expected) in closes {
         let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.write_all(&bytes).expect("it is sent");
         let mut answer = Vec::new();
         match stream.read_to_end(&mut answer) {

@@ -51,7 +51,7 @@ fn all_of_it_holds_ten_times_on_up_to_ten_nodes() {
         let denied = |times| denials.iter().filter(|it| **it >= times).count();
         let (all, once, again) = (denials.len(), denied(1), denied(2));
         process::say(&format!(
-            "{size} nodes: of {all} requests {once} were told to wait, {again} twice"
+            "{size} nodes: of {all} requests {once} had to retry, {again} twice"
         ));
     }
 }
@@ -88,7 +88,7 @@ fn raising(size: usize) -> Client {
     let fleet = Fleet::new(&NAMES[..size], &Algorithm::limit_of_each(10, LONG));
     let deploy = |name: &str| {
         let own = fleet.folder().join(format!("{name}.toml"));
-        fs::copy(fleet.place(name).config_path(), &own).expect("a file in our own folder");
+        fs::copy(fleet.place(name).config_path(), &own).expect("the file is written");
         own
     };
     let spawn = |name: &&str| {
@@ -166,11 +166,11 @@ fn denials(node: &Node, request: &Request<'_>) -> usize {
         let answer = caller.decide(request);
         if !answer.allowed {
             assert_eq!(answer.reason, "share", "{answer:?}");
-            pause(Duration::from_millis(answer.retry_after_ms.expect("a wait helps")));
+            pause(Duration::from_millis(answer.retry_after_ms.expect("a finite retry time")));
         }
         answer.allowed
     };
-    (0..=DENIALS_MAX).find(passes).expect("a client that waits as told passes")
+    (0..=DENIALS_MAX).find(passes).expect("a retry eventually passes")
 }
 
 fn peek(node: &Node, algorithm: Algorithm, key: &str) -> Answer {

@@ -143,7 +143,7 @@ fn questions_have_every_field_in_both_versions() {
     ] {
         assert!(client.line(wrong).error().contains(why), "{wrong}");
     }
-    assert_eq!(left(&node, "alice"), 9, "the bucket of every other door");
+    assert_eq!(left(&node, "alice"), 9, "all listeners share the bucket");
 }
 
 /// PR-05: the replies do not depend on how the client divides its writes.
@@ -212,8 +212,8 @@ fn operators_act_on_keys() {
         .listen("redis = \"127.0.0.1:0\"\n");
     let place = Place::new(&config);
     let file = place.folder().join("token");
-    std::fs::write(&file, TOKEN).expect("our own folder");
-    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).expect("ours");
+    std::fs::write(&file, TOKEN).expect("a writable folder");
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).expect("file I/O");
     let node = place.start();
     let mut tcp = RespClient::connect(&node);
     assert_eq!(tcp.map("RL.CHECK alice / COST 4")["remaining"], Value::Integer(6));
@@ -227,12 +227,12 @@ fn operators_act_on_keys() {
     assert_eq!(integers(&replies[0]), [1, 4]);
     assert_eq!(replies[1].clone().pairs()["remaining"], Value::Integer(9));
     assert_eq!(tcp.line("RESET"), Value::Word("RESET".into()));
-    assert!(tcp.line("RL.RESET alice /").error().starts_with("NOPERM"), "it is as it was");
+    assert!(tcp.line("RL.RESET alice /").error().starts_with("NOPERM"), "RESET logs out");
     let mut unix = RespClient::over(
         UnixStream::connect(node.stream_path().with_extension("redis")).expect("the socket"),
     );
     assert_eq!(integers(&unix.line("RL.GRANT alice / 1 LIMIT per-key")), [1, 1]);
-    assert!(unix.line("RL.RESET alice / LIMIT nobody").error().contains("no limit"));
+    assert!(unix.line("RL.RESET alice / LIMIT unknown").error().contains("no limit"));
     assert!(unix.line("RL.BAN WHO alice").error().contains("KEY <key>"));
 }
 

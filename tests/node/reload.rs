@@ -42,7 +42,7 @@ fn text_of(node: &Node, limits: &str) -> String {
 /// Writes `text` to the file and sends SIGHUP. Returns whether the reload succeeded.
 #[track_caller]
 fn hang_up(node: &Node, text: &str) -> bool {
-    fs::write(node.place().config_path(), text).expect("our own file");
+    fs::write(node.place().config_path(), text).expect("a writable file");
     let count = |file: &Value| {
         ["reloads", "failed_reloads"].map(|name| file[name].as_u64().expect("a number"))
     };
@@ -130,17 +130,17 @@ fn a_bad_file_changes_nothing() {
         assert!(!hang_up(&node, &text_of(&node, &(raised.clone() + fault))), "{fault}");
         let file = file_of(&node);
         let error = file["error"].as_str().expect("an error");
-        assert!(error.contains("cluster.toml:"), "it tells the line: {error}");
+        assert!(error.contains("cluster.toml:"), "no position in: {error}");
         assert_eq!((in_force(), ask(&node, "bob").limit), (0, Some(10)), "{fault}");
-        assert!(hang_up(&node, &good), "the good file takes the complaint away");
+        assert!(hang_up(&node, &good), "a valid file clears the error");
         assert!(file_of(&node)["error"].is_null());
         assert_eq!((in_force(), ask(&node, "bob").limit), (1, Some(10)), "{fault}");
     }
     assert_eq!(node.log().count("reload failed"), 5, "one line for each");
     let spoil: [fn(&Path); 3] = [
-        |path| fs::write(path, "").expect("ours"),
-        |path| fs::remove_file(path).expect("ours"),
-        |path| fs::create_dir(path).expect("ours"),
+        |path| fs::write(path, "").expect("file I/O"),
+        |path| fs::remove_file(path).expect("file I/O"),
+        |path| fs::create_dir(path).expect("file I/O"),
     ];
     for spoil in spoil {
         let failed = || file_of(&node)["failed_reloads"].as_u64().expect("a number");
@@ -150,11 +150,11 @@ fn a_bad_file_changes_nothing() {
         wait_until("it is refused", PATIENCE, || failed() > before);
         assert_eq!((in_force(), ask(&node, "bob").limit), (0, Some(10)));
         let status = run(&["status", "--addr", &node.stream_path().display().to_string()]);
-        assert!(status.stdout.contains("** the file has not been in force"), "{}", status.stdout);
+        assert!(status.stdout.contains("** reload has been failing"), "{}", status.stdout);
     }
-    fs::remove_dir(&path).expect("ours");
-    fs::write(&path, &good).expect("ours");
-    wait_until("the node sees by itself that it is good", PATIENCE, || in_force() == 1);
+    fs::remove_dir(&path).expect("file I/O");
+    fs::write(&path, &good).expect("file I/O");
+    wait_until("the node reloads the repaired file", PATIENCE, || in_force() == 1);
     let peek = check("GET /", "alice").with_op(Op::Peek);
     assert_eq!(node.caller(Surface::Stream).decide(&peek).remaining, Some(6), "nothing was lost");
 }
@@ -174,7 +174,8 @@ fn a_file_that_may_not_be_read_changes_nothing() {
         std::os::unix::process::CommandExt::uid(&mut command, NOBODY);
     }
     let node = Node::spawn(place, command);
-    let allow = |mode| fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("ours");
+    let allow =
+        |mode| fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("file I/O");
     let raised = text_of(&node, &per_key("100/h", 100));
     allow(0o000);
     node.signal(Signal::HUP);
@@ -183,8 +184,8 @@ fn a_file_that_may_not_be_read_changes_nothing() {
     assert!(error.contains("may not be read by the user that runs rlnode"), "{error}");
     assert_eq!(ask(&node, "alice").limit, Some(10));
     allow(0o600);
-    fs::write(&path, raised).expect("ours");
-    wait_until("it is in force", PATIENCE, || ask(&node, "alice").limit == Some(100));
+    fs::write(&path, raised).expect("file I/O");
+    wait_until("it is active", PATIENCE, || ask(&node, "alice").limit == Some(100));
     assert!(file_of(&node)["error"].is_null());
 }
 
@@ -238,7 +239,7 @@ fn a_reload_by_command_is_one_and_its_fault_is_told() {
     let node = Node::start(&Config::new(&per_key("10/h", 10)));
     let address = node.stream_path().display().to_string();
     let reload = |limits: &str| {
-        fs::write(node.place().config_path(), text_of(&node, limits)).expect("ours");
+        fs::write(node.place().config_path(), text_of(&node, limits)).expect("file I/O");
         run(&["reload", "--addr", &address])
     };
     let hash = || {
@@ -252,7 +253,7 @@ fn a_reload_by_command_is_one_and_its_fault_is_told() {
     assert_eq!(done.code, Some(0), "{done:?}");
     assert_eq!(
         done.stdout,
-        "in force: 0 limits and overrides kept, 1 changed, 0 added, 0 removed; also changed: ban\n"
+        "reloaded: 0 limits and overrides kept, 1 changed, 0 added, 0 removed; also changed: ban\n"
     );
     pause(IN_FORCE);
     let refused = reload("[[limit]]\nname = \"per-key\"\nrate = \"10/x\"\n");
@@ -281,7 +282,7 @@ fn the_redis_door_has_its_limit_as_long_as_it_is_open() {
     let taken = closed + "[[limit]]\nname = \"cl.throttle\"\nrate = \"1/s\"\n";
     assert!(!hang_up(&node, &taken));
     let error = file_of(&node)["error"].as_str().expect("an error").to_owned();
-    assert!(error.contains("needs the limit `cl.throttle` for itself"), "{error}");
+    assert!(error.contains("needs the limit `cl.throttle`; rename"), "{error}");
     assert_eq!(throttle(), 1);
 }
 
@@ -298,12 +299,12 @@ fn what_waits_for_a_restart_is_named() {
     let told = run(&["reload", "--addr", &address]);
     assert_eq!(
         told.stdout,
-        "in force: 1 limits and overrides kept, 0 changed, 0 added, 0 removed; until a restart as \
-         before: memory.max\n"
+        "reloaded: 1 limits and overrides kept, 0 changed, 0 added, 0 removed; needs a \
+         restart: memory.max\n"
     );
     let status = run(&["status", "--addr", &address]);
     assert!(
-        status.stdout.contains("** settings of the file that wait for a restart: memory.max"),
+        status.stdout.contains("** changed settings that need a restart: memory.max"),
         "{status:?}"
     );
     // Only operators may reload.
@@ -332,7 +333,7 @@ fn every_way_to_change_the_file_is_seen() {
             asked
         });
         let await_limit = |limit: u64, how: &str| {
-            wait_until(&format!("{how}: {limit} is in force"), IN_FORCE, || {
+            wait_until(&format!("{how}: {limit} is active"), IN_FORCE, || {
                 ask(&node, "probe").limit == Some(limit)
             });
         };
@@ -346,17 +347,17 @@ fn every_way_to_change_the_file_is_seen() {
             let (limit, text) = next();
             let half = text.len() / 2;
             let since = Stopwatch::start();
-            fs::write(real(), &text[..half]).expect("ours");
+            fs::write(real(), &text[..half]).expect("file I/O");
             pause(Duration::from_millis(100));
-            fs::write(real(), &text).expect("ours");
+            fs::write(real(), &text).expect("file I/O");
             long_halves += u64::from(since.elapsed() > Duration::from_millis(300));
             await_limit(limit, "in place");
         }
         for n in 0..3 {
             let (limit, text) = next();
             let version = folder.path().join(format!("v{n}"));
-            fs::create_dir(&version).expect("ours");
-            fs::write(version.join("cluster.toml"), text).expect("ours");
+            fs::create_dir(&version).expect("file I/O");
+            fs::write(version.join("cluster.toml"), text).expect("file I/O");
             let fresh = folder.path().join("..data_tmp");
             symlink(format!("v{n}"), &fresh).expect("a link");
             fs::rename(&fresh, folder.path().join("..data")).expect("swapped");
@@ -365,7 +366,7 @@ fn every_way_to_change_the_file_is_seen() {
         for _ in 0..3 {
             let (limit, text) = next();
             let fresh = node.place().config_path().with_extension("new");
-            fs::write(&fresh, text).expect("ours");
+            fs::write(&fresh, text).expect("file I/O");
             fs::rename(&fresh, node.place().config_path()).expect("replaced");
             await_limit(limit, "rename");
         }
@@ -373,7 +374,7 @@ fn every_way_to_change_the_file_is_seen() {
         assert!(asker.join().expect("no check failed") > 100);
     });
     let failed = file_of(&node)["failed_reloads"].as_u64().expect("a number");
-    assert!(failed <= long_halves, "{failed} failed, {long_halves} halves lay there for long");
+    assert!(failed <= long_halves, "{failed} failed, {long_halves} writes were slow");
 }
 
 /// The first half of this file is a valid configuration with fewer limits.
@@ -397,25 +398,25 @@ fn an_edit_under_way_is_never_in_force() {
         for limit in 101..106 {
             let half = text_of(&node, &per_key("10/h", limit));
             let since = Stopwatch::start();
-            fs::write(node.place().config_path(), &half).expect("ours");
+            fs::write(node.place().config_path(), &half).expect("file I/O");
             pause(Duration::from_millis(100));
-            fs::write(node.place().config_path(), half + second).expect("ours");
+            fs::write(node.place().config_path(), half + second).expect("file I/O");
             longest = longest.max(since.elapsed());
-            wait_until("the whole is in force", IN_FORCE, || {
+            wait_until("the complete file is active", IN_FORCE, || {
                 ask(&node, "probe").limit == Some(limit)
             });
         }
         is_over.store(true, Ordering::Relaxed);
         longest
     });
-    assert!(halves.into_inner() == 0 || longest > LONG, "a half lay there for {longest:?}");
+    assert!(halves.into_inner() == 0 || longest > LONG, "the slowest write took {longest:?}");
 }
 
 /// A node whose file is behind two symlinks, as in a Kubernetes volume.
 fn linked_node(folder: &Path) -> Node {
     let place = Place::new(&Config::new(&per_key("10/h", 100)));
     let (path, first): (PathBuf, _) = (place.config_path(), folder.join("v"));
-    fs::create_dir(&first).expect("ours");
+    fs::create_dir(&first).expect("file I/O");
     fs::rename(&path, first.join("cluster.toml")).expect("moved");
     symlink("v", folder.join("..data")).expect("a link");
     symlink(folder.join("..data/cluster.toml"), &path).expect("a link");

@@ -27,8 +27,8 @@ fn name_peers(fleet: &Fleet, count: usize) {
     let peers: Vec<_> = (0..count).map(|index| format!("\"{}\"", fleet.at(index))).collect();
     let text = text.replace(line, &format!("peers = [{}]", peers.join(", ")));
     let fresh = path.with_extension("new");
-    fs::write(&fresh, text).expect("our own file");
-    fs::rename(&fresh, &path).expect("our own file");
+    fs::write(&fresh, text).expect("a writable file");
+    fs::rename(&fresh, &path).expect("a writable file");
 }
 
 /// Sends SIGHUP, and waits for the reload to succeed.
@@ -77,7 +77,7 @@ fn change_peers(times: usize) {
         await_whole(&nodes);
         let (before, memory_before_kib) = *before.get_or_insert((held(), memory_kib(a.id())));
         // The node releases the resources of dials and connections asynchronously.
-        wait_until("as many files and threads as after the first", PATIENCE, || {
+        wait_until("files and threads to be released", PATIENCE, || {
             let now = held();
             now.0 <= before.0 && now.1 <= before.1 + BLOCKING_THREADS
         });

@@ -185,7 +185,7 @@ fn another_user_never_gets_in() {
         let program = place.folder().join("rlnode");
         fs::copy(RLNODE, &program).expect("a copy of the program");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a mode");
-        let attempts = "while :; do \"$0\" check / nobody --addr \"$1\" && exit 0; done";
+        let attempts = "while :; do \"$0\" check / alice --addr \"$1\" && exit 0; done";
         let stranger = Command::new("setpriv")
             .args(["--reuid=65534", "--regid=65534", "--clear-groups", "/bin/sh", "-c", attempts])
             .arg(&program)

@@ -41,7 +41,7 @@ fn readiness_goes_first_and_everything_asked_is_answered() {
         wait_until("some load", GRACE, || asked.load(Ordering::Relaxed) > 500);
         let stopwatch = Stopwatch::start();
         node.signal(Signal::TERM);
-        wait_until("readiness to go", Duration::from_millis(500), || {
+        wait_until("readiness to fail", Duration::from_millis(500), || {
             node.connection().get("/readyz").status == 503
         });
         assert_eq!(node.connection().get("/livez").status, 200);
@@ -96,7 +96,7 @@ fn udp_is_answered_until_the_end() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
     socket.connect(node.udp()).expect("an address of loopback");
     // The timeout is short, because a datagram that arrives during the exit gets no reply.
-    socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a time-out");
+    socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a timeout");
     let frame = frame_of(1, &[check("", "alice")]);
     let stopwatch = Stopwatch::start();
     node.signal(Signal::TERM);

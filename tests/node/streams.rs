@@ -22,8 +22,8 @@ fn frames(count: u64, key: &str) -> Vec<u8> {
 /// Writes `bytes`, split at the offsets in `splits`, and reads the replies concurrently.
 fn answers_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<Vec<u8>> {
     let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a time-out");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
     let mut writer = stream.try_clone().expect("a second handle");
     std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -191,7 +191,7 @@ fn connections_that_do_nothing_hold_up_nobody() {
     const EACH: usize = 100;
     let node = Node::start(&Config::with_plenty());
     let mut silent = UnixStream::connect(node.stream_path()).expect("the node listens");
-    silent.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    silent.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     node.caller(Surface::Stream).decide(&check("GET /", "first"));
     let files_before = open_files(node.id());
     let mut held: Vec<Box<dyn Write>> = Vec::new();
@@ -221,7 +221,7 @@ fn connections_that_do_nothing_hold_up_nobody() {
     let frame = read_frame(&mut silent).expect("a frame");
     assert!(matches!(wire::decode_reply(&frame), Ok(wire::ServerFrame::Reply(_))));
     drop(held);
-    wait_until("as few open files as before", Duration::from_secs(5), || {
+    wait_until("file descriptors to be released", Duration::from_secs(5), || {
         open_files(node.id()) <= files_before
     });
 }
@@ -231,7 +231,7 @@ fn connections_that_do_nothing_hold_up_nobody() {
 fn a_half_closed_connection_is_answered_to_its_end() {
     let node = Node::start(&Config::with_plenty());
     let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream.write_all(&frames(100, "half")).expect("it is sent");
     stream.shutdown(Shutdown::Write).expect("a half is closed");
     let answers: Vec<_> = (0..100).map(|_| read_frame(&mut stream).expect("a frame")).collect();

@@ -81,7 +81,7 @@ fn rough_weather_under_load_loses_and_doubles_nothing() {
     let met = pairs().map(|(from, to)| relay.counts(from, to));
     let met = met
         .fold((0, 0, 0), |sum, it| (sum.0 + it.lost, sum.1 + it.duplicated, sum.2 + it.reordered));
-    assert!(met.0 > 0 && met.1 > 0 && met.2 > 0, "the weather was fair: {met:?}");
+    assert!(met.0 > 0 && met.1 > 0 && met.2 > 0, "the relay injected no faults: {met:?}");
     pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
     // A run of losses may look like a partition.
     outcome.assert_sound(&nodes, SHARE + FAULT_FREE);
@@ -168,7 +168,7 @@ fn a_node_that_is_paused_again_and_again_costs_nothing() {
 /// Every six seconds, a different fault hits a different node. Run this test alone, in a release
 /// build, on an idle machine.
 #[test]
-#[ignore = "five minutes: scripts/long trouble"]
+#[ignore = "five minutes: scripts/long faults"]
 fn ten_nodes_live_through_five_minutes_of_trouble() {
     const NODES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
     const SEED: u64 = 10;

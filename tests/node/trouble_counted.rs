@@ -94,7 +94,7 @@ fn groups_that_overlap_spend_the_part_of_who_is_in_both_twice_at_most() {
     assert_eq!([&nodes[0], &nodes[2]].map(|node| left(node, "alice")), [40, 40]);
     let passed = drain(&[&nodes[0]], "alice") + drain(&[&nodes[2]], "alice");
     let passed = passed + drain(&[&nodes[1]], "alice");
-    process::say(&format!("{passed} of 60 units passed in a partial cut"));
+    process::say(&format!("{passed} of 60 units passed in a partial partition"));
     assert!((60..=60 + 20).contains(&passed), "{passed}");
     relay.unblock(0, 2);
     assert_healed_and_empty(&nodes);
@@ -144,12 +144,12 @@ fn a_crash_right_after_a_spend_forgets_a_share_at_most() {
         nodes.insert(index, again.await_ready());
         await_whole(&nodes);
         let known = [&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, key));
-        process::say(&format!("{passed} passed; after the crash are left {known:?} of 100"));
+        process::say(&format!("{passed} passed; {known:?} of 100 are left after the crash"));
         let exact = 100 - u64::try_from(passed).expect("few units");
         let most = (exact + EARNED_SHARE).min(100);
         assert!(exact < 100 && known.iter().all(|left| (exact..=most).contains(left)), "{exact}");
     }
-    wait_until("nobody is held", HEARD * 5, || {
+    wait_until("no check is deferred", HEARD * 5, || {
         nodes.iter().all(|node| node.metrics().sum("rlnode_cluster_holding", &[]) == 0)
     });
 }

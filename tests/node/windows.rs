@@ -89,7 +89,7 @@ fn the_end_of_a_window_is_that_of_the_epoch_at_every_door() {
         if first.allowed && !second.allowed {
             assert!(second.retry_after_ms.is_some_and(|it| (1..=1_000).contains(&it)));
             assert_eq!(second.reset_at_ms, first.reset_at_ms);
-            pause(Duration::from_millis(second.retry_after_ms.expect("a wait helps")));
+            pause(Duration::from_millis(second.retry_after_ms.expect("a finite retry time")));
             assert!(caller.decide(&check("second", "true")).allowed);
             return;
         }
@@ -110,7 +110,7 @@ fn retry_after_is_1_over_the_ends_of_hundreds_of_windows() {
     let windows = unix_ms() / WINDOW_MS - started_ms / WINDOW_MS + 1;
     // The node's wall clock may differ from ours by a millisecond.
     assert!(allowed <= windows + 1, "{allowed} in {windows} windows");
-    assert!(allowed > 30 && denied > 100, "{allowed} and {denied}: the node was hardly asked");
+    assert!(allowed > 30 && denied > 100, "{allowed} and {denied}: too few checks");
 }
 
 /// HD-06: by default, 10,000 callers that are denied in one window all get the same end time.

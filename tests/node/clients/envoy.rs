@@ -67,7 +67,7 @@ impl Envoy {
         let conf = change(conf);
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("envoy.yaml");
-        fs::write(&file, conf).expect("our own folder");
+        fs::write(&file, conf).expect("a writable folder");
         let mut child = Command::new(program)
             .arg("-c")
             .arg(&file)
@@ -95,8 +95,8 @@ fn config(listen: &str) -> Config {
 
 fn address_of(node: &Node) -> String {
     let status = node.status();
-    let doors = status["doors"].as_array().expect("doors").clone();
-    let door = doors.into_iter().find(|door| door["door"] == "envoy").expect("the door");
+    let doors = status["doors"].as_array().expect("listeners").clone();
+    let door = doors.into_iter().find(|door| door["door"] == "envoy").expect("the listener");
     let tcp = door["addresses"].as_array().expect("addresses").iter().filter_map(|it| it.as_str());
     let tcp = tcp.filter_map(|it| it.parse::<SocketAddr>().ok()).next().expect("an address");
     format!("socket_address: {{ address: 127.0.0.1, port_value: {} }}", tcp.port())

@@ -76,7 +76,7 @@ impl Front {
     ) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         for (name, text) in files {
-            std::fs::write(folder.path().join(name), text).expect("our own folder");
+            std::fs::write(folder.path().join(name), text).expect("a writable folder");
         }
         let mut command = command(folder.path());
         command.current_dir(folder.path()).env("HOME", folder.path());
@@ -177,7 +177,7 @@ pub(super) fn silence(front: &Front, place: &Arc<Place>, node: Node, counts: [[u
     assert_eq!(front.flood(10).0, counts[1], "gone:\n{}", front.log.text());
     let _node = place.start();
     // Each worker of the proxy detects the recovery separately.
-    wait_until("it is asked again, and limits", Duration::from_secs(20), || {
+    wait_until("limiting resumes", Duration::from_secs(20), || {
         let (statuses, last) = front.flood(10);
         statuses == [0, 10, 0] && last.header("X-RateLimit-Remaining") == Some("0")
     });

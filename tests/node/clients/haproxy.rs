@@ -69,7 +69,7 @@ fn haproxy_limits_and_says_503_when_the_node_is_silent() {
     let front = haproxy(&program, port, &conf("closed", "", port, &node, &application));
     limits(&front, &application);
     silence(&front, &place, node, [[0, 0, 10]; 2]);
-    assert_eq!(application.seen(), 2 + 5, "of each node what its limits let through");
+    assert_eq!(application.seen(), 2 + 5, "only admitted requests arrive");
 }
 
 /// HAProxy's own table admits five requests while the node is suspended or dead.

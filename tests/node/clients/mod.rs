@@ -23,7 +23,7 @@ use crate::support::{HttpConnection, Response, process};
 /// The directory under `target` where `scripts/clients` installs its downloads.
 fn folder() -> PathBuf {
     let built = PathBuf::from(env!("CARGO_BIN_EXE_rlnode"));
-    built.ancestors().nth(2).expect("the target folder").join("doors")
+    built.ancestors().nth(2).expect("the target folder").join("clients")
 }
 
 /// Finds a file under [`folder`]. Reports a skip and returns `None` if it is missing.
@@ -31,7 +31,7 @@ fn folder() -> PathBuf {
 fn brought(pattern: &str, what: &str) -> Option<PathBuf> {
     let found = find(&folder(), &pattern.split('/').collect::<Vec<_>>());
     if found.is_none() {
-        process::leave_out(&format!("{what} is not here; run scripts/clients"));
+        process::leave_out(&format!("{what} is not installed; run scripts/clients"));
     }
     found
 }
@@ -97,7 +97,7 @@ fn serve(mut stream: TcpStream, requests: &AtomicUsize) {
 /// Sends `count` GETs. Returns the numbers of 200, 429 and 5xx responses, and the last response.
 #[track_caller]
 fn flood(front: SocketAddr, path: &str, count: usize) -> ([usize; 3], Response) {
-    let mut connection = HttpConnection::tcp(front).expect("the front listens");
+    let mut connection = HttpConnection::tcp(front).expect("the proxy listens");
     let (mut statuses, mut last) = ([0; 3], None);
     for _ in 0..count {
         let response = connection.get(path);
@@ -108,7 +108,7 @@ fn flood(front: SocketAddr, path: &str, count: usize) -> ([usize; 3], Response) 
             other => panic!("{other}: {response:?}"),
         }
         if response.header("Connection") == Some("close") {
-            connection = HttpConnection::tcp(front).expect("the front listens");
+            connection = HttpConnection::tcp(front).expect("the proxy listens");
         }
         last = Some(response);
     }

@@ -129,7 +129,7 @@ fn no_key_leads_past_the_limit() {
         assert_eq!(statuses(&[("X-Api-Key", key)]), limited, "{key}: {}", front.log.text());
     }
     assert_eq!(statuses(&[]), limited);
-    assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 6], "as without one");
+    assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 6], "an empty key counts as a missing one");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn options_that_cannot_be_meant_are_refused_at_the_start() {
     ] {
         let folder = tempfile::tempdir().expect("a folder");
         let conf = recipe(silent, free_port(), address, &application);
-        std::fs::write(folder.path().join("nginx.conf"), conf).expect("our own folder");
+        std::fs::write(folder.path().join("nginx.conf"), conf).expect("a writable folder");
         let mut command = Command::new(&program);
         command.arg("-p").arg(folder.path()).args(["-e", "stderr", "-c", "nginx.conf"]);
         let ended = crate::support::process::finish(command);

@@ -51,7 +51,7 @@ fn floods(program: &Path, before: &[&str], after: &[&str]) {
     let arguments = [before, &[&port], after].concat();
     assert_eq!(run(program, &arguments), "10 10 10 98 1 1 0");
     let malformed = [("door", "redis"), ("kind", "malformed")];
-    assert_eq!(node.metrics().sum("rlnode_errors_total", &malformed), 0, "it understood all");
+    assert_eq!(node.metrics().sum("rlnode_errors_total", &malformed), 0, "no errors");
     drop(node);
     assert_eq!(run(program, &arguments), "gone");
 }
@@ -94,7 +94,7 @@ fn ioredis() {
 #[ignore = "needs real clients: scripts/clients"]
 fn redis_cli() {
     if Command::new("redis-cli").arg("--version").output().is_err() {
-        return process::leave_out("redis-cli is not here; run scripts/clients");
+        return process::leave_out("redis-cli is not installed; run scripts/clients");
     }
     let node = node();
     let port = redis_address(&node).port().to_string();

@@ -107,7 +107,7 @@ impl Clients {
             let (target, is_over) = (Arc::clone(target), Arc::clone(&is_over));
             std::thread::spawn(move || {
                 let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
-                socket.set_read_timeout(Some(DEADLINE / UDP_TRIES)).expect("a time");
+                socket.set_read_timeout(Some(DEADLINE / UDP_TRIES)).expect("a timeout");
                 let mut asked = 0;
                 while !is_over.load(Ordering::SeqCst) {
                     target.ask(&socket);
@@ -129,7 +129,7 @@ impl Clients {
     #[track_caller]
     fn stop(self) -> u64 {
         self.is_over.store(true, Ordering::SeqCst);
-        self.threads.into_iter().map(|it| it.join().expect("each question is answered")).sum()
+        self.threads.into_iter().map(|it| it.join().expect("every check is answered")).sum()
     }
 }
 

@@ -58,11 +58,11 @@ impl Answer {
             |name: &str| json.get(name).unwrap_or_else(|| panic!("there is no `{name}` in {json}"));
         let text = |name: &str| {
             let word = field(name).as_str();
-            word.unwrap_or_else(|| panic!("`{name}` is no text in {json}")).to_owned()
+            word.unwrap_or_else(|| panic!("`{name}` is not a string in {json}")).to_owned()
         };
         let number = |name: &str| {
             let value = field(name);
-            assert!(value.is_null() || value.is_u64(), "`{name}` is no number in {json}");
+            assert!(value.is_null() || value.is_u64(), "`{name}` is not a number in {json}");
             value.as_u64()
         };
         Self {

@@ -101,7 +101,7 @@ impl Caller {
         let frame = frame_of(id, requests);
         self.send(&frame).expect("the frame is sent");
         let bytes = self.receive().expect("the frame is answered");
-        match wire::decode_reply(&bytes).expect("a reply that can be read") {
+        match wire::decode_reply(&bytes).expect("a valid reply") {
             ServerFrame::Reply(reply) if reply.id == id => {
                 let to_answer = |answer: Result<wire::DecodedAnswer<'_>, _>| {
                     answer.map(|it| Answer::from_wire(&it)).map_err(Refusal::Status)
@@ -111,7 +111,7 @@ impl Caller {
             ServerFrame::Error { id: refused, code, .. } if refused == id => {
                 vec![Err(Refusal::Frame(code))]
             }
-            other => panic!("an answer to no question of ours: {other:?}"),
+            other => panic!("unexpected frame: {other:?}"),
         }
     }
 
@@ -194,7 +194,7 @@ pub(crate) fn frame_of(id: u64, requests: &[Request<'_>]) -> Vec<u8> {
     let mut frame = Vec::new();
     let mut writer = RequestWriter::new(&mut frame, id);
     for request in requests {
-        writer.check(request, None).expect("a request that a frame can say");
+        writer.check(request, None).expect("the request fits in a frame");
     }
     writer.finish();
     frame
@@ -203,13 +203,13 @@ pub(crate) fn frame_of(id: u64, requests: &[Request<'_>]) -> Vec<u8> {
 /// The body of `POST /v1/check` for one check.
 #[track_caller]
 pub(crate) fn json_of(request: &Request<'_>) -> Value {
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("JSON takes text here");
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("JSON fields are UTF-8");
     let op = match request.op {
         Op::Check => "check",
         Op::Peek => "peek",
         Op::Debit => "debit",
         Op::Refund => "refund",
-        Op::Reset => panic!("no client resets"),
+        Op::Reset => panic!("clients cannot reset"),
     };
     let attributes: serde_json::Map<String, Value> =
         request.attributes.iter().map(|(name, value)| (text(name), text(value).into())).collect();

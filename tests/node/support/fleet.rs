@@ -85,7 +85,7 @@ impl Fleet {
         fronts: &[SocketAddr],
         hosts: Vec<u32>,
     ) -> Self {
-        let folder = Arc::new(tempfile::tempdir().expect("a folder for temporary files"));
+        let folder = Arc::new(tempfile::tempdir().expect("a temporary directory"));
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         let (listen, fronts) = (listen.to_vec(), fronts.to_vec());
         let fleet = Self { folder, names, listen, fronts, hosts };
@@ -112,7 +112,7 @@ impl Fleet {
             }
         }
         text.push_str(&format!("\n{limits}"));
-        fs::write(self.folder.path().join("cluster.toml"), text).expect("a file in our own folder");
+        fs::write(self.folder.path().join("cluster.toml"), text).expect("the file is written");
     }
 
     /// Runs `rlnode cert …` in the folder.
@@ -253,7 +253,7 @@ fn ask(caller: &mut Caller, key: &str, count: usize, max_wait: Duration) -> usiz
     let mut frame = Vec::new();
     let mut writer = RequestWriter::new(&mut frame, 7);
     for _ in 0..count {
-        writer.check(&check("GET /", key), Some(max_wait_us)).expect("room in the frame");
+        writer.check(&check("GET /", key), Some(max_wait_us)).expect("the check fits in the frame");
     }
     writer.finish();
     caller.send(&frame).expect("the frame is sent");

@@ -176,7 +176,7 @@ impl GrpcClient {
             builder.initial_max_send_streams(100).data_frame_budget(16 << 20);
             let builder = builder.handshake(io).await;
             let (requests, mut connection) = builder.expect("HTTP/2");
-            let pings = connection.ping_pong().expect("the first to ask");
+            let pings = connection.ping_pong().expect("the ping handle is taken once");
             tokio::spawn(async move {
                 // The next call reports any connection error.
                 let _ = connection.await;
@@ -266,7 +266,7 @@ impl GrpcClient {
     /// Sends bytes that are not HTTP/2, and returns the listener's response.
     pub(crate) fn send_garbage(node: &Node, bytes: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(envoy_address(node)).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.write_all(bytes).expect("sent");
         let mut answer = Vec::new();
         // The node may close or reset the connection.
@@ -286,7 +286,7 @@ impl RawGrpcClient {
     #[track_caller]
     pub(crate) fn connect(node: &Node) -> Self {
         let mut stream = TcpStream::connect(envoy_address(node)).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
         let mut client = Self { stream, last_call: 0 };
         // An empty SETTINGS frame completes the preface.
@@ -361,8 +361,8 @@ impl RawGrpcClient {
 #[track_caller]
 fn envoy_address(node: &Node) -> SocketAddr {
     let status = node.status();
-    let doors = status["doors"].as_array().expect("doors");
-    let door = doors.iter().find(|door| door["door"] == "envoy").expect("the door");
+    let doors = status["doors"].as_array().expect("listeners");
+    let door = doors.iter().find(|door| door["door"] == "envoy").expect("the listener");
     let addresses = door["addresses"].as_array().expect("addresses");
     let tcp = addresses.iter().filter_map(|it| it.as_str()?.parse().ok()).next();
     tcp.unwrap_or_else(|| panic!("no address over TCP in {addresses:?}"))
@@ -370,7 +370,7 @@ fn envoy_address(node: &Node) -> SocketAddr {
 
 fn framed(message: &impl Message) -> Bytes {
     let mut framed = vec![0; 5];
-    message.encode(&mut framed).expect("room");
+    message.encode(&mut framed).expect("a Vec grows");
     let length = u32::try_from(framed.len() - 5).expect("short").to_be_bytes();
     framed[1..5].copy_from_slice(&length);
     framed.into()

@@ -132,7 +132,7 @@ impl Response {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let mut found = self.headers.iter().filter(|(known, _)| known.eq_ignore_ascii_case(name));
         let value = found.next().map(|(_, value)| value.as_str());
-        assert!(found.next().is_none(), "`{name}` is there twice");
+        assert!(found.next().is_none(), "`{name}` appears twice");
         value
     }
 
@@ -140,7 +140,7 @@ impl Response {
     #[track_caller]
     pub(crate) fn number(&self, name: &str) -> u64 {
         let value = self.header(name).unwrap_or_else(|| panic!("there is no `{name}`: {self:?}"));
-        value.parse().unwrap_or_else(|_| panic!("`{name}` is no whole number: `{value}`"))
+        value.parse().unwrap_or_else(|_| panic!("`{name}` is not an integer: `{value}`"))
     }
 
     /// The body as JSON.
@@ -192,7 +192,7 @@ pub(crate) fn percent_encoded(text: &[u8]) -> String {
 }
 
 fn parse_head(head: &str) -> io::Result<(u16, Vec<(String, String)>)> {
-    let bad = || io::Error::other(format!("not the head of an answer: {head}"));
+    let bad = || io::Error::other(format!("malformed response head: {head}"));
     let mut lines = head.lines();
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).ok_or_else(bad)?;
     let status = status.parse().map_err(|_| bad())?;

@@ -115,7 +115,7 @@ impl Load {
     pub(crate) fn stop(self) -> Outcome {
         self.is_over.store(true, Ordering::SeqCst);
         let clients = self.clients.into_iter();
-        let clients: Vec<_> = clients.map(|it| it.join().expect("every answer is one")).collect();
+        let clients: Vec<_> = clients.map(|it| it.join().expect("no client panics")).collect();
         let times = || clients.iter().flat_map(|it| &it.decided);
         let began = times().map(|it| it.asked).min().unwrap_or_default();
         let ended = times().map(|it| it.answered).max().unwrap_or_default();
@@ -132,16 +132,17 @@ struct Client {
 impl Client {
     /// Sends checks until the load stops or the connection breaks.
     fn connect_and_ask(&mut self, is_over: &AtomicBool, between: Duration) {
+        // The node may be down. The caller retries.
         let Ok(mut stream) = UnixStream::connect(&self.path) else { return };
-        stream.set_read_timeout(Some(PATIENCE)).expect("a time");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a time");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
         while !is_over.load(Ordering::SeqCst) {
             let asked = self.clock.elapsed();
             let frame = frame_of(1, &[check(HOT, KEY)]);
             let answer = stream.write_all(&frame).and_then(|()| read_frame(&mut stream));
             let Ok(bytes) = answer else {
                 // A broken connection is expected, but a timeout means that the node hangs.
-                assert!(self.clock.elapsed() < asked + PATIENCE, "a question was not answered");
+                assert!(self.clock.elapsed() < asked + PATIENCE, "a check was not answered");
                 self.answers.broken += 1;
                 return;
             };
@@ -182,7 +183,7 @@ impl Outcome {
     /// acceptable.
     #[track_caller]
     pub(crate) fn assert_held(&self, excess_max: i64) {
-        process::say(&format!("{self} at most {excess_max} may be in excess"));
+        process::say(&format!("{self} the overshoot may be {excess_max} at most"));
         assert!(self.excess() <= excess_max, "{self}");
         assert!(self.used_percent() >= USED_PERCENT_MIN, "{self}");
     }
@@ -288,7 +289,7 @@ impl fmt::Display for Outcome {
         let (began, ended) = self.began_and_ended;
         write!(
             f,
-            "{} of {} passed in {:?}: excess {} of a burst of {RATE}, {} % of {} used;",
+            "{} of {} passed in {:?}: overshoot {} of a burst of {RATE}, {} % of {} used;",
             self.allowed(),
             self.decided().count(),
             ended - began,

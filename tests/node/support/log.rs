@@ -71,6 +71,6 @@ impl Log {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Lines> {
-        self.lines.lock().expect("nobody panics with the lock")
+        self.lines.lock().expect("the lock is not poisoned")
     }
 }

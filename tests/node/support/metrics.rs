@@ -40,7 +40,7 @@ impl Metrics {
             .filter(|(series, _)| series.split('{').next() == Some(name))
             .filter(|(series, _)| labels.iter().all(|label| series.contains(label.as_str())))
             .map(|(series, value)| {
-                value.parse().unwrap_or_else(|_| panic!("`{series}` is no whole number: `{value}`"))
+                value.parse().unwrap_or_else(|_| panic!("`{series}` is not an integer: `{value}`"))
             })
             .collect();
         assert!(!matching.is_empty(), "no `{name}` with {labels:?} in {:#?}", self.names());

@@ -42,8 +42,8 @@ impl Place {
     /// Creates a fixture from the full text of a configuration file.
     #[track_caller]
     pub(crate) fn with_text(text: &str) -> Arc<Self> {
-        let folder = tempfile::tempdir().expect("a folder for temporary files");
-        fs::write(folder.path().join(CONFIG_FILE), text).expect("a file in our own folder");
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        fs::write(folder.path().join(CONFIG_FILE), text).expect("the file is written");
         let (folder, socket_file) = (Arc::new(folder), SOCKET_FILE.to_owned());
         Arc::new(Self { folder, node: NODE_NAME.to_owned(), socket_file })
     }
@@ -140,7 +140,7 @@ impl Node {
     #[track_caller]
     pub(crate) fn await_ready(mut self) -> Self {
         let is_ready = self.log.wait_for(READY, PATIENCE);
-        assert!(is_ready, "the node does not get ready:\n{}", self.log.text());
+        assert!(is_ready, "the node did not become ready:\n{}", self.log.text());
         let status = self.status();
         self.udp = address_of(&status, "udp");
         self.http = address_of(&status, "http");
@@ -252,11 +252,11 @@ impl Node {
     #[track_caller]
     pub(crate) fn wait(&mut self, at_most: Duration) -> ExitStatus {
         let mut status = None;
-        wait_until("the end of the node", at_most, || {
+        wait_until("the node to exit", at_most, || {
             status = self.child.try_wait().expect("a child can be waited for");
             status.is_some()
         });
-        status.expect("it was awaited")
+        status.expect("the wait succeeded")
     }
 
     /// Sends SIGTERM, and asserts a clean exit.
@@ -293,7 +293,7 @@ fn show(text: &str) {
 
 /// The first IP socket address of a listener.
 fn address_of(status: &Value, door: &str) -> SocketAddr {
-    let doors = status["doors"].as_array().expect("a list of doors");
+    let doors = status["doors"].as_array().expect("a list of listeners");
     doors
         .iter()
         .filter(|it| it["door"] == door)

@@ -49,7 +49,7 @@ pub(crate) fn finish(mut command: Command) -> Ended {
     let stdout = read_whole(child.stdout.take().expect("it is piped"));
     let stderr = read_whole(child.stderr.take().expect("it is piped"));
     let mut status = None;
-    wait_until(&format!("the end of {command:?}"), PATIENCE, || {
+    wait_until(&format!("{command:?} to exit"), PATIENCE, || {
         status = child.try_wait().expect("a child can be waited for");
         status.is_some()
     });
@@ -127,7 +127,7 @@ fn read_proc(id: u32, file: &str) -> String {
 }
 
 /// Prints a measurement. It is visible with `--nocapture`, or if the test fails.
-#[expect(clippy::print_stdout, reason = "the test harness shows it where it was asked for")]
+#[expect(clippy::print_stdout, reason = "the test harness captures it")]
 pub(crate) fn say(what: &str) {
     println!("{what}");
 }
@@ -136,11 +136,11 @@ pub(crate) fn say(what: &str) {
 /// harness hides the output of passing tests. In CI a skip would go unnoticed, so it panics there.
 #[track_caller]
 pub(crate) fn leave_out(what: &str) {
-    assert!(!is_in_ci(), "left out, which in CI nothing may be: {what}");
+    assert!(!is_in_ci(), "tests must not be skipped in CI: {what}");
     let _ = writeln!(std::io::stderr(), "\n*** LEFT OUT *** {what}\n");
 }
 
-#[expect(clippy::disallowed_methods, reason = "the one place of the tests that reads a variable")]
+#[expect(clippy::disallowed_methods, reason = "the tests read `CI` only here")]
 fn is_in_ci() -> bool {
     std::env::var_os("CI").is_some_and(|value| !value.is_empty())
 }

@@ -28,7 +28,7 @@ impl Value {
     pub(crate) fn array(&self) -> &[Self] {
         match self {
             Self::Array(array) => array,
-            other => panic!("no array: {other:?}"),
+            other => panic!("not an array: {other:?}"),
         }
     }
 
@@ -36,7 +36,7 @@ impl Value {
     pub(crate) fn integer(&self) -> i64 {
         match self {
             Self::Integer(number) => *number,
-            other => panic!("no number: {other:?}"),
+            other => panic!("not an integer: {other:?}"),
         }
     }
 
@@ -44,7 +44,7 @@ impl Value {
     pub(crate) fn bulk(self) -> Vec<u8> {
         match self {
             Self::Bulk(bytes) => bytes,
-            other => panic!("no bytes: {other:?}"),
+            other => panic!("not a bulk string: {other:?}"),
         }
     }
 
@@ -52,7 +52,7 @@ impl Value {
     pub(crate) fn error(self) -> String {
         match self {
             Self::Error(text) => text,
-            other => panic!("no error: {other:?}"),
+            other => panic!("not an error: {other:?}"),
         }
     }
 
@@ -66,7 +66,7 @@ impl Value {
                 let pairs = flat.chunks(2).map(|pair| (name(pair[0].clone()), pair[1].clone()));
                 pairs.collect()
             }
-            other => panic!("no map: {other:?}"),
+            other => panic!("not a map: {other:?}"),
         }
     }
 }
@@ -77,15 +77,15 @@ trait Transport: Read + Write + fmt::Debug + Send {
 
 impl Transport for TcpStream {
     fn give_up_after(&self, time: Duration) {
-        self.set_read_timeout(Some(time)).expect("a time");
-        self.set_write_timeout(Some(time)).expect("a time");
+        self.set_read_timeout(Some(time)).expect("a timeout");
+        self.set_write_timeout(Some(time)).expect("a timeout");
     }
 }
 
 impl Transport for UnixStream {
     fn give_up_after(&self, time: Duration) {
-        self.set_read_timeout(Some(time)).expect("a time");
-        self.set_write_timeout(Some(time)).expect("a time");
+        self.set_read_timeout(Some(time)).expect("a timeout");
+        self.set_write_timeout(Some(time)).expect("a timeout");
     }
 }
 
@@ -99,8 +99,8 @@ pub(crate) struct RespClient {
 #[track_caller]
 pub(crate) fn redis_address(node: &Node) -> SocketAddr {
     let status = node.status();
-    let doors = status["doors"].as_array().expect("doors");
-    let door = doors.iter().find(|door| door["door"] == "redis").expect("the door");
+    let doors = status["doors"].as_array().expect("listeners");
+    let door = doors.iter().find(|door| door["door"] == "redis").expect("the listener");
     let addresses = door["addresses"].as_array().expect("addresses");
     let tcp = addresses.iter().filter_map(|it| it.as_str()?.parse().ok()).next();
     tcp.unwrap_or_else(|| panic!("no address over TCP in {addresses:?}"))
@@ -187,7 +187,7 @@ impl RespClient {
     pub(crate) fn receive(&mut self) -> Value {
         let mut line = Vec::new();
         self.reader.read_until(b'\n', &mut line).expect("a reply");
-        let line = line.strip_suffix(b"\r\n").unwrap_or_else(|| panic!("no line: {line:?}"));
+        let line = line.strip_suffix(b"\r\n").unwrap_or_else(|| panic!("missing CRLF: {line:?}"));
         let (kind, text) = line.split_first().expect("a kind");
         let text = String::from_utf8(text.to_vec()).expect("text");
         let number = || text.parse::<i64>().expect("a number");
@@ -212,7 +212,7 @@ impl RespClient {
                 let count = usize::try_from(number()).expect("a length");
                 Value::Map((0..count).map(|_| (self.receive(), self.receive())).collect())
             }
-            other => panic!("no kind of reply: {}", other.escape_ascii()),
+            other => panic!("unknown reply type: {}", other.escape_ascii()),
         }
     }
 }

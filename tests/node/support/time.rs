@@ -14,7 +14,7 @@ const POLL: Duration = Duration::from_millis(5);
 pub(crate) struct Stopwatch(Instant);
 
 impl Stopwatch {
-    #[expect(clippy::disallowed_methods, reason = "the one place of the tests that reads a clock")]
+    #[expect(clippy::disallowed_methods, reason = "the tests read clocks only in this module")]
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
@@ -29,7 +29,7 @@ impl Stopwatch {
 }
 
 /// Sleeps. Use it only where the test needs time to pass, and [`wait_until`] otherwise.
-#[expect(clippy::disallowed_methods, reason = "the one place of the tests that sleeps")]
+#[expect(clippy::disallowed_methods, reason = "the tests sleep only here")]
 pub(crate) fn pause(duration: Duration) {
     std::thread::sleep(duration);
 }
@@ -39,13 +39,13 @@ pub(crate) fn pause(duration: Duration) {
 pub(crate) fn wait_until(what: &str, at_most: Duration, mut is_true: impl FnMut() -> bool) {
     let stopwatch = Stopwatch::start();
     while !is_true() {
-        assert!(stopwatch.elapsed() < at_most, "after {at_most:?} there is still not: {what}");
+        assert!(stopwatch.elapsed() < at_most, "timed out after {at_most:?} waiting for: {what}");
         pause(POLL);
     }
 }
 
 /// The wall clock, as Unix time in milliseconds.
-#[expect(clippy::disallowed_methods, reason = "the one place of the tests that reads a clock")]
+#[expect(clippy::disallowed_methods, reason = "the tests read clocks only in this module")]
 pub(crate) fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
     u64::try_from(since.as_millis()).expect("it is before the year 500 million")
