@@ -9,11 +9,12 @@ use limiter::{
     DEFAULT_UNIT, Limit, Limiter, Op, Plan, Reason, Request, StoreConfig, Unmatched, Verdict, Wait,
     WhenFull,
 };
+use rng::Rng;
 use server::clock::{boot_ns, unix_ns};
 
 use crate::support::algorithm::Algorithm;
 use crate::support::http::percent_encoded;
-use crate::support::{Caller, Config, HttpConnection, Node, Noise, Surface, check, pause};
+use crate::support::{Caller, Config, HttpConnection, Node, Surface, check, pause};
 
 const NS_PER_MS: u64 = 1_000_000;
 /// The units per [`PERIOD`]. The period is so long that nothing refills during a test, and a window
@@ -180,8 +181,8 @@ fn decide<'l>(limiter: &'l Limiter, now_ns: u64, request: &Request<'_>) -> Verdi
 }
 
 /// Draws an operation, usually a check, and a cost, which may be 0 or exceed the limit.
-fn question(noise: &mut Noise) -> (Op, u64) {
-    let op = match noise.below(20) {
+fn question(rng: &mut Rng) -> (Op, u64) {
+    let op = match rng.index(20) {
         0..=13 => Op::Check,
         14..=16 => Op::Peek,
         17 => Op::Debit,
@@ -189,9 +190,9 @@ fn question(noise: &mut Noise) -> (Op, u64) {
     };
     let most = [1, 1, 2, 3, 5, 8, LIMIT, LIMIT + 1, u64::MAX];
     let cost = match op {
-        Op::Check | Op::Peek if noise.below(10) == 0 => 0,
-        Op::Check | Op::Peek => most[noise.below(most.len())],
-        _ => 1 + noise.next() % 4,
+        Op::Check | Op::Peek if rng.index(10) == 0 => 0,
+        Op::Check | Op::Peek => most[rng.index(most.len())],
+        _ => 1 + rng.below(4),
     };
     (op, cost)
 }
@@ -243,16 +244,16 @@ fn a_random_sequence_has_the_same_answers_at_every_door() {
         let clocks = (boot_ns(), unix_ns());
         // The second limiter sees only the requests that should change state.
         let (same, spared) = (twin(clocks), twin(clocks));
-        let mut noise = Noise::seeded(seed);
+        let mut rng = Rng::new(seed);
         let mut slack_ms = ROUNDING_MS;
         let (mut passed, mut denied) = (0, 0);
         for number in 0..QUESTIONS {
-            let algorithm = Algorithm::ALL[noise.below(Algorithm::ALL.len())];
-            let key = KEYS[noise.below(KEYS.len())];
-            let (op, cost) = question(&mut noise);
+            let algorithm = Algorithm::ALL[rng.index(Algorithm::ALL.len())];
+            let key = KEYS[rng.index(KEYS.len())];
+            let (op, cost) = question(&mut rng);
             let mut request = check(algorithm.name(), key).with_op(op);
             request.costs.push((DEFAULT_UNIT.as_bytes(), cost));
-            let start = noise.below(doors.len());
+            let start = rng.index(doors.len());
             let count = doors.len();
             let door = (0..count).map(|it| (start + it) % count).find(|it| doors[*it].takes(op));
             let door = &mut doors[door.expect("most APIs support every operation")];

@@ -2,13 +2,14 @@
 
 use std::net::UdpSocket;
 
+use rng::Rng;
 use server::certificate::Authority;
 
 use crate::support::fleet::{
     HUNDRED_PER_HOUR, await_left, await_reach, await_reached, drain, left, spend,
 };
 use crate::support::time::{PATIENCE, unix_ms};
-use crate::support::{Fleet, Node, Noise, Refusal, Surface, check, run, wait_until};
+use crate::support::{Fleet, Node, Refusal, Surface, check, run, wait_until};
 
 /// A running pair `a` and `b`, with the configuration for a third node `x` that tries to join.
 struct Intruded {
@@ -276,11 +277,11 @@ fn a_node_whose_files_do_not_fit_does_not_start() {
 fn garbage_at_the_peer_port_is_harmless() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let nodes = fleet.start();
-    let mut noise = Noise::seeded(7);
+    let mut rng = Rng::new(7);
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     for round in 0..2_000 {
-        let length = noise.below(1_400);
-        let mut bytes = noise.bytes(length);
+        let length = rng.index(1_400);
+        let mut bytes = rng.bytes(length);
         // Half of them look like a QUIC long header.
         if let Some(first) = bytes.first_mut().filter(|_| round % 2 == 0) {
             *first |= 0xc0;

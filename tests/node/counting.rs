@@ -6,12 +6,12 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Barrier, Mutex};
 use std::time::Duration;
 
+use rng::Rng;
+
 use crate::support::caller::json_of;
 use crate::support::http::request_bytes;
 use crate::support::process::open_files;
-use crate::support::{
-    Config, Node, Noise, Refusal, Stopwatch, Surface, check, frame_of, wait_until,
-};
+use crate::support::{Config, Node, Refusal, Stopwatch, Surface, check, frame_of, wait_until};
 
 /// CC-01: deciding and charging are atomic across all listeners.
 #[test]
@@ -111,14 +111,14 @@ fn a_denial_by_one_limit_charges_no_other() {
 #[test]
 fn failed_requests_leave_nothing_held() {
     let node = Node::start(&Config::of_rate("100/h"));
-    let mut noise = Noise::seeded(7);
+    let mut rng = Rng::new(7);
     node.caller(Surface::Stream).decide(&check("GET /", "first"));
     let files_before = open_files(node.id());
     let frame = frame_of(1, &[check("GET /", "cut")]);
     let mut spoiled = frame.clone();
     spoiled[20..22].copy_from_slice(&u16::MAX.to_le_bytes());
     for round in 0..1_000 {
-        let cut = 1 + noise.below(frame.len() - 1);
+        let cut = 1 + rng.index(frame.len() - 1);
         match round % 6 {
             0 => {
                 let mut stream = UnixStream::connect(node.stream_path()).expect("it listens");

@@ -3,10 +3,11 @@
 use std::net::{Ipv4Addr, UdpSocket};
 
 use limiter::Op;
+use rng::Rng;
 
 use crate::support::config::PLENTY;
 use crate::support::process::leave_out;
-use crate::support::{Caller, Config, Metrics, Node, Noise, Surface, check, frame_of};
+use crate::support::{Caller, Config, Metrics, Node, Surface, check, frame_of};
 
 /// The datagrams sent before waiting for the node. They all fit in its receive buffer.
 const BURST: usize = 64;
@@ -147,7 +148,7 @@ fn the_longest_datagrams_are_read_whole() {
     padded[4..8].copy_from_slice(&length.to_le_bytes());
     sender.send(&padded);
     sender.send(&vec![b'R'; wire::FRAME_BYTES_MAX]);
-    sender.send(&Noise::seeded(1).bytes(wire::FRAME_BYTES_MAX));
+    sender.send(&Rng::new(1).bytes(wire::FRAME_BYTES_MAX));
     let metrics = sender.finish();
     assert_eq!(metrics.errors("udp", "malformed"), 2);
     let long = node.caller(Surface::Udp).decide(&check("GET /", "long"));
@@ -159,11 +160,11 @@ fn the_longest_datagrams_are_read_whole() {
 fn random_datagrams_do_no_harm() {
     const DATAGRAMS: usize = 100_000;
     let node = Node::start(&Config::with_plenty());
-    let mut noise = Noise::seeded(2);
+    let mut rng = Rng::new(2);
     let mut sender = Sender::new(&node);
     for number in 0..DATAGRAMS {
-        let length = noise.below(200);
-        let mut datagram = noise.bytes(length);
+        let length = rng.index(200);
+        let mut datagram = rng.bytes(length);
         if number % 2 == 0 && length >= 24 {
             let length = u32::try_from(length).expect("small");
             datagram[..4].copy_from_slice(b"RL\x01\x01");

@@ -5,13 +5,15 @@ use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use rng::Rng;
+
 use crate::support::caller::{json_of, read_frame};
 use crate::support::config::PLENTY;
 use crate::support::http::request_bytes;
 use crate::support::process::open_files;
 use crate::support::time::PATIENCE;
 use crate::support::{
-    Config, HttpConnection, Node, Noise, Response, Stopwatch, Surface, check, frame_of, wait_until,
+    Config, HttpConnection, Node, Response, Stopwatch, Surface, check, frame_of, wait_until,
 };
 
 /// Encodes `count` frames that each check `key`, with ids from 0.
@@ -80,8 +82,8 @@ fn frames_cut_anywhere_are_answered() {
     for seed in 0..5 {
         let key = format!("seed {seed}");
         let bytes = frames(1_000, &key);
-        let mut noise = Noise::seeded(seed);
-        let mut cuts: Vec<_> = (0..500).map(|_| noise.below(bytes.len())).collect();
+        let mut rng = Rng::new(seed);
+        let mut cuts: Vec<_> = (0..500).map(|_| rng.index(bytes.len())).collect();
         cuts.sort_unstable();
         assert_counts_down(&answers_to(&node, &bytes, &cuts, 1_000));
     }
@@ -149,13 +151,13 @@ fn http_requests_cut_anywhere_are_answered_in_order() {
         let body = json_of(&check("GET /", key)).to_string();
         request_bytes("POST", "/v1/check", &[], body.as_bytes())
     };
-    let mut noise = Noise::seeded(5);
+    let mut rng = Rng::new(5);
     for (key, count) in [("joined", 300), ("bytewise", 20), ("random", 300)] {
         let bytes = request(key).repeat(count);
         let mut cuts: Vec<_> = match key {
             "joined" => Vec::new(),
             "bytewise" => (1..bytes.len()).collect(),
-            _ => (0..200).map(|_| noise.below(bytes.len())).collect(),
+            _ => (0..200).map(|_| rng.index(bytes.len())).collect(),
         };
         cuts.sort_unstable();
         let responses = responses_to(&node, &bytes, &cuts, count);

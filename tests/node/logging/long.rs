@@ -9,13 +9,14 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use rng::Rng;
 use rustix::process::Signal;
 
 use super::{Pipe, await_ready, spawn, udp_address};
 use crate::support::fleet::await_reached;
 use crate::support::http::request_bytes;
 use crate::support::{
-    Fleet, HttpConnection, Node, Noise, Place, Stopwatch, check, frame_of, pause, process,
+    Fleet, HttpConnection, Node, Place, Stopwatch, check, frame_of, pause, process,
 };
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -215,7 +216,7 @@ fn duration() -> Duration {
 /// Injects a seeded sequence of faults into a cluster.
 struct Trouble {
     fleet: Fleet,
-    noise: Noise,
+    rng: Rng,
     members: Vec<Member>,
     happened: [usize; 4],
 }
@@ -224,25 +225,25 @@ impl Trouble {
     /// Starts all nodes at once.
     #[track_caller]
     fn start() -> Self {
-        let (fleet, mut noise) = (Fleet::new(&NODES, &limits(0)), Noise::seeded(SEED));
+        let (fleet, mut rng) = (Fleet::new(&NODES, &limits(0)), Rng::new(SEED));
         let members = NODES.map(|name| {
             let target = Arc::new(Target {
                 place: fleet.place(name),
                 udp: Mutex::new(([127, 0, 0, 1], 0).into()),
                 disturbances: AtomicU64::new(1),
             });
-            Member::spawn(&fleet, target, any_log(&mut noise))
+            Member::spawn(&fleet, target, any_log(&mut rng))
         });
         let members = members.map(Member::await_ready).into();
-        Self { fleet, noise, members, happened: [0; 4] }
+        Self { fleet, rng, members, happened: [0; 4] }
     }
 
     /// Crashes, restarts, pauses or reloads one node. During a pause, another node crashes.
     #[track_caller]
     fn happen(&mut self) {
-        let what = self.noise.below(self.happened.len());
+        let what = self.rng.index(self.happened.len());
         self.happened[what] += 1;
-        let member = self.members.remove(self.noise.below(self.members.len()));
+        let member = self.members.remove(self.rng.index(self.members.len()));
         let member = match what {
             0 => self.replace(member, Signal::KILL, None),
             1 => self.replace(member, Signal::TERM, Some(0)),
@@ -265,12 +266,12 @@ impl Trouble {
     #[track_caller]
     fn replace(&mut self, member: Member, signal: Signal, code: Option<i32>) -> Member {
         let target = member.end(signal, code);
-        Member::spawn(&self.fleet, target, any_log(&mut self.noise)).await_ready()
+        Member::spawn(&self.fleet, target, any_log(&mut self.rng)).await_ready()
     }
 }
 
-fn any_log(noise: &mut Noise) -> Log {
-    LOGS[noise.below(LOGS.len())]
+fn any_log(rng: &mut Rng) -> Log {
+    LOGS[rng.index(LOGS.len())]
 }
 
 /// No node exits on its own, and every node answers and stops in time.
