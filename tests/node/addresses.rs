@@ -1,6 +1,6 @@
 //! Normalisation of the `ip` attribute, for buckets and for the allow and ban lists.
 
-use crate::support::{Config, Node, Place, Surface, check, run};
+use crate::support::{Config, Fixture, Listener, Node, check, run};
 
 const BY_ADDRESS: &str = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"1/h\"\n";
 
@@ -22,15 +22,18 @@ const SPELLINGS: [&[&str]; 7] = [
 
 #[test]
 fn an_address_is_one_bucket_however_it_is_written() {
-    for surface in Surface::ALL {
+    for listener in Listener::ALL {
         let node = Node::start(&Config::new(BY_ADDRESS));
         let allowed = |ip: &&str| {
             let request = check("", "k").with_attribute(b"ip", ip.as_bytes());
-            node.caller(surface).decide(&request).allowed
+            node.client(listener).decide(&request).allowed
         };
         for spellings in SPELLINGS {
-            let told: Vec<bool> = spellings.iter().map(allowed).collect();
-            assert!(told[0] && !told[1..].contains(&true), "{surface:?}, {spellings:?}: {told:?}");
+            let actual: Vec<bool> = spellings.iter().map(allowed).collect();
+            assert!(
+                actual[0] && !actual[1..].contains(&true),
+                "{listener:?}, {spellings:?}: {actual:?}"
+            );
         }
     }
 }
@@ -47,13 +50,13 @@ fn a_gateway_may_forward_an_address_with_its_port() {
 }
 
 #[test]
-fn lists_and_bans_know_an_address_however_it_is_written() {
+fn lists_and_bans_match_every_spelling_of_an_address() {
     let lists = "[allow]\nips = \"10.0.0.0/8\"\n[ban]\nips = \"2001:db8::/32\"\n";
-    let place = Place::new(&Config::new(&format!("{lists}{BY_ADDRESS}")));
-    let node = place.start();
+    let fixture = Fixture::new(&Config::new(&format!("{lists}{BY_ADDRESS}")));
+    let node = fixture.start();
     let reason = |ip: &str| {
         let request = check("", "k").with_attribute(b"ip", ip.as_bytes());
-        node.caller(Surface::Stream).decide(&request).reason
+        node.client(Listener::Stream).decide(&request).reason
     };
     assert_eq!(["10.0.0.7:1", "10.0.0.7:2", "[::ffff:10.0.0.7]:3"].map(reason), ["ok"; 3]);
     assert_eq!(reason("[2001:db8::1]:443"), "banned");

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::fleet::{ask_at_once, await_cluster, drain, spend};
+use crate::support::fleet::{await_cluster, drain, spend, spend_batch};
 use crate::support::time::PATIENCE;
-use crate::support::{Config, Ended, Fleet, Node, Surface, check, pause, run_in, wait_until};
+use crate::support::{Config, Ended, Fleet, Listener, Node, check, pause, run_in, wait_until};
 
 /// A hundred an hour for each key, every key recorded.
 const RECORDED: &str = "[audit]\nsample = \"1/1\"\n\n\
@@ -32,14 +32,14 @@ fn report(fleet: &Fleet, code: i32) -> Value {
 fn load(nodes: &[Node], keys: &[&str]) -> Vec<u64> {
     let passed = |key: &&str| {
         let counts: Vec<_> = std::thread::scope(|scope| {
-            let asking = nodes.iter().map(|node| {
+            let threads = nodes.iter().map(|node| {
                 scope.spawn(|| {
-                    let mut caller = node.caller(Surface::Stream);
-                    (0..50).map(|_| ask_at_once(&mut caller, key, 1) as u64).sum::<u64>()
+                    let mut client = node.client(Listener::Stream);
+                    (0..50).map(|_| spend_batch(&mut client, key, 1) as u64).sum::<u64>()
                 })
             });
-            let asking: Vec<_> = asking.collect();
-            asking.into_iter().map(|it| it.join().expect("a caller")).collect()
+            let threads: Vec<_> = threads.collect();
+            threads.into_iter().map(|it| it.join().expect("a caller")).collect()
         });
         counts.iter().sum()
     };
@@ -48,7 +48,7 @@ fn load(nodes: &[Node], keys: &[&str]) -> Vec<u64> {
 
 /// The recorded usage is exact, and the worst window of each key contains all of it.
 #[test]
-fn a_fleet_that_stopped_has_recorded_what_its_callers_saw() {
+fn the_audit_matches_the_decisions_that_clients_received() {
     let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
     let nodes = fleet.start();
     pause(SETTLED);
@@ -85,8 +85,8 @@ fn a_fleet_that_stopped_has_recorded_what_its_callers_saw() {
     }
     // All processes on one machine share a clock.
     assert_eq!(cluster["clock_error_us"], 0);
-    let words = audit(&fleet, &[]).stdout;
-    assert!(words.ends_with("no limit is above its ceiling\n"), "{words}");
+    let text = audit(&fleet, &[]).stdout;
+    assert!(text.ends_with("no limit is above its ceiling\n"), "{text}");
     let shown = audit(&fleet, &["--limit", "other"]);
     assert_eq!(shown.code, Some(2), "{shown:?}");
     assert!(shown.stderr.contains("`per-key`"), "{shown:?}");
@@ -94,7 +94,7 @@ fn a_fleet_that_stopped_has_recorded_what_its_callers_saw() {
 
 /// The report also flags the unclean shutdown.
 #[test]
-fn a_killed_node_loses_what_it_had_not_written_and_the_report_says_so() {
+fn a_killed_node_loses_only_unwritten_records() {
     let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
     let mut nodes = fleet.start();
     let c = nodes.pop().expect("c");
@@ -119,14 +119,14 @@ fn a_killed_node_loses_what_it_had_not_written_and_the_report_says_so() {
     assert_eq!(cluster["limits"][0]["admitted"], recorded + 10);
     assert!(cluster["split_ms"].as_u64().expect("a number") > 0);
     assert_eq!(report["damaged"], Value::Array(vec![]));
-    let words = audit(&fleet, &[]).stdout;
-    assert!(words.contains("did not shut down cleanly"), "{words}");
+    let text = audit(&fleet, &[]).stdout;
+    assert!(text.contains("did not shut down cleanly"), "{text}");
 }
 
 /// A restarted node has one file per incarnation. If the first file is missing, the node's name
 /// still appears in the audit, so only its peers' records can reveal the gap.
 #[test]
-fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another() {
+fn a_missing_incarnation_is_reported() {
     let fleet = Fleet::new(&["a", "b", "c"], RECORDED);
     let mut nodes = fleet.start();
     pause(SETTLED);
@@ -159,23 +159,23 @@ fn a_start_whose_record_was_not_brought_is_missing_though_the_node_has_another()
     let missing = cluster["unrecorded"].as_array().expect("a list");
     let [b] = missing.as_slice() else { panic!("expected one incarnation: {missing:?}") };
     assert_eq!(b["node"], "b");
-    let life = b["life"].as_str().expect("an incarnation");
-    assert!(first[0].to_string_lossy().contains(life), "{life} {first:?}");
+    let incarnation = b["life"].as_str().expect("an incarnation");
+    assert!(first[0].to_string_lossy().contains(incarnation), "{incarnation} {first:?}");
     assert!(b["from_unix_ms"].as_i64() < b["until_unix_ms"].as_i64(), "{b}");
-    let words = audit(&fleet, &[]).stdout;
-    let end = format!("in these records; MISSING: the records of b, incarnation {life}\n");
-    assert!(words.ends_with(&end), "{words}");
+    let text = audit(&fleet, &[]).stdout;
+    let end = format!("in these records; MISSING: the records of b, incarnation {incarnation}\n");
+    assert!(text.ends_with(&end), "{text}");
 }
 
 /// Only the owner can read the files, and they contain no keys. A truncated file is read up to the
 /// damage.
 #[test]
-fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
+fn files_are_private_and_truncation_is_tolerated() {
     let fleet = Fleet::new(&["a"], RECORDED);
     let nodes = fleet.start();
     let key = "a-key-that-must-stay-private";
     assert_eq!(spend(&nodes[0], key, 30), 30);
-    let answer = nodes[0].caller(Surface::Http).decide(&check("GET /", key));
+    let answer = nodes[0].client(Listener::Http).decide(&check("GET /", key));
     assert!(answer.allowed);
     nodes.into_iter().for_each(Node::stop);
     let folder = fleet.folder().join("audit");
@@ -203,23 +203,23 @@ fn files_are_private_and_a_cut_one_is_read_up_to_where_it_is_cut() {
 /// The audit judges only buckets. It lists the usage of other limits, and excludes them from its
 /// verdict.
 #[test]
-fn a_limit_that_is_not_judged_is_said_to_be_so() {
+fn an_unjudged_limit_is_flagged() {
     let node = Node::start(&Config::new(
         "[audit]\nsample = \"1/1\"\n\n[[limit]]\nname = \"login\"\nalgorithm = \"sliding-log\"\n\
          limit = \"5 per 15m\"\n",
     ));
-    let place = Arc::clone(node.place());
-    let mut caller = node.caller(Surface::Stream);
-    let passed = (0..7).filter(|_| caller.decide(&check("", "alice")).allowed).count();
+    let fixture = Arc::clone(node.fixture());
+    let mut client = node.client(Listener::Stream);
+    let passed = (0..7).filter(|_| client.decide(&check("", "alice")).allowed).count();
     assert_eq!(passed, 5);
     node.stop();
-    let ended = run_in(place.folder(), &["audit", "audit"]);
+    let ended = run_in(fixture.folder(), &["audit", "audit"]);
     assert_eq!(ended.code, Some(0), "{ended:?}");
     let line = "limit login: sliding-log; 5 records, 5 units admitted; NOT JUDGED: ";
     assert!(ended.stdout.contains(line), "{}", ended.stdout);
     let last = "in these records; MISSING: a judgement of login (sliding-log)\n";
     assert!(ended.stdout.ends_with(last), "{}", ended.stdout);
-    let json = run_in(place.folder(), &["audit", "audit", "--json", "--limit", "login"]);
+    let json = run_in(fixture.folder(), &["audit", "audit", "--json", "--limit", "login"]);
     let json: Value = serde_json::from_str(&json.stdout).expect("a JSON object");
     assert_eq!(
         json["clusters"][0]["unjudged"],

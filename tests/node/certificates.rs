@@ -27,14 +27,14 @@ fn secret_of(folder: &Path, file: &str) -> String {
 }
 
 #[track_caller]
-fn made(folder: &Path, arguments: &[&str]) -> String {
+fn run_ok(folder: &Path, arguments: &[&str]) -> String {
     let Ended { code, stdout, stderr } = run_in(folder, arguments);
     assert_eq!((code, stderr.as_str()), (Some(0), ""));
     stdout
 }
 
 #[track_caller]
-fn refused(folder: &Path, arguments: &[&str]) -> String {
+fn run_refused(folder: &Path, arguments: &[&str]) -> String {
     let Ended { code, stdout, stderr } = run_in(folder, arguments);
     assert_eq!((code, stdout.as_str()), (Some(1), ""), "{stderr}");
     stderr
@@ -45,11 +45,11 @@ fn refused(folder: &Path, arguments: &[&str]) -> String {
 fn two_commands_make_the_files_of_a_cluster() {
     let folder = folder();
     let folder = folder.path();
-    let said = made(folder, &["cert", "init"]);
-    assert!(said.contains("ca.pem: the authority") && said.contains("ca.key: "), "{said}");
-    let said =
-        made(folder, &["cert", "issue", "--node", "a", "--node", "b.example", "--node", "c"]);
-    assert!(said.contains("b.example.pem, b.example.key: for the node `b.example`"), "{said}");
+    let output = run_ok(folder, &["cert", "init"]);
+    assert!(output.contains("ca.pem: the authority") && output.contains("ca.key: "), "{output}");
+    let output =
+        run_ok(folder, &["cert", "issue", "--node", "a", "--node", "b.example", "--node", "c"]);
+    assert!(output.contains("b.example.pem, b.example.key: for the node `b.example`"), "{output}");
 
     let secret = secret_of(folder, "ca.key");
     // Sixteen bytes in base64.
@@ -62,7 +62,7 @@ fn two_commands_make_the_files_of_a_cluster() {
     }
     assert_eq!(mode_of(folder, "ca.key"), 0o600);
     let another = self::folder();
-    made(another.path(), &["cert", "init"]);
+    run_ok(another.path(), &["cert", "init"]);
     assert_ne!(secret_of(another.path(), "ca.key"), secret, "two clusters have two secrets");
 }
 
@@ -72,46 +72,47 @@ fn a_fleet_may_share_a_certificate() {
     let folder = folder();
     let dir = folder.path().join("deep/certs");
     let dir = dir.to_str().expect("text");
-    made(folder.path(), &["cert", "init", "--dir", dir]);
+    run_ok(folder.path(), &["cert", "init", "--dir", dir]);
     assert_eq!(mode_of(folder.path(), "deep/certs"), 0o700);
-    let said = made(folder.path(), &["cert", "issue", "--node", "*", "--dir", dir, "--days", "30"]);
-    assert!(said.contains("fleet.key: for any node name, for 30 days"), "{said}");
+    let output =
+        run_ok(folder.path(), &["cert", "issue", "--node", "*", "--dir", dir, "--days", "30"]);
+    assert!(output.contains("fleet.key: for any node name, for 30 days"), "{output}");
     assert_eq!(mode_of(Path::new(dir), "fleet.key"), 0o600);
 }
 
 #[test]
-fn nothing_is_replaced_unasked() {
+fn existing_files_are_replaced_only_with_force() {
     let folder = folder();
     let folder = folder.path();
-    made(folder, &["cert", "init"]);
-    made(folder, &["cert", "issue", "--node", "a"]);
+    run_ok(folder, &["cert", "init"]);
+    run_ok(folder, &["cert", "issue", "--node", "a"]);
     let (authority, key) = (text_of(folder, "ca.key"), text_of(folder, "a.key"));
 
-    let said = refused(folder, &["cert", "init"]);
-    assert!(said.contains("`ca.pem` already exists; move it away, or give --force"), "{said}");
+    let output = run_refused(folder, &["cert", "init"]);
+    assert!(output.contains("`ca.pem` already exists; move it away, or give --force"), "{output}");
     // If one node's file exists, the command writes no files for the other nodes either.
-    let said = refused(folder, &["cert", "issue", "--node", "z", "--node", "a"]);
-    assert!(said.contains("`a.pem` already exists"), "{said}");
+    let output = run_refused(folder, &["cert", "issue", "--node", "z", "--node", "a"]);
+    assert!(output.contains("`a.pem` already exists"), "{output}");
     assert!(!folder.join("z.pem").exists() && !folder.join("z.key").exists());
     fs::remove_file(folder.join("a.pem")).expect("a writable file");
-    let said = refused(folder, &["cert", "issue", "--node", "a"]);
-    assert!(said.contains("`a.key` already exists"), "{said}");
+    let output = run_refused(folder, &["cert", "issue", "--node", "a"]);
+    assert!(output.contains("`a.key` already exists"), "{output}");
     assert_eq!((text_of(folder, "ca.key"), text_of(folder, "a.key")), (authority, key.clone()));
 
     fs::set_permissions(folder.join("a.key"), PermissionsExt::from_mode(0o644)).expect("chmod");
-    made(folder, &["cert", "issue", "--node", "a", "--force"]);
+    run_ok(folder, &["cert", "issue", "--node", "a", "--force"]);
     assert_ne!(text_of(folder, "a.key"), key);
     assert_eq!(mode_of(folder, "a.key"), 0o600);
     assert_eq!(fs::read_dir(folder).expect("a folder").count(), 4, "no temporary file remains");
 }
 
 #[test]
-fn faults_are_told_with_what_to_do() {
+fn errors_explain_what_to_do() {
     let folder = folder();
     let folder = folder.path();
-    let said = refused(folder, &["cert", "issue", "--node", "a"]);
-    assert!(said.contains("there is no `ca.pem`; make the authority with `rlnode cert init`"));
-    made(folder, &["cert", "init"]);
+    let output = run_refused(folder, &["cert", "issue", "--node", "a"]);
+    assert!(output.contains("there is no `ca.pem`; make the authority with `rlnode cert init`"));
+    run_ok(folder, &["cert", "init"]);
     let cases = [
         ("a/b", "`a/b` is not a valid node name"),
         ("", "`` is not a valid node name"),
@@ -120,15 +121,15 @@ fn faults_are_told_with_what_to_do() {
         ("fleet", "a node `fleet` would overwrite the files of `--node '*'`"),
     ];
     for (name, want) in cases {
-        let said = refused(folder, &["cert", "issue", "--node", name]);
-        assert!(said.contains(want), "{said}");
+        let output = run_refused(folder, &["cert", "issue", "--node", name]);
+        assert!(output.contains(want), "{output}");
     }
-    let said = refused(folder, &["cert", "issue", "--node", "a", "--node", "a"]);
-    assert!(said.contains("`--node a` is given twice"), "{said}");
+    let output = run_refused(folder, &["cert", "issue", "--node", "a", "--node", "a"]);
+    assert!(output.contains("`--node a` is given twice"), "{output}");
 
     fs::write(folder.join("ca.key"), "no key\n").expect("a writable file");
-    let said = refused(folder, &["cert", "issue", "--node", "a"]);
-    assert!(said.contains("`ca.key` cannot be used: it contains no private key"), "{said}");
+    let output = run_refused(folder, &["cert", "issue", "--node", "a"]);
+    assert!(output.contains("`ca.key` cannot be used: it contains no private key"), "{output}");
     assert!(!folder.join("a.pem").exists());
 
     for wrong in [

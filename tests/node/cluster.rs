@@ -7,10 +7,11 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, ask_at_once, await_cluster, await_left, await_reached, drain, left, spend,
+    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_left, drain, left, spend,
+    spend_batch,
 };
 use crate::support::time::PATIENCE;
-use crate::support::{Fleet, Node, Place, Stopwatch, Surface, check, pause, run, run_in};
+use crate::support::{Fixture, Fleet, Listener, Node, Stopwatch, check, pause, run, run_in};
 
 /// Follows the tutorial: creates certificates, and starts three nodes from the example file.
 #[test]
@@ -39,9 +40,9 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
         assert_eq!(ended.code, Some(0), "{ended:?}");
     }
     let starting = ["a", "b", "c"].map(|name| {
-        let place = Place::shared(&folder, name);
-        let command = place.command();
-        Node::spawn_unready(place, command)
+        let fixture = Fixture::shared(&folder, name);
+        let command = fixture.command();
+        Node::spawn_unready(fixture, command)
     });
     let [a, b, c] = starting.map(Node::await_ready);
 
@@ -52,7 +53,7 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
     }
     for node in [&b, &c] {
         await_left(node, "alice", 60);
-        let answer = node.caller(Surface::Http).decide(&check("GET /", "bob"));
+        let answer = node.client(Listener::Http).decide(&check("GET /", "bob"));
         assert_eq!(answer.freshness, "synced");
         let status = run(&["status", "--addr", &node.stream_path().display().to_string()]);
         assert!(status.stdout.contains("cluster laptop: reaches 3 of 3 members"), "{status:?}");
@@ -67,7 +68,7 @@ fn three_nodes_from_the_shipped_file_hold_one_limit() {
 
 /// One node starts with a tenth of the limit, as during a rolling configuration change.
 #[test]
-fn a_limit_that_is_raised_node_by_node_keeps_what_was_used() {
+fn a_rolling_limit_increase_keeps_usage() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let path = fleet.folder().join("cluster.toml");
     let whole = fs::read_to_string(&path).expect("the file");
@@ -92,7 +93,7 @@ fn a_limit_that_is_raised_node_by_node_keeps_what_was_used() {
 
 /// The snapshot includes the units that the node itself admitted before the crash.
 #[test]
-fn a_node_that_crashed_comes_back_with_the_counts() {
+fn a_crashed_node_recovers_usage_from_its_peers() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
     assert_eq!(spend(&nodes[0], "alice", 25) + spend(&nodes[2], "alice", 15), 40);
@@ -111,7 +112,7 @@ fn a_node_that_crashed_comes_back_with_the_counts() {
 
 /// After a pause of two seconds, the resync neither duplicates nor loses usage.
 #[test]
-fn a_node_that_stood_still_catches_up_within_a_second() {
+fn a_paused_node_catches_up_within_a_second() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let nodes = fleet.start();
     assert_eq!(spend(&nodes[2], "alice", 40), 40);
@@ -119,14 +120,14 @@ fn a_node_that_stood_still_catches_up_within_a_second() {
     nodes[2].suspend();
     let stopwatch = Stopwatch::start();
     await_cluster(&nodes[0], "has lost `c`", |cluster| cluster["reached"] == 2);
-    let split = nodes[0].caller(Surface::Http).decide(&check("GET /", "bob"));
+    let split = nodes[0].client(Listener::Http).decide(&check("GET /", "bob"));
     assert_eq!(split.freshness, "split");
     assert_eq!(spend(&nodes[0], "alice", 6) + spend(&nodes[1], "alice", 4), 10);
     pause(Duration::from_secs(2).saturating_sub(stopwatch.elapsed()));
     nodes[2].signal(rustix::process::Signal::CONT);
     for node in &nodes {
         await_left(node, "alice", 50);
-        await_reached(node, 3);
+        await_all_reachable(node, 3);
     }
     assert_eq!(drain(&[&nodes[1], &nodes[2], &nodes[0]], "alice"), 50);
 }
@@ -138,19 +139,19 @@ fn a_node_that_stops_leaves_at_once_and_loses_nothing() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
     let mut c = nodes.pop().expect("c");
-    let mut caller = c.caller(Surface::Stream);
+    let mut client = c.client(Listener::Stream);
     c.signal(rustix::process::Signal::TERM);
     let stopwatch = Stopwatch::start();
     // The node still answers while it shuts down.
-    let passed: usize = (0..40).map(|_| ask_at_once(&mut caller, "alice", 1)).sum();
+    let passed: usize = (0..40).map(|_| spend_batch(&mut client, "alice", 1)).sum();
     assert_eq!(passed, 40);
     let status = c.wait(PATIENCE);
     assert!(stopwatch.elapsed() < Duration::from_secs(5), "{:?}", stopwatch.elapsed());
     assert_eq!(status.code(), Some(0), "{}", c.log().text());
     for node in &nodes {
-        await_reached(node, 2);
+        await_all_reachable(node, 2);
         assert_eq!(left(node, "alice"), 60);
-        let answer = node.caller(Surface::Http).decide(&check("GET /", "bob"));
+        let answer = node.client(Listener::Http).decide(&check("GET /", "bob"));
         assert_eq!((answer.freshness.as_str(), answer.limit), ("synced", Some(100)));
     }
 }
@@ -163,10 +164,10 @@ fn a_rolling_restart_forgets_nothing() {
     assert_eq!(spend(&nodes[0], "alice", 4), 4);
     for _ in 0..3 {
         let node = nodes.remove(0);
-        let name = node.place().node().to_owned();
+        let name = node.fixture().node().to_owned();
         node.stop();
         let node = fleet.spawn(&name).await_ready();
-        await_reached(&node, 3);
+        await_all_reachable(&node, 3);
         nodes.push(node);
     }
     for node in &nodes {
@@ -179,14 +180,16 @@ fn a_rolling_restart_forgets_nothing() {
 /// until the peers acknowledge, and replies once it has decided the whole frame. The last units may
 /// be assigned to other members.
 #[test]
-fn a_burst_at_one_node_is_held_for_its_peers_and_passes() {
+fn a_burst_at_one_node_is_deferred_and_passes() {
     let limit = "[[limit]]\nname = \"per-key\"\nrate = \"20/h\"\n";
     let fleet = Fleet::new(&["a", "b", "c"], limit);
     let nodes = fleet.start();
-    for (key, surface) in [("s", Surface::Stream), ("q", Surface::Seqpacket), ("u", Surface::Udp)] {
-        let mut caller = nodes[0].caller(surface);
-        let passed = ask_at_once(&mut caller, key, 20);
-        assert!((16..=20).contains(&passed), "{surface:?}: {passed}");
+    for (key, listener) in
+        [("s", Listener::Stream), ("q", Listener::Seqpacket), ("u", Listener::Udp)]
+    {
+        let mut client = nodes[0].client(listener);
+        let passed = spend_batch(&mut client, key, 20);
+        assert!((16..=20).contains(&passed), "{listener:?}: {passed}");
         await_left(&nodes[1], key, 20 - passed as u64);
     }
     let mut http = nodes[0].connection();

@@ -6,10 +6,10 @@ use relay::LinkProfile;
 
 use crate::support::algorithm::Algorithm;
 use crate::support::fleet::{
-    await_apart, await_left, await_reached, await_whole, drain, left, spend,
+    await_all_reachable, await_connected, await_isolated, await_left, drain, left, spend,
 };
 use crate::support::time::unix_ms;
-use crate::support::{Fleet, Node, Surface, check, pause};
+use crate::support::{Fleet, Listener, Node, check, pause};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const CLUSTER: &str = "name = \"test\"";
@@ -44,14 +44,14 @@ fn await_left_by_each(nodes: &[Node], units: u64) {
 fn assert_left_by_each(nodes: &[Node], units: u64) {
     for node in nodes {
         let left = Algorithm::ALL.map(|it| (it, left(node, it.name())));
-        assert_eq!(left, Algorithm::ALL.map(|it| (it, units)), "`{}`", node.place().node());
+        assert_eq!(left, Algorithm::ALL.map(|it| (it, units)), "`{}`", node.fixture().node());
     }
 }
 
 /// PE-01: every node counts each call exactly once, even with a partition and with links that
 /// duplicate and reorder a fifth of all packets.
 #[test]
-fn what_was_spent_is_counted_once_on_every_node() {
+fn usage_is_counted_once_on_every_node() {
     let limits = Algorithm::key_of_each(100, LONG);
     let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, &limits, 31);
     let nodes = fleet.start();
@@ -60,7 +60,7 @@ fn what_was_spent_is_counted_once_on_every_node() {
     pause(QUIET);
     assert_left_by_each(&nodes, 70);
 
-    let rough = LinkProfile {
+    let faulty = LinkProfile {
         delay: Duration::from_millis(1),
         jitter: Duration::from_millis(1),
         loss_ppm: 0,
@@ -68,18 +68,18 @@ fn what_was_spent_is_counted_once_on_every_node() {
         reorder_ppm: 200_000,
     };
     let pairs = || (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
-    pairs().for_each(|(from, to)| relay.set_profile(from, to, rough));
+    pairs().for_each(|(from, to)| relay.set_profile(from, to, faulty));
     spend_by_each(&nodes[0], 5);
     relay.isolate(0);
-    await_apart(&nodes, 0);
+    await_isolated(&nodes, 0);
     spend_by_each(&nodes[0], 5);
     relay.rejoin(0);
-    await_whole(&nodes);
+    await_connected(&nodes);
     spend_by_each(&nodes[0], 5);
     await_left_by_each(&nodes, 55);
-    let met = pairs().map(|(from, to)| relay.counts(from, to));
-    let met = met.fold((0, 0), |sum, it| (sum.0 + it.duplicated, sum.1 + it.reordered));
-    assert!(met.0 > 0 && met.1 > 0, "the relay injected no faults: {met:?}");
+    let injected = pairs().map(|(from, to)| relay.counts(from, to));
+    let injected = injected.fold((0, 0), |sum, it| (sum.0 + it.duplicated, sum.1 + it.reordered));
+    assert!(injected.0 > 0 && injected.1 > 0, "the relay injected no faults: {injected:?}");
     pairs().for_each(|(from, to)| relay.set_profile(from, to, LinkProfile::default()));
     pause(QUIET);
     assert_left_by_each(&nodes, 55);
@@ -87,7 +87,7 @@ fn what_was_spent_is_counted_once_on_every_node() {
 
 /// PE-02: once one node has admitted the only unit, both deny, and the reported wait decreases.
 #[test]
-fn a_node_that_saw_nothing_denies_like_the_one_that_saw_it() {
+fn a_peer_denies_like_the_node_that_admitted() {
     let fleet = Fleet::new(&["a", "b"], &Algorithm::key_of_each(1, LONG));
     let nodes = fleet.start();
     for algorithm in Algorithm::ALL {
@@ -96,11 +96,11 @@ fn a_node_that_saw_nothing_denies_like_the_one_that_saw_it() {
         assert!(at == 0 || spend(&nodes[1], algorithm.name(), 1) == 1, "{algorithm:?}");
     }
     await_left_by_each(&nodes, 0);
-    let mut callers = [0, 1].map(|node| nodes[node].caller(Surface::Http));
+    let mut clients = [0, 1].map(|node| nodes[node].client(Listener::Http));
     for algorithm in Algorithm::ALL {
         let mut last_ms = u64::MAX;
         for call in 0..30 {
-            let answer = callers[call % 2].decide(&check("GET /", algorithm.name()));
+            let answer = clients[call % 2].decide(&check("GET /", algorithm.name()));
             assert!(!answer.allowed, "{algorithm:?}, call {call}: {answer:?}");
             let wait_ms = answer.retry_after_ms.expect("a finite retry time");
             // Each node times replicated usage by its own clock. A sliding window may need two
@@ -114,15 +114,16 @@ fn a_node_that_saw_nothing_denies_like_the_one_that_saw_it() {
 /// PE-07: if a partition outlasts a window, each group gets its quota of the whole next window, and
 /// the quotas sum to the limit.
 #[test]
-fn both_sides_of_a_cut_have_their_part_of_the_next_window() {
+fn a_partition_divides_the_next_window() {
     const WINDOW_MS: u64 = 4_000;
     let limit = "[[limit]]\nname = \"per-key\"\nalgorithm = \"fixed-window\"\n\
                  limit = \"90 per 4s\"\n";
     let (fleet, relay) = Fleet::behind_relay(&NAMES, CLUSTER, limit, 7);
     let nodes = fleet.start();
     relay.isolate(2);
-    await_apart(&nodes, 2);
-    let freshness = |node: &Node| node.caller(Surface::Http).decide(&check("GET /", "x")).freshness;
+    await_isolated(&nodes, 2);
+    let freshness =
+        |node: &Node| node.client(Listener::Http).decide(&check("GET /", "x")).freshness;
     assert_eq!([0, 1, 2].map(|node| freshness(&nodes[node])), ["split"; 3]);
     // Wait until just after the start of a fresh window.
     pause(Duration::from_millis(WINDOW_MS - unix_ms() % WINDOW_MS + 50));
@@ -135,7 +136,7 @@ fn both_sides_of_a_cut_have_their_part_of_the_next_window() {
         assert!(rest + apart <= 180, "{rest} and {apart}");
     }
     relay.rejoin(2);
-    await_whole(&nodes);
+    await_connected(&nodes);
     assert_eq!([0, 1, 2].map(|node| freshness(&nodes[node])), ["synced"; 3]);
 }
 
@@ -147,7 +148,7 @@ fn a_rolling_restart_forgets_nothing_by_any_algorithm() {
     spend_by_each(&nodes[0], 4);
     for _ in 0..3 {
         let again = fleet.spawn_after(nodes.remove(0), Node::stop).await_ready();
-        await_reached(&again, 3);
+        await_all_reachable(&again, 3);
         nodes.push(again);
     }
     await_left_by_each(&nodes, 6);
@@ -159,18 +160,18 @@ fn a_rolling_restart_forgets_nothing_by_any_algorithm() {
 
 /// RS-04: a node loads the usage of every algorithm before it becomes ready.
 #[test]
-fn a_node_denies_what_is_spent_from_its_first_answer() {
+fn a_joining_node_has_the_usage_from_its_first_answer() {
     let limits = Algorithm::key_of_each(10, LONG);
     let fleet = Fleet::with(&NAMES, &format!("{CLUSTER}\nexpect = 2"), &limits);
     let pair = ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready);
-    await_whole(&pair);
+    await_connected(&pair);
     for algorithm in Algorithm::ALL {
         assert_eq!(drain(&[&pair[0], &pair[1]], algorithm.name()), 10, "{algorithm:?}");
     }
     let third = fleet.spawn("c").await_ready();
-    let mut caller = third.caller(Surface::Stream);
+    let mut client = third.client(Listener::Stream);
     for algorithm in Algorithm::ALL {
-        let answer = caller.decide(&check("GET /", algorithm.name()));
+        let answer = client.decide(&check("GET /", algorithm.name()));
         assert_eq!((answer.allowed, answer.remaining), (false, Some(0)), "{algorithm:?}");
     }
 }

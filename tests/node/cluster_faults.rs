@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, await_cluster, await_left, await_reached, left, spend,
+    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_left, left, spend,
 };
-use crate::support::{Fleet, Refusal, Surface, check, pause, process, run};
+use crate::support::{Fleet, Listener, Refusal, check, pause, process, run};
 
 /// Long enough for several heartbeats, which members send every 100 ms.
-const HEARD: Duration = Duration::from_millis(400);
+const HEARTBEATS: Duration = Duration::from_millis(400);
 
 /// If the first node by name dies, the second reports that it is isolated, and keeps half the limit
 /// until an operator removes the first.
 #[test]
-fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
+fn the_second_of_a_pair_waits_for_an_operator_to_forget_the_first() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
     assert_eq!(spend(&nodes[0], "alice", 40), 40);
     await_left(&nodes[1], "alice", 60);
     // The last usage before a partition counts as the other side's, unless a heartbeat follows it.
-    pause(HEARD);
+    pause(HEARTBEATS);
     nodes.remove(0).crash();
     let b = &nodes[0];
     await_cluster(b, "is isolated", |cluster| cluster["isolated"] == true);
@@ -51,16 +51,16 @@ fn the_second_of_a_pair_waits_for_somebody_to_forget_the_first() {
     assert_eq!(b.cluster()["isolated"], false);
     // A forgotten node can rejoin, and loads the usage.
     let a = fleet.spawn("a").await_ready();
-    await_reached(&a, 2);
+    await_all_reachable(&a, 2);
     await_left(&a, "alice", 60);
 }
 
 /// Access to the socket does not grant operator rights. Only the node's user and root have them.
 #[test]
-fn a_stranger_at_the_unix_socket_forgets_nobody() {
-    const NOBODY: u32 = 65_534;
+fn another_user_cannot_forget_a_member() {
+    const UNPRIVILEGED_UID: u32 = 65_534;
     if !rustix::process::geteuid().is_root() {
-        return process::leave_out("another user at the unix socket: only root can switch users");
+        return process::skip("another user at the unix socket: only root can switch users");
     }
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let file = fleet.folder().join("cluster.toml");
@@ -72,7 +72,7 @@ fn a_stranger_at_the_unix_socket_forgets_nobody() {
     let a = fleet.spawn("a").await_ready();
     let address = a.stream_path().display().to_string();
     let mut command = process::rlnode(&["node", "forget", "b", "--addr", &address]);
-    std::os::unix::process::CommandExt::uid(&mut command, NOBODY);
+    std::os::unix::process::CommandExt::uid(&mut command, UNPRIVILEGED_UID);
     let refused = process::finish(command);
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(
@@ -96,13 +96,13 @@ fn the_first_of_a_pair_forgets_the_second_by_itself() {
     assert_eq!(left(a, "alice"), 50);
     let advice = a.cluster()["advice"].as_str().expect("advice").to_owned();
     assert!(advice.contains("`b`; removed automatically in "), "{advice}");
-    await_reached(a, 1);
+    await_all_reachable(a, 1);
     assert_eq!(left(a, "alice"), 100);
 }
 
 /// A limit can replace the partition quota with allowing or denying everything.
 #[test]
-fn an_isolated_node_does_what_each_limit_says() {
+fn an_isolated_node_follows_when_isolated() {
     let limits = "[[limit]]\nname = \"open\"\nendpoint = \"/open\"\nrate = \"2/h\"\n\
                   when_isolated = \"allow\"\n\
                   [[limit]]\nname = \"closed\"\nendpoint = \"/closed\"\nrate = \"2/h\"\n\
@@ -112,42 +112,42 @@ fn an_isolated_node_does_what_each_limit_says() {
     nodes.remove(0).crash();
     let b = &nodes[0];
     await_cluster(b, "is isolated", |cluster| cluster["isolated"] == true);
-    let mut caller = b.caller(Surface::Http);
+    let mut client = b.client(Listener::Http);
     for _ in 0..5 {
-        assert!(caller.decide(&check("/open", "alice")).allowed);
+        assert!(client.decide(&check("/open", "alice")).allowed);
     }
-    let denied = caller.decide(&check("/closed", "alice"));
+    let denied = client.decide(&check("/closed", "alice"));
     assert_eq!((denied.allowed, denied.reason.as_str()), (false, "isolated"));
 }
 
 /// The node reports `starting` and decides nothing while it looks for its peers.
 #[test]
-fn a_node_that_starts_alone_waits_and_then_has_its_part() {
+fn a_node_that_starts_alone_waits_and_then_uses_its_quota() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let a = fleet.spawn("a");
     assert!(a.log().wait_for("listening door=\"http\"", Duration::from_secs(9)));
-    let mut stream = a.caller(Surface::Stream);
-    let answer = stream.ask(&check("GET /", "alice"));
+    let mut stream = a.client(Listener::Stream);
+    let answer = stream.try_decide(&check("GET /", "alice"));
     assert_eq!(answer, Err(Refusal::Status(wire::Status::Starting)));
     let mut http = a.connection();
     assert_eq!(http.get("/readyz").status, 503);
     assert_eq!(http.get("/livez").status, 200);
     assert_eq!(http.get("/v1/auth?key=alice").status, 503);
-    let asked = run(&["check", "GET /", "alice", "--addr", &a.stream_path().display().to_string()]);
-    assert_eq!(asked.code, Some(2), "{asked:?}");
+    let ended = run(&["check", "GET /", "alice", "--addr", &a.stream_path().display().to_string()]);
+    assert_eq!(ended.code, Some(2), "{ended:?}");
     let a = a.await_ready();
     assert_eq!(http.get("/readyz").status, 200);
     assert_eq!(left(&a, "alice"), 50);
-    assert_eq!(a.caller(Surface::Http).decide(&check("GET /", "alice")).freshness, "split");
+    assert_eq!(a.client(Listener::Http).decide(&check("GET /", "alice")).freshness, "split");
 }
 
 /// With `ready = "early"`, a node uses its partition quota before it has met its peers.
 #[test]
-fn a_node_may_answer_early_from_its_part() {
+fn an_early_node_answers_from_its_quota() {
     let lines = "name = \"test\"\nready = \"early\"";
     let fleet = Fleet::with(&["a", "b"], lines, HUNDRED_PER_HOUR);
     let a = fleet.spawn("a").await_ready();
-    let answer = a.caller(Surface::Stream).decide(&check("GET /", "alice"));
+    let answer = a.client(Listener::Stream).decide(&check("GET /", "alice"));
     assert_eq!((answer.allowed, answer.remaining), (true, Some(49)));
     assert!(["starting", "split"].contains(&answer.freshness.as_str()), "{answer:?}");
 }
@@ -165,7 +165,7 @@ fn nodes_with_different_files_count_together_and_show_the_drift() {
     let b = fleet.spawn("b").await_ready();
     let a = a.await_ready();
     for node in [&a, &b] {
-        await_reached(node, 2);
+        await_all_reachable(node, 2);
     }
     assert_eq!(spend(&a, "alice", 40), 40);
     await_left(&b, "alice", 160);

@@ -6,18 +6,18 @@ use rng::Rng;
 use server::certificate::Authority;
 
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, await_left, await_reach, await_reached, drain, left, spend,
+    HUNDRED_PER_HOUR, await_all_reachable, await_left, await_reachable, drain, left, spend,
 };
 use crate::support::time::{PATIENCE, unix_ms};
-use crate::support::{Fleet, Node, Refusal, Surface, check, run, wait_until};
+use crate::support::{Fleet, Listener, Node, Refusal, check, run, wait_until};
 
 /// A running pair `a` and `b`, with the configuration for a third node `x` that tries to join.
-struct Intruded {
+struct Pair {
     fleet: Fleet,
     nodes: Vec<Node>,
 }
 
-impl Intruded {
+impl Pair {
     fn new() -> Self {
         let fleet = Fleet::new(&["a", "b", "x"], HUNDRED_PER_HOUR);
         let nodes = ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready);
@@ -56,8 +56,8 @@ fn fleet_with_stranger(names: &[&str], lines: &str) -> Fleet {
             .expect("file I/O");
     }
     let stranger = names.last().expect("a name");
-    fleet.certify(&["cert", "init", "--dir", "other"]);
-    fleet.certify(&["cert", "issue", "--node", stranger, "--dir", "other"]);
+    fleet.run_cert(&["cert", "init", "--dir", "other"]);
+    fleet.run_cert(&["cert", "issue", "--node", stranger, "--dir", "other"]);
     let (certificate, key) = (format!("{stranger}.pem"), format!("{stranger}.key"));
     let authority = format!("{stranger}-ca.pem");
     for (from, to) in [("ca.pem", &authority), (&certificate, &certificate), (&key, &key)] {
@@ -68,9 +68,9 @@ fn fleet_with_stranger(names: &[&str], lines: &str) -> Fleet {
 
 /// Waits until `node` logs that it stays `starting`, and asserts that it decides no checks.
 #[track_caller]
-fn assert_stays_out(node: &Node) {
+fn assert_stays_starting(node: &Node) {
     assert!(node.log().wait_for("this node stays `starting`: ", PATIENCE), "{}", node.log().text());
-    let answer = node.caller(Surface::Stream).ask(&check("GET /", "alice"));
+    let answer = node.client(Listener::Stream).try_decide(&check("GET /", "alice"));
     assert_eq!(answer, Err(Refusal::Status(wire::Status::Starting)));
     let mut http = node.connection();
     assert_eq!((http.get("/readyz").status, http.get("/v1/auth?key=alice").status), (503, 503));
@@ -84,7 +84,7 @@ fn a_node_of_another_authority_stays_starting() {
     let fleet = fleet_with_stranger(&["a", "b", "x"], lines);
     let [a, b, x] = ["a", "b", "x"].map(|name| fleet.spawn(name));
     let [a, b] = [a, b].map(Node::await_ready);
-    assert_stays_out(&x);
+    assert_stays_starting(&x);
     let log = x.log().text();
     let reason = log.lines().find(|line| line.contains("stays `starting`")).expect("it is there");
     for part in [&fleet.at(0).to_string(), &fleet.at(1).to_string(), "ca.pem", "rlnode", "restart"]
@@ -96,31 +96,31 @@ fn a_node_of_another_authority_stays_starting() {
     assert!(status.stdout.contains("do not have the same authority as"), "{status:?}");
 
     for node in [&a, &b] {
-        await_reached(node, 2);
+        await_all_reachable(node, 2);
     }
     assert_eq!(drain(&[&a, &b], "alice"), 100);
-    assert_stays_out(&x);
+    assert_stays_starting(&x);
 
-    fleet.certify(&["cert", "issue", "--node", "x", "--force"]);
+    fleet.run_cert(&["cert", "issue", "--node", "x", "--force"]);
     std::fs::copy(fleet.folder().join("ca.pem"), fleet.folder().join("x-ca.pem"))
         .expect("file I/O");
     let x = fleet.spawn_after(x, Node::crash).await_ready();
-    await_reached(&x, 3);
+    await_all_reachable(&x, 3);
     assert_eq!(left(&x, "alice"), 0);
 }
 
 /// Neither node knows whose files are wrong. The one that was serving continues, even after a
 /// restart.
 #[test]
-fn a_node_restarts_beside_one_of_another_authority() {
+fn a_node_can_restart_despite_a_peer_of_another_authority() {
     let fleet = fleet_with_stranger(&["a", "x"], "name = \"test\"");
     let a = fleet.spawn("a").await_ready();
     let x = fleet.spawn("x");
-    assert_stays_out(&x);
+    assert_stays_starting(&x);
     let a = fleet.spawn_after(a, Node::crash).await_ready();
-    await_reach(&a, 1);
+    await_reachable(&a, 1);
     assert_eq!(left(&a, "alice"), 50);
-    assert_stays_out(&x);
+    assert_stays_starting(&x);
 }
 
 /// If its own `ca.pem` did not sign its certificate, a node knows that it is at fault. It does not
@@ -133,10 +133,10 @@ fn a_node_whose_certificate_does_not_fit_its_authority_stays_starting() {
             let folder = fleet.folder();
             std::fs::copy(folder.join("ca.pem"), folder.join("x-ca.pem")).expect("file I/O");
         } else {
-            fleet.certify(&["cert", "issue", "--node", "x", "--force"]);
+            fleet.run_cert(&["cert", "issue", "--node", "x", "--force"]);
         }
         let x = fleet.spawn("x");
-        assert_stays_out(&x);
+        assert_stays_starting(&x);
         let status = run(&["status", "--addr", &x.stream_path().display().to_string()]);
         for text in [x.log().text(), status.stdout] {
             for part in ["x.pem` was not signed by the authority in `", "x-ca.pem`", "restart"] {
@@ -145,14 +145,14 @@ fn a_node_whose_certificate_does_not_fit_its_authority_stays_starting() {
         }
         let a = fleet.spawn("a").await_ready();
         assert_eq!(left(&a, "alice"), 50);
-        assert_stays_out(&x);
+        assert_stays_starting(&x);
     }
 }
 
 /// All certificates of a cluster may expire on the same day. Each node then uses its partition
 /// quota.
 #[test]
-fn nodes_whose_certificates_have_ended_start() {
+fn nodes_with_expired_certificates_start() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     for name in ["a", "b"] {
         issue_expired(&fleet, name);
@@ -180,21 +180,21 @@ fn issue_expired(fleet: &Fleet, name: &str) {
 /// PE-19: a certificate from another authority fails the handshake.
 #[test]
 fn another_authority_is_refused() {
-    let intruded = Intruded::new();
+    let pair = Pair::new();
     // The running nodes have already loaded their files.
-    intruded.fleet.certify(&["cert", "init", "--force"]);
-    intruded.fleet.certify(&["cert", "issue", "--node", "x", "--force"]);
-    let _x = intruded.fleet.spawn("x");
-    intruded.assert_refuses("authority");
+    pair.fleet.run_cert(&["cert", "init", "--force"]);
+    pair.fleet.run_cert(&["cert", "issue", "--node", "x", "--force"]);
+    let _x = pair.fleet.spawn("x");
+    pair.assert_refuses("authority");
 }
 
 /// PE-19: the right authority and name do not excuse an expired certificate.
 #[test]
 fn an_expired_certificate_is_refused() {
-    let intruded = Intruded::new();
-    issue_expired(&intruded.fleet, "x");
-    let x = intruded.fleet.spawn("x");
-    intruded.assert_refuses("authority");
+    let pair = Pair::new();
+    issue_expired(&pair.fleet, "x");
+    let x = pair.fleet.spawn("x");
+    pair.assert_refuses("authority");
     // The node starts as if partitioned: expiry alone does not cost it its quota.
     x.await_ready();
 }
@@ -202,19 +202,19 @@ fn an_expired_certificate_is_refused() {
 /// The node's certificate is valid, but its cluster name differs. It logs the reason.
 #[test]
 fn another_cluster_is_refused() {
-    let intruded = Intruded::new();
-    intruded.fleet.write("name = \"other\"", HUNDRED_PER_HOUR);
-    let x = intruded.fleet.spawn("x");
-    intruded.assert_refuses("cluster");
+    let pair = Pair::new();
+    pair.fleet.write("name = \"other\"", HUNDRED_PER_HOUR);
+    let x = pair.fleet.spawn("x");
+    pair.assert_refuses("cluster");
     assert!(x.log().wait_for("cluster `", PATIENCE), "{}", x.log().text());
-    assert_stays_out(&x);
+    assert_stays_starting(&x);
 }
 
 /// A node with another secret would hash keys to other buckets.
 #[test]
 fn another_secret_is_refused() {
-    let intruded = Intruded::new();
-    let (folder, other) = (intruded.fleet.folder(), Fleet::new(&["x"], HUNDRED_PER_HOUR));
+    let pair = Pair::new();
+    let (folder, other) = (pair.fleet.folder(), Fleet::new(&["x"], HUNDRED_PER_HOUR));
     // Keep the private key of `x`, and append the secret of another cluster.
     let own = std::fs::read_to_string(folder.join("x.key")).expect("a key");
     let key = own.split("-----BEGIN RLNODE").next().expect("a key alone");
@@ -222,51 +222,54 @@ fn another_secret_is_refused() {
     let secret = others.split_once("-----BEGIN RLNODE").expect("a secret").1;
     std::fs::write(folder.join("x.key"), format!("{key}-----BEGIN RLNODE{secret}"))
         .expect("file I/O");
-    let _x = intruded.fleet.spawn("x");
-    intruded.assert_refuses("secret");
+    let _x = pair.fleet.spawn("x");
+    pair.assert_refuses("secret");
 }
 
 /// PE-22: the cluster refuses a second process with a live node's name, and keeps the first.
 #[test]
-fn a_second_node_of_a_name_is_refused() {
-    let intruded = Intruded::new();
-    let fleet = &intruded.fleet;
+fn a_duplicate_node_name_is_refused() {
+    let pair = Pair::new();
+    let fleet = &pair.fleet;
     // Start a second `b` at the address of `x`, with a wildcard certificate and its own directory.
-    fleet.certify(&["cert", "issue", "--node", "*"]);
+    fleet.run_cert(&["cert", "issue", "--node", "*"]);
     let text = std::fs::read_to_string(fleet.folder().join("cluster.toml")).expect("the file");
     let text = text
         .replace(&format!("[node.b.cluster]\nlisten = \"{}\"", fleet.at(1)), "")
         .replace("[node.x.cluster]", "[node.b.cluster]")
         .replace("{node}.pem", "fleet.pem")
         .replace("{node}.key", "fleet.key");
-    let place = crate::support::Place::with_text(&text);
+    let fixture = crate::support::Fixture::with_text(&text);
     for file in ["ca.pem", "fleet.pem", "fleet.key"] {
-        std::fs::copy(fleet.folder().join(file), place.folder().join(file)).expect("a copy");
+        std::fs::copy(fleet.folder().join(file), fixture.folder().join(file)).expect("a copy");
     }
     let mut command = crate::support::process::rlnode(&["--node", "b", "--config"]);
-    command.arg(place.config_path()).current_dir(place.folder()).env("TMPDIR", place.folder());
-    let second = Node::spawn_unready(place, command);
-    intruded.assert_refuses("duplicate_name");
-    await_left(&intruded.nodes[1], "alice", left(&intruded.nodes[0], "alice"));
+    command
+        .arg(fixture.config_path())
+        .current_dir(fixture.folder())
+        .env("TMPDIR", fixture.folder());
+    let second = Node::spawn_unready(fixture, command);
+    pair.assert_refuses("duplicate_name");
+    await_left(&pair.nodes[1], "alice", left(&pair.nodes[0], "alice"));
     assert!(second.log().wait_for("refused by", PATIENCE), "{}", second.log().text());
 }
 
 #[test]
-fn a_node_whose_files_do_not_fit_does_not_start() {
+fn wrong_or_missing_tls_files_prevent_startup() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let folder = fleet.folder();
     std::fs::copy(folder.join("a.pem"), folder.join("b.pem")).expect("a copy");
     std::fs::copy(folder.join("a.key"), folder.join("b.key")).expect("a copy");
-    let ended = fleet.place("b").start_in_vain();
+    let ended = fleet.fixture("b").start_failing();
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(
         ended.stderr.contains("the certificate belongs to `a`, but this node is `b`"),
         "{ended:?}"
     );
-    assert!(!fleet.place("b").socket_path().exists());
+    assert!(!fleet.fixture("b").socket_path().exists());
 
     std::fs::remove_file(folder.join("a.key")).expect("a writable file");
-    let ended = fleet.place("a").start_in_vain();
+    let ended = fleet.fixture("a").start_failing();
     assert_eq!(ended.code, Some(1), "{ended:?}");
     assert!(ended.stderr.contains("a.key`: cannot be read"), "{}", ended.stderr);
     assert!(ended.stderr.contains("rlnode cert"), "{}", ended.stderr);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{Config, Ended, Node, Place, process, run, run_in};
+use crate::support::{Config, Ended, Fixture, Node, process, run, run_in};
 
 /// The shipped `cluster.toml`, moved to free ports and a private socket.
 fn shipped() -> String {
@@ -31,8 +31,8 @@ fn check(node: &Node, arguments: &[&str]) -> Ended {
 
 /// `rlnode check` exits with 0 if the request is allowed, and with 1 if it is denied.
 #[test]
-fn check_prints_the_numbers_of_the_shipped_file() {
-    let node = Place::with_text(&shipped()).start();
+fn check_reports_decisions_under_the_shipped_file() {
+    let node = Fixture::with_text(&shipped()).start();
     let first = check(&node, &["GET /", "alice"]);
     let words = "allowed by `per-key`: 99 of 100 left; full again in 36 s\n";
     assert_eq!((first.code, first.stdout.as_str()), (Some(0), words), "{}", first.stderr);
@@ -57,7 +57,7 @@ fn check_prints_the_numbers_of_the_shipped_file() {
 }
 
 #[test]
-fn check_asks_by_any_address() {
+fn check_accepts_every_kind_of_address() {
     let node = Node::start(&Config::of_rate("100/h"));
     let udp = node.udp().to_string();
     let seqpacket = node.seqpacket_path().display().to_string();
@@ -75,18 +75,18 @@ fn check_asks_by_any_address() {
 /// A command needs no address if it shares the node's environment.
 #[test]
 fn check_finds_the_default_socket() {
-    let place = Place::with_text(
+    let fixture = Fixture::with_text(
         "[listen]\nudp = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\n\
          [[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n",
     );
     for variable in ["RUNTIME_DIRECTORY", "XDG_RUNTIME_DIR", "TMPDIR"] {
-        let mut command = place.command();
-        command.env(variable, place.folder());
-        let node = Node::spawn_unready(place.clone(), command);
+        let mut command = fixture.command();
+        command.env(variable, fixture.folder());
+        let node = Node::spawn_unready(fixture.clone(), command);
         assert!(node.is_ready(), "{variable}: {}", node.log().text());
         for arguments in [&["check", "GET /", "alice"][..], &["status"]] {
             let mut command = process::rlnode(arguments);
-            command.env("TMPDIR", place.folder()).env(variable, place.folder());
+            command.env("TMPDIR", fixture.folder()).env(variable, fixture.folder());
             let ended = process::finish(command);
             assert_eq!(ended.code, Some(0), "{variable}: {ended:?}");
         }
@@ -112,7 +112,7 @@ fn check_prints_json() {
 
 /// Every failure to get an answer exits with 2, and prints only to standard error.
 #[test]
-fn a_question_without_an_answer_exits_2() {
+fn usage_and_connection_errors_exit_2() {
     let folder = tempfile::tempdir().expect("a folder");
     let absent = folder.path().join("absent.sock").display().to_string();
     let cases = [
@@ -165,23 +165,23 @@ fn status_shows_the_node() {
 /// With `--addr`, `explain` also shows the counters of a running node.
 #[test]
 fn validate_and_explain_read_the_shipped_file() {
-    let place = Place::with_text(&shipped());
-    let file = place.config_path().display().to_string();
+    let fixture = Fixture::with_text(&shipped());
+    let file = fixture.config_path().display().to_string();
     let valid = run(&["validate", &file, "--node", "n1"]);
     assert_eq!(valid.code, Some(0), "{valid:?}");
     assert!(valid.stdout.contains("valid for node `n1`"), "{}", valid.stdout);
 
-    let explained = run_in(place.folder(), &["explain", "--config", &file]);
+    let explained = run_in(fixture.folder(), &["explain", "--config", &file]);
     assert_eq!(explained.code, Some(0), "{explained:?}");
     assert!(explained.stdout.contains("100/h sustained, burst 100, one per 36 s"));
-    let one = run_in(place.folder(), &["explain", "per-key/pro", "--config", &file]);
+    let one = run_in(fixture.folder(), &["explain", "per-key/pro", "--config", &file]);
     assert!(one.stdout.contains("attribute `plan` is `pro`"), "{}", one.stdout);
     assert!(!one.stdout.contains("POST /login"), "{}", one.stdout);
-    let unknown = run_in(place.folder(), &["explain", "per-kee", "--config", &file]);
+    let unknown = run_in(fixture.folder(), &["explain", "per-kee", "--config", &file]);
     assert_eq!(unknown.code, Some(1));
     assert!(unknown.stderr.contains("did you mean `per-key`?"), "{}", unknown.stderr);
 
-    let node = place.start();
+    let node = fixture.start();
     check(&node, &["GET /", "alice"]);
     let socket = node.stream_path().display().to_string();
     let live = run(&["explain", "per-key", "--config", &file, "--addr", &socket]);
@@ -227,9 +227,9 @@ fn help_completions_and_manual_come_from_one_definition() {
 
 /// A reader such as `head` may close the pipe early.
 #[test]
-fn a_closed_pipe_is_no_error() {
-    let place = Place::with_text(&shipped());
-    let file = place.config_path().display().to_string();
+fn a_closed_pipe_is_not_an_error() {
+    let fixture = Fixture::with_text(&shipped());
+    let file = fixture.config_path().display().to_string();
     for arguments in [&["completions", "bash"][..], &["man"], &["explain", "--config", &file]] {
         // The shell closes the reading end before the program starts.
         let script = "exec 3>&1; (sleep 0.1; \"$0\" \"$@\"; echo $? >&3) | exec true";
@@ -243,18 +243,18 @@ fn a_closed_pipe_is_no_error() {
 /// `--log-format json` writes one object per line. An invalid `--log` filter is a usage error.
 #[test]
 fn logs_can_be_json_and_quiet() {
-    let place = Place::new(&Config::of_rate("1/h"));
-    let mut command = place.command();
+    let fixture = Fixture::new(&Config::of_rate("1/h"));
+    let mut command = fixture.command();
     command.args(["--log-format", "json"]);
-    let node = Node::spawn_unready(place, command);
+    let node = Node::spawn_unready(fixture, command);
     let is_ready = node.log().wait_for("\"ready\"", Duration::from_secs(5));
     assert!(is_ready, "{}", node.log().text());
     for line in node.log().lines() {
         let json: Value = serde_json::from_str(&line).expect("JSON");
         assert_eq!(json["level"], "INFO");
     }
-    let place = Place::new(&Config::of_rate("1/h"));
-    let mut command = place.command();
+    let fixture = Fixture::new(&Config::of_rate("1/h"));
+    let mut command = fixture.command();
     command.args(["--log", "no=such=level"]);
     let ended = process::finish(command);
     assert_eq!(ended.code, Some(2), "{ended:?}");

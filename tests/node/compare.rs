@@ -31,7 +31,7 @@ fn refused(arguments: &[&str]) -> String {
 
 /// In two seconds, the fixed window admits 200 calls and the sliding log admits 100.
 #[test]
-fn window_edge_alone_shows_what_each_algorithm_lets_through() {
+fn window_edge_shows_the_admissions_of_each_algorithm() {
     let text = printed(&["--traffic", "window-edge"]);
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].contains("200 calls") && lines[0].contains("limit 100/min"), "{text}");
@@ -59,7 +59,7 @@ fn window_edge_alone_shows_what_each_algorithm_lets_through() {
 }
 
 #[test]
-fn the_json_says_the_same_in_documented_names() {
+fn json_output_uses_documented_fields() {
     let text = printed(&[
         "--traffic",
         "window-edge",
@@ -99,7 +99,7 @@ fn assert_documented(value: &Value) {
 }
 
 #[test]
-fn pictures_are_files_of_their_own() {
+fn svg_and_html_are_standalone_and_reproducible() {
     let folder = folder();
     let draw = |name: &str| {
         let (svg, html) = (format!("{name}.svg"), format!("{name}.html"));
@@ -170,7 +170,7 @@ fn a_log_is_run_through_the_limits_of_a_file() {
 
 /// The example is valid only for a node that has its own table in it.
 #[test]
-fn the_file_of_three_nodes_is_read_as_one_of_them_does() {
+fn node_selects_the_settings_of_one_host() {
     const FILE: &str = include_str!("../../examples/three-nodes.toml");
     let folder = folder();
     fs::write(folder.path().join("cluster.toml"), FILE).expect("a file");
@@ -212,7 +212,7 @@ fn a_log_is_run_through_every_algorithm() {
 }
 
 #[test]
-fn what_cannot_be_compared_is_refused() {
+fn invalid_arguments_are_refused_with_a_hint() {
     for (arguments, words) in [
         (&["--traffic", "rush-hour"][..], "`window-edge`"),
         (&["--algorithms", "gcra"], "`token-bucket`"),

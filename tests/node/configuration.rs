@@ -3,37 +3,37 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::support::{Config, Ended, Node, Place, Surface, check, run_in};
+use crate::support::{Config, Ended, Fixture, Listener, Node, check, run_in};
 
 /// Asserts that the node and `validate` refuse the file identically, and returns the message.
 #[track_caller]
-fn refusal_of(place: &Place) -> String {
-    let path = place.config_path();
+fn refusal_of(fixture: &Fixture) -> String {
+    let path = fixture.config_path();
     let path = path.to_str().expect("text");
-    let started = place.start_in_vain();
-    let validated = run_in(place.folder(), &["validate", path, "--node", "n1"]);
+    let started = fixture.start_failing();
+    let validated = run_in(fixture.folder(), &["validate", path, "--node", "n1"]);
     for Ended { code, stdout, stderr } in [&started, &validated] {
         assert_eq!((*code, stdout.as_str()), (Some(1), ""), "{stderr}");
     }
     assert_eq!(started.stderr, validated.stderr);
-    assert!(!place.socket_path().exists());
+    assert!(!fixture.socket_path().exists());
     started.stderr
 }
 
 /// Asserts a refusal that gives the position, quotes the line, and puts a caret under `word`.
 #[track_caller]
 fn assert_points_at(text: &str, word: &str, message: &str) {
-    let place = Place::with_text(text);
-    let said = refusal_of(&place);
+    let fixture = Fixture::with_text(text);
+    let output = refusal_of(&fixture);
     let faulty = text.lines().position(|line| line.contains(word)).expect("the word is there");
     let (number, line) = (faulty + 1, text.lines().nth(faulty).expect("a line"));
     let column = line.find(word).expect("the word is there") + 1;
-    let expected = format!("{}:{number}:{column}: ", place.config_path().display());
-    assert!(said.contains(&expected), "{said}\ndoes not contain: {expected}");
-    assert!(said.contains(&format!("{number} | {line}")), "{said}");
+    let expected = format!("{}:{number}:{column}: ", fixture.config_path().display());
+    assert!(output.contains(&expected), "{output}\ndoes not contain: {expected}");
+    assert!(output.contains(&format!("{number} | {line}")), "{output}");
     let caret_line = format!("| {}^", " ".repeat(column - 1));
-    assert!(said.contains(&caret_line), "{said}");
-    assert!(said.contains(message), "{said}\ndoes not contain: {message}");
+    assert!(output.contains(&caret_line), "{output}");
+    assert!(output.contains(message), "{output}\ndoes not contain: {message}");
 }
 
 const LIMIT: &str = "[[limit]]\nname = \"per-key\"\nrate = \"10/s\"\n";
@@ -43,7 +43,7 @@ const WEEK: &str =
 
 /// CF-01: a misspelt or misplaced setting is never ignored.
 #[test]
-fn misspelt_names_are_refused_where_they_stand() {
+fn misspelt_names_are_refused_with_their_position() {
     let listen = "[listen]\nudp = \"127.0.0.1:0\"\n";
     let with_override = format!("{LIMIT}\n[[limit.override]]\nkeys = [\"a\"]\nrate = \"1/s\"\n");
     let cases = [
@@ -73,16 +73,16 @@ fn misspelt_names_are_refused_where_they_stand() {
 
 /// CF-01: covers both a repeated setting and a repeated limit.
 #[test]
-fn names_that_stand_there_twice_are_refused() {
-    let said = refusal_of(&Place::with_text(&format!("{LIMIT}rate = \"20/s\"\n")));
-    assert!(said.contains(":4:1: ") && said.contains("rate"), "{said}");
-    let said = refusal_of(&Place::with_text(&format!("{LIMIT}{LIMIT}")));
-    assert!(said.contains("the other one"), "{said}");
+fn duplicate_names_are_refused() {
+    let output = refusal_of(&Fixture::with_text(&format!("{LIMIT}rate = \"20/s\"\n")));
+    assert!(output.contains(":4:1: ") && output.contains("rate"), "{output}");
+    let output = refusal_of(&Fixture::with_text(&format!("{LIMIT}{LIMIT}")));
+    assert!(output.contains("the other one"), "{output}");
 }
 
 /// CF-03, AR-13: missing or unknown units, zero, and malformed numbers.
 #[test]
-fn rates_that_say_nothing_are_refused() {
+fn invalid_rates_are_refused() {
     for rate in [
         "10",
         "\"10\"",
@@ -108,7 +108,7 @@ fn rates_that_say_nothing_are_refused() {
 /// CF-03, AR-13, LM-01, TM-11: a bare `month` is also refused, because it could mean a calendar
 /// month or 30 days.
 #[test]
-fn limits_per_window_that_say_nothing_are_refused() {
+fn invalid_window_limits_are_refused() {
     for limit in [
         "10",
         "\"10\"",
@@ -185,7 +185,7 @@ fn limits_that_cannot_work_are_refused() {
 
 /// A cluster needs peer addresses and certificates, even on loopback.
 #[test]
-fn clusters_that_nobody_could_trust_or_find_are_refused() {
+fn invalid_cluster_settings_are_refused() {
     let text = |lines: &str| format!("{LIMIT}[cluster]\nname = \"edge\"\n{lines}\n");
     let peers = "peers = [\"127.0.0.1:7401\", \"127.0.0.1:7402\"]";
     let tls = "tls = { ca = \"ca.pem\", cert = \"{node}.pem\", key = \"{node}.key\" }";
@@ -227,62 +227,62 @@ fn overrides_that_could_tie_are_refused_with_both_lines() {
         "{LIMIT}[[limit.override]]\nname = \"one\"\nkeys = [\"vip\"]\nrate = \"1/s\"\n\
          [[limit.override]]\nname = \"two\"\nkeys = [\"vip\"]\nrate = \"2/s\"\n"
     );
-    let said = refusal_of(&Place::with_text(&text));
-    assert!(said.contains("4 | ") && said.contains("8 | "), "{said}");
-    assert!(said.contains("the other one"), "{said}");
+    let output = refusal_of(&Fixture::with_text(&text));
+    assert!(output.contains("4 | ") && output.contains("8 | "), "{output}");
+    assert!(output.contains("the other one"), "{output}");
 }
 
 /// LM-08, at startup: the node applies nothing from the file, and reports every error.
 #[test]
-fn a_file_with_one_fault_is_refused_as_a_whole() {
+fn one_invalid_limit_fails_the_whole_file() {
     let text = format!("{LIMIT}[[limit]]\nname = \"b\"\nrate = \"0/s\"\nbursts = 1\n");
-    let said = refusal_of(&Place::with_text(&text));
-    assert!(said.contains(":6:8: ") && said.contains(":7:1: "), "{said}");
+    let output = refusal_of(&Fixture::with_text(&text));
+    assert!(output.contains(":6:8: ") && output.contains(":7:1: "), "{output}");
 }
 
 /// LM-08, at startup: also covers a directory in place of the file.
 #[test]
-fn files_that_are_none_are_refused() {
-    let said = refusal_of(&Place::with_text(""));
-    assert!(said.contains("cluster.toml: there is no limit in it"), "{said}");
-    let said = refusal_of(&Place::with_text("# nothing\n"));
-    assert!(said.contains("there is no limit in it"), "{said}");
+fn missing_empty_and_malformed_files_are_refused() {
+    let output = refusal_of(&Fixture::with_text(""));
+    assert!(output.contains("cluster.toml: there is no limit in it"), "{output}");
+    let output = refusal_of(&Fixture::with_text("# nothing\n"));
+    assert!(output.contains("there is no limit in it"), "{output}");
 
-    let place = Place::with_text("");
-    fs::remove_file(place.config_path()).expect("it is there");
-    let said = refusal_of(&place);
-    assert!(said.contains("cluster.toml: there is no such file"), "{said}");
-    fs::create_dir(place.config_path()).expect("a free name");
-    let said = refusal_of(&place);
-    assert!(said.contains("cluster.toml: this is a folder"), "{said}");
+    let fixture = Fixture::with_text("");
+    fs::remove_file(fixture.config_path()).expect("it is there");
+    let output = refusal_of(&fixture);
+    assert!(output.contains("cluster.toml: there is no such file"), "{output}");
+    fs::create_dir(fixture.config_path()).expect("a free name");
+    let output = refusal_of(&fixture);
+    assert!(output.contains("cluster.toml: this is a folder"), "{output}");
 
-    let place = Place::with_text("");
+    let fixture = Fixture::with_text("");
     for bytes in [&b"\xff\xfe\0"[..], b"[[limit\n", b"limit = 3\n", b"{\"limit\":[]}"] {
-        fs::write(place.config_path(), bytes).expect("the file is written");
-        let said = refusal_of(&place);
-        assert!(said.contains("cluster.toml"), "{said}");
+        fs::write(fixture.config_path(), bytes).expect("the file is written");
+        let output = refusal_of(&fixture);
+        assert!(output.contains("cluster.toml"), "{output}");
     }
 }
 
 /// The message gives the number of omitted errors.
 #[test]
-fn many_faults_are_told_at_once_and_the_rest_counted() {
+fn a_long_list_of_errors_is_truncated() {
     let text = format!("{LIMIT}{}", "[[limit]]\nname = \"x\"\nrate = \"0/s\"\n".repeat(200));
-    let said = refusal_of(&Place::with_text(&text));
-    assert!(said.lines().count() < 200, "{said}");
-    assert!(said.contains(" more"), "{said}");
+    let output = refusal_of(&Fixture::with_text(&text));
+    assert!(output.lines().count() < 200, "{output}");
+    assert!(output.contains(" more"), "{output}");
 }
 
 #[test]
-fn what_no_limit_matches_is_answered_as_the_file_says() {
+fn unmatched_decides_requests_without_a_limit() {
     let limit = "[[limit]]\nname = \"api\"\nendpoint = \"/api/*\"\nrate = \"1/h\"\n";
     for (unmatched, allowed, reason) in [("allow", true, "ok"), ("deny", false, "unmatched")] {
         let config = Config::new(limit).top(&format!("unmatched = \"{unmatched}\""));
-        let node = Place::new(&config).start();
-        for surface in Surface::ALL {
-            let answer = node.caller(surface).decide(&check("/other", "alice"));
-            assert_eq!((answer.allowed, answer.reason.as_str()), (allowed, reason), "{surface:?}");
-            assert_eq!((answer.limit_name.as_str(), answer.limit), ("", None), "{surface:?}");
+        let node = Fixture::new(&config).start();
+        for listener in Listener::ALL {
+            let answer = node.client(listener).decide(&check("/other", "alice"));
+            assert_eq!((answer.allowed, answer.reason.as_str()), (allowed, reason), "{listener:?}");
+            assert_eq!((answer.limit_name.as_str(), answer.limit), ("", None), "{listener:?}");
         }
         let status = node.connection().get("/v1/auth?key=alice&endpoint=/other").status;
         assert_eq!(status, if allowed { 200 } else { 429 });
@@ -294,12 +294,12 @@ fn what_no_limit_matches_is_answered_as_the_file_says() {
 #[test]
 fn logs_show_hashes_unless_the_file_says_otherwise() {
     for (line, shows) in [("show_keys = false", false), ("show_keys = true", true)] {
-        let place = Place::new(&Config::of_rate("1/h").top(line));
-        let mut command = place.command();
+        let fixture = Fixture::new(&Config::of_rate("1/h").top(line));
+        let mut command = fixture.command();
         command.args(["--log", "info,rlnode=debug"]);
-        let node = Node::spawn(place, command);
+        let node = Node::spawn(fixture, command);
         for _ in 0..2 {
-            node.caller(Surface::Udp).decide(&check("/", "alice@example.org"));
+            node.client(Listener::Udp).decide(&check("/", "alice@example.org"));
         }
         assert!(node.log().wait_for("denied", Duration::from_secs(5)));
         assert_eq!(node.log().count("alice@example.org") > 0, shows, "{}", node.log().text());

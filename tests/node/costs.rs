@@ -7,13 +7,13 @@ use limiter::Op;
 use crate::support::http::percent_encoded;
 use crate::support::process::run;
 use crate::support::resp::{RespClient, Value, command};
-use crate::support::{Answer, Config, Node, Place, Stopwatch, Surface, check, pause, run_in};
+use crate::support::{Answer, Config, Fixture, Listener, Node, Stopwatch, check, pause, run_in};
 
 fn auth_target(key: &str, cost: u64) -> String {
     format!("/v1/auth?key={}&cost={cost}", percent_encoded(key.as_bytes()))
 }
 
-fn numbers(answer: &Answer) -> (bool, Option<u64>, Option<u64>) {
+fn outcome(answer: &Answer) -> (bool, Option<u64>, Option<u64>) {
     (answer.allowed, answer.remaining, answer.retry_after_ms)
 }
 
@@ -21,15 +21,15 @@ fn numbers(answer: &Answer) -> (bool, Option<u64>, Option<u64>) {
 #[test]
 fn a_cost_above_the_capacity_never_passes_and_charges_nothing() {
     let node = Node::start(&Config::of_rate("3/2s"));
-    for surface in Surface::ALL {
-        let mut caller = node.caller(surface);
-        let key = format!("{surface:?}");
+    for listener in Listener::ALL {
+        let mut client = node.client(listener);
+        let key = format!("{listener:?}");
         let request = check("GET /", &key);
-        let denied = caller.decide(&request.clone().with_cost(4));
-        assert_eq!(numbers(&denied), (false, Some(3), None), "{surface:?}");
+        let denied = client.decide(&request.clone().with_cost(4));
+        assert_eq!(outcome(&denied), (false, Some(3), None), "{listener:?}");
         assert_eq!(denied.reason, "limit");
-        let allowed = caller.decide(&request.with_cost(3));
-        assert_eq!(numbers(&allowed), (true, Some(0), Some(0)), "{surface:?}");
+        let allowed = client.decide(&request.with_cost(3));
+        assert_eq!(outcome(&allowed), (true, Some(0), Some(0)), "{listener:?}");
     }
     let denied = node.connection().get(&auth_target("auth", 4));
     assert_eq!((denied.status, denied.header("Retry-After")), (429, None));
@@ -40,20 +40,20 @@ fn a_cost_above_the_capacity_never_passes_and_charges_nothing() {
 #[test]
 fn a_denied_cost_takes_nothing() {
     let node = Node::start(&Config::of_rate("10/h"));
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
         let request = check("GET /", &key);
-        let asked = [8, 5, 1_000_000, 1].map(|cost| request.clone().with_cost(cost));
-        let answers = node.caller(surface).ask_all(&asked);
+        let requests = [8, 5, 1_000_000, 1].map(|cost| request.clone().with_cost(cost));
+        let answers = node.client(listener).decide_all(&requests);
         let answers: Vec<_> = answers.into_iter().map(|it| it.expect("a decision")).collect();
-        let told: Vec<_> = answers.iter().map(numbers).collect();
+        let actual: Vec<_> = answers.iter().map(outcome).collect();
         let expected = [
             (true, Some(2), Some(0)),
             (false, Some(2), Some(3 * 360_000)),
             (false, Some(2), None),
             (true, Some(1), Some(0)),
         ];
-        assert_eq!(told, expected, "{surface:?}");
+        assert_eq!(actual, expected, "{listener:?}");
     }
 }
 
@@ -61,35 +61,35 @@ fn a_denied_cost_takes_nothing() {
 #[test]
 fn cost_0_spends_nothing_and_makes_no_entry() {
     let node = Node::start(&Config::of_rate("5/h"));
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let mut client = node.client(listener);
         let nothing = check("GET /", &key).with_cost(0);
-        let fresh = caller.decide(&nothing);
-        assert_eq!(numbers(&fresh), (true, Some(5), Some(0)), "{surface:?}");
+        let fresh = client.decide(&nothing);
+        assert_eq!(outcome(&fresh), (true, Some(5), Some(0)), "{listener:?}");
         assert_eq!(fresh.reset_after_ms, Some(0));
     }
     assert_eq!(node.metrics().sum("rlnode_entries", &[]), 0);
 
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     let keys: Vec<String> = (0..10_000).map(|number| format!("unseen-{number}")).collect();
     for keys in keys.chunks(256) {
         let peeks: Vec<_> = keys.iter().map(|key| check("", key).with_op(Op::Peek)).collect();
-        assert!(caller.ask_all(&peeks).iter().all(|it| it.as_ref().is_ok_and(|it| it.allowed)));
+        assert!(client.decide_all(&peeks).iter().all(|it| it.as_ref().is_ok_and(|it| it.allowed)));
     }
     assert_eq!(node.metrics().sum("rlnode_entries", &[]), 0);
 
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let mut client = node.client(listener);
         for _ in 0..5 {
-            assert!(caller.decide(&check("GET /", &key)).allowed);
+            assert!(client.decide(&check("GET /", &key)).allowed);
         }
-        let empty = caller.decide(&check("GET /", &key).with_cost(0));
-        assert_eq!(numbers(&empty), (true, Some(0), Some(0)), "{surface:?}");
+        let empty = client.decide(&check("GET /", &key).with_cost(0));
+        assert_eq!(outcome(&empty), (true, Some(0), Some(0)), "{listener:?}");
         assert!(empty.reset_after_ms.is_some_and(|wait_ms| wait_ms > 3_590_000), "{empty:?}");
-        let peeked = caller.decide(&check("GET /", &key).with_op(Op::Peek));
-        assert_eq!((peeked.allowed, peeked.remaining), (false, Some(0)), "{surface:?}");
+        let peeked = client.decide(&check("GET /", &key).with_op(Op::Peek));
+        assert_eq!((peeked.allowed, peeked.remaining), (false, Some(0)), "{listener:?}");
     }
     assert_eq!(node.connection().get(&auth_target("Udp", 0)).status, 200);
 }
@@ -110,13 +110,13 @@ fn a_negative_cost_is_refused_and_gives_nothing_back() {
         assert_eq!(connection.get(&auth_target("drained", 1)).status, 429, "{cost}");
     }
     // Costs in frames are unsigned, so these bit patterns exceed any capacity.
-    for surface in Surface::FRAMES {
-        let mut caller = node.caller(surface);
+    for listener in Listener::FRAMES {
+        let mut client = node.client(listener);
         for cost in [u64::MAX, i64::MIN.unsigned_abs()] {
-            let denied = caller.decide(&check("", "drained").with_cost(cost));
-            assert_eq!(numbers(&denied), (false, Some(0), None), "{surface:?}");
+            let denied = client.decide(&check("", "drained").with_cost(cost));
+            assert_eq!(outcome(&denied), (false, Some(0), None), "{listener:?}");
         }
-        assert!(!caller.decide(&check("", "drained")).allowed, "{surface:?}");
+        assert!(!client.decide(&check("", "drained")).allowed, "{listener:?}");
     }
 }
 
@@ -124,15 +124,15 @@ fn a_negative_cost_is_refused_and_gives_nothing_back() {
 #[test]
 fn huge_costs_are_denied_and_wrap_nothing() {
     let node = Node::start(&Config::of_rate("1/86400s"));
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let mut client = node.client(listener);
         for cost in [1 << 31, 1 << 32, (1 << 63) - 1, 1 << 63, u64::MAX] {
-            let denied = caller.decide(&check("", &key).with_cost(cost));
-            assert_eq!(numbers(&denied), (false, Some(1), None), "{surface:?} {cost}");
+            let denied = client.decide(&check("", &key).with_cost(cost));
+            assert_eq!(outcome(&denied), (false, Some(1), None), "{listener:?} {cost}");
         }
-        assert!(caller.decide(&check("", &key)).allowed, "{surface:?}");
-        assert!(!caller.decide(&check("", &key)).allowed, "{surface:?}");
+        assert!(client.decide(&check("", &key)).allowed, "{listener:?}");
+        assert!(!client.decide(&check("", &key)).allowed, "{listener:?}");
     }
     for cost in [1 << 31, u64::MAX] {
         assert_eq!(node.connection().get(&auth_target("auth", cost)).status, 429);
@@ -145,16 +145,16 @@ fn huge_costs_are_denied_and_wrap_nothing() {
 fn remaining_counts_down_to_0_and_stays_there() {
     let node = Node::start(&Config::of_rate("3/h"));
     let expected = [2, 1, 0, 0, 0, 0];
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
-        let mut caller = node.caller(surface);
-        let told = expected.map(|_| caller.decide(&check("", &key)).remaining);
-        assert_eq!(told, expected.map(Some), "{surface:?}");
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let mut client = node.client(listener);
+        let actual = expected.map(|_| client.decide(&check("", &key)).remaining);
+        assert_eq!(actual, expected.map(Some), "{listener:?}");
     }
     let mut connection = node.connection();
-    let told =
+    let actual =
         expected.map(|_| connection.get(&auth_target("auth", 1)).number("X-RateLimit-Remaining"));
-    assert_eq!(told, expected);
+    assert_eq!(actual, expected);
 }
 
 /// AR-09: a wait is rounded up, to the millisecond in JSON and frames, to the second in headers.
@@ -162,19 +162,19 @@ fn remaining_counts_down_to_0_and_stays_there() {
 fn waits_are_rounded_up() {
     let node =
         Node::start(&Config::new("[[limit]]\nname = \"slow\"\nrate = \"2/3s\"\nburst = 1\n"));
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let mut client = node.client(listener);
         let stopwatch = Stopwatch::start();
-        assert!(caller.decide(&check("", &key)).allowed);
-        let wait_ms = caller.decide(&check("", &key)).retry_after_ms.expect("a finite retry time");
+        assert!(client.decide(&check("", &key)).allowed);
+        let wait_ms = client.decide(&check("", &key)).retry_after_ms.expect("a finite retry time");
         let least_ms = 1_500_u64.saturating_sub(stopwatch.elapsed_ms());
-        assert!((least_ms..=1_500).contains(&wait_ms), "{surface:?}: {wait_ms}");
+        assert!((least_ms..=1_500).contains(&wait_ms), "{listener:?}: {wait_ms}");
         // No time passes between two checks in one batch.
         let both = format!("{key}, both");
-        let answers = caller.ask_all(&[check("", &both), check("", &both)]);
+        let answers = client.decide_all(&[check("", &both), check("", &both)]);
         let denied = answers[1].as_ref().expect("a decision");
-        assert_eq!(numbers(denied), (false, Some(0), Some(1_500)), "{surface:?}");
+        assert_eq!(outcome(denied), (false, Some(0), Some(1_500)), "{listener:?}");
     }
     let mut connection = node.connection();
     let stopwatch = Stopwatch::start();
@@ -187,18 +187,18 @@ fn waits_are_rounded_up() {
 
 /// AR-09: the reported wait is never too short.
 #[test]
-fn waiting_as_told_passes() {
+fn waiting_for_retry_after_passes() {
     let node =
         Node::start(&Config::new("[[limit]]\nname = \"quick\"\nrate = \"30/s\"\nburst = 1\n"));
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
+        let mut client = node.client(listener);
         let mut waits = 0;
         while waits < 10 {
-            let answer = caller.decide(&check("", &key));
+            let answer = client.decide(&check("", &key));
             if !answer.allowed {
                 pause(Duration::from_millis(answer.retry_after_ms.expect("a finite retry time")));
-                assert!(caller.decide(&check("", &key)).allowed, "{surface:?} after {answer:?}");
+                assert!(client.decide(&check("", &key)).allowed, "{listener:?} after {answer:?}");
                 waits += 1;
             }
         }
@@ -211,36 +211,37 @@ fn waiting_as_told_passes() {
 
 /// PR-16: all listeners deny the same checks, and report them as denied.
 #[test]
-fn a_denial_looks_like_one_at_every_door() {
+fn every_listener_reports_denials() {
     let node = Node::start(&Config::of_rate("5/h"));
     for (cost, expected) in [(1, 5), (2, 2), (6, 0)] {
         let pattern: Vec<bool> = (0..10).map(|call| call < expected).collect();
-        for surface in Surface::ALL {
-            let key = format!("{surface:?} {cost}");
-            let mut caller = node.caller(surface);
+        for listener in Listener::ALL {
+            let key = format!("{listener:?} {cost}");
+            let mut client = node.client(listener);
             let request = check("", &key).with_cost(cost);
-            let told: Vec<bool> = pattern.iter().map(|_| caller.decide(&request).allowed).collect();
-            assert_eq!(told, pattern, "{surface:?}, cost {cost}");
+            let actual: Vec<bool> =
+                pattern.iter().map(|_| client.decide(&request).allowed).collect();
+            assert_eq!(actual, pattern, "{listener:?}, cost {cost}");
         }
         for (denied, key) in [(429, "auth"), (403, "auth-403")] {
             let target = format!("{}&deny={denied}", auth_target(&format!("{key} {cost}"), cost));
             let mut connection = node.connection();
-            let told: Vec<u16> = pattern.iter().map(|_| connection.get(&target).status).collect();
+            let actual: Vec<u16> = pattern.iter().map(|_| connection.get(&target).status).collect();
             let statuses: Vec<u16> =
                 pattern.iter().map(|allowed| if *allowed { 200 } else { denied }).collect();
-            assert_eq!(told, statuses, "cost {cost}");
+            assert_eq!(actual, statuses, "cost {cost}");
         }
     }
 }
 
 /// A debit is never denied, and may create debt. A refund never exceeds the capacity.
 #[test]
-fn debits_and_refunds_are_the_same_at_every_door() {
+fn debits_and_refunds_are_the_same_at_every_listener() {
     let node = Node::start(&Config::of_rate("10/h"));
-    for surface in Surface::ALL {
-        let key = format!("{surface:?}");
+    for listener in Listener::ALL {
+        let key = format!("{listener:?}");
         let request = |op, cost| check("", &key).with_op(op).with_cost(cost);
-        let asked = [
+        let requests = [
             request(Op::Check, 8),
             request(Op::Debit, 4),
             request(Op::Check, 1),
@@ -248,9 +249,9 @@ fn debits_and_refunds_are_the_same_at_every_door() {
             request(Op::Check, 1),
             request(Op::Refund, 1_000),
         ];
-        let told: Vec<_> = node
-            .caller(surface)
-            .ask_all(&asked)
+        let actual: Vec<_> = node
+            .client(listener)
+            .decide_all(&requests)
             .into_iter()
             .map(|it| it.map(|answer| (answer.allowed, answer.remaining)))
             .collect();
@@ -262,13 +263,13 @@ fn debits_and_refunds_are_the_same_at_every_door() {
             Ok((true, Some(0))),
             Ok((true, Some(10))),
         ];
-        assert_eq!(told, expected, "{surface:?}");
+        assert_eq!(actual, expected, "{listener:?}");
     }
 }
 
 /// A position where a client can write a number of units, with the surrounding text.
 #[derive(Clone, Copy, Debug)]
-enum Written {
+enum NumberInput {
     /// An argument of a Redis command.
     Redis(&'static [&'static str], &'static [&'static str]),
     /// A command-line argument.
@@ -281,32 +282,34 @@ enum Written {
     Header,
 }
 
-const WRITTEN: [Written; 20] = [
-    Written::Redis(&["RL.CHECK", "k", "", "COST"], &[]),
-    Written::Redis(&["RL.DEBIT", "k", "", "UNIT", "requests"], &[]),
-    Written::Redis(&["RL.REFUND", "k", "", "COST"], &["MAXWAIT", "0"]),
-    Written::Redis(&["RL.GRANT", "k", ""], &[]),
-    Written::Redis(&["CL.THROTTLE", "k", "9", "9", "9"], &[]),
-    Written::Redis(&["CL.THROTTLE", "k"], &["9", "9", "1"]),
-    Written::Redis(&["CL.THROTTLE", "k", "9"], &["9"]),
-    Written::Redis(&["CL.THROTTLE", "k", "9", "9"], &[]),
-    Written::Redis(&["THROTTLE", "k", "9", "9", "9"], &[]),
-    Written::Argument(&["check", "/", "k", "--cost"]),
-    Written::Argument(&["key", "refund", "k", "--cost"]),
-    Written::Argument(&["key", "grant", "k", "--units"]),
-    Written::Argument(&["key", "override", "k", "--limit", "per-key", "--rate", "9/s", "--burst"]),
-    Written::Json("/v1/check", "{\"key\":\"k\",\"cost\":", "}"),
-    Written::Json("/v1/check", "{\"key\":\"k\",\"costs\":{\"requests\":", "}}"),
-    Written::Json("/v1/keys/refund", "{\"key\":\"k\",\"cost\":", "}"),
-    Written::Json("/v1/keys/grant", "{\"key\":\"k\",\"units\":", "}"),
-    Written::Query("cost"),
-    Written::Query("cost.requests"),
-    Written::Header,
+const NUMBER_INPUTS: [NumberInput; 20] = [
+    NumberInput::Redis(&["RL.CHECK", "k", "", "COST"], &[]),
+    NumberInput::Redis(&["RL.DEBIT", "k", "", "UNIT", "requests"], &[]),
+    NumberInput::Redis(&["RL.REFUND", "k", "", "COST"], &["MAXWAIT", "0"]),
+    NumberInput::Redis(&["RL.GRANT", "k", ""], &[]),
+    NumberInput::Redis(&["CL.THROTTLE", "k", "9", "9", "9"], &[]),
+    NumberInput::Redis(&["CL.THROTTLE", "k"], &["9", "9", "1"]),
+    NumberInput::Redis(&["CL.THROTTLE", "k", "9"], &["9"]),
+    NumberInput::Redis(&["CL.THROTTLE", "k", "9", "9"], &[]),
+    NumberInput::Redis(&["THROTTLE", "k", "9", "9", "9"], &[]),
+    NumberInput::Argument(&["check", "/", "k", "--cost"]),
+    NumberInput::Argument(&["key", "refund", "k", "--cost"]),
+    NumberInput::Argument(&["key", "grant", "k", "--units"]),
+    NumberInput::Argument(&[
+        "key", "override", "k", "--limit", "per-key", "--rate", "9/s", "--burst",
+    ]),
+    NumberInput::Json("/v1/check", "{\"key\":\"k\",\"cost\":", "}"),
+    NumberInput::Json("/v1/check", "{\"key\":\"k\",\"costs\":{\"requests\":", "}}"),
+    NumberInput::Json("/v1/keys/refund", "{\"key\":\"k\",\"cost\":", "}"),
+    NumberInput::Json("/v1/keys/grant", "{\"key\":\"k\",\"units\":", "}"),
+    NumberInput::Query("cost"),
+    NumberInput::Query("cost.requests"),
+    NumberInput::Header,
 ];
 
-impl Written {
+impl NumberInput {
     /// Whether the node or the command accepts `number` in this position.
-    fn takes(self, node: &Node, number: &str) -> bool {
+    fn accepts(self, node: &Node, number: &str) -> bool {
         match self {
             Self::Redis(before, after) => {
                 let socket = node.stream_path().with_extension("redis");
@@ -341,7 +344,7 @@ impl Written {
     }
 
     /// Whether the enclosing syntax forbids this spelling, or trims its spaces.
-    fn is_left_out(self, number: &str) -> bool {
+    fn is_inexpressible(self, number: &str) -> bool {
         match self {
             Self::Json(..) => number.starts_with("00") || number.trim() != number,
             Self::Header => number.trim() != number,
@@ -354,7 +357,7 @@ impl Written {
 #[test]
 fn numbers_of_units_are_written_alike_at_every_listener() {
     let node = Node::start(&Config::of_rate("9/h").listen("redis = true\n"));
-    let taken = ["1", "12", "007"];
+    let accepted = ["1", "12", "007"];
     let refused = [
         "+5",
         "-0",
@@ -371,28 +374,28 @@ fn numbers_of_units_are_written_alike_at_every_listener() {
         "five",
         "18446744073709551616",
     ];
-    for written in WRITTEN {
-        for number in taken.into_iter().filter(|number| !written.is_left_out(number)) {
-            assert!(written.takes(&node, number), "{written:?} refuses `{number}`");
+    for input in NUMBER_INPUTS {
+        for number in accepted.into_iter().filter(|number| !input.is_inexpressible(number)) {
+            assert!(input.accepts(&node, number), "{input:?} refuses `{number}`");
         }
-        for number in refused.into_iter().filter(|number| !written.is_left_out(number)) {
-            assert!(!written.takes(&node, number), "{written:?} takes `{number}`");
+        for number in refused.into_iter().filter(|number| !input.is_inexpressible(number)) {
+            assert!(!input.accepts(&node, number), "{input:?} takes `{number}`");
         }
     }
 }
 
 /// TOML allows spellings such as `+5`. The value must still be positive.
 #[test]
-fn numbers_of_the_file_are_whole_numbers_of_toml() {
-    let is_taken = |burst: &str| {
+fn configuration_numbers_are_toml_integers() {
+    let is_accepted = |burst: &str| {
         let limit = format!("[[limit]]\nname = \"a\"\nrate = \"9/s\"\nburst = {burst}\n");
-        let place = Place::new(&Config::new(&limit));
-        run_in(place.folder(), &["validate", "cluster.toml"]).code == Some(0)
+        let fixture = Fixture::new(&Config::new(&limit));
+        run_in(fixture.folder(), &["validate", "cluster.toml"]).code == Some(0)
     };
     for number in ["5", "+5", "1_000"] {
-        assert!(is_taken(number), "{number}");
+        assert!(is_accepted(number), "{number}");
     }
     for number in ["-0", "+0", "-5", "5.0", "5e0", "\"5\"", "007"] {
-        assert!(!is_taken(number), "{number}");
+        assert!(!is_accepted(number), "{number}");
     }
 }

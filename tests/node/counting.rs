@@ -8,32 +8,32 @@ use std::time::Duration;
 
 use rng::Rng;
 
-use crate::support::caller::json_of;
+use crate::support::client::json_of;
 use crate::support::http::request_bytes;
 use crate::support::process::open_files;
-use crate::support::{Config, Node, Refusal, Stopwatch, Surface, check, frame_of, wait_until};
+use crate::support::{Config, Listener, Node, Refusal, Stopwatch, check, frame_of, wait_until};
 
 /// CC-01: deciding and charging are atomic across all listeners.
 #[test]
-fn of_64_connections_over_every_door_exactly_100_checks_pass() {
-    of_64_connections_exactly_100_pass(&Node::start(&Config::of_rate("100/h")));
+fn exactly_100_checks_pass_across_64_connections() {
+    assert_exactly_100_pass(&Node::start(&Config::of_rate("100/h")));
 }
 
 /// Sends 100 checks on each of 64 connections to a node whose limit is 100. Asserts that exactly
 /// 100 pass, each with a different `remaining`.
-pub(crate) fn of_64_connections_exactly_100_pass(node: &Node) {
+pub(crate) fn assert_exactly_100_pass(node: &Node) {
     const CONNECTIONS: usize = 64;
     const CHECKS_EACH: usize = 100;
     let barrier = Barrier::new(CONNECTIONS);
     let passed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
-        for surface in Surface::ALL.into_iter().cycle().take(CONNECTIONS) {
+        for listener in Listener::ALL.into_iter().cycle().take(CONNECTIONS) {
             let (barrier, passed) = (&barrier, &passed);
             scope.spawn(move || {
-                let mut caller = node.caller(surface);
+                let mut client = node.client(listener);
                 barrier.wait();
                 for _ in 0..CHECKS_EACH {
-                    let answer = caller.decide(&check("GET /", "alice"));
+                    let answer = client.decide(&check("GET /", "alice"));
                     if answer.allowed {
                         passed.lock().expect("no panic").push(answer.remaining.expect("a count"));
                     } else {
@@ -54,15 +54,15 @@ fn two_hundred_ports_and_fifty_connections_share_ten_units() {
     let node = Node::start(&Config::of_rate("10/h"));
     let request = check("GET /", "alice");
     let frame = frame_of(1, std::slice::from_ref(&request));
-    let mut ports: Vec<_> = (0..200).map(|_| node.caller(Surface::Udp)).collect();
-    let mut connections: Vec<_> = (0..50).map(|_| node.caller(Surface::Http)).collect();
-    let question =
+    let mut ports: Vec<_> = (0..200).map(|_| node.client(Listener::Udp)).collect();
+    let mut connections: Vec<_> = (0..50).map(|_| node.client(Listener::Http)).collect();
+    let http_request =
         request_bytes("POST", "/v1/check", &[], json_of(&request).to_string().as_bytes());
     for port in &mut ports {
         port.send(&frame).expect("it is sent");
     }
     for connection in &mut connections {
-        connection.send(&question).expect("it is sent");
+        connection.send(&http_request).expect("it is sent");
     }
     let mut passed = 0;
     for port in &mut ports {
@@ -90,17 +90,17 @@ fn a_denial_by_one_limit_charges_no_other() {
          [[limit]]\nname = \"shared\"\nkey = \"*\"\nrate = \"10/h\"\n",
     ));
     let passed: usize = std::thread::scope(|scope| {
-        let askers = Surface::ALL.map(|surface| {
+        let threads = Listener::ALL.map(|listener| {
             let node = &node;
             scope.spawn(move || {
-                let mut caller = node.caller(surface);
-                (0..20).filter(|_| caller.decide(&check("GET /", "x")).allowed).count()
+                let mut client = node.client(listener);
+                (0..20).filter(|_| client.decide(&check("GET /", "x")).allowed).count()
             })
         });
-        askers.map(|asker| asker.join().expect("no panic")).into_iter().sum()
+        threads.map(|thread| thread.join().expect("no panic")).into_iter().sum()
     });
     assert_eq!(passed, 1);
-    let answer = node.caller(Surface::Udp).decide(&check("GET /", "y"));
+    let answer = node.client(Listener::Udp).decide(&check("GET /", "y"));
     assert!(answer.allowed);
     assert_eq!((answer.limit_name.as_str(), answer.remaining), ("own", Some(0)));
     let shared = node.metrics().sum("rlnode_units_total", &[("limit", "shared")]);
@@ -109,10 +109,10 @@ fn a_denial_by_one_limit_charges_no_other() {
 
 /// CC-07: truncated, malformed and abandoned requests leak no locks or file descriptors.
 #[test]
-fn failed_requests_leave_nothing_held() {
+fn failed_requests_leak_nothing() {
     let node = Node::start(&Config::of_rate("100/h"));
     let mut rng = Rng::new(7);
-    node.caller(Surface::Stream).decide(&check("GET /", "first"));
+    node.client(Listener::Stream).decide(&check("GET /", "first"));
     let files_before = open_files(node.id());
     let frame = frame_of(1, &[check("GET /", "cut")]);
     let mut spoiled = frame.clone();
@@ -124,9 +124,9 @@ fn failed_requests_leave_nothing_held() {
                 let mut stream = UnixStream::connect(node.stream_path()).expect("it listens");
                 stream.write_all(&frame[..cut]).expect("it is sent");
             }
-            1 => node.caller(Surface::Seqpacket).send(&frame[..cut]).expect("it is sent"),
-            2 => node.caller(Surface::Udp).send(&frame[..cut]).expect("it is sent"),
-            3 => node.caller(Surface::Stream).send(&spoiled).expect("it is sent"),
+            1 => node.client(Listener::Seqpacket).send(&frame[..cut]).expect("it is sent"),
+            2 => node.client(Listener::Udp).send(&frame[..cut]).expect("it is sent"),
+            3 => node.client(Listener::Stream).send(&spoiled).expect("it is sent"),
             4 => {
                 let mut stream = TcpStream::connect(node.http()).expect("it listens");
                 let head =
@@ -139,11 +139,11 @@ fn failed_requests_leave_nothing_held() {
             }
         }
     }
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     let mut times: Vec<Duration> = (0..1_000)
         .map(|number| {
             let stopwatch = Stopwatch::start();
-            let answer = caller.decide(&check("GET /", &format!("key-{number}")));
+            let answer = client.decide(&check("GET /", &format!("key-{number}")));
             assert_eq!(answer.remaining, Some(99));
             stopwatch.elapsed()
         })
@@ -151,7 +151,7 @@ fn failed_requests_leave_nothing_held() {
     times.sort_unstable();
     // Use the 99th percentile, because other tests compete for the processors.
     assert!(times[989] < Duration::from_millis(50), "{:?}", times[989]);
-    drop(caller);
+    drop(client);
     wait_until("file descriptors to be released", Duration::from_secs(5), || {
         open_files(node.id()) <= files_before
     });
@@ -160,13 +160,13 @@ fn failed_requests_leave_nothing_held() {
 #[test]
 fn a_refused_frame_charges_none_of_its_checks() {
     let node = Node::start(&Config::of_rate("100/h"));
-    for surface in Surface::FRAMES {
-        let mut caller = node.caller(surface);
+    for listener in Listener::FRAMES {
+        let mut client = node.client(listener);
         let mut frame = frame_of(9, &[check("GET /", "alice"), check("GET /", "alice")]);
         let last_record = frame.len() - 24;
         frame[last_record..last_record + 2].copy_from_slice(&u16::MAX.to_le_bytes());
-        caller.send(&frame).expect("it is sent");
-        let bytes = caller.receive().expect("an answer");
+        client.send(&frame).expect("it is sent");
+        let bytes = client.receive().expect("an answer");
         let refusal = wire::decode_reply(&bytes).expect("a frame");
         assert!(
             matches!(
@@ -175,9 +175,9 @@ fn a_refused_frame_charges_none_of_its_checks() {
             ),
             "{refusal:?}"
         );
-        assert_eq!(caller.decide(&check("GET /", surface.door())).remaining, Some(99));
+        assert_eq!(client.decide(&check("GET /", listener.label())).remaining, Some(99));
     }
-    assert_eq!(node.caller(Surface::Udp).decide(&check("GET /", "alice")).remaining, Some(99));
-    let empty = node.caller(Surface::Udp).ask(&check("GET /", ""));
+    assert_eq!(node.client(Listener::Udp).decide(&check("GET /", "alice")).remaining, Some(99));
+    let empty = node.client(Listener::Udp).try_decide(&check("GET /", ""));
     assert_eq!(empty, Err(Refusal::Status(wire::Status::KeyEmpty)));
 }

@@ -6,8 +6,8 @@ use limiter::Op;
 use rng::Rng;
 
 use crate::support::config::PLENTY;
-use crate::support::process::leave_out;
-use crate::support::{Caller, Config, Metrics, Node, Surface, check, frame_of};
+use crate::support::process::skip;
+use crate::support::{Config, Listener, Metrics, Node, NodeClient, check, frame_of};
 
 /// The datagrams sent before waiting for the node. They all fit in its receive buffer.
 const BURST: usize = 64;
@@ -15,7 +15,7 @@ const BURST: usize = 64;
 /// A sender that knows how many of its datagrams the node has seen.
 struct Sender<'n> {
     node: &'n Node,
-    caller: Caller,
+    client: NodeClient,
     sent_since: usize,
     sent: u64,
     id: u64,
@@ -23,28 +23,28 @@ struct Sender<'n> {
 
 impl<'n> Sender<'n> {
     fn new(node: &'n Node) -> Self {
-        Self { node, caller: node.caller(Surface::Udp), sent_since: 0, sent: 0, id: 1 << 62 }
+        Self { node, client: node.client(Listener::Udp), sent_since: 0, sent: 0, id: 1 << 62 }
     }
 
     fn send(&mut self, datagram: &[u8]) {
-        self.caller.send(datagram).expect("it is sent");
+        self.client.send(datagram).expect("it is sent");
         self.sent += 1;
         self.sent_since += 1;
         if self.sent_since == BURST {
-            self.ask();
+            self.sync();
         }
     }
 
     /// Sends a valid frame and waits for the reply. One socket receives all of this sender's
     /// datagrams in order, so the node has then processed the earlier ones.
-    fn ask(&mut self) {
+    fn sync(&mut self) {
         self.id += 1;
         self.sent += 1;
         self.sent_since = 0;
         let frame = frame_of(self.id, &[check("GET /", "sound")]);
-        self.caller.send(&frame).expect("it is sent");
+        self.client.send(&frame).expect("it is sent");
         loop {
-            let bytes = self.caller.receive().expect("the valid frame is answered");
+            let bytes = self.client.receive().expect("the valid frame is answered");
             match wire::decode_reply(&bytes).expect("a valid frame") {
                 wire::ServerFrame::Reply(reply) if reply.id == self.id => return,
                 _ => {}
@@ -53,20 +53,20 @@ impl<'n> Sender<'n> {
     }
 
     fn finish(mut self) -> Metrics {
-        self.ask();
+        self.sync();
         let metrics = self.node.metrics();
         assert_eq!(metrics.sum("rlnode_frames_total", &[("door", "udp")]), self.sent);
         metrics
     }
 }
 
-fn faults(metrics: &Metrics) -> u64 {
+fn errors(metrics: &Metrics) -> u64 {
     metrics.sum("rlnode_errors_total", &[("door", "udp")])
 }
 
 /// PR-01: every proper prefix of a frame counts as malformed, and charges nothing.
 #[test]
-fn the_beginnings_of_a_frame_are_malformed() {
+fn truncated_frames_are_malformed() {
     let node = Node::start(&Config::with_plenty());
     let frame = frame_of(1, &[check("GET /", "alice-and-a-longer-name-than-hers")]);
     assert!(frame.len() > 64);
@@ -76,9 +76,9 @@ fn the_beginnings_of_a_frame_are_malformed() {
     }
     let metrics = sender.finish();
     assert_eq!(metrics.errors("udp", "malformed"), u64::try_from(frame.len()).expect("small"));
-    assert_eq!(faults(&metrics), u64::try_from(frame.len()).expect("small"));
+    assert_eq!(errors(&metrics), u64::try_from(frame.len()).expect("small"));
     let alice = check("GET /", "alice-and-a-longer-name-than-hers");
-    assert_eq!(node.caller(Surface::Udp).decide(&alice).remaining, Some(PLENTY - 1));
+    assert_eq!(node.client(Listener::Udp).decide(&alice).remaining, Some(PLENTY - 1));
 }
 
 /// PR-01: the listener survives the corruption of any byte.
@@ -103,16 +103,16 @@ fn frames_with_any_byte_flipped_do_no_harm() {
 
 /// PR-01: length fields that are too large or too small.
 #[test]
-fn lengths_that_lie_are_malformed() {
+fn wrong_lengths_are_malformed() {
     let node = Node::start(&Config::with_plenty());
     let frame = frame_of(1, &[check("GET /", "alice")]);
     let with = |at: usize, value: u16| {
-        let mut lying = frame.clone();
-        lying[at..at + 2].copy_from_slice(&value.to_le_bytes());
-        lying
+        let mut changed = frame.clone();
+        changed[at..at + 2].copy_from_slice(&value.to_le_bytes());
+        changed
     };
     // The frame's length, the record's length, the key's length, the endpoint's length.
-    let lies = [
+    let bad_frames = [
         with(4, 0),
         with(4, 43),
         with(4, 45),
@@ -128,13 +128,13 @@ fn lengths_that_lie_are_malformed() {
         with(32, u16::MAX),
     ];
     let mut sender = Sender::new(&node);
-    for lie in &lies {
-        sender.send(lie);
+    for bad_frame in &bad_frames {
+        sender.send(bad_frame);
     }
     // A smaller key length is valid: it leaves trailing bytes, which a later version may use.
     sender.send(&with(30, 4));
     let metrics = sender.finish();
-    assert_eq!(faults(&metrics), u64::try_from(lies.len()).expect("small"));
+    assert_eq!(errors(&metrics), u64::try_from(bad_frames.len()).expect("small"));
 }
 
 /// PR-01: valid and invalid datagrams of the maximum size.
@@ -151,7 +151,7 @@ fn the_longest_datagrams_are_read_whole() {
     sender.send(&Rng::new(1).bytes(wire::FRAME_BYTES_MAX));
     let metrics = sender.finish();
     assert_eq!(metrics.errors("udp", "malformed"), 2);
-    let long = node.caller(Surface::Udp).decide(&check("GET /", "long"));
+    let long = node.client(Listener::Udp).decide(&check("GET /", "long"));
     assert_eq!(long.remaining, Some(PLENTY - 2), "the padded frame was decided");
 }
 
@@ -174,7 +174,7 @@ fn random_datagrams_do_no_harm() {
         sender.send(&datagram);
     }
     let metrics = sender.finish();
-    assert!(metrics.errors("udp", "malformed") > 90_000, "{:?}", faults(&metrics));
+    assert!(metrics.errors("udp", "malformed") > 90_000, "{:?}", errors(&metrics));
 }
 
 /// PR-03: clients close their port before the reply arrives. Source port 0 is not covered, because
@@ -189,33 +189,33 @@ fn senders_that_are_gone_stop_nothing() {
         gone.send_to(&frame, node.udp()).expect("it is sent");
         drop(gone);
         if number % BURST == 0 {
-            sender.ask();
+            sender.sync();
         }
     }
-    sender.ask();
+    sender.sync();
     // This client never reads, so the kernel drops the replies that overflow its buffer.
-    let mut deaf = node.caller(Surface::Udp);
+    let mut stalled = node.client(Listener::Udp);
     let many = frame_of(1, &vec![check("GET /", "deaf"); 200]);
     for _ in 0..1_000 {
-        deaf.send(&many).expect("it is sent");
+        stalled.send(&many).expect("it is sent");
     }
-    sender.ask();
+    sender.sync();
 }
 
 /// A port that other hosts can reach must not amplify traffic or accept refunds. The node warns
 /// about it at startup.
 #[test]
-fn beyond_loopback_no_answer_is_longer_than_its_question() {
+fn beyond_loopback_no_reply_is_longer_than_its_request() {
     let Some(address) = address_beyond_loopback() else {
         let what = "UDP beyond loopback: this host has no other IPv4 address";
-        return leave_out(what);
+        return skip(what);
     };
     let node = Node::start(&Config::with_plenty().listen(&format!("udp = \"{address}:0\"")));
     assert_eq!(node.log().count(" WARN "), 1, "{}", node.log().text());
-    let mut caller = node.caller(Surface::Udp);
+    let mut client = node.client(Listener::Udp);
     let short = frame_of(1, &[check("GET /", "alice")]);
-    caller.send(&short).expect("it is sent");
-    let refused = caller.receive().expect("an answer");
+    client.send(&short).expect("it is sent");
+    let refused = client.receive().expect("an answer");
     assert!(refused.len() <= short.len());
     let refused = wire::decode_reply(&refused).expect("a frame");
     assert!(
@@ -229,10 +229,10 @@ fn beyond_loopback_no_answer_is_longer_than_its_question() {
         writer.pad_for_reply().finish();
         frame
     };
-    let question = padded(check("GET /", "alice"));
-    caller.send(&question).expect("it is sent");
-    let answer = caller.receive().expect("an answer");
-    assert!(answer.len() <= question.len());
+    let request = padded(check("GET /", "alice"));
+    client.send(&request).expect("it is sent");
+    let answer = client.receive().expect("an answer");
+    assert!(answer.len() <= request.len());
     match wire::decode_reply(&answer).expect("a frame") {
         wire::ServerFrame::Reply(reply) => {
             let answer = reply.answers().next().expect("an answer").expect("a decision");
@@ -240,8 +240,8 @@ fn beyond_loopback_no_answer_is_longer_than_its_question() {
         }
         other => panic!("{other:?}"),
     }
-    caller.send(&padded(check("GET /", "alice").with_op(Op::Refund))).expect("it is sent");
-    match wire::decode_reply(&caller.receive().expect("an answer")).expect("a frame") {
+    client.send(&padded(check("GET /", "alice").with_op(Op::Refund))).expect("it is sent");
+    match wire::decode_reply(&client.receive().expect("an answer")).expect("a frame") {
         wire::ServerFrame::Reply(reply) => {
             let refused = reply.answers().next().expect("an answer");
             assert_eq!(refused.expect_err("a status"), wire::Status::Forbidden);

@@ -19,7 +19,7 @@ use crate::support::{Ended, run_in, wait_until};
 /// The timeout of every wait in this module.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The script action that ends a partition.
-const HEAL: &str = "heal";
+const RECONNECT: &str = "heal";
 
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
@@ -28,8 +28,8 @@ fn folder() -> tempfile::TempDir {
 /// Runs the demo to completion, with a longer timeout than other commands get.
 #[track_caller]
 fn run_long(folder: &Path, arguments: &[&str]) -> Ended {
-    let said = || tempfile::tempfile().expect("a file");
-    let (mut stdout, mut stderr) = (said(), said());
+    let capture_file = || tempfile::tempfile().expect("a file");
+    let (mut stdout, mut stderr) = (capture_file(), capture_file());
     let end = |file: &File| Stdio::from(file.try_clone().expect("a second descriptor"));
     let mut command = rlnode(&["demo"]);
     command.args(arguments).current_dir(folder).env("TMPDIR", folder);
@@ -71,10 +71,10 @@ fn numbers(text: &str, words: &str) -> Vec<u64> {
 
 /// The demo prints each event and its result. Independent nodes would admit 50 % more.
 #[test]
-fn three_nodes_hold_one_limit_in_lines() {
+fn plain_output_shows_three_nodes_enforcing_one_limit() {
     let folder = folder();
     // The gaps let the nodes detect each event on a busy machine.
-    let script = &format!("1s burst, 2s cut c, 8s {HEAL} c, 9s lull");
+    let script = &format!("1s burst, 2s cut c, 8s {RECONNECT} c, 9s lull");
     let text = shown(folder.path(), &["--plain", "--script", script]);
     for words in [
         "3 nodes in this process hold one limit: 200/s, burst 200; seed 1\n",
@@ -82,8 +82,8 @@ fn three_nodes_hold_one_limit_in_lines() {
         " after burst: ",
         "cut C off\n",
         " after cut C: A and B hold 2/3, C 1/3\n",
-        &format!("{HEAL} C\n"),
-        &format!(" after {HEAL} C: A, B and C hold one limit\n"),
+        &format!("{RECONNECT} C\n"),
+        &format!(" after {RECONNECT} C: A, B and C hold one limit\n"),
         "lull: the clients pause, and the bucket fills\n",
         "; A, B and C synced 3/3\n",
         "worst of all windows: ",
@@ -91,11 +91,11 @@ fn three_nodes_hold_one_limit_in_lines() {
         assert!(text.contains(words), "`{words}` is missing:\n{text}");
     }
     let sum = numbers(&text, "calls were admitted;");
-    let [admitted, asked, .., allowance] = sum[..] else { panic!("{sum:?}") };
+    let [admitted, sent, .., allowance] = sum[..] else { panic!("{sum:?}") };
     assert!(allowance >= 200 + 200 * 11, "{text}");
     // A partition may overshoot by a fraction of the burst.
     assert!(admitted <= allowance + 100, "{text}");
-    assert!(admitted > 200 && asked > admitted, "{text}");
+    assert!(admitted > 200 && sent > admitted, "{text}");
     let central = numbers(&text, "an exact central limiter")[0];
     assert!(central <= allowance && central >= 200, "{text}");
 }
@@ -104,7 +104,7 @@ fn three_nodes_hold_one_limit_in_lines() {
 #[test]
 fn a_node_that_is_killed_joins_again() {
     let folder = folder();
-    let script = &format!("1s kill b, 7s join b, 7.5s {HEAL} a");
+    let script = &format!("1s kill b, 7s join b, 7.5s {RECONNECT} a");
     let text = shown(folder.path(), &["--script", script, "--members", "5", "--seed", "7"]);
     for words in [
         "5 nodes in this process hold one limit: 200/s, burst 200; seed 7\n",
@@ -113,7 +113,7 @@ fn a_node_that_is_killed_joins_again() {
         ", B dead\n",
         "start B again\n",
         " after join B: A, B, C, D and E hold one limit\n",
-        &format!("{HEAL} A: it is not running, or is not cut off\n"),
+        &format!("{RECONNECT} A: it is not running, or is not cut off\n"),
     ] {
         assert!(text.contains(words), "`{words}` is missing:\n{text}");
     }
@@ -138,7 +138,7 @@ fn the_picture_at_the_end_is_written_as_svg() {
 }
 
 #[test]
-fn what_cannot_be_shown_is_refused() {
+fn invalid_arguments_are_refused_before_the_demo_starts() {
     let folder = folder();
     let cases = [
         (["--script", "4s cut z"], "step 1 of the script, `4s cut z`: there is no node `z`"),
@@ -157,14 +157,14 @@ const BEGUN: [&str; 2] = ["--script", "50ms lull"];
 const BEGUN_WORD: &str = "lull:";
 
 /// A demo that runs on its own pseudo-terminal.
-struct AtTerminal {
+struct TerminalDemo {
     child: Background,
     master: File,
     slave: File,
     seen: Arc<Mutex<Vec<u8>>>,
 }
 
-impl AtTerminal {
+impl TerminalDemo {
     fn start(folder: &Path, arguments: &[&str]) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
         grantpt(&master).expect("it is ours");
@@ -240,9 +240,9 @@ impl AtTerminal {
 }
 
 #[test]
-fn at_a_terminal_keys_make_things_happen() {
+fn key_presses_control_the_demo() {
     let folder = folder();
-    let mut demo = AtTerminal::start(folder.path(), &BEGUN);
+    let mut demo = TerminalDemo::start(folder.path(), &BEGUN);
     demo.wait_for_word("\u{1b}[?1049h");
     demo.wait_for_word(BEGUN_WORD);
     assert!(demo.is_raw());
@@ -257,14 +257,14 @@ fn at_a_terminal_keys_make_things_happen() {
 
 /// Covers signals and Ctrl-C, which is an ordinary key in raw mode.
 #[test]
-fn the_terminal_is_given_back_however_it_ends() {
+fn the_terminal_is_restored_on_every_exit() {
     let folder = folder();
-    let mut demo = AtTerminal::start(folder.path(), &BEGUN);
+    let mut demo = TerminalDemo::start(folder.path(), &BEGUN);
     demo.wait_for_word(BEGUN_WORD);
     demo.press("\u{3}");
     demo.expect_end();
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
-        let demo = AtTerminal::start(folder.path(), &BEGUN);
+        let demo = TerminalDemo::start(folder.path(), &BEGUN);
         demo.wait_for_word(BEGUN_WORD);
         kill_process(Pid::from_child(&demo.child.0), signal).expect("the process is ours");
         demo.expect_end();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::fleet::{HUNDRED_PER_HOUR, await_apart, await_whole};
+use crate::support::fleet::{HUNDRED_PER_HOUR, await_connected, await_isolated};
 use crate::support::{Fleet, Stopwatch, pause, process, wait_until};
 
 /// The deadline for links to return after a partition. Members dial at least every half second, and
@@ -11,19 +11,19 @@ const BACK_WITHIN: Duration = Duration::from_secs(2);
 
 /// Failed dials during a partition must not delay the first dial after it.
 #[test]
-fn links_return_with_the_network_after_a_cut_of_seconds() {
+fn links_return_promptly_after_a_partition() {
     const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
     let (fleet, relay) = Fleet::behind_relay(&NAMES, "name = \"test\"", HUNDRED_PER_HOUR, 1);
     let nodes = fleet.start();
     relay.isolate(5);
-    await_apart(&nodes, 5);
+    await_isolated(&nodes, 5);
     // Long enough for unanswered dials to time out and be retried.
     pause(Duration::from_secs(4));
     relay.rejoin(5);
     let clock = Stopwatch::start();
-    await_whole(&nodes);
+    await_connected(&nodes);
     let taken = clock.elapsed();
-    process::say(&format!("all links are back after {taken:?}"));
+    process::report(&format!("all links are back after {taken:?}"));
     assert!(taken < BACK_WITHIN, "{taken:?}");
 }
 
@@ -44,11 +44,11 @@ fn forty_members_on_one_processor_reach_each_other() {
     for node in &nodes {
         wait_until("every node is ready", PATIENCE, || node.is_ready());
     }
-    let is_whole = || {
+    let is_connected = || {
         // Poll rarely, because status requests take CPU time from the nodes.
         pause(Duration::from_secs(1));
         nodes.iter().all(|node| node.cluster()["reached"] == MEMBERS)
     };
-    wait_until("every node reaches all others", PATIENCE, is_whole);
-    process::say(&format!("{MEMBERS} members reach each other after {:?}", clock.elapsed()));
+    wait_until("every node reaches all others", PATIENCE, is_connected);
+    process::report(&format!("{MEMBERS} members reach each other after {:?}", clock.elapsed()));
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::grpc::{Descriptor, GrpcClient, HealthStatus, Reply, call};
-use crate::support::{Config, Node, Surface, check, wait_until};
+use crate::support::{Config, Listener, Node, check, wait_until};
 
 const LIMITS: &str = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"5/h\"\n\
                       [[limit]]\nname = \"user\"\nendpoint = \"user\"\nrate = \"60/h\"\n\
@@ -33,24 +33,24 @@ fn over(reply: &Reply) -> Vec<bool> {
 }
 
 #[test]
-fn calls_are_counted_and_denied_with_what_envoy_needs() {
+fn calls_are_counted_and_denials_have_headers_and_a_body() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
     for left in (0..5).rev() {
-        let reply = client.ask(&call("edge", &[address("192.0.2.7")])).expect("an answer");
+        let reply = client.check(&call("edge", &[address("192.0.2.7")])).expect("an answer");
         assert!(!reply.is_over && reply.headers.is_empty() && reply.body.is_empty());
         let status = &reply.statuses[0];
         assert_eq!((status.remaining, status.name.as_str()), (left, "per-address"));
         assert_eq!((status.requests_per_unit, status.unit), (5, 3), "five an hour");
         assert_eq!(status.reset_s, Some(720 * (5 - i64::from(left))));
     }
-    let denied = client.ask(&call("edge", &[address("192.0.2.7")])).expect("an answer");
+    let denied = client.check(&call("edge", &[address("192.0.2.7")])).expect("an answer");
     assert!(denied.is_over && denied.statuses[0].is_over);
     assert_eq!(denied.statuses[0].remaining, 0);
     let names: Vec<_> = denied.headers.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["content-type", "retry-after"]);
     assert!(denied.body.contains("\"limit_name\":\"per-address\""), "{}", denied.body);
-    let other = client.ask(&call("edge", &[address("192.0.2.8")])).expect("an answer");
+    let other = client.check(&call("edge", &[address("192.0.2.8")])).expect("an answer");
     assert!(!other.is_over);
     let checks = |outcome: &str| {
         node.metrics().sum("rlnode_checks_total", &[("door", "envoy"), ("outcome", outcome)])
@@ -61,61 +61,61 @@ fn calls_are_counted_and_denied_with_what_envoy_needs() {
 /// PR-14: the node does not merge descriptors, and returns their statuses in order. If it denies
 /// one, it charges none.
 #[test]
-fn descriptors_are_decided_together_and_told_apart() {
+fn descriptors_are_decided_together_and_reported_separately() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
     let all = [user("alice"), address("192.0.2.7"), Descriptor::of(&[("unheard", "of")])];
     for _ in 0..5 {
-        let reply = client.ask(&call("edge", &all)).expect("an answer");
+        let reply = client.check(&call("edge", &all)).expect("an answer");
         assert_eq!((reply.is_over, over(&reply)), (false, vec![false; 3]));
     }
     for _ in 0..3 {
-        let reply = client.ask(&call("edge", &all)).expect("an answer");
+        let reply = client.check(&call("edge", &all)).expect("an answer");
         assert_eq!((reply.is_over, over(&reply)), (true, vec![false, true, false]));
         assert_eq!(reply.statuses[0].remaining, 55, "a denied call counts nowhere");
         assert_eq!(reply.statuses[2].name, "");
     }
     // The mapping does not match if its entries are in separate descriptors.
     let apart = [Descriptor::of(&[("generic_key", "user")]), Descriptor::of(&[("user", "alice")])];
-    let reply = client.ask(&call("edge", &apart)).expect("an answer");
+    let reply = client.check(&call("edge", &apart)).expect("an answer");
     assert_eq!(over(&reply), [false, false]);
     assert_eq!(reply.statuses[1].name, "", "no limit applies");
     // The mapping applies only to its own domain.
-    let elsewhere = client.ask(&call("other", &[user("alice")])).expect("an answer");
+    let elsewhere = client.check(&call("other", &[user("alice")])).expect("an answer");
     assert_eq!(elsewhere.statuses[0].name, "user", "the default mapping applies");
     let unknown = Descriptor::of(&[("unknown", "entry")]);
-    assert!(!client.ask(&call("unknown", &[unknown])).expect("an answer").is_over);
+    assert!(!client.check(&call("unknown", &[unknown])).expect("an answer").is_over);
     for wrong in [call("", &[user("alice")]), call("edge", &[])] {
-        assert_eq!(client.ask(&wrong).expect_err("refused").code(), 3, "INVALID_ARGUMENT");
+        assert_eq!(client.check(&wrong).expect_err("refused").code(), 3, "INVALID_ARGUMENT");
     }
     let many = vec![user("alice"); 65];
-    assert_eq!(client.ask(&call("edge", &many)).expect_err("refused").code(), 3);
+    assert_eq!(client.check(&call("edge", &many)).expect_err("refused").code(), 3);
 }
 
 /// 0 means one hit on a call, but a peek on a descriptor. Large values do not wrap.
 #[test]
-fn hits_are_taken_at_both_levels() {
+fn hits_addend_works_on_calls_and_descriptors() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
-    let mut ask = |hits: u32, of_descriptor: Option<u64>| {
+    let mut check_with = |hits: u32, of_descriptor: Option<u64>| {
         let mut descriptor = user("alice");
         descriptor.hits = of_descriptor;
-        let mut question = call("edge", &[descriptor]);
-        question.hits = hits;
-        let reply = client.ask(&question).expect("an answer");
+        let mut request = call("edge", &[descriptor]);
+        request.hits = hits;
+        let reply = client.check(&request).expect("an answer");
         (reply.is_over, reply.statuses[0].remaining)
     };
-    assert_eq!(ask(0, None), (false, 59));
-    assert_eq!(ask(3, None), (false, 56));
-    assert_eq!(ask(3, Some(6)), (false, 50));
-    assert_eq!(ask(3, Some(0)), (false, 50), "a peek");
-    assert_eq!(ask(u32::MAX, None), (true, 50));
-    assert_eq!(ask(0, Some(u64::MAX)), (true, 50));
-    assert_eq!(ask(1, None), (false, 49));
+    assert_eq!(check_with(0, None), (false, 59));
+    assert_eq!(check_with(3, None), (false, 56));
+    assert_eq!(check_with(3, Some(6)), (false, 50));
+    assert_eq!(check_with(3, Some(0)), (false, 50), "a peek");
+    assert_eq!(check_with(u32::MAX, None), (true, 50));
+    assert_eq!(check_with(0, Some(u64::MAX)), (true, 50));
+    assert_eq!(check_with(1, None), (false, 49));
 }
 
 #[test]
-fn what_is_known_afterwards_is_charged_and_given_back() {
+fn descriptors_can_debit_and_refund() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
     let bytes = |hits, is_negative| {
@@ -123,17 +123,17 @@ fn what_is_known_afterwards_is_charged_and_given_back() {
         (descriptor.hits, descriptor.is_negative) = (Some(hits), is_negative);
         call("edge", &[descriptor])
     };
-    let mut ask = |question| {
-        let reply: Reply = client.ask(&question).expect("an answer");
+    let mut check_with = |request| {
+        let reply: Reply = client.check(&request).expect("an answer");
         (reply.is_over, reply.statuses[0].remaining)
     };
-    assert_eq!(ask(bytes(30, false)), (false, 70));
-    assert_eq!(ask(bytes(150, false)), (false, 0), "into debt, and never denied");
-    assert_eq!(ask(bytes(100, true)), (false, 20));
+    assert_eq!(check_with(bytes(30, false)), (false, 70));
+    assert_eq!(check_with(bytes(150, false)), (false, 0), "into debt, and never denied");
+    assert_eq!(check_with(bytes(100, true)), (false, 20));
     let mut refund = user("bob");
     (refund.hits, refund.is_negative) = (Some(5), true);
-    assert_eq!(ask(call("edge", &[user("bob")])), (false, 59));
-    assert_eq!(ask(call("edge", &[refund])), (false, 60), "full, and no more");
+    assert_eq!(check_with(call("edge", &[user("bob")])), (false, 59));
+    assert_eq!(check_with(call("edge", &[refund])), (false, 60), "full, and no more");
 }
 
 /// PR-15: concurrent calls, cancellations and pings do not close the connection.
@@ -141,17 +141,17 @@ fn what_is_known_afterwards_is_charged_and_given_back() {
 fn many_calls_of_one_connection_are_answered() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
-    let question = call("edge", &[user("alice")]);
-    let replies = client.ask_at_once(&question, 2_000);
+    let request = call("edge", &[user("alice")]);
+    let replies = client.check_concurrently(&request, 2_000);
     let failed = replies.iter().find(|reply| reply.is_err());
     assert!(failed.is_none(), "{failed:?}");
     let passed = replies.iter().flatten().filter(|reply| !reply.is_over).count();
     assert_eq!((replies.len(), passed), (2_000, 60));
-    client.cancel(&question, 10_000);
+    client.cancel(&request, 10_000);
     for _ in 0..20 {
         client.ping().expect("a pong");
     }
-    let reply = client.ask(&call("edge", &[user("bob")])).expect("the same connection");
+    let reply = client.check(&call("edge", &[user("bob")])).expect("the same connection");
     assert_eq!(reply.statuses[0].remaining, 59);
     let connections = || node.metrics().sum("rlnode_connections", &[("door", "envoy")]);
     assert_eq!(connections(), 1);
@@ -160,7 +160,7 @@ fn many_calls_of_one_connection_are_answered() {
 }
 
 #[test]
-fn health_follows_the_node_and_strangers_are_refused() {
+fn health_is_served_and_unknown_services_are_refused() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
     for service in ["", "envoy.service.ratelimit.v3.RateLimitService"] {
@@ -174,25 +174,25 @@ fn health_follows_the_node_and_strangers_are_refused() {
     let faults =
         || node.metrics().sum("rlnode_errors_total", &[("door", "envoy"), ("kind", "malformed")]);
     wait_until("the garbage is counted", Duration::from_secs(10), || faults() >= 2);
-    assert!(client.ask(&call("edge", &[user("alice")])).is_ok());
+    assert!(client.check(&call("edge", &[user("alice")])).is_ok());
 }
 
 #[test]
-fn the_unix_socket_is_the_same_door() {
+fn the_unix_socket_shares_the_same_buckets() {
     let node = Node::start(&Config::new(LIMITS).listen("envoy = true\n"));
     let path = node.stream_path().with_extension("envoy");
     let mut client = GrpcClient::unix(&path);
     assert_eq!(
-        client.ask(&call("edge", &[user("alice")])).expect("an answer").statuses[0].remaining,
+        client.check(&call("edge", &[user("alice")])).expect("an answer").statuses[0].remaining,
         59
     );
     let peek = check("user", "alice").with_op(limiter::Op::Peek);
-    assert_eq!(node.caller(Surface::Stream).decide(&peek).remaining, Some(59), "one bucket");
+    assert_eq!(node.client(Listener::Stream).decide(&peek).remaining, Some(59), "one bucket");
 }
 
 /// The node refuses and counts each malformed message separately.
 #[test]
-fn garbage_is_refused_and_the_connection_goes_on() {
+fn garbage_is_refused_and_the_connection_stays_open() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
     let framed = |message: &[u8]| {
@@ -224,7 +224,7 @@ fn garbage_is_refused_and_the_connection_goes_on() {
     }
     // An empty message decodes, but lacks a domain.
     assert_eq!(client.raw(framed(b"")), 3);
-    let reply = client.ask(&call("edge", &[user("alice")])).expect("the connection is open");
+    let reply = client.check(&call("edge", &[user("alice")])).expect("the connection is open");
     assert_eq!(reply.statuses[0].remaining, 59);
     let kinds = [("door", "envoy"), ("kind", "malformed")];
     assert_eq!(node.metrics().sum("rlnode_errors_total", &kinds), refused + 1);
@@ -240,8 +240,8 @@ fn long_and_empty_values_are_limited_too() {
         let descriptor = user(value);
         let with_path =
             Descriptor::of(&[("remote_address", "192.0.2.7"), ("path", value), ("user", value)]);
-        let question = call("edge", &[descriptor, with_path]);
-        let reply = client.ask(&question).expect("an answer");
+        let request = call("edge", &[descriptor, with_path]);
+        let reply = client.check(&request).expect("an answer");
         assert_eq!(reply.statuses[0].name, "user", "{}", value.len());
         assert_eq!(reply.statuses[1].name, "per-address");
         assert_eq!(reply.statuses[0].remaining, 59, "a bucket of its own");
@@ -250,12 +250,12 @@ fn long_and_empty_values_are_limited_too() {
 
 /// Envoy copies the raw bytes of a header into the call.
 #[test]
-fn values_that_are_no_text_are_limited_and_told_apart() {
+fn non_utf8_values_get_separate_buckets() {
     let node = Node::start(&Config::of_rate("2/h").listen("envoy = \"127.0.0.1:0\"\n"));
     let mut client = GrpcClient::connect(&node);
     for value in [&b"\xff"[..], b"\xfe", b"caf\xe9", "\u{fffd}".as_bytes()] {
-        let question = call("edge", &[Descriptor::of_bytes("user", value)]);
-        let over = [(); 3].map(|()| client.ask(&question).expect("an answer").is_over);
+        let request = call("edge", &[Descriptor::of_bytes("user", value)]);
+        let over = [(); 3].map(|()| client.check(&request).expect("an answer").is_over);
         assert_eq!(over, [false, false, true], "{value:02x?}");
     }
     assert_eq!(node.metrics().errors("envoy", "malformed"), 0);
@@ -270,7 +270,7 @@ fn a_long_token_on_a_route_with_many_descriptors_is_limited() {
     let token = "t".repeat(60 * 1024);
     let mut descriptors = vec![Descriptor::of(&[("token", &token)]); 63];
     descriptors.push(address("192.0.2.7"));
-    let replies = client.ask_at_once(&call("edge", &descriptors), 12);
+    let replies = client.check_concurrently(&call("edge", &descriptors), 12);
     let failed = replies.iter().find(|reply| reply.is_err());
     assert!(failed.is_none(), "{failed:?}");
     assert_eq!(replies.iter().flatten().filter(|reply| !reply.is_over).count(), 5);
@@ -278,7 +278,7 @@ fn a_long_token_on_a_route_with_many_descriptors_is_limited() {
 
 /// Two spellings of such a key are two callers.
 #[test]
-fn a_caller_whose_name_begins_with_a_slash_is_known_by_it() {
+fn a_key_that_looks_like_a_path_is_not_normalised() {
     let limits = "[ban]\nkeys = [\"/O=Example Inc/CN=mallory\"]\n\
                   [[limit]]\nname = \"per-key\"\nrate = \"2/h\"\n\
                   [[limit.override]]\nname = \"vip\"\nkeys = [\"/O=Example Inc/CN=vip\"]\nrate = \"9/h\"\n\
@@ -289,8 +289,8 @@ fn a_caller_whose_name_begins_with_a_slash_is_known_by_it() {
         let node = Node::start(&Config::new(limits).listen("envoy = \"127.0.0.1:0\"\n"));
         let mut client = GrpcClient::connect(&node);
         let mut passed = |user| {
-            let question = call("edge", &[Descriptor::of(&[route, &[("user", user)]].concat())]);
-            let replies = (0..10).map(|_| client.ask(&question).expect("an answer"));
+            let request = call("edge", &[Descriptor::of(&[route, &[("user", user)]].concat())]);
+            let replies = (0..10).map(|_| client.check(&request).expect("an answer"));
             replies.filter(|reply| !reply.is_over).count()
         };
         assert_eq!(passed("/O=Example Inc/CN=mallory"), 0, "banned");

@@ -33,9 +33,9 @@ fn a_limit_holds_whatever_the_cluster_of_envoy_is_called() {
     .enumerate()
     {
         let mut client = RawGrpcClient::connect(&node);
-        let question = call("edge", &[user(&number.to_string())]);
+        let request = call("edge", &[user(&number.to_string())]);
         let over = [(); 5].map(|()| {
-            let reply = client.ask(name, &[], &question);
+            let reply = client.check(name, &[], &request);
             reply.unwrap_or_else(|failure| panic!("{name}: {failure}")).is_over
         });
         assert_eq!(over, [false, false, false, true, true], "{name}");
@@ -48,10 +48,10 @@ fn a_limit_holds_whatever_the_cluster_of_envoy_is_called() {
 fn a_call_that_http2_refuses_is_counted_and_logged() {
     let node = node();
     let mut client = RawGrpcClient::connect(&node);
-    let question = call("edge", &[user("alice")]);
+    let request = call("edge", &[user("alice")]);
     for refused in 1..=3 {
         // HTTP/2 forbids this header.
-        let answer = client.ask("rlnode", &[("connection", "close")], &question);
+        let answer = client.check("rlnode", &[("connection", "close")], &request);
         assert!(answer.is_err(), "{answer:?}");
         wait_until("it is counted", PATIENCE, || {
             node.metrics().errors("envoy", "malformed") == refused
@@ -60,7 +60,7 @@ fn a_call_that_http2_refuses_is_counted_and_logged() {
     assert!(node.log().wait_for(REFUSED, PATIENCE), "{}", node.log().text());
     assert_eq!(node.log().count(REFUSED), 1, "once a minute");
     assert_eq!(node.log().count("PROTOCOL_ERROR"), 1, "{}", node.log().text());
-    let reply = client.ask("rlnode", &[], &question).expect("the connection is open");
+    let reply = client.check("rlnode", &[], &request).expect("the connection is open");
     assert!(!reply.is_over);
 }
 
@@ -83,7 +83,7 @@ fn a_call_that_grpc_refuses_is_counted_and_logged() {
 }
 
 #[test]
-fn a_client_that_goes_away_is_no_fault() {
+fn a_disconnect_is_not_an_error() {
     let node = node();
     let mut client = GrpcClient::connect(&node);
     client.cancel(&call("edge", &[user("alice")]), 200);

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use crate::support::time::unix_ms;
-use crate::support::{Config, Node, Stopwatch, Surface, check, pause};
+use crate::support::{Config, Listener, Node, Stopwatch, check, pause};
 
 /// HD-01: both allowed and denied responses carry the reset time, which grows with usage.
 #[test]
-fn every_answer_tells_when_the_limit_is_full_again() {
+fn every_response_reports_the_reset() {
     let node =
         Node::start(&Config::new("[[limit]]\nname = \"slow\"\nrate = \"1/10s\"\nburst = 5\n"));
     let mut connection = node.connection();
     let stopwatch = Stopwatch::start();
     for (call, spent) in [1, 2, 3, 4, 5, 5].into_iter().enumerate() {
-        let asked_at_ms = unix_ms();
+        let sent_at_ms = unix_ms();
         let response = connection.get("/v1/auth?key=alice");
         let elapsed_ms = stopwatch.elapsed_ms();
         let is_allowed = call < 5;
@@ -37,30 +37,30 @@ fn every_answer_tells_when_the_limit_is_full_again() {
 
         // HD-02: this header is a Unix time in seconds. The tolerance covers clock skew.
         let reset_at_s = response.number("X-RateLimit-Reset");
-        let expected_s = (asked_at_ms + reset_s * 1_000 - elapsed_ms) / 1_000;
+        let expected_s = (sent_at_ms + reset_s * 1_000 - elapsed_ms) / 1_000;
         assert!(reset_at_s.abs_diff(expected_s) <= 2, "{reset_at_s}, expected {expected_s}");
     }
 }
 
 /// HD-02: every listener reports the same reset time, and a check passes at that time.
 #[test]
-fn the_reset_is_in_its_unit_and_comes_true() {
+fn the_reset_is_accurate_and_in_the_right_unit() {
     let node = Node::start(&Config::new(
         "[[limit]]\nname = \"second\"\nattributes = { per = \"s\" }\nrate = \"1/s\"\n\
          [[limit]]\nname = \"minute\"\nattributes = { per = \"m\" }\nrate = \"1/60s\"\n\
          [[limit]]\nname = \"month\"\nattributes = { per = \"d\" }\nrate = \"1/30d\"\n",
     ));
     for (per, window_ms) in [("s", 1_000), ("m", 60_000), ("d", 2_592_000_000)] {
-        for surface in Surface::ALL {
-            let key = format!("{surface:?}");
-            let asked_at_ms = unix_ms();
+        for listener in Listener::ALL {
+            let key = format!("{listener:?}");
+            let sent_at_ms = unix_ms();
             let request = check("", &key).with_attribute(b"per", per.as_bytes());
-            let answer = node.caller(surface).decide(&request);
-            assert_eq!(answer.reset_after_ms, Some(window_ms), "{surface:?}");
+            let answer = node.client(listener).decide(&request);
+            assert_eq!(answer.reset_after_ms, Some(window_ms), "{listener:?}");
             let reset_at_ms = answer.reset_at_ms.expect("a date");
-            let expected = asked_at_ms + window_ms;
+            let expected = sent_at_ms + window_ms;
             // The node samples the wall clock only once a second.
-            assert!((expected - 1_000..expected + 2_000).contains(&reset_at_ms), "{surface:?}");
+            assert!((expected - 1_000..expected + 2_000).contains(&reset_at_ms), "{listener:?}");
         }
     }
     let mut connection = node.connection();
@@ -105,13 +105,13 @@ pub(crate) fn allowed_and_denied(node: &Node, time: Duration) -> (u64, u64) {
 
 /// HD-06: by default, callers that are denied together get the same exact wait.
 #[test]
-fn waits_are_exact_for_everybody() {
+fn waits_have_no_jitter() {
     let node = Node::start(&Config::of_rate("1/60s"));
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     for chunk in 0..80 {
         let keys: Vec<String> = (0..125).map(|number| format!("{chunk}-{number}")).collect();
         let twice: Vec<_> = keys.iter().chain(&keys).map(|key| check("", key)).collect();
-        let answers = caller.ask_all(&twice);
+        let answers = client.decide_all(&twice);
         for answer in &answers[125..] {
             let answer = answer.as_ref().expect("a decision");
             assert_eq!((answer.allowed, answer.retry_after_ms), (false, Some(60_000)));
@@ -143,7 +143,7 @@ fn every_limit_that_applied_is_listed() {
 
 /// Calendar months differ in length.
 #[test]
-fn the_policy_of_a_calendar_window_is_the_length_of_this_one() {
+fn the_policy_reports_the_length_of_the_current_window() {
     let node = Node::start(&Config::new(
         "[[limit]]\nname = \"month\"\nattributes = { per = \"month\" }\n\
          algorithm = \"fixed-window\"\nlimit = \"1000 per calendar-month\"\n\

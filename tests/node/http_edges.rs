@@ -12,18 +12,18 @@ const BODY: &str = r#"{"key":"alice"}"#;
 
 /// Sends `bytes` on a new connection, and reads until the node closes it.
 #[track_caller]
-fn said_until_closed(node: &Node, bytes: &[u8]) -> String {
+fn exchange(node: &Node, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(node.http()).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream.write_all(bytes).expect("it is sent");
-    let mut said = Vec::new();
-    stream.read_to_end(&mut said).expect("the node closes");
-    String::from_utf8(said).expect("text")
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).expect("the node closes");
+    String::from_utf8(response).expect("text")
 }
 
 /// Extracts the status codes from raw responses.
-fn statuses(said: &str) -> Vec<&str> {
-    let lines = said.lines().filter(|line| line.starts_with("HTTP/1."));
+fn statuses(response: &str) -> Vec<&str> {
+    let lines = response.lines().filter(|line| line.starts_with("HTTP/1."));
     lines.filter_map(|line| line.split(' ').nth(1)).collect()
 }
 
@@ -52,7 +52,7 @@ fn wait_until_counted(node: &Node, kind: &str, count: u64) {
 const LAST: &str = "GET /livez HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
 
 #[test]
-fn a_client_that_waits_for_leave_to_send_its_body_gets_it() {
+fn expect_100_continue_is_honoured() {
     let node = Node::start(&Config::with_plenty());
     let mut connection = node.connection();
     let length = BODY.len();
@@ -73,7 +73,7 @@ fn a_client_that_waits_for_leave_to_send_its_body_gets_it() {
 }
 
 #[test]
-fn a_body_in_chunks_is_one_body_and_ends_where_it_says() {
+fn chunked_bodies_are_reassembled() {
     let node = Node::start(&Config::with_plenty());
     let (first, second) = BODY.split_at(6);
     let chunks = format!(
@@ -81,9 +81,9 @@ fn a_body_in_chunks_is_one_body_and_ends_where_it_says() {
         first.len(),
         second.len()
     );
-    let question = post("Transfer-Encoding: chunked\r\n", &chunks);
+    let request = post("Transfer-Encoding: chunked\r\n", &chunks);
     let mut connection = node.connection();
-    connection.send(question.repeat(3).as_bytes()).expect("it is sent");
+    connection.send(request.repeat(3).as_bytes()).expect("it is sent");
     for spent in 1..=3 {
         let response = connection.receive().expect("an answer");
         assert_eq!(
@@ -96,7 +96,7 @@ fn a_body_in_chunks_is_one_body_and_ends_where_it_says() {
 /// A gateway may resolve conflicting lengths differently, so the following bytes could be a
 /// smuggled request.
 #[test]
-fn nothing_is_read_behind_a_body_whose_length_is_in_doubt() {
+fn nothing_is_read_after_a_body_of_ambiguous_length() {
     let node = Node::start(&Config::with_plenty());
     let length = BODY.len();
     let refused = [
@@ -109,16 +109,16 @@ fn nothing_is_read_behind_a_body_whose_length_is_in_doubt() {
         format!("Transfer-Encoding: xchunked\r\nContent-Length: {length}\r\n"),
     ];
     for headers in &refused {
-        let said = said_until_closed(&node, (post(headers, BODY) + LAST).as_bytes());
-        assert_eq!(statuses(&said), ["400"], "{headers}");
+        let response = exchange(&node, (post(headers, BODY) + LAST).as_bytes());
+        assert_eq!(statuses(&response), ["400"], "{headers}");
     }
     let counted = u64::try_from(refused.len()).expect("a few");
     wait_until_counted(&node, "malformed", counted);
     for size in ["zz", "ffffffffffffffffff", "-1"] {
         let bytes = post("Transfer-Encoding: chunked\r\n", &format!("{size}\r\n"));
-        let said = said_until_closed(&node, (bytes + LAST).as_bytes());
-        assert_eq!(statuses(&said), ["400"], "{size}");
-        assert!(said.contains("application/problem+json"), "{said}");
+        let response = exchange(&node, (bytes + LAST).as_bytes());
+        assert_eq!(statuses(&response), ["400"], "{size}");
+        assert!(response.contains("application/problem+json"), "{response}");
     }
     assert_eq!(left(&node), PLENTY, "nothing was charged");
 
@@ -128,52 +128,55 @@ fn nothing_is_read_behind_a_body_whose_length_is_in_doubt() {
         "Content-Length: 3\r\nTransfer-Encoding: chunked\r\n",
         "Transfer-Encoding: chunked\r\nContent-Length: 3\r\n",
     ] {
-        let said = said_until_closed(&node, (post(headers, &chunks) + LAST).as_bytes());
-        assert_eq!(statuses(&said), ["200"], "{headers}");
-        assert!(said.contains("connection: close"), "{said}");
+        let response = exchange(&node, (post(headers, &chunks) + LAST).as_bytes());
+        assert_eq!(statuses(&response), ["200"], "{headers}");
+        assert!(response.contains("connection: close"), "{response}");
     }
     assert_eq!(left(&node), PLENTY - 2);
 }
 
 #[test]
-fn a_body_that_is_not_asked_for_is_passed_over() {
+fn an_unexpected_body_is_skipped() {
     let node = Node::start(&Config::with_plenty());
-    let question = "GET /v1/auth?key=alice HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello";
-    let said = said_until_closed(&node, [question, LAST].concat().as_bytes());
-    assert_eq!(statuses(&said), ["200", "200"]);
-    assert!(said.ends_with("alive\n"), "{said}");
+    let request = "GET /v1/auth?key=alice HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhello";
+    let response = exchange(&node, [request, LAST].concat().as_bytes());
+    assert_eq!(statuses(&response), ["200", "200"]);
+    assert!(response.ends_with("alive\n"), "{response}");
 }
 
 #[test]
-fn nothing_is_read_behind_a_request_that_ends_the_connection() {
+fn nothing_is_read_after_connection_close() {
     let node = Node::start(&Config::with_plenty());
-    let question = "GET /v1/auth?key=alice HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
-    let said = said_until_closed(&node, question.repeat(3).as_bytes());
-    assert_eq!(statuses(&said), ["200"]);
+    let request = "GET /v1/auth?key=alice HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+    let response = exchange(&node, request.repeat(3).as_bytes());
+    assert_eq!(statuses(&response), ["200"]);
     assert_eq!(left(&node), PLENTY - 1);
 }
 
 #[test]
-fn head_is_answered_without_a_body_and_asks_nothing() {
+fn head_has_no_body_and_charges_nothing() {
     let node = Node::start(&Config::with_plenty());
     let head = |target: &str| {
         let head = format!("HEAD {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-        said_until_closed(&node, head.as_bytes())
+        exchange(&node, head.as_bytes())
     };
-    let said = head("/livez");
-    assert_eq!(statuses(&said), ["200"]);
-    assert!(said.contains("\r\ncontent-length: 6\r\n") && said.ends_with("\r\n\r\n"), "{said}");
+    let response = head("/livez");
+    assert_eq!(statuses(&response), ["200"]);
+    assert!(
+        response.contains("\r\ncontent-length: 6\r\n") && response.ends_with("\r\n\r\n"),
+        "{response}"
+    );
     for (target, allowed) in [("/v1/auth?key=alice", "GET"), ("/v1/check", "POST")] {
-        let said = head(target);
-        assert_eq!(statuses(&said), ["405"], "{target}");
-        assert!(said.contains(&format!("\r\nallow: {allowed}\r\n")), "{said}");
-        assert!(said.ends_with("\r\n\r\n"), "{said}");
+        let response = head(target);
+        assert_eq!(statuses(&response), ["405"], "{target}");
+        assert!(response.contains(&format!("\r\nallow: {allowed}\r\n")), "{response}");
+        assert!(response.ends_with("\r\n\r\n"), "{response}");
     }
     assert_eq!(left(&node), PLENTY);
 }
 
 #[test]
-fn methods_that_ask_about_the_door_are_refused_with_those_that_it_takes() {
+fn unsupported_methods_get_405_with_allow() {
     let node = Node::start(&Config::with_plenty());
     let mut connection = node.connection();
     for method in ["OPTIONS", "TRACE", "PUT", "NEW-ONE"] {
@@ -188,7 +191,7 @@ fn methods_that_ask_about_the_door_are_refused_with_those_that_it_takes() {
 }
 
 #[test]
-fn a_url_with_a_host_in_it_is_the_same_as_one_without() {
+fn an_absolute_url_is_equivalent_to_its_path() {
     let node = Node::start(&Config::with_plenty());
     let mut connection = node.connection();
     for (spent, target) in [(1, "http://elsewhere:1/v1/auth?key=alice"), (2, "/v1/auth?key=alice")]
@@ -200,19 +203,19 @@ fn a_url_with_a_host_in_it_is_the_same_as_one_without() {
 }
 
 #[test]
-fn http_1_0_ends_the_connection_unless_it_asks_to_keep_it() {
+fn http_1_0_closes_without_keep_alive() {
     let node = Node::start(&Config::with_plenty());
     let once = "GET /livez HTTP/1.0\r\n\r\n";
-    let said = said_until_closed(&node, once.as_bytes());
-    assert!(said.starts_with("HTTP/1.0 200 ") && said.ends_with("alive\n"), "{said}");
+    let response = exchange(&node, once.as_bytes());
+    assert!(response.starts_with("HTTP/1.0 200 ") && response.ends_with("alive\n"), "{response}");
     let kept = "GET /livez HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
-    let said = said_until_closed(&node, [kept, kept, once].concat().as_bytes());
-    assert_eq!(statuses(&said), ["200", "200", "200"]);
+    let response = exchange(&node, [kept, kept, once].concat().as_bytes());
+    assert_eq!(statuses(&response), ["200", "200", "200"]);
 }
 
 /// Tests both sides of each bound.
 #[test]
-fn a_url_and_the_number_of_headers_are_taken_up_to_their_bounds() {
+fn url_length_and_header_count_are_bounded() {
     let node = Node::start(&Config::with_plenty());
     let with_headers = |count: usize| {
         // `Host` and `Connection` are two of them.
@@ -229,35 +232,35 @@ fn a_url_and_the_number_of_headers_are_taken_up_to_their_bounds() {
         (of_length(65_534), "404"),
         (of_length(65_535), "414"),
     ] {
-        let said = said_until_closed(&node, request.as_bytes());
-        assert_eq!(statuses(&said), [status]);
+        let response = exchange(&node, request.as_bytes());
+        assert_eq!(statuses(&response), [status]);
     }
     wait_until_counted(&node, "too_large", 2);
 }
 
 /// Each request closes its connection, charges nothing, and counts as an error.
 #[test]
-fn what_is_not_http_is_refused_before_it_is_a_question() {
+fn malformed_http_is_refused() {
     let node = Node::start(&Config::with_plenty());
-    let asks = "GET /v1/auth?key=alice HTTP/1.1\r\nHost: x\r\n";
+    let head = "GET /v1/auth?key=alice HTTP/1.1\r\nHost: x\r\n";
     let refused: [Vec<u8>; 6] = [
-        format!("{asks}X: a\r\n b\r\n\r\n").into(),
-        format!("{asks}X : a\r\n\r\n").into(),
-        format!("{asks}X: \0\r\n\r\n").into(),
+        format!("{head}X: a\r\n b\r\n\r\n").into(),
+        format!("{head}X : a\r\n\r\n").into(),
+        format!("{head}X: \0\r\n\r\n").into(),
         b"GET /v1/auth?key=alice HTTP/2.0\r\nHost: x\r\n\r\n".into(),
         b"GET /v1/auth?key=alice bob HTTP/1.1\r\nHost: x\r\n\r\n".into(),
         b"GET /v1/auth?key=alice\xff HTTP/1.1\r\nHost: x\r\n\r\n".into(),
     ];
     for bytes in &refused {
         let shown = String::from_utf8_lossy(bytes);
-        assert_eq!(statuses(&said_until_closed(&node, bytes)), ["400"], "{shown}");
+        assert_eq!(statuses(&exchange(&node, bytes)), ["400"], "{shown}");
     }
     // An HTTP/2 client gets no response, because it could not parse one.
-    assert_eq!(said_until_closed(&node, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), "");
+    assert_eq!(exchange(&node, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), "");
     wait_until_counted(&node, "malformed", 7);
     assert_eq!(left(&node), PLENTY);
     let good = [request_bytes("GET", "/livez", &[], b""), LAST.into()].concat();
-    assert_eq!(statuses(&said_until_closed(&node, &good)), ["200", "200"]);
+    assert_eq!(statuses(&exchange(&node, &good)), ["200", "200"]);
 }
 
 /// A gateway may route by `Host`, so the header must be unambiguous.
@@ -266,13 +269,13 @@ fn a_request_names_one_host() {
     let node = Node::start(&Config::with_plenty());
     let body = format!("Content-Length: {}\r\n", BODY.len());
     for hosts in ["", "Host: a\r\nHost: a\r\n", "Host: a\r\nhost: b\r\n"] {
-        let question = format!("POST /v1/check HTTP/1.1\r\n{hosts}{body}\r\n{BODY}");
-        let said = said_until_closed(&node, question.as_bytes());
-        assert_eq!(statuses(&said), ["400"], "{hosts}");
-        assert!(said.contains("exactly one `Host` header"), "{said}");
+        let request = format!("POST /v1/check HTTP/1.1\r\n{hosts}{body}\r\n{BODY}");
+        let response = exchange(&node, request.as_bytes());
+        assert_eq!(statuses(&response), ["400"], "{hosts}");
+        assert!(response.contains("exactly one `Host` header"), "{response}");
     }
     wait_until_counted(&node, "malformed", 3);
     assert_eq!(left(&node), PLENTY, "nothing was charged");
     let old = format!("POST /v1/check HTTP/1.0\r\n{body}\r\n{BODY}");
-    assert_eq!(statuses(&said_until_closed(&node, old.as_bytes())), ["200"]);
+    assert_eq!(statuses(&exchange(&node, old.as_bytes())), ["200"]);
 }

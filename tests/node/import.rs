@@ -75,7 +75,7 @@ impl Folder {
 }
 
 #[test]
-fn a_node_decides_by_what_was_imported_as_the_service_did() {
+fn an_imported_configuration_decides_like_the_original() {
     let folder = Folder::with(&[("shop.yaml", CONFIG)]);
     let imported = folder.run("import envoy shop.yaml -o cluster.toml");
     assert_eq!((imported.code, imported.stderr.as_str()), (Some(0), ""));
@@ -85,9 +85,9 @@ fn a_node_decides_by_what_was_imported_as_the_service_did() {
         file.split_once("[listen]\nenvoy = \"127.0.0.1:7481\"\n").expect("the Envoy listener");
     let node = Node::start(&Config::new(tables).listen("envoy = \"127.0.0.1:0\"\n"));
     let mut client = GrpcClient::connect(&node);
-    let mut passed = |entries: &[(&str, &str)], asked: u32| {
-        let question = call("shop", &[Descriptor::of(entries)]);
-        (0..asked).filter(|_| !client.ask(&question).expect("an answer").is_over).count()
+    let mut passed = |entries: &[(&str, &str)], sent: u32| {
+        let request = call("shop", &[Descriptor::of(entries)]);
+        (0..sent).filter(|_| !client.check(&request).expect("an answer").is_over).count()
     };
     let marketing = |number| [("message_type", "marketing"), ("to_number", number)];
     assert_eq!(passed(&marketing("1"), 3), 2);
@@ -107,14 +107,15 @@ fn a_node_decides_by_what_was_imported_as_the_service_did() {
     assert_eq!(passed(&[("path", "/static/a")], 1) + passed(&[("path", "/static/b")], 9), 2);
     assert_eq!(passed(&[("path", "/watched/a")], 9), 9);
     let elsewhere = call("other", &[Descriptor::of(&[("remote_address", "192.0.2.2")])]);
-    assert!(!client.ask(&elsewhere).expect("an answer").is_over, "another domain");
-    let status = client.ask(&call("shop", &[Descriptor::of(&marketing("1"))])).expect("an answer");
+    assert!(!client.check(&elsewhere).expect("an answer").is_over, "another domain");
+    let status =
+        client.check(&call("shop", &[Descriptor::of(&marketing("1"))])).expect("an answer");
     assert_eq!(status.statuses[0].name, "shop:message_type=marketing.to_number");
 }
 
 /// Tokens from one issuer may differ only in their last bytes.
 #[test]
-fn a_limit_for_each_token_and_path_tells_long_tokens_apart() {
+fn long_tokens_get_separate_buckets() {
     let config = "domain: api\ndescriptors:\n  - key: authorization\n    descriptors:\n      - key: path\n        \
                   rate_limit: { unit: year, requests_per_unit: 3 }\n";
     let folder = Folder::with(&[("api.yaml", config)]);
@@ -129,14 +130,14 @@ fn a_limit_for_each_token_and_path_tells_long_tokens_apart() {
         let paths = ["/a", "/a?x=1", "//a", "/%61", "/b"];
         let over = paths.map(|path| {
             let descriptor = Descriptor::of(&[("authorization", &token), ("path", path)]);
-            client.ask(&call("api", &[descriptor])).expect("an answer").is_over
+            client.check(&call("api", &[descriptor])).expect("an answer").is_over
         });
         assert_eq!(over, [false, false, false, true, false], "{user}");
     }
 }
 
 #[test]
-fn what_is_not_taken_over_is_told_and_has_an_exit_code() {
+fn unsupported_settings_are_reported_with_an_exit_code() {
     let text = CONFIG.replace("name: messages }", "name: messages, replaces: [{ name: x }] }");
     let folder = Folder::with(&[("shop.yaml", &text)]);
     let imported = folder.run("import envoy shop.yaml");
@@ -158,7 +159,7 @@ fn what_is_not_taken_over_is_told_and_has_an_exit_code() {
 }
 
 #[test]
-fn a_file_is_replaced_only_when_told() {
+fn a_file_is_replaced_only_with_force() {
     let folder = Folder::with(&[("shop.yaml", CONFIG), ("cluster.toml", "mine")]);
     let refused = folder.run("import envoy shop.yaml --output cluster.toml");
     assert_eq!(refused.code, Some(2));
@@ -169,7 +170,7 @@ fn a_file_is_replaced_only_when_told() {
 }
 
 #[test]
-fn what_cannot_be_read_writes_nothing() {
+fn invalid_input_writes_nothing() {
     let folder = Folder::with(&[
         ("no.yaml", "domain: ["),
         ("empty.yaml", "domain: d\n"),

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 
-use crate::support::fleet::{HUNDRED_PER_HOUR, await_reach, await_reached};
+use crate::support::fleet::{HUNDRED_PER_HOUR, await_all_reachable, await_reachable};
 use crate::support::log::Log;
 use crate::support::time::PATIENCE;
 use crate::support::{
-    Config, Fleet, HttpConnection, Node, Place, Surface, check, frame_of, wait_until,
+    Config, Fixture, Fleet, HttpConnection, Listener, Node, check, frame_of, wait_until,
 };
 
 /// The node denies every check at this endpoint, and logs each denial at `debug`.
@@ -29,27 +29,27 @@ const FRAME: usize = 200;
 
 /// A fixture for a node that logs each denial with its key.
 #[track_caller]
-fn place_of_denials() -> Arc<Place> {
+fn denying_fixture() -> Arc<Fixture> {
     let limits = format!(
         "[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = 1_000_000\n\
          [[limit]]\nname = \"denied\"\nendpoint = \"{DENIED}\"\ndeny = true\n"
     );
-    Place::new(&Config::new(&limits).top("show_keys = true"))
+    Fixture::new(&Config::new(&limits).top("show_keys = true"))
 }
 
 /// Spawns a node with this shell redirection of its standard error.
 #[track_caller]
-fn spawn(place: &Arc<Place>, redirection: &str) -> Node {
-    let mut command = place.command_after(&format!("exec {redirection}"));
+fn spawn(fixture: &Arc<Fixture>, redirection: &str) -> Node {
+    let mut command = fixture.command_after(&format!("exec {redirection}"));
     command.args(["--log", "info,rlnode::node=debug"]);
-    Node::spawn_unready(Arc::clone(place), command)
+    Node::spawn_unready(Arc::clone(fixture), command)
 }
 
 /// Like [`spawn`], but waits until the node is ready. It polls `/readyz`, because the log is
 /// redirected.
 #[track_caller]
-fn start(place: &Arc<Place>, redirection: &str) -> Node {
-    await_ready(spawn(place, redirection))
+fn start(fixture: &Arc<Fixture>, redirection: &str) -> Node {
+    await_ready(spawn(fixture, redirection))
 }
 
 #[track_caller]
@@ -101,11 +101,11 @@ impl Pipe {
 /// Makes the node deny and log one check per key, in order.
 #[track_caller]
 fn deny(node: &Node, keys: std::ops::Range<usize>) {
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     let keys: Vec<_> = keys.map(|number| number.to_string()).collect();
     for keys in keys.chunks(FRAME) {
         let requests: Vec<_> = keys.iter().map(|key| check(DENIED, key)).collect();
-        let answers = caller.ask_all(&requests);
+        let answers = client.decide_all(&requests);
         assert!(answers.iter().all(|it| it.as_ref().is_ok_and(|answer| !answer.allowed)));
     }
 }
@@ -114,8 +114,8 @@ fn deny(node: &Node, keys: std::ops::Range<usize>) {
 #[track_caller]
 fn udp_address(node: &Node) -> SocketAddr {
     let status = node.status();
-    let mut doors = status["doors"].as_array().expect("a list").iter();
-    let udp = doors.find(|door| door["door"] == "udp").expect("UDP");
+    let mut listeners = status["doors"].as_array().expect("a list").iter();
+    let udp = listeners.find(|listener| listener["door"] == "udp").expect("UDP");
     udp["addresses"][0].as_str().and_then(|address| address.parse().ok()).expect("an address")
 }
 
@@ -126,8 +126,8 @@ fn assert_answers(node: &Node) {
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.send_to(&frame_of(1, &[check("/", "alice")]), udp_address(node)).expect("sent");
     socket.recv(&mut [0; 2_048]).expect("an answer over UDP");
-    for surface in [Surface::Stream, Surface::HttpUnix] {
-        assert!(node.caller(surface).decide(&check("/", "alice")).allowed, "{surface:?}");
+    for listener in [Listener::Stream, Listener::HttpUnix] {
+        assert!(node.client(listener).decide(&check("/", "alice")).allowed, "{listener:?}");
     }
 }
 
@@ -164,13 +164,13 @@ fn members_whose_log_has_no_reader_outlive_the_loss_of_another() {
     let fleet = Fleet::new(&names, HUNDRED_PER_HOUR);
     let pipes = names.map(|name| Pipe::new(fleet.folder().join(format!("{name}.log"))));
     let readers = pipes.each_ref().map(Pipe::open);
-    let nodes = names.map(|name| spawn(&fleet.place(name), &format!("2>{name}.log")));
+    let nodes = names.map(|name| spawn(&fleet.fixture(name), &format!("2>{name}.log")));
     let [a, b, c] = nodes.map(await_ready);
-    [&a, &b, &c].iter().for_each(|node| await_reached(node, names.len()));
+    [&a, &b, &c].iter().for_each(|node| await_all_reachable(node, names.len()));
     drop(readers);
     c.crash();
     for node in [&a, &b] {
-        await_reach(node, 2);
+        await_reachable(node, 2);
         assert_answers(node);
         assert!(dropped(node, "write") > 0, "it logged the loss");
     }
@@ -181,7 +181,7 @@ fn members_whose_log_has_no_reader_outlive_the_loss_of_another() {
 #[test]
 fn a_node_without_a_log_starts_answers_and_stops() {
     for redirection in ["2>/dev/full", "2>&-"] {
-        let node = start(&place_of_denials(), redirection);
+        let node = start(&denying_fixture(), redirection);
         deny(&node, 0..FRAME);
         assert_answers(&node);
         node.stop();
@@ -189,10 +189,10 @@ fn a_node_without_a_log_starts_answers_and_stops() {
 }
 
 #[test]
-fn a_disk_with_room_again_gets_whole_lines_and_the_number_of_missing_ones() {
-    let place = place_of_denials();
+fn logging_resumes_after_a_full_disk_and_reports_dropped_lines() {
+    let fixture = denying_fixture();
     // A file size limit simulates a full disk.
-    let node = start(&place, "2>>node.log; ulimit -S -f 64");
+    let node = start(&fixture, "2>>node.log; ulimit -S -f 64");
     let mut denied = 0;
     wait_until("a full disk", PATIENCE, || {
         deny(&node, denied..denied + FRAME);
@@ -204,7 +204,7 @@ fn a_disk_with_room_again_gets_whole_lines_and_the_number_of_missing_ones() {
     prlimit(id, Resource::Fsize, Rlimit { current: None, maximum: None }).expect("our process");
     deny(&node, denied..denied + FRAME);
     node.stop();
-    let log = fs::read_to_string(place.folder().join("node.log")).expect("the log");
+    let log = fs::read_to_string(fixture.folder().join("node.log")).expect("the log");
     let (keys, missing) = read_denials(log.lines());
     assert_eq!(keys, denied + FRAME);
     assert!(missing > 0, "{log}");
@@ -213,10 +213,10 @@ fn a_disk_with_room_again_gets_whole_lines_and_the_number_of_missing_ones() {
 
 #[test]
 fn a_stalled_reader_delays_no_answer_and_learns_how_many_lines_it_missed() {
-    let place = place_of_denials();
-    let pipe = Pipe::new(place.folder().join("node.log"));
+    let fixture = denying_fixture();
+    let pipe = Pipe::new(fixture.folder().join("node.log"));
     let opened = pipe.open();
-    let node = start(&place, "2>node.log");
+    let node = start(&fixture, "2>node.log");
     deny(&node, 0..MANY);
     assert_answers(&node);
     let missing = dropped(&node, "queue");
@@ -226,26 +226,26 @@ fn a_stalled_reader_delays_no_answer_and_learns_how_many_lines_it_missed() {
     deny(&node, MANY..MANY + FRAME);
     node.stop();
     assert!(log.wait_for(" stopped", PATIENCE), "{}", log.text());
-    let (keys, said) = read_denials(log.lines().iter().map(String::as_str));
-    assert_eq!((keys, said as u64), (MANY + FRAME, missing));
+    let (keys, reported) = read_denials(log.lines().iter().map(String::as_str));
+    assert_eq!((keys, reported as u64), (MANY + FRAME, missing));
 }
 
 #[test]
 fn a_stalled_reader_delays_no_stop() {
-    let place = place_of_denials();
-    let pipe = Pipe::new(place.folder().join("node.log"));
+    let fixture = denying_fixture();
+    let pipe = Pipe::new(fixture.folder().join("node.log"));
     let _stalled = pipe.open();
-    let node = start(&place, "2>node.log");
+    let node = start(&fixture, "2>node.log");
     deny(&node, 0..MANY);
     node.stop();
 }
 
 #[test]
-fn all_that_was_logged_before_a_stop_arrives() {
-    let place = place_of_denials();
-    let pipe = Pipe::new(place.folder().join("node.log"));
+fn a_stop_flushes_the_log() {
+    let fixture = denying_fixture();
+    let pipe = Pipe::new(fixture.folder().join("node.log"));
     let opened = pipe.open();
-    let mut node = start(&place, "2>node.log");
+    let mut node = start(&fixture, "2>node.log");
     let log = Log::read(pipe.reader(opened));
     // These lines fit in the queue, however slow the reader is.
     deny(&node, 0..10 * FRAME);
@@ -257,16 +257,16 @@ fn all_that_was_logged_before_a_stop_arrives() {
 
 /// A fixture whose node logs a line and then fails to start.
 #[track_caller]
-fn place_without_a_start() -> Arc<Place> {
-    Place::new(&Config::of_rate("1/s").top("[admin]\ntoken_file = \"missing\""))
+fn failing_fixture() -> Arc<Fixture> {
+    Fixture::new(&Config::of_rate("1/s").top("[admin]\ntoken_file = \"missing\""))
 }
 
 #[test]
-fn a_failed_start_says_why_after_what_it_logged() {
-    let place = place_without_a_start();
-    let pipe = Pipe::new(place.folder().join("node.log"));
+fn a_failed_start_prints_its_error_after_the_log() {
+    let fixture = failing_fixture();
+    let pipe = Pipe::new(fixture.folder().join("node.log"));
     let opened = pipe.open();
-    let mut node = spawn(&place, "2>node.log; ulimit -n 200");
+    let mut node = spawn(&fixture, "2>node.log; ulimit -n 200");
     assert_eq!(node.wait(PATIENCE).code(), Some(1));
     let mut log = vec![0; 65_536];
     let length = (&opened).read(&mut log).expect("the pipe");
@@ -278,19 +278,19 @@ fn a_failed_start_says_why_after_what_it_logged() {
 }
 
 #[test]
-fn a_stalled_reader_delays_the_end_of_no_failed_start() {
-    let place = place_without_a_start();
-    let pipe = Pipe::new(place.folder().join("node.log"));
+fn a_stalled_reader_does_not_block_a_failed_start() {
+    let fixture = failing_fixture();
+    let pipe = Pipe::new(fixture.folder().join("node.log"));
     let _stalled = pipe.open();
     pipe.fill();
-    assert_eq!(spawn(&place, "2>node.log").wait(PATIENCE).code(), Some(1));
+    assert_eq!(spawn(&fixture, "2>node.log").wait(PATIENCE).code(), Some(1));
 }
 
 /// A named pipe simulates a configuration file on a hung disk.
 #[test]
 fn a_configuration_file_that_cannot_be_read_delays_no_answer_and_no_stop() {
-    let node = start(&place_of_denials(), "2>/dev/null");
-    let file = node.place().config_path();
+    let node = start(&denying_fixture(), "2>/dev/null");
+    let file = node.fixture().config_path();
     fs::remove_file(&file).expect("a writable file");
     let pipe = Pipe::new(file);
     let _writer = await_reader(&pipe.0);

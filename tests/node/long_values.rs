@@ -1,10 +1,10 @@
 //! Long keys, paths and attributes count like short ones, at every listener and on every node.
 
-use crate::every_door::{Client, Door, node};
+use crate::all_protocols::{AnyListener, Client, node};
 use crate::support::fleet::await_left;
 use crate::support::process::memory_kib;
 use crate::support::time::PATIENCE;
-use crate::support::{Config, Ended, Fleet, Node, Refusal, Surface, check, run, wait_until};
+use crate::support::{Config, Ended, Fleet, Listener, Node, Refusal, check, run, wait_until};
 
 /// A token of `length` bytes. The tokens of two users differ only in their last byte.
 fn token(length: usize, user: char) -> String {
@@ -12,7 +12,7 @@ fn token(length: usize, user: char) -> String {
 }
 
 #[track_caller]
-fn operator(node: &Node, arguments: &[&str]) -> Ended {
+fn key_command(node: &Node, arguments: &[&str]) -> Ended {
     let address = node.stream_path().display().to_string();
     let ended = run(&[&["key"], arguments, &["--addr", &address]].concat());
     assert_eq!(ended.code, Some(0), "{ended:?}");
@@ -22,13 +22,14 @@ fn operator(node: &Node, arguments: &[&str]) -> Ended {
 #[test]
 fn a_long_token_is_one_bucket_at_every_listener() {
     for length in [1_024, 1_025, 1_100, 5_000, 30_000] {
-        let doors = Door::all();
-        let calls = doors.len() as u64 + 2;
+        let listeners = AnyListener::all();
+        let calls = listeners.len() as u64 + 2;
         let node = node(Config::of_rate(&format!("{calls}/h")));
         for user in ['a', 'b'] {
             let key = token(length, user);
-            let ask = |door: &Door| Client::connect(&node, *door).ask(&key, 1);
-            let left: Vec<_> = doors.iter().map(ask).collect();
+            let check_at =
+                |listener: &AnyListener| Client::connect(&node, *listener).check(&key, 1);
+            let left: Vec<_> = listeners.iter().map(check_at).collect();
             let expected: Vec<_> = (2..calls).rev().map(|left| (true, left)).collect();
             assert_eq!(left, expected, "{length} bytes");
             // Gateways send it as a header or in the URL.
@@ -72,12 +73,12 @@ fn a_long_path_is_counted_by_its_limits() {
 fn a_long_attribute_is_a_bucket_of_its_own_at_every_listener() {
     let limit = "[[limit]]\nname = \"session\"\nkey = \"{session}\"\nrate = \"1/h\"\n";
     let node = Node::start(&Config::new(limit));
-    for surface in Surface::ALL {
+    for listener in Listener::ALL {
         for allowed in [true, false] {
             for user in ['a', 'b'] {
-                let session = format!("{surface:?} {}", token(2_000, user));
+                let session = format!("{listener:?} {}", token(2_000, user));
                 let request = check("", "k").with_attribute(b"session", session.as_bytes());
-                assert_eq!(node.caller(surface).decide(&request).allowed, allowed, "{surface:?}");
+                assert_eq!(node.client(listener).decide(&request).allowed, allowed, "{listener:?}");
             }
         }
     }
@@ -88,7 +89,7 @@ fn a_long_attribute_is_a_bucket_of_its_own_at_every_listener() {
 fn a_key_that_its_message_cannot_hold_is_refused() {
     let node = Node::start(&Config::of_rate("1/h"));
     for length in [1 << 16, 1 << 20] {
-        let refused = node.caller(Surface::Http).ask(&check("", &token(length, 'a')));
+        let refused = node.client(Listener::Http).try_decide(&check("", &token(length, 'a')));
         assert!(matches!(refused, Err(Refusal::Http(413, _))), "{refused:?}");
     }
     assert_eq!(node.metrics().sum("rlnode_entries", &[]), 0);
@@ -98,11 +99,11 @@ fn a_key_that_its_message_cannot_hold_is_refused() {
 fn long_keys_take_no_more_memory_than_short_ones() {
     const KEYS: usize = 2_000;
     let node = Node::start(&Config::of_rate("1/h"));
-    let mut caller = node.caller(Surface::Stream);
-    assert!(caller.decide(&check("", &token(65_000, 'a'))).allowed);
+    let mut client = node.client(Listener::Stream);
+    assert!(client.decide(&check("", &token(65_000, 'a'))).allowed);
     let before_kib = memory_kib(node.id());
     for number in 0..KEYS {
-        assert!(caller.decide(&check("", &format!("{number:>65000}"))).allowed);
+        assert!(client.decide(&check("", &format!("{number:>65000}"))).allowed);
     }
     let grown_kib = memory_kib(node.id()).saturating_sub(before_kib);
     assert!(grown_kib < 20 * 1024, "{grown_kib} KiB");
@@ -110,23 +111,23 @@ fn long_keys_take_no_more_memory_than_short_ones() {
 }
 
 #[test]
-fn an_operator_acts_on_a_long_key() {
+fn operator_commands_accept_a_long_key() {
     let node = Node::start(&Config::of_rate("1/h"));
     let (alice, bob) = (token(1_100, 'a'), token(1_100, 'b'));
-    let allowed = |key: &str| node.caller(Surface::Udp).decide(&check("", key)).allowed;
+    let allowed = |key: &str| node.client(Listener::Udp).decide(&check("", key)).allowed;
     assert!(allowed(&alice) && allowed(&bob) && !allowed(&alice));
 
-    operator(&node, &["reset", &alice]);
+    key_command(&node, &["reset", &alice]);
     assert!(allowed(&alice) && !allowed(&bob));
 
-    operator(&node, &["override", &alice, "--limit", "per-key", "--unlimited"]);
+    key_command(&node, &["override", &alice, "--limit", "per-key", "--unlimited"]);
     assert!(allowed(&alice) && allowed(&alice) && !allowed(&bob));
 
-    operator(&node, &["ban", &alice]);
+    key_command(&node, &["ban", &alice]);
     assert!(!allowed(&alice));
-    let bans = operator(&node, &["bans"]).stdout;
+    let bans = key_command(&node, &["bans"]).stdout;
     assert!(bans.contains("eyJhbGcixxx") && !bans.contains(&alice), "{bans}");
-    operator(&node, &["unban", &alice]);
+    key_command(&node, &["unban", &alice]);
     assert!(allowed(&alice) && !allowed(&bob));
 }
 
@@ -137,7 +138,7 @@ fn a_long_key_is_one_bucket_and_one_ban_in_a_cluster() {
     let mut nodes = fleet.start();
     let key = token(1_100, 'a');
     let spend = |node: &Node, cost| {
-        assert!(node.caller(Surface::Stream).decide(&check("", &key).with_cost(cost)).allowed);
+        assert!(node.client(Listener::Stream).decide(&check("", &key).with_cost(cost)).allowed);
     };
     spend(&nodes[0], 10);
     await_left(&nodes[1], &key, 90);
@@ -145,8 +146,8 @@ fn a_long_key_is_one_bucket_and_one_ban_in_a_cluster() {
     await_left(&second, &key, 90);
     spend(&second, 10);
     await_left(&nodes[0], &key, 80);
-    operator(&nodes[0], &["ban", &key]);
+    key_command(&nodes[0], &["ban", &key]);
     wait_until("the ban", PATIENCE, || {
-        second.caller(Surface::Stream).decide(&check("", &key)).reason == "banned"
+        second.client(Listener::Stream).decide(&check("", &key)).reason == "banned"
     });
 }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use crate::paths::LOGIN;
 use crate::support::log::Log;
 use crate::support::process::Background;
-use crate::support::{Config, HttpConnection, Node, Place, Stopwatch, process, wait_until};
+use crate::support::{Config, Fixture, HttpConnection, Node, Stopwatch, process, wait_until};
 
 const RECIPE: &str = include_str!("../../docs/recipes/nginx.md");
 /// The usual install locations.
@@ -44,34 +44,34 @@ fn block(name: &str) -> &'static str {
 
 /// How nginx handles requests while the node does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Silence {
+enum FailureMode {
     Open,
     Closed,
     Local,
 }
 
 /// A complete file with a stub application, and the recipe in front of it.
-fn nginx_conf(silence: Silence, node_address: &str) -> String {
+fn nginx_conf(mode: FailureMode, node_address: &str) -> String {
     let upstream = block("upstream");
     assert_eq!(upstream.matches("127.0.0.1:7480").count(), 1);
     let mut upstream = upstream.replace("127.0.0.1:7480", node_address);
     let mut protected = block("protected").to_owned();
-    let question = match silence {
-        Silence::Open => block("open").to_owned(),
-        Silence::Local => {
+    let subrequest = match mode {
+        FailureMode::Open => block("open").to_owned(),
+        FailureMode::Local => {
             upstream.push_str(block("local-zone"));
-            let (question, _) = block("open").rsplit_once("\n\n").expect("several locations");
-            format!("{question}\n{}", block("local-silent"))
+            let (subrequest, _) = block("open").rsplit_once("\n\n").expect("several locations");
+            format!("{subrequest}\n{}", block("local-silent"))
         }
-        Silence::Closed => {
+        FailureMode::Closed => {
             let (head, rest) = protected.split_once('\n').expect("several lines");
             protected = format!("{head}\n{}{rest}", block("closed-protected"));
             format!("{}{}", block("closed"), block("closed-unavailable"))
         }
     };
     let (shipped, own) = TIMEOUT;
-    assert_eq!(question.matches(shipped).count(), 3);
-    let question = question.replace(shipped, own);
+    assert_eq!(subrequest.matches(shipped).count(), 3);
+    let subrequest = subrequest.replace(shipped, own);
     format!(
         "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
          events {{ worker_connections 256; }}\n\
@@ -80,7 +80,7 @@ fn nginx_conf(silence: Silence, node_address: &str) -> String {
          upstream application {{ server unix:{APPLICATION}; }}\n{upstream}\
          server {{\nlisten unix:{APPLICATION};\nlocation / {{ return 200 'application'; }}\n\
          location /forbidden {{ return 403 'application'; }}\n}}\n\
-         server {{\nlisten unix:{FRONT};\n{protected}{question}}}\n}}\n"
+         server {{\nlisten unix:{FRONT};\n{protected}{subrequest}}}\n}}\n"
     )
 }
 
@@ -132,7 +132,7 @@ impl Nginx {
 fn installed() -> Option<PathBuf> {
     let found = PROGRAMS.iter().map(PathBuf::from).find(|path| path.exists());
     if found.is_none() {
-        process::leave_out("the recipe of nginx: nginx is not installed");
+        process::skip("the recipe of nginx: nginx is not installed");
     }
     found
 }
@@ -140,7 +140,7 @@ fn installed() -> Option<PathBuf> {
 /// Asserts that 100 requests reach the application and the rest get 429, all with rate limit
 /// headers.
 #[track_caller]
-fn flood(nginx: &Nginx) {
+fn assert_limits(nginx: &Nginx) {
     let mut connection = nginx.connection();
     let stopwatch = Stopwatch::start();
     let (mut passed, mut denied) = (0, 0);
@@ -178,7 +178,7 @@ fn flood(nginx: &Nginx) {
 
 /// Asserts that the node gets the method and path, but not the body.
 #[track_caller]
-fn search(nginx: &Nginx) {
+fn assert_search_override(nginx: &Nginx) {
     let mut connection = nginx.connection();
     let body = vec![b'x'; 100_000];
     let statuses: Vec<u16> =
@@ -188,12 +188,12 @@ fn search(nginx: &Nginx) {
 
 /// Requests pass while the node is suspended or dead. This test uses TCP.
 #[test]
-fn the_open_recipe_limits_and_lets_pass_when_the_node_is_silent() {
+fn the_open_recipe_limits_and_fails_open() {
     let Some(program) = installed() else { return };
     let node = Node::start(&config());
-    let nginx = Nginx::start(&program, &nginx_conf(Silence::Open, &node.http().to_string()));
-    search(&nginx);
-    flood(&nginx);
+    let nginx = Nginx::start(&program, &nginx_conf(FailureMode::Open, &node.http().to_string()));
+    assert_search_override(&nginx);
+    assert_limits(&nginx);
 
     node.suspend();
     let stopwatch = Stopwatch::start();
@@ -218,14 +218,14 @@ fn assert_passes_unlimited(nginx: &Nginx) {
 
 /// Requests get 503 until the node returns. This test uses the unix socket.
 #[test]
-fn the_closed_recipe_limits_and_says_503_when_the_node_is_silent() {
+fn the_closed_recipe_limits_and_fails_closed() {
     let Some(program) = installed() else { return };
-    let place = Place::new(&config());
-    let node = place.start();
+    let fixture = Fixture::new(&config());
+    let node = fixture.start();
     let address = format!("unix:{}", node.http_path().display());
-    let nginx = Nginx::start(&program, &nginx_conf(Silence::Closed, &address));
-    search(&nginx);
-    flood(&nginx);
+    let nginx = Nginx::start(&program, &nginx_conf(FailureMode::Closed, &address));
+    assert_search_override(&nginx);
+    assert_limits(&nginx);
 
     node.suspend();
     assert_unavailable(&nginx);
@@ -234,7 +234,7 @@ fn the_closed_recipe_limits_and_says_503_when_the_node_is_silent() {
     for _ in 0..5 {
         assert_unavailable(&nginx);
     }
-    let _node = place.start();
+    let _node = fixture.start();
     let response = nginx.connection().get("/page");
     assert_eq!((response.status, response.number("X-RateLimit-Remaining")), (200, 99));
 }
@@ -249,12 +249,12 @@ fn assert_unavailable(nginx: &Nginx) {
 
 /// Without the node, nginx admits five requests, and then one every twelve seconds.
 #[test]
-fn the_local_recipe_limits_and_counts_when_the_node_is_silent() {
+fn the_local_recipe_falls_back_to_a_local_limit() {
     let Some(program) = installed() else { return };
     let node = Node::start(&config());
-    let nginx = Nginx::start(&program, &nginx_conf(Silence::Local, &node.http().to_string()));
-    search(&nginx);
-    flood(&nginx);
+    let nginx = Nginx::start(&program, &nginx_conf(FailureMode::Local, &node.http().to_string()));
+    assert_search_override(&nginx);
+    assert_limits(&nginx);
 
     node.crash();
     let stopwatch = Stopwatch::start();
@@ -273,7 +273,7 @@ fn one_path_has_one_limit_however_it_is_spelled() {
     let Some(program) = installed() else { return };
     let limit = "[[limit]]\nname = \"login\"\nendpoint = \"GET /login\"\nrate = \"10/h\"\n";
     let node = Node::start(&Config::new(limit));
-    let nginx = Nginx::start(&program, &nginx_conf(Silence::Open, &node.http().to_string()));
+    let nginx = Nginx::start(&program, &nginx_conf(FailureMode::Open, &node.http().to_string()));
     let mut connection = nginx.connection();
     for (path, left) in LOGIN.into_iter().zip((0..10).rev()) {
         let response = connection.get(path);
@@ -290,10 +290,10 @@ fn one_path_has_one_limit_however_it_is_spelled() {
 
 /// Every token is limited, even a missing one.
 #[test]
-fn no_token_leads_past_the_limit() {
+fn no_token_bypasses_the_limit() {
     let Some(program) = installed() else { return };
     let node = Node::start(&Config::of_rate("2/h"));
-    let conf = nginx_conf(Silence::Open, &node.http().to_string());
+    let conf = nginx_conf(FailureMode::Open, &node.http().to_string());
     let own = "X-RateLimit-Key $remote_addr;";
     assert_eq!(conf.matches(own).count(), 1);
     let conf = conf.replace(own, "X-RateLimit-Key $http_x_api_key;");
@@ -316,7 +316,7 @@ fn no_token_leads_past_the_limit() {
 fn the_applications_own_403_is_left_alone() {
     let Some(program) = installed() else { return };
     let node = Node::start(&config());
-    let nginx = Nginx::start(&program, &nginx_conf(Silence::Open, &node.http().to_string()));
+    let nginx = Nginx::start(&program, &nginx_conf(FailureMode::Open, &node.http().to_string()));
     let response = nginx.connection().get("/forbidden");
     assert_eq!((response.status, response.text().as_str()), (403, "application"));
     assert_eq!(response.number("X-RateLimit-Remaining"), 99);
@@ -329,10 +329,10 @@ fn an_attribute_can_be_added() {
     let limits = "[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\n\
                   [[limit.override]]\nattributes = { plan = \"pro\" }\nrate = \"500/h\"\n";
     let node = Node::start(&Config::new(limits));
-    let conf = nginx_conf(Silence::Open, &node.http().to_string());
-    let question = "proxy_pass_request_body off;\n";
-    assert_eq!(conf.matches(question).count(), 1);
-    let conf = conf.replace(question, &format!("{question}{}", block("attributes")));
+    let conf = nginx_conf(FailureMode::Open, &node.http().to_string());
+    let subrequest = "proxy_pass_request_body off;\n";
+    assert_eq!(conf.matches(subrequest).count(), 1);
+    let conf = conf.replace(subrequest, &format!("{subrequest}{}", block("attributes")));
     let nginx = Nginx::start(&program, &conf);
     let pro = nginx.connection().request("GET", "/", &[("X-Plan", "pro")], b"");
     assert_eq!((pro.status, pro.number("X-RateLimit-Limit")), (200, 500));

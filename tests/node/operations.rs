@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 
-use crate::support::fleet::{HUNDRED_PER_HOUR, await_left, await_reached, left, spend};
+use crate::support::fleet::{HUNDRED_PER_HOUR, await_all_reachable, await_left, left, spend};
 use crate::support::time::PATIENCE;
 use crate::support::{
-    Answer, Config, Ended, Fleet, HttpConnection, Node, Place, Response, Surface, check, run,
+    Answer, Config, Ended, Fixture, Fleet, HttpConnection, Listener, Node, Response, check, run,
     wait_until,
 };
 
@@ -22,11 +22,11 @@ pub(crate) fn node_with_token() -> Node {
                               limit = \"50 per 1h\"\n\
                               [admin]\ntoken_file = \"token\"\n",
     );
-    let place = Place::new(&config);
-    let file = place.folder().join("token");
+    let fixture = Fixture::new(&config);
+    let file = fixture.folder().join("token");
     fs::write(&file, TOKEN).expect("a writable folder");
     fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("file I/O");
-    place.start()
+    fixture.start()
 }
 
 #[track_caller]
@@ -38,27 +38,27 @@ fn post(connection: &mut HttpConnection, path: &str, token: &str, body: &Value) 
 }
 
 #[track_caller]
-fn ask(node: &Node, key: &str) -> Answer {
-    node.caller(Surface::Http).decide(&check("GET /", key))
+fn decide(node: &Node, key: &str) -> Answer {
+    node.client(Listener::Http).decide(&check("GET /", key))
 }
 
 #[track_caller]
-fn operator(node: &Node, arguments: &[&str]) -> Ended {
+fn key_command(node: &Node, arguments: &[&str]) -> Ended {
     let address = node.stream_path().display().to_string();
     run(&[&["key"], arguments, &["--addr", &address]].concat())
 }
 
 /// Runs `rlnode key`, asserts success, and returns the output.
 #[track_caller]
-fn said(node: &Node, arguments: &[&str]) -> String {
-    let ended = operator(node, arguments);
+fn key_output(node: &Node, arguments: &[&str]) -> String {
+    let ended = key_command(node, arguments);
     assert_eq!(ended.code, Some(0), "{arguments:?}: {ended:?}");
     ended.stdout
 }
 
 /// A refused command changes nothing, and counts as an error.
 #[test]
-fn only_the_token_lets_somebody_act_from_elsewhere() {
+fn commands_over_tcp_need_the_exact_token() {
     let node = node_with_token();
     assert_eq!(spend(&node, "alice", 10), 10);
     let mut tcp = HttpConnection::tcp(node.http()).expect("a connection");
@@ -77,11 +77,11 @@ fn only_the_token_lets_somebody_act_from_elsewhere() {
     let done = post(&mut tcp, "/v1/keys/reset", TOKEN, &body);
     assert_eq!((done.status, done.json()), (200, json!({ "changed": 2, "units": 20 })));
     assert_eq!(left(&node, "alice"), 100);
-    let acts = node.metrics().sum("rlnode_operations_total", &[("operation", "reset")]);
-    assert_eq!(acts, 1);
+    let resets = node.metrics().sum("rlnode_operations_total", &[("operation", "reset")]);
+    assert_eq!(resets, 1);
     // The command line works with the token file, and fails without it.
     let http = node.http().to_string();
-    let file = node.place().folder().join("token").display().to_string();
+    let file = node.fixture().folder().join("token").display().to_string();
     let peek = ["key", "peek", "alice", "--addr", &http];
     assert_eq!(run(&[&peek[..], &["--token-file", &file]].concat()).code, Some(0));
     assert_eq!(run(&peek).code, Some(1));
@@ -89,7 +89,7 @@ fn only_the_token_lets_somebody_act_from_elsewhere() {
 
 /// The refusal over TCP names the setting that would allow the command.
 #[test]
-fn without_a_token_operators_come_by_the_unix_socket() {
+fn without_a_token_commands_need_the_unix_socket() {
     let node = Node::start(&Config::of_rate("100/h"));
     let mut tcp = HttpConnection::tcp(node.http()).expect("a connection");
     let refused = post(&mut tcp, "/v1/keys/reset", TOKEN, &json!({ "key": "alice" }));
@@ -100,26 +100,26 @@ fn without_a_token_operators_come_by_the_unix_socket() {
 }
 
 #[test]
-fn a_token_that_is_no_secret_keeps_the_node_from_starting() {
+fn a_missing_or_world_readable_token_prevents_startup() {
     let config =
         Config::new("[[limit]]\nname = \"a\"\nrate = \"1/s\"\n[admin]\ntoken_file = \"token\"\n");
-    let place = Place::new(&config);
-    let ended = place.start_in_vain();
+    let fixture = Fixture::new(&config);
+    let ended = fixture.start_failing();
     assert!(ended.stderr.contains("token` cannot be read"), "{ended:?}");
-    let file = place.folder().join("token");
+    let file = fixture.folder().join("token");
     fs::write(&file, TOKEN).expect("a writable folder");
     fs::set_permissions(&file, Permissions::from_mode(0o644)).expect("file I/O");
-    let ended = place.start_in_vain();
+    let ended = fixture.start_failing();
     assert!(ended.stderr.contains("chmod 600"), "{ended:?}");
 }
 
 /// The error explains what to send, and nothing changes.
 #[test]
-fn bodies_that_mean_nothing_are_refused() {
+fn invalid_command_bodies_are_refused() {
     let node = node_with_token();
     assert_eq!(spend(&node, "alice", 10), 10);
     let mut unix = HttpConnection::unix(&node.http_path()).expect("a connection");
-    for (act, body, why) in [
+    for (command, body, why) in [
         ("reset", json!({}), "there is no key"),
         ("reset", json!({ "key": "" }), "the key is empty"),
         ("reset", json!({ "key": "alice", "units": 1 }), "`units` does not apply to this command"),
@@ -145,13 +145,17 @@ fn bodies_that_mean_nothing_are_refused() {
         ("peek", json!({ "key": "alice", "op": "debit" }), "send a single request"),
         ("refund", json!({ "checks": [] }), "`checks` is empty"),
     ] {
-        let refused = post(&mut unix, &format!("/v1/keys/{act}"), "", &body);
-        assert_eq!(refused.status, 400, "{act} {body}: {}", refused.text());
-        assert!(refused.text().contains(why), "{act} {body}: {}", refused.text());
+        let refused = post(&mut unix, &format!("/v1/keys/{command}"), "", &body);
+        assert_eq!(refused.status, 400, "{command} {body}: {}", refused.text());
+        assert!(refused.text().contains(why), "{command} {body}: {}", refused.text());
     }
-    for act in ["reset", "end-override"] {
+    for command in ["reset", "end-override"] {
         let body = json!({ "key": "alice", "limit_name": "unknown" });
-        assert_eq!(post(&mut unix, &format!("/v1/keys/{act}"), "", &body).status, 404, "{act}");
+        assert_eq!(
+            post(&mut unix, &format!("/v1/keys/{command}"), "", &body).status,
+            404,
+            "{command}"
+        );
     }
     assert_eq!(unix.get("/v1/keys/reset").status, 405);
     assert_eq!(left(&node, "alice"), 40);
@@ -159,72 +163,87 @@ fn bodies_that_mean_nothing_are_refused() {
 }
 
 #[test]
-fn every_act_does_what_it_says() {
+fn every_key_command_takes_effect() {
     let node = node_with_token();
     assert_eq!(spend(&node, "alice", 10), 10);
-    assert_eq!(said(&node, &["peek", "alice"]), "per-key: 90 of 100 left\nlog: 40 of 50 left\n");
     assert_eq!(
-        said(&node, &["grant", "alice", "--units", "4", "--limit", "log"]),
+        key_output(&node, &["peek", "alice"]),
+        "per-key: 90 of 100 left\nlog: 40 of 50 left\n"
+    );
+    assert_eq!(
+        key_output(&node, &["grant", "alice", "--units", "4", "--limit", "log"]),
         "1 bucket, 4 units given back\n"
     );
-    assert_eq!(said(&node, &["peek", "alice"]), "per-key: 90 of 100 left\nlog: 44 of 50 left\n");
-    said(&node, &["refund", "alice", "--cost", "2"]);
-    assert_eq!(said(&node, &["peek", "alice"]), "per-key: 92 of 100 left\nlog: 46 of 50 left\n");
+    assert_eq!(
+        key_output(&node, &["peek", "alice"]),
+        "per-key: 90 of 100 left\nlog: 44 of 50 left\n"
+    );
+    key_output(&node, &["refund", "alice", "--cost", "2"]);
+    assert_eq!(
+        key_output(&node, &["peek", "alice"]),
+        "per-key: 92 of 100 left\nlog: 46 of 50 left\n"
+    );
     // A grant stops at the capacity.
     assert_eq!(
-        said(&node, &["grant", "alice", "--units", "1000"]),
+        key_output(&node, &["grant", "alice", "--units", "1000"]),
         "2 buckets, 12 units given back\n"
     );
-    assert_eq!(said(&node, &["reset", "alice"]), "2 buckets, 0 units given back\n");
+    assert_eq!(key_output(&node, &["reset", "alice"]), "2 buckets, 0 units given back\n");
 
-    said(&node, &["override", "alice", "--limit", "log", "--count", "3 per 1h", "--for", "1h"]);
+    key_output(
+        &node,
+        &["override", "alice", "--limit", "log", "--count", "3 per 1h", "--for", "1h"],
+    );
     assert_eq!(spend(&node, "alice", 5), 3);
-    let listed = said(&node, &["overrides"]);
+    let listed = key_output(&node, &["overrides"]);
     assert!(listed.starts_with("alice in log: 3 per 1h for "), "{listed}");
-    assert_eq!(said(&node, &["end-override", "alice", "--limit", "log"]), "done\n");
-    assert_eq!(said(&node, &["overrides"]), "no overrides\n");
-    assert_eq!(said(&node, &["peek", "alice"]), "per-key: 97 of 100 left\nlog: 47 of 50 left\n");
+    assert_eq!(key_output(&node, &["end-override", "alice", "--limit", "log"]), "done\n");
+    assert_eq!(key_output(&node, &["overrides"]), "no overrides\n");
+    assert_eq!(
+        key_output(&node, &["peek", "alice"]),
+        "per-key: 97 of 100 left\nlog: 47 of 50 left\n"
+    );
 
-    said(&node, &["ban", "alice", "--for", "1h"]);
-    let denied = ask(&node, "alice");
+    key_output(&node, &["ban", "alice", "--for", "1h"]);
+    let denied = decide(&node, "alice");
     assert_eq!((denied.allowed, denied.reason.as_str()), (false, "banned"));
     let retry_ms = denied.retry_after_ms.expect("it ends");
     assert!((3_590_000..=3_600_000).contains(&retry_ms), "{retry_ms}");
-    assert!(said(&node, &["bans"]).starts_with("alice for "));
-    said(&node, &["ban", "--ip", "203.0.113.0/24"]);
-    assert!(said(&node, &["bans"]).contains("203.0.113.0/24 until it is ended\n"));
-    assert_eq!(said(&node, &["unban", "alice"]), "done\n");
-    assert_eq!(said(&node, &["unban", "alice"]), "nothing to change\n");
-    assert!(ask(&node, "alice").allowed);
-    let refused = operator(&node, &["reset", "alice", "--limit", "unknown"]);
+    assert!(key_output(&node, &["bans"]).starts_with("alice for "));
+    key_output(&node, &["ban", "--ip", "203.0.113.0/24"]);
+    assert!(key_output(&node, &["bans"]).contains("203.0.113.0/24 until it is ended\n"));
+    assert_eq!(key_output(&node, &["unban", "alice"]), "done\n");
+    assert_eq!(key_output(&node, &["unban", "alice"]), "nothing to change\n");
+    assert!(decide(&node, "alice").allowed);
+    let refused = key_command(&node, &["reset", "alice", "--limit", "unknown"]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
 }
 
 /// It also reaches a node that starts later.
 #[test]
-fn an_act_on_one_node_holds_on_all() {
+fn a_command_on_one_node_applies_to_all() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let mut nodes = fleet.start();
     assert_eq!(spend(&nodes[1], "alice", 60), 60);
     nodes.iter().for_each(|node| await_left(node, "alice", 40));
-    assert_eq!(said(&nodes[0], &["reset", "alice"]), "1 bucket, 60 units given back\n");
+    assert_eq!(key_output(&nodes[0], &["reset", "alice"]), "1 bucket, 60 units given back\n");
     nodes.iter().for_each(|node| await_left(node, "alice", 100));
     assert_eq!(spend(&nodes[2], "alice", 10), 10);
     nodes.iter().for_each(|node| await_left(node, "alice", 90));
 
-    said(&nodes[0], &["ban", "mallory"]);
-    said(&nodes[1], &["override", "carol", "--limit", "per-key", "--rate", "5/h"]);
-    let is_banned = |node: &Node| ask(node, "mallory").reason == "banned";
+    key_output(&nodes[0], &["ban", "mallory"]);
+    key_output(&nodes[1], &["override", "carol", "--limit", "per-key", "--rate", "5/h"]);
+    let is_banned = |node: &Node| decide(node, "mallory").reason == "banned";
     for node in &nodes {
         wait_until("the ban holds", PATIENCE, || is_banned(node));
         wait_until("the override holds", PATIENCE, || left(node, "carol") == 5);
     }
     let c = fleet.spawn_after(nodes.remove(2), Node::crash).await_ready();
-    await_reached(&c, 3);
+    await_all_reachable(&c, 3);
     assert!(is_banned(&c), "the snapshot includes bans");
     assert_eq!(left(&c, "carol"), 5);
-    said(&c, &["unban", "mallory"]);
-    said(&c, &["end-override", "carol", "--limit", "per-key"]);
+    key_output(&c, &["unban", "mallory"]);
+    key_output(&c, &["end-override", "carol", "--limit", "per-key"]);
     for node in &nodes {
         wait_until("the ban ends", PATIENCE, || !is_banned(node));
         wait_until("the override ends", PATIENCE, || left(node, "carol") == 100);

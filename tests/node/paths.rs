@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::grpc::{Descriptor, GrpcClient, call};
 use crate::support::http::percent_encoded;
 use crate::support::time::PATIENCE;
-use crate::support::{Config, HttpConnection, Node, Surface, check, run, run_in, wait_until};
+use crate::support::{Config, HttpConnection, Listener, Node, check, run, run_in, wait_until};
 
 /// Spellings of `/login` that a gateway accepts from its clients.
 pub(crate) const LOGIN: [&str; 10] = [
@@ -31,7 +31,7 @@ fn config() -> Config {
 
 /// Sends a gateway's request, and returns the name and remaining units of the deciding limit.
 #[track_caller]
-fn ask(connection: &mut HttpConnection, target: &str, headers: &[(&str, &str)]) -> (String, u64) {
+fn auth(connection: &mut HttpConnection, target: &str, headers: &[(&str, &str)]) -> (String, u64) {
     let response = connection.request("GET", target, headers, b"");
     assert_eq!(response.status, 200, "{target} {headers:?}: {response:?}");
     let state = response.header("RateLimit").expect("a limit");
@@ -53,7 +53,7 @@ fn a_gateways_path_is_one_endpoint_however_it_is_spelled() {
             [("/v1/auth?key=k", &forwarded[..]), ("/v1/auth?key=k", &named), (&in_query, &[])]
         {
             left -= 1;
-            assert_eq!(ask(&mut connection, target, headers), ("login".into(), left), "{path}");
+            assert_eq!(auth(&mut connection, target, headers), ("login".into(), left), "{path}");
         }
         // `/v1/why` finds the same bucket.
         let why = connection.get(&in_query.replace("/v1/auth", "/v1/why")).json();
@@ -63,7 +63,7 @@ fn a_gateways_path_is_one_endpoint_however_it_is_spelled() {
     // These are other paths.
     for path in ["/Login", "/login/", "/login;v=1", "/%256cogin", "/a%2F..%2Flogin", "/login%3F"] {
         let forwarded = [("X-Forwarded-Method", "POST"), ("X-Forwarded-Uri", path)];
-        assert_eq!(ask(&mut connection, "/v1/auth?key=k", &forwarded).0, "per-key", "{path}");
+        assert_eq!(auth(&mut connection, "/v1/auth?key=k", &forwarded).0, "per-key", "{path}");
     }
 }
 
@@ -85,39 +85,39 @@ fn a_path_of_envoy_is_one_endpoint_however_it_is_spelled() {
             Descriptor::of(&[("route", path)]),
             Descriptor::of(&[("remote_address", "192.0.2.7"), ("method", "GET"), ("path", path)]),
         ];
-        let reply = client.ask(&call("edge", &descriptors)).expect("an answer");
-        let told: Vec<_> = reply.statuses.iter().map(|it| (&*it.name, it.remaining)).collect();
-        assert_eq!(told, [("mapped", left), ("whole", left), ("usual", left)], "{path}");
+        let reply = client.check(&call("edge", &descriptors)).expect("an answer");
+        let actual: Vec<_> = reply.statuses.iter().map(|it| (&*it.name, it.remaining)).collect();
+        assert_eq!(actual, [("mapped", left), ("whole", left), ("usual", left)], "{path}");
     }
 }
 
 /// Applications choose their own endpoint names, which need not be paths.
 #[test]
-fn endpoints_of_applications_are_taken_as_they_are() {
+fn endpoints_from_applications_are_not_normalised() {
     let limit = |name: &str, endpoint: &str| {
         format!("[[limit]]\nname = \"{name}\"\nendpoint = \"{endpoint}\"\nrate = \"100/h\"\n")
     };
     let node = Node::start(&Config::new(&(limit("query", "/a?b") + &limit("path", "/a"))));
-    for surface in Surface::ALL {
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let mut client = node.client(listener);
         for (endpoint, name) in [("/a?b", "query"), ("/a", "path"), ("//a", "")] {
-            assert_eq!(caller.decide(&check(endpoint, "k")).limit_name, name, "{surface:?}");
+            assert_eq!(client.decide(&check(endpoint, "k")).limit_name, name, "{listener:?}");
         }
     }
 }
 
 /// The setting `paths` applies to both `/v1/auth` and the Envoy listener.
 #[test]
-fn a_reload_leaves_paths_as_they_are_sent() {
+fn a_reload_switches_path_normalisation() {
     let node = Node::start(&config());
-    let path = node.place().config_path();
+    let path = node.fixture().config_path();
     let text = fs::read_to_string(&path).expect("the file");
     let socket = node.stream_path().display().to_string();
     let named = |uri: &str| {
         let forwarded = [("X-Forwarded-Method", "POST"), ("X-Forwarded-Uri", uri)];
-        let over_http = ask(&mut node.connection(), "/v1/auth?key=k", &forwarded).0;
+        let over_http = auth(&mut node.connection(), "/v1/auth?key=k", &forwarded).0;
         let descriptor = Descriptor::of(&[("user", "k"), ("method", "POST"), ("path", uri)]);
-        let reply = GrpcClient::connect(&node).ask(&call("edge", &[descriptor]));
+        let reply = GrpcClient::connect(&node).check(&call("edge", &[descriptor]));
         (over_http, reply.expect("an answer").statuses.remove(0).name)
     };
     let both = |http: &str, envoy: &str| (http.to_owned(), envoy.to_owned());
@@ -139,7 +139,7 @@ fn a_reload_leaves_paths_as_they_are_sent() {
 
 /// The file stays valid, and the warning gives the spelling that would match.
 #[test]
-fn patterns_that_no_gateway_meets_are_warned_of() {
+fn unnormalised_patterns_get_a_warning() {
     let limits = "[[limit]]\nname = \"a\"\nendpoint = \"/caf\u{e9}\"\nrate = \"1/s\"\n\
                   [[limit]]\nname = \"all\"\nrate = \"1/s\"\n\
                   [[limit.override]]\nname = \"b\"\nendpoint = \"GET /a//{id}\"\nrate = \"1/s\"\n\
@@ -156,8 +156,8 @@ fn patterns_that_no_gateway_meets_are_warned_of() {
         assert_eq!(ended.code, Some(0), "{ended:?}");
         ended.stdout + &ended.stderr
     };
-    let said = validate("paths = \"normal\"\n");
-    let warned: Vec<_> = said.lines().filter(|line| line.contains("normal form")).collect();
+    let output = validate("paths = \"normal\"\n");
+    let warned: Vec<_> = output.lines().filter(|line| line.contains("normal form")).collect();
     let wanted = [
         ("`a`", "write `/caf%C3%A9`"),
         ("`all/b`", "write `GET /a/{id}`"),
@@ -165,18 +165,18 @@ fn patterns_that_no_gateway_meets_are_warned_of() {
         ("`d`", "write `/search`"),
         ("`path=/x?y=1`", "write `path=/x`"),
     ];
-    assert_eq!(warned.len(), wanted.len(), "{said}");
+    assert_eq!(warned.len(), wanted.len(), "{output}");
     for (line, (named, spelling)) in warned.iter().zip(wanted) {
         assert!(line.contains(named) && line.contains(spelling), "{line}");
     }
     assert!(!validate("paths = \"as-sent\"\n").contains("normal form"));
-    let said = validate("");
-    assert_eq!(said.matches("paths of gateways count as they are sent").count(), 1, "{said}");
+    let output = validate("");
+    assert_eq!(output.matches("paths of gateways count as they are sent").count(), 1, "{output}");
 }
 
 /// A file written for the first release lacks `paths`, and may name an endpoint with a query.
 #[test]
-fn a_limit_on_another_spelling_keeps_what_it_matches() {
+fn a_limit_on_an_unnormalised_path_still_matches() {
     let limits =
         "[[limit]]\nname = \"a\"\nendpoint = \"/index.php?action=login\"\nrate = \"2/h\"\n";
     let node = Node::start(&Config::new(limits));
@@ -190,7 +190,7 @@ fn a_limit_on_another_spelling_keeps_what_it_matches() {
 /// A gateway that fails open admits refused requests, so a client must not be able to cause a
 /// refusal.
 #[test]
-fn what_a_gateways_client_chooses_is_counted_and_never_refused() {
+fn values_from_a_gateways_client_are_never_refused() {
     let node = Node::start(&Config::of_rate("2/h"));
     let mut connection = node.connection();
     let long = "x".repeat(30_000);
@@ -227,7 +227,7 @@ fn what_a_gateways_client_chooses_is_counted_and_never_refused() {
 
 /// The node logs such refusals at most once a minute.
 #[test]
-fn a_refused_question_of_a_gateway_is_counted_and_logged() {
+fn a_refused_gateway_request_is_counted_and_logged() {
     let node = Node::start(&Config::of_rate("2/h"));
     for _ in 0..5 {
         assert_eq!(node.connection().get("/v1/auth?kye=alice").status, 400);

@@ -10,15 +10,15 @@ use rustix::process::Signal;
 
 use crate::support::config::PLENTY;
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, await_cluster, await_left, await_reach, await_reached, await_whole, drain,
-    left, spend,
+    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_connected, await_left,
+    await_reachable, drain, left, spend,
 };
 use crate::support::process::{self, memory_kib, open_files, threads};
 use crate::support::time::PATIENCE;
-use crate::support::{Fleet, Node, Surface, check, pause, wait_until};
+use crate::support::{Fleet, Listener, Node, check, pause, wait_until};
 
 /// Changes the last octet of a node's peer address in the configuration file.
-fn elsewhere(fleet: &Fleet, node: &str, from: u8, to: u8) {
+fn move_node(fleet: &Fleet, node: &str, from: u8, to: u8) {
     let path = fleet.folder().join("cluster.toml");
     let text = fs::read_to_string(&path).expect("the file");
     let listen = |host| format!("[node.{node}.cluster]\nlisten = \"127.{host}:7401\"");
@@ -38,12 +38,12 @@ fn a_node_that_comes_back_elsewhere_is_the_same_member() {
     assert_eq!(spend(&nodes[0], "alice", 40), 40);
     nodes.pop().expect("c").crash();
     for node in &nodes {
-        await_reached(node, 2);
+        await_all_reachable(node, 2);
     }
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 60, "two have the limit of three");
     for host in 3..6 {
         assert!(nodes.iter().all(|node| node.cluster()["members"] == 2));
-        elsewhere(&fleet, "c", host, host + 1);
+        move_node(&fleet, "c", host, host + 1);
         let c = fleet.spawn("c").await_ready();
         for node in nodes.iter().chain([&c]) {
             await_cluster(node, "reaches all three", |cluster| {
@@ -55,7 +55,7 @@ fn a_node_that_comes_back_elsewhere_is_the_same_member() {
         // Stop cleanly, to avoid waiting for `forget_after`.
         c.stop();
         for node in &nodes {
-            await_reached(node, 2);
+            await_all_reachable(node, 2);
         }
     }
 }
@@ -72,12 +72,12 @@ fn both_halves_of_four_spend_one_limit() {
     let between = || [0, 1].into_iter().flat_map(|one| [(one, 2), (one, 3), (2, one), (3, one)]);
     between().for_each(|(from, to)| relay.block(from, to));
     for node in &nodes {
-        await_reach(node, 2);
+        await_reachable(node, 2);
     }
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 40);
     assert_eq!(drain(&[&nodes[2], &nodes[3]], "alice"), 40);
     between().for_each(|(from, to)| relay.unblock(from, to));
-    await_whole(&nodes);
+    await_connected(&nodes);
     for node in &nodes {
         await_left(node, "alice", 0);
     }
@@ -91,17 +91,17 @@ fn two_of_four_have_the_whole_limit_when_the_others_are_forgotten() {
     let mut nodes = fleet.start();
     nodes.drain(2..).for_each(Node::crash);
     for node in &nodes {
-        await_reach(node, 2);
+        await_reachable(node, 2);
         assert_eq!(left(node, "alice"), 40);
     }
     for node in &nodes {
-        await_reached(node, 2);
+        await_all_reachable(node, 2);
     }
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 80);
 }
 
 /// The node's open files and threads, which peer churn could leak.
-fn held(node: &Node) -> (usize, usize) {
+fn resources(node: &Node) -> (usize, usize) {
     (open_files(node.id()), threads(node.id()))
 }
 
@@ -116,19 +116,19 @@ fn restart_peer(times: usize) {
         let end = if time % 2 == 0 { Node::stop } else { Node::crash };
         let again = fleet.spawn_after(nodes.pop().expect("b"), end);
         nodes.push(again.await_ready());
-        await_whole(&nodes);
+        await_connected(&nodes);
         let a = &nodes[0];
-        let (before, memory_before_kib) = *before.get_or_insert((held(a), memory_kib(a.id())));
+        let (before, memory_before_kib) = *before.get_or_insert((resources(a), memory_kib(a.id())));
         // The node releases the old connection's resources asynchronously.
         wait_until("files and threads to be released", PATIENCE, || {
-            let now = held(a);
+            let now = resources(a);
             now.0 <= before.0 && now.1 <= before.1
         });
         grown_kib = memory_kib(a.id()).saturating_sub(memory_before_kib);
         assert!(grown_kib < 8 * 1024, "{grown_kib} KiB after {} restarts of a peer", time + 1);
         assert_eq!(a.cluster()["members"], 2);
     }
-    process::say(&format!("{grown_kib} KiB more after {times} restarts than after one"));
+    process::report(&format!("{grown_kib} KiB more after {times} restarts than after one"));
 }
 
 /// PE-21: restarts of a peer leak no files, threads or memory.
@@ -144,9 +144,9 @@ fn fifty_restarts_of_a_peer_leave_nothing_behind() {
 }
 
 /// Stops a background thread, even if the test panics.
-struct EndsAtDrop<'t>(&'t AtomicBool);
+struct StopOnDrop<'t>(&'t AtomicBool);
 
-impl Drop for EndsAtDrop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -154,7 +154,7 @@ impl Drop for EndsAtDrop<'_> {
 
 /// PE-16: each joining node loads one snapshot of many keys, while the seed node keeps answering.
 #[test]
-fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
+fn six_nodes_that_join_at_once_are_ready_with_all_usage() {
     const KEYS: usize = 20_000;
     let names = ["s", "a", "b", "c", "d", "e", "f"];
     // No unit refills during the test, however slow the machine is.
@@ -162,10 +162,10 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
     // The seed waits three seconds for its peers, and then starts with its partition quota.
     let seed = fleet.spawn("s").await_ready();
     let keys: Vec<_> = (0..KEYS).map(|number| format!("key-{number}")).collect();
-    let mut caller = seed.caller(Surface::Stream);
+    let mut client = seed.client(Listener::Stream);
     for keys in keys.chunks(250) {
         let checks: Vec<_> = keys.iter().map(|key| check("GET /", key)).collect();
-        assert!(caller.ask_all(&checks).iter().all(|it| it.as_ref().is_ok_and(|it| it.allowed)));
+        assert!(client.decide_all(&checks).iter().all(|it| it.as_ref().is_ok_and(|it| it.allowed)));
     }
     // A snapshot leaves out usage that the next sync round will carry.
     wait_until("the seed has published its usage", PATIENCE, || {
@@ -174,12 +174,12 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
             why["limits"][0]["applied"]["bucket"]["in_flight"] == 0
         })
     });
-    let (is_over, probed) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (should_stop, probed) = (AtomicBool::new(false), AtomicU64::new(0));
     let joined = std::thread::scope(|scope| {
-        let _ends_the_probe = EndsAtDrop(&is_over);
+        let _ends_the_probe = StopOnDrop(&should_stop);
         scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                caller.decide(&check("GET /", "probe"));
+            while !should_stop.load(Ordering::Relaxed) {
+                client.decide(&check("GET /", "probe"));
                 probed.fetch_add(1, Ordering::Relaxed);
                 pause(Duration::from_millis(1));
             }
@@ -190,7 +190,7 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
             for node in &joined {
                 for key in keys.iter().step_by(KEYS / 20) {
                     let left = left(node, key);
-                    assert!(holds(left), "{left} of `{key}` on `{}`", node.place().node());
+                    assert!(holds(left), "{left} of `{key}` on `{}`", node.fixture().node());
                 }
             }
         };
@@ -198,7 +198,7 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
         // units.
         each_key_on_each(&|left| left <= 99);
         for node in joined.iter().chain([&seed]) {
-            await_reached(node, names.len());
+            await_all_reachable(node, names.len());
         }
         each_key_on_each(&|left| left == 99);
         joined
@@ -213,7 +213,7 @@ fn six_that_join_at_once_have_all_counts_when_they_are_ready() {
 
 /// TM-04: a resumed node sends its pending usage once, not once per missed sync round.
 #[test]
-fn the_exchanges_of_a_pause_are_not_made_up_for() {
+fn sync_rounds_missed_in_a_pause_are_skipped() {
     /// The sync interval is 200 ms.
     const ROUNDS_MAX: u64 = 1 + 1_000 / 200;
     let limit = format!("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {PLENTY}\n");
@@ -229,21 +229,21 @@ fn the_exchanges_of_a_pause_are_not_made_up_for() {
     };
     nodes[2].signal(Signal::CONT);
     let before = sent();
-    let mut caller = nodes[2].caller(Surface::Stream);
+    let mut client = nodes[2].client(Listener::Stream);
     for _ in 0..50 {
-        assert!(caller.decide(&check("GET /", "alice")).allowed);
+        assert!(client.decide(&check("GET /", "alice")).allowed);
         pause(Duration::from_millis(20));
     }
     let rounds = (sent() - before) / 2;
     // Allow one extra round on a busy machine.
     assert!(rounds <= ROUNDS_MAX + 1, "{rounds} rounds in a second");
-    await_whole(&nodes);
+    await_connected(&nodes);
     await_left(&nodes[0], "alice", PLENTY - 55);
 }
 
 /// PE-20: hundreds of stalled handshakes neither delay a joining node nor leak resources.
 #[test]
-fn stalled_handshakes_hold_up_nobody() {
+fn stalled_handshakes_block_no_join() {
     let (fleet, relay) =
         Fleet::behind_relay(&["a", "b", "x"], "name = \"test\"", HUNDRED_PER_HOUR, 20);
     // Drop all packets to `x`, so that its handshakes stall.

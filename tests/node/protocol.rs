@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use crate::support::time::PATIENCE;
-use crate::support::{Caller, Config, Node, Surface, process};
+use crate::support::{Config, Listener, Node, NodeClient, process};
 
 const MANUAL: &str = include_str!("../../docs/protocol.md");
 
@@ -144,25 +144,25 @@ fn records_of(reply: &[u8]) -> Vec<Vec<u8>> {
     records
 }
 
-fn exchange(caller: &mut Caller, bytes: &[u8]) -> Vec<u8> {
-    caller.send(bytes).expect("it is sent");
-    caller.receive().expect("an answer")
+fn exchange(client: &mut NodeClient, bytes: &[u8]) -> Vec<u8> {
+    client.send(bytes).expect("it is sent");
+    client.receive().expect("an answer")
 }
 
 #[test]
-fn the_example_of_the_manual_is_true_to_the_byte() {
+fn the_documented_example_matches_byte_for_byte() {
     let examples: Vec<_> =
         blocks("text").into_iter().filter(|block| block.starts_with("52 4c")).collect();
-    let [asked, expected] = &examples[..] else { panic!("a request and its reply") };
-    let (asked, expected) = (bytes_of(asked), bytes_of(expected));
-    for surface in Surface::FRAMES {
+    let [sent, expected] = &examples[..] else { panic!("a request and its reply") };
+    let (sent, expected) = (bytes_of(sent), bytes_of(expected));
+    for listener in Listener::FRAMES {
         let node = node_of_the_manual();
-        let mut reply = exchange(&mut node.caller(surface), &asked);
+        let mut reply = exchange(&mut node.client(listener), &sent);
         // Only the timestamp differs: 8 bytes at offset 32 of the record.
         let date = 20 + 32..20 + 40;
         assert!(u64_at(&reply, date.start) > u64_at(&expected, date.start));
         reply[date.clone()].copy_from_slice(&expected[date]);
-        assert_eq!(reply, expected, "{surface:?}");
+        assert_eq!(reply, expected, "{listener:?}");
     }
 }
 
@@ -178,7 +178,7 @@ fn the_client_of_the_manual_works() {
     let path = folder.path().join("client.py");
     fs::write(&path, source.replace(shipped, &own)).expect("the file is written");
     if Command::new("python3").arg("--version").output().is_err() {
-        process::leave_out("the_client_of_the_manual_works: there is no python3");
+        process::skip("the_client_of_the_manual_works: there is no python3");
         return;
     }
     let mut command = Command::new("python3");
@@ -202,16 +202,16 @@ fn every_field_of_a_request_counts() {
     let costly = Record { costs: vec![(b"bytes", 4_000), (b"", 3)], ..plain.clone() };
     let too_costly = Record { costs: vec![(b"bytes", 1_001)], ..plain.clone() };
     let later = Record { trailing: b"from a later version", ..plain.clone() };
-    for surface in Surface::FRAMES {
+    for listener in Listener::FRAMES {
         let node = &node;
         let with_key = |record: &Record| {
-            let key: &'static [u8] = surface.door().as_bytes();
+            let key: &'static [u8] = listener.label().as_bytes();
             Record { key, ..record.clone() }
         };
-        let asked = [&plain, &pro, &costly, &too_costly, &later].map(with_key);
-        let reply = exchange(&mut node.caller(surface), &request(77, &asked));
+        let sent = [&plain, &pro, &costly, &too_costly, &later].map(with_key);
+        let reply = exchange(&mut node.client(listener), &request(77, &sent));
         assert_eq!(u64_at(&reply, 8), 77);
-        let told: Vec<_> = records_of(&reply)
+        let actual: Vec<_> = records_of(&reply)
             .iter()
             .map(|record| {
                 let name = &record[64..64 + usize::from(record[6])];
@@ -229,7 +229,7 @@ fn every_field_of_a_request_counts() {
             ([0, 1, 0, 4], "volume", 1_000),
         ]
         .map(|(start, name, remaining)| (start.to_vec(), name.to_owned(), remaining));
-        assert_eq!(told, expected, "{surface:?}");
+        assert_eq!(actual, expected, "{listener:?}");
     }
 }
 
@@ -240,8 +240,8 @@ fn details_list_every_limit() {
         "[[limit]]\nname = \"first\"\nrate = \"10/h\"\n\
          [[limit]]\nname = \"second\"\nkey = \"*\"\nrate = \"5/h\"\nshadow = true\n",
     ));
-    let asked = Record { flags: 1, ..Record::check(b"alice") };
-    let reply = exchange(&mut node.caller(Surface::Stream), &request(1, &[asked]));
+    let sent = Record { flags: 1, ..Record::check(b"alice") };
+    let reply = exchange(&mut node.client(Listener::Stream), &request(1, &[sent]));
     let record = &records_of(&reply)[0];
     assert_eq!(record[7], 2, "two details");
     let mut rest = &record[64 + usize::from(record[6])..];
@@ -256,7 +256,7 @@ fn details_list_every_limit() {
 
 /// The node still decides the other checks in the frame.
 #[test]
-fn faults_of_one_check_have_their_status() {
+fn an_invalid_check_gets_its_own_status() {
     const LONG: [u8; 65] = [b'x'; 65];
     let node = node_of_the_manual();
     let fine = Record::check(b"alice");
@@ -274,25 +274,25 @@ fn faults_of_one_check_have_their_status() {
         (7, Record { costs: vec![(b"", 1), (b"requests", 1)], ..fine.clone() }),
         (7, Record { costs: vec![(&LONG, 1)], ..fine.clone() }),
     ];
-    let mut asked: Vec<Record> = faulty.iter().map(|(_, record)| record.clone()).collect();
-    asked.push(fine);
-    for (surface, left) in Surface::FRAMES.into_iter().zip((0..100).rev()) {
-        let reply = exchange(&mut node.caller(surface), &request(1, &asked));
+    let mut sent: Vec<Record> = faulty.iter().map(|(_, record)| record.clone()).collect();
+    sent.push(fine);
+    for (listener, left) in Listener::FRAMES.into_iter().zip((0..100).rev()) {
+        let reply = exchange(&mut node.client(listener), &request(1, &sent));
         let records = records_of(&reply);
         let statuses: Vec<u8> = records.iter().map(|record| record[2]).collect();
         let expected: Vec<u8> = faulty.iter().map(|(status, _)| *status).chain([0]).collect();
-        assert_eq!(statuses, expected, "{surface:?}");
+        assert_eq!(statuses, expected, "{listener:?}");
         for record in &records[..faulty.len()] {
             assert!(record[3..].iter().all(|byte| *byte == 0), "{record:02x?}");
         }
-        let told = u64_at(&records[faulty.len()], 16);
-        assert!((left..=99).contains(&told), "{surface:?}: {told}");
+        let actual = u64_at(&records[faulty.len()], 16);
+        assert!((left..=99).contains(&actual), "{listener:?}: {actual}");
     }
 }
 
 /// Follows the manual's table of errors. Some messages get no reply.
 #[test]
-fn faults_of_a_message_are_answered_as_the_manual_says() {
+fn invalid_messages_get_the_documented_error() {
     let node = node_of_the_manual();
     let record = Record::check(b"alice").bytes();
     let mut short = frame(1, 1, 0, 1, 9, &record);
@@ -314,24 +314,24 @@ fn faults_of_a_message_are_answered_as_the_manual_says() {
         ("257 checks", frame(1, 1, 0, 257, 9, &record.repeat(257)), Some(5)),
         ("a record that is not there", frame(1, 1, 0, 2, 9, &record), Some(1)),
     ];
-    for surface in [Surface::Udp, Surface::Seqpacket] {
-        let mut caller = node.caller(surface);
+    for listener in [Listener::Udp, Listener::Seqpacket] {
+        let mut client = node.client(listener);
         for (what, bytes, code) in &cases {
-            caller.send(bytes).expect("it is sent");
+            client.send(bytes).expect("it is sent");
             if let Some(code) = code {
-                let answer = caller.receive().expect("an answer");
-                assert_eq!(answer, error(*code, 9), "{surface:?}: {what}");
+                let answer = client.receive().expect("an answer");
+                assert_eq!(answer, error(*code, 9), "{listener:?}: {what}");
             }
             // The next valid request gets its own reply, with no stray reply before it.
-            let reply = exchange(&mut caller, &request(10, &[Record::check(b"bob")]));
-            assert_eq!(u64_at(&reply, 8), 10, "{surface:?} after {what}");
+            let reply = exchange(&mut client, &request(10, &[Record::check(b"bob")]));
+            assert_eq!(u64_at(&reply, 8), 10, "{listener:?} after {what}");
         }
     }
 }
 
 /// The node closes a stream if it cannot find the start of the next frame.
 #[test]
-fn faults_on_a_stream_close_it_or_not_as_the_manual_says() {
+fn invalid_frames_close_a_stream_as_documented() {
     let node = node_of_the_manual();
     let record = Record::check(b"alice").bytes();
     let mut short = frame(1, 1, 0, 1, 9, &record);
@@ -345,9 +345,9 @@ fn faults_on_a_stream_close_it_or_not_as_the_manual_says() {
         ("a record that is not there", frame(1, 1, 0, 2, 9, &record), error(1, 9)),
     ];
     for (what, bytes, expected) in goes_on {
-        let mut caller = node.caller(Surface::Stream);
-        assert_eq!(exchange(&mut caller, &bytes), expected, "{what}");
-        let reply = exchange(&mut caller, &request(10, &[Record::check(b"bob")]));
+        let mut client = node.client(Listener::Stream);
+        assert_eq!(exchange(&mut client, &bytes), expected, "{what}");
+        let reply = exchange(&mut client, &request(10, &[Record::check(b"bob")]));
         assert_eq!(u64_at(&reply, 8), 10, "after {what}");
     }
     let closes = [
@@ -375,17 +375,17 @@ fn faults_on_a_stream_close_it_or_not_as_the_manual_says() {
 #[test]
 fn padding_is_ignored() {
     let node = node_of_the_manual();
-    for surface in Surface::FRAMES {
+    for listener in Listener::FRAMES {
         let mut padded = request(3, &[Record::check(b"padded")]);
         padded.resize(213, 0xee);
         padded[4..8].copy_from_slice(&213_u32.to_le_bytes());
-        let reply = exchange(&mut node.caller(surface), &padded);
-        assert_eq!(records_of(&reply)[0][2..4], [0, 1], "{surface:?}");
+        let reply = exchange(&mut node.client(listener), &padded);
+        assert_eq!(records_of(&reply)[0][2..4], [0, 1], "{listener:?}");
     }
 }
 
 #[test]
-fn every_fault_is_counted_at_its_door() {
+fn every_error_is_counted_at_its_listener() {
     let node = node_of_the_manual();
     let record = Record::check(b"alice").bytes();
     let kinds = HashMap::from([
@@ -394,10 +394,10 @@ fn every_fault_is_counted_at_its_door() {
         ("too_many_checks", frame(1, 1, 0, 257, 9, &record.repeat(257))),
         ("malformed", frame(1, 1, 0, 2, 9, &record)),
     ]);
-    for surface in Surface::FRAMES {
+    for listener in Listener::FRAMES {
         for (kind, bytes) in &kinds {
-            exchange(&mut node.caller(surface), bytes);
-            assert_eq!(node.metrics().errors(surface.door(), kind), 1, "{surface:?}");
+            exchange(&mut node.client(listener), bytes);
+            assert_eq!(node.metrics().errors(listener.label(), kind), 1, "{listener:?}");
         }
     }
 }

@@ -8,9 +8,9 @@ use limiter::{Op, Request};
 use rustix::process::Signal;
 
 use crate::support::algorithm::Algorithm;
-use crate::support::fleet::{await_reach, await_whole};
+use crate::support::fleet::{await_connected, await_reachable};
 use crate::support::time::PATIENCE;
-use crate::support::{Answer, Fleet, Node, Surface, check, pause, process, wait_until};
+use crate::support::{Answer, Fleet, Listener, Node, check, pause, process, wait_until};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 /// A period so long that nothing refills, and no window ends, during a test.
@@ -29,7 +29,7 @@ fn large_costs_pass_under_two_limits() {
 }
 
 #[test]
-fn a_limit_that_is_raised_node_by_node_keeps_what_was_used() {
+fn a_rolling_limit_increase_keeps_usage() {
     raising(3);
 }
 
@@ -40,7 +40,7 @@ fn levels_agree_after_a_pause_a_crash_and_restarts() {
 
 #[test]
 #[ignore = "four minutes: scripts/long quota"]
-fn all_of_it_holds_ten_times_on_up_to_ten_nodes() {
+fn all_scenarios_pass_ten_times_on_up_to_ten_nodes() {
     for size in [2, 3, 5, 10] {
         let mut denials = Vec::new();
         for _ in 0..10 {
@@ -50,7 +50,7 @@ fn all_of_it_holds_ten_times_on_up_to_ten_nodes() {
         }
         let denied = |times| denials.iter().filter(|it| **it >= times).count();
         let (all, once, again) = (denials.len(), denied(1), denied(2));
-        process::say(&format!(
+        process::report(&format!(
             "{size} nodes: of {all} requests {once} had to retry, {again} twice"
         ));
     }
@@ -77,8 +77,8 @@ fn large_costs(size: usize) -> Client {
     let mut client = Client::default();
     client.spend(&nodes[0], "at once", 990);
     assert_left(&nodes, "at once", 10);
-    for (key, asked) in [("at one node", &nodes[..1]), ("in turn", &nodes[..])] {
-        asked.iter().cycle().take(10).for_each(|node| client.spend(node, key, 100));
+    for (key, targets) in [("at one node", &nodes[..1]), ("in turn", &nodes[..])] {
+        targets.iter().cycle().take(10).for_each(|node| client.spend(node, key, 100));
         assert_left(&nodes, key, 0);
     }
     client
@@ -88,7 +88,7 @@ fn raising(size: usize) -> Client {
     let fleet = Fleet::new(&NAMES[..size], &Algorithm::limit_of_each(10, LONG));
     let deploy = |name: &str| {
         let own = fleet.folder().join(format!("{name}.toml"));
-        fs::copy(fleet.place(name).config_path(), &own).expect("the file is written");
+        fs::copy(fleet.fixture(name).config_path(), &own).expect("the file is written");
         own
     };
     let spawn = |name: &&str| {
@@ -98,11 +98,11 @@ fn raising(size: usize) -> Client {
             .arg(deploy(name))
             .args(["--node", name])
             .current_dir(fleet.folder());
-        Node::spawn_unready(fleet.place(name), command)
+        Node::spawn_unready(fleet.fixture(name), command)
     };
     let nodes: Vec<_> = NAMES[..size].iter().map(spawn).collect();
     let nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
-    await_whole(&nodes);
+    await_connected(&nodes);
     fleet.write("name = \"test\"", &Algorithm::limit_of_each(1_000, LONG));
     let (mut client, cost) = (Client::default(), 900 / size as u64);
     for (name, node) in NAMES.into_iter().zip(&nodes) {
@@ -116,7 +116,8 @@ fn raising(size: usize) -> Client {
     client
 }
 
-/// The second node restarts while the first is paused; then the last one crashes. Units are spent in between.
+/// The second node restarts while the first is paused, and then the last one crashes. The client
+/// spends units between the steps.
 fn rejoining(size: usize) -> Client {
     let fleet = Fleet::new(&NAMES[..size], &Algorithm::limit_of_each(1_000, LONG));
     let (mut nodes, mut client, mut left) = (fleet.start(), Client::default(), 1_000);
@@ -130,16 +131,16 @@ fn rejoining(size: usize) -> Client {
     spend(&nodes);
     nodes[0].suspend();
     nodes.insert(1, fleet.spawn(NAMES[1]).await_ready());
-    nodes[1..].iter().for_each(|node| await_reach(node, size - 1));
+    nodes[1..].iter().for_each(|node| await_reachable(node, size - 1));
     spend(&nodes[1..]);
     nodes[0].signal(Signal::CONT);
-    await_whole(&nodes);
+    await_connected(&nodes);
     assert_left(&nodes, "alice", spend(&nodes));
     nodes.pop().expect("two at least").crash();
-    nodes.iter().for_each(|node| await_reach(node, size - 1));
+    nodes.iter().for_each(|node| await_reachable(node, size - 1));
     let left = spend(&nodes);
     nodes.push(fleet.spawn(NAMES[size - 1]).await_ready());
-    await_whole(&nodes);
+    await_connected(&nodes);
     assert_left(&nodes, "alice", left);
     client
 }
@@ -161,9 +162,9 @@ impl Client {
 }
 
 fn denials(node: &Node, request: &Request<'_>) -> usize {
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     let passes = |_: &usize| {
-        let answer = caller.decide(request);
+        let answer = client.decide(request);
         if !answer.allowed {
             assert_eq!(answer.reason, "share", "{answer:?}");
             pause(Duration::from_millis(answer.retry_after_ms.expect("a finite retry time")));
@@ -174,7 +175,7 @@ fn denials(node: &Node, request: &Request<'_>) -> usize {
 }
 
 fn peek(node: &Node, algorithm: Algorithm, key: &str) -> Answer {
-    node.caller(Surface::Stream).decide(&check(algorithm.name(), key).with_op(Op::Peek))
+    node.client(Listener::Stream).decide(&check(algorithm.name(), key).with_op(Op::Peek))
 }
 
 /// Waits until every node has `units` left with every algorithm.
@@ -186,7 +187,7 @@ fn assert_left(nodes: &[Node], key: &str, units: u64) {
             let what = format!(
                 "{units} left, not {:?}, by {algorithm:?} on `{}`",
                 left(),
-                node.place().node()
+                node.fixture().node()
             );
             wait_until(&what, PATIENCE, || left() == Some(units));
         }

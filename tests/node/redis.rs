@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use crate::support::fleet::left;
 use crate::support::resp::{RespClient, Value};
 use crate::support::time::PATIENCE;
-use crate::support::{Config, Node, Place, pause, wait_until};
+use crate::support::{Config, Fixture, Node, pause, wait_until};
 
 const LIMITS: &str = "[[limit]]\nname = \"per-key\"\nrate = \"10/h\"\n\
                       [[limit]]\nname = \"pro\"\nrate = \"1000/h\"\n\
@@ -56,7 +56,7 @@ fn cl_throttle_answers_as_redis_cell_does() {
 
 /// LM-01: the node refuses a zero count or period, and keeps running.
 #[test]
-fn cl_throttle_refuses_limits_of_nothing() {
+fn cl_throttle_refuses_zero_limits() {
     let node = node();
     let mut client = RespClient::connect(&node);
     for wrong in ["k 0 0 60 1", "k 5 10 0 1", "k -1 10 60 1"] {
@@ -84,7 +84,7 @@ fn cl_throttle_counts_rates_above_a_unit_per_millisecond() {
 
 /// AR-06, CO-05: a huge or negative cost neither charges nor refunds.
 #[test]
-fn costs_that_cannot_be_meant_change_nothing() {
+fn invalid_costs_change_nothing() {
     let node = node();
     let mut client = RespClient::connect(&node);
     assert_eq!(integers(&client.line("CL.THROTTLE h 0 1 86400 200000000"))[..4], [1, 1, 1, -1]);
@@ -114,7 +114,7 @@ fn throttle_answers_as_throttlecrab_does() {
 }
 
 #[test]
-fn questions_have_every_field_in_both_versions() {
+fn decisions_have_every_field_in_resp2_and_resp3() {
     let node = node();
     let mut client = RespClient::connect(&node);
     let old = client.map("RL.CHECK alice GET/ ATTR plan pro");
@@ -148,7 +148,7 @@ fn questions_have_every_field_in_both_versions() {
 
 /// PR-05: the replies do not depend on how the client divides its writes.
 #[test]
-fn commands_cut_anywhere_are_answered_in_order() {
+fn commands_split_anywhere_are_answered_in_order() {
     let node = node();
     let one = |n: usize| {
         let text = n.to_string();
@@ -181,7 +181,7 @@ fn commands_cut_anywhere_are_answered_in_order() {
 
 /// The client gets an error first, and other connections are unaffected.
 #[test]
-fn what_is_no_command_ends_the_connection() {
+fn a_protocol_error_closes_the_connection() {
     let node = node();
     let mut steady = RespClient::connect(&node);
     for (bytes, why) in [
@@ -206,15 +206,15 @@ fn what_is_no_command_ends_the_connection() {
 
 /// They need the node's user at the unix socket, or the admin token elsewhere.
 #[test]
-fn operators_act_on_keys() {
+fn operator_commands_need_authorisation() {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
     let config = Config::new(&format!("{LIMITS}[admin]\ntoken_file = \"token\"\n"))
         .listen("redis = \"127.0.0.1:0\"\n");
-    let place = Place::new(&config);
-    let file = place.folder().join("token");
+    let fixture = Fixture::new(&config);
+    let file = fixture.folder().join("token");
     std::fs::write(&file, TOKEN).expect("a writable folder");
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).expect("file I/O");
-    let node = place.start();
+    let node = fixture.start();
     let mut tcp = RespClient::connect(&node);
     assert_eq!(tcp.map("RL.CHECK alice / COST 4")["remaining"], Value::Integer(6));
     assert!(tcp.line("RL.RESET alice /").error().starts_with("NOPERM"));
@@ -238,7 +238,7 @@ fn operators_act_on_keys() {
 
 /// Client libraries send these commands when they connect.
 #[test]
-fn the_first_words_of_clients_are_understood() {
+fn client_handshakes_succeed() {
     let node = node();
     let mut client = RespClient::connect(&node);
     let ok = Value::Word("OK".into());
@@ -261,7 +261,7 @@ fn the_first_words_of_clients_are_understood() {
 fn a_client_that_reads_nothing_is_not_read_either() {
     let node = node();
     let mut deaf = RespClient::connect(&node);
-    deaf.give_up_after(Duration::from_secs(2));
+    deaf.set_timeout(Duration::from_secs(2));
     let flood =
         b"ECHO aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa\r\n".repeat(1_000);
     let mut sent = 0;
@@ -279,7 +279,7 @@ fn a_client_that_reads_nothing_is_not_read_either() {
 
 /// A slow reader gets complete replies in order, and then EOF.
 #[test]
-fn a_stop_leaves_out_no_reply_and_cuts_none() {
+fn a_stop_neither_skips_nor_truncates_replies() {
     let node = node();
     let socket = node.stream_path().with_extension("redis");
     let mut client = RespClient::over(UnixStream::connect(&socket).expect("the socket"));

@@ -6,21 +6,21 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, await_cluster, await_left, await_reached, await_whole, spend,
+    HUNDRED_PER_HOUR, await_all_reachable, await_cluster, await_connected, await_left, spend,
 };
 use crate::support::process::{self, memory_kib, open_files, threads};
 use crate::support::time::PATIENCE;
 use crate::support::{Fleet, Node, pause, wait_until};
 
 /// How long the nodes get to dial an absent peer. They dial an address five times a second.
-const LOOKED_FOR: Duration = Duration::from_millis(100);
+const DIAL_TIME: Duration = Duration::from_millis(100);
 
 /// The tolerance for the blocking thread pool, whose size varies. The node uses the pool to read
 /// the file, activate limits and resolve peers.
 const BLOCKING_THREADS: usize = 4;
 
 /// Lists the first `count` nodes as `peers` in the configuration file.
-fn name_peers(fleet: &Fleet, count: usize) {
+fn set_peers(fleet: &Fleet, count: usize) {
     let path = fleet.folder().join("cluster.toml");
     let text = fs::read_to_string(&path).expect("the file");
     let line = text.lines().find(|line| line.starts_with("peers = ")).expect("the peers");
@@ -49,36 +49,36 @@ fn reload(node: &Node) {
 #[track_caller]
 fn change_peers(times: usize) {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
-    name_peers(&fleet, 2);
+    set_peers(&fleet, 2);
     let nodes = ["a", "b"].map(|name| fleet.spawn(name)).map(Node::await_ready);
-    await_whole(&nodes);
+    await_connected(&nodes);
     assert_eq!(spend(&nodes[0], "alice", 40), 40);
     let a = &nodes[0];
-    let held = || (open_files(a.id()), threads(a.id()));
+    let resources = || (open_files(a.id()), threads(a.id()));
     let (mut before, mut grown_kib) = (None, 0);
     for time in 0..times {
-        name_peers(&fleet, 3);
+        set_peers(&fleet, 3);
         nodes.iter().for_each(reload);
         if time == times / 2 {
             let c = fleet.spawn("c").await_ready();
-            nodes.iter().chain([&c]).for_each(|node| await_reached(node, 3));
+            nodes.iter().chain([&c]).for_each(|node| await_all_reachable(node, 3));
             await_left(&c, "alice", 60);
             // A node that is removed from `peers` stays a member until it leaves.
-            name_peers(&fleet, 2);
+            set_peers(&fleet, 2);
             nodes.iter().for_each(reload);
-            pause(LOOKED_FOR);
+            pause(DIAL_TIME);
             assert!(nodes.iter().all(|node| node.cluster()["members"] == 3));
             c.stop();
         } else {
-            pause(LOOKED_FOR);
-            name_peers(&fleet, 2);
+            pause(DIAL_TIME);
+            set_peers(&fleet, 2);
             nodes.iter().for_each(reload);
         }
-        await_whole(&nodes);
-        let (before, memory_before_kib) = *before.get_or_insert((held(), memory_kib(a.id())));
+        await_connected(&nodes);
+        let (before, memory_before_kib) = *before.get_or_insert((resources(), memory_kib(a.id())));
         // The node releases the resources of dials and connections asynchronously.
         wait_until("files and threads to be released", PATIENCE, || {
-            let now = held();
+            let now = resources();
             now.0 <= before.0 && now.1 <= before.1 + BLOCKING_THREADS
         });
         grown_kib = memory_kib(a.id()).saturating_sub(memory_before_kib);
@@ -88,7 +88,7 @@ fn change_peers(times: usize) {
         await_cluster(node, "counts two", |cluster| cluster["members"] == 2);
         await_left(node, "alice", 60);
     }
-    process::say(&format!(
+    process::report(&format!(
         "{grown_kib} KiB more after {times} changes of the peers than after one"
     ));
 }

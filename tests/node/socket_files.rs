@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use crate::support::process::{Background, RLNODE};
 use crate::support::time::PATIENCE;
-use crate::support::{Config, Node, Place, Surface, check, pause, process, wait_until};
+use crate::support::{Config, Fixture, Listener, Node, check, pause, process, wait_until};
 
 fn config() -> Config {
     Config::of_rate("1000/h")
 }
 
 /// The entries of the node's directory, except its configuration file.
-fn left_behind(place: &Place) -> Vec<String> {
-    let entries = fs::read_dir(place.folder()).expect("the folder is there");
+fn left_behind(fixture: &Fixture) -> Vec<String> {
+    let entries = fs::read_dir(fixture.folder()).expect("the folder is there");
     let names = entries.map(|entry| entry.expect("an entry").file_name().into_string());
     names.map(|name| name.expect("text")).filter(|name| name != "cluster.toml").collect()
 }
@@ -23,27 +23,27 @@ fn left_behind(place: &Place) -> Vec<String> {
 /// PR-12: stale socket files do not block a start.
 #[test]
 fn a_node_starts_after_a_crash() {
-    let place = Place::new(&config());
-    place.start().crash();
-    assert!(place.socket_path().exists(), "a crash removes nothing");
-    let node = place.start();
-    for surface in Surface::ALL {
-        assert!(node.caller(surface).decide(&check("", "alice")).allowed, "{surface:?}");
+    let fixture = Fixture::new(&config());
+    fixture.start().crash();
+    assert!(fixture.socket_path().exists(), "a crash removes nothing");
+    let node = fixture.start();
+    for listener in Listener::ALL {
+        assert!(node.client(listener).decide(&check("", "alice")).allowed, "{listener:?}");
     }
 }
 
 /// PR-12: the second node exits with an explanation, and the first keeps serving.
 #[test]
-fn a_second_node_refuses_and_the_first_goes_on() {
-    let place = Place::new(&config());
-    let first = place.start();
-    first.caller(Surface::Stream).decide(&check("", "alice"));
-    let second = place.start_in_vain();
+fn a_second_node_cannot_take_over_a_socket() {
+    let fixture = Fixture::new(&config());
+    let first = fixture.start();
+    first.client(Listener::Stream).decide(&check("", "alice"));
+    let second = fixture.start_failing();
     assert_eq!(second.code, Some(1), "{}", second.stderr);
     assert!(second.stderr.contains("n.sock` is in use"), "{}", second.stderr);
-    for (surface, left) in Surface::ALL.into_iter().zip((0..999).rev()) {
-        let answer = first.caller(surface).decide(&check("", "alice"));
-        assert_eq!(answer.remaining, Some(left), "{surface:?}");
+    for (listener, left) in Listener::ALL.into_iter().zip((0..999).rev()) {
+        let answer = first.client(listener).decide(&check("", "alice"));
+        assert_eq!(answer.remaining, Some(left), "{listener:?}");
     }
 }
 
@@ -51,10 +51,10 @@ fn a_second_node_refuses_and_the_first_goes_on() {
 #[test]
 fn files_folders_and_links_are_left_alone() {
     for extension in ["sock", "seq", "http"] {
-        let place = Place::new(&config());
-        let path = place.socket_path().with_extension(extension);
+        let fixture = Fixture::new(&config());
+        let path = fixture.socket_path().with_extension(extension);
         let refuse = |what: &str| {
-            let ended = place.start_in_vain();
+            let ended = fixture.start_failing();
             assert_eq!(ended.code, Some(1), "{}", ended.stderr);
             assert!(ended.stderr.contains(what), "{}", ended.stderr);
             assert!(ended.stderr.contains(&path.display().to_string()), "{}", ended.stderr);
@@ -63,7 +63,7 @@ fn files_folders_and_links_are_left_alone() {
         refuse("is a file, not a socket");
         assert_eq!(fs::read(&path).expect("it is there"), b"precious");
 
-        let file = place.folder().join("file");
+        let file = fixture.folder().join("file");
         fs::rename(&path, &file).expect("moved");
         symlink(&file, &path).expect("a link");
         refuse("is a symbolic link, not a socket");
@@ -74,16 +74,16 @@ fn files_folders_and_links_are_left_alone() {
         fs::create_dir(&path).expect("a folder");
         refuse("is a directory, not a socket");
         assert!(path.is_dir());
-        assert_eq!(left_behind(&place).len(), 2, "{:?}", left_behind(&place));
+        assert_eq!(left_behind(&fixture).len(), 2, "{:?}", left_behind(&fixture));
     }
 }
 
 /// PR-12: two nodes race for the same socket, twenty times.
 #[test]
-fn of_two_that_start_at_once_exactly_one_wins() {
-    let place = Place::new(&config());
+fn exactly_one_of_two_concurrent_starts_wins() {
+    let fixture = Fixture::new(&config());
     for race in 0..20 {
-        let mut nodes = [(); 2].map(|()| Node::spawn_unready(place.clone(), place.command()));
+        let mut nodes = [(); 2].map(|()| Node::spawn_unready(fixture.clone(), fixture.command()));
         let ready = nodes.each_ref().map(Node::is_ready);
         assert_eq!(ready.iter().filter(|ready| **ready).count(), 1, "race {race}: {ready:?}");
         let loser = nodes.iter_mut().zip(ready).find_map(|(node, ready)| (!ready).then_some(node));
@@ -95,25 +95,25 @@ fn of_two_that_start_at_once_exactly_one_wins() {
 /// PR-12: a clean stop leaves nothing behind.
 #[test]
 fn a_clean_stop_leaves_nothing_behind() {
-    let place = Place::new(&config());
-    let node = place.start();
-    assert_eq!(left_behind(&place).len(), 3, "{:?}", left_behind(&place));
+    let fixture = Fixture::new(&config());
+    let node = fixture.start();
+    assert_eq!(left_behind(&fixture).len(), 3, "{:?}", left_behind(&fixture));
     node.stop();
-    assert_eq!(left_behind(&place), Vec::<String>::new());
+    assert_eq!(left_behind(&fixture), Vec::<String>::new());
 }
 
 /// PR-12: a stopping node must not remove a socket that another node has since bound at its path.
 #[test]
 fn an_old_node_leaves_the_socket_of_the_new_one() {
-    let place = Place::new(&config());
-    let old = place.start();
+    let fixture = Fixture::new(&config());
+    let old = fixture.start();
     for extension in ["sock", "seq", "http"] {
-        fs::remove_file(place.socket_path().with_extension(extension)).expect("removed by hand");
+        fs::remove_file(fixture.socket_path().with_extension(extension)).expect("removed by hand");
     }
-    let new = place.start();
+    let new = fixture.start();
     old.stop();
-    for surface in Surface::ALL {
-        assert!(new.caller(surface).decide(&check("", "alice")).allowed, "{surface:?}");
+    for listener in Listener::ALL {
+        assert!(new.client(listener).decide(&check("", "alice")).allowed, "{listener:?}");
     }
 }
 
@@ -123,12 +123,12 @@ fn a_port_that_is_taken_is_named() {
     let first = Node::start(&config());
     for (setting, address) in [("udp", first.udp()), ("http", first.http())] {
         let taken = Config::of_rate("1/h").listen(&format!("{setting} = \"{address}\""));
-        let place = Place::new(&taken);
-        let ended = place.start_in_vain();
+        let fixture = Fixture::new(&taken);
+        let ended = fixture.start_failing();
         assert_eq!(ended.code, Some(1), "{}", ended.stderr);
         assert!(ended.stderr.contains(&address.to_string()), "{}", ended.stderr);
         assert!(ended.stderr.contains(&format!("`{setting}`")), "{}", ended.stderr);
-        assert_eq!(left_behind(&place), Vec::<String>::new());
+        assert_eq!(left_behind(&fixture), Vec::<String>::new());
     }
 }
 
@@ -145,9 +145,9 @@ fn mode_and_group_are_as_the_file_says_whatever_the_umask() {
     };
     for umask in ["000", "077"] {
         let listen = format!("unix_mode = 0o660\nunix_group = \"{group}\"");
-        let place = Place::new(&Config::of_rate("1/h").listen(&listen));
-        let command = place.command_after(&format!("umask {umask}"));
-        let node = Node::spawn(place, command);
+        let fixture = Fixture::new(&Config::of_rate("1/h").listen(&listen));
+        let command = fixture.command_after(&format!("umask {umask}"));
+        let node = Node::spawn(fixture, command);
         for path in [node.stream_path(), node.seqpacket_path(), node.http_path()] {
             let metadata = fs::symlink_metadata(&path).expect("a socket");
             assert!(metadata.file_type().is_socket());
@@ -159,10 +159,10 @@ fn mode_and_group_are_as_the_file_says_whatever_the_umask() {
 
 /// PR-13: by default, only the node's user may connect.
 #[test]
-fn sockets_are_the_users_own_by_default() {
-    let place = Place::new(&config());
-    let command = place.command_after("umask 000");
-    let node = Node::spawn(place, command);
+fn sockets_are_private_by_default() {
+    let fixture = Fixture::new(&config());
+    let command = fixture.command_after("umask 000");
+    let node = Node::spawn(fixture, command);
     for path in [node.stream_path(), node.seqpacket_path(), node.http_path()] {
         let mode = fs::symlink_metadata(&path).expect("a socket").mode();
         assert_eq!(mode & 0o777, 0o600, "{}", path.display());
@@ -174,27 +174,27 @@ fn sockets_are_the_users_own_by_default() {
 #[test]
 fn another_user_never_gets_in() {
     if !rustix::process::geteuid().is_root() {
-        process::leave_out("another_user_never_gets_in: only root can become another user");
+        process::skip("another_user_never_gets_in: only root can become another user");
         return;
     }
     for (mode, gets_in) in [("0o600", false), ("0o660", false), ("0o666", true)] {
         let listen = format!("unix_mode = {mode}");
-        let place = Place::new(&Config::with_plenty().listen(&listen));
-        fs::set_permissions(place.folder(), fs::Permissions::from_mode(0o755)).expect("a mode");
+        let fixture = Fixture::new(&Config::with_plenty().listen(&listen));
+        fs::set_permissions(fixture.folder(), fs::Permissions::from_mode(0o755)).expect("a mode");
         // Copy the binary, because the other user may lack access to the build directory.
-        let program = place.folder().join("rlnode");
+        let program = fixture.folder().join("rlnode");
         fs::copy(RLNODE, &program).expect("a copy of the program");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a mode");
         let attempts = "while :; do \"$0\" check / alice --addr \"$1\" && exit 0; done";
         let stranger = Command::new("setpriv")
             .args(["--reuid=65534", "--regid=65534", "--clear-groups", "/bin/sh", "-c", attempts])
             .arg(&program)
-            .arg(place.socket_path())
+            .arg(fixture.socket_path())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
         let mut stranger = Background(stranger.expect("setpriv is a part of util-linux"));
-        let node = place.start();
+        let node = fixture.start();
         if gets_in {
             wait_until("the other user in", PATIENCE, || stranger.has_ended());
         } else {

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use crate::support::http::request_bytes;
 use crate::support::{
-    Config, HttpConnection, Node, Place, Stopwatch, Surface, check, frame_of, wait_until,
+    Config, Fixture, HttpConnection, Listener, Node, Stopwatch, check, frame_of, wait_until,
 };
 
 /// How long a stop may take.
@@ -20,35 +20,35 @@ const GRACE: Duration = Duration::from_secs(5);
 /// SD-01: under load, the unready node still serves old and new connections. It then removes its
 /// socket files, and exits with 0 in time.
 #[test]
-fn readiness_goes_first_and_everything_asked_is_answered() {
+fn readiness_fails_while_requests_are_still_served() {
     let mut node = Node::start(&Config::with_plenty());
-    let (is_over, asked) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (should_stop, sent) = (AtomicBool::new(false), AtomicU64::new(0));
     let stopwatch = std::thread::scope(|scope| {
-        for surface in Surface::ALL {
-            let (node, is_over, asked) = (&node, &is_over, &asked);
+        for listener in Listener::ALL {
+            let (node, should_stop, sent) = (&node, &should_stop, &sent);
             scope.spawn(move || {
-                let mut caller = node.caller(surface);
-                while !is_over.load(Ordering::Relaxed) {
+                let mut client = node.client(listener);
+                while !should_stop.load(Ordering::Relaxed) {
                     // A stopping node sends `Connection: close`, but keeps frame connections open.
-                    if surface.door() == "http" {
-                        caller = node.caller(surface);
+                    if listener.label() == "http" {
+                        client = node.client(listener);
                     }
-                    assert!(caller.decide(&check("", "load")).allowed, "{surface:?}");
-                    asked.fetch_add(1, Ordering::Relaxed);
+                    assert!(client.decide(&check("", "load")).allowed, "{listener:?}");
+                    sent.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
-        wait_until("some load", GRACE, || asked.load(Ordering::Relaxed) > 500);
+        wait_until("some load", GRACE, || sent.load(Ordering::Relaxed) > 500);
         let stopwatch = Stopwatch::start();
         node.signal(Signal::TERM);
         wait_until("readiness to fail", Duration::from_millis(500), || {
             node.connection().get("/readyz").status == 503
         });
         assert_eq!(node.connection().get("/livez").status, 200);
-        for surface in Surface::ALL {
-            assert!(node.caller(surface).decide(&check("", "late")).allowed, "{surface:?}");
+        for listener in Listener::ALL {
+            assert!(node.client(listener).decide(&check("", "late")).allowed, "{listener:?}");
         }
-        is_over.store(true, Ordering::Relaxed);
+        should_stop.store(true, Ordering::Relaxed);
         stopwatch
     });
     assert_eq!(node.wait(GRACE).code(), Some(0));
@@ -61,19 +61,19 @@ fn readiness_goes_first_and_everything_asked_is_answered() {
 /// SD-01: the node also answers requests that are still in its socket buffers, and then closes
 /// without a reset.
 #[test]
-fn questions_under_way_are_answered_before_the_end() {
+fn pending_requests_are_answered_before_exit() {
     const FRAMES: u64 = 500;
     let mut node = Node::start(&Config::with_plenty());
-    let mut stream = node.caller(Surface::Stream);
-    let mut seqpacket = node.caller(Surface::Seqpacket);
+    let mut stream = node.client(Listener::Stream);
+    let mut seqpacket = node.client(Listener::Seqpacket);
     let mut http = HttpConnection::tcp(node.http()).expect("the node listens");
     let frames: Vec<u8> = (0..FRAMES).flat_map(|id| frame_of(id, &[check("", "way")])).collect();
     stream.send(&frames).expect("it is sent");
     for id in 0..20 {
         seqpacket.send(&frame_of(id, &[check("", "way")])).expect("it is sent");
     }
-    let question = request_bytes("POST", "/v1/check", &[], b"{\"key\":\"way\"}");
-    http.send(&question).expect("it is sent");
+    let request = request_bytes("POST", "/v1/check", &[], b"{\"key\":\"way\"}");
+    http.send(&request).expect("it is sent");
     node.signal(Signal::TERM);
     assert_eq!(http.receive().expect("an answer").status, 200);
     assert_eq!(node.wait(GRACE).code(), Some(0));
@@ -83,9 +83,9 @@ fn questions_under_way_are_answered_before_the_end() {
     for _ in 0..20 {
         seqpacket.receive().expect("an answer");
     }
-    for (door, rest) in [("stream", stream.receive()), ("seqpacket", seqpacket.receive())] {
+    for (listener, rest) in [("stream", stream.receive()), ("seqpacket", seqpacket.receive())] {
         let error = rest.expect_err("an end");
-        assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof, "{door}");
+        assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof, "{listener}");
     }
 }
 
@@ -117,7 +117,7 @@ fn udp_is_answered_until_the_end() {
 fn a_second_signal_stops_at_once() {
     for signal in [Signal::TERM, Signal::INT] {
         let mut node = Node::start(&Config::with_plenty());
-        let _held = node.caller(Surface::Stream);
+        let _held = node.client(Listener::Stream);
         node.signal(signal);
         assert!(node.log().wait_for("stopping", GRACE), "{}", node.log().text());
         let stopwatch = Stopwatch::start();
@@ -131,13 +131,13 @@ fn a_second_signal_stops_at_once() {
 /// A token file on a hung disk blocks the start, but must not block a stop.
 #[test]
 fn a_node_that_waits_for_a_file_at_its_start_can_be_stopped() {
-    let place = Place::new(&Config::of_rate("1/s").top("[admin]\ntoken_file = \"token\""));
-    let token = place.folder().join("token");
+    let fixture = Fixture::new(&Config::of_rate("1/s").top("[admin]\ntoken_file = \"token\""));
+    let token = fixture.folder().join("token");
     mknodat(CWD, &token, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("a pipe");
-    let mut node = Node::spawn_unready(Arc::clone(&place), place.command());
+    let mut node = Node::spawn_unready(Arc::clone(&fixture), fixture.command());
     // This open returns once the node opens the pipe. The node then blocks on its read.
     let _silent = OpenOptions::new().write(true).open(&token).expect("the node reads");
     node.signal(Signal::TERM);
     assert_eq!(node.wait(GRACE).code(), Some(0));
-    assert!(!place.socket_path().exists());
+    assert!(!fixture.socket_path().exists());
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use rng::Rng;
 
-use crate::support::caller::{json_of, read_frame};
+use crate::support::client::{json_of, read_frame};
 use crate::support::config::PLENTY;
 use crate::support::http::request_bytes;
 use crate::support::process::open_files;
 use crate::support::time::PATIENCE;
 use crate::support::{
-    Config, HttpConnection, Node, Response, Stopwatch, Surface, check, frame_of, wait_until,
+    Config, HttpConnection, Listener, Node, Response, Stopwatch, check, frame_of, wait_until,
 };
 
 /// Encodes `count` frames that each check `key`, with ids from 0.
@@ -22,7 +22,7 @@ fn frames(count: u64, key: &str) -> Vec<u8> {
 }
 
 /// Writes `bytes`, split at the offsets in `splits`, and reads the replies concurrently.
-fn answers_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<Vec<u8>> {
+fn answers_to(node: &Node, bytes: &[u8], splits: &[usize], answers: usize) -> Vec<Vec<u8>> {
     let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
@@ -30,7 +30,7 @@ fn answers_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<
     std::thread::scope(|scope| {
         scope.spawn(move || {
             let mut begin = 0;
-            for end in cuts.iter().copied().chain([bytes.len()]) {
+            for end in splits.iter().copied().chain([bytes.len()]) {
                 writer.write_all(&bytes[begin..end]).expect("it is sent");
                 begin = end;
             }
@@ -66,32 +66,32 @@ fn frames_joined_into_one_write_are_answered_in_order() {
 fn frames_sent_byte_by_byte_are_answered() {
     let node = Node::start(&Config::with_plenty());
     let bytes = frames(200, "bytewise");
-    let cuts: Vec<_> = (1..bytes.len()).collect();
-    assert_counts_down(&answers_to(&node, &bytes, &cuts, 200));
+    let splits: Vec<_> = (1..bytes.len()).collect();
+    assert_counts_down(&answers_to(&node, &bytes, &splits, 200));
 }
 
 /// PR-05: two and a half frames per write, and then random splits.
 #[test]
-fn frames_cut_anywhere_are_answered() {
+fn frames_split_anywhere_are_answered() {
     let node = Node::start(&Config::with_plenty());
     let bytes = frames(1_000, "halves");
     let frame = bytes.len() / 1_000;
-    let cuts: Vec<_> =
+    let splits: Vec<_> =
         (1..).map(|n| n * frame * 5 / 2).take_while(|at| *at < bytes.len()).collect();
-    assert_counts_down(&answers_to(&node, &bytes, &cuts, 1_000));
+    assert_counts_down(&answers_to(&node, &bytes, &splits, 1_000));
     for seed in 0..5 {
         let key = format!("seed {seed}");
         let bytes = frames(1_000, &key);
         let mut rng = Rng::new(seed);
-        let mut cuts: Vec<_> = (0..500).map(|_| rng.index(bytes.len())).collect();
-        cuts.sort_unstable();
-        assert_counts_down(&answers_to(&node, &bytes, &cuts, 1_000));
+        let mut splits: Vec<_> = (0..500).map(|_| rng.index(bytes.len())).collect();
+        splits.sort_unstable();
+        assert_counts_down(&answers_to(&node, &bytes, &splits, 1_000));
     }
 }
 
 /// PR-05: the node also answers the frames after the refused one.
 #[test]
-fn a_frame_that_is_refused_is_answered_in_its_place() {
+fn a_refused_frame_is_answered_in_order() {
     let node = Node::start(&Config::with_plenty());
     let mut bytes = frames(3, "error");
     let frame = bytes.len() / 3;
@@ -118,25 +118,25 @@ fn a_frame_that_is_refused_is_answered_in_its_place() {
 
 /// PR-05: a thousand messages, fifty at a time.
 #[test]
-fn messages_are_answered_in_order_however_many_are_under_way() {
+fn pipelined_seqpacket_messages_are_answered_in_order() {
     let node = Node::start(&Config::with_plenty());
-    let mut caller = node.caller(Surface::Seqpacket);
+    let mut client = node.client(Listener::Seqpacket);
     let mut answers = Vec::new();
     for batch in 0..20 {
         for id in batch * 50..(batch + 1) * 50 {
-            caller.send(&frame_of(id, &[check("GET /", "messages")])).expect("it is sent");
+            client.send(&frame_of(id, &[check("GET /", "messages")])).expect("it is sent");
         }
-        answers.extend((0..50).map(|_| caller.receive().expect("an answer")));
+        answers.extend((0..50).map(|_| client.receive().expect("an answer")));
     }
     assert_counts_down(&answers);
 }
 
 /// Writes `bytes` on one HTTP connection, split at the offsets in `splits`, and reads the
 /// responses.
-fn responses_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Vec<Response> {
+fn responses_to(node: &Node, bytes: &[u8], splits: &[usize], answers: usize) -> Vec<Response> {
     let mut connection = HttpConnection::tcp(node.http()).expect("the node listens");
     let mut begin = 0;
-    for end in cuts.iter().copied().chain([bytes.len()]) {
+    for end in splits.iter().copied().chain([bytes.len()]) {
         connection.send(&bytes[begin..end]).expect("it is sent");
         begin = end;
     }
@@ -145,7 +145,7 @@ fn responses_to(node: &Node, bytes: &[u8], cuts: &[usize], answers: usize) -> Ve
 
 /// PR-05: keep-alive requests in one write, byte by byte, and with random splits.
 #[test]
-fn http_requests_cut_anywhere_are_answered_in_order() {
+fn http_requests_split_anywhere_are_answered_in_order() {
     let node = Node::start(&Config::with_plenty());
     let request = |key: &str| {
         let body = json_of(&check("GET /", key)).to_string();
@@ -154,13 +154,13 @@ fn http_requests_cut_anywhere_are_answered_in_order() {
     let mut rng = Rng::new(5);
     for (key, count) in [("joined", 300), ("bytewise", 20), ("random", 300)] {
         let bytes = request(key).repeat(count);
-        let mut cuts: Vec<_> = match key {
+        let mut splits: Vec<_> = match key {
             "joined" => Vec::new(),
             "bytewise" => (1..bytes.len()).collect(),
             _ => (0..200).map(|_| rng.index(bytes.len())).collect(),
         };
-        cuts.sort_unstable();
-        let responses = responses_to(&node, &bytes, &cuts, count);
+        splits.sort_unstable();
+        let responses = responses_to(&node, &bytes, &splits, count);
         for (left, response) in (0..PLENTY).rev().zip(responses) {
             assert_eq!(response.status, 200, "{key}");
             assert_eq!(response.json()["remaining"], left, "{key}");
@@ -170,7 +170,7 @@ fn http_requests_cut_anywhere_are_answered_in_order() {
 
 /// PR-05: an invalid request in a pipeline does not close the connection.
 #[test]
-fn an_http_question_that_is_refused_is_answered_in_its_place() {
+fn a_refused_http_request_is_answered_in_order() {
     let node = Node::start(&Config::with_plenty());
     let good = request_bytes("POST", "/v1/check", &[], b"{\"key\":\"alice\"}");
     let bad = request_bytes("POST", "/v1/check", &[], b"{\"key\":\"alice\",\"cost\":-1}");
@@ -189,14 +189,14 @@ fn an_http_question_that_is_refused_is_answered_in_its_place() {
 /// PR-11: stalled, idle and half-closed connections delay no other client, and leak no descriptors.
 /// The listeners' unit tests cover the timeouts (20 seconds, 30 seconds and ten minutes).
 #[test]
-fn connections_that_do_nothing_hold_up_nobody() {
+fn idle_connections_block_no_client() {
     const EACH: usize = 100;
     let node = Node::start(&Config::with_plenty());
     let mut silent = UnixStream::connect(node.stream_path()).expect("the node listens");
     silent.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    node.caller(Surface::Stream).decide(&check("GET /", "first"));
+    node.client(Listener::Stream).decide(&check("GET /", "first"));
     let files_before = open_files(node.id());
-    let mut held: Vec<Box<dyn Write>> = Vec::new();
+    let mut idle: Vec<Box<dyn Write>> = Vec::new();
     for number in 0..EACH {
         let mut stream = UnixStream::connect(node.stream_path()).expect("the node listens");
         let mut http = TcpStream::connect(node.http()).expect("the node listens");
@@ -211,18 +211,18 @@ fn connections_that_do_nothing_hold_up_nobody() {
             }
             _ => {}
         }
-        held.push(Box::new(stream));
-        held.push(Box::new(http));
+        idle.push(Box::new(stream));
+        idle.push(Box::new(http));
     }
-    for surface in Surface::ALL {
+    for listener in Listener::ALL {
         let stopwatch = Stopwatch::start();
-        assert!(node.caller(surface).decide(&check("GET /", "busy")).allowed);
-        assert!(stopwatch.elapsed() < Duration::from_secs(1), "{surface:?}");
+        assert!(node.client(listener).decide(&check("GET /", "busy")).allowed);
+        assert!(stopwatch.elapsed() < Duration::from_secs(1), "{listener:?}");
     }
     silent.write_all(&frame_of(1, &[check("GET /", "silent")])).expect("it is sent");
     let frame = read_frame(&mut silent).expect("a frame");
     assert!(matches!(wire::decode_reply(&frame), Ok(wire::ServerFrame::Reply(_))));
-    drop(held);
+    drop(idle);
     wait_until("file descriptors to be released", Duration::from_secs(5), || {
         open_files(node.id()) <= files_before
     });

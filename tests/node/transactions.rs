@@ -174,9 +174,9 @@ fn a_request_of_another_protocol_ends_the_connection_and_does_nothing() {
         let socket = node.stream_path().with_extension("redis");
         let mut client = RespClient::over(UnixStream::connect(socket).expect("the socket"));
         client.send(format!("{begin}{commands}").as_bytes());
-        let said = client.rest();
-        assert!(said.starts_with("-ERR Protocol error: "), "{begin}: {said}");
-        assert_eq!(said.matches("\r\n").count(), 1, "{begin}: {said}");
+        let output = client.rest();
+        assert!(output.starts_with("-ERR Protocol error: "), "{begin}: {output}");
+        assert_eq!(output.matches("\r\n").count(), 1, "{begin}: {output}");
     }
     assert_eq!(left(&node, "alice"), 100);
     let mut node = node;
@@ -189,7 +189,7 @@ fn a_request_of_another_protocol_ends_the_connection_and_does_nothing() {
 
 /// People and `nc` scripts send inline commands, and a typo must not look like another protocol.
 #[test]
-fn lines_of_words_are_commands_still() {
+fn mistyped_inline_commands_keep_the_connection_open() {
     let node = node();
     let mut client = RespClient::connect(&node);
     let lines = b"PNIG\r\nGET alice\r\nSET alice 5 EX 60\r\nPING\r\nRL.CHECK /login POST\r\n";

@@ -5,15 +5,15 @@
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::fleet::await_whole;
-use crate::support::load::{self, FAULT_FREE, LEDGER, OFTEN, SHARE};
+use crate::support::fleet::await_connected;
+use crate::support::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, COUNTER_BURST, SHARE};
 use crate::support::{Fleet, Load, Node, pause, process};
 
 /// The variable that names the former program.
 const FORMER: &str = "RLNODE_FORMER";
 
 /// How long the mixed cluster runs after each replacement.
-const A_WHILE: Duration = Duration::from_millis(700);
+const PHASE: Duration = Duration::from_millis(700);
 
 /// The limit of the fixed window. It lasts until about half of the replacements are done.
 const WINDOW: u64 = 2_500;
@@ -32,8 +32,8 @@ enum Program {
 #[ignore = "needs the program of a former release: scripts/upgrade"]
 fn old_and_new_nodes_hold_a_bucket_together() {
     let (outcome, nodes) = upgrade_and_return(&load::limits());
-    outcome.assert_held(FAULT_FREE + SHARE);
-    outcome.assert_accounts(&nodes);
+    outcome.assert_accuracy(BASE_OVERSHOOT + SHARE);
+    outcome.assert_usage_agrees(&nodes);
 }
 
 #[test]
@@ -42,13 +42,13 @@ fn old_and_new_nodes_hold_a_window_together() {
     let limits = format!(
         "[[limit]]\nname = \"hot\"\nendpoint = \"/hot\"\nalgorithm = \"fixed-window\"\n\
          limit = \"{WINDOW} per day\"\n\
-         [[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {LEDGER}\n"
+         [[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {COUNTER_BURST}\n"
     );
     let (outcome, nodes) = upgrade_and_return(&limits);
-    process::say(&format!("{} of {WINDOW} passed", outcome.allowed()));
-    let most = WINDOW + (FAULT_FREE + SHARE).unsigned_abs();
+    process::report(&format!("{} of {WINDOW} passed", outcome.allowed()));
+    let most = WINDOW + (BASE_OVERSHOOT + SHARE).unsigned_abs();
     assert!((WINDOW * 9 / 10..=most).contains(&outcome.allowed()), "{outcome}");
-    outcome.assert_accounts(&nodes);
+    outcome.assert_usage_agrees(&nodes);
 }
 
 /// Loads three nodes of the former release, upgrades them one by one, and then rolls them back.
@@ -58,18 +58,18 @@ fn upgrade_and_return(limits: &str) -> (load::Outcome, Vec<Node>) {
     let fleet = Fleet::new(&names, limits);
     let nodes: Vec<_> = names.iter().map(|name| spawn(&fleet, name, Program::Former)).collect();
     let mut nodes: Vec<_> = nodes.into_iter().map(Node::await_ready).collect();
-    await_whole(&nodes);
-    let load = Load::on(&nodes, OFTEN);
+    await_connected(&nodes);
+    let load = Load::on(&nodes, CHECK_INTERVAL);
     for program in [Program::This, Program::Former] {
         for (index, name) in names.iter().enumerate() {
-            pause(A_WHILE);
+            pause(PHASE);
             assert_none_refused(&nodes);
             nodes.remove(index).stop();
             nodes.insert(index, spawn(&fleet, name, program).await_ready());
-            await_whole(&nodes);
+            await_connected(&nodes);
         }
     }
-    pause(A_WHILE);
+    pause(PHASE);
     let outcome = load.stop();
     assert_none_refused(&nodes);
     (outcome, nodes)
@@ -79,11 +79,11 @@ fn spawn(fleet: &Fleet, name: &str, program: Program) -> Node {
     if program == Program::This {
         return fleet.spawn(name);
     }
-    let place = fleet.place(name);
+    let fixture = fleet.fixture(name);
     let mut command = Command::new(former());
-    command.env_clear().arg("--config").arg(place.config_path()).args(["--node", name]);
-    command.current_dir(place.folder()).env("TMPDIR", place.folder());
-    Node::spawn_unready(place, command)
+    command.env_clear().arg("--config").arg(fixture.config_path()).args(["--node", name]);
+    command.current_dir(fixture.folder()).env("TMPDIR", fixture.folder());
+    Node::spawn_unready(fixture, command)
 }
 
 #[expect(clippy::disallowed_methods, reason = "`scripts/upgrade FILE` sets it")]

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::counting::of_64_connections_exactly_100_pass;
+use crate::counting::assert_exactly_100_pass;
 use crate::headers::allowed_and_denied;
 use crate::support::time::unix_ms;
-use crate::support::{Config, Node, Surface, check, pause};
+use crate::support::{Config, Listener, Node, check, pause};
 
 /// A configuration with one fixed-window limit.
 fn windows(limit: &str) -> Config {
@@ -28,13 +28,13 @@ fn end_of_window(unix_ms: u64, length_ms: u64) -> u64 {
 
 /// HD-01: both allowed and denied responses carry all rate limit headers.
 #[test]
-fn every_answer_tells_when_the_window_ends() {
+fn every_response_reports_the_end_of_the_window() {
     let node = Node::start(&windows("5 per 30d"));
     let mut connection = node.connection();
     let end_s = end_of_window(unix_ms(), LONG_MS) / 1_000;
     for call in 0..6_u64 {
         let response = connection.get("/v1/auth?key=alice");
-        let asked_at_s = unix_ms() / 1_000;
+        let sent_at_s = unix_ms() / 1_000;
         assert_eq!(response.status, if call < 5 { 200 } else { 429 });
         assert_eq!(response.number("X-RateLimit-Limit"), 5);
         assert_eq!(response.number("X-RateLimit-Remaining"), 4_u64.saturating_sub(call));
@@ -44,7 +44,7 @@ fn every_answer_tells_when_the_window_ends() {
         let left = response.header("RateLimit").expect("the header");
         let start = format!("\"windows\";r={};t=", 4_u64.saturating_sub(call));
         let t: u64 = left.strip_prefix(&start).expect(left).parse().expect("whole seconds");
-        assert!(t.abs_diff(end_s - asked_at_s) <= 1, "{left}, asked at {asked_at_s}");
+        assert!(t.abs_diff(end_s - sent_at_s) <= 1, "{left}, asked at {sent_at_s}");
         let retry_after = response.header("Retry-After");
         assert_eq!(retry_after, (call == 5).then(|| t.to_string()).as_deref());
     }
@@ -53,7 +53,7 @@ fn every_answer_tells_when_the_window_ends() {
 /// HD-02: every listener reports the window's end as a timestamp and as a duration, and a check
 /// passes at that time.
 #[test]
-fn the_end_of_a_window_is_that_of_the_epoch_at_every_door() {
+fn windows_are_aligned_to_the_epoch_at_every_listener() {
     let limit = |name: &str, limit: &str| {
         format!(
             "[[limit]]\nname = \"{name}\"\nendpoint = \"{name}\"\nalgorithm = \"fixed-window\"\n\
@@ -64,33 +64,33 @@ fn the_end_of_a_window_is_that_of_the_epoch_at_every_door() {
     let limits: String = limits.iter().map(|(name, it)| limit(name, it)).collect();
     let node = Node::start(&Config::new(&limits));
     for (name, length_ms) in [("second", 1_000), ("minute", 60_000), ("month", LONG_MS)] {
-        for surface in Surface::ALL {
-            let key = format!("{surface:?}");
-            let mut caller = node.caller(surface);
+        for listener in Listener::ALL {
+            let key = format!("{listener:?}");
+            let mut client = node.client(listener);
             let before_ms = unix_ms();
-            let answer = caller.decide(&check(name, &key));
+            let answer = client.decide(&check(name, &key));
             let after_ms = unix_ms();
-            assert!(answer.allowed, "{surface:?}: {answer:?}");
+            assert!(answer.allowed, "{listener:?}: {answer:?}");
             let reset_at_ms = answer.reset_at_ms.expect("a date");
             let ends = [before_ms, after_ms].map(|at| end_of_window(at, length_ms));
             let ends = ends[0] - ROUNDING_MS..=ends[1] + ROUNDING_MS;
-            assert!(ends.contains(&reset_at_ms), "{surface:?}, {name}: {reset_at_ms}, {ends:?}");
+            assert!(ends.contains(&reset_at_ms), "{listener:?}, {name}: {reset_at_ms}, {ends:?}");
             let reset_after_ms = answer.reset_after_ms.expect("a time");
             let expected = reset_at_ms - after_ms.min(reset_at_ms)..=reset_at_ms - before_ms;
             let slack = expected.start().saturating_sub(ROUNDING_MS)..=expected.end() + ROUNDING_MS;
-            assert!(slack.contains(&reset_after_ms), "{surface:?}, {name}: {reset_after_ms}");
+            assert!(slack.contains(&reset_after_ms), "{listener:?}, {name}: {reset_after_ms}");
         }
     }
     // A second check in the same window is denied, and passes once the window ends.
-    let mut caller = node.caller(Surface::Udp);
+    let mut client = node.client(Listener::Udp);
     loop {
-        let first = caller.decide(&check("second", "true"));
-        let second = caller.decide(&check("second", "true"));
+        let first = client.decide(&check("second", "true"));
+        let second = client.decide(&check("second", "true"));
         if first.allowed && !second.allowed {
             assert!(second.retry_after_ms.is_some_and(|it| (1..=1_000).contains(&it)));
             assert_eq!(second.reset_at_ms, first.reset_at_ms);
             pause(Duration::from_millis(second.retry_after_ms.expect("a finite retry time")));
-            assert!(caller.decide(&check("second", "true")).allowed);
+            assert!(client.decide(&check("second", "true")).allowed);
             return;
         }
         // A window ended between the two.
@@ -115,21 +115,21 @@ fn retry_after_is_1_over_the_ends_of_hundreds_of_windows() {
 
 /// HD-06: by default, 10,000 callers that are denied in one window all get the same end time.
 #[test]
-fn everybody_is_told_the_end_of_the_window() {
+fn window_waits_have_no_jitter() {
     let node = Node::start(&windows("1 per 30d"));
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     let end_ms = end_of_window(unix_ms(), LONG_MS);
     for chunk in 0..80 {
         let keys: Vec<String> = (0..125).map(|number| format!("{chunk}-{number}")).collect();
         let twice: Vec<_> = keys.iter().chain(&keys).map(|key| check("", key)).collect();
-        let answers = caller.ask_all(&twice);
-        let told: Vec<_> =
+        let answers = client.decide_all(&twice);
+        let actual: Vec<_> =
             answers[125..].iter().map(|it| it.clone().expect("a decision")).collect();
         // A frame has one timestamp, but a wall clock correction during it can produce a second
         // wait.
-        let waits: BTreeSet<_> = told.iter().map(|answer| answer.retry_after_ms).collect();
+        let waits: BTreeSet<_> = actual.iter().map(|answer| answer.retry_after_ms).collect();
         assert!(waits.len() <= 2, "{waits:?}");
-        for answer in &told {
+        for answer in &actual {
             assert!(!answer.allowed);
             let reset_at_ms = answer.reset_at_ms.expect("a date");
             assert!(reset_at_ms.abs_diff(end_ms) <= ROUNDING_MS, "{reset_at_ms}, {end_ms}");
@@ -139,8 +139,8 @@ fn everybody_is_told_the_end_of_the_window() {
 
 /// CC-01: deciding and charging are atomic for windows too.
 #[test]
-fn of_64_connections_exactly_100_checks_pass_in_a_window() {
-    of_64_connections_exactly_100_pass(&Node::start(&windows("100 per 30d")));
+fn exactly_100_checks_pass_in_a_window_across_64_connections() {
+    assert_exactly_100_pass(&Node::start(&windows("100 per 30d")));
 }
 
 /// CC-05: this holds for either order of the limits, and under concurrency.
@@ -156,22 +156,22 @@ fn a_denial_by_one_window_charges_no_other() {
     for limits in [format!("{own}{shared}"), format!("{shared}{own}")] {
         let node = Node::start(&Config::new(&limits));
         let passed: usize = std::thread::scope(|scope| {
-            let askers: Vec<_> = Surface::ALL
+            let threads: Vec<_> = Listener::ALL
                 .into_iter()
                 .cycle()
                 .take(32)
-                .map(|surface| {
+                .map(|listener| {
                     let node = &node;
                     scope.spawn(move || {
-                        let mut caller = node.caller(surface);
-                        (0..20).filter(|_| caller.decide(&check("GET /", "x")).allowed).count()
+                        let mut client = node.client(listener);
+                        (0..20).filter(|_| client.decide(&check("GET /", "x")).allowed).count()
                     })
                 })
                 .collect();
-            askers.into_iter().map(|asker| asker.join().expect("no panic")).sum()
+            threads.into_iter().map(|thread| thread.join().expect("no panic")).sum()
         });
         assert_eq!(passed, 1);
-        assert!(node.caller(Surface::Udp).decide(&check("GET /", "y")).allowed);
+        assert!(node.client(Listener::Udp).decide(&check("GET /", "y")).allowed);
         let units = node.metrics().sum("rlnode_units_total", &[("limit", "shared")]);
         assert_eq!(units, 2, "one for x, one for y");
     }

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::front::{Front, block, config, installed, limits, place, replaced, silence};
+use super::proxy::{
+    Proxy, assert_limits, assert_outage, block, config, fixture, installed, replaced,
+};
 use super::{Application, free_port};
 use crate::support::{Config, Node};
 
@@ -12,9 +14,9 @@ const PAGE: &str = include_str!("../../../docs/recipes/caddy.md");
 /// ms.
 const TIMEOUT: (&str, &str) = ("_timeout 20ms", "_timeout 300ms");
 
-fn caddyfile(silence: &str, port: u16, node: &str, application: &Application) -> String {
+fn caddyfile(failure_mode: &str, port: u16, node: &str, application: &Application) -> String {
     let site = block(PAGE, "caddyfile", "site");
-    let text = format!("{{\n\tadmin off\n}}\n{}\n{site}", block(PAGE, "caddyfile", silence));
+    let text = format!("{{\n\tadmin off\n}}\n{}\n{site}", block(PAGE, "caddyfile", failure_mode));
     let (listen, at) = (format!(":{port} {{"), application.address.to_string());
     replaced(
         &text,
@@ -23,8 +25,8 @@ fn caddyfile(silence: &str, port: u16, node: &str, application: &Application) ->
 }
 
 #[track_caller]
-fn caddy(program: &Path, port: u16, conf: &str) -> Front {
-    Front::start(port, &[("Caddyfile", conf)], |_| {
+fn caddy(program: &Path, port: u16, conf: &str) -> Proxy {
+    Proxy::start(port, &[("Caddyfile", conf)], |_| {
         let mut command = Command::new(program);
         command.args(["run", "--config", "Caddyfile", "--adapter", "caddyfile"]);
         command
@@ -34,58 +36,58 @@ fn caddy(program: &Path, port: u16, conf: &str) -> Front {
 /// Requests pass while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_limits_and_lets_pass_when_the_node_is_silent() {
+fn caddy_limits_and_fails_open() {
     let Some(program) = installed("caddy") else { return };
-    let ((place, address), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
+    let ((fixture, address), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
     let conf = caddyfile("open", port, &address.to_string(), &application);
-    let front = caddy(&program, port, &conf);
-    limits(&front, &application);
-    silence(&front, &place, node, [[10, 0, 0]; 2]);
+    let proxy = caddy(&program, port, &conf);
+    assert_limits(&proxy, &application);
+    assert_outage(&proxy, &fixture, node, [[10, 0, 0]; 2]);
 }
 
 /// A dead application must not trigger the fallback or a second check.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_tells_the_applications_failure_from_the_nodes() {
+fn caddy_distinguishes_application_failures_from_node_failures() {
     let Some(program) = installed("caddy") else { return };
-    let ((place, address), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
+    let ((fixture, address), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
     let conf = caddyfile("closed", port, &address.to_string(), &application);
     let conf = replaced(&conf, &[(&application.address.to_string(), "127.0.0.1:1")]);
-    let front = caddy(&program, port, &conf);
-    assert_eq!(front.flood(1).1.status, 502);
+    let proxy = caddy(&program, port, &conf);
+    assert_eq!(proxy.flood(1).1.status, 502);
     assert_eq!(node.metrics().checks("http", "allowed"), 1);
 }
 
 /// Requests get 503 while the node is suspended or dead. This test uses the unix socket.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_limits_and_says_503_when_the_node_is_silent() {
+fn caddy_limits_and_fails_closed() {
     let Some(program) = installed("caddy") else { return };
-    let ((place, _), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
+    let ((fixture, _), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
     let address = format!("unix/{}", node.http_path().display());
     let conf = caddyfile("closed", port, &address, &application);
-    let front = caddy(&program, port, &conf);
-    limits(&front, &application);
-    application.seen();
+    let proxy = caddy(&program, port, &conf);
+    assert_limits(&proxy, &application);
+    application.take_request_count();
     node.suspend();
-    let (_, last) = front.flood(1);
+    let (_, last) = proxy.flood(1);
     assert_eq!((last.status, last.header("Retry-After")), (503, Some("1")), "{last:?}");
     assert_eq!(last.json()["status"], 503);
     node.signal(rustix::process::Signal::CONT);
-    silence(&front, &place, node, [[0, 0, 10]; 2]);
+    assert_outage(&proxy, &fixture, node, [[0, 0, 10]; 2]);
 }
 
 /// The fallback node is standalone, so it keeps its own count.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn caddy_asks_another_node_when_the_first_is_silent() {
+fn caddy_falls_back_to_another_node() {
     let Some(program) = installed("caddy") else { return };
     let other = Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"7/h\"\n"));
-    let ((place, address), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
+    let ((fixture, address), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
     let conf = caddyfile("closed", port, &address.to_string(), &application);
     let upstreams = block(PAGE, "caddyfile", "fallback-upstreams").trim_end();
     let upstreams = replaced(
@@ -96,13 +98,13 @@ fn caddy_asks_another_node_when_the_first_is_silent() {
     // It must exceed the timeouts, as in the recipe.
     let fallback = replaced(&fallback, &[("lb_try_duration 60ms", "lb_try_duration 900ms")]);
     let conf = replaced(&conf, &[(&format!("forward_auth {address} {{"), &fallback)]);
-    let front = caddy(&program, port, &conf);
-    assert_eq!(front.flood(8).0, [5, 3, 0], "{}", front.log.text());
+    let proxy = caddy(&program, port, &conf);
+    assert_eq!(proxy.flood(8).0, [5, 3, 0], "{}", proxy.log.text());
     node.suspend();
-    let (statuses, last) = front.flood(4);
+    let (statuses, last) = proxy.flood(4);
     assert_eq!((statuses, last.number("X-RateLimit-Limit")), ([4, 0, 0], 7));
     node.crash();
-    let (statuses, last) = front.flood(5);
+    let (statuses, last) = proxy.flood(5);
     assert_eq!((statuses, last.status), ([3, 2, 0], 429));
-    assert_eq!(application.seen(), 12);
+    assert_eq!(application.take_request_count(), 12);
 }

@@ -4,16 +4,16 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::brought;
+use super::downloaded;
 use crate::operations::{TOKEN, node_with_token};
 
 /// A schemathesis command that uses the settings in `http/` and writes its artefacts to `folder`.
-fn tester(program: &Path, url: &str, folder: &Path) -> Command {
-    let house = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let settings = house.join("tests/node/clients/http");
+fn schemathesis(program: &Path, url: &str, folder: &Path) -> Command {
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+    let settings = root.join("tests/node/clients/http");
     let mut command = Command::new(program);
     command.arg("--config-file").arg(settings.join("schemathesis.toml"));
-    command.arg("run").arg(house.join("docs/openapi.json"));
+    command.arg("run").arg(root.join("docs/openapi.json"));
     command.args(["--url", url, "--header", &format!("Authorization: Bearer {TOKEN}")]);
     command.args(["--max-examples", "30", "--phases", "examples,coverage,fuzzing"]);
     command.args(["--continue-on-failure", "--no-color", "--generation-database", "none"]);
@@ -27,16 +27,17 @@ fn tester(program: &Path, url: &str, folder: &Path) -> Command {
 /// second uses any text.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn every_answer_is_as_the_file_says() {
-    let Some(program) = brought("venv/bin/schemathesis", "schemathesis") else { return };
+fn the_http_api_matches_the_openapi_schema() {
+    let Some(program) = downloaded("venv/bin/schemathesis", "schemathesis") else { return };
     let node = node_with_token();
     let folder = tempfile::tempdir().expect("a folder");
     let url = format!("http://{}", node.http());
     for how in [["--generation-codec", "ascii"], ["--exclude-checks", "positive_data_acceptance"]] {
-        let output = tester(&program, &url, folder.path()).args(how).output().expect("it starts");
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-        assert!(said.contains("Tested: 20"), "every operation: {said}");
+        let output =
+            schemathesis(&program, &url, folder.path()).args(how).output().expect("it starts");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+        assert!(stdout.contains("Tested: 20"), "every operation: {stdout}");
     }
     let metrics = node.metrics();
     assert!(metrics.sum("rlnode_checks_total", &[("door", "http")]) > 500);

@@ -9,10 +9,10 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::{Application, brought, flood, free_port};
+use super::{Application, downloaded, flood, free_port};
 use crate::support::log::Log;
 use crate::support::process::Background;
-use crate::support::{Config, HttpConnection, Node, Place, wait_until};
+use crate::support::{Config, Fixture, HttpConnection, Node, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/envoy.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
@@ -34,7 +34,7 @@ fn block(language: &str, name: &str) -> &'static str {
 struct Envoy {
     _process: Background,
     log: Log,
-    front: SocketAddr,
+    proxy: SocketAddr,
     _folder: TempDir,
 }
 
@@ -53,13 +53,13 @@ impl Envoy {
         denies: bool,
         change: impl Fn(String) -> String,
     ) -> Self {
-        let front = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let proxy = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let socket = |port: u16| format!("{{ address: 127.0.0.1, port_value: {port} }}");
         let conf = block("yaml", "envoy.yaml");
         assert_eq!(conf.matches(&socket(7481)).count(), 1);
         let node_at = format!("socket_address: {}", socket(7481));
         let conf = conf
-            .replace(&socket(10_000), &socket(front.port()))
+            .replace(&socket(10_000), &socket(proxy.port()))
             .replace(&socket(8080), &socket(application.address.port()))
             .replace(&node_at, node)
             .replace(TIMEOUT.0, TIMEOUT.1)
@@ -81,9 +81,9 @@ impl Envoy {
         let mut process = Background(child);
         wait_until("Envoy listening", Duration::from_secs(30), || {
             assert!(!process.has_ended(), "Envoy ended:\n{}", log.text());
-            HttpConnection::tcp(front).is_ok()
+            HttpConnection::tcp(proxy).is_ok()
         });
-        Self { _process: process, log, front, _folder: folder }
+        Self { _process: process, log, proxy, _folder: folder }
     }
 }
 
@@ -95,15 +95,17 @@ fn config(listen: &str) -> Config {
 
 fn address_of(node: &Node) -> String {
     let status = node.status();
-    let doors = status["doors"].as_array().expect("listeners").clone();
-    let door = doors.into_iter().find(|door| door["door"] == "envoy").expect("the listener");
-    let tcp = door["addresses"].as_array().expect("addresses").iter().filter_map(|it| it.as_str());
+    let listeners = status["doors"].as_array().expect("listeners").clone();
+    let listener =
+        listeners.into_iter().find(|listener| listener["door"] == "envoy").expect("the listener");
+    let tcp =
+        listener["addresses"].as_array().expect("addresses").iter().filter_map(|it| it.as_str());
     let tcp = tcp.filter_map(|it| it.parse::<SocketAddr>().ok()).next().expect("an address");
     format!("socket_address: {{ address: 127.0.0.1, port_value: {} }}", tcp.port())
 }
 
 fn program() -> Option<std::path::PathBuf> {
-    brought("venv/lib/*/site-packages/envoy/_bin/envoy", "Envoy")
+    downloaded("venv/lib/*/site-packages/envoy/_bin/envoy", "Envoy")
 }
 
 /// Five requests pass and the rest get 429. Each documented header appears once, and no denied
@@ -114,7 +116,7 @@ fn envoy_counts_and_denies() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
     let envoy = Envoy::start(&program, &address_of(&node), &application, false);
-    let mut connection = HttpConnection::tcp(envoy.front).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
     for left in (0..5).rev() {
         let response = connection.get("/page");
         assert_eq!(response.status, 200, "{}", envoy.log.text());
@@ -133,7 +135,7 @@ fn envoy_counts_and_denies() {
         assert_eq!(denied.json()["limit_name"], "per-address");
         assert_eq!(denied.number("x-ratelimit-remaining"), 0);
     }
-    assert_eq!(application.seen(), 5);
+    assert_eq!(application.take_request_count(), 5);
     let checks = |outcome| node.metrics().checks("envoy", outcome);
     assert_eq!((checks("allowed"), checks("denied")), (5, 5));
 }
@@ -156,7 +158,7 @@ fn descriptors_of_one_request_are_spent_together() {
     let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, |conf| {
         conf.replace(ADDRESS, &format!("{ADDRESS}{more}"))
     });
-    let mut connection = HttpConnection::tcp(envoy.front).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
     let mut get = |user| {
         let response = connection.request("GET", "/page", &[("x-user", user)], b"");
         (response.status, response.number("x-ratelimit-remaining"))
@@ -170,7 +172,7 @@ fn descriptors_of_one_request_are_spent_together() {
     assert_eq!([(); 4].map(|()| get("alice")), [(429, 0); 4]);
     // The address has spent three units, not seven.
     assert_eq!([(); 3].map(|()| get("bob").0), [200, 200, 429]);
-    assert_eq!(application.seen(), 5);
+    assert_eq!(application.take_request_count(), 5);
 }
 
 /// The charge may create debt. The node denies further requests until the debt is repaid.
@@ -180,7 +182,7 @@ fn bytes_are_charged_at_the_end_of_a_stream() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
     let envoy = Envoy::start(&program, &address_of(&node), &application, false);
-    let mut connection = HttpConnection::tcp(envoy.front).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
     let mut get = || connection.request("GET", "/download", &[("x-user", "alice")], b"").status;
     let charged = || node.metrics().sum("rlnode_units_total", &[("limit", "traffic")]);
     assert_eq!(get(), 200);
@@ -192,7 +194,7 @@ fn bytes_are_charged_at_the_end_of_a_stream() {
     }
     // 91 responses of 11 bytes make 1,001 bytes. A bucket in debt denies even a peek.
     assert_eq!(passed, 91);
-    assert_eq!(application.seen(), 91);
+    assert_eq!(application.take_request_count(), 91);
 }
 
 /// `failure_mode_deny` decides while the node is suspended or dead. Envoy uses the node again once
@@ -203,42 +205,42 @@ fn a_silent_node_fails_open_or_closed() {
     let Some(program) = program() else { return };
     for denies in [false, true] {
         let port = free_port();
-        let place = Place::new(&config(&format!("\"127.0.0.1:{port}\"")));
-        let (node, application) = (place.start(), Application::start());
+        let fixture = Fixture::new(&config(&format!("\"127.0.0.1:{port}\"")));
+        let (node, application) = (fixture.start(), Application::start());
         let address = format!("socket_address: {{ address: 127.0.0.1, port_value: {port} }}");
         let envoy = Envoy::start(&program, &address, &application, denies);
-        assert_eq!(flood(envoy.front, "/", 8).0, [5, 3, 0]);
+        assert_eq!(flood(envoy.proxy, "/", 8).0, [5, 3, 0]);
         node.suspend();
-        let (statuses, _) = flood(envoy.front, "/", 3);
+        let (statuses, _) = flood(envoy.proxy, "/", 3);
         assert_eq!(statuses, if denies { [0, 0, 3] } else { [3, 0, 0] }, "silent, {denies}");
         node.signal(Signal::CONT);
         wait_until("the node answers again", Duration::from_secs(10), || {
-            flood(envoy.front, "/", 1).0 == [0, 1, 0]
+            flood(envoy.proxy, "/", 1).0 == [0, 1, 0]
         });
         node.crash();
-        let (statuses, _) = flood(envoy.front, "/", 5);
+        let (statuses, _) = flood(envoy.proxy, "/", 5);
         assert_eq!(statuses, if denies { [0, 0, 5] } else { [5, 0, 0] }, "gone, {denies}");
-        let node = place.start();
+        let node = fixture.start();
         wait_until("Envoy has found the node again", Duration::from_secs(30), || {
-            flood(envoy.front, "/", 1).0[0] + flood(envoy.front, "/", 1).0[0] > 0
+            flood(envoy.proxy, "/", 1).0[0] + flood(envoy.proxy, "/", 1).0[0] > 0
                 && node.metrics().checks("envoy", "allowed") > 0
         });
-        wait_until("it limits", Duration::from_secs(10), || flood(envoy.front, "/", 1).0[1] == 1);
+        wait_until("it limits", Duration::from_secs(10), || flood(envoy.proxy, "/", 1).0[1] == 1);
     }
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn envoy_asks_by_the_unix_socket() {
+fn envoy_connects_over_the_unix_socket() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("true")), Application::start());
     let path = node.stream_path().with_extension("envoy");
     let pipe = format!("pipe: {{ path: {} }}", path.display());
     let envoy = Envoy::start(&program, &pipe, &application, true);
-    assert_eq!(flood(envoy.front, "/", 9).0, [5, 4, 0], "{}", envoy.log.text());
+    assert_eq!(flood(envoy.proxy, "/", 9).0, [5, 4, 0], "{}", envoy.log.text());
 }
 
-/// Envoy sends the name of its cluster as `:authority`; these are names as Istio and Contour generate them.
+/// Envoy sends the name of its cluster as `:authority`. Istio and Contour generate such names.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn a_limit_holds_whatever_the_cluster_is_called() {
@@ -255,7 +257,7 @@ fn a_limit_holds_whatever_the_cluster_is_called() {
             conf.replace("name: rlnode", &format!("name: \"{name}\""))
         };
         let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, named);
-        assert_eq!(flood(envoy.front, "/", 8).0, [5, 3, 0], "{name}: {}", envoy.log.text());
+        assert_eq!(flood(envoy.proxy, "/", 8).0, [5, 3, 0], "{name}: {}", envoy.log.text());
         assert_eq!(node.metrics().errors("envoy", "malformed"), 0, "{name}");
     }
 }
@@ -263,7 +265,7 @@ fn a_limit_holds_whatever_the_cluster_is_called() {
 /// Sends invalid UTF-8, and a token near Envoy's size limit, on a route with several rate limits.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn no_header_of_a_client_lifts_a_limit() {
+fn no_client_header_bypasses_a_limit() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
     let token = "                  - actions:\n                    - request_headers: \
@@ -271,7 +273,7 @@ fn no_header_of_a_client_lifts_a_limit() {
     let envoy = Envoy::start_with(&program, &address_of(&node), &application, false, |conf| {
         conf.replace(ADDRESS, &format!("{ADDRESS}{}", token.repeat(5)))
     });
-    let mut connection = HttpConnection::tcp(envoy.front).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
     let long = [b't'; 55_000];
     let tokens: [&[u8]; 8] = [b"a", b"\xff", &long, b"b", b"caf\xe9", b"\xff", &long, b"c"];
     let statuses = tokens.map(|token| {
@@ -289,7 +291,7 @@ fn a_burst_on_a_fresh_connection_is_limited() {
     let Some(program) = program() else { return };
     let (node, application) = (Node::start(&config("\"127.0.0.1:0\"")), Application::start());
     let envoy = Envoy::start(&program, &address_of(&node), &application, false);
-    let connect = |_| HttpConnection::tcp(envoy.front).expect("a connection");
+    let connect = |_| HttpConnection::tcp(envoy.proxy).expect("a connection");
     let mut connections: Vec<_> = (0..600).map(connect).collect();
     for connection in &mut connections {
         connection.send(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").expect("it is sent");
@@ -309,7 +311,7 @@ fn three_an_hour(endpoint: &str) -> Node {
 /// By default, Envoy skips a rate limit if the request lacks its header.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn requests_without_a_header_are_limited_as_the_page_says() {
+fn requests_without_a_header_are_limited_as_documented() {
     const DENIED: [u16; 5] = [200, 200, 200, 429, 429];
     let Some(program) = program() else { return };
     let tables = || {
@@ -329,7 +331,7 @@ fn requests_without_a_header_are_limited_as_the_page_says() {
             assert_eq!(conf.matches(ADDRESS).count(), 1);
             conf.replace(ADDRESS, &rate_limits)
         });
-        let mut connection = HttpConnection::tcp(envoy.front).expect("a connection");
+        let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
         let mut get = |headers: &[(&str, &str)]| {
             [(); 5].map(|()| connection.request("GET", "/", headers, b"").status)
         };
@@ -352,7 +354,7 @@ fn a_cost_that_envoy_does_not_send_limits_nothing() {
         assert_eq!((conf.matches(BYTES).count(), conf.matches(AFTERWARDS).count()), (1, 1));
         conf.replace(BYTES, &BYTES.replace("BYTES_SENT", "REQ(x-cost)")).replace(AFTERWARDS, "")
     });
-    let mut connection = HttpConnection::tcp(envoy.front).expect("a connection");
+    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
     let mut get = |cost| {
         let headers = [("x-user", "alice"), ("x-cost", cost)];
         let status = connection.request("GET", "/download", &headers, b"").status;

@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::front::{Front, LUA, block, config, installed, limits, place, replaced, silence};
+use super::proxy::{
+    LUA, Proxy, assert_limits, assert_outage, block, config, fixture, installed, replaced,
+};
 use super::{Application, free_port};
 use crate::support::{Config, Node};
 
@@ -19,11 +21,11 @@ fn conf(silent: &str, more: &str, port: u16, node: &Node, application: &Applicat
     let listen = format!("bind 127.0.0.1:{port}");
     let socket = format!("unix@{} ", node.stream_path().display());
     // The fallback rules go after the `return` for denials.
-    let front = block(PAGE, "haproxy", "frontend");
-    let (head, rest) = front.split_once("\n\n    http-after-response").expect("the headers");
-    let front = format!("{head}\n{}\n    http-after-response{rest}", lines(silent));
+    let proxy = block(PAGE, "haproxy", "frontend");
+    let (head, rest) = proxy.split_once("\n\n    http-after-response").expect("the headers");
+    let proxy = format!("{head}\n{}\n    http-after-response{rest}", lines(silent));
     let text = format!(
-        "{}{front}{}\nbackend application\n    mode http\n    timeout connect 1s\n    \
+        "{}{proxy}{}\nbackend application\n    mode http\n    timeout connect 1s\n    \
          timeout server 10s\n    server application {}\n",
         block(PAGE, "haproxy", "global"),
         lines(more),
@@ -39,8 +41,8 @@ fn conf(silent: &str, more: &str, port: u16, node: &Node, application: &Applicat
 }
 
 #[track_caller]
-fn haproxy(program: &Path, port: u16, conf: &str) -> Front {
-    Front::start(port, &[("haproxy.cfg", conf)], |_| {
+fn haproxy(program: &Path, port: u16, conf: &str) -> Proxy {
+    Proxy::start(port, &[("haproxy.cfg", conf)], |_| {
         let mut command = Command::new(program);
         command.args(["-db", "-f", "haproxy.cfg"]);
         command
@@ -50,54 +52,54 @@ fn haproxy(program: &Path, port: u16, conf: &str) -> Front {
 /// Requests pass while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn haproxy_limits_and_lets_pass_when_the_node_is_silent() {
+fn haproxy_limits_and_fails_open() {
     let Some(program) = installed("haproxy") else { return };
-    let ((place, _), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
-    let front = haproxy(&program, port, &conf("", "", port, &node, &application));
-    limits(&front, &application);
-    silence(&front, &place, node, [[10, 0, 0]; 2]);
+    let ((fixture, _), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
+    let proxy = haproxy(&program, port, &conf("", "", port, &node, &application));
+    assert_limits(&proxy, &application);
+    assert_outage(&proxy, &fixture, node, [[10, 0, 0]; 2]);
 }
 
 /// Requests get 503 while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn haproxy_limits_and_says_503_when_the_node_is_silent() {
+fn haproxy_limits_and_fails_closed() {
     let Some(program) = installed("haproxy") else { return };
-    let ((place, _), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
-    let front = haproxy(&program, port, &conf("closed", "", port, &node, &application));
-    limits(&front, &application);
-    silence(&front, &place, node, [[0, 0, 10]; 2]);
-    assert_eq!(application.seen(), 2 + 5, "only admitted requests arrive");
+    let ((fixture, _), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
+    let proxy = haproxy(&program, port, &conf("closed", "", port, &node, &application));
+    assert_limits(&proxy, &application);
+    assert_outage(&proxy, &fixture, node, [[0, 0, 10]; 2]);
+    assert_eq!(application.take_request_count(), 2 + 5, "only admitted requests arrive");
 }
 
 /// HAProxy's own table admits five requests while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn haproxy_counts_by_itself_when_the_node_is_silent() {
+fn haproxy_falls_back_to_a_local_limit() {
     let Some(program) = installed("haproxy") else { return };
-    let ((place, _), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
-    let front = haproxy(&program, port, &conf("local", "local-table", port, &node, &application));
-    limits(&front, &application);
-    silence(&front, &place, node, [[5, 5, 0], [0, 10, 0]]);
+    let ((fixture, _), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
+    let proxy = haproxy(&program, port, &conf("local", "local-table", port, &node, &application));
+    assert_limits(&proxy, &application);
+    assert_outage(&proxy, &fixture, node, [[5, 5, 0], [0, 10, 0]]);
 }
 
 /// A permanent denial has no `Retry-After`, and no header is empty.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn haproxy_says_nothing_that_the_node_does_not() {
+fn haproxy_omits_headers_without_a_value() {
     let Some(program) = installed("haproxy") else { return };
     let limits = "[[limit]]\nname = \"no\"\nendpoint = \"GET /no\"\ndeny = true\n";
     let (node, application, port) =
         (Node::start(&Config::new(limits)), Application::start(), free_port());
-    let front = haproxy(&program, port, &conf("closed", "", port, &node, &application));
+    let proxy = haproxy(&program, port, &conf("closed", "", port, &node, &application));
     for (path, status) in [("/no", 429), ("/yes", 200)] {
-        let response = front.connection().get(path);
-        assert_eq!(response.status, status, "{}", front.log.text());
+        let response = proxy.connection().get(path);
+        assert_eq!(response.status, status, "{}", proxy.log.text());
         let empty = response.headers.iter().filter(|(_, value)| value.is_empty()).count();
         assert_eq!((response.header("Retry-After"), empty), (None, 0), "{response:?}");
     }
-    assert_eq!(application.seen(), 1);
+    assert_eq!(application.take_request_count(), 1);
 }

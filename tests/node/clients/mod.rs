@@ -6,9 +6,9 @@
 mod caddy;
 mod contract;
 mod envoy;
-mod front;
 mod haproxy;
 mod nginx_lua;
+mod proxy;
 mod redis;
 
 use std::io::{Read, Write};
@@ -28,10 +28,10 @@ fn folder() -> PathBuf {
 
 /// Finds a file under [`folder`]. Reports a skip and returns `None` if it is missing.
 #[track_caller]
-fn brought(pattern: &str, what: &str) -> Option<PathBuf> {
+fn downloaded(pattern: &str, what: &str) -> Option<PathBuf> {
     let found = find(&folder(), &pattern.split('/').collect::<Vec<_>>());
     if found.is_none() {
-        process::leave_out(&format!("{what} is not installed; run scripts/clients"));
+        process::skip(&format!("{what} is not installed; run scripts/clients"));
     }
     found
 }
@@ -74,7 +74,7 @@ impl Application {
     }
 
     /// The number of requests received since the last call.
-    fn seen(&self) -> usize {
+    fn take_request_count(&self) -> usize {
         self.requests.swap(0, Ordering::SeqCst)
     }
 }
@@ -96,8 +96,8 @@ fn serve(mut stream: TcpStream, requests: &AtomicUsize) {
 
 /// Sends `count` GETs. Returns the numbers of 200, 429 and 5xx responses, and the last response.
 #[track_caller]
-fn flood(front: SocketAddr, path: &str, count: usize) -> ([usize; 3], Response) {
-    let mut connection = HttpConnection::tcp(front).expect("the proxy listens");
+fn flood(proxy: SocketAddr, path: &str, count: usize) -> ([usize; 3], Response) {
+    let mut connection = HttpConnection::tcp(proxy).expect("the proxy listens");
     let (mut statuses, mut last) = ([0; 3], None);
     for _ in 0..count {
         let response = connection.get(path);
@@ -108,7 +108,7 @@ fn flood(front: SocketAddr, path: &str, count: usize) -> ([usize; 3], Response) 
             other => panic!("{other}: {response:?}"),
         }
         if response.header("Connection") == Some("close") {
-            connection = HttpConnection::tcp(front).expect("the proxy listens");
+            connection = HttpConnection::tcp(proxy).expect("the proxy listens");
         }
         last = Some(response);
     }

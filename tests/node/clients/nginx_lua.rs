@@ -9,11 +9,11 @@ use std::sync::Arc;
 use limiter::Request;
 use wire::RequestWriter;
 
-use super::front::{Front, LUA, block, config, installed, limits, replaced, silence};
+use super::proxy::{LUA, Proxy, assert_limits, assert_outage, block, config, installed, replaced};
 use super::{Application, free_port};
 use crate::paths::LOGIN;
-use crate::support::process::leave_out;
-use crate::support::{Config, Place};
+use crate::support::process::skip;
+use crate::support::{Config, Fixture};
 
 const PAGE: &str = include_str!("../../../docs/recipes/nginx-lua.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
@@ -29,7 +29,7 @@ fn program() -> Option<PathBuf> {
     let program = installed("nginx")?;
     let module = Path::new(MODULES).join("ngx_http_lua_module.so");
     if !module.exists() {
-        leave_out("the Lua module of nginx is not installed");
+        skip("the Lua module of nginx is not installed");
         return None;
     }
     Some(program)
@@ -63,8 +63,8 @@ fn recipe(silent: &str, port: u16, node: SocketAddr, application: &Application) 
 }
 
 #[track_caller]
-fn nginx(program: &Path, port: u16, conf: &str) -> Front {
-    Front::start(port, &[("nginx.conf", conf)], |folder| {
+fn nginx(program: &Path, port: u16, conf: &str) -> Proxy {
+    Proxy::start(port, &[("nginx.conf", conf)], |folder| {
         let mut command = Command::new(program);
         command.arg("-p").arg(folder).args(["-e", "stderr", "-c", "nginx.conf"]);
         command
@@ -72,61 +72,61 @@ fn nginx(program: &Path, port: u16, conf: &str) -> Front {
 }
 
 /// A fixture whose UDP address stays the same across restarts.
-fn place(config: &Config) -> (Arc<Place>, SocketAddr) {
+fn fixture(config: &Config) -> (Arc<Fixture>, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    (Place::new(&config.clone().listen(&format!("udp = \"{address}\""))), address)
+    (Fixture::new(&config.clone().listen(&format!("udp = \"{address}\""))), address)
 }
 
 /// Tests the recipe with one failure mode. See [`assert_outage`] for `counts`.
 #[track_caller]
-fn recipe_holds(silent: &str, counts: [[usize; 3]; 2]) {
+fn assert_recipe(silent: &str, counts: [[usize; 3]; 2]) {
     let Some(program) = program() else { return };
-    let ((place, address), application) = (place(&config()), Application::start());
-    let (node, port) = (place.start(), free_port());
-    let front = nginx(&program, port, &recipe(silent, port, address, &application));
-    limits(&front, &application);
-    silence(&front, &place, node, counts);
+    let ((fixture, address), application) = (fixture(&config()), Application::start());
+    let (node, port) = (fixture.start(), free_port());
+    let proxy = nginx(&program, port, &recipe(silent, port, address, &application));
+    assert_limits(&proxy, &application);
+    assert_outage(&proxy, &fixture, node, counts);
 }
 
 /// Requests pass while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn nginx_with_lua_limits_and_lets_pass_when_the_node_is_silent() {
-    recipe_holds(OPEN, [[10, 0, 0]; 2]);
+fn nginx_with_lua_limits_and_fails_open() {
+    assert_recipe(OPEN, [[10, 0, 0]; 2]);
 }
 
 /// Requests get 503 while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn nginx_with_lua_limits_and_says_503_when_the_node_is_silent() {
-    recipe_holds(&OPEN.replace("open", "closed"), [[0, 0, 10]; 2]);
+fn nginx_with_lua_limits_and_fails_closed() {
+    assert_recipe(&OPEN.replace("open", "closed"), [[0, 0, 10]; 2]);
 }
 
 /// nginx admits five requests across all its workers while the node is suspended or dead.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn nginx_with_lua_counts_by_itself_when_the_node_is_silent() {
-    recipe_holds(block(PAGE, "nginx", "local"), [[5, 5, 0], [0, 10, 0]]);
+fn nginx_with_lua_falls_back_to_a_local_limit() {
+    assert_recipe(block(PAGE, "nginx", "local"), [[5, 5, 0], [0, 10, 0]]);
 }
 
 /// Every key must be limited, even a missing one, because a refused check fails open.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn no_key_leads_past_the_limit() {
+fn no_key_bypasses_the_limit() {
     let Some(program) = program() else { return };
-    let ((place, address), application) = (place(&config()), Application::start());
-    let (_node, port) = (place.start(), free_port());
+    let ((fixture, address), application) = (fixture(&config()), Application::start());
+    let (_node, port) = (fixture.start(), free_port());
     let conf = recipe(OPEN, port, address, &application);
     let conf = replaced(&conf, &[("key = ngx.var.remote_addr,", "key = ngx.var.http_x_api_key,")]);
-    let front = nginx(&program, port, &conf);
-    let mut connection = front.connection();
+    let proxy = nginx(&program, port, &conf);
+    let mut connection = proxy.connection();
     let mut statuses = |headers: &[(&str, &str)]| {
         [(); 6].map(|()| connection.request("GET", "/page", headers, b"").status)
     };
     let limited = [200, 200, 200, 200, 200, 429];
     let long = "t".repeat(1_100);
     for key in ["alice", "a\u{1}", "\u{e9}", &long, &format!("{long}x")] {
-        assert_eq!(statuses(&[("X-Api-Key", key)]), limited, "{key}: {}", front.log.text());
+        assert_eq!(statuses(&[("X-Api-Key", key)]), limited, "{key}: {}", proxy.log.text());
     }
     assert_eq!(statuses(&[]), limited);
     assert_eq!(statuses(&[("X-Api-Key", "")]), [429; 6], "an empty key counts as a missing one");
@@ -137,11 +137,11 @@ fn no_key_leads_past_the_limit() {
 fn one_path_has_one_limit_however_it_is_spelled() {
     let Some(program) = program() else { return };
     let limit = "[[limit]]\nname = \"login\"\nendpoint = \"GET /login\"\nrate = \"10/h\"\n";
-    let ((place, address), application) = (place(&Config::new(limit)), Application::start());
-    let (_node, port) = (place.start(), free_port());
+    let ((fixture, address), application) = (fixture(&Config::new(limit)), Application::start());
+    let (_node, port) = (fixture.start(), free_port());
     let conf = recipe(OPEN, port, address, &application);
-    let front = nginx(&program, port, &conf);
-    let mut connection = front.connection();
+    let proxy = nginx(&program, port, &conf);
+    let mut connection = proxy.connection();
     for (path, left) in LOGIN.into_iter().zip((0..10).rev()) {
         let response = connection.get(path);
         assert_eq!(
@@ -153,22 +153,22 @@ fn one_path_has_one_limit_however_it_is_spelled() {
     for path in LOGIN.into_iter().chain(["http://localhost/login?x"]) {
         assert_eq!(connection.get(path).status, 429, "{path}");
     }
-    drop(front);
+    drop(proxy);
 
     // The operator can turn path normalisation off.
     let port = free_port();
     let conf = replaced(&recipe(OPEN, port, address, &application), &[(OPEN, AS_SENT)]);
-    let front = nginx(&program, port, &conf);
-    assert_eq!(["/login?x", "//login"].map(|path| front.connection().get(path).status), [429, 200]);
+    let proxy = nginx(&program, port, &conf);
+    assert_eq!(["/login?x", "//login"].map(|path| proxy.connection().get(path).status), [429, 200]);
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn options_that_cannot_be_meant_are_refused_at_the_start() {
+fn invalid_options_are_refused_at_startup() {
     let Some(program) = program() else { return };
     let application = Application::start();
     let address = SocketAddr::from(([127, 0, 0, 1], 7400));
-    for (silent, said) in [
+    for (silent, output) in [
         ("silent = \"opne\",", "`silent` is not \"open\", \"closed\" or \"local\""),
         ("silent = \"local\",", "`limit` is not a number from 1 on"),
         ("dict = \"other\",", "`dict` is not the name of a lua_shared_dict"),
@@ -181,28 +181,28 @@ fn options_that_cannot_be_meant_are_refused_at_the_start() {
         command.arg("-p").arg(folder.path()).args(["-e", "stderr", "-c", "nginx.conf"]);
         let ended = crate::support::process::finish(command);
         assert_ne!(ended.code, Some(0));
-        assert!(ended.stderr.contains(said), "{said}: {}", ended.stderr);
+        assert!(ended.stderr.contains(output), "{output}: {}", ended.stderr);
     }
 }
 
 /// Runs `code` as an nginx request handler, and returns its output.
 #[track_caller]
-fn said_by_lua(program: &Path, code: &str) -> String {
+fn run_lua(program: &Path, code: &str) -> String {
     let port = free_port();
     let http = format!("lua_package_path \"{LUA}/?.lua;;\";");
     let server = format!("location / {{ content_by_lua_block {{ {code} }} }}\n");
-    let front = nginx(program, port, &conf(&http, &server, port, None));
-    let response = front.connection().get("/");
-    assert_eq!(response.status, 200, "{}", front.log.text());
+    let proxy = nginx(program, port, &conf(&http, &server, port, None));
+    let response = proxy.connection().get("/");
+    assert_eq!(response.status, 200, "{}", proxy.log.text());
     response.text()
 }
 
 /// The Lua encoder matches the Rust encoder byte for byte.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn lua_asks_in_the_same_bytes() {
+fn lua_encodes_the_same_request_frames() {
     let Some(program) = program() else { return };
-    let said = said_by_lua(
+    let output = run_lua(
         &program,
         r#"
         local rlnode = require("rlnode")
@@ -236,7 +236,7 @@ fn lua_asks_in_the_same_bytes() {
         (1 << 48, two),
         (0, Request::check(long_endpoint.as_bytes(), long_key.as_bytes()).with_unit_cost(b"", 0)),
     ];
-    let mut lines = said.lines();
+    let mut lines = output.lines();
     for (id, request) in requests {
         assert_eq!(lines.next(), Some(frame_of(id, &request).as_str()), "{id}");
     }
@@ -257,7 +257,7 @@ fn frame_of(id: u64, request: &Request<'_>) -> String {
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn lua_spells_paths_as_the_node_does() {
+fn lua_normalises_paths_like_the_node() {
     let Some(program) = program() else { return };
     let list = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/paths.tsv");
     let code = r#"
@@ -267,14 +267,14 @@ fn lua_spells_paths_as_the_node_does() {
             ngx.say(sent, "\t", rlnode.normal(sent))
         end
     "#;
-    let said = said_by_lua(&program, &code.replace("LIST", list));
-    assert_eq!(said, std::fs::read_to_string(list).expect("the list"));
+    let output = run_lua(&program, &code.replace("LIST", list));
+    assert_eq!(output, std::fs::read_to_string(list).expect("the list"));
 }
 
 /// The decoder rejects truncated replies, and survives corrupted ones.
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
-fn lua_reads_answers_and_nothing_else() {
+fn lua_decodes_only_valid_replies() {
     let Some(program) = program() else { return };
     let golden = include_str!("../../../crates/wire/tests/frame/vectors/reply_allowed.hex");
     let golden = golden.lines().filter_map(|line| line.split('#').next());
@@ -283,7 +283,7 @@ fn lua_reads_answers_and_nothing_else() {
     let mut denied = allowed.clone();
     denied.replace_range(46..48, "00");
     denied.replace_range(120..136, &"ff".repeat(8));
-    let said = said_by_lua(
+    let output = run_lua(
         &program,
         &r#"
         local rlnode = require("rlnode")
@@ -320,7 +320,7 @@ fn lua_reads_answers_and_nothing_else() {
         .replace("ALLOWED", &allowed)
         .replace("DENIED", &denied),
     );
-    let lines: Vec<_> = said.lines().collect();
+    let lines: Vec<_> = output.lines().collect();
     assert_eq!(
         lines,
         [

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::{brought, folder};
+use super::{downloaded, folder};
 use crate::support::resp::redis_address;
 use crate::support::{Config, Node, process};
 
@@ -24,14 +24,14 @@ fn script(name: &str) -> PathBuf {
 fn run(program: &Path, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.expect("it starts");
-    let said = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    assert!(output.status.success(), "{said}: {}", String::from_utf8_lossy(&output.stderr));
-    said
+    let stdout = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    assert!(output.status.success(), "{stdout}: {}", String::from_utf8_lossy(&output.stderr));
+    stdout
 }
 
 /// Runs `program` with `input` on its standard input, and returns its output.
 #[track_caller]
-fn type_in(program: &Path, arguments: &[&str], input: &str) -> String {
+fn run_with_input(program: &Path, arguments: &[&str], input: &str) -> String {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().expect("it starts");
@@ -45,7 +45,7 @@ fn type_in(program: &Path, arguments: &[&str], input: &str) -> String {
 /// Runs a client script. Ten of its twenty calls must pass, and checks must work inside and outside
 /// a transaction. Against a dead node, the script must print `gone`.
 #[track_caller]
-fn floods(program: &Path, before: &[&str], after: &[&str]) {
+fn assert_client_works(program: &Path, before: &[&str], after: &[&str]) {
     let node = node();
     let port = redis_address(&node).port().to_string();
     let arguments = [before, &[&port], after].concat();
@@ -59,34 +59,34 @@ fn floods(program: &Path, before: &[&str], after: &[&str]) {
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn redis_py() {
-    let Some(python) = brought("venv/bin/python", "redis-py") else { return };
+    let Some(python) = downloaded("venv/bin/python", "redis-py") else { return };
     for version in ["2", "3"] {
-        floods(&python, &[&script("redis_py.py").display().to_string()], &[version]);
+        assert_client_works(&python, &[&script("redis_py.py").display().to_string()], &[version]);
     }
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn node_redis() {
-    if brought("node_modules/redis", "node-redis").is_none() {
+    if downloaded("node_modules/redis", "node-redis").is_none() {
         return;
     }
     let (script, modules) = (script("node_redis.mjs"), folder());
     let before = [&*script.display().to_string(), &modules.display().to_string()];
     for version in ["2", "3"] {
-        floods(Path::new("node"), &before, &[version]);
+        assert_client_works(Path::new("node"), &before, &[version]);
     }
 }
 
 #[test]
 #[ignore = "needs real clients: scripts/clients"]
 fn ioredis() {
-    if brought("node_modules/ioredis", "ioredis").is_none() {
+    if downloaded("node_modules/ioredis", "ioredis").is_none() {
         return;
     }
     let (script, modules) = (script("ioredis.mjs"), folder());
     let before = [&*script.display().to_string(), &modules.display().to_string()];
-    floods(Path::new("node"), &before, &[]);
+    assert_client_works(Path::new("node"), &before, &[]);
 }
 
 /// Covers commands given as arguments, on standard input and with `--pipe`, and a transaction.
@@ -94,7 +94,7 @@ fn ioredis() {
 #[ignore = "needs real clients: scripts/clients"]
 fn redis_cli() {
     if Command::new("redis-cli").arg("--version").output().is_err() {
-        return process::leave_out("redis-cli is not installed; run scripts/clients");
+        return process::skip("redis-cli is not installed; run scripts/clients");
     }
     let node = node();
     let port = redis_address(&node).port().to_string();
@@ -105,15 +105,17 @@ fn redis_cli() {
     };
     assert_eq!(call("PING"), "PONG");
     assert_eq!(call("CL.THROTTLE cli 9 10 3600"), "0\n10\n9\n-1\n360");
-    let said = type_in(cli, &["-p", &port], "MULTI\nPING\nCL.THROTTLE two 9 10 3600\nEXEC\n");
-    assert_eq!(said, "OK\nQUEUED\nQUEUED\nPONG\n0\n10\n9\n-1\n360\n");
-    let said = type_in(cli, &["-p", &port], &"CL.THROTTLE cli 9 10 3600\n".repeat(20));
-    let numbers: Vec<&str> = said.lines().collect();
-    assert_eq!(numbers.len(), 100, "{said}");
+    let output =
+        run_with_input(cli, &["-p", &port], "MULTI\nPING\nCL.THROTTLE two 9 10 3600\nEXEC\n");
+    assert_eq!(output, "OK\nQUEUED\nQUEUED\nPONG\n0\n10\n9\n-1\n360\n");
+    let output = run_with_input(cli, &["-p", &port], &"CL.THROTTLE cli 9 10 3600\n".repeat(20));
+    let numbers: Vec<&str> = output.lines().collect();
+    assert_eq!(numbers.len(), 100, "{output}");
     let passed = numbers.chunks(5).filter(|answer| answer[0] == "0").count();
-    assert_eq!(passed, 9, "{said}");
-    let said = type_in(cli, &["-p", &port, "--pipe"], &"RL.PEEK alice GET\r\n".repeat(500));
-    assert!(said.contains("errors: 0, replies: 500"), "{said}");
+    assert_eq!(passed, 9, "{output}");
+    let output =
+        run_with_input(cli, &["-p", &port, "--pipe"], &"RL.PEEK alice GET\r\n".repeat(500));
+    assert!(output.contains("errors: 0, replies: 500"), "{output}");
     drop(node);
     let gone = Command::new(cli).args(["-p", &port, "PING"]).output().expect("it starts");
     assert!(String::from_utf8_lossy(&gone.stderr).contains("refused"), "{gone:?}");

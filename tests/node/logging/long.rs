@@ -13,10 +13,10 @@ use rng::Rng;
 use rustix::process::Signal;
 
 use super::{Pipe, await_ready, spawn, udp_address};
-use crate::support::fleet::await_reached;
+use crate::support::fleet::await_all_reachable;
 use crate::support::http::request_bytes;
 use crate::support::{
-    Fleet, HttpConnection, Node, Place, Stopwatch, check, frame_of, pause, process,
+    Fixture, Fleet, HttpConnection, Node, Stopwatch, check, frame_of, pause, process,
 };
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -26,15 +26,15 @@ const SECONDS: u64 = 600;
 const SECONDS_VARIABLE: &str = "RLNODE_LONG_SECONDS";
 /// The deadline for an answer or a stop.
 const DEADLINE: Duration = Duration::from_secs(8);
-const BETWEEN: Duration = Duration::from_millis(500);
+const FAULT_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause between one client's requests. All clients together send a few thousand per second.
-const OFTEN: Duration = Duration::from_millis(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// A UDP reply may get lost, so clients retry.
 const UDP_TRIES: u32 = 4;
 
 /// The fault in a node's log.
 #[derive(Clone, Copy, Debug)]
-enum Log {
+enum LogFault {
     /// The reader consumes about 10 kB per second.
     Slow,
     /// The reader never reads.
@@ -45,7 +45,8 @@ enum Log {
     Closed,
 }
 
-const LOGS: [Log; 4] = [Log::Slow, Log::Stalled, Log::Full, Log::Closed];
+const LOG_FAULTS: [LogFault; 4] =
+    [LogFault::Slow, LogFault::Stalled, LogFault::Full, LogFault::Closed];
 
 /// Limits that deny most of the load, which produces many log lines. `number` varies the
 /// parameters.
@@ -60,7 +61,7 @@ fn limits(number: usize) -> String {
 /// The state of a node that its client needs.
 #[derive(Debug)]
 struct Target {
-    place: Arc<Place>,
+    fixture: Arc<Fixture>,
     udp: Mutex<SocketAddr>,
     /// Odd while the node is stopped, paused or starting, and so need not answer.
     disturbances: AtomicU64,
@@ -73,20 +74,20 @@ impl Target {
     }
 
     /// Sends a check over UDP and one over HTTP. The node must answer unless it is disturbed.
-    fn ask(&self, socket: &UdpSocket) {
+    fn probe(&self, socket: &UdpSocket) {
         let before = self.disturbances.load(Ordering::SeqCst);
         let is_excused =
             || !before.is_multiple_of(2) || self.disturbances.load(Ordering::SeqCst) != before;
         if is_excused() {
             return;
         }
-        let (name, address) = (self.place.node(), *self.udp.lock().expect("no panic"));
+        let (name, address) = (self.fixture.node(), *self.udp.lock().expect("no panic"));
         let has_answered = (0..UDP_TRIES).any(|_| {
             let sent = socket.send_to(&frame_of(1, &[check("GET /hot", "alice")]), address);
             (sent.is_ok() && socket.recv(&mut [0; 2_048]).is_ok()) || is_excused()
         });
         assert!(has_answered, "`{name}` does not answer over UDP");
-        let path = self.place.socket_path().with_extension("http");
+        let path = self.fixture.socket_path().with_extension("http");
         let answer = HttpConnection::unix(&path).and_then(|mut connection| {
             connection.send(&request_bytes("GET", "/v1/auth?key=alice", &[], b""))?;
             connection.receive()
@@ -97,28 +98,28 @@ impl Target {
 
 /// One client per node, which sends checks until it is stopped.
 struct Clients {
-    is_over: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<u64>>,
 }
 
 impl Clients {
     fn start<'t>(targets: impl Iterator<Item = &'t Arc<Target>>) -> Self {
-        let is_over = Arc::<AtomicBool>::default();
+        let should_stop = Arc::<AtomicBool>::default();
         let threads = targets.map(|target| {
-            let (target, is_over) = (Arc::clone(target), Arc::clone(&is_over));
+            let (target, should_stop) = (Arc::clone(target), Arc::clone(&should_stop));
             std::thread::spawn(move || {
                 let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
                 socket.set_read_timeout(Some(DEADLINE / UDP_TRIES)).expect("a timeout");
-                let mut asked = 0;
-                while !is_over.load(Ordering::SeqCst) {
-                    target.ask(&socket);
-                    asked += 1;
-                    pause(OFTEN);
+                let mut sent = 0;
+                while !should_stop.load(Ordering::SeqCst) {
+                    target.probe(&socket);
+                    sent += 1;
+                    pause(CHECK_INTERVAL);
                 }
-                asked
+                sent
             })
         });
-        Self { threads: threads.collect(), is_over }
+        Self { threads: threads.collect(), should_stop }
     }
 
     #[track_caller]
@@ -129,7 +130,7 @@ impl Clients {
 
     #[track_caller]
     fn stop(self) -> u64 {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.should_stop.store(true, Ordering::SeqCst);
         self.threads.into_iter().map(|it| it.join().expect("every check is answered")).sum()
     }
 }
@@ -138,7 +139,7 @@ impl Clients {
 struct Member {
     node: Node,
     target: Arc<Target>,
-    log: Log,
+    log: LogFault,
     pipe: Pipe,
     /// The read end of the log, until a reader takes it.
     unread: Option<File>,
@@ -147,14 +148,16 @@ struct Member {
 impl Member {
     /// Starts a node, which is not ready yet.
     #[track_caller]
-    fn spawn(fleet: &Fleet, target: Arc<Target>, log: Log) -> Self {
-        let place = fleet.place(target.place.node());
-        let name = format!("{}.log", place.node());
+    fn spawn(fleet: &Fleet, target: Arc<Target>, log: LogFault) -> Self {
+        let fixture = fleet.fixture(target.fixture.node());
+        let name = format!("{}.log", fixture.node());
         let pipe = Pipe::new(fleet.folder().join(&name));
         let unread = Some(pipe.open());
         let node = match log {
-            Log::Full => spawn(&place, "2>/dev/full"),
-            Log::Slow | Log::Stalled | Log::Closed => spawn(&place, &format!("2>{name}")),
+            LogFault::Full => spawn(&fixture, "2>/dev/full"),
+            LogFault::Slow | LogFault::Stalled | LogFault::Closed => {
+                spawn(&fixture, &format!("2>{name}"))
+            }
         };
         Self { node, target, log, pipe, unread }
     }
@@ -164,13 +167,13 @@ impl Member {
     fn await_ready(mut self) -> Self {
         self.node = await_ready(self.node);
         match self.log {
-            Log::Slow => {
+            LogFault::Slow => {
                 let unread = self.unread.take().expect("it is not read yet");
                 let reader = self.pipe.reader(unread);
                 std::thread::spawn(move || read_slowly(reader));
             }
-            Log::Closed => self.unread = None,
-            Log::Stalled | Log::Full => {}
+            LogFault::Closed => self.unread = None,
+            LogFault::Stalled | LogFault::Full => {}
         }
         fs::remove_file(&self.pipe.0).expect("our own pipe");
         *self.target.udp.lock().expect("no panic") = udp_address(&self.node);
@@ -194,7 +197,7 @@ impl Member {
         self.target.disturb();
         self.node.signal(signal);
         let status = self.node.wait(DEADLINE);
-        assert_eq!(status.code(), code, "`{}`: {status:?}", self.target.place.node());
+        assert_eq!(status.code(), code, "`{}`: {status:?}", self.target.fixture.node());
         self.target
     }
 }
@@ -214,37 +217,37 @@ fn duration() -> Duration {
 }
 
 /// Injects a seeded sequence of faults into a cluster.
-struct Trouble {
+struct Injector {
     fleet: Fleet,
     rng: Rng,
     members: Vec<Member>,
-    happened: [usize; 4],
+    fault_counts: [usize; 4],
 }
 
-impl Trouble {
+impl Injector {
     /// Starts all nodes at once.
     #[track_caller]
     fn start() -> Self {
         let (fleet, mut rng) = (Fleet::new(&NODES, &limits(0)), Rng::new(SEED));
         let members = NODES.map(|name| {
             let target = Arc::new(Target {
-                place: fleet.place(name),
+                fixture: fleet.fixture(name),
                 udp: Mutex::new(([127, 0, 0, 1], 0).into()),
                 disturbances: AtomicU64::new(1),
             });
-            Member::spawn(&fleet, target, any_log(&mut rng))
+            Member::spawn(&fleet, target, random_log_fault(&mut rng))
         });
         let members = members.map(Member::await_ready).into();
-        Self { fleet, rng, members, happened: [0; 4] }
+        Self { fleet, rng, members, fault_counts: [0; 4] }
     }
 
     /// Crashes, restarts, pauses or reloads one node. During a pause, another node crashes.
     #[track_caller]
-    fn happen(&mut self) {
-        let what = self.rng.index(self.happened.len());
-        self.happened[what] += 1;
+    fn inject(&mut self) {
+        let fault = self.rng.index(self.fault_counts.len());
+        self.fault_counts[fault] += 1;
         let member = self.members.remove(self.rng.index(self.members.len()));
-        let member = match what {
+        let member = match fault {
             0 => self.replace(member, Signal::KILL, None),
             1 => self.replace(member, Signal::TERM, Some(0)),
             2 => {
@@ -255,7 +258,7 @@ impl Trouble {
                 member
             }
             _ => {
-                self.fleet.write("name = \"test\"", &limits(self.happened[what]));
+                self.fleet.write("name = \"test\"", &limits(self.fault_counts[fault]));
                 member.node.signal(Signal::HUP);
                 member
             }
@@ -266,40 +269,40 @@ impl Trouble {
     #[track_caller]
     fn replace(&mut self, member: Member, signal: Signal, code: Option<i32>) -> Member {
         let target = member.end(signal, code);
-        Member::spawn(&self.fleet, target, any_log(&mut self.rng)).await_ready()
+        Member::spawn(&self.fleet, target, random_log_fault(&mut self.rng)).await_ready()
     }
 }
 
-fn any_log(rng: &mut Rng) -> Log {
-    LOGS[rng.index(LOGS.len())]
+fn random_log_fault(rng: &mut Rng) -> LogFault {
+    LOG_FAULTS[rng.index(LOG_FAULTS.len())]
 }
 
 /// No node exits on its own, and every node answers and stops in time.
 #[test]
 #[ignore = "ten minutes: scripts/long log"]
-fn five_nodes_live_through_trouble_with_their_logs() {
+fn five_nodes_survive_faults_with_broken_logs() {
     let (clock, duration) = (Stopwatch::start(), duration());
-    let mut trouble = Trouble::start();
-    let clients = Clients::start(trouble.members.iter().map(|member| &member.target));
+    let mut injector = Injector::start();
+    let clients = Clients::start(injector.members.iter().map(|member| &member.target));
     while clock.elapsed() < duration {
-        pause(BETWEEN);
-        trouble.happen();
+        pause(FAULT_INTERVAL);
+        injector.inject();
         clients.assert_answered();
-        for member in &mut trouble.members {
-            assert!(!member.node.has_ended(), "`{}` exited", member.target.place.node());
+        for member in &mut injector.members {
+            assert!(!member.node.has_ended(), "`{}` exited", member.target.fixture.node());
         }
     }
-    for member in &trouble.members {
-        await_reached(&member.node, NODES.len());
+    for member in &injector.members {
+        await_all_reachable(&member.node, NODES.len());
     }
-    let [crashes, restarts, pauses, reloads] = trouble.happened;
+    let [crashes, restarts, pauses, reloads] = injector.fault_counts;
     let answers = clients.stop();
-    process::say(&format!(
+    process::report(&format!(
         "{answers} answers over UDP and HTTP in {:?}; {crashes} crashes, {restarts} restarts, {pauses} \
          pauses each with a crash of another, {reloads} reloads",
         clock.elapsed()
     ));
-    for member in trouble.members {
+    for member in injector.members {
         member.end(Signal::TERM, Some(0));
     }
 }

@@ -31,7 +31,7 @@ pub(crate) enum Refusal {
 
 impl Answer {
     /// The fields that do not depend on the time of the check.
-    pub(crate) fn timeless(&self) -> (bool, &str, &str, &str, Option<u64>, Option<u64>) {
+    pub(crate) fn without_times(&self) -> (bool, &str, &str, &str, Option<u64>, Option<u64>) {
         let Self { allowed, limit_name, reason, freshness, limit, remaining, .. } = self;
         (*allowed, limit_name, reason, freshness, *limit, *remaining)
     }

@@ -46,14 +46,14 @@ impl Config {
     /// Renders the file.
     pub(crate) fn text(&self) -> String {
         let Self { top, listen, tables } = self;
-        let mut doors = String::new();
+        let mut listeners = String::new();
         for (name, value) in
             [("udp", "127.0.0.1:0"), ("http", "127.0.0.1:0"), ("unix", super::node::SOCKET_FILE)]
         {
             if !listen.lines().any(|line| line.starts_with(&format!("{name} "))) {
-                doors.push_str(&format!("{name} = \"{value}\"\n"));
+                listeners.push_str(&format!("{name} = \"{value}\"\n"));
             }
         }
-        format!("{top}[listen]\n{doors}{listen}\n{tables}")
+        format!("{top}[listen]\n{listeners}{listen}\n{tables}")
     }
 }

@@ -13,14 +13,14 @@ use tempfile::TempDir;
 use wire::RequestWriter;
 
 use super::time::PATIENCE;
-use super::{Caller, Network, Node, Place, Surface, check, pause, run_in, wait_until};
+use super::{Fixture, Listener, Network, Node, NodeClient, check, pause, run_in, wait_until};
 
 /// One limit: 100 an hour for each key.
 pub(crate) const HUNDRED_PER_HOUR: &str = "[[limit]]\nname = \"per-key\"\nrate = \"100/h\"\n";
 
 /// The deadline for usage to reach every node. It is twice the documented time, because all tests
 /// share the machine.
-pub(crate) const SOON: Duration = Duration::from_secs(2);
+pub(crate) const SYNC_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The peer port of every node. Nodes differ in their IP addresses.
 const PORT: u16 = 7401;
@@ -49,7 +49,7 @@ impl Fleet {
     #[track_caller]
     pub(crate) fn with(names: &[&str], lines: &str, limits: &str) -> Self {
         let listen = on_loopback(names.len());
-        Self::placed(names, lines, limits, &listen, &listen, Vec::new())
+        Self::build(names, lines, limits, &listen, &listen, Vec::new())
     }
 
     /// Like [`Self::with`], but routes all peer traffic through a relay. The relay identifies a
@@ -64,7 +64,7 @@ impl Fleet {
         let listen = on_loopback(names.len());
         let relay = Relay::start(seed, &listen).expect("a relay");
         let fronts: Vec<_> = (0..names.len()).map(|node| relay.front(node)).collect();
-        (Self::placed(names, lines, limits, &listen, &fronts, Vec::new()), relay)
+        (Self::build(names, lines, limits, &listen, &fronts, Vec::new()), relay)
     }
 
     /// Puts each node on its own host of `network`.
@@ -73,11 +73,11 @@ impl Fleet {
         let listen: Vec<_> =
             (0..names.len()).map(|host| (network.address(host), PORT).into()).collect();
         let hosts = (0..names.len()).map(|host| network.host_process(host)).collect();
-        Self::placed(names, "name = \"test\"", limits, &listen, &listen, hosts)
+        Self::build(names, "name = \"test\"", limits, &listen, &listen, hosts)
     }
 
     #[track_caller]
-    fn placed(
+    fn build(
         names: &[&str],
         lines: &str,
         limits: &str,
@@ -90,9 +90,9 @@ impl Fleet {
         let (listen, fronts) = (listen.to_vec(), fronts.to_vec());
         let fleet = Self { folder, names, listen, fronts, hosts };
         fleet.write(lines, limits);
-        fleet.certify(&["cert", "init"]);
+        fleet.run_cert(&["cert", "init"]);
         let named = fleet.names.iter().flat_map(|name| ["--node", name.as_str()]);
-        fleet.certify(&["cert", "issue"].into_iter().chain(named).collect::<Vec<_>>());
+        fleet.run_cert(&["cert", "issue"].into_iter().chain(named).collect::<Vec<_>>());
         fleet
     }
 
@@ -117,7 +117,7 @@ impl Fleet {
 
     /// Runs `rlnode cert …` in the folder.
     #[track_caller]
-    pub(crate) fn certify(&self, arguments: &[&str]) {
+    pub(crate) fn run_cert(&self, arguments: &[&str]) {
         let ended = run_in(self.folder.path(), arguments);
         assert_eq!(ended.code, Some(0), "{ended:?}");
     }
@@ -131,8 +131,8 @@ impl Fleet {
         self.listen[index]
     }
 
-    pub(crate) fn place(&self, name: &str) -> Arc<Place> {
-        Place::shared(&self.folder, name)
+    pub(crate) fn fixture(&self, name: &str) -> Arc<Fixture> {
+        Fixture::shared(&self.folder, name)
     }
 
     /// Starts every node at once, and waits until all are ready and reach each other.
@@ -141,7 +141,7 @@ impl Fleet {
         let starting: Vec<_> = self.names.iter().map(|name| self.spawn(name)).collect();
         let nodes: Vec<_> = starting.into_iter().map(Node::await_ready).collect();
         for node in &nodes {
-            await_reached(node, nodes.len());
+            await_all_reachable(node, nodes.len());
         }
         nodes
     }
@@ -149,19 +149,19 @@ impl Fleet {
     /// Starts the node `name` without waiting for it to become ready.
     #[track_caller]
     pub(crate) fn spawn(&self, name: &str) -> Node {
-        let place = self.place(name);
+        let fixture = self.fixture(name);
         let index = self.names.iter().position(|it| it == name).expect("a name of the fleet");
         let command = match self.hosts.get(index) {
-            Some(host) => place.command_on(*host),
-            None => place.command(),
+            Some(host) => fixture.command_on(*host),
+            None => fixture.command(),
         };
-        Node::spawn_unready(place, command)
+        Node::spawn_unready(fixture, command)
     }
 
     /// Terminates `node` with `end`, and spawns a new node of the same name.
     #[track_caller]
     pub(crate) fn spawn_after(&self, node: Node, end: impl FnOnce(Node)) -> Node {
-        let name = node.place().node().to_owned();
+        let name = node.fixture().node().to_owned();
         end(node);
         self.spawn(&name)
     }
@@ -179,23 +179,23 @@ fn on_loopback(nodes: usize) -> Vec<SocketAddr> {
 
 /// Waits until every node reaches all others. `nodes` must be the whole cluster.
 #[track_caller]
-pub(crate) fn await_whole(nodes: &[Node]) {
+pub(crate) fn await_connected(nodes: &[Node]) {
     for node in nodes {
-        await_reached(node, nodes.len());
+        await_all_reachable(node, nodes.len());
     }
 }
 
 /// Waits until both sides have noticed that the node at index `isolated` is partitioned off.
 #[track_caller]
-pub(crate) fn await_apart(nodes: &[Node], apart: usize) {
+pub(crate) fn await_isolated(nodes: &[Node], isolated: usize) {
     for (index, node) in nodes.iter().enumerate() {
-        await_reach(node, if index == apart { 1 } else { nodes.len() - 1 });
+        await_reachable(node, if index == isolated { 1 } else { nodes.len() - 1 });
     }
 }
 
 /// Waits until `node` counts `members` members, itself included, and reaches all of them.
 #[track_caller]
-pub(crate) fn await_reached(node: &Node, members: usize) {
+pub(crate) fn await_all_reachable(node: &Node, members: usize) {
     await_cluster(node, &format!("reaches {members} of {members}"), |cluster| {
         cluster["members"] == members && cluster["reached"] == members
     });
@@ -203,52 +203,56 @@ pub(crate) fn await_reached(node: &Node, members: usize) {
 
 /// Waits until `node` reaches exactly `members` members, itself included. Others may be missing.
 #[track_caller]
-pub(crate) fn await_reach(node: &Node, members: usize) {
+pub(crate) fn await_reachable(node: &Node, members: usize) {
     await_cluster(node, &format!("reaches {members}"), |cluster| cluster["reached"] == members);
 }
 
 /// Waits until the cluster status of `node` satisfies `condition`.
 #[track_caller]
-pub(crate) fn await_cluster(node: &Node, what: &str, is: impl Fn(&serde_json::Value) -> bool) {
-    let name = node.place().node().to_owned();
-    wait_until(&format!("`{name}` {what}"), PATIENCE, || is(&node.cluster()));
+pub(crate) fn await_cluster(
+    node: &Node,
+    what: &str,
+    condition: impl Fn(&serde_json::Value) -> bool,
+) {
+    let name = node.fixture().node().to_owned();
+    wait_until(&format!("`{name}` {what}"), PATIENCE, || condition(&node.cluster()));
 }
 
 /// Peeks at the units that `key` has left on `node`.
 #[track_caller]
 pub(crate) fn left(node: &Node, key: &str) -> u64 {
     let peek: Request<'_> = check("GET /", key).with_op(limiter::Op::Peek);
-    node.caller(Surface::Stream).decide(&peek).remaining.expect("a number")
+    node.client(Listener::Stream).decide(&peek).remaining.expect("a number")
 }
 
 /// Peeks at the milliseconds until the bucket of `key` is full. Unlike [`left`], this reveals debt.
 #[track_caller]
 pub(crate) fn full_after_ms(node: &Node, key: &str) -> u64 {
     let peek: Request<'_> = check("GET /", key).with_op(limiter::Op::Peek);
-    node.caller(Surface::Stream).decide(&peek).reset_after_ms.expect("a time")
+    node.client(Listener::Stream).decide(&peek).reset_after_ms.expect("a time")
 }
 
 /// The `max_wait` of a check that should pass. Peers may be slow, because all tests share the
 /// machine.
-const PATIENTLY: Duration = Duration::from_secs(1);
+const LONG_WAIT: Duration = Duration::from_secs(1);
 /// The `max_wait` of a check that is likely to be denied.
-const BRIEFLY: Duration = Duration::from_millis(100);
+const SHORT_WAIT: Duration = Duration::from_millis(100);
 
 /// Sends `units` checks one by one, and returns how many passed.
 #[track_caller]
 pub(crate) fn spend(node: &Node, key: &str, units: usize) -> usize {
-    let mut caller = node.caller(Surface::Stream);
-    (0..units).map(|_| ask_at_once(&mut caller, key, 1)).sum()
+    let mut client = node.client(Listener::Stream);
+    (0..units).map(|_| spend_batch(&mut client, key, 1)).sum()
 }
 
 /// Sends `count` checks in one frame with a long `max_wait`, and returns how many passed.
 #[track_caller]
-pub(crate) fn ask_at_once(caller: &mut Caller, key: &str, count: usize) -> usize {
-    ask(caller, key, count, PATIENTLY)
+pub(crate) fn spend_batch(client: &mut NodeClient, key: &str, count: usize) -> usize {
+    check_batch(client, key, count, LONG_WAIT)
 }
 
 #[track_caller]
-fn ask(caller: &mut Caller, key: &str, count: usize, max_wait: Duration) -> usize {
+fn check_batch(client: &mut NodeClient, key: &str, count: usize, max_wait: Duration) -> usize {
     let max_wait_us = u32::try_from(max_wait.as_micros()).expect("a second at most");
     let mut frame = Vec::new();
     let mut writer = RequestWriter::new(&mut frame, 7);
@@ -256,16 +260,16 @@ fn ask(caller: &mut Caller, key: &str, count: usize, max_wait: Duration) -> usiz
         writer.check(&check("GET /", key), Some(max_wait_us)).expect("the check fits in the frame");
     }
     writer.finish();
-    caller.send(&frame).expect("the frame is sent");
-    let reply = caller.receive().expect("the frame is answered");
+    client.send(&frame).expect("the frame is sent");
+    let reply = client.receive().expect("the frame is answered");
     let Ok(wire::ServerFrame::Reply(reply)) = wire::decode_reply(&reply) else { panic!("a reply") };
     reply.answers().filter(|answer| answer.as_ref().is_ok_and(|answer| answer.allowed)).count()
 }
 
 /// Sends `count` checks in one frame that the node must not defer, and returns how many passed.
 #[track_caller]
-pub(crate) fn grab(node: &Node, key: &str, count: usize) -> usize {
-    ask(&mut node.caller(Surface::Stream), key, count, Duration::ZERO)
+pub(crate) fn spend_without_waiting(node: &Node, key: &str, count: usize) -> usize {
+    check_batch(&mut node.client(Listener::Stream), key, count, Duration::ZERO)
 }
 
 /// Spends all units that `key` has left, and returns their number.
@@ -275,8 +279,8 @@ pub(crate) fn drain(nodes: &[&Node], key: &str) -> usize {
     loop {
         let before = passed;
         for node in nodes {
-            let mut caller = node.caller(Surface::Stream);
-            while ask(&mut caller, key, 1, BRIEFLY) == 1 {
+            let mut client = node.client(Listener::Stream);
+            while check_batch(&mut client, key, 1, SHORT_WAIT) == 1 {
                 passed += 1;
             }
         }
@@ -284,13 +288,15 @@ pub(crate) fn drain(nodes: &[&Node], key: &str) -> usize {
             return passed;
         }
         // Let the latest usage replicate before the next round.
-        pause(SOON / 5);
+        pause(SYNC_DEADLINE / 5);
     }
 }
 
 /// Waits until `key` has exactly `units` left on `node`.
 #[track_caller]
 pub(crate) fn await_left(node: &Node, key: &str, units: u64) {
-    let name = node.place().node().to_owned();
-    wait_until(&format!("{units} left of `{key}` on `{name}`"), SOON, || left(node, key) == units);
+    let name = node.fixture().node().to_owned();
+    wait_until(&format!("{units} left of `{key}` on `{name}`"), SYNC_DEADLINE, || {
+        left(node, key) == units
+    });
 }

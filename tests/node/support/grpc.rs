@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 use super::Node;
 use super::time::PATIENCE;
 
-const ASK: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
+const SHOULD_RATE_LIMIT: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 
 /// The pseudo status of a call that was never sent.
@@ -119,10 +119,10 @@ impl Failure {
 
     /// Classifies a stream error. A graceful GOAWAY means that the node never accepted the stream,
     /// so the call counts as unsent.
-    fn of_stream(error: h2::Error) -> Self {
-        let is_behind_the_last =
+    fn from_stream_error(error: h2::Error) -> Self {
+        let is_graceful_goaway =
             error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR);
-        if is_behind_the_last { Self::unsent(error) } else { Self::of(error) }
+        if is_graceful_goaway { Self::unsent(error) } else { Self::of(error) }
     }
 
     /// Whether the connection closed before the node accepted this call.
@@ -186,24 +186,30 @@ impl GrpcClient {
         Self { runtime, requests, pings }
     }
 
-    pub(crate) fn ask(&mut self, call: &Call) -> Result<Reply, Failure> {
+    pub(crate) fn check(&mut self, call: &Call) -> Result<Reply, Failure> {
         let body = call.bytes();
         let requests = self.requests.clone();
-        self.runtime.block_on(async { within(asked(requests, ASK, body)).await }).map(reply_of)
+        self.runtime
+            .block_on(async { with_timeout(unary(requests, SHOULD_RATE_LIMIT, body)).await })
+            .map(reply_of)
     }
 
     /// Sends `count` concurrent copies of `call`.
-    pub(crate) fn ask_at_once(&mut self, call: &Call, count: usize) -> Vec<Result<Reply, Failure>> {
+    pub(crate) fn check_concurrently(
+        &mut self,
+        call: &Call,
+        count: usize,
+    ) -> Vec<Result<Reply, Failure>> {
         let body = call.bytes();
-        let asked = (0..count).map(|_| {
+        let pending = (0..count).map(|_| {
             let (requests, body) = (self.requests.clone(), body.clone());
-            self.runtime.spawn(within(asked(requests, ASK, body)))
+            self.runtime.spawn(with_timeout(unary(requests, SHOULD_RATE_LIMIT, body)))
         });
-        let asked: Vec<_> = asked.collect();
+        let pending: Vec<_> = pending.collect();
         let collect = async {
             let mut replies = Vec::with_capacity(count);
-            for asked in asked {
-                let reply = asked.await.unwrap_or_else(|error| Err(Failure::of(error)));
+            for pending in pending {
+                let reply = pending.await.unwrap_or_else(|error| Err(Failure::of(error)));
                 replies.push(reply.map(reply_of));
             }
             replies
@@ -225,7 +231,7 @@ impl GrpcClient {
                     requests.ready().await.unwrap_or_else(|error| panic!("after {sent}: {error}"));
                 requests = ready;
                 let (answer, mut sending) =
-                    requests.send_request(request(ASK), false).expect("a stream");
+                    requests.send_request(request(SHOULD_RATE_LIMIT), false).expect("a stream");
                 let _ = sending.send_data(body.clone(), true);
                 sending.send_reset(h2::Reason::CANCEL);
                 drop(answer);
@@ -243,7 +249,7 @@ impl GrpcClient {
         let body = framed(&HealthCheckRequest { service: service.to_owned() });
         let requests = self.requests.clone();
         let answer =
-            self.runtime.block_on(async { within(asked(requests, HEALTH, body)).await })?;
+            self.runtime.block_on(async { with_timeout(unary(requests, HEALTH, body)).await })?;
         let response = HealthCheckResponse::decode(&answer[5..]).expect("a message");
         Ok(if response.status == 1 { HealthStatus::Serving } else { HealthStatus::NotServing })
     }
@@ -251,16 +257,17 @@ impl GrpcClient {
     /// Calls the method at `path`, and returns the gRPC status.
     pub(crate) fn method(&mut self, path: &'static str) -> i32 {
         let requests = self.requests.clone();
-        let asked =
-            async { within(asked(requests, path, framed(&HealthCheckRequest::default()))).await };
-        self.runtime.block_on(asked).map_or_else(|failure| failure.code, |_| 0)
+        let pending = async {
+            with_timeout(unary(requests, path, framed(&HealthCheckRequest::default()))).await
+        };
+        self.runtime.block_on(pending).map_or_else(|failure| failure.code, |_| 0)
     }
 
     /// Sends `body` without adding the 5-byte gRPC prefix, and returns the gRPC status.
     pub(crate) fn raw(&mut self, body: Vec<u8>) -> i32 {
         let requests = self.requests.clone();
-        let asked = async { within(asked(requests, ASK, body.into())).await };
-        self.runtime.block_on(asked).map_or_else(|failure| failure.code, |_| 0)
+        let pending = async { with_timeout(unary(requests, SHOULD_RATE_LIMIT, body.into())).await };
+        self.runtime.block_on(pending).map_or_else(|failure| failure.code, |_| 0)
     }
 
     /// Sends bytes that are not HTTP/2, and returns the listener's response.
@@ -279,7 +286,7 @@ impl GrpcClient {
 #[derive(Debug)]
 pub(crate) struct RawGrpcClient {
     stream: TcpStream,
-    last_call: u32,
+    last_stream_id: u32,
 }
 
 impl RawGrpcClient {
@@ -288,7 +295,7 @@ impl RawGrpcClient {
         let mut stream = TcpStream::connect(envoy_address(node)).expect("a connection");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").expect("sent");
-        let mut client = Self { stream, last_call: 0 };
+        let mut client = Self { stream, last_stream_id: 0 };
         // An empty SETTINGS frame completes the preface.
         client.send(0x4, 0, 0, &[]);
         client
@@ -296,18 +303,18 @@ impl RawGrpcClient {
 
     /// Sends `call` with this `:authority` and extra headers.
     #[track_caller]
-    pub(crate) fn ask(
+    pub(crate) fn check(
         &mut self,
         authority: &str,
         headers: &[(&str, &str)],
         call: &Call,
     ) -> Result<Reply, Failure> {
-        self.last_call = if self.last_call == 0 { 1 } else { self.last_call + 2 };
+        self.last_stream_id = if self.last_stream_id == 0 { 1 } else { self.last_stream_id + 2 };
         let mut fields = Vec::new();
         let own = [
             (":method", "POST"),
             (":scheme", "http"),
-            (":path", ASK),
+            (":path", SHOULD_RATE_LIMIT),
             (":authority", authority),
             ("content-type", "application/grpc"),
             ("te", "trailers"),
@@ -321,8 +328,8 @@ impl RawGrpcClient {
             }
         }
         // HEADERS with END_HEADERS, then DATA with END_STREAM.
-        self.send(0x1, 0x4, self.last_call, &fields);
-        self.send(0x0, 0x1, self.last_call, &call.bytes());
+        self.send(0x1, 0x4, self.last_stream_id, &fields);
+        self.send(0x0, 0x1, self.last_stream_id, &call.bytes());
         self.answer()
     }
 
@@ -342,7 +349,7 @@ impl RawGrpcClient {
             let mut payload = vec![0; usize::try_from(length).expect("a length")];
             self.stream.read_exact(&mut payload).map_err(Failure::of)?;
             let call = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
-            if ![0, self.last_call].contains(&call) {
+            if ![0, self.last_stream_id].contains(&call) {
                 // The trailers of the previous reply.
                 continue;
             }
@@ -361,9 +368,10 @@ impl RawGrpcClient {
 #[track_caller]
 fn envoy_address(node: &Node) -> SocketAddr {
     let status = node.status();
-    let doors = status["doors"].as_array().expect("listeners");
-    let door = doors.iter().find(|door| door["door"] == "envoy").expect("the listener");
-    let addresses = door["addresses"].as_array().expect("addresses");
+    let listeners = status["doors"].as_array().expect("listeners");
+    let listener =
+        listeners.iter().find(|listener| listener["door"] == "envoy").expect("the listener");
+    let addresses = listener["addresses"].as_array().expect("addresses");
     let tcp = addresses.iter().filter_map(|it| it.as_str()?.parse().ok()).next();
     tcp.unwrap_or_else(|| panic!("no address over TCP in {addresses:?}"))
 }
@@ -384,12 +392,12 @@ fn request(path: &str) -> Request<()> {
         .expect("a request")
 }
 
-async fn within<T>(asked: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::time::timeout(PATIENCE, asked).await.unwrap_or_else(|error| Err(Failure::of(error)))
+async fn with_timeout<T>(pending: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::time::timeout(PATIENCE, pending).await.unwrap_or_else(|error| Err(Failure::of(error)))
 }
 
 /// Performs a unary call, and returns the response message with its 5-byte prefix.
-async fn asked(
+async fn unary(
     requests: SendRequest<Bytes>,
     path: &'static str,
     body: Bytes,
@@ -397,17 +405,17 @@ async fn asked(
     let mut requests = requests.ready().await.map_err(Failure::unsent)?;
     let (answer, mut sending) =
         requests.send_request(request(path), false).map_err(Failure::unsent)?;
-    sending.send_data(body, true).map_err(Failure::of_stream)?;
-    let answer = answer.await.map_err(Failure::of_stream)?;
+    sending.send_data(body, true).map_err(Failure::from_stream_error)?;
+    let answer = answer.await.map_err(Failure::from_stream_error)?;
     status_of(answer.headers())?;
     let mut body = answer.into_body();
     let mut message = Vec::new();
     while let Some(data) = body.data().await {
-        let data = data.map_err(Failure::of_stream)?;
-        body.flow_control().release_capacity(data.len()).map_err(Failure::of_stream)?;
+        let data = data.map_err(Failure::from_stream_error)?;
+        body.flow_control().release_capacity(data.len()).map_err(Failure::from_stream_error)?;
         message.extend_from_slice(&data);
     }
-    let trailers = body.trailers().await.map_err(Failure::of_stream)?.unwrap_or_default();
+    let trailers = body.trailers().await.map_err(Failure::from_stream_error)?.unwrap_or_default();
     status_of(&trailers)?;
     Ok(message)
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use wire::{ServerFrame, Status};
 
-use super::caller::{frame_of, read_frame};
-use super::fleet::{SOON, await_left, await_reached, left};
+use super::client::{frame_of, read_frame};
+use super::fleet::{SYNC_DEADLINE, await_all_reachable, await_left, left};
 use super::time::PATIENCE;
-use super::{Node, Place, Stopwatch, check, pause, process, wait_until};
+use super::{Fixture, Node, Stopwatch, check, pause, process, wait_until};
 
 /// The endpoint under load.
 const HOT: &str = "GET /hot";
@@ -27,48 +27,48 @@ pub(crate) const KEY: &str = "alice";
 pub(crate) const RATE: u64 = 200;
 /// The burst of the limit that serves as a usage counter. No test exhausts it, and it refills
 /// nothing during a test.
-pub(crate) const LEDGER: u64 = 1_000_000;
+pub(crate) const COUNTER_BURST: u64 = 1_000_000;
 
 /// Two limits: `hot` denies most of the load, and `per-key` counts the admitted units exactly. A
 /// peek at any endpoint but [`HOT`] reads only that counter.
 pub(crate) fn limits() -> String {
     format!(
         "[[limit]]\nname = \"hot\"\nendpoint = \"/hot\"\nrate = \"{RATE}/s\"\n\
-         [[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {LEDGER}\n"
+         [[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = {COUNTER_BURST}\n"
     )
 }
 
 /// The pause between two checks of one client. Three clients offer about three times the limit.
-pub(crate) const OFTEN: Duration = Duration::from_millis(5);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One node's share of a full bucket when three nodes have equal demand, rounded up. It bounds the
 /// overshoot of an undetected partition, and the usage lost in a crash.
 pub(crate) const SHARE: i64 = 67;
-/// The worst overshoot of three nodes without faults: 7.9 % of a burst (docs/simulation.md).
-pub(crate) const FAULT_FREE: i64 = 16;
+/// The worst overshoot of three nodes without faults: 7.9 % of a burst (`rlnode-sim search`).
+pub(crate) const BASE_OVERSHOOT: i64 = 16;
 /// The minimum utilisation. It is low because all tests share the machine. A cluster that stalled,
 /// or fell back to one node's partition quota, would still miss it.
-const USED_PERCENT_MIN: u64 = 50;
+const UTILISATION_PERCENT_MIN: u64 = 50;
 
 /// Clients that send checks until they are stopped.
 #[derive(Debug)]
 pub(crate) struct Load {
-    is_over: Arc<AtomicBool>,
-    clients: Vec<JoinHandle<Answers>>,
+    should_stop: Arc<AtomicBool>,
+    clients: Vec<JoinHandle<Results>>,
 }
 
 /// One decided check. Times are relative to the start of the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Decided {
-    asked: Duration,
+struct Sample {
+    sent: Duration,
     answered: Duration,
     is_allowed: bool,
 }
 
 /// The results of one client.
 #[derive(Clone, Debug, Default)]
-struct Answers {
-    decided: Vec<Decided>,
+struct Results {
+    decided: Vec<Sample>,
     /// Checks refused because the node was starting.
     starting: u64,
     /// Checks left unanswered because the connection broke.
@@ -78,46 +78,46 @@ struct Answers {
 /// The results of all clients.
 #[derive(Clone, Debug)]
 pub(crate) struct Outcome {
-    clients: Vec<Answers>,
+    clients: Vec<Results>,
     began_and_ended: (Duration, Duration),
 }
 
 impl Load {
     /// Starts one client per node, which pauses for `interval` after each answer. The nodes need
     /// not be running yet.
-    pub(crate) fn start(places: &[Arc<Place>], between: Duration) -> Self {
-        let is_over = Arc::<AtomicBool>::default();
+    pub(crate) fn start(fixtures: &[Arc<Fixture>], interval: Duration) -> Self {
+        let should_stop = Arc::<AtomicBool>::default();
         let clock = Stopwatch::start();
-        let clients = places.iter().map(|place| {
+        let clients = fixtures.iter().map(|fixture| {
             let mut client =
-                Client { path: place.socket_path(), clock, answers: Answers::default() };
-            let is_over = Arc::clone(&is_over);
+                Client { path: fixture.socket_path(), clock, answers: Results::default() };
+            let should_stop = Arc::clone(&should_stop);
             std::thread::spawn(move || {
-                while !is_over.load(Ordering::SeqCst) {
-                    client.connect_and_ask(&is_over, between);
-                    pause(between);
+                while !should_stop.load(Ordering::SeqCst) {
+                    client.run_connection(&should_stop, interval);
+                    pause(interval);
                 }
                 client.answers
             })
         });
         let clients = clients.collect();
-        Self { is_over, clients }
+        Self { should_stop, clients }
     }
 
     /// Starts load on running nodes.
-    pub(crate) fn on(nodes: &[Node], between: Duration) -> Self {
-        let places: Vec<_> = nodes.iter().map(|node| Arc::clone(node.place())).collect();
-        Self::start(&places, between)
+    pub(crate) fn on(nodes: &[Node], interval: Duration) -> Self {
+        let fixtures: Vec<_> = nodes.iter().map(|node| Arc::clone(node.fixture())).collect();
+        Self::start(&fixtures, interval)
     }
 
     /// Stops the clients and collects their results.
     #[track_caller]
     pub(crate) fn stop(self) -> Outcome {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.should_stop.store(true, Ordering::SeqCst);
         let clients = self.clients.into_iter();
         let clients: Vec<_> = clients.map(|it| it.join().expect("no client panics")).collect();
         let times = || clients.iter().flat_map(|it| &it.decided);
-        let began = times().map(|it| it.asked).min().unwrap_or_default();
+        let began = times().map(|it| it.sent).min().unwrap_or_default();
         let ended = times().map(|it| it.answered).max().unwrap_or_default();
         Outcome { clients, began_and_ended: (began, ended) }
     }
@@ -126,32 +126,32 @@ impl Load {
 struct Client {
     path: PathBuf,
     clock: Stopwatch,
-    answers: Answers,
+    answers: Results,
 }
 
 impl Client {
     /// Sends checks until the load stops or the connection breaks.
-    fn connect_and_ask(&mut self, is_over: &AtomicBool, between: Duration) {
+    fn run_connection(&mut self, should_stop: &AtomicBool, interval: Duration) {
         // The node may be down. The caller retries.
         let Ok(mut stream) = UnixStream::connect(&self.path) else { return };
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
-        while !is_over.load(Ordering::SeqCst) {
-            let asked = self.clock.elapsed();
+        while !should_stop.load(Ordering::SeqCst) {
+            let sent = self.clock.elapsed();
             let frame = frame_of(1, &[check(HOT, KEY)]);
             let answer = stream.write_all(&frame).and_then(|()| read_frame(&mut stream));
             let Ok(bytes) = answer else {
                 // A broken connection is expected, but a timeout means that the node hangs.
-                assert!(self.clock.elapsed() < asked + PATIENCE, "a check was not answered");
+                assert!(self.clock.elapsed() < sent + PATIENCE, "a check was not answered");
                 self.answers.broken += 1;
                 return;
             };
-            self.take(asked, &bytes);
-            pause(between);
+            self.record(sent, &bytes);
+            pause(interval);
         }
     }
 
-    fn take(&mut self, asked: Duration, bytes: &[u8]) {
+    fn record(&mut self, sent: Duration, bytes: &[u8]) {
         let answered = self.clock.elapsed();
         let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(bytes) else {
             panic!("no reply: {bytes:?}");
@@ -160,7 +160,7 @@ impl Client {
             match answer {
                 Ok(answer) => {
                     let is_allowed = answer.allowed;
-                    self.answers.decided.push(Decided { asked, answered, is_allowed });
+                    self.answers.decided.push(Sample { sent, answered, is_allowed });
                 }
                 Err(Status::Starting) => self.answers.starting += 1,
                 Err(other) => panic!("{other:?}"),
@@ -170,7 +170,7 @@ impl Client {
 }
 
 impl Outcome {
-    fn decided(&self) -> impl Iterator<Item = &Decided> {
+    fn decided(&self) -> impl Iterator<Item = &Sample> {
         self.clients.iter().flat_map(|client| &client.decided)
     }
 
@@ -182,18 +182,18 @@ impl Outcome {
     /// Asserts that the overshoot is at most `overshoot_max`, and that the utilisation is
     /// acceptable.
     #[track_caller]
-    pub(crate) fn assert_held(&self, excess_max: i64) {
-        process::say(&format!("{self} the overshoot may be {excess_max} at most"));
-        assert!(self.excess() <= excess_max, "{self}");
-        assert!(self.used_percent() >= USED_PERCENT_MIN, "{self}");
+    pub(crate) fn assert_accuracy(&self, overshoot_max: i64) {
+        process::report(&format!("{self} the overshoot may be {overshoot_max} at most"));
+        assert!(self.overshoot() <= overshoot_max, "{self}");
+        assert!(self.utilisation_percent() >= UTILISATION_PERCENT_MIN, "{self}");
     }
 
     /// Asserts that every node counted each admitted unit exactly once, and has no deferred checks.
     #[track_caller]
-    pub(crate) fn assert_accounts(&self, nodes: &[Node]) {
+    pub(crate) fn assert_usage_agrees(&self, nodes: &[Node]) {
         for node in nodes {
-            await_reached(node, nodes.len());
-            await_left(node, KEY, LEDGER - self.allowed());
+            await_all_reachable(node, nodes.len());
+            await_left(node, KEY, COUNTER_BURST - self.allowed());
             assert_eq!(node.metrics().sum("rlnode_cluster_holding", &[]), 0);
         }
     }
@@ -201,13 +201,15 @@ impl Outcome {
     /// Asserts that crashes lost at most `units_max` units of usage. A node charges a check before
     /// it replies, so an unanswered check may also have been counted.
     #[track_caller]
-    pub(crate) fn assert_forgotten(&self, nodes: &[Node], units_max: u64) {
-        let exact = LEDGER - self.allowed();
+    pub(crate) fn assert_lost_at_most(&self, nodes: &[Node], units_max: u64) {
+        let exact = COUNTER_BURST - self.allowed();
         let known = exact - self.broken()..=exact + units_max;
         for node in nodes {
-            await_reached(node, nodes.len());
+            await_all_reachable(node, nodes.len());
             // Levels may differ permanently if a crashed node replicated to only some peers.
-            wait_until(&format!("{known:?} left"), SOON, || known.contains(&left(node, KEY)));
+            wait_until(&format!("{known:?} left"), SYNC_DEADLINE, || {
+                known.contains(&left(node, KEY))
+            });
         }
     }
 
@@ -220,10 +222,10 @@ impl Outcome {
 
     /// Asserts all invariants of a run in which no node exited.
     #[track_caller]
-    pub(crate) fn assert_sound(&self, nodes: &[Node], excess_max: i64) {
-        self.assert_held(excess_max);
+    pub(crate) fn assert_invariants(&self, nodes: &[Node], overshoot_max: i64) {
+        self.assert_accuracy(overshoot_max);
         self.assert_answered();
-        self.assert_accounts(nodes);
+        self.assert_usage_agrees(nodes);
     }
 
     /// The number of checks left unanswered because their node exited.
@@ -234,22 +236,22 @@ impl Outcome {
     /// A lower bound of the units admitted above burst + rate * t in the worst window of length t.
     /// The exact time of a decision is unknown, so a check counts only in windows that contain both
     /// its request and its reply.
-    pub(crate) fn excess(&self) -> i64 {
+    pub(crate) fn overshoot(&self) -> i64 {
         let mut allowed: Vec<_> = self.decided().filter(|it| it.is_allowed).copied().collect();
         allowed.sort_by_key(|it| it.answered);
-        let mut asked: Vec<_> =
-            allowed.iter().enumerate().map(|(place, it)| (it.asked, place)).collect();
-        asked.sort_unstable();
+        let mut sent: Vec<_> =
+            allowed.iter().enumerate().map(|(index, it)| (it.sent, index)).collect();
+        sent.sort_unstable();
         // A window starts at a request and ends at a reply. Visit the starts from the latest to the
         // earliest. A segment tree over the sorted replies stores, per range, the admitted units
         // and the score of the best end.
         let leaves = allowed.len().next_power_of_two();
         let (mut passed, mut best) = (vec![0; 2 * leaves], vec![i64::MIN / 2; 2 * leaves]);
         let mut worst = i64::MIN / 2;
-        for (begin, place) in asked.into_iter().rev() {
-            let mut part = leaves + place;
+        for (begin, index) in sent.into_iter().rev() {
+            let mut part = leaves + index;
             passed[part] = UNIT;
-            best[part] = UNIT - refilled(allowed[place].answered);
+            best[part] = UNIT - refilled(allowed[index].answered);
             while part > 1 {
                 part /= 2;
                 let (early, late) = (2 * part, 2 * part + 1);
@@ -262,12 +264,12 @@ impl Outcome {
     }
 
     /// The units that one exact central bucket admits for the same requests.
-    pub(crate) fn central(&self) -> u64 {
-        let mut asked: Vec<_> = self.decided().map(|it| it.asked).collect();
-        asked.sort_unstable();
+    pub(crate) fn central_admitted(&self) -> u64 {
+        let mut sent: Vec<_> = self.decided().map(|it| it.sent).collect();
+        sent.sort_unstable();
         let full = signed(RATE) * UNIT;
         let (mut level, mut last, mut passed) = (full, Duration::ZERO, 0);
-        for now in asked {
+        for now in sent {
             level = (level + refilled(now - last)).min(full);
             last = now;
             if level >= UNIT {
@@ -278,9 +280,9 @@ impl Outcome {
         passed
     }
 
-    /// The admitted units, as a percentage of [`Self::central`].
-    pub(crate) fn used_percent(&self) -> u64 {
-        self.allowed() * 100 / self.central().max(1)
+    /// The admitted units, as a percentage of [`Self::central_admitted`].
+    pub(crate) fn utilisation_percent(&self) -> u64 {
+        self.allowed() * 100 / self.central_admitted().max(1)
     }
 }
 
@@ -293,15 +295,15 @@ impl fmt::Display for Outcome {
             self.allowed(),
             self.decided().count(),
             ended - began,
-            self.excess(),
-            self.used_percent(),
-            self.central(),
+            self.overshoot(),
+            self.utilisation_percent(),
+            self.central_admitted(),
         )?;
-        for (place, client) in self.clients.iter().enumerate() {
+        for (index, client) in self.clients.iter().enumerate() {
             let allowed = client.decided.iter().filter(|it| it.is_allowed).count();
-            let Answers { decided, starting, broken } = client;
-            let asked = decided.len();
-            write!(f, " {place}: {allowed}/{asked}, {starting} starting, {broken} broken;")?;
+            let Results { decided, starting, broken } = client;
+            let sent = decided.len();
+            write!(f, " {index}: {allowed}/{sent}, {starting} starting, {broken} broken;")?;
         }
         Ok(())
     }
@@ -328,26 +330,22 @@ fn count<T>(items: impl Iterator<Item = T>) -> u64 {
 fn passed_at(times_ms: impl Iterator<Item = (u64, u64)>) -> Outcome {
     let ms = Duration::from_millis;
     let decided = times_ms
-        .map(|(asked, answered)| Decided {
-            asked: ms(asked),
-            answered: ms(answered),
-            is_allowed: true,
-        })
+        .map(|(sent, answered)| Sample { sent: ms(sent), answered: ms(answered), is_allowed: true })
         .collect();
-    let client = Answers { decided, ..Answers::default() };
+    let client = Results { decided, ..Results::default() };
     Outcome { clients: vec![client], began_and_ended: (ms(0), ms(0)) }
 }
 
 /// Tests the measurement itself. Slow replies excuse only the refill during their latency.
 #[test]
-fn the_excess_is_what_is_above_burst_and_refill_in_the_worst_window() {
+fn overshoot_is_measured_in_the_worst_window() {
     let even = |times: u64| (0..times).map(|it| (it * 5, it * 5));
-    assert_eq!(passed_at(even(1_000)).excess(), 1 - 200);
+    assert_eq!(passed_at(even(1_000)).overshoot(), 1 - 200);
     let burst = (0..200).map(|_| (0, 0));
     let with_burst = passed_at(burst.clone().chain(even(400)));
-    assert_eq!((with_burst.excess(), with_burst.central()), (1, 599));
+    assert_eq!((with_burst.overshoot(), with_burst.central_admitted()), (1, 599));
     let late_burst = passed_at(even(400).chain((0..230).map(|_| (1_000, 1_000))));
-    assert_eq!(late_burst.excess(), 31);
+    assert_eq!(late_burst.overshoot(), 31);
     let slow = passed_at((0..230).map(|_| (0, 100)));
-    assert_eq!(slow.excess(), 10);
+    assert_eq!(slow.overshoot(), 10);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 struct Lines {
     lines: Vec<String>,
-    is_over: bool,
+    is_closed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Log {
                 written.lock().lines.push(line);
                 written.changed.notify_all();
             }
-            written.lock().is_over = true;
+            written.lock().is_closed = true;
             written.changed.notify_all();
         });
         Self { shared }
@@ -56,14 +56,14 @@ impl Log {
 
     /// Waits for a line that contains `word`. Returns false if the log ends or `timeout` passes
     /// first.
-    pub(crate) fn wait_for(&self, word: &str, at_most: Duration) -> bool {
+    pub(crate) fn wait_for(&self, word: &str, timeout: Duration) -> bool {
         let is_missing = |lines: &mut Lines| {
-            !lines.is_over && !lines.lines.iter().any(|line| line.contains(word))
+            !lines.is_closed && !lines.lines.iter().any(|line| line.contains(word))
         };
         let (lines, _) = self
             .shared
             .changed
-            .wait_timeout_while(self.shared.lock(), at_most, is_missing)
+            .wait_timeout_while(self.shared.lock(), timeout, is_missing)
             .expect("the reader of the log does not panic");
         lines.lines.iter().any(|line| line.contains(word))
     }

@@ -61,13 +61,13 @@ impl Metrics {
 
     /// The number of checks with this outcome at a listener.
     #[track_caller]
-    pub(crate) fn checks(&self, door: &str, outcome: &str) -> u64 {
-        self.sum("rlnode_checks_total", &[("door", door), ("outcome", outcome)])
+    pub(crate) fn checks(&self, listener: &str, outcome: &str) -> u64 {
+        self.sum("rlnode_checks_total", &[("door", listener), ("outcome", outcome)])
     }
 
     /// The number of errors of this kind at a listener.
     #[track_caller]
-    pub(crate) fn errors(&self, door: &str, kind: &str) -> u64 {
-        self.sum("rlnode_errors_total", &[("door", door), ("kind", kind)])
+    pub(crate) fn errors(&self, listener: &str, kind: &str) -> u64 {
+        self.sum("rlnode_errors_total", &[("door", listener), ("kind", kind)])
     }
 }

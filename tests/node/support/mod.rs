@@ -2,7 +2,7 @@
 
 pub(crate) mod algorithm;
 pub(crate) mod answer;
-pub(crate) mod caller;
+pub(crate) mod client;
 pub(crate) mod config;
 pub(crate) mod fleet;
 pub(crate) mod grpc;
@@ -17,13 +17,13 @@ pub(crate) mod resp;
 pub(crate) mod time;
 
 pub(crate) use answer::{Answer, Refusal};
-pub(crate) use caller::{Caller, Surface, check, frame_of};
+pub(crate) use client::{Listener, NodeClient, check, frame_of};
 pub(crate) use config::Config;
 pub(crate) use fleet::Fleet;
 pub(crate) use http::{HttpConnection, Response};
 pub(crate) use load::Load;
 pub(crate) use metrics::Metrics;
 pub(crate) use network::Network;
-pub(crate) use node::{Node, Place};
+pub(crate) use node::{Fixture, Node};
 pub(crate) use process::{Ended, run, run_in};
 pub(crate) use time::{Stopwatch, pause, wait_until};

@@ -6,14 +6,14 @@
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
-use super::process::{Background, Ended, finish, leave_out};
+use super::process::{Background, Ended, finish, skip};
 use super::time::PATIENCE;
 use super::wait_until;
 
 /// The interface name on each host.
 const LINK: &str = "eth0";
 /// A MAC address that no host has. Packets sent to it are dropped silently.
-const NOBODY: &str = "02:00:00:00:00:ff";
+const UNUSED_MAC: &str = "02:00:00:00:00:ff";
 
 /// The hosts and their switch.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Network {
         match Self::try_open(hosts) {
             Ok(network) => Some(network),
             Err(why) => {
-                leave_out(&format!("hosts in network namespaces: {why}"));
+                skip(&format!("hosts in network namespaces: {why}"));
                 None
             }
         }
@@ -77,39 +77,39 @@ impl Network {
     /// Pulls the cable of a host.
     #[track_caller]
     pub(crate) fn pull_cable(&self, host: usize) {
-        self.switch.must(&format!("link set {} down", port(host)));
+        self.switch.ip_or_panic(&format!("link set {} down", port(host)));
     }
 
     /// Undoes [`Network::pull_cable`].
     #[track_caller]
     pub(crate) fn plug_in(&self, host: usize) {
-        self.switch.must(&format!("link set {} up", port(host)));
+        self.switch.ip_or_panic(&format!("link set {} up", port(host)));
     }
 
     /// Silently drops the packets from one host to another. The reverse direction stays open.
     #[track_caller]
-    pub(crate) fn lose(&self, from: usize, to: usize) {
+    pub(crate) fn blackhole(&self, from: usize, to: usize) {
         let to = self.address(to);
-        let lost = format!("neigh replace {to} lladdr {NOBODY} nud permanent dev {LINK}");
-        self.hosts[from].must(&lost);
+        let lost = format!("neigh replace {to} lladdr {UNUSED_MAC} nud permanent dev {LINK}");
+        self.hosts[from].ip_or_panic(&lost);
     }
 
     /// Undoes [`Network::blackhole`].
     #[track_caller]
-    pub(crate) fn find(&self, from: usize, to: usize) {
-        self.hosts[from].must(&format!("neigh del {} dev {LINK}", self.address(to)));
+    pub(crate) fn end_blackhole(&self, from: usize, to: usize) {
+        self.hosts[from].ip_or_panic(&format!("neigh del {} dev {LINK}", self.address(to)));
     }
 
     /// Makes sends from one host to another fail, as a missing route does.
     #[track_caller]
-    pub(crate) fn refuse(&self, from: usize, to: usize) {
-        self.hosts[from].must(&format!("route add unreachable {}/32", self.address(to)));
+    pub(crate) fn break_route(&self, from: usize, to: usize) {
+        self.hosts[from].ip_or_panic(&format!("route add unreachable {}/32", self.address(to)));
     }
 
     /// Undoes [`Network::break_route`].
     #[track_caller]
-    pub(crate) fn admit(&self, from: usize, to: usize) {
-        self.hosts[from].must(&format!("route del unreachable {}/32", self.address(to)));
+    pub(crate) fn restore_route(&self, from: usize, to: usize) {
+        self.hosts[from].ip_or_panic(&format!("route del unreachable {}/32", self.address(to)));
     }
 }
 
@@ -128,7 +128,7 @@ impl Namespace {
         let mut has_ended = false;
         wait_until("a network namespace", PATIENCE, || {
             has_ended = namespace.0.has_ended();
-            has_ended || is_apart(&namespace.0.0)
+            has_ended || has_own_namespace(&namespace.0.0)
         });
         if has_ended { Err("`unshare --net` is not permitted".to_owned()) } else { Ok(namespace) }
     }
@@ -146,12 +146,12 @@ impl Namespace {
     }
 
     #[track_caller]
-    fn must(&self, arguments: &str) {
+    fn ip_or_panic(&self, arguments: &str) {
         self.ip(arguments).unwrap_or_else(|why| panic!("{why}"));
     }
 }
 
-fn is_apart(child: &Child) -> bool {
+fn has_own_namespace(child: &Child) -> bool {
     let namespace_of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/net")).ok();
     let theirs = namespace_of(&child.id().to_string());
     theirs.is_some() && theirs != namespace_of("self")

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::log::Log;
 use super::process::{RLNODE, finish, rlnode};
 use super::time::PATIENCE;
-use super::{Caller, Config, Ended, HttpConnection, Metrics, Surface, process, wait_until};
+use super::{Config, Ended, HttpConnection, Listener, Metrics, NodeClient, process, wait_until};
 
 /// A node logs this when it is ready.
 const READY: &str = "ready node=";
@@ -27,13 +27,13 @@ const CONFIG_FILE: &str = "cluster.toml";
 
 /// A temporary directory with a configuration file. A node can start in it repeatedly.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Fixture {
     folder: Arc<TempDir>,
     node: String,
     socket_file: String,
 }
 
-impl Place {
+impl Fixture {
     #[track_caller]
     pub(crate) fn new(config: &Config) -> Arc<Self> {
         Self::with_text(&config.text())
@@ -108,7 +108,7 @@ impl Place {
 
     /// Starts a node that is expected to fail, and waits for it to exit.
     #[track_caller]
-    pub(crate) fn start_in_vain(&self) -> Ended {
+    pub(crate) fn start_failing(&self) -> Ended {
         finish(self.command())
     }
 }
@@ -118,7 +118,7 @@ impl Place {
 pub(crate) struct Node {
     child: Child,
     log: Log,
-    place: Arc<Place>,
+    fixture: Arc<Fixture>,
     udp: SocketAddr,
     http: SocketAddr,
 }
@@ -127,13 +127,13 @@ impl Node {
     /// Starts a node in a new fixture.
     #[track_caller]
     pub(crate) fn start(config: &Config) -> Self {
-        Place::new(config).start()
+        Fixture::new(config).start()
     }
 
     /// Runs `command`, and waits until the node is ready.
     #[track_caller]
-    pub(crate) fn spawn(place: Arc<Place>, command: Command) -> Self {
-        Self::spawn_unready(place, command).await_ready()
+    pub(crate) fn spawn(fixture: Arc<Fixture>, command: Command) -> Self {
+        Self::spawn_unready(fixture, command).await_ready()
     }
 
     /// Waits until the node is ready, and reads its listen addresses.
@@ -150,12 +150,12 @@ impl Node {
     /// Runs `command` without waiting. The UDP and HTTP addresses are unset until
     /// [`Self::await_ready`].
     #[track_caller]
-    pub(crate) fn spawn_unready(place: Arc<Place>, mut command: Command) -> Self {
+    pub(crate) fn spawn_unready(fixture: Arc<Fixture>, mut command: Command) -> Self {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let log = Log::read(child.stderr.take().expect("it is piped"));
         let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-        Self { child, log, place, udp: nowhere, http: nowhere }
+        Self { child, log, fixture, udp: nowhere, http: nowhere }
     }
 
     /// Waits until the node is ready. Returns false if it exits or the wait times out.
@@ -172,15 +172,15 @@ impl Node {
     }
 
     pub(crate) fn stream_path(&self) -> PathBuf {
-        self.place.socket_path()
+        self.fixture.socket_path()
     }
 
     pub(crate) fn seqpacket_path(&self) -> PathBuf {
-        self.place.socket_path().with_extension("seq")
+        self.fixture.socket_path().with_extension("seq")
     }
 
     pub(crate) fn http_path(&self) -> PathBuf {
-        self.place.socket_path().with_extension("http")
+        self.fixture.socket_path().with_extension("http")
     }
 
     pub(crate) fn log(&self) -> &Log {
@@ -194,8 +194,8 @@ impl Node {
 
     /// Connects to one of the node's listeners.
     #[track_caller]
-    pub(crate) fn caller(&self, surface: Surface) -> Caller {
-        Caller::connect(self, surface)
+    pub(crate) fn client(&self, listener: Listener) -> NodeClient {
+        NodeClient::connect(self, listener)
     }
 
     /// Opens an HTTP connection over the unix socket.
@@ -228,8 +228,8 @@ impl Node {
         cluster
     }
 
-    pub(crate) fn place(&self) -> &Arc<Place> {
-        &self.place
+    pub(crate) fn fixture(&self) -> &Arc<Fixture> {
+        &self.fixture
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -250,9 +250,9 @@ impl Node {
 
     /// Waits for the process to exit.
     #[track_caller]
-    pub(crate) fn wait(&mut self, at_most: Duration) -> ExitStatus {
+    pub(crate) fn wait(&mut self, timeout: Duration) -> ExitStatus {
         let mut status = None;
-        wait_until("the node to exit", at_most, || {
+        wait_until("the node to exit", timeout, || {
             status = self.child.try_wait().expect("a child can be waited for");
             status.is_some()
         });
@@ -281,7 +281,7 @@ impl Drop for Node {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            show(&format!("log of the node `{}`:\n{}", self.place.node, self.log.text()));
+            show(&format!("log of the node `{}`:\n{}", self.fixture.node, self.log.text()));
         }
     }
 }
@@ -292,12 +292,12 @@ fn show(text: &str) {
 }
 
 /// The first IP socket address of a listener.
-fn address_of(status: &Value, door: &str) -> SocketAddr {
-    let doors = status["doors"].as_array().expect("a list of listeners");
-    doors
+fn address_of(status: &Value, listener: &str) -> SocketAddr {
+    let listeners = status["doors"].as_array().expect("a list of listeners");
+    listeners
         .iter()
-        .filter(|it| it["door"] == door)
+        .filter(|it| it["door"] == listener)
         .flat_map(|it| it["addresses"].as_array().expect("a list of addresses"))
         .find_map(|address| address.as_str()?.parse().ok())
-        .unwrap_or_else(|| panic!("no address of `{door}` in {status}"))
+        .unwrap_or_else(|| panic!("no address of `{listener}` in {status}"))
 }

@@ -128,14 +128,14 @@ fn read_proc(id: u32, file: &str) -> String {
 
 /// Prints a measurement. It is visible with `--nocapture`, or if the test fails.
 #[expect(clippy::print_stdout, reason = "the test harness captures it")]
-pub(crate) fn say(what: &str) {
+pub(crate) fn report(what: &str) {
     println!("{what}");
 }
 
 /// Reports a skipped test, or part of one. It writes to standard error directly, because the
 /// harness hides the output of passing tests. In CI a skip would go unnoticed, so it panics there.
 #[track_caller]
-pub(crate) fn leave_out(what: &str) {
+pub(crate) fn skip(what: &str) {
     assert!(!is_in_ci(), "tests must not be skipped in CI: {what}");
     let _ = writeln!(std::io::stderr(), "\n*** LEFT OUT *** {what}\n");
 }

@@ -72,18 +72,18 @@ impl Value {
 }
 
 trait Transport: Read + Write + fmt::Debug + Send {
-    fn give_up_after(&self, time: Duration);
+    fn set_timeout(&self, time: Duration);
 }
 
 impl Transport for TcpStream {
-    fn give_up_after(&self, time: Duration) {
+    fn set_timeout(&self, time: Duration) {
         self.set_read_timeout(Some(time)).expect("a timeout");
         self.set_write_timeout(Some(time)).expect("a timeout");
     }
 }
 
 impl Transport for UnixStream {
-    fn give_up_after(&self, time: Duration) {
+    fn set_timeout(&self, time: Duration) {
         self.set_read_timeout(Some(time)).expect("a timeout");
         self.set_write_timeout(Some(time)).expect("a timeout");
     }
@@ -99,9 +99,10 @@ pub(crate) struct RespClient {
 #[track_caller]
 pub(crate) fn redis_address(node: &Node) -> SocketAddr {
     let status = node.status();
-    let doors = status["doors"].as_array().expect("listeners");
-    let door = doors.iter().find(|door| door["door"] == "redis").expect("the listener");
-    let addresses = door["addresses"].as_array().expect("addresses");
+    let listeners = status["doors"].as_array().expect("listeners");
+    let listener =
+        listeners.iter().find(|listener| listener["door"] == "redis").expect("the listener");
+    let addresses = listener["addresses"].as_array().expect("addresses");
     let tcp = addresses.iter().filter_map(|it| it.as_str()?.parse().ok()).next();
     tcp.unwrap_or_else(|| panic!("no address over TCP in {addresses:?}"))
 }
@@ -125,12 +126,12 @@ impl RespClient {
     }
 
     fn of(stream: Box<dyn Transport>) -> Self {
-        stream.give_up_after(PATIENCE);
+        stream.set_timeout(PATIENCE);
         Self { reader: BufReader::new(stream) }
     }
 
-    pub(crate) fn give_up_after(&self, time: Duration) {
-        self.reader.get_ref().give_up_after(time);
+    pub(crate) fn set_timeout(&self, time: Duration) {
+        self.reader.get_ref().set_timeout(time);
     }
 
     #[track_caller]

@@ -36,10 +36,10 @@ pub(crate) fn pause(duration: Duration) {
 
 /// Polls a condition, and panics if it is still false after `timeout`.
 #[track_caller]
-pub(crate) fn wait_until(what: &str, at_most: Duration, mut is_true: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, timeout: Duration, mut is_true: impl FnMut() -> bool) {
     let stopwatch = Stopwatch::start();
     while !is_true() {
-        assert!(stopwatch.elapsed() < at_most, "timed out after {at_most:?} waiting for: {what}");
+        assert!(stopwatch.elapsed() < timeout, "timed out after {timeout:?} waiting for: {what}");
         pause(POLL);
     }
 }

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::support::fleet::await_whole;
+use crate::support::fleet::await_connected;
 use crate::support::process::cpu_ms;
-use crate::support::{Config, Fleet, Node, Place, Stopwatch, Surface, check, pause, wait_until};
+use crate::support::{Config, Fixture, Fleet, Listener, Node, Stopwatch, check, pause, wait_until};
 
 /// PR-10: with 64 descriptors and 500 connections, the node neither spins nor floods its log. It
 /// answers UDP, stays linked to its peer, and accepts again soon after the connections close.
 #[test]
-fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
+fn the_node_survives_running_out_of_file_descriptors() {
     let limit = "[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = 1000000\n";
     let fleet = Fleet::new(&["a", "b"], limit);
-    let place = fleet.place("a");
-    let command = place.command_after("ulimit -n 64");
-    let pair = [Node::spawn_unready(place, command), fleet.spawn("b")].map(Node::await_ready);
-    await_whole(&pair);
+    let fixture = fleet.fixture("a");
+    let command = fixture.command_after("ulimit -n 64");
+    let pair = [Node::spawn_unready(fixture, command), fleet.spawn("b")].map(Node::await_ready);
+    await_connected(&pair);
     let node = &pair[0];
     let lines_before = node.log().lines().len();
     let connections: Vec<_> = (0..250)
@@ -29,7 +29,7 @@ fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
             [Box::new(stream) as Box<dyn Send>, Box::new(http)]
         })
         .collect();
-    let mut udp = node.caller(Surface::Udp);
+    let mut udp = node.client(Listener::Udp);
     wait_until("the first connection that cannot be accepted", Duration::from_secs(5), || {
         node.log().count("cannot be accepted") > 0
     });
@@ -47,8 +47,8 @@ fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
 
     drop(connections);
     let stopwatch = Stopwatch::start();
-    for surface in Surface::ALL {
-        assert!(node.caller(surface).decide(&check("GET /", "alice")).allowed, "{surface:?}");
+    for listener in Listener::ALL {
+        assert!(node.client(listener).decide(&check("GET /", "alice")).allowed, "{listener:?}");
     }
     assert!(stopwatch.elapsed() < Duration::from_secs(10), "{:?}", stopwatch.elapsed());
     assert!(node.metrics().sum("rlnode_errors_total", &[("kind", "accept")]) > 0);
@@ -60,10 +60,10 @@ fn out_of_file_descriptors_the_node_stays_calm_and_recovers() {
 
 /// The log gives both the limit and the number that the listeners may need.
 #[test]
-fn open_files_are_raised_to_the_hard_limit_and_too_few_are_told() {
-    let place = Place::new(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\n"));
-    let command = place.command_after("ulimit -Sn 256; ulimit -Hn 3000");
-    let node = Node::spawn_unready(place, command).await_ready();
+fn the_soft_limit_is_raised_and_a_low_hard_limit_is_logged() {
+    let fixture = Fixture::new(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\n"));
+    let command = fixture.command_after("ulimit -Sn 256; ulimit -Hn 3000");
+    let node = Node::spawn_unready(fixture, command).await_ready();
     let limits = fs::read_to_string(format!("/proc/{}/limits", node.id())).expect("it runs");
     let line = limits.lines().find(|line| line.starts_with("Max open files")).expect("a line");
     let numbers: Vec<_> = line.split_whitespace().filter_map(|it| it.parse::<u64>().ok()).collect();
@@ -77,7 +77,7 @@ fn open_files_are_raised_to_the_hard_limit_and_too_few_are_told() {
 
 /// This is more connections than a proxy with many workers opens.
 #[test]
-fn a_door_takes_thousands_of_idle_connections_beside_one_that_asks() {
+fn a_listener_serves_despite_thousands_of_idle_connections() {
     const IDLE: usize = 6_000;
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -90,7 +90,7 @@ fn a_door_takes_thousands_of_idle_connections_beside_one_that_asks() {
         Node::start(&Config::new("[[limit]]\nname = \"per-key\"\nrate = \"1/h\"\nburst = 9\n"));
     let connections: Vec<_> =
         (0..IDLE).map(|_| UnixStream::connect(node.stream_path()).expect("it listens")).collect();
-    assert!(node.caller(Surface::Stream).decide(&check("GET /", "alice")).allowed);
+    assert!(node.client(Listener::Stream).decide(&check("GET /", "alice")).allowed);
     let open = || node.metrics().sum("rlnode_connections", &[("door", "stream")]);
     assert!(open() >= IDLE as u64, "{} connections are open", open());
     assert_eq!(node.metrics().sum("rlnode_errors_total", &[("door", "stream")]), 0);

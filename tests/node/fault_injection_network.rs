@@ -4,16 +4,17 @@
 use std::time::Duration;
 
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, await_apart, await_left, await_reached, await_whole, drain, left, spend,
+    HUNDRED_PER_HOUR, await_all_reachable, await_connected, await_isolated, await_left, drain,
+    left, spend,
 };
-use crate::support::load::{self, FAULT_FREE, OFTEN, SHARE};
+use crate::support::load::{self, BASE_OVERSHOOT, CHECK_INTERVAL, SHARE};
 use crate::support::{Fleet, Load, Network, pause};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The last usage before a partition counts as the other side's, unless a heartbeat follows it.
-const HEARD: Duration = Duration::from_millis(400);
+const HEARTBEATS: Duration = Duration::from_millis(400);
 /// How long the load runs before and during a fault.
-const A_WHILE: Duration = Duration::from_millis(700);
+const PHASE: Duration = Duration::from_millis(700);
 
 /// The pair gets 40 units and the isolated node gets 20. After the resync, no node has any left.
 #[test]
@@ -25,15 +26,15 @@ fn a_pulled_cable_divides_the_limit_to_the_unit() {
     for node in &nodes {
         await_left(node, "alice", 60);
     }
-    pause(HEARD);
+    pause(HEARTBEATS);
     network.pull_cable(2);
-    await_apart(&nodes, 2);
+    await_isolated(&nodes, 2);
     assert_eq!([&nodes[0], &nodes[1], &nodes[2]].map(|node| left(node, "alice")), [40, 40, 20]);
     assert_eq!(drain(&[&nodes[0], &nodes[1]], "alice"), 40);
     assert_eq!(drain(&[&nodes[2]], "alice"), 20);
     network.plug_in(2);
     for node in &nodes {
-        await_reached(node, 3);
+        await_all_reachable(node, 3);
         await_left(node, "alice", 0);
     }
 }
@@ -44,8 +45,8 @@ fn frames_lost_one_way_under_load_cost_a_share_at_most() {
     let Some(network) = Network::open(NAMES.len()) else { return };
     under_load(
         &network,
-        || [0, 1].iter().for_each(|other| network.lose(2, *other)),
-        || [0, 1].iter().for_each(|other| network.find(2, *other)),
+        || [0, 1].iter().for_each(|other| network.blackhole(2, *other)),
+        || [0, 1].iter().for_each(|other| network.end_blackhole(2, *other)),
     );
 }
 
@@ -55,22 +56,22 @@ fn a_missing_route_under_load_costs_a_share_at_most() {
     let Some(network) = Network::open(NAMES.len()) else { return };
     under_load(
         &network,
-        || [0, 1].iter().for_each(|other| network.refuse(*other, 2)),
-        || [0, 1].iter().for_each(|other| network.admit(*other, 2)),
+        || [0, 1].iter().for_each(|other| network.break_route(*other, 2)),
+        || [0, 1].iter().for_each(|other| network.restore_route(*other, 2)),
     );
 }
 
 /// Loads three nodes, isolates the third with `partition`, and reconnects it with `restore`.
 #[track_caller]
-fn under_load(network: &Network, trouble: impl Fn(), mend: impl Fn()) {
+fn under_load(network: &Network, partition: impl Fn(), restore: impl Fn()) {
     let fleet = Fleet::on_hosts(&NAMES, &load::limits(), network);
     let nodes = fleet.start();
-    let load = Load::on(&nodes, OFTEN);
-    pause(A_WHILE);
-    trouble();
-    await_apart(&nodes, 2);
-    pause(A_WHILE);
-    mend();
-    await_whole(&nodes);
-    load.stop().assert_sound(&nodes, SHARE + FAULT_FREE);
+    let load = Load::on(&nodes, CHECK_INTERVAL);
+    pause(PHASE);
+    partition();
+    await_isolated(&nodes, 2);
+    pause(PHASE);
+    restore();
+    await_connected(&nodes);
+    load.stop().assert_invariants(&nodes, SHARE + BASE_OVERSHOOT);
 }

@@ -3,11 +3,11 @@
 use serde_json::Value;
 
 use crate::support::fleet::{
-    HUNDRED_PER_HOUR, SOON, await_cluster, await_left, await_reached, spend,
+    HUNDRED_PER_HOUR, SYNC_DEADLINE, await_all_reachable, await_cluster, await_left, spend,
 };
 use crate::support::{Config, Ended, Fleet, Node, run, run_in, wait_until};
 
-fn ask_why(node: &Node, arguments: &[&str]) -> Ended {
+fn run_why(node: &Node, arguments: &[&str]) -> Ended {
     let address = node.stream_path().display().to_string();
     let ended = run(&[&["why"], arguments, &["--addr", &address]].concat());
     assert_eq!(ended.code, Some(0), "{ended:?}");
@@ -16,7 +16,7 @@ fn ask_why(node: &Node, arguments: &[&str]) -> Ended {
 
 /// The output of `rlnode why --json` for `key` at `GET /`.
 fn why_json(node: &Node, key: &str) -> Value {
-    let ended = ask_why(node, &["GET /", key, "--json"]);
+    let ended = run_why(node, &["GET /", key, "--json"]);
     serde_json::from_str(&ended.stdout).expect("JSON")
 }
 
@@ -30,7 +30,7 @@ fn explain(fleet: &Fleet, arguments: &[&str]) -> String {
 
 /// The ceiling depends on the member count and round-trip time, which a running node supplies.
 #[test]
-fn explain_tells_the_bound_for_the_cluster_that_runs() {
+fn explain_reports_the_ceiling_of_a_running_cluster() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let absent = fleet.folder().join("absent.sock").display().to_string();
     let file = fleet.folder().join("cluster.toml").display().to_string();
@@ -48,22 +48,22 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
         peers.iter().all(|peer| peer["rtt_us"].is_u64())
     });
     let address = nodes[0].stream_path().display().to_string();
-    let told = explain(&fleet, &["per-key", "--addr", &address]);
+    let output = explain(&fleet, &["per-key", "--addr", &address]);
     let by_node = "Bounds are for 3 members, as node `a` counts them, `sync_interval` 200 ms, the \
                    slowest round trip ";
-    assert!(told.starts_with(by_node), "{told}");
-    assert!(told.contains("\n  proven:       at most 100 + 100/h x t + "), "{told}");
-    assert!(told.contains("while every member reaches all others\n"), "{told}");
+    assert!(output.starts_with(by_node), "{output}");
+    assert!(output.contains("\n  proven:       at most 100 + 100/h x t + "), "{output}");
+    assert!(output.contains("while every member reaches all others\n"), "{output}");
     assert!(
-        told.contains("\n  proven:       during a partition, the quotas of all groups sum"),
-        "{told}"
+        output.contains("\n  proven:       during a partition, the quotas of all groups sum"),
+        "{output}"
     );
     assert!(
-        told.contains("\n  not proven:   a ceiling for a window in which members come, go"),
-        "{told}"
+        output.contains("\n  not proven:   a ceiling for a window in which members come, go"),
+        "{output}"
     );
-    assert!(told.contains("\n  worst found:  "), "{told}");
-    assert!(!told.contains("exact"), "{told}");
+    assert!(output.contains("\n  worst found:  "), "{output}");
+    assert!(!output.contains("exact"), "{output}");
 
     // The list of all limits includes the ceiling, and the node exports it as a metric.
     let all = explain(&fleet, &["--addr", &address]);
@@ -77,7 +77,7 @@ fn explain_tells_the_bound_for_the_cluster_that_runs() {
 }
 
 #[test]
-fn both_sides_of_a_limit_are_counted() {
+fn share_denials_and_debt_are_counted_per_limit() {
     let fleet = Fleet::new(&["a", "b"], HUNDRED_PER_HOUR);
     let nodes = fleet.start();
     let of = |node: &Node, what: &str| {
@@ -85,22 +85,22 @@ fn both_sides_of_a_limit_are_counted() {
     };
     assert_eq!((of(&nodes[0], "share_denied_total"), of(&nodes[1], "debt_units")), (0, 0));
     let mut http = nodes[0].connection();
-    let mut ask = |body: &str| http.request("POST", "/v1/check", &[], body.as_bytes()).json();
-    let denied = ask(r#"{"key":"alice","cost":100,"max_wait_ms":0}"#);
+    let mut post = |body: &str| http.request("POST", "/v1/check", &[], body.as_bytes()).json();
+    let denied = post(r#"{"key":"alice","cost":100,"max_wait_ms":0}"#);
     assert_eq!(denied["reason"], "share", "{denied}");
     assert_eq!(of(&nodes[0], "share_denied_total"), 1);
     let address = nodes[0].stream_path().display().to_string();
     let status = run(&["status", "--addr", &address]).stdout;
     assert!(status.contains("1 denied, 1 of them with units left"), "{status}");
     // A debit ignores the level, so it creates debt that replicates to the peer.
-    ask(r#"{"key":"bob","op":"debit","cost":130}"#);
-    wait_until("the debt is known", SOON, || of(&nodes[1], "debt_units") > 0);
+    post(r#"{"key":"bob","op":"debit","cost":130}"#);
+    wait_until("the debt is known", SYNC_DEADLINE, || of(&nodes[1], "debt_units") > 0);
     assert!((29..=30).contains(&of(&nodes[1], "debt_units")));
 }
 
 /// `why` itself spends nothing and creates no entry.
 #[test]
-fn why_tells_of_a_key_that_was_spent_elsewhere() {
+fn why_shows_usage_from_another_node() {
     let limits = format!(
         "{HUNDRED_PER_HOUR}\n  [[limit.override]]\n  name = \"search\"\n  endpoint = \"POST /search\"\n  \
          rate = \"5/h\"\n[[limit]]\nname = \"login\"\nendpoint = \"POST /login\"\nrate = \"5/h\"\n"
@@ -110,7 +110,7 @@ fn why_tells_of_a_key_that_was_spent_elsewhere() {
     let (a, b) = (&nodes[0], &nodes[1]);
     assert_eq!(spend(a, "alice", 60), 60);
     await_left(b, "alice", 40);
-    let words = ask_why(b, &["GET /", "alice"]).stdout;
+    let words = run_why(b, &["GET /", "alice"]).stdout;
     for line in [
         "node b: ready, ",
         "next check: allowed by `per-key`\n",
@@ -139,7 +139,7 @@ fn why_tells_of_a_key_that_was_spent_elsewhere() {
     assert_eq!((entries(b), decisions(b)), before);
 
     // The most specific override wins, and an empty key is refused.
-    let search = ask_why(b, &["POST /search", "alice"]).stdout;
+    let search = run_why(b, &["POST /search", "alice"]).stdout;
     assert!(search.contains("`per-key/search` decides\n"), "{search}");
     let address = b.stream_path().display().to_string();
     let refused = run(&["why", "GET /", "", "--addr", &address]);
@@ -149,13 +149,13 @@ fn why_tells_of_a_key_that_was_spent_elsewhere() {
 
 /// `why` reports the missing peer, the partition quota and the unreplicated usage.
 #[test]
-fn why_tells_of_a_peer_that_stands_still() {
+fn why_shows_a_paused_peer() {
     let fleet = Fleet::new(&["a", "b", "c"], HUNDRED_PER_HOUR);
     let nodes = fleet.start();
     nodes[2].suspend();
     await_cluster(&nodes[0], "has lost `c`", |cluster| cluster["reached"] == 2);
     assert_eq!(spend(&nodes[0], "alice", 10), 10);
-    let words = ask_why(&nodes[0], &["GET /", "alice"]).stdout;
+    let words = run_why(&nodes[0], &["GET /", "alice"]).stdout;
     assert!(words.starts_with("node a: ready, split\n"), "{words}");
     assert!(words.contains("cluster test: reaches 2 of 3 members\n"), "{words}");
     assert!(words.contains("member c: missing for "), "{words}");
@@ -167,17 +167,17 @@ fn why_tells_of_a_peer_that_stands_still() {
     assert_eq!(bucket["remaining"], part - 10, "{bucket}");
     nodes[2].signal(rustix::process::Signal::CONT);
     for node in &nodes {
-        await_reached(node, 3);
+        await_all_reachable(node, 3);
         await_left(node, "alice", 90);
     }
-    let healed = why_json(&nodes[2], "alice");
-    let bucket = &healed["limits"][0]["applied"]["bucket"];
+    let resynced = why_json(&nodes[2], "alice");
+    let bucket = &resynced["limits"][0]["applied"]["bucket"];
     assert_eq!((&bucket["part"], &bucket["charge"]), (&100.into(), &0.into()));
 }
 
 /// All three use the same words for a limit that is too small for its cluster.
 #[test]
-fn a_limit_out_of_range_is_warned_of_by_validate_explain_and_the_start() {
+fn validate_explain_and_startup_warn_about_a_small_limit() {
     let limits = "[[limit]]\nname = \"per-key\"\nrate = \"2/h\"\naccuracy = \"fast\"\n";
     let fleet = Fleet::new(&["a", "b", "c"], limits);
     let warning = "the limit `per-key` has a burst of 2, below 6, twice the 3 members: ";
@@ -187,8 +187,8 @@ fn a_limit_out_of_range_is_warned_of_by_validate_explain_and_the_start() {
     assert!(valid.stderr.contains(&format!("warning: {warning}")), "{}", valid.stderr);
     let node = fleet.spawn("a").await_ready();
     assert!(node.log().text().contains(warning), "{}", node.log().text());
-    let told = explain(&fleet, &["--addr", &node.stream_path().display().to_string()]);
-    assert!(told.contains(&format!("  warning:      {warning}")), "{told}");
+    let output = explain(&fleet, &["--addr", &node.stream_path().display().to_string()]);
+    assert!(output.contains(&format!("  warning:      {warning}")), "{output}");
 }
 
 #[test]
@@ -199,12 +199,12 @@ fn explain_says_how_each_algorithm_counts() {
          limit = \"1000 per calendar-week\"\ntime_zone = \"Europe/Berlin\"\n\
          week_start = \"sunday\"\n",
     ));
-    let folder = node.place().folder().to_owned();
-    let file = node.place().config_path().display().to_string();
+    let folder = node.fixture().folder().to_owned();
+    let file = node.fixture().config_path().display().to_string();
     let valid = run_in(&folder, &["validate", &file, "--node", "n1"]);
     assert_eq!(valid.code, Some(0), "{valid:?}");
-    let told = run_in(&folder, &["explain", "--config", &file, "--node", "n1"]);
-    assert_eq!(told.code, Some(0), "{told:?}");
+    let output = run_in(&folder, &["explain", "--config", &file, "--node", "n1"]);
+    assert_eq!(output.code, Some(0), "{output:?}");
     for line in [
         "  lets through  at most 5 in any 15 min\n",
         "  algorithm     sliding-log: the time of each unit is kept, 8 B for each: 40 B for a bucket \
@@ -213,6 +213,6 @@ fn explain_says_how_each_algorithm_counts() {
         "  lets through  1000 in each calendar week from sunday on\n",
         "  algorithm     fixed-window: each begins at a midnight of `Europe/Berlin`\n",
     ] {
-        assert!(told.stdout.contains(line), "{}\ndoes not contain: {line}", told.stdout);
+        assert!(output.stdout.contains(line), "{}\ndoes not contain: {line}", output.stdout);
     }
 }

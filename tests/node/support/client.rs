@@ -19,7 +19,7 @@ const BUFFER_BYTES: usize = 4 << 20;
 
 /// A listener that speaks one of the node's native protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Surface {
+pub(crate) enum Listener {
     Udp,
     Stream,
     Seqpacket,
@@ -27,14 +27,14 @@ pub(crate) enum Surface {
     HttpUnix,
 }
 
-impl Surface {
+impl Listener {
     pub(crate) const ALL: [Self; 5] =
         [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::HttpUnix];
     /// The listeners that speak the frame protocol.
     pub(crate) const FRAMES: [Self; 3] = [Self::Udp, Self::Stream, Self::Seqpacket];
 
     /// The listener's name in metrics and logs.
-    pub(crate) fn door(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Udp => "udp",
             Self::Stream => "stream",
@@ -46,7 +46,7 @@ impl Surface {
 
 /// A connection to one listener.
 #[derive(Debug)]
-pub(crate) struct Caller {
+pub(crate) struct NodeClient {
     transport: Transport,
     last_id: u64,
 }
@@ -59,27 +59,27 @@ enum Transport {
     Http(HttpConnection),
 }
 
-impl Caller {
+impl NodeClient {
     #[track_caller]
-    pub(crate) fn connect(node: &Node, surface: Surface) -> Self {
-        Self::try_connect(node, surface).unwrap_or_else(|error| panic!("{surface:?}: {error}"))
+    pub(crate) fn connect(node: &Node, listener: Listener) -> Self {
+        Self::try_connect(node, listener).unwrap_or_else(|error| panic!("{listener:?}: {error}"))
     }
 
-    pub(crate) fn try_connect(node: &Node, surface: Surface) -> io::Result<Self> {
-        let transport = match surface {
-            Surface::Udp => Transport::Udp(udp(node)?),
-            Surface::Stream => Transport::Stream(stream(node)?),
-            Surface::Seqpacket => Transport::Seqpacket(seqpacket(node)?),
-            Surface::Http => Transport::Http(HttpConnection::tcp(node.http())?),
-            Surface::HttpUnix => Transport::Http(HttpConnection::unix(&node.http_path())?),
+    pub(crate) fn try_connect(node: &Node, listener: Listener) -> io::Result<Self> {
+        let transport = match listener {
+            Listener::Udp => Transport::Udp(udp(node)?),
+            Listener::Stream => Transport::Stream(stream(node)?),
+            Listener::Seqpacket => Transport::Seqpacket(seqpacket(node)?),
+            Listener::Http => Transport::Http(HttpConnection::tcp(node.http())?),
+            Listener::HttpUnix => Transport::Http(HttpConnection::unix(&node.http_path())?),
         };
         Ok(Self { transport, last_id: 0 })
     }
 
     /// Sends one check, which the node may refuse.
     #[track_caller]
-    pub(crate) fn ask(&mut self, request: &Request<'_>) -> Result<Answer, Refusal> {
-        let mut answers = self.ask_all(std::slice::from_ref(request));
+    pub(crate) fn try_decide(&mut self, request: &Request<'_>) -> Result<Answer, Refusal> {
+        let mut answers = self.decide_all(std::slice::from_ref(request));
         assert_eq!(answers.len(), 1);
         answers.pop().expect("one")
     }
@@ -87,14 +87,14 @@ impl Caller {
     /// Sends one check, and panics if the node refuses it.
     #[track_caller]
     pub(crate) fn decide(&mut self, request: &Request<'_>) -> Answer {
-        self.ask(request).expect("a decision")
+        self.try_decide(request).expect("a decision")
     }
 
     /// Sends all checks in one frame or body. If the node refuses it, the result is a single error.
     #[track_caller]
-    pub(crate) fn ask_all(&mut self, requests: &[Request<'_>]) -> Vec<Result<Answer, Refusal>> {
+    pub(crate) fn decide_all(&mut self, requests: &[Request<'_>]) -> Vec<Result<Answer, Refusal>> {
         if let Transport::Http(connection) = &mut self.transport {
-            return ask_http(connection, requests);
+            return decide_http(connection, requests);
         }
         self.last_id += 1;
         let id = self.last_id;
@@ -226,7 +226,7 @@ pub(crate) fn json_of(request: &Request<'_>) -> Value {
 }
 
 #[track_caller]
-fn ask_http(
+fn decide_http(
     connection: &mut HttpConnection,
     requests: &[Request<'_>],
 ) -> Vec<Result<Answer, Refusal>> {

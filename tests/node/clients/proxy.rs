@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::{Application, flood, free_port};
 use crate::support::log::Log;
-use crate::support::process::{Background, leave_out};
-use crate::support::{Config, HttpConnection, Node, Place, Response, wait_until};
+use crate::support::process::{Background, skip};
+use crate::support::{Config, Fixture, HttpConnection, Node, Response, wait_until};
 
 /// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
@@ -43,7 +43,7 @@ pub(super) fn installed(name: &str) -> Option<PathBuf> {
     let folders = ["/usr/sbin", "/usr/bin", "/usr/local/sbin", "/usr/local/bin"];
     let found = folders.iter().map(|folder| Path::new(folder).join(name)).find(|it| it.exists());
     if found.is_none() {
-        leave_out(&format!("{name} is not installed"));
+        skip(&format!("{name} is not installed"));
     }
     found
 }
@@ -58,14 +58,14 @@ pub(super) fn config() -> Config {
 }
 
 /// A running proxy.
-pub(super) struct Front {
+pub(super) struct Proxy {
     process: Background,
     pub(super) log: Log,
     pub(super) address: SocketAddr,
     _folder: TempDir,
 }
 
-impl Front {
+impl Proxy {
     /// Writes `files` to a temporary directory, runs `command` there, and waits for it to listen on
     /// `port`.
     #[track_caller]
@@ -84,12 +84,12 @@ impl Front {
         let mut child = command.spawn().expect("the server can be run");
         let log = Log::read(child.stderr.take().expect("it is piped"));
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let mut front = Self { process: Background(child), log, address, _folder: folder };
+        let mut proxy = Self { process: Background(child), log, address, _folder: folder };
         wait_until("the server listening", Duration::from_secs(20), || {
-            assert!(!front.process.has_ended(), "it ended:\n{}", front.log.text());
+            assert!(!proxy.process.has_ended(), "it ended:\n{}", proxy.log.text());
             HttpConnection::tcp(address).is_ok()
         });
-        front
+        proxy
     }
 
     pub(super) fn connection(&self) -> HttpConnection {
@@ -105,23 +105,23 @@ impl Front {
 }
 
 /// A fixture whose HTTP address stays the same across restarts.
-pub(super) fn place(config: &Config) -> (Arc<Place>, SocketAddr) {
+pub(super) fn fixture(config: &Config) -> (Arc<Fixture>, SocketAddr) {
     let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    (Place::new(&config.clone().listen(&format!("http = \"{address}\""))), address)
+    (Fixture::new(&config.clone().listen(&format!("http = \"{address}\""))), address)
 }
 
 /// Asserts that five requests pass and the rest get 429, all with rate limit headers. Denied
 /// requests must not reach the application, and spoofed keys must not reach the node.
 #[track_caller]
-pub(super) fn limits(front: &Front, application: &Application) {
-    application.seen();
-    let mut connection = front.connection();
-    for asked in 0..12 {
+pub(super) fn assert_limits(proxy: &Proxy, application: &Application) {
+    application.take_request_count();
+    let mut connection = proxy.connection();
+    for sent in 0..12 {
         let own = [("X-RateLimit-Key", "another"), ("X-RateLimit-Endpoint", "POST /search")];
         let response = connection.request("GET", "/page?key=another&cost=0", &own, b"");
-        let left = 4_u64.saturating_sub(asked);
-        let denied = asked >= 5;
-        assert_eq!(response.status, if denied { 429 } else { 200 }, "{}", front.log.text());
+        let left = 4_u64.saturating_sub(sent);
+        let denied = sent >= 5;
+        assert_eq!(response.status, if denied { 429 } else { 200 }, "{}", proxy.log.text());
         assert_eq!(response.number("X-RateLimit-Limit"), 5, "{response:?}");
         assert_eq!(response.number("X-RateLimit-Remaining"), left);
         assert!(response.number("X-RateLimit-Reset") > 1_700_000_000);
@@ -139,10 +139,10 @@ pub(super) fn limits(front: &Front, application: &Application) {
             assert_eq!(response.header("Retry-After"), None);
         }
         if response.header("Connection") == Some("close") {
-            connection = front.connection();
+            connection = proxy.connection();
         }
     }
-    assert_eq!(application.seen(), 5);
+    assert_eq!(application.take_request_count(), 5);
     // The node gets the method and any spelling of the path. The application gets the body.
     let body = vec![b'x'; 100_000];
     let spellings = [
@@ -157,28 +157,33 @@ pub(super) fn limits(front: &Front, application: &Application) {
         "/search?/../x",
         "http://localhost/search",
     ];
-    let ask = |path| front.connection().request("POST", path, &[], &body).status;
-    let statuses = spellings.map(ask);
+    let post = |path| proxy.connection().request("POST", path, &[], &body).status;
+    let statuses = spellings.map(post);
     let (passed, denied) = statuses.split_at(2);
-    assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", front.log.text());
+    assert_eq!((passed, denied), (&[200; 2][..], &[429; 8][..]), "{}", proxy.log.text());
 }
 
 /// Suspends, kills and restarts the node. `counts` has the expected statuses of ten requests while
 /// it is suspended, and of ten while it is dead. Limiting must resume after the restart.
 #[track_caller]
-pub(super) fn silence(front: &Front, place: &Arc<Place>, node: Node, counts: [[usize; 3]; 2]) {
+pub(super) fn assert_outage(
+    proxy: &Proxy,
+    fixture: &Arc<Fixture>,
+    node: Node,
+    counts: [[usize; 3]; 2],
+) {
     node.suspend();
-    assert_eq!(front.flood(10).0, counts[0], "silent:\n{}", front.log.text());
+    assert_eq!(proxy.flood(10).0, counts[0], "silent:\n{}", proxy.log.text());
     node.signal(Signal::CONT);
     wait_until("the node answers again", Duration::from_secs(20), || {
-        front.flood(1).1.header("X-RateLimit-Limit") == Some("5")
+        proxy.flood(1).1.header("X-RateLimit-Limit") == Some("5")
     });
     node.crash();
-    assert_eq!(front.flood(10).0, counts[1], "gone:\n{}", front.log.text());
-    let _node = place.start();
+    assert_eq!(proxy.flood(10).0, counts[1], "gone:\n{}", proxy.log.text());
+    let _node = fixture.start();
     // Each worker of the proxy detects the recovery separately.
     wait_until("limiting resumes", Duration::from_secs(20), || {
-        let (statuses, last) = front.flood(10);
+        let (statuses, last) = proxy.flood(10);
         statuses == [0, 10, 0] && last.header("X-RateLimit-Remaining") == Some("0")
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use limiter::{Op, Request};
 
 use crate::support::time::PATIENCE;
-use crate::support::{Config, Metrics, Node, Stopwatch, Surface, check, wait_until};
+use crate::support::{Config, Listener, Metrics, Node, Stopwatch, check, wait_until};
 
 const TWO_LIMITS: &str = "[[limit]]\nname = \"api\"\nendpoint = \"/api/*\"\nrate = \"100/h\"\n\
                           [[limit]]\nname = \"login\"\nendpoint = \"/login\"\nrate = \"5/h\"\n";
@@ -14,9 +14,9 @@ const TWO_LIMITS: &str = "[[limit]]\nname = \"api\"\nendpoint = \"/api/*\"\nrate
 #[test]
 fn no_key_endpoint_or_client_adds_a_series() {
     let node = Node::start(&Config::new(TWO_LIMITS));
-    node.caller(Surface::Udp).decide(&check("/api/x", "first"));
+    node.client(Listener::Udp).decide(&check("/api/x", "first"));
     let before = node.metrics();
-    let mut caller = node.caller(Surface::Stream);
+    let mut client = node.client(Listener::Stream);
     let names: Vec<String> = (0..20_480).map(|number| format!("{number}")).collect();
     for names in names.chunks(256) {
         let requests: Vec<_> = names
@@ -27,10 +27,10 @@ fn no_key_endpoint_or_client_adds_a_series() {
                 _ => Request::check(b"/api/x", name.as_bytes()),
             })
             .collect();
-        assert!(caller.ask_all(&requests).iter().all(Result::is_ok));
+        assert!(client.decide_all(&requests).iter().all(Result::is_ok));
     }
     for _ in 0..200 {
-        node.caller(Surface::Udp).decide(&check("/login", "ports"));
+        node.client(Listener::Udp).decide(&check("/login", "ports"));
     }
     let mut fastest = Duration::MAX;
     for _ in 0..3 {
@@ -54,25 +54,25 @@ fn series_of(metrics: &Metrics) -> Vec<String> {
 #[test]
 fn every_check_is_counted_once() {
     let node = Node::start(&Config::of_rate("10/h"));
-    for surface in Surface::ALL {
-        let mut caller = node.caller(surface);
+    for listener in Listener::ALL {
+        let mut client = node.client(listener);
         for _ in 0..100 {
-            caller.decide(&check("", "shared"));
+            client.decide(&check("", "shared"));
         }
         for _ in 0..10 {
-            caller.decide(&check("", "shared").with_op(Op::Peek));
-            assert!(caller.ask(&check("", "")).is_err());
+            client.decide(&check("", "shared").with_op(Op::Peek));
+            assert!(client.try_decide(&check("", "")).is_err());
         }
-        let own = format!("{surface:?}");
+        let own = format!("{listener:?}");
         for _ in 0..4 {
-            caller.decide(&check("", &own).with_cost(3));
+            client.decide(&check("", &own).with_cost(3));
         }
-        caller.decide(&check("", &own).with_op(Op::Debit).with_cost(2));
-        caller.decide(&check("", &own).with_op(Op::Refund).with_cost(2));
+        client.decide(&check("", &own).with_op(Op::Debit).with_cost(2));
+        client.decide(&check("", &own).with_op(Op::Refund).with_cost(2));
     }
     // Protocol errors do not count as checks.
     for _ in 0..10 {
-        node.caller(Surface::Stream).send(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
+        node.client(Listener::Stream).send(b"GET / HTTP/1.1\r\n\r\n").expect("it is sent");
         let refused = node.connection().request("POST", "/v1/check", &[], b"{");
         assert_eq!(refused.status, 400);
     }
@@ -82,14 +82,15 @@ fn every_check_is_counted_once() {
     });
     let metrics = node.metrics();
     let mut passed = 0;
-    for (door, surfaces) in [("udp", 1), ("stream", 1), ("seqpacket", 1), ("http", 2)] {
-        let (allowed, denied) = (metrics.checks(door, "allowed"), metrics.checks(door, "denied"));
-        assert_eq!(allowed + denied, 104 * surfaces, "{door}");
-        assert_eq!(metrics.checks(door, "error"), 10 * surfaces, "{door}");
-        assert_eq!(metrics.checks(door, "peek"), 10 * surfaces, "{door}");
-        assert_eq!(metrics.checks(door, "debit"), surfaces, "{door}");
-        assert_eq!(metrics.checks(door, "refund"), surfaces, "{door}");
-        assert_eq!(metrics.errors(door, "bad_check"), 10 * surfaces, "{door}");
+    for (listener, listeners) in [("udp", 1), ("stream", 1), ("seqpacket", 1), ("http", 2)] {
+        let (allowed, denied) =
+            (metrics.checks(listener, "allowed"), metrics.checks(listener, "denied"));
+        assert_eq!(allowed + denied, 104 * listeners, "{listener}");
+        assert_eq!(metrics.checks(listener, "error"), 10 * listeners, "{listener}");
+        assert_eq!(metrics.checks(listener, "peek"), 10 * listeners, "{listener}");
+        assert_eq!(metrics.checks(listener, "debit"), listeners, "{listener}");
+        assert_eq!(metrics.checks(listener, "refund"), listeners, "{listener}");
+        assert_eq!(metrics.errors(listener, "bad_check"), 10 * listeners, "{listener}");
         passed += allowed;
     }
     assert_eq!(passed, 10 + 3 * 5);
@@ -106,7 +107,7 @@ fn every_check_is_counted_once() {
 
 /// MT-03: `/v1/auth` uses the same counters as other checks.
 #[test]
-fn the_gateways_questions_are_counted() {
+fn auth_requests_are_counted() {
     let node = Node::start(&Config::of_rate("10/h"));
     let mut connection = node.connection();
     for _ in 0..30 {
@@ -122,7 +123,7 @@ fn the_gateways_questions_are_counted() {
 
 /// MT-04: the series for unused limits and for errors exist from the start.
 #[test]
-fn everything_is_there_at_0_from_the_start() {
+fn every_series_starts_at_0() {
     let node = Node::start(&Config::new(TWO_LIMITS));
     let start = node.metrics();
     for limit in ["api", "login"] {
@@ -131,14 +132,14 @@ fn everything_is_there_at_0_from_the_start() {
             assert_eq!(start.sum("rlnode_decisions_total", &labels), 0);
         }
     }
-    for surface in Surface::ALL {
-        assert_eq!(start.checks(surface.door(), "allowed"), 0);
-        assert_eq!(start.errors(surface.door(), "malformed"), 0);
+    for listener in Listener::ALL {
+        assert_eq!(start.checks(listener.label(), "allowed"), 0);
+        assert_eq!(start.errors(listener.label(), "malformed"), 0);
     }
     assert_eq!(start.sum("rlnode_build_info", &[("version", env!("CARGO_PKG_VERSION"))]), 1);
     assert_eq!(start.sum("rlnode_build_info", &[("node", "n1")]), 1);
 
-    node.caller(Surface::Udp).decide(&check("/login", "alice"));
+    node.client(Listener::Udp).decide(&check("/login", "alice"));
     let after = node.metrics();
     assert_eq!(after.sum("rlnode_decisions_total", &[("limit", "login")]), 1);
     assert_eq!(after.sum("rlnode_decisions_total", &[("limit", "api")]), 0);
@@ -147,10 +148,10 @@ fn everything_is_there_at_0_from_the_start() {
 
 /// `GET /v1/status` has the same figures as the metrics.
 #[test]
-fn status_says_what_the_node_did() {
+fn status_reports_the_counters() {
     let node = Node::start(&Config::of_rate("10/h"));
     for _ in 0..12 {
-        node.caller(Surface::Stream).decide(&check("", "alice"));
+        node.client(Listener::Stream).decide(&check("", "alice"));
     }
     let status = node.status();
     assert_eq!(status["node"], "n1");
@@ -161,8 +162,11 @@ fn status_says_what_the_node_did() {
     assert_eq!(status["limits"][0]["allowed"], 10);
     assert_eq!(status["limits"][0]["denied"], 2);
     assert_eq!(status["limits"][0]["units"], 10);
-    let doors = status["doors"].as_array().expect("a list of listeners");
-    let stream = doors.iter().find(|door| door["door"] == "stream").expect("the stream listener");
+    let listeners = status["doors"].as_array().expect("a list of listeners");
+    let stream = listeners
+        .iter()
+        .find(|listener| listener["door"] == "stream")
+        .expect("the stream listener");
     assert_eq!(stream["checks"]["allowed"], 10);
     assert_eq!(stream["addresses"][0], node.stream_path().display().to_string());
 }
