@@ -7,9 +7,7 @@ use serde_json::Value;
 use crate::support::{Ended, run, run_in};
 
 /// The manual of the command.
-const MANUAL: &str = include_str!("../../docs/compare.md");
-/// The README quotes the same output.
-const README: &str = include_str!("../../README.md");
+const MANUAL: &str = include_str!("../../docs/algorithms.md");
 
 fn folder() -> tempfile::TempDir {
     tempfile::tempdir().expect("a temporary directory")
@@ -53,9 +51,7 @@ fn window_edge_shows_the_admissions_of_each_algorithm() {
         assert_eq!(of_it[0][1..6].join(" "), figures, "{name}:\n{text}");
     }
     assert_eq!(printed(&[]), text, "`window-edge` is the default");
-    for (file, shown) in [("docs/compare.md", MANUAL), ("README.md", README)] {
-        assert!(shown.contains(&text), "{file} shows something else:\n{text}");
-    }
+    assert!(MANUAL.contains(&text), "docs/algorithms.md shows something else:\n{text}");
 }
 
 #[test]
@@ -88,7 +84,7 @@ fn assert_documented(value: &Value) {
             for (name, value) in fields {
                 assert!(
                     MANUAL.contains(&format!("`{name}`")),
-                    "`{name}` is not in docs/compare.md"
+                    "`{name}` is not in docs/algorithms.md"
                 );
                 assert_documented(value);
             }

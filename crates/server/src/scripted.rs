@@ -85,7 +85,7 @@ impl Scripted {
         ticket: Ticket,
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> {
-        let mut guard = TicketGuard { limiter: &self.limiter, now_ns, ticket: Some(ticket) };
+        let mut guard = AbandonOnDrop { limiter: &self.limiter, now_ns, ticket: Some(ticket) };
         async move {
             let deadline = tokio::time::sleep(max_wait);
             let mut deadline = std::pin::pin!(deadline);
@@ -108,13 +108,13 @@ impl Scripted {
 }
 
 /// Abandons a deferred check when its future is dropped.
-struct TicketGuard<'l> {
+struct AbandonOnDrop<'l> {
     limiter: &'l Limiter,
     now_ns: u64,
     ticket: Option<Ticket>,
 }
 
-impl Drop for TicketGuard<'_> {
+impl Drop for AbandonOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket.take() {
             self.limiter.abandon(self.now_ns, ticket);

@@ -315,14 +315,14 @@ fn requests_without_a_header_are_limited_as_documented() {
     const DENIED: [u16; 5] = [200, 200, 200, 429, 429];
     let Some(program) = program() else { return };
     let tables = || {
-        let file = block("toml", "everybody");
+        let file = block("toml", "optional-header");
         Node::start(&Config::new(file).listen("envoy = \"127.0.0.1:0\"\n"))
     };
     for (node, name, without_header) in [
         (three_an_hour("user"), "users", [200; 5]),
-        (three_an_hour("user"), "everybody", DENIED),
+        (three_an_hour("user"), "optional-header", DENIED),
         (three_an_hour("user"), "default", DENIED),
-        (tables(), "everybody", DENIED),
+        (tables(), "optional-header", DENIED),
     ] {
         let application = Application::start();
         let rate_limits = block("yaml", name).lines().map(|line| format!("{:18}{line}\n", ""));

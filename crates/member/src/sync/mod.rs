@@ -9,10 +9,10 @@ mod gossip;
 mod grant;
 mod journal;
 mod links;
+mod mailbox;
 mod pace;
 mod resolve;
 mod run;
-mod shared;
 mod strangers;
 mod upkeep;
 
@@ -27,9 +27,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::alarm::Alarm;
 pub(crate) use self::grant::OwnedGrant;
+pub(crate) use self::mailbox::{AckWaiter, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX};
 use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;
-pub(crate) use self::shared::{AckWaiter, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX};
 use crate::settings::{Clock, Settings, StartError};
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig};

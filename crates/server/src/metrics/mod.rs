@@ -347,7 +347,7 @@ mod tests {
     use crate::audit::{AuditHandle, KeySample};
     use crate::scripted::{Scripted, sample};
 
-    const MANUAL: &str = include_str!("../../../../docs/operating.md");
+    const MANUAL: &str = include_str!("../../../../docs/metrics.md");
 
     fn lines(node: &Arc<Node>) -> Vec<String> {
         encode(node, None, MetricsFormat::Prometheus).lines().map(ToOwned::to_owned).collect()
@@ -491,9 +491,9 @@ mod tests {
         let types: Vec<(&str, &str)> =
             lines.iter().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
         let names: BTreeSet<&str> = types.iter().map(|(name, _)| *name).collect();
-        let mut all = documented("## Metrics");
-        all.extend(documented("### Of the audit"));
-        all.extend(documented("### Of a cluster"));
+        let mut all = documented("## Node");
+        all.extend(documented("## Audit"));
+        all.extend(documented("## Cluster"));
         assert_eq!(all, names);
         for (name, kind) in &types {
             assert!(MANUAL.contains(&format!("| `{name}` | {kind}")), "{name} is a {kind}");
@@ -508,7 +508,7 @@ mod tests {
     #[test]
     fn the_manual_names_every_label_and_its_values() {
         let faults: BTreeSet<&str> = ListenerFault::ALL.map(ListenerFault::as_str).into();
-        assert_eq!(documented("### Errors"), faults);
+        assert_eq!(documented("## Errors"), faults);
         let lines = lines_of_member();
         for line in lines.iter().filter(|line| !line.starts_with('#')) {
             let metric = line.split(['{', ' ']).next().unwrap_or_default();

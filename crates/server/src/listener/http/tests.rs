@@ -98,7 +98,7 @@ async fn get(node: &Arc<Node>, path: &str) -> (HeaderMap, Value) {
 fn every_field_of_a_request_is_documented_and_no_other() {
     let error = check::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
     let (_, taken) = error.split_once("expected one of ").expect("a list of fields");
-    assert_eq!(documented("### The question"), quoted(taken));
+    assert_eq!(documented("### Request fields"), quoted(taken));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn every_parameter_of_a_gateway_is_documented_and_no_other() {
     let error = parse_forwarded("?=0", &HeaderMap::new()).expect_err("no parameter").to_string();
     let (_, taken) = error.split_once("expected ").expect("a list of parameters");
     let taken = taken.replace(" and ", ", ").split(", ").map(ToOwned::to_owned).collect();
-    assert_eq!(documented("### Parameters of the query"), taken);
+    assert_eq!(documented("### Query parameters"), taken);
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn every_field_of_an_answer_is_documented_and_no_other() {
         send(&node, Request::post("/v1/check").body(body.into()).expect("text")).await;
     let mut given = BTreeSet::new();
     members(&answer, "", false, &mut given);
-    assert_eq!(documented("### The answer"), given);
+    assert_eq!(documented("### Response fields"), given);
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn every_header_and_field_of_a_denial_is_documented() {
     let (headers, problem) = get(&node, "/v1/auth?key=a").await;
     let general = [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CACHE_CONTROL];
     let given = headers.keys().filter(|name| !general.contains(name)).map(HeaderName::to_string);
-    assert_eq!(documented("### Headers of the answer"), given.collect());
+    assert_eq!(documented("### Response headers"), given.collect());
 
     let mut fields = BTreeSet::new();
     members(&problem, "", false, &mut fields);
@@ -159,7 +159,7 @@ async fn every_field_of_the_cluster_is_documented_and_no_other() {
         cluster[object] = Value::Null;
     }
     members(&cluster, "cluster.", true, &mut given);
-    assert_eq!(documented("### Of a cluster"), given);
+    assert_eq!(documented("### Cluster fields"), given);
 }
 
 /// Collects the full path of every field of `value`, at any depth.
