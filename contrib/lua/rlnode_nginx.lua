@@ -48,8 +48,8 @@ local function new(options)
         "silent", '"open", "closed" or "local"'
     )
     if self.silent == "local" then
-        checked(type(self.limit) == "number" and self.limit >= 1, "limit", "a number from 1 on")
-        checked(type(self.window_s) == "number" and self.window_s >= 1, "window_s", "a number from 1 on")
+        checked(type(self.limit) == "number" and self.limit >= 1, "limit", "a number of at least 1")
+        checked(type(self.window_s) == "number" and self.window_s >= 1, "window_s", "a number of at least 1")
     end
     return self
 end

@@ -11,7 +11,7 @@ const PRIVATE: [(&[&str], &str); 15] = [
     (&["door", "doors"], "listener"),
     (&["asker", "askers"], "client"),
     (&["a life", "its life", "earlier life", "later life", "new life"], "incarnation"),
-    (&["heal", "heals", "healed"], "resync"),
+    (&["a heal", "the heal"], "resync"),
     (&["held check", "held checks"], "deferred check"),
     (&["carried limit", "carried limits"], "per-request limit"),
     (&["in force"], "active"),

@@ -46,7 +46,7 @@ fn the_second_of_a_pair_waits_for_an_operator_to_forget_the_first() {
     assert_eq!(left(b, "alice"), 30);
 
     let forgot = run(&["node", "forget", "a", "--addr", &address]);
-    assert_eq!((forgot.code, forgot.stdout.as_str()), (Some(0), "forgot `a`: 1 members\n"));
+    assert_eq!((forgot.code, forgot.stdout.as_str()), (Some(0), "forgot `a`: 1 member\n"));
     assert_eq!(left(b, "alice"), 60);
     assert_eq!(b.cluster()["isolated"], false);
     // A forgotten node can rejoin, and loads the usage.

@@ -253,7 +253,7 @@ fn the_reload_command_reloads_once_and_reports_errors() {
     assert_eq!(done.code, Some(0), "{done:?}");
     assert_eq!(
         done.stdout,
-        "reloaded: 0 limits and overrides kept, 1 changed, 0 added, 0 removed; also changed: ban\n"
+        "reloaded limits and overrides: 0 kept, 1 changed, 0 added, 0 removed; also changed: ban\n"
     );
     pause(RELOAD_DEADLINE);
     let refused = reload("[[limit]]\nname = \"per-key\"\nrate = \"10/x\"\n");
@@ -299,7 +299,7 @@ fn settings_that_need_a_restart_are_listed() {
     let output = run(&["reload", "--addr", &address]);
     assert_eq!(
         output.stdout,
-        "reloaded: 1 limits and overrides kept, 0 changed, 0 added, 0 removed; needs a \
+        "reloaded limits and overrides: 1 kept, 0 changed, 0 added, 0 removed; needs a \
          restart: memory.max\n"
     );
     let status = run(&["status", "--addr", &address]);

@@ -1,5 +1,6 @@
-//! Formats durations and sizes for the terminal.
+//! Formats durations, counts and sizes for the terminal.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 const MS_PER_S: u128 = 1_000;
@@ -36,6 +37,14 @@ pub fn wait(wait: Option<Duration>) -> String {
         format!("{high} {high_unit}")
     } else {
         format!("{high} {high_unit} {low} {low_unit}")
+    }
+}
+
+/// Formats a number with a noun whose plural is regular: `1 member`, `3 members`.
+pub fn count(number: impl Display, noun: &str) -> String {
+    match number.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        number => format!("{number} {noun}s"),
     }
 }
 

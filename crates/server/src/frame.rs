@@ -12,8 +12,9 @@ use wire::{
     RequestFrame, Status,
 };
 
+use crate::engine::DeferredDecision;
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{DeferredDecision, FrameOrigin, Node, Submission};
+use crate::node::{FrameOrigin, Node, Submission};
 
 /// Maximum number of deferred frames per connection. At this bound the listener stops reading. A
 /// client that reads no replies thus costs the node at most this many, of 64 KiB each.

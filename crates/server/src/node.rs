@@ -4,7 +4,6 @@
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
@@ -17,7 +16,7 @@ use crate::admin::Admin;
 use crate::audit::AuditHandle;
 use crate::clock::{self, BootClock};
 use crate::counters::ListenerCounters;
-use crate::engine::Engine;
+use crate::engine::{DeferredDecision, Engine};
 use crate::labels::{CheckOutcome, ListenerAddress, ListenerFault, ListenerKind};
 use crate::listener::envoy::mapping::DescriptorMappings;
 use crate::listener::http::ActiveDialects;
@@ -417,13 +416,9 @@ impl Node {
 pub enum Submission<'n> {
     /// The node decided at once.
     Decided(Decision<'n>),
-    /// The node deferred the check.
+    /// The node deferred the check. The future counts its own outcome.
     Deferred(DeferredDecision<'n>),
 }
-
-/// The future decision of a deferred check. It counts its own outcome, and dropping it cancels the
-/// check.
-pub type DeferredDecision<'n> = Pin<Box<dyn Future<Output = Decision<'n>> + Send + 'n>>;
 
 /// Why there is no decision. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

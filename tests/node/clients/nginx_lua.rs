@@ -170,7 +170,7 @@ fn invalid_options_are_refused_at_startup() {
     let address = SocketAddr::from(([127, 0, 0, 1], 7400));
     for (silent, output) in [
         ("silent = \"opne\",", "`silent` is not \"open\", \"closed\" or \"local\""),
-        ("silent = \"local\",", "`limit` is not a number from 1 on"),
+        ("silent = \"local\",", "`limit` is not a number of at least 1"),
         ("dict = \"other\",", "`dict` is not the name of a lua_shared_dict"),
         ("paths = \"clean\",", "`paths` is not \"normal\" or \"as-sent\""),
     ] {

@@ -57,8 +57,9 @@ fn missing_evidence(report: &AuditReport) -> Vec<String> {
             }
             if incarnation.missing_spends > 0 {
                 missing.push(format!(
-                    "{} records of {}",
-                    incarnation.missing_spends, incarnation.node
+                    "{} of {}",
+                    display::count(incarnation.missing_spends, "record"),
+                    incarnation.node
                 ));
             }
             if uncovered_ms(incarnation) > 0 {
@@ -149,16 +150,23 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
         );
     }
     if cluster.late > 0 {
-        let _ = writeln!(text, "  {} records arrived late and count at a later time", cluster.late);
+        let _ = writeln!(
+            text,
+            "  {} arrived late and counted at a later time",
+            display::count(cluster.late, "record")
+        );
     }
     cluster.nodes.iter().for_each(|node| write_incarnation(text, node));
     cluster.limits.iter().for_each(|limit| write_limit(text, cluster, limit));
     for limit in &cluster.unjudged {
         let _ = writeln!(
             text,
-            "limit {}: {}; {} records, {} units admitted; NOT JUDGED: only token and leaky buckets \
+            "limit {}: {}; {}, {} units admitted; NOT JUDGED: only token and leaky buckets \
              have a rate and a burst to compare a window with",
-            limit.limit, limit.algorithm, limit.spends, limit.admitted
+            limit.limit,
+            limit.algorithm,
+            display::count(limit.spends, "record"),
+            limit.admitted
         );
     }
 }
@@ -166,10 +174,10 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
 fn write_incarnation(text: &mut String, incarnation: &IncarnationReport) {
     let _ = write!(
         text,
-        "  node {}, incarnation {}: {} records in {}, from {}",
+        "  node {}, incarnation {}: {} in {}, from {}",
         incarnation.node,
         incarnation.life,
-        incarnation.spends,
+        display::count(incarnation.spends, "record"),
         duration(incarnation.covered_ms),
         utc(incarnation.from_unix_ms.saturating_mul(1_000_000))
     );
@@ -184,7 +192,11 @@ fn write_incarnation(text: &mut String, incarnation: &IncarnationReport) {
         );
     }
     if incarnation.missing_spends > 0 {
-        let _ = write!(text, "; {} records MISSING, by its own count", incarnation.missing_spends);
+        let _ = write!(
+            text,
+            "; {} MISSING, by its own count",
+            display::count(incarnation.missing_spends, "record")
+        );
     }
     text.push_str(if incarnation.ended {
         "; shut down cleanly\n"
@@ -197,7 +209,7 @@ fn write_limit(text: &mut String, cluster: &ClusterReport, limit: &AuditLimitRep
     let rate = Rate { count: limit.rate_count, period_ns: limit.rate_period_ns };
     let _ = write!(
         text,
-        "limit {}{}: {}, burst {}, {}; {} {}, {} records, {} units admitted",
+        "limit {}{}: {}, burst {}, {}; {} {}, {}, {} units admitted",
         limit.limit,
         if limit.shadow { " (shadow)" } else { "" },
         config::show_rate(rate),
@@ -205,7 +217,7 @@ fn write_limit(text: &mut String, cluster: &ClusterReport, limit: &AuditLimitRep
         limit.accuracy,
         limit.keys,
         if limit.keys == 1 { "key" } else { "keys" },
-        limit.totals.spends,
+        display::count(limit.totals.spends, "record"),
         limit.totals.admitted
     );
     for (units, what) in [(limit.totals.debited, "debited"), (limit.totals.refunded, "refunded")] {
@@ -218,7 +230,12 @@ fn write_limit(text: &mut String, cluster: &ClusterReport, limit: &AuditLimitRep
         text.push_str("  its parameters varied; these are the most generous\n");
     }
     for (node, totals) in limit.by_node.iter().filter(|_| limit.by_node.len() > 1) {
-        let _ = writeln!(text, "  {node}: {} units in {} records", totals.admitted, totals.spends);
+        let _ = writeln!(
+            text,
+            "  {node}: {} units in {}",
+            totals.admitted,
+            display::count(totals.spends, "record")
+        );
     }
     for window in &limit.worst {
         let _ = writeln!(text, "  worst window of key {}: {}", window.key, window_text(window));

@@ -57,7 +57,7 @@ pub fn replay_to_text(report: &ReplayReport) -> String {
 }
 
 fn write_limits(text: &mut String, limits: &[ReplayLimitReport]) {
-    let head = ["limit", "allowed", "denied", "as a shadow", "keys denied", "first denied"];
+    let head = ["limit", "allowed", "denied", "shadow only", "keys denied", "first denied"];
     let mut rows = vec![head.map(ToOwned::to_owned).to_vec()];
     rows.extend(limits.iter().map(|limit| {
         vec![
@@ -100,7 +100,7 @@ fn write_hours(text: &mut String, hours: &[HourReport]) {
     let Some(first) = hours.first() else { return };
     let has_shadow = hours.iter().any(|hour| hour.shadow_denied > 0);
     let span = duration_ms(first.length_ms);
-    let mut head = vec![format!("from, each {span}"), "calls".to_owned(), "denied".to_owned()];
+    let mut head = vec![format!("start, per {span}"), "calls".to_owned(), "denied".to_owned()];
     if has_shadow {
         head.push("by shadows".to_owned());
     }

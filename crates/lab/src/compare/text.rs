@@ -96,8 +96,7 @@ fn notes(text: &mut String, report: &ComparisonReport) {
     if let Some(figures) = figures().next() {
         let _ = writeln!(
             text,
-            "passed and worst are units, of {}; bytes/key: of the tables of {} keys at their \
-             largest{}",
+            "passed and worst count units of {}; bytes/key is the peak for {} keys{}",
             if report.trace.is_some() { "all keys and of the busiest key" } else { "one key" },
             grouped(figures.keys),
             if report.trace.is_some() && figures.keys < KEYS_FEW {

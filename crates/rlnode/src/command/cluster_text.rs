@@ -18,8 +18,12 @@ const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String {
     let counts = &cluster.counts;
     let mut text = format!(
-        "cluster {}: reaches {} of {} members; {} partitions, {} resyncs",
-        cluster.name, cluster.reached, cluster.members, counts.splits, counts.heals
+        "cluster {}: reaches {} of {} members; {}, {}",
+        cluster.name,
+        cluster.reached,
+        cluster.members,
+        display::count(counts.splits, "partition"),
+        display::count(counts.heals, "resync")
     );
     if !cluster.region.is_empty() {
         let _ = write!(text, "; region {}", cluster.region);
@@ -65,7 +69,11 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
         text.push_str("** the certificate of this node has expired: issue another and restart\n");
     } else if left_s <= WARN_BEFORE_S {
         let days = left_s / 86_400;
-        let _ = writeln!(text, "** the certificate of this node expires in {days} days: renew it");
+        let _ = writeln!(
+            text,
+            "** the certificate of this node expires in {}: renew it",
+            display::count(days, "day")
+        );
     }
     text
 }
@@ -97,7 +105,11 @@ pub(super) fn format_peer(peer: &PeerStatusJson) -> String {
         let _ = write!(text, ", {what} {}", limits.join(", "));
     }
     if peer.unknown_here > 0 {
-        let _ = write!(text, ", has {} limits that this node does not have", peer.unknown_here);
+        let _ = write!(
+            text,
+            ", has {} that this node does not have",
+            display::count(peer.unknown_here, "limit")
+        );
     }
     text
 }
@@ -124,17 +136,17 @@ mod tests {
         let cluster = samples::cluster();
         let words = format_cluster(&cluster, 1_800_000_000 - 86_400);
         let want = "\
-cluster edge: reaches 2 of 3 members; 1 partitions, 0 resyncs
+cluster edge: reaches 2 of 3 members; 1 partition, 0 resyncs
 member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, different \
- parameters for per-key, does not have login, has 1 limits that this node does not have
+ parameters for per-key, does not have login, has 1 limit that this node does not have
 member c: missing for 20 s, round trip 400 us, region eu, different \
- parameters for per-key, does not have login, has 1 limits that this node does not have
+ parameters for per-key, does not have login, has 1 limit that this node does not have
 ** 2/3 of every limit without `c`; removed automatically in 40 s, or now by `rlnode node forget c`
 shares: 2 deferred now, 0 in total, 0 denied; 0 hot buckets, 0 with unreplicated usage, \
  deepest debt 0 %
 refused: 3 for authority
 ** `edge-9:7401` cannot be looked up: no such name
-** the certificate of this node expires in 1 days: renew it
+** the certificate of this node expires in 1 day: renew it
 ";
         assert_eq!(words, want);
         let far = {

@@ -65,6 +65,6 @@ impl Forget {
         let path = format!("/v1/nodes/{name}/forget");
         let answer: serde_json::Value = send_as(&operator, &path, &serde_json::Value::Null)?;
         let members = answer.get("members").and_then(serde_json::Value::as_u64).unwrap_or(0);
-        Ok(format!("forgot `{name}`: {members} members"))
+        Ok(format!("forgot `{name}`: {}", server::display::count(members, "member")))
     }
 }

@@ -43,7 +43,7 @@ impl ReloadArgs {
         let answer: Value = send_as(&operator, "/v1/reload", &Value::Null)?;
         let number = |name: &str| answer.get(name).and_then(Value::as_u64).unwrap_or(0);
         let mut line = format!(
-            "reloaded: {} limits and overrides kept, {} changed, {} added, {} removed",
+            "reloaded limits and overrides: {} kept, {} changed, {} added, {} removed",
             number("kept"),
             number("changed"),
             number("added"),

@@ -80,7 +80,7 @@ fn format_status(status: &NodeStatusJson) -> String {
         let missing = audit.dropped.saturating_add(audit.unwritten);
         let _ = writeln!(
             text,
-            "audit of 1 key in {}: {} spends recorded, {missing} missing, {}",
+            "audit of 1 key in {}: {} recorded, {missing} missing, {}",
             audit.sample,
             audit.recorded,
             display::bytes(audit.bytes)

@@ -29,7 +29,7 @@ impl ValidateArgs {
                     format!(" of cluster `{}`", cluster.member.cluster)
                 });
                 output.print_line(&format_args!(
-                    "{}: valid for node `{}`{cluster}, {} limits and overrides{}",
+                    "{}: valid for node `{}`{cluster}; limits and overrides: {}{}",
                     self.file.display(),
                     config.node,
                     config.plan.rules().iter().filter(|rule| !rule.is_carried()).count(),

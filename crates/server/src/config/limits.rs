@@ -181,7 +181,7 @@ fn read_accuracy(section: &mut ConfigSection<'_, '_>, problems: &mut Problems) -
     let words = [
         ("balanced", Ok(Accuracy::Balanced)),
         ("fast", Ok(Accuracy::Fast)),
-        ("exact", Err("a ceiling by quorum comes in a later release; write `balanced`")),
+        ("exact", Err("no mode is exact in a cluster; write `balanced`")),
         ("strict", Err("there is no such mode any more; write `balanced`")),
     ];
     section.take_word("accuracy", &words, problems).unwrap_or(Accuracy::Balanced)

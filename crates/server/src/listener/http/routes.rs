@@ -727,7 +727,11 @@ mod tests {
         for answer in &answers {
             assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE, "{}", answer.body);
         }
-        assert!(answers[0].body.contains("does not know the counts"), "{}", answers[0].body);
+        assert!(
+            answers[0].body.contains("does not have the cluster's usage"),
+            "{}",
+            answers[0].body
+        );
         assert_eq!(answers[3].body, "starting\n");
         assert_eq!(node.counters().faults(ListenerKind::Http, ListenerFault::Starting), 4);
         assert_eq!(node.limiter().counts().rules[0].units, 0);
