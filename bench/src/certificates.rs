@@ -1,5 +1,5 @@
-//! An authority and a certificate for each member, made for one measurement and gone with its folder.
-//! A daemon finds them as `ca.pem`, `{node}.pem` and `{node}.key`.
+//! Creates a temporary certificate authority and a certificate for each member. The files are
+//! `ca.pem`, `{node}.pem` and `{node}.key`.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::process::Folder;
 const CA: &str = "ca.pem";
 const SECRET: [u8; 16] = *b"rlbench's secret";
 
-/// Where [`issue`] puts what the member `name` needs.
+/// The paths of the files that [`issue`] writes for the member `name`.
 pub(crate) fn files(folder: &Path, name: &str) -> TlsFiles {
     TlsFiles {
         ca: folder.join(CA),
@@ -33,7 +33,7 @@ fn key(name: &str) -> String {
 /// Writes the files of the members `names` into `folder`.
 ///
 /// # Errors
-/// If one cannot be written.
+/// Fails if one cannot be written.
 pub(crate) fn issue(folder: &Folder, names: &[String]) -> Result<(), Failure> {
     let failed = |error| Failure::because("cannot create certificates", error);
     let now_s = server::clock::unix_s();

@@ -1,4 +1,4 @@
-//! The command line: what each option means, and between which bounds it lies.
+//! The command line: options, their bounds and their parsers.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -14,68 +14,64 @@ use crate::overshoot::OvershootOptions;
 use crate::pin::{CpuList, Pins};
 use crate::server::{Door, GivenNode};
 
-/// Most checks in one frame: what the issue of figures is about, and well below a frame's bound.
+/// The largest batch that the published figures use. It is well below the protocol's limit.
 const BATCH_MAX: u64 = 64;
-/// Most connections: what a node takes without raising its limits.
+/// A node accepts this many connections with its default limits.
 const CONNECTIONS_MAX: u64 = 1024;
-/// Most questions in flight on a connection: beyond this only queues grow.
+/// More requests in flight per connection would only lengthen queues.
 const WINDOW_MAX: u64 = 256;
-/// Most threads of the load generator.
 const THREADS_MAX: u64 = 64;
-/// Most checks in a second of an open loop.
+/// The highest rate of an open loop, in checks per second.
 const RATE_MAX: u64 = 1_000_000_000;
-/// Most repetitions.
 const RUNS_MAX: u64 = 99;
 /// Longest duration or warm-up.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
-/// Largest exponent of Zipf's law: beyond it there is one key.
+/// With a larger exponent, nearly every check uses the same key.
 const ZIPF_MAX: f64 = 5.0;
-/// Most keys of a growth or a flood.
+/// The most keys of `growth`, `memory` and `flood`.
 const MANY_KEYS_MAX: u64 = 100_000_000;
-/// Most peers of an exchange: a cluster has 64 members, the sender among them.
+/// A cluster has at most 64 members, including the sender.
 const PEERS_MAX: u64 = 63;
-/// Most keys in motion: what the memory of a member of the bench has room for.
+/// The most hot buckets that fit into the memory of a member of `sync`.
 const KEYS_IN_MOTION_MAX: u64 = 1_000_000;
-/// Most pairs of phases.
 const PAIRS_MAX: u64 = 1_000;
-/// Most connections to a gateway: with as many to the node they fit into what a process may open.
+/// The gateway opens as many connections to the node, and both must fit its limit of open files.
 const FRONT_CONNECTIONS_MAX: u64 = 256;
-/// Times that a node takes for `sync_interval`.
+/// The values that a node accepts for `sync_interval`.
 const SYNC_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(10);
 
-/// Load against a real rlnode, and beside redis.
+/// Benchmarks for rlnode, with Redis for comparison.
 #[derive(Debug, Parser)]
 #[command(version, about, max_term_width = 100)]
 pub(crate) struct Cli {
-    /// What to measure.
+    /// The benchmark to run.
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-/// What to measure.
+/// A benchmark.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Checks over a node's doors: checks/s, latency, CPU per check, memory per key
+    /// Throughput, latency and CPU per check for each listener, and memory per key
     Load(Box<LoadOptions>),
-    /// The longest check while a table grows: CPU time and wall time of each
+    /// The longest check while tables grow, in CPU time and wall time
     Growth(GrowthOptions),
-    /// What a key takes under each algorithm: bytes of the tables and of the process
+    /// Table memory and resident memory per key under each algorithm
     Memory(MemoryOptions),
-    /// A flood of new keys into a node of bounded memory: does each promise hold?
+    /// The behaviour of a node that gets more keys than fit under its memory cap
     Flood(FloodOptions),
-    /// One limit on several nodes, asked in many ways and under trouble: how much more passes than may,
-    /// and how much less
+    /// Overshoot and utilisation of a cluster under various workloads and faults
     Overshoot(Box<OvershootOptions>),
-    /// The exchange between nodes: its bytes and CPU, and how long until peers know of a spend
+    /// Bandwidth, CPU and delay of replication
     Sync(SyncOptions),
-    /// The time that asking a node adds to a request through a real nginx or Envoy
+    /// The latency that a check adds to a request through nginx or Envoy
     Added(AddedOptions),
-    /// Idle connections and garbage at one door at a time: what they cost a client that behaves well
+    /// The effect of idle connections and garbage on a well-behaved client
     Abuse(AbuseOptions),
-    /// One algorithm of `memory`, in a process of its own, which starts it
+    /// The child process of `memory`, which measures one algorithm
     #[command(hide = true)]
     MemoryOf(MemoryOfOptions),
-    /// The peers of `sync`, in a process of their own, which starts it
+    /// The child process of `sync`, which runs the peers
     #[command(hide = true)]
     SyncPeers(SyncPeersOptions),
 }
@@ -83,10 +79,10 @@ pub(crate) enum Command {
 /// Options of `rlbench load`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
-    /// Doors to ask through [default: all; with --addr its own]
+    /// Listeners to measure [default: all, or that of --addr]
     #[arg(long, value_delimiter = ',', value_name = "DOOR,...")]
     pub(crate) door: Vec<Door>,
-    /// Checks in one frame, or commands in one pipeline of redis: 1 to 64
+    /// Checks per frame, or commands per Redis pipeline: 1 to 64
     #[arg(long, value_delimiter = ',', default_value = "1", value_name = "N,...",
           value_parser = clap::value_parser!(u64).range(1..=BATCH_MAX))]
     pub(crate) batch: Vec<u64>,
@@ -102,8 +98,8 @@ pub(crate) struct LoadOptions {
     #[arg(long, default_value_t = 1, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=THREADS_MAX))]
     pub(crate) threads: u64,
-    /// Open loop: checks in a second, in all; latency counts from when a frame was due. Left out:
-    /// closed loop, each answer asks the next frame
+    /// Total checks per second of an open loop; latency counts from the time when a frame was due
+    /// [default: closed loop, each response triggers the next frame]
     #[arg(long, value_name = "CHECKS/S",
           value_parser = clap::value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate: Option<u64>,
@@ -111,48 +107,47 @@ pub(crate) struct LoadOptions {
     #[arg(long, default_value_t = 1_000_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     pub(crate) keys: u64,
-    /// Choose keys by Zipf's law with this exponent, above 0 and up to 5. Left out: uniformly
+    /// Draw keys by Zipf's law with this exponent, above 0 and up to 5 [default: uniform]
     #[arg(long, value_name = "EXPONENT", value_parser = parse_zipf)]
     pub(crate) zipf: Option<f64>,
     /// How long each run is measured: up to 3600s
     #[arg(long, default_value = "5s", value_name = "TIME", value_parser = parse_some_duration)]
     pub(crate) duration: Duration,
-    /// Load before each run that is not measured
+    /// Unmeasured load before each run
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) warmup: Duration,
-    /// Repetitions, each of everything in turn; medians are reported: 1 to 99
+    /// Runs of each case, interleaved; the report gives their medians: 1 to 99
     #[arg(long, default_value_t = 5, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=RUNS_MAX))]
     pub(crate) runs: u64,
-    /// CPUs of the server and of this program, such as `0:1` or `0-3:4,5` [default: anywhere;
-    /// with --floors 0:1]
+    /// CPUs of the server and of this program, such as `0:1` or `0-3:4,5` [default: anywhere]
     #[arg(long, value_name = "SERVER:CLIENT")]
     pub(crate) pin: Option<Pins>,
-    /// Ask about every key once before the first run, and report the memory that each takes
+    /// Check every key once before the first run, and report the memory per key
     #[arg(long)]
     pub(crate) preload: bool,
-    /// Every door with 1, 16 and 64 checks in a frame; implies --preload
+    /// Measure every listener with batches of 1, 16 and 64; implies --preload
     #[arg(long, conflicts_with_all = ["door", "batch", "addr"])]
     pub(crate) matrix: bool,
-    /// The same load on redis, run by run in turn, and the ratios
+    /// Put the same load on Redis in alternating runs, and report the ratios
     #[arg(long)]
     pub(crate) redis: bool,
-    /// Hold the figures beside redis against the floors that the project set itself; implies --redis
+    /// Hold the figures beside Redis against the floors that the project set itself; implies --redis
     /// and --preload
     #[arg(long, conflicts_with_all = ["addr", "rate", "threads"])]
     pub(crate) floors: bool,
-    /// A node that runs already: udp://HOST:PORT, unix://PATH, seqpacket://PATH, http://HOST:PORT or
-    /// http-unix://PATH. Left out: one is started
+    /// Measure a running node: udp://HOST:PORT, unix://PATH, seqpacket://PATH, http://HOST:PORT or
+    /// http-unix://PATH [default: start a node]
     #[arg(long, value_name = "ADDRESS", conflicts_with = "door")]
     pub(crate) addr: Option<GivenNode>,
-    /// Process of that node, for its CPU and memory
+    /// Process id of that node, to measure its CPU and memory
     #[arg(long, value_name = "PID", requires = "addr",
           value_parser = clap::value_parser!(i32).range(1..))]
     pub(crate) pid: Option<i32>,
-    /// The node's program [default: `rlnode` beside this program]
+    /// Path of rlnode [default: next to this program]
     #[arg(long, value_name = "PATH", conflicts_with = "addr")]
     pub(crate) rlnode: Option<PathBuf>,
-    /// The program of redis
+    /// Path of redis-server
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub(crate) redis_server: PathBuf,
     /// Print JSON, with every run
@@ -166,7 +161,7 @@ impl LoadOptions {
         self.redis || self.floors
     }
 
-    /// Every key is made before the first run.
+    /// Whether to create every key before the first run.
     pub(crate) fn has_preload(&self) -> bool {
         self.preload || self.matrix || self.floors
     }
@@ -202,7 +197,7 @@ pub(crate) struct MemoryOptions {
     #[arg(long, default_value_t = 1_000_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=MANY_KEYS_MAX))]
     pub(crate) keys: u64,
-    /// Algorithms [default: all of which an entry is different]
+    /// Algorithms [default: all with a distinct table entry]
     #[arg(long, value_delimiter = ',', value_name = "NAME,...", value_parser = parse_algorithm)]
     pub(crate) algorithm: Vec<SimAlgorithm>,
     /// Print JSON
@@ -211,7 +206,8 @@ pub(crate) struct MemoryOptions {
 }
 
 impl MemoryOptions {
-    /// The algorithms to measure: a leaky bucket is a token bucket in memory.
+    /// The algorithms to measure. The default omits leaky buckets, which are stored like token
+    /// buckets.
     pub(crate) fn algorithms(&self) -> &[SimAlgorithm] {
         const ALL: [SimAlgorithm; 4] = [
             SimAlgorithm::TokenBucket,
@@ -245,15 +241,15 @@ pub(crate) struct FloodOptions {
     #[arg(long, default_value_t = 256, value_name = "MIB",
           value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(crate) memory_mib: u64,
-    /// Seconds after which a key of the flood is at rest: 12 to 600. A node sweeps its tables once in
-    /// ten seconds, so that entries are gone by twice this time
+    /// Seconds until a bucket of the flood is idle: 12 to 600. A node sweeps its tables every ten
+    /// seconds, so entries are gone within twice this time
     #[arg(long, default_value_t = 15, value_name = "SECONDS",
           value_parser = clap::value_parser!(u64).range(12..=600))]
     pub(crate) rest_s: u64,
     /// CPUs of the node and of this program, such as `0:1` [default: anywhere]
     #[arg(long, value_name = "SERVER:CLIENT")]
     pub(crate) pin: Option<Pins>,
-    /// The node's program [default: `rlnode` beside this program]
+    /// Path of rlnode [default: next to this program]
     #[arg(long, value_name = "PATH")]
     pub(crate) rlnode: Option<PathBuf>,
     /// Print JSON
@@ -264,18 +260,18 @@ pub(crate) struct FloodOptions {
 /// Options of `rlbench sync`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SyncOptions {
-    /// Peers that the sender has, each number in a measurement of its own: 1 to 63
+    /// Numbers of peers, each measured separately: 1 to 63
     #[arg(long, value_delimiter = ',', default_value = "2,9", value_name = "N,...",
           value_parser = clap::value_parser!(u64).range(1..=PEERS_MAX))]
     pub(crate) peers: Vec<u64>,
-    /// Keys of which a unit each is spent in every interval: 1 to 1000000
+    /// Keys, each checked once per sync round: 1 to 1000000
     #[arg(long, default_value_t = 10_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=KEYS_IN_MOTION_MAX))]
     pub(crate) keys: u64,
-    /// Time between two exchanges, the node's `sync_interval`: 10ms to 10s
+    /// The members' `sync_interval`: 10ms to 10s
     #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = parse_interval)]
     pub(crate) interval: Duration,
-    /// How long the cost is measured, and after it as long how soon spends arrive: up to 3600s
+    /// How long to measure the cost, and then the delay: up to 3600s
     #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_some_duration)]
     pub(crate) duration: Duration,
     /// Print JSON
@@ -286,11 +282,11 @@ pub(crate) struct SyncOptions {
 /// Options of `rlbench added`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AddedOptions {
-    /// Requests in a second, open loop: 200 to 1000000, or `auto`: the highest rate from 10000
+    /// Requests per second, open loop: 200 to 1000000, or `auto`: the highest rate from 10000
     /// downwards that leaves 30 % of the machine idle
     #[arg(long, default_value = "auto", value_name = "REQUESTS/S")]
     pub(crate) rate: Rate,
-    /// Stages, in their order: under which circumstances it is measured [default: all]
+    /// Stages to measure, in order [default: all]
     #[arg(long, value_delimiter = ',', value_name = "STAGE,...")]
     pub(crate) stage: Vec<Stage>,
     /// Pairs of phases in each stage, one without and one with the check: 1 to 1000
@@ -308,19 +304,19 @@ pub(crate) struct AddedOptions {
     #[arg(long, default_value_t = 10_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     pub(crate) keys: u64,
-    /// Door of the node that nginx asks at: http or http-unix
+    /// Listener that nginx sends checks to: http or http-unix
     #[arg(long, default_value = "http", value_name = "DOOR", value_parser = parse_http_door)]
     pub(crate) door: Door,
-    /// The gateway that asks
+    /// Gateway to measure
     #[arg(long, default_value = "nginx", value_name = "GATEWAY")]
     pub(crate) front: FrontKind,
-    /// The program of Envoy [default: `envoy` in PATH]
+    /// Path of Envoy [default: `envoy` in PATH]
     #[arg(long, value_name = "PATH")]
     pub(crate) envoy: Option<PathBuf>,
-    /// The program of nginx [default: `nginx` in PATH, or where packages put it]
+    /// Path of nginx [default: `nginx` in PATH, /usr/sbin or /usr/local/sbin]
     #[arg(long, value_name = "PATH")]
     pub(crate) nginx: Option<PathBuf>,
-    /// The node's program [default: `rlnode` beside this program]
+    /// Path of rlnode [default: next to this program]
     #[arg(long, value_name = "PATH")]
     pub(crate) rlnode: Option<PathBuf>,
     /// Print JSON
@@ -343,7 +339,7 @@ pub(crate) struct SyncPeersOptions {
     pub(crate) folder: PathBuf,
 }
 
-/// Reads the name of an algorithm.
+/// Parses the name of an algorithm.
 pub(crate) fn parse_algorithm(text: &str) -> Result<SimAlgorithm, String> {
     SimAlgorithm::from_word(text).ok_or_else(|| {
         let all = SimAlgorithm::ALL.map(SimAlgorithm::as_str).join(", ");
@@ -351,7 +347,7 @@ pub(crate) fn parse_algorithm(text: &str) -> Result<SimAlgorithm, String> {
     })
 }
 
-/// Reads `500ms`, `5s` or `2m`.
+/// Parses a duration such as `500ms`, `5s` or `2m`.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let fail = || {
         let most_s = DURATION_MAX.as_secs();
@@ -369,7 +365,6 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     unit.checked_mul(count).filter(|duration| *duration <= DURATION_MAX).ok_or_else(fail)
 }
 
-/// Reads a time that is not zero: nothing can be measured in none.
 fn parse_some_duration(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if duration.is_zero() {
@@ -379,7 +374,7 @@ fn parse_some_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads a time between two exchanges.
+/// Parses a sync interval.
 pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if SYNC_INTERVAL.contains(&duration) {
@@ -389,7 +384,6 @@ pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Reads a door that speaks HTTP.
 fn parse_http_door(text: &str) -> Result<Door, String> {
     let doors = [Door::Http, Door::HttpUnix];
     let door = doors.into_iter().find(|door| door.as_str() == text);

@@ -1,19 +1,19 @@
-//! What keeps a measurement from being made, in words for whoever runs it. It carries no code: the
-//! bench has nobody who would act on one.
+//! The bench's error type. It is only a message for the user, because no caller handles errors by
+//! kind.
 
 use std::fmt;
 
-/// Why there is no figure.
+/// The reason why a benchmark could not run.
 #[derive(Debug)]
 pub(crate) struct Failure(String);
 
 impl Failure {
-    /// A failure in these words.
+    /// Creates an error from a message.
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self(message.into())
     }
 
-    /// What was tried, and what came in its way.
+    /// Creates an error from the failed operation and its cause.
     pub(crate) fn because(tried: impl fmt::Display, cause: impl fmt::Display) -> Self {
         Self(format!("{tried}: {cause}"))
     }

@@ -1,6 +1,6 @@
-//! `rlbench flood`: more new keys than a node has memory for, and what it promised for that case:
-//! memory stays bounded, a drained key stays drained, every question is answered, and afterwards the
-//! memory comes back.
+//! `rlbench flood`: sends a node more new keys than fit into its memory. It verifies that memory
+//! stays bounded, a drained key stays denied, every check is answered, and the node releases the
+//! memory afterwards.
 
 use std::fmt;
 use std::panic;
@@ -23,25 +23,24 @@ use crate::server::{Door, Limit, NodeConfig, Server, Status};
 const BATCH: u64 = 64;
 /// Frames of the flood in flight.
 const WINDOW: usize = 8;
-/// Units of a bucket of the flood.
+/// The capacity of each bucket of the flood.
 const BURST: u64 = 10;
-/// Number of the key that is drained; no flood comes that far.
+/// The number of the drained key, outside the range of any flood.
 const DRAINED: u64 = u64::MAX;
-/// Units of the drained key's bucket, which gains one in a day.
+/// The capacity of the drained key's bucket, which gains one unit per day.
 const DRAINED_BURST: u64 = 5;
-/// Questions about the drained key in a second, asked whatever the answers do.
+/// Checks of the drained key per second, in an open loop.
 const PROBES_PER_S: u64 = 1000;
-/// Pause between two looks at the node.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// What a node may hold beside its tables and what it began with: buffers of its connections, and
-/// what the allocator keeps of them.
+/// Memory that a node may use beyond its tables and its initial size: connection buffers, including
+/// freed ones that the allocator keeps.
 const BUFFERS_BYTES: u64 = 8 << 20;
-/// Entries may remain: one in so many of the most there were, and the drained key.
+/// The tables count as empty at the peak number of entries divided by this, plus the drained key.
 const REMAINING_OF: u64 = 1000;
 const BYTES_PER_MIB: u64 = 1 << 20;
 const NS_PER_US: f64 = 1e3;
 
-/// What a flood came to.
+/// The report of `rlbench flood`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Flood {
     machine: Machine,
@@ -49,19 +48,19 @@ pub(crate) struct Flood {
     keys: u64,
     memory_mib: u64,
     rest_s: u64,
-    /// Checks of the flood in a second.
+    /// Checks of the flood per second.
     checks_per_s: f64,
     allowed: u64,
     denied: u64,
-    /// Most entries that the tables can have.
+    /// The capacity of the tables.
     entries_max: u64,
-    /// Checks that found the tables full, and entries that made room for others.
+    /// Checks that found the tables full.
     full: u64,
     evicted: u64,
     claims: Vec<Claim>,
 }
 
-/// Something that the node promised.
+/// A guarantee of the node, and whether it held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Claim {
     what: &'static str,
@@ -69,7 +68,7 @@ struct Claim {
     holds: bool,
 }
 
-/// What was seen of the node from outside.
+/// The node's latest and peak memory use.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     rss_bytes: u64,
@@ -78,22 +77,23 @@ struct Seen {
     entries_peak: u64,
 }
 
-/// Everything that the claims are judged by.
+/// The measurements that decide the claims.
 struct Evidence {
     memory_bytes: u64,
     rest_s: u64,
     rss_start_bytes: u64,
     seen: Seen,
-    /// From the end of the flood until the entries were gone; none if they were not in time.
+    /// Time from the end of the flood until the entries were gone. `None` means that they outlasted
+    /// the deadline.
     entries_back_after_ns: Option<u64>,
     flood: Tally,
     probes: Tally,
 }
 
-/// Floods a node as `options` say.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// If the node does not start, ends, or its status cannot be read.
+/// Fails if the node does not start, exits, or does not report its status.
 pub(crate) fn run(options: &FloodOptions) -> Result<Flood, Failure> {
     let server = start(options)?;
     if let Some(pins) = &options.pin {
@@ -153,14 +153,13 @@ fn start(options: &FloodOptions) -> Result<Server, Failure> {
     })
 }
 
-/// A driver of one connection through `door`.
 fn driver(server: &Server, door: Door, shape: Shape, keys: Keys) -> Result<Driver, Failure> {
     let endpoint =
         server.endpoint(door).ok_or_else(|| Failure::new("the node has no such door"))?;
     Driver::open(&endpoint, shape, keys)
 }
 
-/// Spends everything that the drained key has.
+/// Uses up all units of the key [`DRAINED`].
 fn drain(server: &Server) -> Result<(), Failure> {
     let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: None };
     let mut driver = driver(server, Door::Unix, shape, Keys::sequence(DRAINED, 1))?;
@@ -176,23 +175,23 @@ fn drain(server: &Server) -> Result<(), Failure> {
     )))
 }
 
-/// Asks about the drained key until `stop`, at an even rate.
+/// Checks the drained key at a constant rate until `stop` is set.
 fn probe(server: &Server, stop: &AtomicBool) -> Result<Tally, Failure> {
     let shape =
         Shape { connections: 1, window: WINDOW, checks: 1, checks_per_s: Some(PROBES_PER_S) };
     driver(server, Door::Udp, shape, Keys::sequence(DRAINED, 1))?.run(Until::Stopped(stop))
 }
 
-/// What the flood and the time after it came to.
+/// Measurements of the flood and of the recovery.
 struct Flooded {
     tally: Tally,
     seen: Seen,
     entries_back_after_ns: Option<u64>,
-    /// At the end of the flood.
+    /// The node's status at the end of the flood.
     status: Status,
 }
 
-/// Floods, and looks on until the node is back to rest, or should be.
+/// Floods the node, then watches it until it has recovered or the deadline has passed.
 fn flood_and_settle(server: &Server, options: &FloodOptions) -> Result<Flooded, Failure> {
     let checks = BATCH.min(options.keys);
     let shape = Shape {
@@ -324,12 +323,12 @@ impl Evidence {
 }
 
 impl Flood {
-    /// Every claim holds.
+    /// Whether every claim holds.
     pub(crate) fn holds(&self) -> bool {
         self.claims.iter().all(|claim| claim.holds)
     }
 
-    /// The flood as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }
@@ -367,7 +366,7 @@ mod tests {
 
     const MIB: u64 = BYTES_PER_MIB;
 
-    /// A flood in which everything went as promised.
+    /// Measurements that satisfy every claim.
     fn evidence() -> Evidence {
         let mut seen = Seen::default();
         seen.note(200 * MIB, 1_000_000);

@@ -1,8 +1,8 @@
-//! `rlbench growth`: how long single checks take while a table grows, on the limiter itself.
+//! `rlbench growth`: times single checks on the limiter while its tables grow.
 //!
-//! A check that meets a full table moves its entries to a larger one; the claim is that none takes
-//! more than a millisecond of its thread's CPU time for that. Wall time is shown beside it and holds
-//! nothing, since anything else on the machine adds to it.
+//! A check that finds a table full moves the entries to a larger one. The target is that no check
+//! takes more than a millisecond of its thread's CPU time. Wall time is reported but not judged,
+//! because other programs add to it.
 
 use std::fmt;
 use std::panic;
@@ -20,16 +20,16 @@ use crate::keys::key_text;
 use crate::procfs::Machine;
 use crate::report::{self, Table, decimals};
 
-/// Most CPU time that a check may take.
+/// The target for the CPU time of one check.
 const CPU_NS_MAX: u64 = 1_000_000;
-/// Memory for the tables: room for the most keys that can be asked for.
+/// Enough table memory for the most keys that the command line accepts.
 const MEMORY_BYTES: u64 = 8 << 30;
-/// Upper ends of the classes that are shown, in microseconds.
+/// The report counts the checks above each of these times.
 const CLASSES_US: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
 const NS_PER_US: u64 = 1000;
 const NS_PER_HOUR: u64 = 3600 * clock::NS_PER_S;
 
-/// What a growth came to.
+/// The report of `rlbench growth`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Growth {
     machine: Machine,
@@ -40,20 +40,19 @@ pub(crate) struct Growth {
     entries: u64,
     table_bytes_before: u64,
     table_bytes_after: u64,
-    /// CPU time of a check with both readings of the clocks, of the thread that made it.
+    /// Thread CPU time per check, including the reading of both clocks.
     cpu: Spread,
-    /// Wall time of the same.
+    /// Wall time per check.
     wall: Spread,
 }
 
-/// How times are spread.
 #[derive(Clone, Debug, Serialize)]
 struct Spread {
     p50_us: f64,
     p99_us: f64,
     p9999_us: f64,
     worst_us: f64,
-    /// Checks that took longer than each end of [`CLASSES_US`].
+    /// Checks that took longer than each of [`CLASSES_US`].
     above: Vec<Above>,
 }
 
@@ -77,16 +76,15 @@ impl Spread {
     }
 }
 
-/// The two times of every check.
 struct Measured {
     cpu: Times,
     wall: Times,
 }
 
-/// Grows a table as `options` say.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// If the options make no sense together, or a thread cannot be pinned.
+/// Fails if `--from` is not below `--to`, or the thread cannot be pinned.
 pub(crate) fn run(options: &GrowthOptions) -> Result<Growth, Failure> {
     let GrowthOptions { from, to, threads, .. } = *options;
     if from >= to {
@@ -138,7 +136,8 @@ fn limiter() -> Result<Limiter, Failure> {
     limiter_of(Quota::TokenBucket { rate, burst: 100 }, MEMORY_BYTES)
 }
 
-/// A limiter of one limit, whose every checked key stays in the table if it takes an hour to come to rest.
+/// Creates a limiter with one per-key limit. Keys stay in its table throughout a run if `quota`
+/// takes an hour to refill.
 pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, Failure> {
     let plan = Plan::compile(vec![Limit::new("per-key", quota)], Unmatched::Allow)
         .map_err(|error| Failure::because("the plan", error))?;
@@ -151,8 +150,8 @@ pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, Fai
     Ok(Limiter::new(plan, config))
 }
 
-/// Checks new keys and measures each check. The end of one is the start of the next, so that nothing
-/// falls between.
+/// Times a check of each new key. One clock reading ends a check and starts the next, so no time
+/// goes unmeasured.
 fn grow(limiter: &Limiter, numbers: impl Iterator<Item = u64>) -> Measured {
     let mut measured = Measured { cpu: Times::new(), wall: Times::new() };
     let (mut cpu_ns, mut wall_ns) = (clock::thread_cpu_ns(), clock::now_ns());
@@ -173,12 +172,12 @@ fn check(limiter: &Limiter, now_ns: u64, number: u64) {
 }
 
 impl Growth {
-    /// No check took more CPU time than it may, and every key is in the table.
+    /// Whether every check met the target and every key is in the table.
     pub(crate) fn holds(&self) -> bool {
         self.entries == self.to && self.cpu.worst_us <= CPU_NS_MAX as f64 / NS_PER_US as f64
     }
 
-    /// The growth as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }

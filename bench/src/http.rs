@@ -1,5 +1,5 @@
-//! One question over HTTP, with a connection of its own: for what a node tells about itself, not for
-//! load.
+//! A minimal HTTP client for a node's status and metrics. It opens a connection per request, so it
+//! is unsuitable for load.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 /// How long a node may take to answer over HTTP.
 const HTTP_WITHIN: Duration = Duration::from_secs(2);
-/// Longest answer over HTTP that is read.
+/// The client truncates longer responses.
 const HTTP_BYTES_MAX: u64 = 1 << 20;
 
-/// Asks for `path`, and returns the status and the body.
+/// Requests `path` and returns the status code and the body.
 ///
 /// # Errors
-/// If nobody answers, or what comes back is no response.
+/// Fails if the server does not answer or the response is malformed.
 pub(crate) fn http_get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, HTTP_WITHIN)?;
     stream.set_read_timeout(Some(HTTP_WITHIN))?;

@@ -1,11 +1,11 @@
-//! Which key each check asks about: every key of a range equally often, or by Zipf's law, or one
-//! after the other. Keys are 20 bytes, made on the fly, so that ten million take no memory here.
+//! Chooses the key of each check: uniformly, by Zipf's law, or in sequence. Keys have 20 bytes and
+//! are generated on demand, so even ten million need no memory.
 
 use rng::Rng;
 
 /// Bytes of a key.
 pub(crate) const KEY_BYTES: usize = 20;
-/// Most keys of a load: what fits into the tables of a node on a usual machine.
+/// The most keys of a load. They fit into a node's tables on a typical machine.
 pub(crate) const KEYS_MAX: u64 = 10_000_000;
 
 const PREFIX: &[u8; 4] = b"key:";
@@ -40,24 +40,24 @@ enum Order {
 }
 
 impl Keys {
-    /// Each of `count` keys, at least 1, equally often, in an order given by `seed`.
+    /// Draws uniformly from `count` keys, at least 1.
     pub(crate) fn uniform(count: u64, seed: u64) -> Self {
         Self { count: count.max(1), order: Order::Uniform, rng: Rng::new(seed) }
     }
 
-    /// Key 0 most often, and key n by (n + 1)^-`exponent` as often as that; `exponent` above 0.
+    /// Draws key n with a weight of (n + 1)^-`exponent`. The exponent must be positive.
     pub(crate) fn zipf(count: u64, exponent: f64, seed: u64) -> Self {
         let count = count.max(1);
         Self { count, order: Order::Zipf(Zipf::new(count, exponent)), rng: Rng::new(seed) }
     }
 
-    /// The keys `first` to `first + count - 1` in turn, and then again.
+    /// Cycles through the keys from `first` to `first + count - 1`.
     pub(crate) fn sequence(first: u64, count: u64) -> Self {
         let order = Order::Sequence { first, next: first };
         Self { count: count.max(1), order, rng: Rng::new(0) }
     }
 
-    /// The key `first` `each` times, at least once, then the next as often, and so on.
+    /// Counts up from `first` and yields every key `each` times, at least once.
     pub(crate) fn runs(first: u64, each: u64) -> Self {
         let each = each.max(1);
         let order = Order::Runs { each, asked: first.saturating_mul(each) };
@@ -108,7 +108,7 @@ struct Zipf {
     exponent: f64,
     integral_at_one: f64,
     integral_at_count: f64,
-    /// Distance to a rank within which it is taken without a further test.
+    /// A sample within this distance of its rank is accepted without the full test.
     sure: f64,
 }
 
@@ -159,7 +159,6 @@ impl Zipf {
     }
 }
 
-/// A rank of at least 1 as a whole number.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,5 +1,5 @@
-//! `rlbench`: load against a real node, and against the limiter's table. It measures and decides
-//! nothing; what it finds is printed with the way it was found.
+//! `rlbench`: benchmarks of real nodes and of the limiter's tables. Each report states its method
+//! along with its figures.
 #![expect(clippy::float_arithmetic, reason = "figures for people; none decides a request")]
 
 mod abuse;
@@ -32,14 +32,14 @@ use clap::Parser;
 use cli::{Cli, Command};
 use failure::Failure;
 
-/// What a command came to: text for standard output, and whether every claim in it holds.
+/// A command's output, and whether the run met its targets.
 struct Outcome {
     text: String,
     holds: bool,
 }
 
 fn main() -> ExitCode {
-    // The node's allocator and settings: `growth` and `memory` measure the limiter as it is there.
+    // Use the node's allocator settings, so that `growth` and `memory` match a real node.
     if let Err(error) = allocator::configure() {
         let _ =
             writeln!(io::stderr().lock(), "rlbench: the allocator refuses its settings: {error}");
@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     }
     match run(Cli::parse().command) {
         Ok(Outcome { text, holds }) => {
-            // A reader that closed the pipe has what it wanted.
+            // A reader may close the pipe early, which is not an error.
             let _ = writeln!(io::stdout().lock(), "{}", text.trim_end());
             if holds { ExitCode::SUCCESS } else { ExitCode::from(1) }
         }

@@ -1,8 +1,7 @@
-//! `rlbench memory`: what a key takes under each algorithm, of the tables and of the whole process, beside
-//! the plain state that it is: a word for when and one for how much, or the time of every unit.
+//! `rlbench memory`: measures table memory and resident memory per key under each algorithm. It
+//! compares them with the bare state: a time and a level, or a timestamp per unit.
 //!
-//! Each algorithm is measured in a process of its own that has nothing else in it: an allocator gives
-//! little back.
+//! Each algorithm runs in a fresh process, because an allocator releases little memory.
 
 use std::fmt;
 use std::process::Command;
@@ -21,19 +20,19 @@ use crate::keys::key_text;
 use crate::procfs::{Machine, rss_bytes};
 use crate::report::{self, Table, decimals};
 
-/// Memory for the tables: room for the most keys that can be asked for.
+/// Enough table memory for the most keys that the command line accepts.
 const MEMORY_BYTES: u64 = 64 << 30;
-/// Units that a key may use in an hour, and that each key of a log has used.
+/// Units per key and hour. Under a sliding log, each key uses them all.
 const LIMIT: u64 = 100;
 const NS_PER_HOUR: u64 = 3600 * NS_PER_S;
-/// Between two checks: those of one key lie all over the period.
+/// Simulated time between checks, which spreads the checks of one key over the run.
 const STEP_NS: u64 = 100;
 /// Bytes of a level and its time, or of two counts.
 const PLAIN_BYTES: u64 = 16;
-/// Bytes of the time of a unit.
+/// The size of one timestamp in a log.
 const TIME_BYTES: u64 = 8;
 
-/// What the algorithms take.
+/// The report of `rlbench memory`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Memory {
     machine: Machine,
@@ -41,37 +40,37 @@ pub(crate) struct Memory {
     algorithms: Vec<OfAlgorithm>,
 }
 
-/// What one takes.
+/// The results for one algorithm.
 #[derive(Clone, Debug, Serialize)]
 struct OfAlgorithm {
     algorithm: &'static str,
     /// Units that each key has used.
     units: u64,
-    /// Bytes of the plain state of a key.
+    /// The size of a key's bare state.
     plain_bytes_per_key: u64,
-    /// Bytes of the tables by key, as the node counts them towards its cap.
+    /// Table bytes per key, as the node counts them towards its cap.
     table_bytes_per_key: f64,
-    /// Bytes that the process holds more than before the first key, by key.
+    /// Growth of resident memory per key.
     resident_bytes_per_key: f64,
     #[serde(flatten)]
     taken: Taken,
 }
 
-/// What a process told that has nothing else in it.
+/// The measurement that a child process reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Taken {
     /// Entries in the tables.
     entries: u64,
     /// Bytes of the tables.
     table_bytes: u64,
-    /// Bytes that the process holds more than before the first key.
+    /// Growth of resident memory since before the first key.
     resident_bytes: u64,
 }
 
-/// Measures what `options` name.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// If a process of its own cannot be started, or fails.
+/// Fails if a child process cannot start or reports an error.
 pub(crate) fn run(options: &MemoryOptions) -> Result<Memory, Failure> {
     let keys = options.keys;
     let algorithms = options.algorithms().iter().map(|algorithm| {
@@ -90,7 +89,6 @@ pub(crate) fn run(options: &MemoryOptions) -> Result<Memory, Failure> {
     Ok(Memory { machine: Machine::this(), keys, algorithms })
 }
 
-/// Measures one in a process of its own.
 fn in_a_process(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
     let own = std::env::current_exe().map_err(|error| Failure::because("this program", error))?;
     let fail = |cause: String| {
@@ -106,10 +104,10 @@ fn in_a_process(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
     serde_json::from_slice(&ended.stdout).map_err(|error| fail(error.to_string()))
 }
 
-/// Measures one in this process, and tells it as JSON.
+/// Measures one algorithm in this process and returns the result as JSON.
 ///
 /// # Errors
-/// If the limit is refused, or the kernel does not tell what the process holds.
+/// Fails if the limit is invalid or the resident memory cannot be read.
 pub(crate) fn run_of(options: &MemoryOfOptions) -> Result<String, Failure> {
     report::to_json(&taken(options.algorithm, options.keys)?)
 }
@@ -137,7 +135,7 @@ fn limiter(algorithm: SimAlgorithm) -> Result<Limiter, Failure> {
     limiter_of(quota, MEMORY_BYTES)
 }
 
-/// Units that each key has used: one makes an entry, and of a log every one takes memory.
+/// Units to use per key. One is enough to create an entry, but a log grows with every unit.
 fn units(algorithm: SimAlgorithm) -> u64 {
     if algorithm == SimAlgorithm::SlidingLog { LIMIT } else { 1 }
 }
@@ -147,12 +145,12 @@ fn plain_bytes(algorithm: SimAlgorithm) -> u64 {
 }
 
 impl Memory {
-    /// Every key is in its table.
+    /// Whether every key is in its table.
     pub(crate) fn holds(&self) -> bool {
         self.algorithms.iter().all(|of| of.taken.entries == self.keys)
     }
 
-    /// What they take as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }

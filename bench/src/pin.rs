@@ -1,5 +1,5 @@
-//! Which CPUs the server and the load generator run on. Placement decides a round trip more than
-//! any code does, so comparisons are made pinned.
+//! Pins the server and the load generator to CPUs. Placement affects a round trip more than any
+//! code does, so comparisons need pinning.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 
-/// Highest number of a CPU plus one: what the system's set of CPUs holds.
+/// The capacity of the system's CPU set.
 const CPUS_MAX: usize = CpuSet::MAX_CPU;
 
 /// A set of CPUs, written as the kernel writes it: `0`, `0-3`, `0,2-3`.
@@ -17,10 +17,10 @@ const CPUS_MAX: usize = CpuSet::MAX_CPU;
 pub(crate) struct CpuList(Vec<usize>);
 
 impl CpuList {
-    /// Confines the calling thread, and what it starts from now on, to these CPUs.
+    /// Confines the calling thread, and its future threads and children, to these CPUs.
     ///
     /// # Errors
-    /// If the machine has none of them.
+    /// Fails if none of them is available.
     pub(crate) fn pin_this_thread(&self) -> Result<(), Failure> {
         let mut set = CpuSet::new();
         for &cpu in &self.0 {
@@ -78,10 +78,10 @@ impl Serialize for CpuList {
     }
 }
 
-/// Where both sides run, written `SERVER:CLIENT`.
+/// The CPUs of both sides, written `SERVER:CLIENT`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Pins {
-    /// CPUs of the servers, from before their first instruction.
+    /// CPUs of the servers, which are pinned before they start.
     pub(crate) server: CpuList,
     /// CPUs of the load generator.
     pub(crate) client: CpuList,

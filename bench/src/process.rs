@@ -1,4 +1,4 @@
-//! A server that the bench starts, watches and stops, and the folder that it works in.
+//! Child processes, their temporary folders, and free ports for them.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -21,9 +21,8 @@ use crate::pin::CpuList;
 
 /// How long a server may take to answer for the first time.
 const READY_WITHIN: Duration = Duration::from_secs(10);
-/// Pause between two questions whether it is ready.
 const ASK_EVERY: Duration = Duration::from_millis(2);
-/// How long a server may take to stop when told to, before it is killed.
+/// How long a server may take to exit after SIGTERM before it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(6);
 /// Lines of a server's log that are shown when it fails.
 const LOG_LINES_SHOWN: usize = 12;
@@ -39,11 +38,11 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command` with its output in a file of `folder`. With `cpus` it never runs anywhere
-    /// else, so that it sizes itself for them.
+    /// Starts `command` and logs its output to a file in `folder`. The process is pinned to `cpus`
+    /// from the start, so it sizes itself for them.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// Fails if the process cannot start.
     pub(crate) fn start(
         name: &str,
         command: &mut Command,
@@ -70,7 +69,7 @@ impl Process {
         self.pid
     }
 
-    /// Waits for as long as `timeout`; true as soon as the process has ended.
+    /// Waits up to `timeout` for the process to exit, and returns whether it did.
     pub(crate) fn has_ended_within(&self, timeout: Duration) -> bool {
         let ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
         let deadline_ns = clock::now_ns().saturating_add(ns);
@@ -78,7 +77,7 @@ impl Process {
             let left_ns = deadline_ns.saturating_sub(clock::now_ns());
             let mut ends = [PollFd::new(&self.pidfd, PollFlags::IN)];
             match poll(&mut ends, Some(&clock::timespec(left_ns))) {
-                // A signal cut the wait short.
+                // A signal interrupted the wait.
                 Err(_) => {}
                 Ok(0) => return false,
                 Ok(_) => return true,
@@ -86,10 +85,10 @@ impl Process {
         }
     }
 
-    /// Asks `is_ready` until it says so.
+    /// Polls `is_ready` until it returns `true`.
     ///
     /// # Errors
-    /// If the process ends or is not ready in time; with the end of its log.
+    /// Fails if the process exits or is not ready in time. The error includes the end of its log.
     pub(crate) fn wait_until(&self, mut is_ready: impl FnMut() -> bool) -> Result<(), Failure> {
         let deadline_ns = clock::now_ns() + READY_WITHIN.as_secs() * clock::NS_PER_S;
         while !is_ready() {
@@ -104,36 +103,36 @@ impl Process {
         Ok(())
     }
 
-    /// What is wrong with the process, with the end of its log.
+    /// Builds an error about the process that includes the end of its log.
     pub(crate) fn failed(&self, what: &str) -> Failure {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines = last_lines(&log, LOG_LINES_SHOWN);
         Failure::new(format!("{} {what}\n{}", self.name, lines.trim_end()))
     }
 
-    /// Whether it has written this.
+    /// Whether the process's output contains `text`.
     pub(crate) fn has_said(&self, text: &str) -> bool {
         fs::read_to_string(&self.log).is_ok_and(|log| log.contains(text))
     }
 
-    /// Ends it as a crash does: it gets no time for anything.
+    /// Kills the process with SIGKILL, to simulate a crash.
     pub(crate) fn kill(mut self) {
-        // It may have ended already, which is as good.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 
-    /// Halts it where it stands, so that it uses no CPU while another is measured.
+    /// Pauses the process with SIGSTOP.
     pub(crate) fn pause(&self) -> Result<(), Failure> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets it go on.
+    /// Resumes the process with SIGCONT.
     pub(crate) fn resume(&self) -> Result<(), Failure> {
         self.signal(Signal::CONT)
     }
 
-    /// Tells it to stop, and waits until it has.
+    /// Sends SIGTERM and waits for a clean exit.
     pub(crate) fn stop(mut self) -> Result<(), Failure> {
         self.resume()?;
         self.signal(Signal::TERM)?;
@@ -152,13 +151,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already, which is as good.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Spawns from a thread that is confined to `cpus`: a child inherits where its parent thread runs.
+/// Spawns from a thread that is pinned to `cpus`, because a child inherits that thread's affinity.
 fn spawn_on(command: &mut Command, cpus: Option<&CpuList>) -> Result<io::Result<Child>, Failure> {
     let Some(cpus) = cpus else { return Ok(command.spawn()) };
     thread::scope(|scope| {
@@ -173,7 +172,7 @@ fn last_lines(text: &str, count: usize) -> String {
     lines[first..].iter().map(|line| format!("  {line}\n")).collect()
 }
 
-/// A private folder for temporary files, removed with all that is in it when dropped.
+/// A private temporary folder. Dropping it removes the folder and its contents.
 #[derive(Debug)]
 pub(crate) struct Folder(PathBuf);
 
@@ -190,12 +189,12 @@ impl Folder {
         Ok(Self(path))
     }
 
-    /// Where it is.
+    /// The folder's path.
     pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Writes a file into it, and returns where that is.
+    /// Writes a file into the folder and returns its path.
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<PathBuf, Failure> {
         let path = self.0.join(name);
         File::create(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(
@@ -207,12 +206,12 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What cannot be removed is left to whoever cleans temporary files.
+        // After a failure, the system's cleanup of temporary files removes the rest.
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-/// A TCP port on loopback that nobody has now.
+/// Finds a TCP port on loopback that is currently free.
 pub(crate) fn free_tcp_port() -> Result<u16, Failure> {
     let find = || {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
@@ -224,16 +223,16 @@ pub(crate) fn free_tcp_port() -> Result<u16, Failure> {
     find().map_err(|error| Failure::because("no free port", error))
 }
 
-/// A UDP port on loopback that nobody has now.
+/// Finds a UDP port on loopback that is currently free.
 pub(crate) fn free_udp_port() -> Result<u16, Failure> {
     let port = UdpSocket::bind(("127.0.0.1", 0)).and_then(|socket| socket.local_addr());
     port.map(|address| address.port()).map_err(|error| Failure::because("no free port", error))
 }
 
-/// So many ports on loopback that nobody has now, all different, each found by `free`.
+/// Calls `free` until it has found `count` distinct ports.
 ///
 /// # Errors
-/// If there are none.
+/// Fails if no port is free.
 pub(crate) fn ports(count: usize, free: fn() -> Result<u16, Failure>) -> Result<Vec<u16>, Failure> {
     let mut ports = BTreeSet::new();
     while ports.len() < count {

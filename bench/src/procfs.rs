@@ -1,4 +1,4 @@
-//! What the kernel tells about a process: CPU time used, memory held. And about the machine.
+//! Reads CPU time, resident memory and a description of the machine from `/proc`.
 
 use std::fs;
 
@@ -9,11 +9,11 @@ use crate::failure::Failure;
 
 const BYTES_PER_KIB: u64 = 1024;
 
-/// CPU time that all threads of `pid` have used, in nanoseconds. A thread that ended takes its time
-/// with it, so that only deltas over a time in which none ends mean anything.
+/// CPU time of all live threads of `pid`, in nanoseconds. A difference of two readings is valid
+/// only if no thread exited in between.
 ///
 /// # Errors
-/// If the process is gone, or the kernel keeps no `schedstat`.
+/// Fails if the process is gone, or the kernel keeps no `schedstat`.
 pub(crate) fn cpu_ns(pid: Pid) -> Result<u64, Failure> {
     let tasks = format!("/proc/{pid}/task");
     let listing = fs::read_dir(&tasks).map_err(|error| Failure::because(&tasks, error))?;
@@ -36,7 +36,7 @@ pub(crate) fn cpu_ns(pid: Pid) -> Result<u64, Failure> {
 /// CPU time that the threads of `pid` that are called `name` have used, in nanoseconds.
 ///
 /// # Errors
-/// If there is none, or the kernel keeps no `schedstat`.
+/// Fails if there is none, or the kernel keeps no `schedstat`.
 pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, Failure> {
     let tasks = format!("/proc/{pid}/task");
     let listing = fs::read_dir(&tasks).map_err(|error| Failure::because(&tasks, error))?;
@@ -50,10 +50,10 @@ pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, Failure> {
     total_ns.ok_or_else(|| Failure::new(format!("{tasks} tells of no thread `{name}`")))
 }
 
-/// Physical memory that `pid` holds, in bytes.
+/// Resident memory of `pid`, in bytes.
 ///
 /// # Errors
-/// If the process is gone.
+/// Fails if the process is gone.
 pub(crate) fn rss_bytes(pid: Pid) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(|error| Failure::because(&path, error))?;
@@ -63,24 +63,24 @@ pub(crate) fn rss_bytes(pid: Pid) -> Result<u64, Failure> {
 /// How the CPUs of the machine spent their time since it started, in the kernel's ticks over all CPUs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MachineTime {
-    /// With nothing to do.
+    /// Idle time, including waits for I/O.
     pub(crate) idle: u64,
-    /// In all: also what a hypervisor gave to other machines.
+    /// All time, including time stolen by a hypervisor.
     pub(crate) total: u64,
 }
 
 impl MachineTime {
-    /// Up to now.
+    /// Reads the current times.
     ///
     /// # Errors
-    /// If the kernel does not tell.
+    /// Fails if `/proc/stat` is unreadable or malformed.
     pub(crate) fn now() -> Result<Self, Failure> {
         let path = "/proc/stat";
         let text = fs::read_to_string(path).map_err(|error| Failure::because(path, error))?;
         parse_stat(&text).ok_or_else(|| Failure::new(format!("`{path}` is not as expected")))
     }
 
-    /// What passed since `before`.
+    /// Returns the increase since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
             idle: self.idle.saturating_sub(before.idle),
@@ -88,7 +88,7 @@ impl MachineTime {
         }
     }
 
-    /// Both times together.
+    /// Returns the sum of both times.
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             idle: self.idle.saturating_add(other.idle),
@@ -96,7 +96,7 @@ impl MachineTime {
         }
     }
 
-    /// Time with nothing to do, in thousandths of all; 0 where no time passed.
+    /// Idle time in thousandths of the total, or 0 if no time passed.
     pub(crate) fn idle_permille(self) -> u64 {
         self.idle.saturating_mul(1000) / self.total.max(1)
     }
@@ -121,7 +121,7 @@ impl std::fmt::Display for Machine {
 }
 
 impl Machine {
-    /// This machine. What it does not tell is called unknown.
+    /// Describes this machine. Missing names appear as `unknown`.
     pub(crate) fn this() -> Self {
         let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self::parse(&fs::read_to_string("/proc/cpuinfo").unwrap_or_default(), &kernel)
@@ -151,8 +151,8 @@ fn parse_schedstat(text: &str) -> Option<u64> {
     text.split_ascii_whitespace().next()?.parse().ok()
 }
 
-/// The first line of `/proc/stat`. The times are those of user, nice, system, idle, iowait, irq,
-/// softirq, steal; those of guests, which follow, are in user and nice already.
+/// Parses the first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq and steal.
+/// The guest times that follow are already included in user and nice.
 fn parse_stat(text: &str) -> Option<MachineTime> {
     const COLUMNS: usize = 8;
     let line = text.lines().find_map(|line| line.strip_prefix("cpu "))?;

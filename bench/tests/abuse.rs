@@ -1,4 +1,4 @@
-//! `rlbench abuse` as it is run: a real node, every door, a moment of garbage.
+//! Runs `rlbench abuse` briefly on every listener of a real node.
 
 mod support;
 
@@ -9,7 +9,7 @@ use support::rlnode;
 
 const DOORS: [&str; 6] = ["udp", "stream", "seqpacket", "http", "redis", "envoy"];
 
-/// One door after the other would wait most of the time for nodes that start and stop.
+/// The listeners run in parallel, because starting and stopping nodes takes most of the time.
 #[test]
 fn a_client_is_answered_beside_garbage_at_every_door() {
     let rlnode = rlnode();
@@ -35,7 +35,7 @@ fn a_client_is_answered_beside_garbage_at_every_door() {
         assert_eq!(door["idle_closed"], 0, "{door:#}");
         if door["door"] != "udp" {
             assert!(door["open_min"].as_u64().unwrap() >= 50, "{door:#}");
-            // A message is whole on seqpacket, whatever is in it: the node answers and goes on.
+            // Garbage cannot break the framing of seqpacket, so the node keeps the connection.
             let is_ended = door["door"] != "seqpacket";
             assert_eq!(door["reopened"].as_u64().unwrap() > 0, is_ended, "{door:#}");
         }

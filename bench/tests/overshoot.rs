@@ -1,4 +1,4 @@
-//! `rlbench overshoot` as it is run: real nodes in a cluster, a moment of load, a little trouble.
+//! Runs `rlbench overshoot` briefly on real clusters, with and without faults.
 
 #![expect(clippy::unwrap_used, reason = "a test that fails to run the bench has failed")]
 
@@ -9,14 +9,14 @@ use std::process::Command;
 use serde_json::Value;
 use support::rlnode;
 
-/// Runs it, and returns what it printed as JSON.
+/// Runs the benchmark and returns its JSON report.
 fn overshoot(arguments: &[&str]) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.arg("overshoot").args(arguments).arg("--json").arg("--rlnode").arg(rlnode());
     let output = command.output().unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
     let told: Value = serde_json::from_slice(&output.stdout).expect(&errors);
-    // 1 says that a busy machine split them, which is no matter of these tests, but must be told.
+    // A busy machine may partition the nodes. The tests accept that if the exit code is 1.
     let counts = told["contenders"][0]["runs"][0]["counts"].as_bool().unwrap();
     assert_eq!(output.status.code(), Some(i32::from(!counts)), "{told:#}");
     told
@@ -26,7 +26,7 @@ fn overshoot(arguments: &[&str]) -> Value {
 fn two_nodes_hold_a_limit_that_each_alone_would_break() {
     let picture = std::env::temp_dir().join(format!("overshoot-{}.svg", std::process::id()));
     let svg = picture.to_str().unwrap();
-    // In one second: 300 asked, of which 50 + 100 may pass.
+    // One second has 300 checks, and the limit admits 50 + 100.
     let common = ["steady", "--members", "2", "--rate", "100", "--burst", "50", "--load", "3"];
     let told =
         overshoot(&[&common[..], &["--seconds", "1", "--beside", "static", "--svg", svg]].concat());
@@ -41,7 +41,7 @@ fn two_nodes_hold_a_limit_that_each_alone_would_break() {
         let unsure: u64 = unsure.iter().map(|name| run["sending"][name].as_u64().unwrap()).sum();
         assert_eq!(count("allowed") + count("denied") + unsure, 300, "{run:#}");
         assert!(count("allowed") > 0 && count("central_allowed") > 100, "{run:#}");
-        // Both with a whole limit of their own let 300 pass: 150 too many.
+        // Two nodes with a full limit each would admit all 300, an overshoot of 150.
         let excess = run["excess"]["certain"]["units"].as_f64().unwrap();
         assert!(excess < 50.0, "{run:#}");
     }

@@ -1,4 +1,4 @@
-//! `rlbench sync` as it is run: two processes, real members, a moment of load.
+//! Runs `rlbench sync` briefly, with real members in two processes.
 
 use std::process::Command;
 
@@ -22,7 +22,7 @@ fn every_spend_is_told_to_every_peer() {
         let deliveries = way["deliveries"].as_u64().unwrap();
         assert!(deliveries > 0, "{cell:#}");
     }
-    // Whether a busy machine splits them is no matter of this test.
+    // A busy machine may partition the members, so the test ignores `splits`.
     for fault in ["denied", "rows_full", "dropped"] {
         assert_eq!(cell["faults"][fault], 0, "{fault}: {cell:#}");
     }

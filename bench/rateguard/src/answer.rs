@@ -1,4 +1,4 @@
-//! From a frame to a frame: every check of it is put to `rateguard`, and answered in rlnode's words.
+//! Passes each check of a request frame to `rateguard` and encodes its decisions as a reply frame.
 
 use std::borrow::Cow;
 
@@ -6,29 +6,29 @@ use limiter::{DEFAULT_UNIT, Freshness, Op, Reason, Request, Verdict, Wait};
 use rateguard::Guard;
 use wire::{DecodedCheck, ERROR_BYTES, ReplyWriter, RequestFrame, Status};
 
-/// Answers frames out of one node.
+/// Answers request frames with the decisions of one node.
 #[derive(Debug)]
 pub(crate) struct Answerer {
     guard: Guard,
-    /// Name of the limit in every answer.
+    /// The limit name that every answer reports.
     name: String,
-    /// Nodes that the cluster has when it is whole.
+    /// The expected size of the cluster.
     members: usize,
 }
 
 impl Answerer {
-    /// Answers out of `guard`, a node of a cluster of `members`, in the name of the limit `name`.
+    /// Wraps `guard`, which is one of `members` nodes. Answers report the limit as `name`.
     pub(crate) fn new(guard: Guard, name: String, members: usize) -> Self {
         Self { guard, name, members }
     }
 
-    /// Appends the reply to `frame` to `out`: one answer for each check, in their order. A frame that
-    /// cannot be read decides nothing; it gets the error frame that rlnode gives, or silence.
+    /// Appends the reply to `frame` to `out`, with one answer per check, in order. A malformed
+    /// frame uses no units. As in rlnode, it gets an error frame or no reply.
     pub(crate) fn answer(&self, frame: &[u8], out: &mut Vec<u8>) {
         let request = match RequestFrame::decode(frame) {
             Ok(request) => request,
             Err(error) => {
-                // Nobody is sent more than was spent, as at rlnode's door.
+                // As in rlnode, an error frame is never longer than its request.
                 if let Some(code) = error.code().filter(|_| frame.len() >= ERROR_BYTES) {
                     wire::write_error(out, wire::frame_id(frame), code);
                 }
@@ -45,8 +45,8 @@ impl Answerer {
         reply.finish();
     }
 
-    /// Puts one check to the node. It counts requests of a key, one at a time, and nothing else:
-    /// there is no looking, charging afterwards or giving back, and a check has no weight.
+    /// Decides one check. `rateguard` counts only single requests per key: it has no peek, debit,
+    /// refund or cost.
     fn decide(&self, check: &DecodedCheck<'_>) -> Result<limiter::Decision<'_>, Status> {
         let request = &check.request;
         request.validate()?;
@@ -67,8 +67,8 @@ impl Answerer {
         })
     }
 
-    /// The node tells no more than whether and, if not, when. Capacity, remainder and time of reset
-    /// are all ones: no number.
+    /// `rateguard` reports only the decision and the retry time. Capacity, remainder and reset time
+    /// are encoded as all ones, which means no value.
     fn verdict(&self, retry_after_ns: Option<u64>) -> Verdict<'_> {
         let allowed = retry_after_ns.is_none();
         Verdict {
@@ -96,15 +96,15 @@ impl Answerer {
     }
 }
 
-/// What the request costs in the only unit that is counted. Another unit costs nothing here, as it
-/// costs nothing to a limit of rlnode that does not count it.
+/// Returns the cost in the default unit. Other units are free, as under an rlnode limit that does
+/// not count them.
 fn cost(request: &Request<'_>) -> u64 {
     let is_counted = |unit: &[u8]| unit.is_empty() || unit == DEFAULT_UNIT.as_bytes();
     request.costs.iter().find(|(unit, _)| is_counted(unit)).map_or(1, |(_, amount)| *amount)
 }
 
-/// The key as text, which `rateguard` wants: each byte is the character of that number. Text in ASCII
-/// is itself, and no two keys become one.
+/// Converts a key to the string that `rateguard` needs, mapping each byte to the character with
+/// that code. ASCII stays unchanged, and distinct keys stay distinct.
 fn key_text(key: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(key) {
         Ok(text) if text.is_ascii() => Cow::Borrowed(text),
@@ -123,7 +123,7 @@ mod tests {
 
     const BURST: u32 = 40;
 
-    /// A node alone, whose limit gives nothing back while a test runs.
+    /// A single node whose limit does not refill during a test.
     fn answerer() -> Answerer {
         let limit = Limit::per_hour(1).burst(BURST);
         let guard = Guard::builder().bind("127.0.0.1:0").default_limit(limit).spawn().unwrap();
@@ -198,7 +198,7 @@ mod tests {
     async fn a_check_that_breaks_a_bound_gets_the_status_that_rlnode_gives_it() {
         let long = [b'k'; limiter::KEY_BYTES_MAX + 1];
         let mut frame = frame_of(&[Request::check(b"", b"kk"), Request::check(b"", b"k")]);
-        // The first record says that its key has no bytes; those behind are skipped.
+        // Set the first record's key length to 0. The decoder skips the remaining bytes.
         frame[wire::HEADER_BYTES + 10] = 0;
         assert_eq!(answers(&answerer(), &frame), [Err(Status::KeyEmpty), Ok(true)]);
         assert_eq!(

@@ -8,28 +8,27 @@ use clap::value_parser;
 
 /// A node of `rateguard` that answers rlnode's local frame over UDP.
 ///
-/// Prints one line, `ready`, when it has heard every peer. Ends on SIGTERM, and leaves the cluster
-/// then.
+/// Prints `ready` once it has heard from every peer. On SIGTERM it leaves the cluster and exits.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "rateguard-node", version)]
 pub(crate) struct Cli {
-    /// Where checks are answered; an address of loopback.
+    /// Loopback address that receives checks.
     #[arg(long, value_name = "ADDRESS", value_parser = loopback)]
     pub(crate) udp: SocketAddr,
-    /// Where it listens for its peers.
+    /// Address that receives gossip from peers.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) gossip: SocketAddr,
-    /// Where its peers reach it, if something stands between them [default: as --gossip].
+    /// Address that peers dial, if the node is behind a proxy [default: --gossip].
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) advertise: Option<SocketAddr>,
-    /// Where it reaches its peers; its own address may be among them.
+    /// Addresses of the peers; the list may include this node.
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     pub(crate) peers: Vec<SocketAddr>,
     /// Requests per second of each key, across all nodes.
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(crate) rate: u32,
-    /// Requests of a key that one node may let through back to back [default: a twentieth of the
-    /// rate, as the crate has it].
+    /// Requests per key that one node may admit back to back [default: the crate's, a twentieth of
+    /// the rate].
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     pub(crate) burst: Option<u32>,
     /// Name of the limit in its answers.
@@ -38,7 +37,7 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The address by which its peers know it.
+    /// The address that identifies this node to its peers.
     pub(crate) fn advertised(&self) -> SocketAddr {
         self.advertise.unwrap_or(self.gossip)
     }
@@ -51,7 +50,7 @@ impl Cli {
     }
 }
 
-/// An address of loopback. Beyond it a node would have to mind forged senders.
+/// Parses a loopback address. On other addresses the node would have to handle spoofed senders.
 fn loopback(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|error| format!("{error}"))?;
     if address.ip().is_loopback() { Ok(address) } else { Err("name an address of loopback".into()) }

@@ -1,4 +1,4 @@
-//! The socket: one datagram in, at most one datagram out, on one thread.
+//! The UDP listener. One thread sends at most one reply per datagram.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -9,12 +9,11 @@ use rustix::net::sockopt;
 
 use crate::answer::Answerer;
 
-/// Receive buffer asked of the system, as rlnode asks it: room for a burst of thousands of small
-/// frames.
+/// The same receive buffer as rlnode requests. It fits a burst of thousands of small frames.
 const RECEIVE_BYTES: usize = 4 << 20;
-/// One byte more than the longest frame, so that a longer datagram shows.
+/// One byte more than the longest frame, to detect longer datagrams.
 const DATAGRAM_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
-/// Longest time in which a word to stop is not seen.
+/// How often an idle listener polls the stop flag.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// A bound socket.
@@ -27,7 +26,7 @@ impl Door {
     /// Binds `address`.
     ///
     /// # Errors
-    /// If it is taken, or no address of this host.
+    /// Fails if the address is in use or does not belong to this host.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = UdpSocket::bind(address)?;
         sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BYTES)?;
@@ -35,11 +34,10 @@ impl Door {
         Ok(Self { socket })
     }
 
-    /// Answers datagrams until `stop` is set. A reply that cannot be sent is lost, as any datagram
-    /// may be.
+    /// Answers datagrams until `stop` is set, dropping any reply that cannot be sent.
     ///
     /// # Errors
-    /// If nothing can be received any more.
+    /// Fails if the socket can no longer receive.
     pub(crate) fn serve(&self, answerer: &Answerer, stop: &AtomicBool) -> io::Result<()> {
         let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
         let mut reply = Vec::with_capacity(wire::FRAME_BYTES_MAX);
@@ -59,7 +57,7 @@ impl Door {
     }
 }
 
-/// Nothing came, or it is about another datagram.
+/// Whether the error is a timeout, an interruption, or the result of an earlier datagram.
 fn is_passing(kind: ErrorKind) -> bool {
     matches!(
         kind,

@@ -1,8 +1,8 @@
-//! A node of the published crate `rateguard` that answers rlnode's local frame over UDP, so that one
-//! and the same load can be put on both.
+//! A node of the published crate `rateguard` that answers rlnode's local frame over UDP, so that
+//! both can take the same load.
 //!
-//! `rateguard` decides everything. What is here only carries questions to it and its answers back;
-//! how it is set up, and why so, is in `README.md`.
+//! `rateguard` makes every decision; this adapter only translates requests and replies. `README.md`
+//! explains its configuration.
 
 mod answer;
 mod cli;
@@ -28,18 +28,18 @@ fn main() -> ExitCode {
     match run(&Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Nobody is left to tell where this cannot be written.
+            // A failure to write to stderr cannot be reported anywhere.
             let _ = writeln!(io::stderr(), "rateguard-node: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// Answers until a signal says to stop, then leaves the cluster.
+/// Serves until SIGTERM or SIGINT, then leaves the cluster.
 fn run(cli: &Cli) -> Result<(), Box<dyn Error>> {
     let door = Door::bind(cli.udp)
         .map_err(|error| format!("cannot answer on `{}`, see --udp: {error}", cli.udp))?;
-    // One thread for the gossip. The door has its own: a check waits for no other task.
+    // Gossip and the listener each get a thread, so a check never waits for another task.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(serve(cli, door))
 }
@@ -63,14 +63,14 @@ async fn serve(cli: &Cli, door: Door) -> Result<(), Box<dyn Error>> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    // In the order that its authors ask for: the peers take this node's share over at once, and what
-    // is still asked meanwhile is answered from the floor.
+    // The crate's authors recommend leaving first. The peers take over this node's share at once,
+    // and the node decides any remaining checks at its floor rate.
     guard.leave().await;
     stop.store(true, Ordering::Relaxed);
     Ok(answering.await??)
 }
 
-/// Says that the cluster has formed.
+/// Reports on stdout that the cluster has formed.
 fn announce() -> io::Result<()> {
     let mut stdout = io::stdout();
     writeln!(stdout, "ready")?;

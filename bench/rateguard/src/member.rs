@@ -1,4 +1,4 @@
-//! A member of a cluster of `rateguard`: how it is set up, and when the cluster has formed.
+//! Starts a `rateguard` node and detects when its cluster has formed.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use crate::cli::Cli;
 /// How often the node's state changes: a quarter of its protocol period.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Starts the node in the current runtime. Everything that is not said here is as the crate has it;
-/// `README.md` gives the reason for each.
+/// Starts the node in the current runtime. Other settings keep the crate's defaults, for the
+/// reasons in `README.md`.
 ///
 /// # Errors
-/// If a number is out of the crate's range, or the gossip's address is taken.
+/// Fails if a value is outside the crate's range, or the gossip address is in use.
 pub(crate) fn start(cli: &Cli) -> Result<Guard, rateguard::Error> {
     let mut builder = Guard::builder()
         .bind(cli.gossip.to_string())
@@ -26,7 +26,7 @@ pub(crate) fn start(cli: &Cli) -> Result<Guard, rateguard::Error> {
     builder.spawn()
 }
 
-/// Waits until this node and `members - 1` others have joined and each of them was heard.
+/// Waits until this node has joined and has heard from its `members - 1` peers.
 pub(crate) async fn formed(guard: &Guard, members: usize) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     loop {
@@ -37,9 +37,8 @@ pub(crate) async fn formed(guard: &Guard, members: usize) {
     }
 }
 
-/// Whether a node that tells this of itself counts everybody and is held back by nothing. A node that
-/// is *learning* has joined, but has not heard each of its peers since, and keeps every key at the
-/// floor.
+/// Whether the node counts all members and applies the full limit. A *learning* node has joined but
+/// has not yet heard from every peer, so it keeps every key at the floor rate.
 fn has_formed(stats: &Stats, members: usize) -> bool {
     let has_begun = stats.since_last_round.is_some();
     has_begun

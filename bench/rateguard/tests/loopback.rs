@@ -1,5 +1,5 @@
-//! The built program: two nodes on loopback find each other, share one limit, answer what they are
-//! asked over UDP, and end when told.
+//! Tests the binary: two nodes on loopback form a cluster, share one limit, answer checks over UDP
+//! and exit on a signal.
 
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -14,7 +14,7 @@ use wire::{DecodedAnswer, RequestWriter, ServerFrame, decode_reply};
 
 /// Ends a test that would hang; far longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Requests that one node lets through back to back.
+/// Requests that one node admits back to back.
 const BURST: usize = 20;
 
 /// A running node, killed when dropped.
@@ -48,8 +48,8 @@ impl Node {
         assert_eq!(self.lines.recv_timeout(PATIENCE).as_deref(), Ok("ready"));
     }
 
-    /// Asks `checks` times for one key, in one frame, and gives what `read` makes of each answer. Asks
-    /// again where nobody listens yet: nothing was spent then.
+    /// Sends `checks` checks of one key in one frame and maps each answer with `read`. Retries
+    /// while the port is closed, because a refused datagram uses no units.
     fn ask<T>(&self, checks: usize, read: impl Fn(DecodedAnswer<'_>) -> T) -> Vec<T> {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a free port");
         socket.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
@@ -74,7 +74,7 @@ impl Node {
         reply.answers().map(|answer| read(answer.expect("a decision"))).collect()
     }
 
-    /// Tells it to end, and gives its exit code.
+    /// Sends SIGTERM and returns the exit code.
     fn terminate(&mut self) -> Option<i32> {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it runs");
         self.child.wait().expect("it is a child").code()
@@ -103,7 +103,7 @@ fn two_nodes_form_a_cluster_answer_and_end_when_told() {
     }
     for node in &nodes {
         let allowed = node.ask(64, |answer| answer.allowed);
-        // The burst is each node's own, and a second or so gives one more at most.
+        // Each node has its own burst, which refills by at most one unit during the test.
         assert!(allowed[..BURST].iter().all(|allowed| *allowed), "{allowed:?}");
         assert!(!allowed[63], "{allowed:?}");
         let told = node.ask(1, |answer| (answer.freshness, answer.limit_name.to_owned()));

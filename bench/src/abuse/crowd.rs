@@ -1,5 +1,5 @@
-//! Those who abuse a door: connections that do nothing, and some that send garbage at a rate. A node that
-//! closes one of the latter gets it back at once.
+//! The abusive clients: idle connections, and connections that send garbage at a fixed rate. If the
+//! node closes a garbage connection, the sender reopens it at once.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,29 +14,29 @@ use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::driver::Address;
 use crate::failure::Failure;
 
-/// How long a socket of these may wait for anything; none waits here but in its connect.
+/// The receive timeout. It is only a safeguard, because these sockets never block in a receive.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// From one look at what is due to the next: messages come one by one, as from senders that know nothing of
-/// each other, and not in handfuls that a client finds itself behind.
+/// The sender's pacing interval. It is short so that messages arrive singly, as from independent
+/// senders, and the measured client does not queue behind clumps of them.
 const EVERY_NS: u64 = NS_PER_MS / 10;
-/// Answers that are read before a message is sent, each of so many bytes; who sends garbage does not care.
+/// The sender discards pending responses before each message, with at most this many reads.
 const READS_MAX: usize = 4;
 const READ_BYTES: usize = 4096;
 
-/// Connections that do nothing.
+/// Connections that send nothing.
 #[derive(Debug)]
 pub(super) struct Idle(Vec<OwnedFd>);
 
 impl Idle {
-    /// Opens so many.
+    /// Opens `count` connections.
     ///
     /// # Errors
-    /// If the node does not take one.
+    /// Fails if the node refuses one.
     pub(super) fn open(address: &Address, count: u64) -> Result<Self, Failure> {
         (0..count).map(|_| address.connect(PATIENCE)).collect::<Result<_, _>>().map(Self)
     }
 
-    /// How many the node has closed meanwhile.
+    /// Counts the connections that the node has closed.
     pub(super) fn closed(&self) -> u64 {
         let mut byte = [0; 1];
         let is_closed = |socket: &&OwnedFd| {
@@ -49,23 +49,23 @@ impl Idle {
     }
 }
 
-/// What senders of garbage did.
+/// Counters of the garbage sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Sent {
     /// Messages sent.
     pub(super) messages: u64,
-    /// Messages that a socket did not take, because the node did not read.
+    /// Messages that did not fit into the socket, because the node was not reading.
     pub(super) refused: u64,
     /// Connections that were opened again because the node had closed them.
     pub(super) reopened: u64,
-    /// Messages that were due and not sent: the sender was too slow.
+    /// Messages that the sender skipped because it fell behind.
     pub(super) unsent: u64,
     /// CPU time of the sender, in nanoseconds.
     pub(super) cpu_ns: u64,
 }
 
 impl Sent {
-    /// Both together.
+    /// Returns the sum of both counters.
     pub(super) fn plus(self, other: Self) -> Self {
         Self {
             messages: self.messages + other.messages,
@@ -77,11 +77,11 @@ impl Sent {
     }
 }
 
-/// Sends `messages` in turn over as many connections, and as many in a second in all, as `options` say,
-/// until `stop`.
+/// Sends `messages` in rotation until `stop` is set, with the connections and total rate of
+/// `options`.
 ///
 /// # Errors
-/// If a connection cannot be opened.
+/// Fails if a connection cannot be opened.
 pub(super) fn send_garbage(
     address: &Address,
     options: &AbuseOptions,
@@ -99,7 +99,7 @@ pub(super) fn send_garbage(
         clock::wait_until(due_ns);
         let due = due_by(due_ns - started_ns, per_s);
         while sent.messages + sent.refused + sent.unsent < due {
-            // What is late by more than a second is not made up for.
+            // The sender catches up by one second at most.
             if due - (sent.messages + sent.refused + sent.unsent) > per_s {
                 sent.unsent += per_s;
                 continue;
@@ -121,14 +121,13 @@ pub(super) fn send_garbage(
     Ok(sent)
 }
 
-/// Messages that are due after this time.
 fn due_by(elapsed_ns: u64, per_s: u64) -> u64 {
     let due = u128::from(elapsed_ns) * u128::from(per_s) / u128::from(NS_PER_S);
     u64::try_from(due).unwrap_or(u64::MAX)
 }
 
-/// Opens a connection that is given up without ceremony, so that the many of them leave no ports behind
-/// that wait for their end.
+/// Opens a connection that closes with a reset, so that frequent reconnects do not leave ports in
+/// `TIME_WAIT`.
 fn open(address: &Address) -> Result<OwnedFd, Failure> {
     let socket = address.connect(PATIENCE)?;
     if matches!(address, Address::Tcp(_)) {
@@ -151,19 +150,20 @@ fn send_one(
     match send(&*socket, message, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
         Ok(_) => sent.messages += 1,
         Err(Errno::PIPE | Errno::CONNRESET | Errno::NOTCONN) => {
-            // It was closed since it was looked at; the message goes to the next one.
+            // The node has just closed the connection. The message stays due.
             *socket = open(address)?;
             sent.reopened += 1;
         }
         Err(_) => sent.refused += 1,
     }
     if matches!(address, Address::Udp(_)) {
+        // Only discard the replies. UDP has no connection to close.
         is_closed(socket);
     }
     Ok(())
 }
 
-/// Reads what came; whether the other end has closed.
+/// Discards pending input and returns whether the node has closed the connection.
 fn is_closed(socket: &OwnedFd) -> bool {
     let mut room = [0; READ_BYTES];
     for _ in 0..READS_MAX {

@@ -1,19 +1,19 @@
-//! The doors that are abused, one at a time.
+//! The listeners that `rlbench abuse` can test.
 
 use std::fmt;
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// A door of a node, and what its garbage and its well-behaved client speak.
+/// A listener of the node. It determines the protocol of the garbage and of the measured client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum AbusedDoor {
-    /// The frame, one in a datagram: it has no connections, so that there is garbage only
+    /// Frames over UDP, which has no connections and gets only garbage
     Udp,
-    /// The frame on a unix stream socket
+    /// Frames over a unix stream socket
     Stream,
-    /// The frame, one in a message of a unix seqpacket socket
+    /// Frames over a unix seqpacket socket
     Seqpacket,
     /// HTTP over TCP
     Http,
@@ -24,11 +24,11 @@ pub(crate) enum AbusedDoor {
 }
 
 impl AbusedDoor {
-    /// All of them.
+    /// Every listener.
     pub(super) const ALL: [Self; 6] =
         [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy];
 
-    /// The word for it, which is also that of the node's metrics.
+    /// The listener's name, which is also its label in the node's metrics.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Udp => "udp",
@@ -40,7 +40,7 @@ impl AbusedDoor {
         }
     }
 
-    /// Whether a client opens a connection there.
+    /// Whether the listener accepts connections.
     pub(super) fn has_connections(self) -> bool {
         self != Self::Udp
     }

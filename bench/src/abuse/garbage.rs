@@ -1,5 +1,5 @@
-//! Garbage: what a client sends that is broken, mistaken or malicious, several kinds for each door, some
-//! of which a node answers and goes on, and some for which it ends the connection.
+//! Generates broken, mistaken and malicious messages for each listener. The node answers some kinds
+//! with an error, and closes the connection on others.
 
 use rng::Rng;
 
@@ -7,12 +7,11 @@ use super::door::AbusedDoor;
 use crate::driver::codec::grpc;
 use crate::driver::codec::resp::write_command;
 
-/// Messages that are made for a door, and sent in turn.
+/// Messages generated per listener. The sender cycles through them.
 const MESSAGES: usize = 64;
-/// Length of what is random.
 const NOISE_BYTES: usize = 96;
 
-/// A frame's header with the right magic and version, a length and a count.
+/// A frame header with a valid magic and version.
 fn header(length: u32, count: u16) -> Vec<u8> {
     let mut bytes = b"RL\x01\x01".to_vec();
     bytes.extend_from_slice(&length.to_le_bytes());
@@ -22,7 +21,7 @@ fn header(length: u32, count: u16) -> Vec<u8> {
     bytes
 }
 
-/// What is sent at `door`, in an order that `seed` decides the bytes of.
+/// Returns the garbage for a listener. `seed` determines the random bytes.
 pub(super) fn messages(door: AbusedDoor, seed: u64) -> Vec<Vec<u8>> {
     let mut rng = Rng::new(seed);
     let mut noise =
@@ -42,11 +41,11 @@ fn message(door: AbusedDoor, number: usize, noise: Vec<u8>) -> Vec<u8> {
 fn frame(number: usize, noise: Vec<u8>) -> Vec<u8> {
     match number % 4 {
         0 => noise,
-        // A frame whose records are no records.
+        // A valid header with malformed records.
         1 => [header(20 + 96, 3), noise].concat(),
         // A check without a key.
         2 => [header(20 + 14, 1), vec![14, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]].concat(),
-        // A length that no frame has.
+        // An impossible length.
         _ => header(u32::MAX, 1),
     }
 }
@@ -81,12 +80,12 @@ fn envoy(number: usize, noise: Vec<u8>) -> Vec<u8> {
     let mut out = Vec::new();
     match number % 4 {
         0 => out = noise,
-        // A call with a message that is none.
+        // A call with a malformed message.
         1 => {
             out.extend_from_slice(grpc::PREFACE);
             grpc::call(&mut out, 1, &noise);
         }
-        // Frames of a kind that nobody knows.
+        // A frame of an unknown type.
         2 => {
             out.extend_from_slice(grpc::PREFACE);
             grpc::frame(&mut out, UNKNOWN_FRAME, 0xff, 0, &noise);

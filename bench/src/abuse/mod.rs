@@ -1,9 +1,10 @@
-//! `rlbench abuse`: what ten thousand idle connections and a hundred that send garbage at one door of a
-//! node cost a client of the same door that behaves well.
+//! `rlbench abuse`: measures how idle connections and garbage at a listener affect a well-behaved
+//! client of that listener.
 //!
-//! Phases without abuse, with the same abuse at another node of the same machine, and with it, in turn, every
-//! second round the other way round, so that a machine that is slow for a while is slow for all. The abuse is on
-//! the same machine: what it costs there is what it costs at another node, and the rest is the door's.
+//! A round has three phases: no abuse, abuse of a control node, and abuse of the client's node.
+//! Every second round reverses the order, so a slow period of the machine affects all phases. The
+//! abuse competes with the client for CPUs. The control phase measures that cost, and the remainder
+//! is the listener's own.
 
 mod crowd;
 mod door;
@@ -31,21 +32,20 @@ use site::{Counts, Site};
 
 /// Connections of the well-behaved client.
 const CONNECTIONS: usize = 4;
-/// Questions in flight on each of them; gRPC is asked one call at a time.
+/// Requests in flight per connection. The gRPC client makes only one call at a time.
 const WINDOW: usize = 16;
-/// Keys that it asks about.
+/// Distinct keys that the client checks.
 const KEYS: u64 = 10_000;
-/// Load before anything is measured, and abuse before its phase is.
+/// Unmeasured time at the start, and before each phase with abuse.
 const WARM_UP: Duration = Duration::from_millis(500);
-/// How long a node may take to see that connections are gone.
+/// How long a node may take to notice opened or closed connections.
 const GONE_WITHIN_NS: u64 = 20 * clock::NS_PER_S;
-/// Pause between two looks whether they are.
 const LOOK_EVERY_NS: u64 = 20 * clock::NS_PER_MS;
 
-/// Measures as `options` say.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// If the node does not start, ends, or does not answer the client that behaves well.
+/// Fails if a node does not start, exits, or does not answer the well-behaved client.
 pub(crate) fn run(options: &AbuseOptions) -> Result<Abuse, Failure> {
     options.raise_open_files()?;
     if let Some(pins) = &options.pin {
@@ -54,7 +54,7 @@ pub(crate) fn run(options: &AbuseOptions) -> Result<Abuse, Failure> {
     let mut abuse = Abuse::new(options);
     for (number, &door) in (0..).zip(options.doors()) {
         let cpus = options.pin.as_ref().map(|pins| &pins.server);
-        // A node of its own: what the last door cost is in none of its figures.
+        // Fresh nodes keep the previous listener's abuse out of these figures.
         let site = Site::start(options.rlnode.as_deref(), cpus)?;
         let other = Site::start(options.rlnode.as_deref(), cpus)?;
         abuse.push(Abused { site: &site, other: &other, options, door }.measure(number)?);
@@ -64,7 +64,7 @@ pub(crate) fn run(options: &AbuseOptions) -> Result<Abuse, Failure> {
     Ok(abuse)
 }
 
-/// One phase: what came of the client's checks, and what they and the abuse used.
+/// The client's results and the CPU time of one phase.
 #[derive(Clone, Debug)]
 struct Phase {
     tally: Tally,
@@ -78,31 +78,31 @@ struct Phase {
 #[derive(Clone, Debug)]
 struct Round {
     without: Phase,
-    /// With the abuse at another node.
+    /// The control: the abuse goes to another node.
     aside: Phase,
     with: Phase,
 }
 
-/// What was seen of the abuse in one phase.
+/// Measurements of the abuse in one phase.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     sent: Sent,
     /// Connections that the node had open after the phase.
     open: u64,
-    /// Errors that it counted at the door from the first message on.
+    /// Errors that the node counted at the listener since the abuse began.
     errors: u64,
-    /// Idle connections that it closed.
+    /// Idle connections that the node closed.
     idle_closed: u64,
-    /// Memory that it held more with the idle connections than before them, in bytes.
+    /// Growth of the node's resident memory from the idle connections.
     idle_bytes: u64,
 }
 
-/// A door under abuse.
+/// The measurement of one listener.
 #[derive(Clone, Copy, Debug)]
 struct Abused<'s> {
-    /// The node that the client asks.
+    /// The node that serves the client.
     site: &'s Site,
-    /// One that nobody asks.
+    /// The control node, which has no client.
     other: &'s Site,
     options: &'s AbuseOptions,
     door: AbusedDoor,
@@ -138,7 +138,7 @@ impl Abused<'_> {
         Ok(DoorFigures::new(self.door, &rounds, &seen))
     }
 
-    /// A phase in which the client is alone.
+    /// Runs the client for one phase.
     fn phase(&self, client: &mut Driver) -> Result<Phase, Failure> {
         let started_ns = clock::now_ns();
         let (node_ns, bench_ns) = (self.site.cpu_ns()?, clock::process_cpu_ns());
@@ -153,7 +153,8 @@ impl Abused<'_> {
         })
     }
 
-    /// A phase under abuse of `node`, from the first idle connection to the last one gone.
+    /// Opens the idle connections to `node`, runs a phase with garbage, and waits until the
+    /// connections are gone.
     fn abused_phase(
         &self,
         client: &mut Driver,
@@ -184,7 +185,7 @@ impl Abused<'_> {
         Ok((phase, Seen { sent, open: after.open, errors, idle_closed, idle_bytes }))
     }
 
-    /// Waits until `node` counts what is expected.
+    /// Polls the counters of `node` until they satisfy the predicate.
     fn wait_for(
         &self,
         node: &Site,
@@ -193,7 +194,7 @@ impl Abused<'_> {
         let deadline_ns = clock::now_ns() + GONE_WITHIN_NS;
         loop {
             let counts = node.counts(self.door)?;
-            // The question itself is a connection over HTTP.
+            // The metrics request is itself an HTTP connection.
             let own = u64::from(self.door == AbusedDoor::Http);
             let open = counts.open.saturating_sub(own);
             if is_as_expected(&Counts { open, ..counts }) || is_as_expected(&counts) {

@@ -1,4 +1,4 @@
-//! What the command line says of `rlbench abuse`.
+//! The options of `rlbench abuse`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,24 +10,23 @@ use crate::cli::parse_duration;
 use crate::failure::Failure;
 use crate::pin::Pins;
 
-/// Most idle connections: what a door takes, with room for those that ask and those that send garbage.
+/// A listener's connection limit, less a margin for the client and the garbage sender.
 const IDLE_MAX: u64 = 16_000;
-/// Most connections that send garbage: with the most idle ones they still fit into a door.
+/// Together with [`IDLE_MAX`], this stays within a listener's connection limit.
 const GARBAGE_CONNECTIONS_MAX: u64 = 256;
-/// Most messages, and most checks, in a second.
+/// The highest rate of garbage messages or checks, per second.
 const RATE_MAX: u64 = 1_000_000;
-/// Most rounds.
 const ROUNDS_MAX: u64 = 99;
-/// Longest phase: HTTP closes what is idle for 30 seconds, and then fewer would be idle than are said to be.
+/// The HTTP listener closes a connection after 30 idle seconds, so a phase must end sooner.
 const PHASE_MAX: Duration = Duration::from_secs(20);
 
 /// Options of `rlbench abuse`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AbuseOptions {
-    /// Doors, one after the other [default: all]
+    /// Listeners to test, one at a time [default: all]
     #[arg(long, value_delimiter = ',', value_name = "DOOR,...")]
     pub(crate) door: Vec<AbusedDoor>,
-    /// Connections that do nothing: 0 to 16000
+    /// Idle connections: 0 to 16000
     #[arg(long, default_value_t = 10_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(0..=IDLE_MAX))]
     pub(crate) idle: u64,
@@ -35,15 +34,15 @@ pub(crate) struct AbuseOptions {
     #[arg(long, default_value_t = 100, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=GARBAGE_CONNECTIONS_MAX))]
     pub(crate) garbage: u64,
-    /// Messages of garbage in a second, on all of them together: 1 to 1000000
+    /// Garbage messages per second, over all connections: 1 to 1000000
     #[arg(long, default_value_t = 10_000, value_name = "MESSAGES/S",
           value_parser = clap::value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) messages: u64,
-    /// Checks in a second of the well-behaved client, open loop: 1 to 1000000
+    /// Checks per second of the well-behaved client, open loop: 1 to 1000000
     #[arg(long, default_value_t = 1_000, value_name = "CHECKS/S",
           value_parser = clap::value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate: u64,
-    /// Rounds, each with a phase without and one with abuse: 1 to 99
+    /// Rounds, each with a quiet, a control and an abused phase: 1 to 99
     #[arg(long, default_value_t = 7, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=ROUNDS_MAX))]
     pub(crate) rounds: u64,
@@ -53,7 +52,7 @@ pub(crate) struct AbuseOptions {
     /// CPUs of the node and of the bench, SERVER:CLIENT, such as 0:1 [default: all]
     #[arg(long, value_name = "CPUS:CPUS")]
     pub(crate) pin: Option<Pins>,
-    /// The node's program [default: `rlnode` beside this program]
+    /// Path of rlnode [default: next to this program]
     #[arg(long, value_name = "PATH")]
     pub(crate) rlnode: Option<PathBuf>,
     /// Print JSON
@@ -62,15 +61,15 @@ pub(crate) struct AbuseOptions {
 }
 
 impl AbuseOptions {
-    /// The doors to abuse.
+    /// The listeners to test.
     pub(super) fn doors(&self) -> &[AbusedDoor] {
         if self.door.is_empty() { &AbusedDoor::ALL } else { &self.door }
     }
 
-    /// Raises what this process may open to what its connections need.
+    /// Raises the soft limit of open files to the hard limit.
     ///
     /// # Errors
-    /// If the system does not allow it.
+    /// Fails if the hard limit is too low for the connections, or the system refuses.
     pub(super) fn raise_open_files(&self) -> Result<(), Failure> {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         const BESIDE: u64 = 256;
@@ -98,7 +97,7 @@ fn parse_phase(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 impl AbuseOptions {
-    /// What is left out on the command line.
+    /// The defaults of the command line.
     pub(super) fn of_tests() -> Self {
         Self {
             door: Vec::new(),

@@ -1,4 +1,4 @@
-//! What abuse came to, in words and as JSON.
+//! The report of `rlbench abuse`, as text and JSON.
 
 use std::fmt;
 
@@ -13,11 +13,11 @@ use crate::failure::Failure;
 use crate::procfs::{Machine, MachineTime};
 use crate::report::{self, Table, decimals, median};
 
-/// By how much abuse may lengthen the client's p99.
+/// The target: abuse multiplies the client's p99 by at most this factor.
 const RATIO_MAX: f64 = 2.0;
 const NS_PER_US: f64 = 1e3;
 
-/// What abuse of every door came to.
+/// The results for all listeners.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Abuse {
     machine: Machine,
@@ -27,59 +27,61 @@ pub(crate) struct Abuse {
     checks_per_s: u64,
     rounds: u64,
     phase_seconds: f64,
-    /// CPUs of node and bench; none: all.
+    /// The CPUs of the node and the bench, if pinned.
     pin: Option<String>,
     doors: Vec<DoorFigures>,
 }
 
-/// One side of a door: all phases without abuse, all with abuse of another node, or all with it.
+/// The pooled figures of a listener's quiet, control or abused phases.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Side {
     answered: u64,
-    /// Answered with an error, or not at all.
+    /// Checks that got an error or no response.
     errors: u64,
-    /// Due and not sent.
+    /// Checks that were due but not sent.
     unsent: u64,
     p50_us: f64,
     p99_us: f64,
     p999_us: f64,
     max_us: f64,
-    /// How late 99 in 100 checks were sent, which is part of their time.
+    /// The p99 of the send delay, which is included in the latency.
     late_p99_us: f64,
     idle_percent: f64,
-    /// Hundredths of one CPU.
+    /// In percent of one CPU.
     node_cpu_percent: f64,
-    /// Of client and abuse together.
+    /// Includes both the client and the abuse.
     bench_cpu_percent: f64,
 }
 
-/// A door.
+/// The results for one listener.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct DoorFigures {
     door: AbusedDoor,
-    /// p99 of each round without, with abuse of another node, and with abuse, in microseconds.
+    /// The p99 of each round's quiet, control and abused phase.
     rounds_p99_us: Vec<[f64; 3]>,
     without: Side,
     aside: Side,
     with: Side,
-    /// p99 with abuse by p99 without: median, least and most of the rounds, and of all together.
+    /// The abused p99 divided by the quiet p99: median, minimum and maximum of the rounds, then
+    /// pooled.
     ratio_median: f64,
     ratio_least: f64,
     ratio_most: f64,
     ratio_in_all: f64,
-    /// p99 with abuse by p99 with the same abuse of another node: what of it is the door's.
+    /// The abused p99 divided by the control p99, which isolates the listener's own effect.
     own_ratio_median: f64,
     own_ratio_in_all: f64,
     #[serde(flatten)]
     sent: Sent,
-    /// Of the sender of garbage, in hundredths of one CPU, the idle time before its phases included.
+    /// CPU time of the garbage sender in percent of one CPU, including the warm-up before its
+    /// phases.
     abuse_cpu_percent: f64,
     /// Fewest connections that were open at the end of a phase.
     open_min: u64,
-    /// Errors that the node counted at the door.
+    /// Errors that the node counted at the listener.
     node_errors: u64,
     idle_closed: u64,
-    /// Resident memory of the node for each idle connection when they first came.
+    /// Growth of the node's resident memory per idle connection, in the first round.
     bytes_per_idle: u64,
 }
 
@@ -113,7 +115,7 @@ impl Side {
 }
 
 impl DoorFigures {
-    /// The figures of these rounds.
+    /// Summarises `rounds`, which must not be empty.
     pub(super) fn new(door: AbusedDoor, rounds: &[Round], seen: &[Seen]) -> Self {
         let p99 = |phase: &Phase| phase.tally.latency.at(0.99) as f64 / NS_PER_US;
         let of = |round: &Round| [&round.without, &round.aside, &round.with].map(p99);
@@ -126,7 +128,8 @@ impl DoorFigures {
         let sent = seen.iter().fold(Sent::default(), |sum, seen| sum.plus(seen.sent));
         let abused_ns = rounds.iter().fold(0, |sum, round| sum + round.with.elapsed_ns)
             + seen.len() as u64 * NS_PER_S / 2;
-        // Of the first round alone: later ones find memory that was given back to the allocator only.
+        // Only the first round shows the growth. Later rounds reuse memory that the allocator has
+        // kept.
         let bytes_per_idle = seen.first().map_or(0, |seen| seen.idle_bytes);
         Self {
             door,
@@ -149,14 +152,14 @@ impl DoorFigures {
         }
     }
 
-    /// By the median of the rounds and in all.
+    /// The median ratio and the pooled ratio must both meet the target.
     fn holds(&self) -> bool {
         self.ratio_median <= RATIO_MAX && self.ratio_in_all <= RATIO_MAX && self.with.errors == 0
     }
 }
 
 impl Abuse {
-    /// Nothing yet.
+    /// Creates an empty report.
     pub(super) fn new(options: &AbuseOptions) -> Self {
         Self {
             machine: Machine::this(),
@@ -171,18 +174,18 @@ impl Abuse {
         }
     }
 
-    /// With the figures of a further door; those of its idle connections by each of them.
+    /// Adds a listener's figures, dividing its memory growth by the number of idle connections.
     pub(super) fn push(&mut self, mut door: DoorFigures) {
         door.bytes_per_idle /= self.idle.max(1);
         self.doors.push(door);
     }
 
-    /// The client keeps its p99, and every answer, at every door.
+    /// Whether the client kept its p99 and got every response at every listener.
     pub(crate) fn holds(&self) -> bool {
         !self.doors.is_empty() && self.doors.iter().all(DoorFigures::holds)
     }
 
-    /// All of it as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }

@@ -1,4 +1,4 @@
-//! The node under abuse: one with every door open.
+//! Runs the node under abuse, with every listener enabled.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use crate::server::program;
 
 const NAME: &str = "rlnode";
 
-/// A running node and where its doors are.
+/// A running node and the addresses of its listeners.
 #[derive(Debug)]
 pub(super) struct Site {
     process: Process,
@@ -32,7 +32,7 @@ impl Site {
     /// Starts a node and waits until it is ready.
     ///
     /// # Errors
-    /// If it does not start.
+    /// Fails if it does not start.
     pub(super) fn start(named: Option<&Path>, cpus: Option<&CpuList>) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -55,7 +55,7 @@ impl Site {
         Ok(Self { process, udp, http, redis, envoy, unix, _folder: folder })
     }
 
-    /// Where and how a well-behaved client asks at `door`.
+    /// The address and protocol of a listener.
     pub(super) fn endpoint(&self, door: AbusedDoor) -> Endpoint {
         let (address, codec) = match door {
             AbusedDoor::Udp => (Address::Udp(self.udp), Codec::Frame { is_padded: false }),
@@ -73,10 +73,10 @@ impl Site {
         Endpoint { address, codec }
     }
 
-    /// What the node counted at `door`.
+    /// Reads a listener's counters from the node's metrics.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// Fails if the node does not answer.
     pub(super) fn counts(&self, door: AbusedDoor) -> Result<Counts, Failure> {
         let fail = |cause: String| Failure::because("cannot read the node's metrics", cause);
         let (_, text) = http_get(self.http, "/metrics").map_err(|e| fail(e.to_string()))?;
@@ -100,26 +100,25 @@ impl Site {
         procfs::cpu_ns(self.process.pid())
     }
 
-    /// Physical memory held, in bytes.
+    /// Resident memory, in bytes.
     pub(super) fn rss_bytes(&self) -> Result<u64, Failure> {
         procfs::rss_bytes(self.process.pid())
     }
 
-    /// Stops it.
+    /// Stops the node.
     ///
     /// # Errors
-    /// If it does not stop when told.
+    /// Fails if it does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), Failure> {
         self.process.stop()
     }
 }
 
-/// What a node counted at a door since it started.
+/// A listener's counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     /// Connections open now.
     pub(super) open: u64,
-    /// Connections that it took.
     pub(super) accepted: u64,
     /// Errors of every kind.
     pub(super) errors: u64,

@@ -1,6 +1,6 @@
-//! Bursts beside the load: a page load, as many requests at once of one key that nobody asked about
-//! before. Its first requests spend the node's share of the bucket, the others are held until the peers
-//! know of the demand.
+//! Sends bursts alongside the steady load. Like a page load, a burst is several simultaneous
+//! requests for a new key. The first requests use the node's share of the bucket. The node defers
+//! the rest until its peers know of the demand.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,19 +12,19 @@ use crate::keys::Keys;
 
 /// Requests of a burst.
 pub(super) const AT_ONCE: u64 = 8;
-/// Units of a key of the bursts: more than there are requests, and a third of it, which is an idle
-/// node's share with two peers, is fewer. So is the half of two thirds of it, its share while one peer
-/// is missing.
+/// The capacity of a burst's bucket. The bucket covers a burst, but a node's share does not. The
+/// share is a third with two peers, and half of two thirds while one peer is missing.
 pub(super) const UNITS: u64 = 15;
-/// From the beginning of a burst to that of the next.
+/// The interval between the starts of two bursts.
 pub(super) const EVERY_NS: u64 = 50 * NS_PER_MS;
-/// Due at once, for all that a driver can tell.
+/// A rate so high that the requests of a burst are due together.
 const AT_ONCE_PER_S: u64 = NS_PER_S;
 
-/// Asks in bursts through `endpoint` until `stop`, about keys from `first_key` on; `pause` waits.
+/// Sends bursts until `stop` is set, for keys from `first_key` upwards. `pause` waits between
+/// bursts.
 ///
 /// # Errors
-/// If requests are not answered, or `pause` fails.
+/// Fails if a request gets no response, or `pause` fails.
 pub(super) fn ask(
     endpoint: &Endpoint,
     first_key: u64,
@@ -42,7 +42,7 @@ pub(super) fn ask(
     let mut due_ns = clock::now_ns();
     while !stop.load(Ordering::Relaxed) {
         sum.add(&driver.run(Until::Asked(AT_ONCE))?);
-        // One that is late makes no two at once.
+        // After a late burst, skip the missed ones instead of catching up.
         due_ns = (due_ns + EVERY_NS).max(clock::now_ns());
         pause(Duration::from_nanos(due_ns - clock::now_ns().min(due_ns)))?;
     }

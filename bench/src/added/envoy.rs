@@ -1,5 +1,5 @@
-//! The Envoy of a measurement: a real one, of one thread, with the configuration of `docs/envoy.md` in front
-//! of a second listener of its own that answers every request.
+//! Runs Envoy on one thread with the configuration from `docs/envoy.md`. A second listener of the
+//! same Envoy plays the application.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,23 +10,23 @@ use crate::failure::Failure;
 use crate::process::{Folder, Process, free_tcp_port, ports};
 
 const PAGE: &str = include_str!("../../../docs/envoy.md");
-/// Where the page has its Envoy listen, its application, and the node.
+/// The documented addresses of Envoy, the application and the node.
 const PAGE_FRONT: &str = "{ address: 127.0.0.1, port_value: 10000 }";
 const PAGE_APPLICATION: &str = "{ address: 127.0.0.1, port_value: 8080 }";
 const PAGE_NODE: &str = "{ address: 127.0.0.1, port_value: 7481 }";
-/// What the page limits by, and the first lines of the route that it does for.
+/// The documented rate limit action, and the first line of its route.
 const PAGE_ACTION: &str = "                    - remote_address: {}\n";
 const PAGE_ROUTE: &str = "              - match: { prefix: \"/\" }\n";
-/// Endpoint and key as the node reads them without a word in its file.
+/// Descriptor entries that the node maps to endpoint and key by default.
 const ACTIONS: &str =
     "                    - request_headers: { header_name: \":method\", descriptor_key: method }
                     - request_headers: { header_name: \":path\", descriptor_key: path }
                     - request_headers: { header_name: x-api-key, descriptor_key: user }\n";
 
-/// Starts `program`, or the one in `PATH`, in front of the node's door at `node`.
+/// Starts `program`, or the Envoy in `PATH`, with `node` as its rate limit service.
 ///
 /// # Errors
-/// If there is none, or it does not start.
+/// Fails if Envoy is missing or does not start.
 pub(super) fn start(program: Option<&Path>, node: SocketAddr) -> Result<Front, Failure> {
     let (program, version) = find(program)?;
     let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
@@ -43,9 +43,9 @@ pub(super) fn start(program: Option<&Path>, node: SocketAddr) -> Result<Front, F
     Front::ready(process, front, version, folder)
 }
 
-/// The program that tells a version, and that.
+/// Returns the path and version of Envoy.
 fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
-    // It is started from another folder.
+    // The path must be absolute, because the child has another working directory.
     let program = named.map_or_else(
         || PathBuf::from("envoy"),
         |path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
@@ -63,8 +63,8 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
     version.map(|version| (program.clone(), version)).ok_or_else(fail)
 }
 
-/// The page's configuration with other addresses and the key from a header, a route that asks nobody, and
-/// the application.
+/// Adapts the documented configuration. It replaces the addresses, takes the key from a header, and
+/// adds an unchecked route and the application.
 fn conf(front: SocketAddr, application: SocketAddr, node: SocketAddr) -> Result<String, Failure> {
     let fence = "```yaml\n# envoy.yaml\n";
     let block = PAGE.split_once(fence).and_then(|(_, rest)| rest.split("```").next());

@@ -1,4 +1,4 @@
-//! The arithmetic of a measurement: what phases come to, and what the check adds to them.
+//! Computes the figures of a stage, including the latency that the check adds.
 
 use serde::Serialize;
 
@@ -12,7 +12,7 @@ use crate::report::median;
 use crate::server::{ClusterStatus, FleetNode};
 
 const NS_PER_US: f64 = 1e3;
-/// Of the bursts' answers that were held: the part that took no longer.
+/// The quantiles reported for bursts.
 const HALF: f64 = 0.5;
 const NINETY_NINE: f64 = 0.99;
 
@@ -28,10 +28,10 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Up to now.
+    /// Reads the current CPU times.
     ///
     /// # Errors
-    /// If a process has ended.
+    /// Fails if a process has exited.
     pub(super) fn now(site: &Site<'_>) -> Result<Self, Failure> {
         let mut usage = Self {
             at_ns: clock::now_ns(),
@@ -47,7 +47,7 @@ impl Usage {
         Ok(usage)
     }
 
-    /// What was used since `before`.
+    /// Returns the CPU time used since `before`.
     pub(super) fn since(self, before: Self) -> Self {
         Self {
             at_ns: self.at_ns.saturating_sub(before.at_ns),
@@ -71,21 +71,21 @@ impl Usage {
     }
 }
 
-/// One phase: what came of its requests, and what they used.
+/// The results and the CPU time of one phase.
 #[derive(Clone, Debug)]
 pub(super) struct Phase {
     pub(super) tally: Tally,
     pub(super) used: Usage,
 }
 
-/// Two phases, one just after the other.
+/// Two consecutive phases, without and with the check.
 #[derive(Clone, Debug)]
 pub(super) struct Pair {
     pub(super) without: Phase,
     pub(super) with: Phase,
 }
 
-/// A stage.
+/// The results of one stage.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct StageFigures {
     pub(super) stage: Stage,
@@ -93,19 +93,19 @@ pub(super) struct StageFigures {
     pub(super) pairs: Vec<[Quantiles; 2]>,
     /// All phases without the check.
     pub(super) without: Side,
-    /// All phases with it.
+    /// All phases with the check.
     pub(super) with: Side,
-    /// What the check adds.
+    /// The latency that the check adds.
     pub(super) added: AddedTime,
-    /// What the node counted.
+    /// The node's counters.
     #[serde(flatten)]
     pub(super) counts: Counts,
-    /// What came of bursts, if there were any.
+    /// The results of the bursts, if the stage has any.
     pub(super) bursts: Option<Bursts>,
 }
 
 impl StageFigures {
-    /// The figures of these pairs.
+    /// Summarises `pairs`. Without pairs, all figures are zero.
     pub(super) fn new(stage: Stage, pairs: &[Pair]) -> Self {
         let sum = |phases: &mut dyn Iterator<Item = &Phase>| {
             let mut all = Phase { tally: Tally::new(), used: Usage::default() };
@@ -133,24 +133,24 @@ impl StageFigures {
     }
 }
 
-/// What the node that the gateway asks counted up to a moment, or between two.
+/// Counters of the gateway's node, or the difference between two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Counts {
-    /// Times that it held a check for its peers, those of bursts among them.
+    /// Deferred checks, including those of bursts.
     pub(super) held: u64,
-    /// Nodes that it reached at that moment, or at the later, itself included.
+    /// Reachable members at the latest reading, including the node itself.
     pub(super) reached: usize,
-    /// Times that it lost nodes.
+    /// Partitions that the node detected.
     pub(super) splits: u64,
-    /// Connections that it accepted at the gateway's door; over HTTP a few are of this program.
+    /// Connections accepted at the gateway's listener. Over HTTP, a few come from the bench.
     pub(super) accepted: u64,
 }
 
 impl Counts {
-    /// Up to now, with the connections of the door that `front` asks at.
+    /// Reads the current counters, with the connections of the gateway's listener.
     ///
     /// # Errors
-    /// If `node` does not answer.
+    /// Fails if `node` does not answer.
     pub(super) fn of(node: &FleetNode, front: FrontKind) -> Result<Self, Failure> {
         let cluster = node.cluster()?;
         let accepted = node.accepted(front.counted_door())?;
@@ -158,7 +158,7 @@ impl Counts {
         Ok(Self { held, reached, splits, accepted })
     }
 
-    /// What was counted since `before`.
+    /// Returns the increase since `before`.
     pub(super) fn since(self, before: Self) -> Self {
         Self {
             held: self.held.saturating_sub(before.held),
@@ -176,19 +176,19 @@ pub(super) struct Side {
     pub(super) passed: u64,
     /// Requests that were answered with 429.
     pub(super) denied: u64,
-    /// Requests that were answered otherwise. With the check also those that passed because rlnode did
-    /// not answer within the recipe's time.
+    /// Requests with any other response, and checked requests that passed because the recipe's
+    /// timeout expired.
     pub(super) errors: u64,
     /// Requests that were due and not sent by the end of a phase.
     pub(super) unsent: u64,
-    /// From when a request was due to its answer.
+    /// Latency, counted from the time when a request was due.
     #[serde(flatten)]
     pub(super) times: Quantiles,
-    /// How late 99 in 100 requests were sent; it is part of their time.
+    /// The p99 of the send delay, which is included in the latency.
     pub(super) late_p99_us: f64,
-    /// Part of the machine that was idle.
+    /// Idle time of the whole machine.
     pub(super) idle_percent: f64,
-    /// CPU time of the node that the gateway asks, in hundredths of one CPU.
+    /// CPU time of the gateway's node, in percent of one CPU.
     pub(super) node_cpu_percent: f64,
     /// CPU time of the other nodes together.
     pub(super) peers_cpu_percent: f64,
@@ -218,16 +218,12 @@ impl Side {
     }
 }
 
-/// Times from when requests were due to their answers, in microseconds.
+/// Latency quantiles, counted from the time when a request was due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Quantiles {
-    /// Half took no longer.
     pub(super) p50_us: f64,
-    /// 99 in 100 took no longer.
     pub(super) p99_us: f64,
-    /// 999 in 1,000.
     pub(super) p999_us: f64,
-    /// The longest.
     pub(super) max_us: f64,
 }
 
@@ -238,12 +234,12 @@ impl Quantiles {
     }
 }
 
-/// The time that `quantile` of all do not exceed, in microseconds.
+/// Returns a quantile in microseconds.
 fn us(times: &Times, quantile: f64) -> f64 {
     times.at(quantile) as f64 / NS_PER_US
 }
 
-/// What the check adds: a quantile with it less the same quantile without.
+/// The added latency: each quantile with the check minus the same quantile without it.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct AddedTime {
     pub(super) p50: Spread,
@@ -251,14 +247,14 @@ pub(super) struct AddedTime {
     pub(super) p999: Spread,
 }
 
-/// One difference, in microseconds, by pair and in all.
+/// The difference in one quantile, per pair and pooled.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(super) struct Spread {
-    /// Of the differences of the pairs.
+    /// The median difference within a pair.
     pub(super) median_us: f64,
-    /// Their least.
+    /// The smallest difference within a pair.
     pub(super) least_us: f64,
-    /// Their greatest.
+    /// The largest difference within a pair.
     pub(super) most_us: f64,
     /// The difference between all phases with and all without.
     pub(super) in_all_us: f64,
@@ -280,31 +276,30 @@ impl Spread {
     }
 }
 
-/// What came of bursts.
+/// The results of a stage's bursts.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Bursts {
     /// Requests that were answered.
     pub(super) asked: u64,
-    /// Of them, those that passed.
+    /// Requests that passed.
     pub(super) passed: u64,
-    /// Of them, those that were answered with 429.
+    /// Requests that were answered with 429.
     pub(super) denied: u64,
-    /// Of them, those that were answered otherwise, or passed without an answer of rlnode.
+    /// Requests that got any other response, or passed without a decision from rlnode.
     pub(super) errors: u64,
-    /// Checks that the node held.
+    /// Checks that the node deferred.
     pub(super) held: u64,
-    /// From when a burst was due to an answer, in microseconds: half of all took no longer.
+    /// Median latency, counted from the time when the burst was due.
     pub(super) p50_us: f64,
-    /// 99 in 100 of all.
     pub(super) p99_us: f64,
-    /// Half of those that were held, if they were the slowest; none without any.
+    /// Median latency of the deferred checks, if any, assuming that they were the slowest.
     pub(super) held_p50_us: Option<f64>,
-    /// 99 in 100 of them.
+    /// Their p99, under the same assumption.
     pub(super) held_p99_us: Option<f64>,
 }
 
 impl Bursts {
-    /// The figures of `tally`, of which so many were `held`.
+    /// Summarises `tally`, in which the node deferred `held` checks.
     pub(super) fn new(tally: &Tally, held: u64) -> Self {
         let at = |quantile| us(&tally.latency, quantile);
         let of_held = |part| slowest(part, held, tally.answered).map(at);
@@ -322,7 +317,8 @@ impl Bursts {
     }
 }
 
-/// The quantile of `all` that is the quantile `part` of the `held` slowest; none if none was held.
+/// Converts the quantile `part` of the `held` slowest responses into a quantile of `all` responses.
+/// Returns `None` if no check was deferred.
 fn slowest(part: f64, held: u64, all: u64) -> Option<f64> {
     let held = held.min(all);
     (held > 0).then(|| 1.0 - (1.0 - part) * held as f64 / all as f64)
@@ -336,7 +332,7 @@ mod tests {
         (left - right).abs() <= right.abs() / 500.0 + 1e-9
     }
 
-    /// A hundred answers: 98 after `us`, the others after `slow_us`.
+    /// A phase of 100 responses: 98 take `us`, and two take `slow_us`.
     fn phase(us: u64, slow_us: u64) -> Phase {
         let mut tally = Tally { answered: 100, allowed: 100, ..Tally::new() };
         (0..100).for_each(|n| tally.latency.record(if n < 98 { us } else { slow_us } * 1000));
@@ -351,7 +347,7 @@ mod tests {
 
     #[test]
     fn what_the_check_adds_is_taken_pair_by_pair() {
-        // The machine was slow in the second pair, for both.
+        // The machine was slow in both phases of the second pair.
         let pairs = [
             pair((100, 200), (150, 400)),
             pair((500, 9000), (560, 9100)),
@@ -363,7 +359,7 @@ mod tests {
         assert!(close(p99.least_us, 100.0) || (p99.least_us - 100.0).abs() < 20.0, "{p99:?}");
         assert!(close(p99.most_us, 300.0), "{p99:?}");
         assert!(close(figures.added.p50.median_us, 50.0), "{:?}", figures.added.p50);
-        // Six of 300 were slow on each side, and a hundredth of 300 is three: the slowest pair's.
+        // The pooled p99 is the fourth slowest of 300 responses, which belongs to the slow pair.
         assert!((p99.in_all_us - 100.0).abs() < 20.0, "{p99:?}");
     }
 
@@ -405,7 +401,7 @@ mod tests {
         assert_eq!(slowest(0.99, 0, 800), None);
         assert!(close(slowest(0.99, 300, 800).unwrap(), 1.0 - 0.01 * 300.0 / 800.0));
         assert!(close(slowest(0.5, 800, 800).unwrap(), 0.5));
-        // Of one request of the load that was held too.
+        // The node may also defer checks of the steady load.
         assert!(close(slowest(0.5, 900, 800).unwrap(), 0.5));
 
         let mut tally = Tally { answered: 1000, allowed: 990, denied: 10, ..Tally::new() };

@@ -1,5 +1,5 @@
-//! What stands in front of the node in a measurement: a real gateway in a process of its own, with a page
-//! that it serves as it is and pages about which it asks the node.
+//! Runs a real gateway in front of the node. It serves one page directly, and the others after a
+//! check.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::server::FleetNode;
 
 use super::{envoy, nginx};
 
-/// A page that rlnode is not asked about.
+/// The page that the gateway serves without a check.
 pub(super) const PLAIN: &str = "plain";
-/// What every page says.
+/// The body of every page.
 pub(super) const ANSWER: &str = "ok\n";
 
-/// Which gateway.
+/// A supported gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum FrontKind {
@@ -33,7 +33,7 @@ pub(crate) enum FrontKind {
 }
 
 impl FrontKind {
-    /// The word for the node's door that it asks at.
+    /// The name of the listener that the gateway uses.
     pub(super) fn door(self, options: &AddedOptions) -> &'static str {
         match self {
             Self::Nginx => options.door.as_str(),
@@ -41,7 +41,7 @@ impl FrontKind {
         }
     }
 
-    /// The door as the node counts it.
+    /// That listener's label in the node's metrics.
     pub(super) fn counted_door(self) -> &'static str {
         match self {
             Self::Nginx => "http",
@@ -55,17 +55,17 @@ impl FrontKind {
 pub(super) struct Front {
     process: Process,
     address: SocketAddr,
-    /// Its name and version, as it tells them.
+    /// The name and version that the gateway reports.
     pub(super) version: String,
-    /// Goes when the process has gone.
+    /// Declared after the process, so that it is removed after the process exits.
     _folder: Folder,
 }
 
 impl Front {
-    /// Starts the one of `options` in front of `node`; `pages` are those that it asks about.
+    /// Starts the gateway of `options`, which checks requests for `pages` at `node`.
     ///
     /// # Errors
-    /// If there is none, or it does not start.
+    /// Fails if the gateway is missing or does not start.
     pub(super) fn start(
         options: &AddedOptions,
         node: &FleetNode,
@@ -80,10 +80,10 @@ impl Front {
         }
     }
 
-    /// `process`, which listens at `address`, as soon as it does.
+    /// Waits until `process` accepts connections at `address`.
     ///
     /// # Errors
-    /// If it ends before, or is not ready in time.
+    /// Fails if it exits or is not ready in time.
     pub(super) fn ready(
         process: Process,
         address: SocketAddr,
@@ -95,12 +95,12 @@ impl Front {
         Ok(Self { process, address, version, _folder: folder })
     }
 
-    /// The page that rlnode is not asked about.
+    /// The page that is served without a check.
     pub(super) fn plain(&self) -> Endpoint {
         self.endpoint(Page::new(&format!("/{PLAIN}"), false))
     }
 
-    /// A page that it is asked about.
+    /// A page that is served after a check.
     pub(super) fn checked(&self, page: &str) -> Endpoint {
         self.endpoint(Page::new(&format!("/{page}"), true))
     }
@@ -112,30 +112,30 @@ impl Front {
     /// CPU time used so far, in nanoseconds.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if the process has exited.
     pub(super) fn cpu_ns(&self) -> Result<u64, Failure> {
         procfs::cpu_ns(self.process.pid())
     }
 
-    /// Waits for as long as `time`.
+    /// Waits for `time`.
     ///
     /// # Errors
-    /// If it ends meanwhile.
+    /// Fails if the gateway exits meanwhile.
     pub(super) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
         let has_ended = self.process.has_ended_within(time);
         if has_ended { Err(self.process.failed("ended while it was measured")) } else { Ok(()) }
     }
 
-    /// Stops it.
+    /// Stops the gateway.
     ///
     /// # Errors
-    /// If it does not stop when told.
+    /// Fails if it does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), Failure> {
         self.process.stop()
     }
 }
 
-/// `text` with `new` in place of `old`, which is there once.
+/// Replaces `old`, which must occur exactly once in `text`.
 pub(super) fn replaced(text: &str, old: &str, new: &str) -> Result<String, Failure> {
     match text.matches(old).count() {
         1 => Ok(text.replace(old, new)),

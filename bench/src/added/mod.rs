@@ -1,8 +1,7 @@
-//! `rlbench added`: the time that asking rlnode adds to a request through a real nginx or Envoy.
+//! `rlbench added`: measures the latency that a check adds to a request through nginx or Envoy.
 //!
-//! A cluster of three real nodes, one of which answers the gateway; two pages there, of which one is
-//! served as it is and one after the node was asked, asked in turn at one rate. What is measured is what a
-//! client of the gateway sees.
+//! The gateway sends its checks to one of three real nodes. A client of the gateway alternates
+//! between an unchecked and a checked page at the same rate, and records the latency.
 
 mod bursts;
 mod envoy;
@@ -31,22 +30,22 @@ pub(crate) use stage::Stage;
 
 /// Nodes of the cluster.
 const NODES: usize = 3;
-/// Index of the node that the gateway asks, and of the one that is paused.
+/// The indices of the gateway's node and of the node to pause.
 const ASKED: usize = 0;
 const PAUSED: usize = 1;
 const MEMORY_MIB: u64 = 256;
-/// A paused node is missing for the whole of a stage, however long that is.
+/// The cluster must not forget a paused node during a long stage.
 const CLUSTER: &str = "forget_after = '1h'\n";
-/// Load of both pages before anything is measured.
+/// Unmeasured load on each page before a stage.
 const WARM_UP: Duration = Duration::from_secs(1);
-/// How long a rate is looked at when one is searched for.
+/// How long the rate search tries each rate.
 const LOOK: Duration = Duration::from_secs(3);
 
-/// Measures as `options` say.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// If a node or the gateway does not start, ends, or does not answer; or if no rate leaves the machine idle
-/// enough.
+/// Fails if a node or the gateway does not start, exits or does not answer, or if no rate leaves
+/// enough idle time.
 pub(crate) fn run(options: &AddedOptions) -> Result<Added, Failure> {
     let fleet = Fleet::start(&FleetConfig {
         program: options.rlnode.as_deref(),
@@ -72,7 +71,7 @@ pub(crate) fn run(options: &AddedOptions) -> Result<Added, Failure> {
     Ok(added)
 }
 
-/// What is measured, and how.
+/// The running processes and the options of a measurement.
 #[derive(Clone, Copy, Debug)]
 struct Site<'s> {
     fleet: &'s Fleet,
@@ -81,12 +80,11 @@ struct Site<'s> {
 }
 
 impl Site<'_> {
-    /// The node that the gateway asks.
     fn asked(&self) -> &FleetNode {
         &self.fleet.nodes()[ASKED]
     }
 
-    /// The highest rate that leaves enough of the machine idle, and what was looked at to find it.
+    /// Returns the highest rate that leaves enough idle time, and the trials that found it.
     fn find_rate(&self) -> Result<(u64, Vec<rate::Look>), Failure> {
         let mut checked = self.open(Some(Page::Load), rate::RATE_DEMANDED, 0)?;
         run_for(&mut checked, WARM_UP)?;
@@ -100,14 +98,15 @@ impl Site<'_> {
         Ok((rate, looks))
     }
 
-    /// A driver of a page that is checked, or of the plain one. `seed` decides the order of keys.
+    /// Opens a driver for a checked page, or for the unchecked page if `page` is `None`. `seed`
+    /// determines the order of keys.
     fn open(&self, page: Option<Page>, rate: u64, seed: u64) -> Result<Driver, Failure> {
         let endpoint = match page {
             Some(page) => self.front.checked(page.as_str()),
             None => self.front.plain(),
         };
         let keys = match page {
-            // One key, which has nothing left.
+            // A single key, which the warm-up drains.
             Some(Page::Denied) => Keys::sequence(0, 1),
             _ => Keys::uniform(self.options.keys, seed),
         };

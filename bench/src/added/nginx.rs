@@ -1,5 +1,5 @@
-//! The nginx of a measurement: a real one, of one process, with the configuration of the recipe in
-//! `docs/recipes/nginx.md` in front of pages that it serves from files.
+//! Runs nginx as a single process that serves static files, with the configuration from
+//! `docs/recipes/nginx.md`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -11,20 +11,19 @@ use crate::failure::Failure;
 use crate::process::{Folder, Process, free_tcp_port};
 
 const RECIPE: &str = include_str!("../../../docs/recipes/nginx.md");
-/// Where it is looked for: in `PATH`, and where packages put it, which need not be in there.
+/// Packages install nginx in directories that may be missing from `PATH`.
 const PROGRAMS: [&str; 3] = ["nginx", "/usr/sbin/nginx", "/usr/local/sbin/nginx"];
 /// The node's address in the recipe.
 const RECIPE_NODE: &str = "127.0.0.1:7480";
-/// What the recipe protects; here it is files.
+/// The recipe's application, which static files replace here.
 const RECIPE_APPLICATION: &str = "    proxy_pass http://application;\n";
 /// The recipe's key, in the one line that sets it.
 const RECIPE_KEY: &str = "X-RateLimit-Key $remote_addr;";
 const KEY: &str = "X-RateLimit-Key $http_x_api_key;";
-/// Starts `program`, or the one that is found, in front of the node at `node`; `pages` are those that it
-/// asks about.
+/// Starts `program`, or an installed nginx, which checks requests for `pages` at `node`.
 ///
 /// # Errors
-/// If there is none, or it does not start.
+/// Fails if nginx is missing or does not start.
 pub(super) fn start(
     program: Option<&Path>,
     node: &Address,
@@ -43,16 +42,16 @@ pub(super) fn start(
     Front::ready(process, address, version, folder)
 }
 
-/// The first program that tells a version, and that.
+/// Returns the path and version of the first candidate that runs.
 fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
     let candidates = match named {
-        // It is started from another folder.
+        // The path must be absolute, because the child has another working directory.
         Some(path) => vec![std::path::absolute(path).unwrap_or_else(|_| path.to_owned())],
         None => PROGRAMS.map(PathBuf::from).to_vec(),
     };
     let found = candidates.into_iter().find_map(|program| {
         let output = Command::new(&program).arg("-v").stdin(Stdio::null()).output().ok()?;
-        // It tells its version as if that were an error.
+        // nginx prints its version to stderr.
         let words = String::from_utf8_lossy(&output.stderr);
         let version = words.trim().strip_prefix("nginx version: ")?.to_owned();
         Some((program, version))
@@ -63,7 +62,7 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
     })
 }
 
-/// The whole configuration: files, and in front of all but one of them the recipe.
+/// Builds a configuration in which the recipe protects every file except [`PLAIN`].
 fn conf(folder: &Path, front: SocketAddr, node: &Address) -> Result<String, Failure> {
     let node = match node {
         Address::Tcp(address) => address.to_string(),
@@ -135,13 +134,13 @@ mod tests {
         assert!(find(Some(Path::new("/bin/true"))).is_err());
     }
 
-    /// Whether nothing may be left out, because nobody reads what is said.
+    /// CI must not skip a test, because the notice would go unread.
     #[expect(clippy::disallowed_methods, reason = "the one place of these tests that reads it")]
     fn is_in_ci() -> bool {
         std::env::var_os("CI").is_some_and(|value| !value.is_empty())
     }
 
-    /// Answers the questions of one connection: yes to the first key, no to all others.
+    /// Plays the node on one connection. It admits the first key and denies all others.
     fn answer(stream: UnixStream) {
         let mut writer = stream.try_clone().unwrap();
         let key = String::from_utf8(key_text(0).to_vec()).unwrap();
@@ -171,7 +170,7 @@ mod tests {
         let folder = Folder::new().unwrap();
         let path = folder.path().join("node.http");
         let listener = UnixListener::bind(&path).unwrap();
-        // It ends with the tests.
+        // The thread ends with the test process.
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 thread::spawn(move || answer(stream));
@@ -186,7 +185,7 @@ mod tests {
         let plain = ask(&nginx.plain());
         assert_eq!((plain.allowed, plain.denied, plain.failed), (40, 0, 0));
         let checked = ask(&nginx.checked("page"));
-        // A busy machine may keep the node from its answer for longer than the recipe waits.
+        // On a busy machine, some checks may exceed the recipe's timeout.
         assert_eq!(checked.allowed + checked.denied + checked.failed, 40);
         assert!(checked.allowed > 0 && checked.allowed <= 10, "{checked:?}");
         assert!(checked.denied > 0 && checked.denied <= 30, "{checked:?}");

@@ -1,6 +1,5 @@
-//! The rate of a measurement: the one that is asked for, or the highest from there downwards that
-//! leaves enough of the machine idle. What is asked of a busy machine measures its queue and not the
-//! check.
+//! Finds the highest request rate that leaves enough of the machine idle. On a saturated machine
+//! the benchmark would measure queueing instead of the check.
 
 use std::str::FromStr;
 
@@ -8,21 +7,21 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 
-/// Where the search begins: the rate that the project demands its figure at, in requests in a second.
+/// The rate at which the latency target is defined, in requests per second. The search starts here.
 pub(crate) const RATE_DEMANDED: u64 = 10_000;
-/// Least part of the machine that is idle, in thousandths.
+/// The required idle time of the machine, in thousandths.
 pub(super) const IDLE_PERMILLE_MIN: u64 = 300;
-/// Lowest rate that is tried: below it a phase has too few requests for its last hundredth.
+/// Below this rate, a phase has too few requests for a p99.
 const RATE_MIN: u64 = 200;
 /// Rates are whole multiples of this.
 const STEP: u64 = 100;
 
-/// Requests in a second.
+/// The value of `--rate`, in requests per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rate {
     /// The highest up to [`RATE_DEMANDED`] that leaves enough of the machine idle.
     Auto,
-    /// This.
+    /// A fixed rate.
     Given(u64),
 }
 
@@ -41,19 +40,20 @@ impl FromStr for Rate {
     }
 }
 
-/// A rate, and what it leaves.
+/// One step of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Look {
-    /// Requests in a second, all of them checked.
+    /// Checked requests per second.
     pub(super) rate: u64,
-    /// Part of the machine that was idle, in thousandths.
+    /// Idle time of the machine, in thousandths.
     pub(super) idle_permille: u64,
 }
 
-/// Looks at lower and lower rates until one leaves enough idle; all looks, of which the last is that.
+/// Lowers the rate until it leaves enough idle time. Returns all trials; the last one has the
+/// chosen rate.
 ///
 /// # Errors
-/// If even the lowest does not, or `idle_permille_at`, which measures what a rate leaves idle, fails.
+/// Fails if the machine is busy even at the lowest rate, or `idle_permille_at` fails.
 pub(super) fn find(
     mut idle_permille_at: impl FnMut(u64) -> Result<u64, Failure>,
 ) -> Result<Vec<Look>, Failure> {
@@ -76,8 +76,8 @@ pub(super) fn find(
     }
 }
 
-/// The next rate to try: what would use just enough if all use of the machine came from the load, but
-/// at least a tenth lower, and no lower than the half.
+/// Estimates the rate that just fits, assuming that the load causes all CPU use. The rate falls by
+/// at least a tenth and at most half.
 fn next(rate: u64, idle_permille: u64) -> u64 {
     let used_permille = 1000_u64.saturating_sub(idle_permille).max(1);
     let fitting = rate * (1000 - IDLE_PERMILLE_MIN) / used_permille;
@@ -102,7 +102,7 @@ mod tests {
     fn the_first_rate_that_leaves_enough_idle_is_taken() {
         let looks = find(|_| Ok(300)).unwrap();
         assert_eq!(looks, [Look { rate: RATE_DEMANDED, idle_permille: 300 }]);
-        // 80 CPUs of 1,000 for 1,000 requests/s, on a machine that others use a tenth of.
+        // Every 1,000 requests/s use 8 % of the machine, and other programs use 10 %.
         let looks = find(|rate| Ok(900_u64.saturating_sub(rate * 80 / 1000))).unwrap();
         let rates: Vec<u64> = looks.iter().map(|look| look.rate).collect();
         assert_eq!(rates, [10_000, 7_700, 6_900]);

@@ -1,4 +1,4 @@
-//! What a measurement came to, in words and as JSON.
+//! The report of `rlbench added`, as text and JSON.
 
 use std::fmt;
 
@@ -13,22 +13,22 @@ use crate::failure::Failure;
 use crate::procfs::Machine;
 use crate::report::{self, Table, decimals};
 
-/// What the check may add to the time that 99 in 100 requests do not exceed.
+/// The target: the check adds less than this to p99.
 const ADDED_P99_MAX_US: f64 = 5_000.0;
 const IDLE_PERCENT_MIN: f64 = IDLE_PERMILLE_MIN as f64 / 10.0;
 
-/// What the check adds, under every circumstance.
+/// The results of all stages.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Added {
     machine: Machine,
     rlnode: String,
     /// Name and version of the gateway.
     front: String,
-    /// Of the node, by which the gateway asks it.
+    /// The listener that the gateway uses.
     door: &'static str,
-    /// Requests in a second.
+    /// Requests per second.
     rate: u64,
-    /// The rates that were looked at to find it; none if it was given.
+    /// The trials of the rate search. Empty if the rate was given.
     looks: Vec<Look>,
     pairs: u64,
     phase_seconds: f64,
@@ -38,7 +38,7 @@ pub(crate) struct Added {
 }
 
 impl Added {
-    /// Nothing yet, of these programs.
+    /// Creates an empty report for these versions of rlnode and the gateway.
     pub(super) fn new(options: &AddedOptions, rlnode: &str, front: &str) -> Self {
         Self {
             machine: Machine::this(),
@@ -55,17 +55,17 @@ impl Added {
         }
     }
 
-    /// At this rate, found by `looks`.
+    /// Records the rate and the trials that found it.
     pub(super) fn set_rate(&mut self, rate: u64, looks: Vec<Look>) {
         (self.rate, self.looks) = (rate, looks);
     }
 
-    /// With the figures of a further stage.
+    /// Adds the figures of a stage.
     pub(super) fn push(&mut self, stage: StageFigures) {
         self.stages.push(stage);
     }
 
-    /// The check adds less to p99 than it may, in every stage: by the median over the pairs, and in all.
+    /// Whether every stage meets the target, both by the median of its pairs and pooled.
     pub(crate) fn holds(&self) -> bool {
         let is_below = |spread: &Spread| {
             spread.median_us < ADDED_P99_MAX_US && spread.in_all_us < ADDED_P99_MAX_US
@@ -73,12 +73,11 @@ impl Added {
         !self.stages.is_empty() && self.stages.iter().all(|stage| is_below(&stage.added.p99))
     }
 
-    /// As much of the machine was idle as the rate is to leave, in every stage.
     fn is_idle_enough(&self) -> bool {
         self.stages.iter().all(|stage| stage.with.idle_percent >= IDLE_PERCENT_MIN)
     }
 
-    /// All of it as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }

@@ -1,5 +1,4 @@
-//! A stage of a measurement: pairs of short phases, one without the check and one with it, under one
-//! circumstance.
+//! Measures one stage: pairs of short phases, without and with the check, under fixed conditions.
 
 use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,19 +13,19 @@ use super::{PAUSED, Site, WARM_UP, run_for};
 use crate::driver::{Driver, Tally};
 use crate::failure::Failure;
 
-/// Units of the one key of [`Page::Denied`], which the warm-up spends.
+/// The capacity of the single key of [`Page::Denied`]. The warm-up drains it.
 const DENIED_UNITS: u64 = 100;
-/// Units of each key of [`Page::Load`], which nothing spends.
+/// The capacity of each key of [`Page::Load`]. No run drains it.
 const LOAD_UNITS: u64 = 1_000_000;
-/// Keys between the first ones of two stages' bursts: more than a stage asks about.
+/// The size of each stage's range of burst keys. No stage uses them all.
 const BURST_KEYS_MAX: u64 = 1 << 32;
 
-/// A page about which rlnode is asked, each under a limit of its own.
+/// A checked page. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Page {
     /// Every request passes.
     Load,
-    /// Each key has room for one burst.
+    /// Each key's bucket covers one burst.
     Burst,
     /// Every request is denied.
     Denied,
@@ -35,7 +34,7 @@ pub(super) enum Page {
 impl Page {
     pub(super) const ALL: [Self; 3] = [Self::Load, Self::Burst, Self::Denied];
 
-    /// Its name in the URL, and that of its limit.
+    /// The name of the page and of its limit.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Load => "load",
@@ -53,8 +52,8 @@ impl Page {
     }
 }
 
-/// A limit for each page, as the nodes' file has them. A unit comes back in an hour, so that a key that
-/// was asked about stays in the tables.
+/// Returns a TOML limit for each page. Buckets refill by one unit per hour, so every checked key
+/// stays in the tables.
 pub(super) fn limits() -> String {
     let limit = |page: Page| {
         let (name, units) = (page.as_str(), page.units());
@@ -65,28 +64,28 @@ pub(super) fn limits() -> String {
     Page::ALL.map(limit).concat()
 }
 
-/// Under which circumstance is measured.
+/// The conditions of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Stage {
     /// All nodes run.
     Whole,
-    /// One that the gateway does not ask is halted for the whole of the stage.
+    /// A peer of the gateway's node is paused throughout.
     OnePaused,
-    /// All run, and in bursts the node is asked about keys that need its peers.
+    /// All nodes run, and bursts on new keys make the node wait for its peers.
     Bursts,
-    /// The same while one is halted.
+    /// The same bursts, while a peer is paused.
     BurstsOnePaused,
-    /// All run, and the checked request is denied.
+    /// All nodes run, and every checked request is denied.
     Denied,
 }
 
 impl Stage {
-    /// All of them.
+    /// Every stage.
     pub(crate) const ALL: [Self; 5] =
         [Self::Whole, Self::OnePaused, Self::Bursts, Self::BurstsOnePaused, Self::Denied];
 
-    /// The words for it.
+    /// The stage's label in the text report.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Whole => "three nodes",
@@ -111,10 +110,10 @@ impl Stage {
 }
 
 impl Site<'_> {
-    /// Measures under the circumstance of `stage`, which is the one of this `number`, at `rate`.
+    /// Measures `stage` at `rate`. Its position `number` selects the keys.
     ///
     /// # Errors
-    /// If a node or the gateway ends or does not answer.
+    /// Fails if a node or the gateway exits or does not answer.
     pub(super) fn measure(
         &self,
         stage: Stage,
@@ -140,7 +139,7 @@ impl Site<'_> {
         Ok(StageFigures { counts, bursts, ..StageFigures::new(stage, &pairs) })
     }
 
-    /// The pairs, and what came of the bursts beside them, if the stage has any.
+    /// Measures the pairs while another thread sends the stage's bursts, if any.
     fn pairs_beside_bursts(
         &self,
         stage: Stage,
@@ -166,8 +165,8 @@ impl Site<'_> {
         })
     }
 
-    /// As many pairs as were asked for. Every second one is measured the other way round, so that
-    /// neither half of a pair is always the one after the other.
+    /// Measures all pairs. Every second pair reverses its phases, to cancel any effect of the
+    /// order.
     fn pairs(&self, plain: &mut Driver, checked: &mut Driver) -> Result<Vec<Pair>, Failure> {
         let mut pair = |number: u64| {
             Ok(if number.is_multiple_of(2) {

@@ -1,5 +1,5 @@
-//! One connection: questions written, answers read and matched, each with its time. It decides
-//! neither when to ask nor when to stop.
+//! One connection of the driver. It sends requests, matches replies to them and records their
+//! latency. The driver decides when to send and when to stop.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -16,44 +16,40 @@ use crate::clock;
 use crate::failure::Failure;
 use crate::keys::Keys;
 
-/// A question that is not answered after this long is lost where messages can be, and a fault
-/// elsewhere: far above any latency worth measuring.
+/// After this time, an unanswered request counts as lost on UDP and fails the run on other sockets.
+/// It is far above any latency worth measuring.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// Room for answers that were not read yet: the longest frame, or 64 decisions as JSON, twice.
+/// Twice the longest reply, which is a full frame or 64 decisions as JSON.
 const INBOX_BYTES: usize = 128 * 1024;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Where to ask, and how.
+/// A server's address and protocol.
 #[derive(Clone, Debug)]
 pub(crate) struct Endpoint {
-    /// The socket.
     pub(crate) address: Address,
-    /// What is spoken there.
     pub(crate) codec: Codec,
 }
 
-/// A question without its answer.
 #[derive(Clone, Copy, Debug)]
 struct Question {
     id: u64,
-    /// When its latency begins.
+    /// The time from which latency counts.
     due_ns: u64,
     sent_ns: u64,
 }
 
-/// One connection.
+/// A socket with its buffers and pending requests.
 #[derive(Debug)]
 pub(super) struct Connection {
     socket: OwnedFd,
     endpoint: Endpoint,
-    /// Checks in each question.
+    /// Checks per request.
     checks: usize,
     next_id: u64,
     /// Oldest first.
     in_flight: VecDeque<Question>,
-    /// Questions, or the rest of them, that the socket did not take yet. On a socket that keeps
-    /// messages at most one.
+    /// Bytes that the socket has not accepted yet. For a message socket, at most one request.
     outbox: Vec<u8>,
     inbox: Vec<u8>,
     inbox_len: usize,
@@ -77,24 +73,24 @@ impl Connection {
         self.socket.as_fd()
     }
 
-    /// No question is without its answer.
+    /// Whether no request is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
     }
 
-    /// Something waits until the socket takes it.
+    /// Whether output is waiting for the socket.
     pub(super) fn has_unsent(&self) -> bool {
         !self.outbox.is_empty()
     }
 
-    /// Another question may be asked, with at most `window` in flight.
+    /// Whether another request fits, with at most `window` in flight.
     pub(super) fn has_room(&self, window: usize) -> bool {
         let takes_more = !self.endpoint.address.keeps_messages() || self.outbox.is_empty();
         takes_more && self.in_flight.len() < window
     }
 
-    /// Writes a question about the next keys, due at `due_ns` or, if none, now; sends it at once
-    /// where one send is one message. Returns when it was sent.
+    /// Queues a request for the next keys and returns its send time. Latency counts from `due_ns`,
+    /// or else from now. A message socket sends at once, to keep requests apart.
     pub(super) fn ask(&mut self, keys: &mut Keys, due_ns: Option<u64>) -> Result<u64, Failure> {
         let id = self.next_id;
         self.next_id += 1;
@@ -108,7 +104,7 @@ impl Connection {
         Ok(sent_ns)
     }
 
-    /// Sends what the socket takes.
+    /// Sends as much output as the socket accepts.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         while !self.outbox.is_empty() {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
@@ -122,19 +118,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for answers, or until the socket takes more, and receives once.
+    /// Waits until the socket is readable or accepts pending output, and receives once.
     pub(super) fn wait_and_receive(&mut self) -> Result<(), Failure> {
         if self.outbox.is_empty() {
             return self.receive(RecvFlags::empty());
         }
         let mut ends = [PollFd::new(&self.socket, PollFlags::IN | PollFlags::OUT)];
-        // An interruption looks like a time-out; the caller comes back.
+        // An interruption is handled like a timeout: the caller tries again.
         let _ = poll(&mut ends, Some(&clock::timespec(clock::NS_PER_S)));
         self.flush()?;
         self.receive(RecvFlags::DONTWAIT)
     }
 
-    /// Receives once if there is something.
+    /// Receives once without blocking.
     pub(super) fn receive_ready(&mut self) -> Result<(), Failure> {
         self.receive(RecvFlags::DONTWAIT)
     }
@@ -147,13 +143,13 @@ impl Connection {
                 self.inbox_len += received;
                 Ok(())
             }
-            // Without a wait there is nothing; after a wait that was ANSWER_WITHIN.
+            // No data is ready, or a blocking receive has timed out.
             Err(Errno::AGAIN | Errno::INTR) => Ok(()),
             Err(error) => Err(self.failed("cannot receive", error)),
         }
     }
 
-    /// Counts every complete answer, received at `now_ns`; returns how many there were.
+    /// Records all complete replies as received at `now_ns`, and returns their number.
     pub(super) fn take_answers(&mut self, now_ns: u64, tally: &mut Tally) -> Result<u64, Failure> {
         let (mut taken, mut answers) = (0, 0);
         loop {
@@ -174,7 +170,7 @@ impl Connection {
         Ok(answers)
     }
 
-    /// Counts one answer; false if its question was given up before.
+    /// Records one reply. Returns `false` if its request has already expired.
     fn count(
         &mut self,
         answered: &Answered,
@@ -200,10 +196,10 @@ impl Connection {
         Ok(true)
     }
 
-    /// Gives up the questions that were sent too long ago.
+    /// Counts requests older than [`ANSWER_WITHIN`] as lost.
     ///
     /// # Errors
-    /// If one was, on a socket that loses nothing.
+    /// Fails if a request expires on a reliable socket.
     pub(super) fn give_up_old(&mut self, now_ns: u64, tally: &mut Tally) -> Result<(), Failure> {
         let within_ns = ANSWER_WITHIN.as_secs() * clock::NS_PER_S;
         while let Some(oldest) = self.in_flight.front() {

@@ -1,8 +1,8 @@
-//! The load generator: one thread that asks over some connections, closed loop or open loop, and
-//! counts the answers.
+//! The load generator: one thread that sends checks in a closed or open loop and counts the
+//! replies.
 //!
-//! A closed loop on one connection blocks in its receive, which is the least that a client can do
-//! and what a round trip is measured with. Everything else waits in epoll.
+//! A closed loop on one connection blocks in `recv`. That has the least client overhead, so it
+//! suits measuring round trips. Every other load waits in epoll.
 
 pub(crate) mod codec;
 mod connection;
@@ -24,30 +24,31 @@ use connection::Connection;
 use schedule::Schedule;
 use waiter::Waiter;
 
-/// Longest wait for an event: how often questions that got lost are looked for.
+/// How often the driver looks for lost requests, which also bounds each wait.
 const LOOK_EVERY_NS: u64 = 100_000_000;
 
-/// What is asked, and how much of it at once.
+/// The concurrency, batch size and rate of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     /// Connections of this driver; at least 1.
     pub(crate) connections: usize,
-    /// Most questions in flight on each connection; at least 1.
+    /// The most requests in flight per connection; at least 1.
     pub(crate) window: usize,
-    /// Checks in each question; at least 1.
+    /// Checks per request; at least 1.
     pub(crate) checks: usize,
-    /// Open loop: checks in a second. None: closed loop, every answer asks the next question.
+    /// The rate of an open loop. `None` means a closed loop, in which each reply triggers the next
+    /// request.
     pub(crate) checks_per_s: Option<u64>,
 }
 
-/// How long a stretch of load lasts.
+/// The condition that ends a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until<'s> {
-    /// Until this time.
+    /// The monotonic clock reaches this time, in nanoseconds.
     Time(u64),
-    /// Until so many questions were asked.
+    /// The driver has sent this many requests.
     Asked(u64),
-    /// Until somebody sets this.
+    /// Another thread sets this flag.
     Stopped(&'s AtomicBool),
 }
 
@@ -61,13 +62,13 @@ impl Until<'_> {
     }
 }
 
-/// A load generator of one thread.
+/// A single-threaded load generator.
 #[derive(Debug)]
 pub(crate) struct Driver {
     shape: Shape,
     keys: Keys,
     connections: Vec<Connection>,
-    /// None: it waits in the receive of its one connection.
+    /// `None` if the driver blocks on its only connection.
     waiter: Option<Waiter>,
     /// Connection that an open loop tries first.
     turn: usize,
@@ -79,7 +80,7 @@ impl Driver {
     /// Opens the connections.
     ///
     /// # Errors
-    /// If the server does not accept them.
+    /// Fails if the server does not accept them.
     pub(crate) fn open(endpoint: &Endpoint, shape: Shape, keys: Keys) -> Result<Self, Failure> {
         let connections: Vec<_> = (0..shape.connections)
             .map(|_| Connection::open(endpoint, shape.checks))
@@ -91,17 +92,17 @@ impl Driver {
         Ok(Self { shape, keys, connections, waiter, turn: 0, ready: Vec::new() })
     }
 
-    /// Asks at another rate from the next run on. A closed loop stays one.
+    /// Sets the rate of later runs. It has no effect on a closed loop.
     pub(crate) fn set_rate(&mut self, checks_per_s: u64) {
         if let Some(rate) = &mut self.shape.checks_per_s {
             *rate = checks_per_s;
         }
     }
 
-    /// Asks until `until`, then waits for the answers that are missing.
+    /// Sends requests until the run ends, then waits for the outstanding replies.
     ///
     /// # Errors
-    /// If the server stops answering, or answers what is no answer.
+    /// Fails if the server stops answering or sends a malformed reply.
     pub(crate) fn run(&mut self, until: Until<'_>) -> Result<Tally, Failure> {
         let started_ns = clock::now_ns();
         let mut run = Run {
@@ -168,7 +169,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The next connection in turn that takes a question.
+    /// Picks the next connection that can take a request, in rotation.
     fn next_with_room(&mut self) -> Option<usize> {
         let count = self.connections.len();
         let at = (0..count)
@@ -178,7 +179,7 @@ impl Driver {
         Some(at)
     }
 
-    /// Waits until something can be received, sent, or is due, and receives it.
+    /// Waits until a socket is ready or a request is due, then serves the ready sockets.
     fn wait(&mut self, run: &Run, is_over: bool) -> Result<(), Failure> {
         let Some(waiter) = &mut self.waiter else {
             return self.connections[0].wait_and_receive();
@@ -219,17 +220,17 @@ impl Driver {
     }
 }
 
-/// What one call of [`Driver::run`] keeps.
+/// The state of one call to [`Driver::run`].
 #[derive(Debug)]
 struct Run {
     tally: Tally,
     /// Open loop only.
     schedule: Option<Schedule>,
-    /// Questions asked.
+    /// Requests sent.
     asked: u64,
-    /// When the last answer came.
+    /// When the last reply arrived.
     answered_ns: u64,
-    /// When lost questions were last looked for.
+    /// When the driver last looked for lost requests.
     looked_ns: u64,
 }
 
@@ -259,7 +260,7 @@ mod tests {
         Limiter::new(plan, config)
     }
 
-    /// Answers the frames of one connection until it is closed, or until `answers_max` were given.
+    /// Serves one connection until it closes or has received `answers_max` replies.
     fn serve(listener: &UnixListener, limiter: &Limiter, answers_max: usize) {
         let (mut stream, _) = listener.accept().unwrap();
         let (mut input, mut output) = (Vec::new(), Vec::new());

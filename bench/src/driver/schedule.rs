@@ -1,10 +1,10 @@
-//! When each question of an open loop is due: at an even rate from the start, whatever became of
-//! those before it. That, and not the moment of sending, is where its latency begins, so that a
-//! server which stalls is charged for every question it kept from being asked.
+//! The schedule of an open loop: requests are due at a constant rate, regardless of earlier
+//! replies. Latency counts from the due time, so a server's stall counts for every request that it
+//! delays.
 
 use crate::clock::NS_PER_S;
 
-/// The due times of questions.
+/// The due times of requests.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     started_ns: u64,
@@ -14,24 +14,24 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Questions of `checks` checks each, from `started_ns` on, `checks_per_s` checks in a second.
+    /// Starts a schedule at `started_ns`, with `checks` checks per request.
     pub(super) fn new(started_ns: u64, checks: u64, checks_per_s: u64) -> Self {
         Self { started_ns, checks, checks_per_s: checks_per_s.max(1), asked: 0 }
     }
 
-    /// When the next question is due.
+    /// When the next request is due.
     pub(super) fn next_ns(&self) -> u64 {
         let checks = u128::from(self.asked) * u128::from(self.checks);
         let after_ns = checks * u128::from(NS_PER_S) / u128::from(self.checks_per_s);
         self.started_ns.saturating_add(u64::try_from(after_ns).unwrap_or(u64::MAX))
     }
 
-    /// The next question was asked.
+    /// Marks the next request as sent.
     pub(super) fn advance(&mut self) {
         self.asked += 1;
     }
 
-    /// Checks that were due by `now_ns` and were not asked.
+    /// Counts the checks that were due by `now_ns` but not sent.
     pub(super) fn behind(&self, now_ns: u64) -> u64 {
         if self.next_ns() > now_ns {
             return 0;

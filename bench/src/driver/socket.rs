@@ -1,4 +1,4 @@
-//! Where a server listens, and opening a socket to it.
+//! Server addresses and the sockets that connect to them.
 
 use std::fmt;
 use std::io;
@@ -12,7 +12,7 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, sockop
 
 use crate::failure::Failure;
 
-/// Receive buffer asked for on UDP, where what does not fit is lost. The system may grant less.
+/// UDP drops replies that overflow the receive buffer. The system may grant less than this.
 const UDP_RECEIVE_BYTES: usize = 4 << 20;
 
 /// A listening socket.
@@ -29,10 +29,10 @@ pub(crate) enum Address {
 }
 
 impl Address {
-    /// Opens a socket to it, on which a receive waits for `timeout` at most.
+    /// Connects a socket with the receive timeout `timeout`.
     ///
     /// # Errors
-    /// If nobody listens there.
+    /// Fails if the connection cannot be established.
     pub(crate) fn connect(&self, timeout: Duration) -> Result<OwnedFd, Failure> {
         let connected = self.open().and_then(|socket| {
             sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(timeout))?;
@@ -72,12 +72,12 @@ impl Address {
         }
     }
 
-    /// Whether one send is one receive at the other end.
+    /// Whether the socket preserves message boundaries.
     pub(crate) fn keeps_messages(&self) -> bool {
         matches!(self, Self::Udp(_) | Self::Seqpacket(_))
     }
 
-    /// Whether what is sent may not arrive.
+    /// Whether the socket may lose messages.
     pub(crate) fn loses_messages(&self) -> bool {
         matches!(self, Self::Udp(_))
     }

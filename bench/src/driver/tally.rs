@@ -1,19 +1,18 @@
-//! What a driver counted: checks by outcome, and how long each question took; on demand each answer.
+//! A driver's results: counts of checks by outcome, and latency histograms.
 
 use hdrhistogram::Histogram;
 
-/// Longest time that a histogram tells apart, in nanoseconds; longer ones count as this. A minute is
-/// beyond every time-out here.
+/// A histogram clamps longer times to this. A minute exceeds every timeout of the bench.
 const LONGEST_NS: u64 = 60_000_000_000;
-/// Digits to which a histogram is exact.
+/// Significant digits of a histogram.
 const DIGITS: u8 = 3;
 
-/// Times in nanoseconds, each exact to [`DIGITS`] digits.
+/// A histogram of nanoseconds with [`DIGITS`] significant digits.
 #[derive(Clone, Debug)]
 pub(crate) struct Times(Histogram<u64>);
 
 impl Times {
-    /// No times yet.
+    /// Creates an empty histogram.
     pub(crate) fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, LONGEST_NS, DIGITS);
         Self(histogram.expect("the bounds are constants that a histogram can have"))
@@ -29,7 +28,7 @@ impl Times {
         self.0.add(&other.0).expect("all histograms have the same bounds");
     }
 
-    /// The time that `quantile` of all do not exceed; 0 without any. Quantile 1 is the longest.
+    /// Returns the time at `quantile`, or 0 if the histogram is empty. Quantile 1 is the maximum.
     pub(crate) fn at(&self, quantile: f64) -> u64 {
         self.0.value_at_quantile(quantile)
     }
@@ -43,10 +42,10 @@ impl Times {
     }
 }
 
-/// What one stretch of load came to.
+/// The results of one run of a driver.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
-    /// Questions answered.
+    /// Requests answered.
     pub(crate) answered: u64,
     /// Checks allowed.
     pub(crate) allowed: u64,
@@ -60,14 +59,14 @@ pub(crate) struct Tally {
     pub(crate) unsent: u64,
     /// From the start to the last answer, in nanoseconds.
     pub(crate) elapsed_ns: u64,
-    /// From sending a question (open loop: from when it was due) to its answer.
+    /// Time from sending a request to its reply. An open loop counts from the due time.
     pub(crate) latency: Times,
-    /// How late questions were sent; open loop only.
+    /// How late requests were sent; open loop only.
     pub(crate) lateness: Times,
 }
 
 impl Tally {
-    /// Nothing yet.
+    /// Creates an empty tally.
     pub(crate) fn new() -> Self {
         Self {
             answered: 0,
@@ -87,7 +86,7 @@ impl Tally {
         self.allowed + self.denied
     }
 
-    /// Takes in what another driver counted in the same stretch.
+    /// Merges the results of a concurrent run, so the elapsed time is the longer of the two.
     pub(crate) fn add(&mut self, other: &Self) {
         self.answered += other.answered;
         self.allowed += other.allowed;

@@ -1,5 +1,5 @@
-//! How a driver of several connections, or of an open loop, waits: for any of its sockets, or for the
-//! next question to be due. It neither sends nor receives.
+//! Waits in epoll until a socket is ready or the next request is due. It neither sends nor
+//! receives.
 
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
@@ -14,22 +14,22 @@ use super::connection::Connection;
 use crate::clock;
 use crate::failure::Failure;
 
-/// Events that one wait brings; the others come with the next.
+/// Events per wait. The next wait returns any others.
 const EVENTS_MAX: usize = 64;
-/// What an event of the timer carries: no index of a connection.
+/// The timer's epoll token, distinct from every connection index.
 const TIMER: u64 = u64::MAX;
 
-/// Waits for the sockets of connections, and for a time.
+/// An epoll instance with a timer.
 #[derive(Debug)]
 pub(super) struct Waiter {
     epoll: OwnedFd,
     timer: OwnedFd,
-    /// By connection: it also waits until its socket takes more.
+    /// Whether each connection is registered for write readiness.
     waits_to_write: Vec<bool>,
 }
 
 impl Waiter {
-    /// A waiter for these connections, which are known by their index from now on.
+    /// Registers `connections`, with their indices as tokens.
     pub(super) fn new(connections: &[Connection]) -> Result<Self, Failure> {
         let open = || -> Result<Self, Errno> {
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -44,7 +44,7 @@ impl Waiter {
         open().map_err(|error| Failure::because("epoll", error))
     }
 
-    /// Waits for the connection at `index` to be writable as long as it has something unsent.
+    /// Registers the connection for write readiness only while it has pending output.
     pub(super) fn settle(&mut self, index: usize, connection: &Connection) -> Result<(), Failure> {
         if self.waits_to_write[index] == connection.has_unsent() {
             return Ok(());
@@ -56,7 +56,7 @@ impl Waiter {
             .map_err(|error| Failure::because("epoll", error))
     }
 
-    /// Wakes the next wait at `due_ns`, or never. Setting it also takes back that it went off.
+    /// Arms the timer for `due_ns`, or disarms it. Either clears an earlier expiry.
     pub(super) fn set_timer(&self, due_ns: Option<u64>) -> Result<(), Failure> {
         let spec = Itimerspec {
             it_interval: clock::timespec(0),
@@ -67,7 +67,7 @@ impl Waiter {
             .map_err(|error| Failure::because("timerfd", error))
     }
 
-    /// Waits for as long as `timeout_ns`, and puts the connections that are ready into `ready`.
+    /// Waits for at most `timeout_ns` and fills `ready` with the indices of ready connections.
     pub(super) fn wait(&self, timeout_ns: u64, ready: &mut Vec<usize>) -> Result<(), Failure> {
         ready.clear();
         let mut room = [MaybeUninit::uninit(); EVENTS_MAX];

@@ -1,4 +1,4 @@
-//! One cell of a load: a door, how much is asked at once, and where the generator runs.
+//! Plans the cases of `rlbench load`: every combination of listener and batch size.
 
 use serde::Serialize;
 
@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::pin::{CpuList, Pins};
 use crate::server::Door;
 
-/// Batches of a matrix.
+/// The batch sizes of `--matrix`.
 const MATRIX_BATCHES: [u64; 3] = [1, 16, 64];
 /// Clients of the floors that are about many.
 const FLOOR_CONNECTIONS: usize = 50;
@@ -18,35 +18,35 @@ const FLOOR_CONNECTIONS: usize = 50;
 pub(crate) enum Role {
     /// It was asked for.
     Figure,
-    /// A round trip on one CPU over UDP, beside redis over TCP.
+    /// A round trip on one CPU over UDP, beside Redis over TCP.
     RoundTripUdp,
-    /// A round trip on one CPU over seqpacket, beside redis over a unix socket.
+    /// A round trip on one CPU over seqpacket, beside Redis over a unix socket.
     RoundTripUnix,
-    /// Many clients over UDP, beside as many of redis over TCP.
+    /// Many clients over UDP, beside as many of Redis over TCP.
     ManyClients,
 }
 
-/// One cell.
+/// One case to measure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Cell {
-    /// What it is for.
+    /// Always `figure`. The JSON report keeps this key for its readers.
     pub(crate) role: Role,
-    /// The way into the node.
+    /// The node's listener.
     pub(crate) door: Door,
-    /// Checks in a question.
+    /// Checks per request.
     pub(crate) batch: usize,
     /// Connections of all threads.
     pub(crate) connections: usize,
-    /// Questions in flight on each.
+    /// Requests in flight per connection.
     pub(crate) window: usize,
-    /// Where the generator runs; none: anywhere.
+    /// The load generator's CPUs, if pinned.
     pub(crate) client_cpus: Option<CpuList>,
 }
 
-/// The cells that `options` ask for.
+/// Returns the cases that `options` select.
 ///
 /// # Errors
-/// If there are fewer connections than threads.
+/// Fails if there are fewer connections than threads.
 pub(super) fn plan(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Cell>, Failure> {
     if options.connections < options.threads {
         return Err(Failure::new(format!(

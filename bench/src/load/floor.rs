@@ -1,4 +1,4 @@
-//! The floors that the project set itself beside redis, and whether they hold. Each is a ratio within
+//! The floors that the project set itself beside Redis, and whether they hold. Each is a ratio within
 //! one run, since absolute figures move from machine to machine; one is bytes.
 
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! One run: a cell under load on a server, first to warm up and then to count.
+//! Runs one case on one server: a warm-up, then the measurement.
 
 use std::panic;
 use std::thread;
@@ -16,7 +16,7 @@ use crate::server::Server;
 /// Measures `cell` on `server`. `seed` decides the order of keys.
 ///
 /// # Errors
-/// If the server does not answer.
+/// Fails if the server does not answer.
 pub(super) fn measure(
     server: &Server,
     cell: &Cell,
@@ -42,7 +42,7 @@ pub(super) fn measure(
     Ok(Figures::new(&tally, used))
 }
 
-/// A driver for each thread, with its part of the connections, and of the rate if there is one.
+/// Opens a driver per thread, dividing the connections and any rate between them.
 fn open(
     endpoint: &Endpoint,
     cell: &Cell,
@@ -72,12 +72,12 @@ fn open(
         .collect()
 }
 
-/// The part number `at` of `whole` in `parts`, which add up to it.
+/// Splits `whole` into `parts` nearly equal integers and returns the one at index `at`.
 fn part(whole: u64, parts: u64, at: u64) -> u64 {
     whole / parts + u64::from(at < whole % parts)
 }
 
-/// Runs every driver for `time`: one in this thread, several in one thread each.
+/// Runs all drivers for `time`. A single driver runs on the calling thread.
 fn run_all(drivers: &mut [Driver], time: Duration) -> Result<Tally, Failure> {
     let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     let until = Until::Time(clock::now_ns().saturating_add(time_ns));

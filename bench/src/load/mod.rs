@@ -1,5 +1,5 @@
-//! `rlbench load`: every cell of a plan measured on every server, run by run in turn, so that what
-//! the machine does meanwhile meets all of them alike.
+//! `rlbench load`: measures every case on every server. The runs are interleaved, so other activity
+//! on the machine affects all servers alike.
 
 mod cell;
 mod floor;
@@ -18,15 +18,15 @@ use crate::pin::Pins;
 use crate::report::{CellReport, Figures, Report, Subject};
 use crate::server::{Limit, NodeConfig, Server};
 
-/// Memory that a node under load has for its tables: the default of its file.
+/// The node's memory cap, which equals the default.
 const MEMORY_MIB: u64 = 1024;
 /// Where floors are measured unless told otherwise.
 const FLOOR_PINS: &str = "0:1";
 
-/// Measures what `options` ask for.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// If a server does not start, or does not answer.
+/// Fails if a server does not start or does not answer.
 pub(crate) fn run(options: &LoadOptions) -> Result<Report, Failure> {
     let pins = match &options.pin {
         None if options.floors => Some(FLOOR_PINS.parse::<Pins>().map_err(Failure::new)?),
@@ -60,7 +60,7 @@ pub(crate) fn run(options: &LoadOptions) -> Result<Report, Failure> {
     Ok(report)
 }
 
-/// The node, and redis after it if it is asked for.
+/// Returns the node, followed by Redis if requested.
 fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Server>, Failure> {
     let cpus = pins.map(|pins| &pins.server);
     let node = match &options.addr {
@@ -80,7 +80,7 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
     Ok(servers)
 }
 
-/// Makes every key on every server, if that is asked for; by server what the keys took.
+/// Creates every key on every server, if requested, and returns each server's memory growth.
 fn preload_all(
     servers: &[Server],
     options: &LoadOptions,
@@ -96,8 +96,8 @@ fn preload_all(
     servers.iter().map(preload).collect()
 }
 
-/// Does `work` while `server` runs, which is halted before and after: the sweep of an idle node, or
-/// the timers of an idle redis, would use the CPU that another is measured on.
+/// Resumes `server` for the duration of `work`. It stays paused otherwise, because a node's sweeps
+/// or Redis's timers would take CPU time from the measured server.
 fn alone<T>(server: &Server, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     server.resume()?;
     let done = work()?;
@@ -105,8 +105,7 @@ fn alone<T>(server: &Server, work: impl FnOnce() -> Result<T, Failure>) -> Resul
     Ok(done)
 }
 
-/// The order of `count` servers in this run: forwards and backwards in turn, so that none is always
-/// the one after another.
+/// The order of the servers in a run. It alternates, to cancel any effect of the order.
 fn turns(run: u64, count: usize) -> Vec<usize> {
     let forwards = 0..count;
     if run.is_multiple_of(2) { forwards.collect() } else { forwards.rev().collect() }

@@ -1,4 +1,4 @@
-//! Making every key before the first run, and what memory that takes.
+//! Creates every key before the first run and measures the memory per key.
 
 use serde::Serialize;
 
@@ -7,34 +7,34 @@ use crate::failure::Failure;
 use crate::keys::Keys;
 use crate::server::Server;
 
-/// Checks in each question.
+/// Checks per request.
 const BATCH: u64 = 64;
-/// Questions in flight.
+/// Requests in flight.
 const WINDOW: usize = 8;
-/// Looks at the memory on the way, so that one falls near each growth of a table.
+/// Memory samples during the preload: enough that one falls close to each growth of a table.
 const STEPS: u64 = 64;
-/// Looks that do not count for the worst: with few keys it is the server's fixed part that shows.
+/// The worst case ignores the first samples, in which the server's fixed overhead dominates.
 const STEPS_SKIPPED: u64 = STEPS / 4;
 
-/// What the keys took.
+/// A server's memory growth during the preload.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Memory {
-    /// Keys made.
+    /// Keys created.
     pub(crate) keys: u64,
-    /// Physical memory before the first, in bytes.
+    /// Resident memory before the first key.
     pub(crate) rss_before_bytes: u64,
-    /// After the last.
+    /// Resident memory after the last key.
     pub(crate) rss_after_bytes: u64,
-    /// What came in between, for each key.
+    /// The growth, divided by the keys.
     pub(crate) bytes_per_key: f64,
-    /// The most that it was at any look from a quarter of the keys on: just after a table grew.
+    /// The largest sample from a quarter of the keys on. It occurs just after a table grows.
     pub(crate) worst_bytes_per_key: f64,
 }
 
-/// Asks `server` about each of `keys` keys once; none if its process is not known.
+/// Checks each of `keys` keys once. Returns `None` if the server's process id is unknown.
 ///
 /// # Errors
-/// If it does not answer, or denies.
+/// Fails if the server does not answer or does not admit a check.
 pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<Memory>, Failure> {
     let checks = BATCH.min(keys);
     let shape = Shape {
@@ -46,7 +46,7 @@ pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<Memory>, Fail
     let endpoint = server.endpoint_for_preload();
     let mut driver = Driver::open(&endpoint, shape, Keys::sequence(0, keys))?;
     let before = server.rss_bytes()?;
-    // The last question may ask about some keys twice.
+    // The last request may repeat some keys.
     let questions = keys.div_ceil(checks);
     let (mut asked, mut worst) = (0, 0.0_f64);
     for step in 1..=STEPS {
@@ -75,7 +75,7 @@ pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<Memory>, Fail
     }))
 }
 
-/// Growth of the memory by key; 0 if it did not grow.
+/// Memory growth per key, or 0 if memory shrank.
 fn per_key(before_bytes: u64, after_bytes: u64, keys: u64) -> f64 {
     after_bytes.saturating_sub(before_bytes) as f64 / keys as f64
 }

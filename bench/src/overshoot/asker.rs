@@ -1,5 +1,5 @@
-//! The load generator: one thread that sends what a schedule says when it is due, over a line to each
-//! node, sleeps in between, and notes what came back and when. It judges nothing.
+//! The load generator. One thread sends each scheduled frame when it is due and records the replies
+//! with their times. It does not evaluate them.
 
 use rustix::event::{PollFd, PollFlags, poll};
 
@@ -8,32 +8,31 @@ use super::schedule::Ask;
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::failure::Failure;
 
-/// Frames sent between two looks for answers: when many are due at once, answers are not left lying
-/// until the last is sent.
+/// The most frames to send before reading replies, so that a burst does not delay their receipt.
 const SENDS_IN_A_ROW: usize = 8;
-/// How long answers are waited for after the last frame was sent: a check is held a second at most.
+/// How long to wait for replies after the last frame. A node defers a check for at most a second.
 const LINGER_NS: u64 = 3 * NS_PER_S / 2;
-/// What could not be sent for so long is given up.
+/// The generator drops a frame that it still cannot send this long after its due time.
 const GIVE_UP_NS: u64 = NS_PER_S;
-/// Longest sleep. Nothing depends on it.
+/// An arbitrary bound on one sleep.
 const SLEEP_NS_MAX: u64 = 100 * NS_PER_MS;
 
-/// What became of one frame. Times are from the start on.
+/// The record of one frame. Times count from the start of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// Just before it was sent; none: it never was.
+    /// The time just before sending, if the frame was sent.
     pub(super) sent_ns: Option<u64>,
-    /// Just after its answer was received; none: there was none.
+    /// The time just after receiving the reply, if one arrived.
     pub(super) received_ns: Option<u64>,
-    /// What the answer says.
+    /// The outcomes in the reply.
     pub(super) answered: Answered,
 }
 
-/// Asks everything in `asks`, by node over `lines`, from `started_ns` on. Returns what was seen, by
-/// ask.
+/// Sends `asks` over one connection per node, starting at `started_ns`. Returns one record per
+/// frame.
 ///
 /// # Errors
-/// If a line cannot go on.
+/// Fails if a connection fails.
 pub(super) fn run(
     asks: &[Ask],
     lines: &mut [Line],
@@ -77,7 +76,7 @@ pub(super) fn run(
     }
 }
 
-/// Notes every answer that has come, and returns how many frames are no longer open.
+/// Records all available replies and returns the number of frames that they complete.
 fn take_answers(
     line: &mut Line,
     seen: &mut [Seen],
@@ -89,6 +88,7 @@ fn take_answers(
     line.receive(|mut answered| {
         let received_ns = clock::now_ns().saturating_sub(started_ns);
         let at = answered.ask;
+        // The id comes from the network, so it may be unknown or a duplicate.
         let (Some(seen), Some(ask)) = (seen.get_mut(at), asks.get(at)) else { return };
         if seen.sent_ns.is_none() || seen.received_ns.is_some() {
             return;
@@ -113,6 +113,6 @@ fn sleep(lines: &[Line], ns: u64) {
             PollFd::from_borrowed_fd(line.fd(), flags)
         })
         .collect();
-    // An interruption looks like a time-out; the caller looks again.
+    // An interruption is handled like a timeout: the caller tries again.
     let _ = poll(&mut ends, Some(&clock::timespec(ns.min(SLEEP_NS_MAX))));
 }

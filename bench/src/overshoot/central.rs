@@ -1,9 +1,9 @@
-//! The limit in one exact place that knows of every request at once: what a limiter could do at best. It
-//! decides nothing for anybody; what was asked is held against it afterwards.
+//! An exact central limiter, the ideal for any cluster. The analysis replays a finished run through
+//! it.
 
 use sim::exact::Exact;
 
-/// The limit of one key, of which nothing is used at first.
+/// The exact limit of one key.
 #[derive(Clone, Debug)]
 pub(crate) struct Central {
     exact: Exact,
@@ -11,12 +11,13 @@ pub(crate) struct Central {
 }
 
 impl Central {
-    /// Nothing of `exact` is used.
+    /// Wraps `exact`, which must be unused.
     pub(crate) fn new(exact: Exact) -> Self {
         Self { exact, at_ns: 0 }
     }
 
-    /// How many of `units` single requests pass at `at_ns`. A time before the last counts as that.
+    /// Returns how many of `units` single requests it admits at `at_ns`. Time never moves
+    /// backwards.
     pub(crate) fn pass(&mut self, at_ns: u64, units: u64) -> u64 {
         self.at_ns = self.at_ns.max(at_ns);
         let passed = (0..units).take_while(|_| self.exact.try_spend(self.at_ns, 1)).count();

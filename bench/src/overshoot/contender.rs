@@ -1,4 +1,4 @@
-//! Ways to hold one limit on several nodes, each started, asked and stopped alike.
+//! The distributed limiters under comparison, behind one interface.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -14,27 +14,27 @@ use crate::failure::Failure;
 use crate::process::{Folder, Process, free_udp_port, ports};
 use crate::server::{Door, Server};
 
-/// Name of the program that answers from rateguard, which is looked for beside this one.
+/// The file name of the rateguard adapter, by default next to this program.
 const RATEGUARD: &str = "rateguard-node";
 /// The version of rateguard that the program is built with.
 const RATEGUARD_VERSION: &str = "0.7";
-/// What it says when it answers.
+/// The adapter prints this once it is ready.
 const READY: &str = "ready";
-/// How long its nodes get to find each other, which they do not tell.
+/// Extra time for rateguard's nodes to discover each other.
 const ACQUAINT_NS: u64 = 2 * NS_PER_S;
 
 /// A limiter of several nodes.
 #[derive(Debug)]
 pub(super) enum Contender {
-    /// Nodes of ours, in a cluster.
+    /// An rlnode cluster that the bench started.
     Ours(Fleet),
-    /// A cluster of somebody else's.
+    /// The running cluster of `--nodes`.
     Given(Vec<Endpoint>),
-    /// Nodes of ours that know nothing of each other.
+    /// Independent rlnode nodes that split the limit evenly.
     Static(Fleet),
-    /// One redis, which so many nodes ask.
+    /// One Redis server, and the number of nodes that share it.
     Redis(Server, usize),
-    /// rateguard.
+    /// A rateguard cluster.
     Rateguard(Guards),
 }
 
@@ -48,10 +48,10 @@ pub(super) struct Guards {
 }
 
 impl Contender {
-    /// Starts what is the subject: the cluster.
+    /// Starts the cluster under test, or uses that of `--nodes`.
     ///
     /// # Errors
-    /// If it does not start.
+    /// Fails if the cluster does not start.
     pub(super) fn subject(
         options: &OvershootOptions,
         orders: &Orders<'_>,
@@ -66,10 +66,10 @@ impl Contender {
         Ok(Self::Given(options.nodes.iter().map(endpoint).collect()))
     }
 
-    /// Starts one to compare with.
+    /// Starts a limiter for comparison.
     ///
     /// # Errors
-    /// If it is not installed or does not start.
+    /// Fails if it is not installed or does not start.
     pub(super) fn comparator(
         kind: Comparator,
         options: &OvershootOptions,
@@ -111,12 +111,12 @@ impl Contender {
         }
     }
 
-    /// Its nodes know of each other and say when they do not reach all.
+    /// Whether its replies show when a node cannot reach all peers.
     pub(super) fn tells_splits(&self) -> bool {
         matches!(self, Self::Ours(_) | Self::Given(_))
     }
 
-    /// Where each node is asked.
+    /// The address and protocol of each node.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         match self {
             Self::Ours(fleet) | Self::Static(fleet) => fleet.endpoints(),
@@ -129,10 +129,10 @@ impl Contender {
         }
     }
 
-    /// Waits until all is as it should be before a run.
+    /// Waits until the nodes are ready and reach each other.
     ///
     /// # Errors
-    /// If it does not come to that.
+    /// Fails if they do not in time.
     pub(super) fn settle(&self) -> Result<(), Failure> {
         match self {
             Self::Ours(fleet) | Self::Static(fleet) => fleet.wait_until_whole(),
@@ -140,10 +140,10 @@ impl Contender {
         }
     }
 
-    /// What its nodes counted until now; none if they do not tell.
+    /// Reads the counters of a cluster that the bench started. Returns `None` for other contenders.
     ///
     /// # Errors
-    /// If one should and does not.
+    /// Fails if a node does not report its status.
     pub(super) fn snapshot(&self) -> Result<Option<Snapshot>, Failure> {
         match self {
             Self::Ours(fleet) => fleet.snapshot().map(Some),
@@ -151,10 +151,10 @@ impl Contender {
         }
     }
 
-    /// Makes the trouble of a run, which only nodes of ours get.
+    /// Injects the faults of a run. Only an rlnode cluster that the bench started gets faults.
     ///
     /// # Errors
-    /// If a step cannot be done.
+    /// Fails if a step fails.
     pub(super) fn perform(&mut self, steps: &[Step], started_ns: u64) -> Result<(), Failure> {
         match self {
             Self::Ours(fleet) => fleet.perform(steps, started_ns),
@@ -162,15 +162,15 @@ impl Contender {
         }
     }
 
-    /// Stops what was started.
+    /// Stops the processes that the bench started.
     ///
     /// # Errors
-    /// If it does not stop when told.
+    /// Fails if one does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), Failure> {
         match self {
             Self::Ours(fleet) | Self::Static(fleet) => fleet.stop(),
             Self::Redis(server, _) => server.stop(),
-            // Those are somebody else's, and how these end is no matter of ours.
+            // Given nodes keep running. Dropping rateguard's nodes kills them.
             Self::Given(_) | Self::Rateguard(_) => Ok(()),
         }
     }
@@ -235,7 +235,7 @@ fn rateguard(named: Option<&Path>) -> Result<PathBuf, Failure> {
     if path.is_file() { Ok(path) } else { Err(fail(format!("there is no `{}`", path.display()))) }
 }
 
-/// What was counted from `before` until `after`, if it was.
+/// The difference between two snapshots, if both exist.
 pub(super) fn exchange(before: Option<&Snapshot>, after: Option<&Snapshot>) -> Option<Exchange> {
     Some(before?.until(after?))
 }

@@ -1,5 +1,5 @@
-//! By how much more passed than may: in the fullest of all windows, and in the fullest of some fixed
-//! length. Each key has a bucket of its own, so that windows are those of one key.
+//! Computes the overshoot in the worst window of any length, and of some fixed lengths. Each key
+//! has its own bucket, so a window covers one key.
 
 use std::collections::BTreeMap;
 
@@ -11,48 +11,49 @@ use super::asker::Seen;
 use super::schedule::{Ask, Brief, Bucket};
 use crate::clock::NS_PER_S;
 
-/// Lengths of the windows that are looked at by themselves, in seconds.
+/// Window lengths that are reported separately, in seconds.
 const FIXED_S: [u64; 3] = [1, 10, 60];
 
-/// By how much more passed than may.
+/// The overshoot of a run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Excess {
-    /// Of all windows, by the times between which each decision certainly fell; none: nothing passed.
+    /// The worst window, counting only decisions that certainly fell inside it. `None` means that
+    /// no check was admitted.
     pub(super) certain: Option<Over>,
-    /// As if each decision had fallen when its answer was received.
+    /// The worst window, timing each decision by the receipt of its reply.
     pub(super) by_receipt: Option<Over>,
-    /// Of all windows of one length, by the times between which each decision certainly fell.
+    /// The worst window of each fixed length, counted like `certain`.
     pub(super) fixed: Vec<Fixed>,
 }
 
-/// The window in which most passed beyond what may.
+/// The window with the largest overshoot.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Over {
     /// Its length.
     pub(super) window_s: f64,
-    /// What passed in it.
+    /// Units admitted in the window.
     pub(super) passed: u64,
-    /// Units beyond burst + rate x length; below 0: more might have passed.
+    /// Units above burst + rate × length. Negative if the window stayed below the limit.
     pub(super) units: f64,
-    /// The same in hundredths of the burst.
+    /// The same in percent of the burst.
     pub(super) percent_of_burst: f64,
 }
 
-/// The fullest window of one length.
+/// The worst window of a fixed length.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Fixed {
     /// Its length.
     pub(super) seconds: u64,
-    /// What passed in it.
+    /// Units admitted in the window.
     pub(super) passed: u64,
     /// Burst + rate x length.
     pub(super) may_pass: u64,
-    /// What passed beyond that, in hundredths of it; below 0: more might have.
+    /// The overshoot in percent of `may_pass`. Negative if the window stayed below the limit.
     pub(super) percent: f64,
 }
 
 impl Excess {
-    /// Of what was seen in a run that began at the Unix time `unix_ns`, the worst of the keys.
+    /// Computes the overshoot of the worst key, for a run that began at the Unix time `unix_ns`.
     pub(super) fn of(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Self {
         let limit = brief.limit;
         let over = |units: &[DecisionInterval]| match brief.algorithm {
@@ -62,7 +63,7 @@ impl Excess {
             SimAlgorithm::SlidingLog => in_periods(brief, units),
             _ => over(limit, units),
         };
-        // Of all times of one length a bucket, and only that, allows burst + rate x length.
+        // Only buckets bound every window by burst + rate × length.
         let is_of_length = |length: &u64| brief.algorithm.is_bucket() && *length <= brief.seconds;
         let mut excess = Self::default();
         for units in by_key(asks, seen).values() {
@@ -85,7 +86,7 @@ impl Excess {
     }
 }
 
-/// Each unit that passed, by key.
+/// Groups the admitted units by key.
 fn by_key(asks: &[Ask], seen: &[Seen]) -> BTreeMap<u64, Vec<DecisionInterval>> {
     let mut by_key: BTreeMap<u64, Vec<DecisionInterval>> = BTreeMap::new();
     for (ask, seen) in asks.iter().zip(seen) {
@@ -110,8 +111,9 @@ fn over(limit: Bucket, units: &[DecisionInterval]) -> Option<Over> {
     })
 }
 
-/// By how much more counted in a window than may, for certain: a unit counts in the window in which it was
-/// decided wholly, from when it was on certainly, and with the weight that is left of that.
+/// A lower bound of the overshoot of a window algorithm. A unit counts only if it was sent and
+/// answered in the same window. It is charged at its receipt, when the previous window weighs
+/// least.
 fn in_windows(brief: &Brief, unix_ns: u64, units: &[DecisionInterval]) -> Option<Over> {
     let mut exact = brief.exact(unix_ns);
     let number = |at_ns: u64| (unix_ns + at_ns) / brief.period_ns();
@@ -125,15 +127,15 @@ fn in_windows(brief: &Brief, unix_ns: u64, units: &[DecisionInterval]) -> Option
     (!certain.is_empty()).then(|| of_period(brief, -exact.least(), exact.per_unit()))
 }
 
-/// By how much more passed within one period than may, for certain.
+/// A lower bound of the overshoot of a sliding log.
 fn in_periods(brief: &Brief, units: &[DecisionInterval]) -> Option<Over> {
-    // A unit counts for less than a whole period after its own time.
+    // A unit expires exactly one period after its admission.
     let most = most_within(units, brief.period_ns() - 1);
     let beyond = i128::from(most) - i128::from(brief.limit.burst);
     (!units.is_empty()).then(|| of_period(brief, beyond, 1))
 }
 
-/// So many ticks beyond what one window or period allows; what counted in it in whole units, rounded down.
+/// Describes a window or period with an overshoot of `ticks`. Admitted units are rounded down.
 fn of_period(brief: &Brief, ticks: i128, per_unit: u64) -> Over {
     let burst = brief.limit.burst;
     let passed = i128::from(burst) + ticks.div_euclid(per_unit.into());
@@ -153,7 +155,7 @@ fn worse(one: Option<Over>, other: Option<Over>) -> Option<Over> {
     }
 }
 
-/// The fullest of the windows of this length, by what is in it for certain.
+/// The worst window of this length, counting only decisions that certainly fell inside it.
 fn fixed(limit: Bucket, units: &[DecisionInterval], seconds: u64) -> Fixed {
     let passed = most_within(units, seconds * NS_PER_S);
     let may_pass = limit.burst.saturating_add(limit.per_s.saturating_mul(seconds));
@@ -161,13 +163,13 @@ fn fixed(limit: Bucket, units: &[DecisionInterval], seconds: u64) -> Fixed {
     Fixed { seconds, passed, may_pass, percent }
 }
 
-/// Most units that lie wholly in one window of this length. One that lasts from a to b lies in those
-/// that begin from b - length to a.
+/// The most units that lie wholly in one window of this length. The interval from a to b lies in
+/// every window that starts between b - length and a.
 fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
     let mut edges = Vec::with_capacity(2 * units.len());
     for unit in units.iter().filter(|unit| unit.to_ns - unit.from_ns <= length_ns) {
         let (from_ns, to_ns) = (i128::from(unit.from_ns), i128::from(unit.to_ns));
-        // Ends come after beginnings of the same time: windows have both their ends in them.
+        // Windows include both ends, so at equal times a start (0) sorts before an end (1).
         edges.push((to_ns - i128::from(length_ns), 0));
         edges.push((from_ns, 1));
     }
@@ -215,7 +217,7 @@ mod tests {
     fn a_frame_counts_as_often_as_it_has_units_and_only_where_it_was_for_certain() {
         let brief = brief(100, 5);
         let asks = [ask(0), ask(0), ask(0)];
-        // 5 at once, and 3 within 20 ms, when 2 may; of the last nobody knows the answer.
+        // 5 units at once, and 3 more within 20 ms, in which 2 refill. The last frame has no reply.
         let unanswered = Seen { received_ns: None, ..seen(0, 0, 9) };
         let excess = Excess::of(&brief, 0, &asks, &[seen(0, 1, 5), seen(8, 20, 3), unanswered]);
         let certain = excess.certain.unwrap();
@@ -247,7 +249,7 @@ mod tests {
         }
     }
 
-    /// Excess in units, certain and by receipt, of 5 in 50 ms.
+    /// The overshoot in units, certain and by receipt, under a limit of 5 per 50 ms.
     fn of_five(algorithm: SimAlgorithm, unix_ms: u64, seen: &[Seen]) -> (f64, f64) {
         let brief = Brief { algorithm, ..brief(100, 5) };
         let asks = vec![ask(0); seen.len()];
@@ -277,7 +279,7 @@ mod tests {
         let apart = |ms: u64| [seen(10, 10, 5), seen(10 + ms, 10 + ms, 1)];
         assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &apart(49)), (1.0, 1.0));
         assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &apart(50)), (0.0, 0.0));
-        // The second was answered too late to be sure.
+        // The second reply came too late to prove that both decisions fell in one period.
         let late = [seen(10, 10, 5), seen(50, 60, 1)];
         assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &late).0, 0.0);
     }

@@ -1,15 +1,15 @@
-//! Who got what: whether nodes that asked were served alike, and how long one of them got nothing.
+//! Measures fairness between nodes and the longest starvation of a node.
 
 use super::asker::Seen;
 use super::schedule::Ask;
 use crate::clock::NS_PER_S;
 
-/// A node that does not ask for so long has stopped asking.
+/// A longer gap between a node's requests ends its starvation.
 const KEEPS_ASKING_NS: u64 = NS_PER_S / 4;
 
-/// Jain's index (Jain, Chiu, Hawe 1984) of what each node was let through, `admitted`, divided by its
-/// max-min fair part of their sum, given what it `asked`: 1 if all are served alike, 1/n if one of n
-/// gets everything. None if nothing was let through.
+/// Jain's index (Jain, Chiu, Hawe 1984) of each node's `admitted` units, relative to its max-min
+/// fair allocation of their sum. It is 1 if all nodes are served alike, and 1/n if one of n gets
+/// everything. Returns `None` if no unit was admitted.
 pub(super) fn jain(asked: &[u64], admitted: &[u64]) -> Option<f64> {
     let parts = max_min(asked, admitted.iter().sum());
     let ratios: Vec<f64> = admitted
@@ -23,8 +23,8 @@ pub(super) fn jain(asked: &[u64], admitted: &[u64]) -> Option<f64> {
     (squares > 0.0).then(|| sum * sum / (ratios.len() as f64 * squares))
 }
 
-/// Parts of `sum` such that nobody has more than it `asked`, and whoever has less than that has no
-/// less than any other.
+/// The max-min fair allocation of `sum`. No node gets more than its demand, and a node with unmet
+/// demand gets at least as much as any other.
 fn max_min(asked: &[u64], sum: u64) -> Vec<f64> {
     let mut by_size: Vec<usize> = (0..asked.len()).collect();
     by_size.sort_by_key(|&node| asked[node]);
@@ -38,9 +38,9 @@ fn max_min(asked: &[u64], sum: u64) -> Vec<f64> {
     parts
 }
 
-/// The longest time in nanoseconds for which a node kept asking and let nothing through although the
-/// central limiter did: from a request of the node's that `central` let through, by ask, to the last
-/// one that the node denied before it let one through again or stopped being asked.
+/// The longest starvation of a node, in nanoseconds. It begins when the node denies a frame that
+/// the central limiter admits. It ends at the last denial before the node admits a check or its
+/// requests stop. `central` holds the central limiter's admissions per frame.
 pub(super) fn starvation_ns(asks: &[Ask], seen: &[Seen], central: &[u64], members: usize) -> u64 {
     #[derive(Clone, Copy, Default)]
     struct Hunger {
@@ -85,13 +85,13 @@ mod tests {
     fn who_asks_for_less_than_its_part_is_served_if_it_gets_all_of_it() {
         assert!(close(jain(&[10, 1000, 1000], &[10, 45, 45]), 1.0));
         assert!(jain(&[10, 1000, 1000], &[1, 49, 50]).unwrap() < 0.8);
-        // Who asks nothing is not counted.
+        // A node without demand does not count.
         assert!(close(jain(&[0, 100, 100], &[0, 50, 50]), 1.0));
         assert_eq!(max_min(&[5, 100, 10], 60), [5.0, 45.0, 10.0]);
         assert_eq!(max_min(&[5, 5], 60), [5.0, 5.0]);
     }
 
-    /// Asks of two nodes: node, time in milliseconds, let through, let through by the central one.
+    /// Each row is a frame: node, time in milliseconds, admitted, admitted by the central limiter.
     fn starved_ms(lines: &[(usize, u64, u64, u64)]) -> u64 {
         let asks: Vec<_> = lines
             .iter()
@@ -112,9 +112,9 @@ mod tests {
     #[test]
     fn a_node_starves_from_what_it_might_have_passed_until_it_passes_something() {
         assert_eq!(starved_ms(&[(0, 0, 0, 1), (0, 100, 0, 0), (0, 150, 1, 0)]), 100);
-        // While nothing is to be had nobody starves.
+        // A node does not starve while the central limiter denies too.
         assert_eq!(starved_ms(&[(0, 0, 0, 0), (0, 100, 0, 0)]), 0);
-        // Each node by itself.
+        // Another node's admission does not end the starvation.
         assert_eq!(starved_ms(&[(0, 0, 0, 1), (1, 50, 1, 1), (0, 100, 0, 1)]), 100);
     }
 

@@ -1,5 +1,5 @@
-//! Real nodes on this machine: a cluster from one file with certificates, or nodes that know nothing
-//! of each other. What is done to them while they are asked is done here.
+//! Runs real nodes on this machine, as a cluster or as independent nodes, and injects faults into
+//! them.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -25,29 +25,26 @@ use crate::server;
 const MEMORY_MIB: u64 = 64;
 /// How long all nodes may take until each reaches all others.
 const WHOLE_WITHIN_NS: u64 = 20 * NS_PER_S;
-/// Pause between two looks whether they do.
 const LOOK_EVERY_NS: u64 = NS_PER_S / 50;
-/// Milliseconds in a second.
 const MS_PER_S: u64 = 1000;
-/// Name of the cluster's file.
 const FILE: &str = "cluster.toml";
 
-/// What a fleet is started from.
+/// The configuration of the nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Orders<'o> {
-    /// The program; none: the one beside this.
+    /// The path of rlnode. `None` means the one next to this program.
     pub(super) program: Option<&'o Path>,
-    /// Nodes.
+    /// The number of nodes.
     pub(super) members: usize,
-    /// How the limit counts.
+    /// The limit's algorithm.
     pub(super) algorithm: SimAlgorithm,
-    /// The limit of all together. Windows allow the burst, and are as long as that takes at the rate.
+    /// The limit across all nodes. A window admits the burst and lasts burst / rate.
     pub(super) limit: Bucket,
-    /// Time between two exchanges.
+    /// The sync interval.
     pub(super) interval: Duration,
-    /// What the relay has to do.
+    /// The faults to inject.
     pub(super) trouble: &'o Trouble,
-    /// Of the relay.
+    /// The relay's seed.
     pub(super) seed: u64,
 }
 
@@ -68,13 +65,13 @@ struct Node {
     name: String,
     udp: SocketAddr,
     http: SocketAddr,
-    /// Its file.
+    /// The configuration file.
     file: PathBuf,
-    /// None while it is dead.
+    /// `None` while the node is not running.
     process: Option<Process>,
 }
 
-/// What `/v1/status` tells of the cluster, as far as it is read here.
+/// The fields of `cluster` in `/v1/status` that this benchmark reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct ClusterStatus {
     life: String,
@@ -89,26 +86,26 @@ pub(super) struct ClusterStatus {
     holds_refused: u64,
 }
 
-/// What the nodes and the relay counted between two moments, over all of them.
+/// The counters of all nodes and the relay between two snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Exchange {
-    /// Batches of spends sent to peers.
+    /// Batches sent to peers.
     pub(super) batches: u64,
-    /// Bytes of frames sent to peers, without what QUIC and UDP add.
+    /// Bytes sent to peers, excluding the overhead of QUIC and UDP.
     pub(super) bytes: u64,
-    /// Checks held for an acknowledgement.
+    /// Deferred checks.
     pub(super) held: u64,
-    /// Checks not held because too many were.
+    /// Checks that were not deferred because too many were waiting.
     pub(super) holds_refused: u64,
-    /// Steps in which a node lost peers, gave its counts up, or counted peers again.
+    /// Partitions, resyncs and joins.
     pub(super) splits: u64,
-    /// Datagrams that the relay passed on; none: there is no relay.
+    /// Datagrams that the relay forwarded, if there is a relay.
     pub(super) datagrams: Option<u64>,
-    /// Their bytes, with what QUIC adds.
+    /// Their bytes, including the overhead of QUIC.
     pub(super) datagram_bytes: Option<u64>,
 }
 
-/// What was counted up to a moment.
+/// The counters of the nodes and the relay at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
     nodes: Vec<ClusterStatus>,
@@ -116,10 +113,10 @@ pub(super) struct Snapshot {
 }
 
 impl Fleet {
-    /// Starts a cluster, and waits until every node reaches every other.
+    /// Starts a cluster and waits until every node reaches every other.
     ///
     /// # Errors
-    /// If it does not come to that.
+    /// Fails if the cluster does not form.
     pub(super) fn cluster(orders: &Orders<'_>) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let peers = loopback(&ports(orders.members, free_udp_port)?);
@@ -135,10 +132,10 @@ impl Fleet {
         Self::start(orders.program, nodes, true, relay, folder)
     }
 
-    /// Starts nodes that know nothing of each other, each with its part of the limit.
+    /// Starts independent nodes that split the limit evenly.
     ///
     /// # Errors
-    /// If one does not start.
+    /// Fails if a node does not start.
     pub(super) fn split(orders: &Orders<'_>) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let doors = doors(orders.members)?;
@@ -183,7 +180,7 @@ impl Fleet {
     /// Waits until every node is ready and reaches every other.
     ///
     /// # Errors
-    /// If they do not in time, or one ends.
+    /// Fails if they do not in time, or one exits.
     pub(super) fn wait_until_whole(&self) -> Result<(), Failure> {
         let deadline_ns = clock::now_ns() + WHOLE_WITHIN_NS;
         while !self.nodes.iter().all(|node| self.is_whole(node)) {
@@ -210,7 +207,7 @@ impl Fleet {
                 }))
     }
 
-    /// Where each node is asked.
+    /// The UDP listener of each node.
     pub(super) fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |node: &Node| Endpoint {
             address: Address::Udp(node.udp),
@@ -219,10 +216,10 @@ impl Fleet {
         self.nodes.iter().map(endpoint).collect()
     }
 
-    /// Does each step at its time after `started_ns`.
+    /// Performs each step at its time after `started_ns`.
     ///
     /// # Errors
-    /// If one cannot be done.
+    /// Fails if a node cannot be started or signalled.
     pub(super) fn perform(&mut self, steps: &[Step], started_ns: u64) -> Result<(), Failure> {
         for step in steps {
             clock::wait_until(started_ns + step.at_ns);
@@ -251,15 +248,15 @@ impl Fleet {
                 relay.rejoin(step.node);
                 Ok(())
             }
-            // It is dead and cannot be halted, or lives and is not started again.
+            // Faults may overlap, so a step can find its node already dead or restarted.
             _ => Ok(()),
         }
     }
 
-    /// What was counted until now.
+    /// Reads the current counters.
     ///
     /// # Errors
-    /// If a node does not tell.
+    /// Fails if a node does not report its status.
     pub(super) fn snapshot(&self) -> Result<Snapshot, Failure> {
         let nodes = match self.is_cluster {
             true => self.nodes.iter().map(|node| cluster_status(node.http)).collect(),
@@ -282,14 +279,14 @@ impl Fleet {
     /// Stops every node.
     ///
     /// # Errors
-    /// If one does not stop when told, or says that something went wrong.
+    /// Fails if a node does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), Failure> {
         self.nodes.into_iter().filter_map(|node| node.process).try_for_each(Process::stop)
     }
 }
 
 impl Snapshot {
-    /// What was counted from here until `later`. A node that was started in between has counted from 0.
+    /// Returns the increase up to `later`. A node that restarted in between counts from 0.
     pub(super) fn until(&self, later: &Self) -> Exchange {
         let mut sum = Exchange::default();
         for (before, after) in self.nodes.iter().zip(&later.nodes) {
@@ -310,7 +307,7 @@ impl Snapshot {
     }
 }
 
-/// A relay before nodes that listen at `peers`, with the weather of the orders.
+/// Starts a relay in front of the nodes at `peers`, with the configured link profile.
 fn relay(orders: &Orders<'_>, peers: &[SocketAddr]) -> Result<Relay, Failure> {
     let relay = Relay::start(orders.seed, peers)
         .map_err(|error| Failure::because("cannot start the relay", error))?;
@@ -327,7 +324,7 @@ pub(super) fn loopback(ports: &[u16]) -> Vec<SocketAddr> {
     ports.iter().map(|&port| SocketAddr::from(([127, 0, 0, 1], port))).collect()
 }
 
-/// The UDP door and the HTTP door of each node.
+/// Picks free UDP and HTTP addresses for each node.
 fn doors(members: usize) -> Result<Vec<(SocketAddr, SocketAddr)>, Failure> {
     let udp = loopback(&ports(members, free_udp_port)?);
     let http = loopback(&ports(members, free_tcp_port)?);
@@ -344,8 +341,8 @@ fn nodes(
     doors.into_iter().enumerate().map(node).collect()
 }
 
-/// The one file of a cluster. Others reach the node i at `fronts[i]`, which it tells them too, so that
-/// none finds a way around; it listens at `peers[i]`.
+/// The configuration that all nodes share. Node i listens at `peers[i]` but advertises `fronts[i]`,
+/// so that no peer bypasses the relay.
 fn cluster_text(
     orders: &Orders<'_>,
     fronts: &[SocketAddr],
@@ -375,7 +372,7 @@ fn cluster_text(
     )
 }
 
-/// What the file says of a limit that counts so.
+/// The algorithm and parameters of the limit, as TOML.
 fn quota_text(algorithm: SimAlgorithm, Bucket { per_s, burst }: Bucket) -> String {
     let bucket = format!("rate = '{per_s}/s'\nburst = {burst}\n");
     let period_ms = burst.saturating_mul(MS_PER_S) / per_s.max(1);
@@ -390,8 +387,8 @@ fn quota_text(algorithm: SimAlgorithm, Bucket { per_s, burst }: Bucket) -> Strin
     }
 }
 
-/// The file of a node with its part of the limit: an N-th of the rate, and of the burst in whole
-/// units, of which the first nodes have those that are over.
+/// The configuration of an independent node, with 1/N of the rate and of the burst. The first nodes
+/// get the remainder of the burst.
 fn lone_text(orders: &Orders<'_>, node: usize, (udp, http): (SocketAddr, SocketAddr)) -> String {
     let (place, members) = (node as u64, orders.members as u64);
     let Bucket { per_s, burst } = orders.limit;

@@ -1,5 +1,5 @@
-//! A line to one node of a contender: frames written and sent, answers read and matched to what was
-//! asked. When to ask is decided elsewhere.
+//! A connection to one node of a contender. It sends frames and matches replies to them; the
+//! generator decides when.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -15,14 +15,14 @@ use crate::driver::codec::resp::{Reply, read_reply};
 use crate::driver::{ANSWER_WITHIN, Address, Endpoint};
 use crate::failure::Failure;
 
-/// Room for answers that were not read yet: the longest frame, twice.
+/// Twice the longest frame.
 const INBOX_BYTES: usize = 128 * 1024;
 const NS_PER_US: u64 = 1000;
 
-/// What became of the checks of one frame.
+/// The outcomes of one frame's checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Answered {
-    /// Index of what was asked.
+    /// The frame's index in the schedule.
     pub(super) ask: usize,
     /// Checks allowed.
     pub(super) allowed: u64,
@@ -30,29 +30,29 @@ pub(super) struct Answered {
     pub(super) denied: u64,
     /// Checks answered with an error.
     pub(super) failed: u64,
-    /// Checks denied for want of a share.
+    /// Checks denied because the node's share was used up.
     pub(super) share: u64,
     /// Checks that were decided while members were missing, or by a node that has no peers.
     pub(super) apart: u64,
 }
 
-/// What every check of a run names.
+/// The endpoint and key prefix of a run's checks.
 #[derive(Clone, Debug)]
 pub(super) struct Naming {
     /// The endpoint.
     pub(super) endpoint: String,
-    /// What each key begins with; its number follows.
+    /// A key is this prefix followed by a number.
     pub(super) prefix: String,
 }
 
-/// One line.
+/// A connection to one node.
 #[derive(Debug)]
 pub(super) struct Line {
     socket: OwnedFd,
     address: Address,
     codec: Codec,
-    /// What was asked and not answered, where answers come in order: the ask, its checks left, and
-    /// what became of the others.
+    /// Pending Redis pipelines, oldest first: the number of missing replies, and the outcomes so
+    /// far.
     in_flight: VecDeque<(u64, Answered)>,
     outbox: Vec<u8>,
     inbox: Vec<u8>,
@@ -60,10 +60,10 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Opens it.
+    /// Connects to a node.
     ///
     /// # Errors
-    /// If nobody listens there.
+    /// Fails if the connection cannot be established.
     pub(super) fn open(to: &Endpoint) -> Result<Self, Failure> {
         Ok(Self {
             socket: to.address.connect(ANSWER_WITHIN)?,
@@ -76,15 +76,16 @@ impl Line {
         })
     }
 
-    /// Its socket, to wait for.
+    /// The socket, for polling.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
-    /// Sends a frame of `checks` checks of one key; false if it could not be sent.
+    /// Sends a frame with `checks` checks of one key. Returns `false` if the socket did not accept
+    /// it.
     ///
     /// # Errors
-    /// If the line cannot go on.
+    /// Fails if the socket fails, or the checks do not fit into a frame.
     pub(super) fn ask(
         &mut self,
         ask: usize,
@@ -123,7 +124,7 @@ impl Line {
     }
 
     fn send_datagram(&mut self) -> Result<bool, Failure> {
-        // The first may only bring the news that nobody listened to an earlier one.
+        // The first attempt may only report that an earlier datagram was refused.
         for _ in 0..2 {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(_) => return Ok(true),
@@ -135,10 +136,10 @@ impl Line {
         Ok(false)
     }
 
-    /// Sends what a stream takes of what is left.
+    /// Sends as much pending output as a stream socket accepts.
     ///
     /// # Errors
-    /// If the line cannot go on.
+    /// Fails if the socket fails.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         while self.has_unsent() {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
@@ -151,15 +152,15 @@ impl Line {
         Ok(())
     }
 
-    /// A stream has not taken everything.
+    /// Whether a stream socket has pending output.
     pub(super) fn has_unsent(&self) -> bool {
         !self.address.keeps_messages() && !self.outbox.is_empty()
     }
 
-    /// Receives everything that is there, and hands on each answer.
+    /// Passes every available reply to `take`.
     ///
     /// # Errors
-    /// If the line cannot go on, or what came is no answer.
+    /// Fails if the socket fails or a stream delivers a malformed reply.
     pub(super) fn receive(&mut self, mut take: impl FnMut(Answered)) -> Result<(), Failure> {
         loop {
             let room = &mut self.inbox[self.inbox_len..];
@@ -167,7 +168,7 @@ impl Line {
                 Ok((0, _)) => return Err(self.failed("cannot go on", "it closed the connection")),
                 Ok((received, _)) => self.inbox_len += received,
                 Err(Errno::AGAIN) => return Ok(()),
-                // Nobody listened to an earlier datagram.
+                // An earlier datagram may have been refused by a killed node.
                 Err(Errno::INTR | Errno::CONNREFUSED) => continue,
                 Err(error) => return Err(self.failed("cannot receive", error)),
             }
@@ -215,7 +216,7 @@ impl Line {
     }
 }
 
-/// What one reply of the script says; none if it is none of it.
+/// Classifies a reply of the Redis script. Returns `None` for any other reply.
 fn count(reply: Reply<'_>) -> Option<Answered> {
     let none = Answered::default();
     match reply {
@@ -226,7 +227,7 @@ fn count(reply: Reply<'_>) -> Option<Answered> {
     }
 }
 
-/// The answer in a datagram; none if there is none: anybody may send one.
+/// Decodes a reply. Returns `None` for a stray datagram.
 fn read_frame(bytes: &[u8]) -> Option<Answered> {
     let mut answered = Answered::default();
     match decode_reply(bytes).ok()? {
@@ -245,7 +246,7 @@ fn read_frame(bytes: &[u8]) -> Option<Answered> {
                 answered.apart += u64::from(is_apart);
             }
         }
-        // How many checks it had is known to whoever asked.
+        // An error frame has no count of checks. The caller takes it from the schedule.
         ServerFrame::Error { id, .. } => answered.ask = usize::try_from(id).ok()?,
     }
     Some(answered)
@@ -263,7 +264,7 @@ mod tests {
         Naming { endpoint: "GET /".into(), prefix: "run-1-".into() }
     }
 
-    /// Waits for at least one answer; the peer has sent it.
+    /// Waits for at least one reply, which the server has already sent.
     fn answers(line: &mut Line) -> Vec<Answered> {
         let mut all = Vec::new();
         while all.is_empty() {
@@ -286,7 +287,7 @@ mod tests {
         let frame = wire::RequestFrame::decode(&bytes[..length]).unwrap();
         let requests: Vec<_> = frame.checks().map(|check| check.unwrap().request.key).collect();
         assert_eq!(requests, [b"run-1-3", b"run-1-3"]);
-        // What is no frame is passed over.
+        // The connection ignores a stray datagram.
         server.send_to(b"hello", sender).unwrap();
         let mut reply = Vec::new();
         let mut writer = wire::ReplyWriter::new(&mut reply, 7);

@@ -1,5 +1,5 @@
-//! Every figure of a run, from what was seen and from what the central limiter would have done. It
-//! asks nothing and prints nothing.
+//! Computes the figures of a run from its records and from the central limiter's decisions. It does
+//! no I/O.
 
 use serde::Serialize;
 
@@ -12,34 +12,34 @@ use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::driver::Times;
 
-/// A frame that was sent so much later than due was not sent in time.
+/// A frame counts as late if it is sent more than this after its due time.
 const LATE_NS: u64 = 5 * NS_PER_MS;
-/// An answer that took longer was waited for: one that is given at once takes some tenths of this.
+/// A slower reply counts as a wait. An immediate reply takes a few tenths of this.
 const WAITED_NS: u64 = NS_PER_MS;
 
-/// What one run came to, as far as the sender saw it.
+/// The figures of one run, as the client saw it.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Figures {
-    /// What was sent.
+    /// How well the generator kept to the schedule.
     pub(super) sending: Sending,
-    /// By how much more passed than may.
+    /// The overshoot.
     pub(super) excess: Excess,
-    /// What was let through, and what might have been.
+    /// The utilisation.
     pub(super) usage: Usage,
-    /// How long answers took.
+    /// The latency of replies.
     pub(super) waits: Waits,
-    /// How far the bursts were spread.
+    /// The timing of each burst.
     pub(super) bursts: Vec<Spread>,
-    /// By node.
+    /// The counts of each node.
     pub(super) nodes: Vec<OfNode>,
-    /// Answers that were given while members were missing, in checks.
+    /// Checks that were decided while members were missing.
     pub(super) apart: u64,
 }
 
-/// Whether the machine could send what was to be sent, in checks.
+/// How well the generator kept to the schedule. Counts are in checks.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Sending {
-    /// Of the schedule.
+    /// Scheduled.
     pub(super) asked: u64,
     /// Sent within 5 ms of when they were due.
     pub(super) in_time: u64,
@@ -49,88 +49,85 @@ pub(super) struct Sending {
     pub(super) unanswered: u64,
     /// Answered with an error.
     pub(super) failed: u64,
-    /// How late frames were sent.
+    /// The median send delay.
     pub(super) late_p50_ms: f64,
-    /// The same, of 99 in 100 at most.
     pub(super) late_p99_ms: f64,
-    /// The latest.
     pub(super) late_max_ms: f64,
 }
 
-/// What was let through, held against an exact central limiter that was fed the requests that were
-/// answered, at the times at which they were sent.
+/// Compares the admitted checks with an exact central limiter, which gets the answered requests at
+/// their send times.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Usage {
-    /// Checks let through.
+    /// Checks admitted.
     pub(super) allowed: u64,
     /// Checks denied.
     pub(super) denied: u64,
-    /// Checks that the central limiter lets through.
+    /// Checks that the central limiter admits.
     pub(super) central_allowed: u64,
-    /// Allowed in hundredths of that.
+    /// The utilisation: `allowed` in percent of `central_allowed`.
     pub(super) percent: f64,
-    /// The same of what was sent in the second after the first frame.
+    /// The utilisation in the second after the first frame.
     pub(super) first_second_percent: f64,
-    /// Of the checks of nodes other than the one most asked; only beside a flooder.
+    /// The percentage of checks admitted on the other nodes, if the workload floods one node.
     pub(super) quiet_percent: Option<f64>,
-    /// Denied beyond what the central limiter denies.
+    /// How many more checks the central limiter admits.
     pub(super) false_denials: u64,
-    /// Denied although the central limiter lets them through, whatever was let through in their place.
+    /// Denied checks that the central limiter admits, even if the nodes admitted others instead.
     pub(super) denied_not_by_central: u64,
-    /// Denied for want of a share.
+    /// Checks denied because a node's share was used up.
     pub(super) share_denied: u64,
-    /// Jain's index of the nodes; none: nothing was let through.
+    /// Jain's fairness index of the nodes, if they admitted any check.
     pub(super) jain: Option<f64>,
-    /// Longest time for which a node got nothing that might have got something.
+    /// The longest starvation of a node.
     pub(super) starved_ms: f64,
 }
 
-/// How long answers took, from sending to receipt, in milliseconds. All checks of a frame are answered
-/// together.
+/// Latency from sending a frame to its reply. One reply answers all checks of a frame.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Waits {
-    /// Of frames with a check that was let through.
+    /// The median of the frames with an admitted check.
     pub(super) p50_ms: f64,
-    /// The same, of 99 in 100 at most.
+    /// Their p99.
     pub(super) p99_ms: f64,
-    /// The longest.
+    /// Their maximum.
     pub(super) max_ms: f64,
-    /// Frames that took more than 1 ms, whatever was answered.
+    /// Frames that took more than 1 ms, whatever their decisions.
     pub(super) waited: u64,
-    /// How long those took.
+    /// The median of those frames.
     pub(super) waited_p50_ms: f64,
-    /// The same, of 99 in 100 at most.
+    /// Their p99.
     pub(super) waited_p99_ms: f64,
 }
 
-/// How far a burst was spread in truth, in milliseconds.
+/// How long a burst took to send and to decide.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Spread {
-    /// Checks in it.
+    /// Checks in the burst.
     pub(super) checks: u64,
-    /// Of those, let through.
+    /// Checks admitted.
     pub(super) allowed: u64,
     /// From sending its first frame to sending its last.
     pub(super) sent_ms: f64,
-    /// From sending its first frame to the last answer: between these all decisions fell.
+    /// From sending its first frame to the last reply. All decisions fell within this time.
     pub(super) decided_ms: f64,
 }
 
-/// What came of asking one node, in checks.
+/// The checks of one node.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct OfNode {
-    /// Of the schedule.
+    /// Scheduled.
     pub(super) asked: u64,
-    /// Let through.
+    /// Admitted.
     pub(super) allowed: u64,
     /// Denied.
     pub(super) denied: u64,
-    /// Let through by the central limiter.
+    /// Admitted by the central limiter.
     pub(super) central_allowed: u64,
 }
 
 impl Figures {
-    /// What `seen` comes to, by ask, in a run that began at the Unix time `unix_ns`.
+    /// Evaluates a run that began at the Unix time `unix_ns`, given one record per frame.
     pub(super) fn of(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Self {
         let central = central(brief, unix_ns, asks, seen);
         let nodes = nodes(brief, asks, seen, &central);
@@ -146,8 +143,8 @@ impl Figures {
     }
 }
 
-/// What the central limiter lets through, by ask, in a run that began at the Unix time `unix_ns`. What was
-/// not answered it is not asked.
+/// Returns how many checks of each frame the central limiter admits, for a run that began at the
+/// Unix time `unix_ns`. It skips unanswered frames.
 pub(super) fn central(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Vec<u64> {
     let count = keys(asks).last().map_or(0, |last| last + 1);
     let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -234,7 +231,7 @@ fn usage(brief: &Brief, asks: &[Ask], seen: &[Seen], central: &[u64], nodes: &[O
     }
 }
 
-/// What the nodes beside the flooder, which is the last, were let through of what they asked.
+/// The percentage of checks admitted on all nodes except the flooded one, which is the last.
 fn quiet_percent(brief: &Brief, nodes: &[OfNode]) -> Option<f64> {
     let (_, quiet) = nodes.split_last().filter(|_| brief.workload == Workload::Flooder)?;
     let sum = |count: fn(&OfNode) -> u64| quiet.iter().map(count).sum::<u64>();
@@ -287,7 +284,7 @@ fn ms(ns: u64) -> f64 {
     ns as f64 / NS_PER_MS as f64
 }
 
-/// `part` in hundredths of `whole`; all of nothing is everything.
+/// `part` in percent of `whole`, or 100 if `whole` is 0.
 fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 { 100.0 } else { part as f64 * 100.0 / whole as f64 }
 }

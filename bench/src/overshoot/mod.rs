@@ -1,6 +1,6 @@
-//! `rlbench overshoot`: one limit on several real nodes, asked in many ways and under trouble; how
-//! much more passes than may, how much less than might, and how long answers take. A schedule is drawn
-//! from a seed before anything is sent, so that other ways to hold a limit are asked the same.
+//! `rlbench overshoot`: measures the overshoot, utilisation and latency of one limit on real nodes,
+//! under various workloads and faults. The schedule is drawn from a seed in advance, so every
+//! compared limiter gets the same requests.
 
 mod asker;
 mod central;
@@ -36,13 +36,13 @@ use report::{Method, Run, Side, Skipped, Taken};
 use schedule::{Ask, Brief, draw};
 use trouble::Trouble;
 
-/// From opening the lines until the schedule begins.
+/// The delay between connecting and the start of the schedule.
 const LEAD_NS: u64 = 50 * NS_PER_MS;
 
-/// Asks as `options` say, and draws the picture if there is to be one.
+/// Runs the benchmark and draws the chart, if requested.
 ///
 /// # Errors
-/// If the options do not go together, the nodes do not start or end, or the picture cannot be written.
+/// Fails if the options conflict, a node does not start or exits, or the chart cannot be written.
 pub(crate) fn run(options: &OvershootOptions) -> Result<Overshoot, Failure> {
     let brief = options.brief().map_err(Failure::new)?;
     let trouble = options.trouble(&brief).map_err(Failure::new)?;
@@ -80,17 +80,17 @@ pub(crate) fn run(options: &OvershootOptions) -> Result<Overshoot, Failure> {
     Ok(overshoot)
 }
 
-/// What all contenders are measured by.
+/// The setup that all contenders share.
 struct Bench<'b> {
     options: &'b OvershootOptions,
     brief: Brief,
     trouble: &'b Trouble,
-    /// By run: its seed, and what is asked.
+    /// The seed and schedule of each run.
     plans: &'b [(u64, Vec<Ask>)],
 }
 
 impl Bench<'_> {
-    /// Asks `contender` in every run, and stops it.
+    /// Performs every run on `contender`, then stops it.
     fn measure(&self, mut contender: Contender) -> Result<Side, Failure> {
         let mut runs = Vec::new();
         for (number, (seed, asks)) in self.plans.iter().enumerate() {
@@ -137,7 +137,8 @@ impl Bench<'_> {
         }))
     }
 
-    /// A key of its own for each run; for nodes that run on afterwards, of each call of the program.
+    /// Gives each run fresh keys. Given nodes outlive this program, so their keys also include the
+    /// time.
     fn naming(&self, contender: &Contender, run: usize) -> Naming {
         let prefix = &self.options.key;
         let prefix = match contender {

@@ -1,4 +1,4 @@
-//! What the command line says of `rlbench overshoot`.
+//! The options of `rlbench overshoot`.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -14,59 +14,58 @@ use super::trouble::{Event, LinkProfile, Trouble, parse_event, parse_share};
 use super::workload::Workload;
 use crate::cli::{parse_algorithm, parse_duration, parse_interval};
 
-/// Most nodes that are started: two CPUs keep no more of them in time.
+/// Two CPUs cannot keep more nodes on schedule.
 const MEMBERS_MAX: u64 = 16;
-/// Highest rate of a limit, in units in a second.
+/// Highest rate of a limit, in units per second.
 const RATE_MAX: u64 = 100_000;
-/// Largest burst: each node is sent all of it at once.
+/// Bounded because a workload may send the whole burst to every node at once.
 const BURST_MAX: u64 = 100_000;
-/// Longest run: every answer is kept.
+/// Bounded because a run keeps every reply in memory.
 const SECONDS_MAX: u64 = 300;
-/// Most repetitions.
 const RUNS_MAX: u64 = 99;
-/// Most checks in a second over all nodes.
+/// Most checks per second over all nodes.
 const LOAD_MAX: u64 = 100_000;
-/// Most checks of a run: every answer is kept, and two thirds of a gigabyte are enough for that.
+/// A run keeps every reply in memory. This many take about two thirds of a gigabyte.
 const CHECKS_MAX: u64 = 10_000_000;
-/// Longest endpoint or beginning of a key.
+/// The longest endpoint or key prefix.
 const NAME_BYTES_MAX: usize = 256;
 
-/// Another way to hold a limit, asked the same.
+/// Another limiter that gets the same requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Comparator {
-    /// Nodes that know nothing of each other, each with its even part of the limit
+    /// Independent nodes that split the limit evenly
     Static,
-    /// One redis that every node asks
+    /// One Redis server that all nodes share
     Redis,
-    /// rateguard 0.7, by the program `rateguard-node`
+    /// rateguard 0.7, through the adapter `rateguard-node`
     Rateguard,
 }
 
 /// Options of `rlbench overshoot`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OvershootOptions {
-    /// How the nodes are asked
+    /// Pattern of the requests
     #[arg(default_value = "steady", value_name = "WORKLOAD")]
     pub(crate) workload: Workload,
-    /// How the limit counts: token-bucket, leaky-bucket, leaky-queue (the same, where calls wait their
-    /// turn), fixed-window, sliding-window or sliding-log. Windows allow the burst, and are as long as
-    /// that takes at the rate
+    /// Algorithm: token-bucket, leaky-bucket, leaky-queue (a leaky bucket that queues calls),
+    /// fixed-window, sliding-window or sliding-log. A window admits the burst and lasts burst /
+    /// rate
     #[arg(long, default_value = "token-bucket", value_name = "NAME", value_parser = parse_algorithm)]
     pub(crate) algorithm: SimAlgorithm,
     /// Nodes: 2 to 16
     #[arg(long, default_value_t = 3, value_name = "N", conflicts_with = "nodes",
           value_parser = clap::value_parser!(u64).range(2..=MEMBERS_MAX))]
     pub(crate) members: u64,
-    /// Units in a second that the limit lets pass: 1 to 100000 [default: the workload's]
+    /// Rate of the limit: 1 to 100000 [default: the workload's]
     #[arg(long, value_name = "UNITS/S",
           value_parser = clap::value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate: Option<u64>,
-    /// Units that it lets pass at once: 1 to 100000 [default: the workload's]
+    /// Burst of the limit: 1 to 100000 [default: the workload's]
     #[arg(long, value_name = "UNITS",
           value_parser = clap::value_parser!(u64).range(1..=BURST_MAX))]
     pub(crate) burst: Option<u64>,
-    /// Checks in a second over all nodes, in multiples of the rate, such as 0.95, 1.5 or 20
+    /// Checks per second over all nodes, in multiples of the rate, such as 0.95, 1.5 or 20
     /// [default: the workload's]
     #[arg(long, value_name = "TIMES", value_parser = parse_permille)]
     pub(crate) load: Option<u64>,
@@ -74,24 +73,22 @@ pub(crate) struct OvershootOptions {
     #[arg(long, value_name = "SECONDS",
           value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     pub(crate) seconds: Option<u64>,
-    /// Number from which the first run's schedule and trouble are drawn; each further run takes the
-    /// next
+    /// Seed of the network faults and of the first run's schedule; each further run adds 1
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     pub(crate) seed: u64,
-    /// Runs, each with a key and a schedule of its own: 1 to 99
+    /// Runs, each with its own keys and schedule: 1 to 99
     #[arg(long, default_value_t = 1, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=RUNS_MAX))]
     pub(crate) runs: u64,
-    /// Time between two exchanges, the nodes' `sync_interval`: 10ms to 10s
+    /// The nodes' `sync_interval`: 10ms to 10s
     #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = parse_interval)]
     pub(crate) interval: Duration,
-    /// The same beside: limits held in other ways, on the same schedule
+    /// Other limiters to measure with the same schedule
     #[arg(long, value_delimiter = ',', value_name = "NAME,...", conflicts_with = "nodes")]
     pub(crate) beside: Vec<Comparator>,
     #[command(flatten)]
     pub(crate) trouble: TroubleOptions,
-    /// Nodes of a cluster that runs already, by their UDP doors. `--rate` and `--burst` say what its
-    /// limit is
+    /// UDP listeners of a running cluster; give its limit with `--rate` and `--burst`
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...", value_parser = parse_node,
           requires = "rate", requires = "burst",
           conflicts_with_all = ["delay", "jitter", "loss", "duplicate", "reorder", "kill", "pause", "cut"])]
@@ -99,19 +96,19 @@ pub(crate) struct OvershootOptions {
     /// Endpoint that every check names
     #[arg(long, default_value = "GET /", value_name = "ENDPOINT", value_parser = parse_name)]
     pub(crate) endpoint: String,
-    /// What every key begins with; what follows is different for each run
+    /// Prefix of every key; each run adds its own suffix
     #[arg(long, default_value = "overshoot-", value_name = "TEXT", value_parser = parse_name)]
     pub(crate) key: String,
-    /// The node's program [default: `rlnode` beside this program]
+    /// Path of rlnode [default: next to this program]
     #[arg(long, value_name = "PATH", conflicts_with = "nodes")]
     pub(crate) rlnode: Option<PathBuf>,
-    /// The program of redis
+    /// Path of redis-server
     #[arg(long, value_name = "PATH", default_value = "redis-server")]
     pub(crate) redis_server: PathBuf,
-    /// The program that answers from rateguard [default: `rateguard-node` beside this program]
+    /// Path of rateguard-node [default: next to this program]
     #[arg(long, value_name = "PATH")]
     pub(crate) rateguard: Option<PathBuf>,
-    /// Draw what was seen in the first run into this file
+    /// Write a chart of the first run to this file
     #[arg(long, value_name = "FILE")]
     pub(crate) svg: Option<PathBuf>,
     /// Print JSON, with every run
@@ -119,40 +116,40 @@ pub(crate) struct OvershootOptions {
     pub(crate) json: bool,
 }
 
-/// Trouble between the nodes and with them, for the nodes of ours only.
+/// Fault injection, which applies only to the rlnode cluster that the bench starts.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct TroubleOptions {
-    /// What every datagram between nodes takes more: up to 3600s
+    /// Delay of every datagram between nodes: up to 3600s
     #[arg(long, default_value = "0ms", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) delay: Duration,
-    /// At most so much more, different for each
+    /// Largest random delay added to each datagram
     #[arg(long, default_value = "0ms", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) jitter: Duration,
-    /// Part of them that is lost, such as 10%
+    /// Percentage of datagrams to drop, such as 10%
     #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_share)]
     pub(crate) loss: u32,
-    /// Part of them that arrives twice
+    /// Percentage of datagrams to duplicate
     #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_share)]
     pub(crate) duplicate: u32,
-    /// Part of them that later ones overtake
+    /// Percentage of datagrams to reorder
     #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_share)]
     pub(crate) reorder: u32,
     /// Kill a node (nodes are a, b, c, ...) and start it again, such as b@2s..4s
     #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_event)]
     pub(crate) kill: Vec<Event>,
-    /// Halt a node for a while
+    /// Pause a node and resume it
     #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_event)]
     pub(crate) pause: Vec<Event>,
-    /// Cut a node off from all others for a while; its own clients still reach it
+    /// Partition a node from its peers for a time; its clients still reach it
     #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_event)]
     pub(crate) cut: Vec<Event>,
 }
 
 impl OvershootOptions {
-    /// What schedules are drawn from.
+    /// Combines the options with the workload's defaults.
     ///
     /// # Errors
-    /// In words, if the options do not go together.
+    /// Fails if the options conflict or the run is too large.
     pub(super) fn brief(&self) -> Result<Brief, String> {
         let defaults = self.workload.defaults();
         let members = match self.nodes.len() {
@@ -190,7 +187,7 @@ impl OvershootOptions {
         Ok(Brief { workload, members, algorithm, limit, load_permille, seconds })
     }
 
-    /// Whether the limit can count so, and be compared.
+    /// Verifies that the algorithm supports the limit and any comparison.
     fn check_algorithm(&self, limit: Bucket) -> Result<(), String> {
         let name = self.algorithm.as_str();
         let Bucket { per_s, burst } = limit;
@@ -211,10 +208,10 @@ impl OvershootOptions {
         Ok(())
     }
 
-    /// The trouble that is made.
+    /// Returns the faults to inject.
     ///
     /// # Errors
-    /// In words, if it is made for a node that there is not, or after the end.
+    /// Fails if a fault names an unknown node or ends after the run.
     pub(super) fn trouble(&self, brief: &Brief) -> Result<Trouble, String> {
         let TroubleOptions { delay, jitter, loss, duplicate, reorder, .. } = self.trouble;
         let TroubleOptions { kill, pause, cut, .. } = &self.trouble;

@@ -1,6 +1,5 @@
-//! The picture of limits being held or not, as SVG: beneath each other the contenders,
-//! each with what passed at every node in each tenth of a second, and all that passed so far beside
-//! what an exact central limiter lets through. The same answers give the same bytes.
+//! Draws the SVG chart, with one row per contender. A row shows each node's admissions per 100 ms,
+//! and the running total next to that of an exact central limiter. Equal data gives equal bytes.
 
 use lab::number::grouped;
 use lab::svg::{INK, PALE_INK, Svg};
@@ -17,20 +16,20 @@ const HEAD: u32 = 106;
 /// Height of a contender.
 const ROW: u32 = 178;
 const FOOT: u32 = 14;
-/// Of the nodes in turn, told apart also by brightness.
+/// The nodes' colours, which also differ in brightness.
 const NODE_COLORS: [&str; 6] = ["#1d4e79", "#2f8f9d", "#8cb369", "#e9b44c", "#c8553d", "#7d5ba6"];
 const OVER_COLOR: &str = "#b3261e";
 const LEFT_PANEL: (f64, f64) = (50.0, 540.0);
 const RIGHT_PANEL: (f64, f64) = (606.0, 832.0);
 /// Time between two points of the curve.
 const POINT_NS: u64 = NS_PER_S / 50;
-/// Excess below this, in units, is none to speak of in a picture.
+/// The chart reports no overshoot up to this many units.
 const SMALL_EXCESS: f64 = 0.5;
 
-/// What is drawn: the first run of each contender.
+/// A chart of each contender's first run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Picture<'p> {
-    /// What was asked.
+    /// The workload and the limit.
     pub(super) brief: &'p Brief,
     /// The schedule of the first run.
     pub(super) asks: &'p [Ask],
@@ -38,11 +37,11 @@ pub(super) struct Picture<'p> {
     pub(super) sides: &'p [Side],
 }
 
-/// What passed in the time of one bar, by node.
+/// Each node's admitted checks in the time of one bar.
 type Bar = Vec<u64>;
 
 impl Picture<'_> {
-    /// The picture.
+    /// Renders the chart.
     pub(super) fn to_svg(self) -> String {
         let rows: Vec<_> =
             self.sides.iter().filter_map(|side| Some((side, side.runs.first()?))).collect();
@@ -103,7 +102,7 @@ impl Picture<'_> {
         label.push(svg, &format!("{}/s", grouped(self.brief.limit.per_s)));
     }
 
-    /// All that passed, filled, and what the central limiter lets through, dashed.
+    /// Draws the running total as a filled curve, and the central limiter's as a dashed one.
     fn draw_curves(&self, svg: &mut Svg, curves: &[Vec<u64>; 2], most: f64, top: f64) {
         let (left, right) = RIGHT_PANEL;
         let panel = self.panel(left, right, most, top);
@@ -126,7 +125,7 @@ impl Picture<'_> {
         Panel { left, right, top: top + 30.0, bottom: top + 148.0, seconds, most }
     }
 
-    /// By tenth of a second. What was received later counts in the last.
+    /// Groups the admitted checks by 100 ms. Replies after the end count in the last bar.
     fn bars(&self, run: &Run) -> Vec<Bar> {
         let mut bars = vec![vec![0; self.brief.members]; steps(self.brief.seconds, BAR_NS)];
         for (ask, seen) in self.asks.iter().zip(&run.seen) {
@@ -137,7 +136,7 @@ impl Picture<'_> {
         bars
     }
 
-    /// What had passed by the end of each step of [`POINT_NS`], here and at the central limiter.
+    /// The running totals of the contender and of the central limiter, in steps of [`POINT_NS`].
     fn curves(&self, run: &Run) -> [Vec<u64>; 2] {
         let central = central(self.brief, run.unix_ns, self.asks, &run.seen);
         let mut curves = [(); 2].map(|()| vec![0; steps(self.brief.seconds, POINT_NS)]);
@@ -158,7 +157,7 @@ impl Picture<'_> {
     }
 }
 
-/// The contender, and its fullest window.
+/// Draws the contender's name, overshoot and utilisation.
 fn draw_row_head(svg: &mut Svg, side: &Side, run: &Run, top: f64) {
     let y = top + 16.0;
     let name = Text { weight: 600, size: 13, ..Text::at(20.0, y) };
@@ -231,7 +230,7 @@ mod tests {
         }
     }
 
-    /// Everything passes, or every other.
+    /// A contender that admits every frame, or every second frame.
     fn side(brief: &Brief, asks: &[Ask], passes_all: bool) -> Side {
         let seen: Vec<_> = (0..)
             .zip(asks)

@@ -1,4 +1,4 @@
-//! What came of asking: every run of every contender, and whether a run counts.
+//! The results of `rlbench overshoot`, and the rules for whether a run counts.
 
 use serde::Serialize;
 
@@ -13,40 +13,38 @@ use crate::failure::Failure;
 use crate::procfs::Machine;
 use crate::report;
 
-/// What came of it.
+/// The report of `rlbench overshoot`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Overshoot {
     /// Version of the bench.
     pub(super) version: &'static str,
-    /// Where it was measured.
     pub(super) machine: Machine,
-    /// How.
     pub(super) method: Method,
-    /// The cluster, and what it is compared with.
+    /// The cluster under test, followed by the compared limiters.
     pub(super) contenders: Vec<Side>,
-    /// What it could not be compared with.
+    /// Limiters that could not start.
     pub(super) skipped: Vec<Skipped>,
 }
 
-/// How it was asked.
+/// The parameters of the measurement.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Method {
     pub(super) workload: Workload,
     pub(super) members: usize,
     pub(super) algorithm: &'static str,
     pub(super) limit: Bucket,
-    /// Checks in a second in multiples of the rate; none where bursts are asked for.
+    /// The load as a multiple of the rate. `None` for workloads that consist of bursts.
     pub(super) load: Option<f64>,
     pub(super) seconds: u64,
     pub(super) seed: u64,
     pub(super) runs: u64,
-    /// Time between two exchanges; none: the nodes ran already.
+    /// The sync interval, if the bench started the nodes.
     pub(super) interval_ms: Option<u64>,
-    /// In words; empty if none was made.
+    /// A description of the injected faults, or an empty string.
     pub(super) trouble: String,
 }
 
-/// A contender.
+/// The results of one contender, with at least one run.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Side {
     pub(super) name: &'static str,
@@ -65,14 +63,14 @@ pub(super) struct Skipped {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Run {
     pub(super) seed: u64,
-    /// False if the nodes lost each other and nobody had planned for it: the machine was too slow for
-    /// them, and the figures are of that.
+    /// False after an unplanned partition or unanswered check. The figures then describe an
+    /// overloaded machine.
     pub(super) counts: bool,
-    /// What there is to say about it.
+    /// Notes on partitions, missing replies and late requests.
     pub(super) remarks: Vec<String>,
     #[serde(flatten)]
     pub(super) figures: Figures,
-    /// What the nodes said to each other; none: they do not tell.
+    /// Replication counters, if the contender reports them.
     pub(super) exchange: Option<Exchange>,
     /// Unix time at which it began.
     #[serde(skip)]
@@ -81,7 +79,7 @@ pub(super) struct Run {
     pub(super) seen: Vec<Seen>,
 }
 
-/// What a run is made of.
+/// The measurements from which a [`Run`] is built.
 #[derive(Debug)]
 pub(super) struct Taken {
     pub(super) seed: u64,
@@ -89,9 +87,9 @@ pub(super) struct Taken {
     pub(super) unix_ns: u64,
     pub(super) figures: Figures,
     pub(super) exchange: Option<Exchange>,
-    /// The contender's nodes say when they do not reach each other.
+    /// Whether the contender's replies report partitions.
     pub(super) tells_splits: bool,
-    /// The planned trouble may be why.
+    /// Whether the injected faults can cause a partition.
     pub(super) may_split: bool,
     pub(super) seen: Vec<Seen>,
 }
@@ -169,12 +167,12 @@ impl Overshoot {
         Self { version, machine, method, contenders, skipped }
     }
 
-    /// Every run of the cluster counts.
+    /// Whether every run of the cluster under test counts.
     pub(crate) fn counts(&self) -> bool {
         self.contenders.first().is_some_and(|side| side.runs.iter().all(|run| run.counts))
     }
 
-    /// What came of it as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }

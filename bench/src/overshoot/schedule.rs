@@ -1,5 +1,5 @@
-//! What is asked, when and where: drawn from a seed before anything is sent, so that every contender
-//! gets the same. It sends nothing and reads no clock.
+//! Draws the schedule of a run from a seed, so that every contender gets the same requests. It does
+//! no I/O and reads no clock.
 
 use std::collections::BTreeSet;
 
@@ -12,55 +12,54 @@ use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::keys::draw_below;
 
-/// Most checks of one frame: those of a burst.
+/// The most checks per frame. Bursts use full frames.
 const FRAME_CHECKS_MAX: u64 = 64;
-/// Frames in a second beyond which checks that are due together share one. Each takes some 15 us of
-/// a CPU at both ends, and the nodes and this program share the machine.
+/// Above this rate, checks share frames. A frame takes about 15 µs of CPU at both ends, and the
+/// nodes share the machine with the generator.
 const FRAMES_PER_S_MAX: u64 = 4000;
 /// How long a client stays with a node before it moves on.
 const STAY_NS: u64 = NS_PER_S / 4;
-/// Calls of a page.
+/// Checks per page load.
 const PAGE_CALLS: usize = 8;
-/// Nothing is asked before this, so that the first question of a workload meets idle nodes.
+/// An initial quiet time, so that the first request finds the nodes idle.
 const LEAD_NS: u64 = NS_PER_S / 4;
-/// From what is just too little to be told until the burst.
+/// The time between usage just below the early flush threshold and the following burst.
 const SNEAK_NS: u64 = 10 * NS_PER_MS;
-/// How long before an edge of windows the burst before it begins at the most: ten nodes decide it in half
-/// of that.
+/// The longest lead of a burst before a window's edge. Ten nodes decide a burst in half this time.
 const EDGE_NS: u64 = 40 * NS_PER_MS;
-/// Least time between two bursts, so that what they spent is told in between.
+/// The shortest interval between bursts, in which the nodes replicate their usage.
 const BURST_EVERY_NS: u64 = NS_PER_S;
 
-/// A token bucket.
+/// The parameters of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Bucket {
-    /// Units that it gains in a second; at least 1.
+    /// The rate in units per second; at least 1.
     pub(crate) per_s: u64,
-    /// Units that it holds; at least 1.
+    /// The capacity in units; at least 1.
     pub(crate) burst: u64,
 }
 
-/// What is drawn from.
+/// The inputs of a schedule.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Brief {
-    /// How it is asked.
+    /// The pattern of the requests.
     pub(crate) workload: Workload,
     /// Nodes; at least 1.
     pub(crate) members: usize,
-    /// How the limit counts.
+    /// The limit's algorithm.
     pub(crate) algorithm: SimAlgorithm,
-    /// The limit. Windows allow the burst, and are as long as that takes at the rate.
+    /// The limit. A window admits the burst and lasts burst / rate.
     pub(crate) limit: Bucket,
-    /// Checks in a second by thousandths of the rate.
+    /// The load in thousandths of the rate.
     pub(crate) load_permille: u64,
-    /// Length; at least 1.
+    /// The length of a run; at least 1.
     pub(crate) seconds: u64,
 }
 
-/// One frame that is due.
+/// One frame of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ask {
-    /// When, from the start on.
+    /// The due time, counted from the start of the run.
     pub(crate) at_ns: u64,
     /// Index of the node.
     pub(crate) node: usize,
@@ -68,11 +67,11 @@ pub(crate) struct Ask {
     pub(crate) key: u64,
     /// Checks in it; at least 1.
     pub(crate) checks: u64,
-    /// Number of the burst that it is part of; none: it is not.
+    /// The number of the frame's burst, if any.
     pub(crate) burst: Option<u64>,
 }
 
-/// Everything that is asked, in the order in which it is due.
+/// Draws a schedule, sorted by due time.
 pub(crate) fn draw(brief: &Brief, seed: u64) -> Vec<Ask> {
     let mut draft = Draft { brief, rng: Rng::new(seed), asks: Vec::new(), bursts: 0 };
     let (end_ns, load) = (brief.seconds * NS_PER_S, brief.load());
@@ -86,7 +85,8 @@ pub(crate) fn draw(brief: &Brief, seed: u64) -> Vec<Ask> {
         }
         Workload::Burst => draft.bursts(end_ns, 0),
         Workload::NearTheta => {
-            // An idle node may have an N-th of the burst in flight, and tells at a quarter of that.
+            // An idle node may have 1/N of the burst in flight, and flushes early at a quarter of
+            // that.
             let quarter = brief.limit.burst.div_ceil(4 * brief.members as u64);
             draft.bursts(end_ns, quarter.saturating_sub(1));
         }
@@ -105,25 +105,25 @@ pub(crate) fn keys(asks: &[Ask]) -> BTreeSet<u64> {
     asks.iter().map(|ask| ask.key).collect()
 }
 
-/// Divided by the place of a node it is the node's weight: a multiple of 1 to 16.
+/// The k-th node has the weight `SKEW / k`. Every k from 1 to 16 divides it.
 const SKEW: u64 = 720_720;
 
 impl Brief {
-    /// Length of a window or a period: the time in which the burst comes at the rate.
+    /// The length of a window or period: burst / rate.
     pub(crate) fn period_ns(&self) -> u64 {
         let Bucket { per_s, burst } = self.limit;
         let ns = u128::from(burst) * u128::from(NS_PER_S) / u128::from(per_s.max(1));
         u64::try_from(ns).unwrap_or(u64::MAX).max(1)
     }
 
-    /// The limit of one key in one exact place, where the run begins at the Unix time `unix_ns`.
+    /// An exact limiter for one key, for a run that begins at the Unix time `unix_ns`.
     pub(super) fn exact(&self, unix_ns: u64) -> Exact {
         let Bucket { per_s, burst } = self.limit;
         LimitSpec::balanced(burst, per_s, NS_PER_S).by(self.algorithm).exact(unix_ns)
     }
 
-    /// How long after the Unix time `unix_ns` a run may begin: where edges of windows matter, with a
-    /// window.
+    /// The delay from the Unix time `unix_ns` to the start of a run. A workload that targets window
+    /// edges starts on an edge.
     pub(super) fn begins_after_ns(&self, unix_ns: u64) -> u64 {
         match self.workload {
             Workload::WindowEdge => self.period_ns() - unix_ns % self.period_ns(),
@@ -131,7 +131,7 @@ impl Brief {
         }
     }
 
-    /// Checks in a second over all nodes; at least 1.
+    /// Checks per second over all nodes; at least 1.
     fn load(&self) -> u64 {
         scaled(self.limit.per_s, self.load_permille)
     }
@@ -160,7 +160,8 @@ impl Draft<'_> {
         usize::try_from(node).unwrap_or(0)
     }
 
-    /// Checks of one key at one node, each at a random time of its own part of the whole.
+    /// Adds a steady stream for one key at one node. Each frame falls at a random time within its
+    /// slot.
     fn stream(&mut self, node: usize, (from_ns, to_ns): (u64, u64), checks_per_s: u64) {
         let checks = self.checks_in_frame(checks_per_s);
         let due_ns = |number: u64| {
@@ -179,13 +180,13 @@ impl Draft<'_> {
         }
     }
 
-    /// So many that all nodes together get no more frames than can be sent.
+    /// The batch size that keeps the total frame rate within [`FRAMES_PER_S_MAX`].
     fn checks_in_frame(&self, checks_per_s: u64) -> u64 {
         let all = checks_per_s.max(self.brief.load());
         all.div_ceil(FRAMES_PER_S_MAX).clamp(1, FRAME_CHECKS_MAX)
     }
 
-    /// A stream for each node, by weights.
+    /// Adds a stream for each node, dividing the load by `weight`.
     fn shared(
         &mut self,
         from_ns: u64,
@@ -196,7 +197,7 @@ impl Draft<'_> {
         let sum: u64 = (0..self.brief.members).map(&weight).sum();
         for node in 0..self.brief.members {
             let part = u128::from(checks_per_s) * u128::from(weight(node)) / u128::from(sum.max(1));
-            // What is less than one in a second is one.
+            // Every node gets at least one check per second.
             let part = u64::try_from(part).unwrap_or(u64::MAX).max(1);
             self.stream(node, (from_ns, to_ns), part);
         }
@@ -212,7 +213,7 @@ impl Draft<'_> {
         }
     }
 
-    /// So much on every node at one moment, frame by frame in turn.
+    /// Adds `units` checks on every node at once, interleaving the nodes' frames.
     fn burst(&mut self, at_ns: u64, units: u64) {
         self.bursts += 1;
         let first = self.any_node();
@@ -227,15 +228,15 @@ impl Draft<'_> {
         }
     }
 
-    /// The whole burst on every node as often as it refills, each shortly after `sneak` units on every
-    /// node.
+    /// Adds a whole burst on every node whenever the bucket has refilled. Each node gets `sneak`
+    /// checks shortly before.
     fn bursts(&mut self, end_ns: u64, sneak: u64) {
         let burst = self.brief.limit.burst;
-        // Twice that, as what comes too much is paid back first.
+        // Wait two periods, because the bucket must first repay any debt.
         let every_ns = self.brief.period_ns().saturating_mul(2).max(BURST_EVERY_NS);
         let mut at_ns = LEAD_NS;
         while at_ns < end_ns {
-            // At any phase of the nodes' exchange.
+            // Randomise the phase relative to the sync rounds.
             let drawn_ns = at_ns + draw_below(&mut self.rng, every_ns / 4);
             if sneak > 0 {
                 for node in 0..self.brief.members {
@@ -249,8 +250,8 @@ impl Draft<'_> {
         }
     }
 
-    /// The whole burst on every node before an edge of windows and after it, and again when that is as if
-    /// it had not been.
+    /// Adds a whole burst on every node before and after a window's edge. Repeats this once those
+    /// bursts no longer count.
     fn edges(&mut self, end_ns: u64) {
         let (burst, period_ns) = (self.brief.limit.burst, self.brief.period_ns());
         let every = BURST_EVERY_NS.div_ceil(period_ns).max(3);
@@ -264,7 +265,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Pages with a key of their own at one node each.
+    /// Adds page loads, each with a new key at a random node.
     fn pages(&mut self, end_ns: u64, checks_per_s: u64) {
         let pages_per_s = (checks_per_s / PAGE_CALLS as u64).max(1);
         let every_ns = NS_PER_S / pages_per_s;
@@ -285,8 +286,8 @@ impl Draft<'_> {
         self.stream(last, (0, end_ns), checks_per_s);
     }
 
-    /// Twelfths of the whole: 1 a burst in quiet, 2 and 3 a little and unevenly, 4 to 7 overload that
-    /// moves, 8 and 9 a pause, then a burst and overload at one node beside little at the others.
+    /// Adds the phases of the showcase, in twelfths of the run: a lone burst (1), light skewed load
+    /// (2 and 3), moving overload (4 to 7), a pause (8 and 9), then a burst and uneven overload.
     fn showcase(&mut self, end_ns: u64) {
         let at = |twelfth: u64| end_ns / 12 * twelfth;
         let (rate, load) = (self.brief.limit.per_s, self.brief.load());
@@ -348,7 +349,7 @@ mod tests {
                 assert!(asks.is_sorted_by_key(|ask| ask.at_ns));
                 for ask in &asks {
                     assert!(ask.node < members && (1..=FRAME_CHECKS_MAX).contains(&ask.checks));
-                    // Bursts and pages begin before the end, at a random moment.
+                    // Their random offset can move bursts and pages slightly past the end.
                     assert!(ask.at_ns < (brief.seconds + 1) * NS_PER_S, "{workload:?}");
                 }
             }

@@ -1,4 +1,4 @@
-//! The report of `rlbench overshoot` for people: a row for each contender, the worst of its runs.
+//! The text report of `rlbench overshoot`. Each contender's row shows the worst of its runs.
 
 use std::fmt;
 
@@ -271,7 +271,7 @@ fn nodes(side: &Side) -> Table {
     table
 }
 
-/// The greatest of all, with a sign if it is `%+`; `-` of none.
+/// Formats the maximum, or `-` if there are no numbers. The style `%+` adds a sign.
 fn worst(numbers: impl Iterator<Item = f64>, style: &str) -> String {
     match numbers.reduce(f64::max) {
         Some(number) if style == "%+" => format!("{number:+.2}"),
@@ -280,7 +280,7 @@ fn worst(numbers: impl Iterator<Item = f64>, style: &str) -> String {
     }
 }
 
-/// The least of all; `-` of none.
+/// Formats the minimum, or `-` if there are no numbers.
 fn least(numbers: impl Iterator<Item = f64>, digits: usize) -> String {
     numbers.reduce(f64::min).map_or_else(|| "-".to_owned(), |number| format!("{number:.digits$}"))
 }

@@ -1,5 +1,5 @@
-//! The trouble that is made on purpose: weather between the nodes, and what happens to single ones.
-//! What is planned here is done by the fleet.
+//! Plans fault injection: the link profile, and kills, pauses and partitions of single nodes. The
+//! `fleet` module carries out the plan.
 
 use std::fmt;
 
@@ -8,17 +8,17 @@ pub(super) use relay::LinkProfile;
 use crate::cli::parse_duration;
 use crate::clock::NS_PER_MS;
 
-/// A million parts.
+/// 100 % in parts per million.
 const ALL_PPM: u32 = 1_000_000;
 
-/// What happens to a node for a while.
+/// The node and the time span of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Event {
     /// Index of the node.
     pub(super) node: usize,
-    /// From when on, after the start of the run.
+    /// The start of the fault, counted from the start of the run.
     pub(super) from_ns: u64,
-    /// Until when.
+    /// The end of the fault.
     pub(super) to_ns: u64,
 }
 
@@ -42,7 +42,7 @@ pub(super) fn name(node: usize) -> String {
     letter.map_or_else(|| format!("n{node}"), String::from)
 }
 
-/// Reads `b@2s..4s`.
+/// Parses an outage such as `b@2s..4s`.
 pub(super) fn parse_event(text: &str) -> Result<Event, String> {
     let fail = || format!("`{text}` is no node and time; write such as b@2s..4s");
     let (node, time) = text.split_once('@').ok_or_else(fail)?;
@@ -61,7 +61,7 @@ pub(super) fn parse_event(text: &str) -> Result<Event, String> {
     Ok(Event { node: usize::try_from(number).map_err(|_| fail())?, from_ns, to_ns })
 }
 
-/// Reads `10%` or `0.5%` as parts of a million.
+/// Parses `10%` or `0.5%` into parts per million.
 pub(super) fn parse_share(text: &str) -> Result<u32, String> {
     let fail = || format!("`{text}` is no part from 0% to 100%, with four decimals at most");
     let number = text.strip_suffix('%').ok_or_else(fail)?;
@@ -76,60 +76,60 @@ pub(super) fn parse_share(text: &str) -> Result<u32, String> {
     ppm.filter(|&ppm| ppm <= ALL_PPM).ok_or_else(fail)
 }
 
-/// All trouble of a run.
+/// All faults of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Trouble {
-    /// Between all nodes, both ways.
+    /// The profile of every link, in both directions.
     pub(super) weather: LinkProfile,
     /// Nodes that are killed, and started again.
     pub(super) kill: Vec<Event>,
-    /// Nodes that are halted.
+    /// Nodes that are paused.
     pub(super) pause: Vec<Event>,
-    /// Nodes that are cut off from the others.
+    /// Nodes that are partitioned from their peers.
     pub(super) cut: Vec<Event>,
 }
 
-/// What is done to a node at a moment.
+/// An action that begins or ends a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deed {
     /// SIGKILL.
     Kill,
-    /// The same program from the same file.
+    /// Restarts the node with the same configuration.
     Start,
     /// SIGSTOP.
     Halt,
     /// SIGCONT.
     Resume,
-    /// Nothing passes between it and the others.
+    /// Drops all traffic between the node and its peers.
     Cut,
-    /// Everything does again.
+    /// Restores that traffic.
     Mend,
 }
 
-/// A deed, when, and to which node.
+/// A timed action on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Step {
-    /// When, after the start of the run.
+    /// The due time, counted from the start of the run.
     pub(super) at_ns: u64,
     /// Index of the node.
     pub(super) node: usize,
-    /// What is done.
     pub(super) deed: Deed,
 }
 
 impl Trouble {
-    /// Datagrams between the nodes have to go through a relay.
+    /// Whether traffic between the nodes must pass through a relay.
     pub(super) fn needs_relay(&self) -> bool {
         self.weather != LinkProfile::default() || !self.cut.is_empty()
     }
 
-    /// Nodes may lose each other by it, so that a split says nothing about the machine.
+    /// Whether the faults can cause a partition, which then does not indicate an overloaded
+    /// machine.
     pub(super) fn may_split(&self) -> bool {
         self.weather.loss_ppm > 0
             || [&self.kill, &self.pause, &self.cut].into_iter().any(|events| !events.is_empty())
     }
 
-    /// What is done, in the order of time.
+    /// Returns all steps, sorted by time.
     pub(super) fn steps(&self) -> Vec<Step> {
         let kinds = [
             (&self.kill, Deed::Kill, Deed::Start),
@@ -149,7 +149,8 @@ impl Trouble {
     }
 }
 
-/// In words, such as `5 ms later, 10 % lost, kill b@2000ms..4000ms`; empty if there is none.
+/// Describes the faults, as in `5 ms delay, 10 % lost, kill b@2000ms..4000ms`. Writes nothing if
+/// there are none.
 impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LinkProfile { delay, jitter, loss_ppm, duplicate_ppm, reorder_ppm } = self.weather;

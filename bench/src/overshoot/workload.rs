@@ -1,52 +1,52 @@
-//! The workloads: what each is for, and what it is asked with where the command line says nothing.
+//! The workloads and their default parameters.
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-/// A way of asking the nodes.
+/// A pattern of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Workload {
-    /// Every node is asked equally often
+    /// Every node gets the same load
     Steady,
-    /// The first node is asked most, the k-th a k-th of that
+    /// The k-th node gets 1/k of the first node's load
     Skewed,
     /// One client, which moves on to the next node every 250 ms
     Rotating,
-    /// Nodes are idle, and then one of them gets all of the load: is the first second used?
+    /// One idle node suddenly gets all load; shows the utilisation of the first second
     FirstSecond,
-    /// The whole burst on every node at the same moment, in frames of 64; again when it refilled
+    /// Every node gets the whole burst at once, in frames of 64, and again after each refill
     Burst,
-    /// Eight calls at once on one of the idle nodes, each time with another key: do they pass?
+    /// An idle node gets eight checks at once, each time for a new key
     PageLoad,
-    /// The last node is asked 20 times the rate, each other half of its even part: do those get it?
+    /// The last node gets 20 times the rate, and each other node half of rate / N
     Flooder,
-    /// Every node spends just less than what it would tell at once, and then comes a burst
+    /// Every node's usage stays just below an early flush, and then a burst follows
     NearTheta,
-    /// As steady, under a limit of 20 at 20 in a second
+    /// Like steady, under a limit of 20/s with a burst of 20
     Small,
-    /// The whole burst on every node just before an edge of windows, and again just after it
+    /// Every node gets the whole burst just before and just after a window's edge
     WindowEdge,
-    /// What the picture shows: a burst, uneven load, 3 times the rate moving between nodes, a pause,
-    /// and both again
+    /// For the chart: a burst, uneven load, 3 times the rate moving between nodes, a pause, then
+    /// another burst and overload
     Showcase,
 }
 
-/// What a workload is asked with.
+/// The default parameters of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Defaults {
-    /// Units in a second.
+    /// The limit's rate, in units per second.
     pub(crate) rate: u64,
-    /// Units at once.
+    /// The limit's burst.
     pub(crate) burst: u64,
-    /// Checks in a second by thousandths of the rate.
+    /// The load in thousandths of the rate.
     pub(crate) load_permille: u64,
-    /// Length.
+    /// The length of a run.
     pub(crate) seconds: u64,
 }
 
 impl Workload {
-    /// Its word on the command line.
+    /// The name on the command line.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Steady => "steady",
@@ -63,14 +63,14 @@ impl Workload {
         }
     }
 
-    /// What it is, as its help says it.
+    /// The description from `--help`.
     pub(crate) fn help(self) -> String {
         let value = self.to_possible_value();
         let help = value.as_ref().and_then(|value| value.get_help().map(ToString::to_string));
         help.unwrap_or_default()
     }
 
-    /// What it is asked with unless the command line says otherwise.
+    /// The parameters that apply unless the command line overrides them.
     pub(crate) fn defaults(self) -> Defaults {
         let usual = Defaults { rate: 1000, burst: 1000, load_permille: 1500, seconds: 10 };
         match self {
@@ -85,7 +85,7 @@ impl Workload {
         }
     }
 
-    /// Whether it has phases of its own, so that `--load` says nothing to it.
+    /// Whether the workload consists of bursts, so that `--load` does not apply.
     pub(crate) fn has_own_load(self) -> bool {
         matches!(self, Self::Burst | Self::NearTheta | Self::WindowEdge)
     }

@@ -9,7 +9,7 @@ pub(crate) use panel::{BAR_NS, Panel, step_of, steps};
 /// Width of a letter of the legend, at most, in 12-pixel type.
 const LETTER_WIDTH: f64 = 6.3;
 
-/// Names with their colours, in a line that begins at `x`; `top` is that of the colours.
+/// Draws a row of colour swatches with names, whose top left corner is at `x` and `top`.
 pub(crate) fn draw_legend<'n>(
     svg: &mut Svg,
     mut x: f64,
@@ -30,14 +30,14 @@ pub(crate) fn draw_legend<'n>(
     }
 }
 
-/// A line of text.
+/// The position and style of a label.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Text {
-    /// Where it is anchored.
+    /// The position of the anchor.
     pub(crate) x: f64,
-    /// Its base line.
+    /// The baseline.
     pub(crate) y: f64,
-    /// Size of its type.
+    /// The font size.
     pub(crate) size: u32,
     /// 400, or 600 for headings.
     pub(crate) weight: u32,
@@ -48,12 +48,12 @@ pub(crate) struct Text {
 }
 
 impl Text {
-    /// Text of the usual size that begins at this point of its base line.
+    /// The default style, starting at `x` on the baseline `y`.
     pub(crate) fn at(x: f64, y: f64) -> Self {
         Self { x, y, size: 12, weight: 400, fill: INK, anchor: "start" }
     }
 
-    /// Appends it with these words.
+    /// Draws `text` in this style.
     pub(crate) fn push(self, svg: &mut Svg, text: &str) {
         svg.text(
             text,

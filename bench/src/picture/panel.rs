@@ -1,4 +1,4 @@
-//! Axes of a picture: where a time and a count are, and bars upon each other.
+//! A chart panel with axes and stacked bars.
 
 use lab::number::grouped;
 use lab::svg::{PALE_INK, Svg};
@@ -11,7 +11,7 @@ pub(crate) const BAR_NS: u64 = NS_PER_S / 10;
 /// Most steps of an axis.
 const STEPS_MAX: f64 = 6.0;
 
-/// Where numbers are on the picture: x by time, y by count.
+/// Maps time to x and counts to y.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Panel {
     /// Left edge, on the picture.
@@ -28,34 +28,34 @@ pub(crate) struct Panel {
     pub(crate) most: f64,
 }
 
-/// Steps of `step_ns` in as many seconds; at least one.
+/// The number of steps of `step_ns` that cover `seconds`; at least 1.
 pub(crate) fn steps(seconds: u64, step_ns: u64) -> usize {
     usize::try_from((seconds * NS_PER_S).div_ceil(step_ns)).unwrap_or(usize::MAX).max(1)
 }
 
-/// The step of this number, or else the last of them, of which there is one.
+/// Returns the step at index `number`, clamped to the last. `steps` must not be empty.
 pub(crate) fn step_of<T>(steps: &mut [T], number: u64) -> &mut T {
     let last = steps.len() - 1;
     &mut steps[usize::try_from(number).unwrap_or(last).min(last)]
 }
 
 impl Panel {
-    /// Where this time is, in seconds.
+    /// The x coordinate of a time in seconds.
     pub(crate) fn x(&self, seconds: f64) -> f64 {
         self.left + (self.right - self.left) * seconds / self.seconds
     }
 
-    /// Where this time is, in nanoseconds.
+    /// The x coordinate of a time in nanoseconds.
     pub(crate) fn x_at(&self, ns: u64) -> f64 {
         self.x(ns as f64 / NS_PER_S as f64)
     }
 
-    /// Where this count is.
+    /// The y coordinate of a count.
     pub(crate) fn y(&self, count: f64) -> f64 {
         self.bottom - (self.bottom - self.top) * count / self.most
     }
 
-    /// Lines across with their counts, and seconds below.
+    /// Draws the grid lines and the labels of both axes.
     pub(crate) fn draw_axes(&self, svg: &mut Svg) {
         let (left, right, bottom) = (self.left, self.right, self.bottom);
         let mut lines = String::new();
@@ -76,7 +76,7 @@ impl Panel {
         }
     }
 
-    /// Bars of these counts upon `bottoms`, which they raise.
+    /// Stacks bars of `counts` on `bottoms`, and raises `bottoms` to their tops.
     pub(crate) fn draw_layer(
         &self,
         svg: &mut Svg,
@@ -99,7 +99,7 @@ impl Panel {
     }
 }
 
-/// Round numbers from 0 to `most`: steps of 1, 2 or 5 with as many noughts as needed.
+/// Axis marks from 0 to `most`, in steps of 1, 2 or 5 times a power of ten.
 fn marks(most: f64) -> Vec<f64> {
     let mut step = 1.0;
     for factor in [2.0, 2.5, 2.0].into_iter().cycle() {

@@ -1,4 +1,4 @@
-//! What a load came to: every run, the medians over runs, and the ratios between servers.
+//! The results of `rlbench load`: every run, the medians, and the ratios between servers.
 
 mod statistics;
 mod table;
@@ -21,18 +21,16 @@ use crate::server::Limit;
 const NS_PER_US: f64 = 1e3;
 const NS_PER_S: f64 = 1e9;
 
-/// A whole load.
+/// The report of `rlbench load`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
     /// Version of the bench.
     pub(crate) version: &'static str,
-    /// Where it was measured.
     pub(crate) machine: Machine,
-    /// How.
     pub(crate) method: Method,
-    /// What was measured: the node, and redis after it.
+    /// The node, followed by Redis if it was measured.
     pub(crate) subjects: Vec<Subject>,
-    /// Each cell.
+    /// The results of each case.
     pub(crate) cells: Vec<CellReport>,
     /// Each floor, if they were asked for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -44,39 +42,39 @@ pub(crate) struct Report {
 pub(crate) struct Method {
     /// Repetitions.
     pub(crate) runs: u64,
-    /// Seconds of each.
+    /// The length of each run.
     pub(crate) seconds: f64,
-    /// Seconds before each.
+    /// The warm-up before each run.
     pub(crate) warmup_seconds: f64,
     /// Distinct keys.
     pub(crate) keys: u64,
     /// Bytes of each key.
     pub(crate) key_bytes: usize,
-    /// Exponent of Zipf's law; none: uniform.
+    /// The exponent of Zipf's law. `None` means uniform keys.
     pub(crate) zipf: Option<f64>,
-    /// Checks in a second of an open loop; none: closed loop.
+    /// The rate of an open loop. `None` means a closed loop.
     pub(crate) checks_per_s: Option<u64>,
     /// Threads of the generator.
     pub(crate) threads: u64,
-    /// Where servers and generator ran; none: anywhere.
+    /// The CPUs of the servers and the generator, if pinned.
     pub(crate) pins: Option<Pins>,
-    /// The bucket of every key; none: as the node that ran already has it.
+    /// The limit of every key, if the bench started the node.
     pub(crate) limit: Option<Limit>,
 }
 
-/// A server.
+/// A measured server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Subject {
     /// Its name.
     pub(crate) name: &'static str,
     /// Its version.
     pub(crate) version: String,
-    /// What the keys took; none if they were not made beforehand, or its process is not known.
+    /// The memory growth, if the keys were preloaded and the process id is known.
     pub(crate) memory: Option<Memory>,
 }
 
 impl Report {
-    /// A report without cells.
+    /// Creates a report without cases.
     pub(crate) fn new(options: &LoadOptions, pins: Option<Pins>, subjects: Vec<Subject>) -> Self {
         let method = Method {
             runs: options.runs,
@@ -100,33 +98,32 @@ impl Report {
         }
     }
 
-    /// The report as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         to_json(self)
     }
 }
 
-/// `report` as JSON for people.
+/// Renders `report` as indented JSON.
 pub(crate) fn to_json(report: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string_pretty(report).map_err(|error| Failure::because("no JSON", error))
 }
 
-/// A cell with what was measured in it.
+/// The results of one case.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct CellReport {
-    /// What was asked.
     #[serde(flatten)]
     pub(crate) cell: Cell,
-    /// By server, as the subjects: the median of each figure over all runs.
+    /// Each server's medians over all runs, in the order of the subjects.
     pub(crate) medians: Vec<Figures>,
-    /// By server: each run.
+    /// Each server's runs.
     pub(crate) runs: Vec<Vec<Figures>>,
-    /// The node's figures divided by those of redis.
+    /// The node's figures divided by those of Redis.
     pub(crate) node_to_redis: Option<Ratios>,
 }
 
 impl CellReport {
-    /// A cell and its runs by server.
+    /// Summarises a case. `runs` holds at least one run for each server.
     pub(crate) fn new(cell: Cell, runs: Vec<Vec<Figures>>) -> Self {
         let medians = runs.iter().map(|runs| Figures::median_of(runs)).collect();
         let node_to_redis = match runs.as_slice() {
@@ -136,7 +133,7 @@ impl CellReport {
         Self { cell, medians, runs, node_to_redis }
     }
 
-    /// The ratios between the node and redis, where both were measured.
+    /// The ratios between the node and Redis, where both were measured.
     pub(crate) fn ratios(&self) -> Option<Ratios> {
         self.node_to_redis
     }
@@ -145,14 +142,14 @@ impl CellReport {
 /// CPU time of both sides at one moment, or between two, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cpu {
-    /// Of the server; none if its process is not known.
+    /// The server's time, if its process id is known.
     pub(crate) server_ns: Option<u64>,
-    /// Of this program.
+    /// This program's time.
     pub(crate) client_ns: u64,
 }
 
 impl Cpu {
-    /// What was used since `before`.
+    /// Returns the CPU time used since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         let server = self.server_ns.zip(before.server_ns);
         Self {
@@ -165,19 +162,15 @@ impl Cpu {
 /// The figures of one run, or the medians of several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Figures {
-    /// Checks decided in a second.
+    /// Checks decided per second.
     pub(crate) checks_per_s: f64,
-    /// Latency of a question, in microseconds: half took no longer.
+    /// The median latency of a request, in microseconds.
     pub(crate) p50_us: f64,
-    /// Nine in ten took no longer.
     pub(crate) p90_us: f64,
-    /// 99 in 100.
     pub(crate) p99_us: f64,
-    /// 999 in 1,000.
     pub(crate) p999_us: f64,
-    /// The longest.
     pub(crate) max_us: f64,
-    /// CPU time of the server for each check, in microseconds; none if its process is not known.
+    /// The server's CPU time per check in microseconds, if its process id is known.
     pub(crate) server_cpu_us: Option<f64>,
     /// CPU time of the generator for each check, in microseconds.
     pub(crate) client_cpu_us: f64,
@@ -185,15 +178,15 @@ pub(crate) struct Figures {
     pub(crate) denied: f64,
     /// Checks answered with an error, or not at all.
     pub(crate) errors: f64,
-    /// Open loop: how late 99 in 100 questions were sent, in microseconds: the generator woke late,
-    /// or the window of every connection was full. It is part of the latency.
+    /// The p99 of an open loop's send delay, which is included in the latency. A request is late if
+    /// the generator wakes late or every connection's window is full.
     pub(crate) late_p99_us: f64,
     /// Open loop: checks that were due and not sent by the end.
     pub(crate) unsent: f64,
 }
 
 impl Figures {
-    /// The figures of a run that came to `tally` and used `cpu`.
+    /// Computes the figures of one run.
     pub(crate) fn new(tally: &Tally, cpu: Cpu) -> Self {
         let decided = tally.decided().max(1) as f64;
         let by_check = |ns: u64| ns as f64 / NS_PER_US / decided;
@@ -235,17 +228,17 @@ impl Figures {
     }
 }
 
-/// One server's figures divided by another's: the median over the pairs of runs that were made one
-/// after the other.
+/// One server's figures divided by another's. Each ratio is the median over pairs of consecutive
+/// runs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Ratios {
-    /// Checks in a second.
+    /// Checks per second.
     pub(crate) checks_per_s: f64,
     /// Median latency.
     pub(crate) p50: f64,
-    /// Latency that 99 in 100 do not exceed.
+    /// The p99 of the latency.
     pub(crate) p99: f64,
-    /// CPU time of the server for each check; none if a process is not known.
+    /// Server CPU time per check, if both process ids are known.
     pub(crate) server_cpu: Option<f64>,
 }
 
@@ -310,7 +303,7 @@ mod tests {
     #[test]
     fn ratios_are_taken_pair_by_pair() {
         let run = |p50_us, checks_per_s| Figures { p50_us, checks_per_s, ..Figures::default() };
-        // The machine was slow in the second pair, for both.
+        // The machine was slow for both servers in the second pair.
         let node = [run(10.0, 100.0), run(50.0, 20.0), run(10.0, 100.0)];
         let redis = [run(20.0, 50.0), run(100.0, 10.0), run(20.0, 50.0)];
         let ratios = Ratios::median_of(&node, &redis);

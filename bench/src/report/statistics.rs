@@ -1,7 +1,7 @@
-//! The one statistic over runs.
+//! The median, which summarises repeated runs.
 
-/// The middle of `numbers`, or the mean of the two in the middle; none without any. A number that is
-/// none sorts last.
+/// Returns the median, or `None` if there are no numbers. An even count gives the mean of the
+/// middle two. NaN sorts last.
 pub(crate) fn median(numbers: impl Iterator<Item = f64>) -> Option<f64> {
     let mut sorted: Vec<f64> = numbers.collect();
     sorted.sort_by(f64::total_cmp);

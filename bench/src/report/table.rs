@@ -1,4 +1,4 @@
-//! Columns of text, aligned: the first ones to the left, numbers to the right.
+//! Text tables with left-aligned labels and right-aligned numbers.
 
 use std::fmt;
 
@@ -8,13 +8,13 @@ const GAP: &str = "  ";
 /// A table being filled row by row.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
-    /// Columns that hold words; they come first.
+    /// The number of leading columns that hold labels.
     words: usize,
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// A table with these headings, of which the first `words` are above words.
+    /// Creates a table whose first `words` columns are left-aligned.
     pub(crate) fn new(words: usize, headings: &[&str]) -> Self {
         Self { words, rows: vec![headings.iter().map(|&heading| heading.to_owned()).collect()] }
     }
@@ -50,7 +50,7 @@ impl fmt::Display for Table {
     }
 }
 
-/// `number` with as many decimals as make three digits: `0.123`, `1.23`, `12.3`, `123`.
+/// Formats `number` with about three significant digits: `0.123`, `1.23`, `12.3`, `123`.
 pub(crate) fn decimals(number: f64) -> String {
     let size = number.abs();
     let decimals = match size {

@@ -1,4 +1,4 @@
-//! The report of a load for people.
+//! The text report of `rlbench load`.
 
 use std::fmt;
 
@@ -155,7 +155,7 @@ fn figure_cells(figures: &Figures, is_open: bool) -> Vec<String> {
     cells
 }
 
-/// A row that puts each ratio below the figures that it is of.
+/// A row that aligns each ratio with the figures that it compares.
 fn ratio_cells(ratios: &Ratios) -> Vec<String> {
     let times = |ratio: f64| format!("x {}", decimals(ratio));
     let none = String::new;

@@ -1,5 +1,5 @@
-//! A cluster of real nodes from one file, each a process of its own on loopback, with certificates made
-//! for it by `rlnode cert`. Nodes can be halted and resumed one by one.
+//! Runs a cluster of node processes on loopback, with one configuration file and certificates from
+//! `rlnode cert`. Each node can be paused and resumed.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,34 +18,33 @@ use crate::procfs;
 
 /// How long all nodes may take until each reaches all others.
 const WHOLE_WITHIN_NS: u64 = 30 * clock::NS_PER_S;
-/// Pause between two looks whether they do.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const FILE: &str = "cluster.toml";
 
-/// What a fleet is started with.
+/// The configuration of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FleetConfig<'c> {
-    /// The program; none: the one beside this.
+    /// The path of rlnode. `None` means the one next to this program.
     pub(crate) program: Option<&'c Path>,
     /// Nodes, at least 1.
     pub(crate) nodes: usize,
-    /// Memory for the tables of each, in MiB.
+    /// Each node's memory cap, in MiB.
     pub(crate) memory_mib: u64,
     /// Further lines of `[cluster]`.
     pub(crate) cluster: &'c str,
-    /// The limits, as the file has them.
+    /// The limits, as TOML.
     pub(crate) limits: &'c str,
 }
 
-/// Nodes that are one cluster.
+/// A running cluster.
 #[derive(Debug)]
 pub(crate) struct Fleet {
     nodes: Vec<FleetNode>,
-    /// Goes when the nodes have gone.
+    /// Declared after the nodes, so that it is removed after they exit.
     _folder: Folder,
 }
 
-/// A node of a fleet.
+/// A running node of the cluster.
 #[derive(Debug)]
 pub(crate) struct FleetNode {
     process: Process,
@@ -56,7 +55,7 @@ impl Fleet {
     /// Starts the nodes, and waits until all are ready and each reaches all others.
     ///
     /// # Errors
-    /// If a node does not start, or they do not find each other in time.
+    /// Fails if a node does not start, or they do not find each other in time.
     pub(crate) fn start(config: &FleetConfig<'_>) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let program = node::program(config.program)?;
@@ -95,7 +94,7 @@ impl Fleet {
     /// Waits until each node reaches all others.
     ///
     /// # Errors
-    /// If they do not in time, or one ends.
+    /// Fails if they do not in time, or one exits.
     pub(crate) fn wait_until_whole(&self) -> Result<(), Failure> {
         let deadline_ns = clock::now_ns() + WHOLE_WITHIN_NS;
         let is_whole = |node: &FleetNode| {
@@ -117,45 +116,45 @@ impl Fleet {
     /// Stops all nodes.
     ///
     /// # Errors
-    /// If one does not stop when told, or says that something went wrong.
+    /// Fails if a node does not exit cleanly in time.
     pub(crate) fn stop(self) -> Result<(), Failure> {
         self.nodes.into_iter().try_for_each(|node| node.process.stop())
     }
 }
 
 impl FleetNode {
-    /// Where and how it is asked through `door`.
+    /// The address and protocol of a listener.
     pub(crate) fn endpoint(&self, door: Door) -> Endpoint {
         self.doors.endpoint(door)
     }
 
-    /// What it tells about itself.
+    /// Reads the node's status.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// Fails if the node does not answer.
     pub(crate) fn status(&self) -> Result<Status, Failure> {
         self.doors.status()
     }
 
-    /// What it tells about its cluster.
+    /// Reads the node's view of its cluster.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// Fails if the node does not answer.
     pub(crate) fn cluster(&self) -> Result<ClusterStatus, Failure> {
         let cluster = self.status()?.cluster;
         cluster.ok_or_else(|| Failure::new("a node of the fleet says that it is alone"))
     }
 
-    /// Where it answers Envoy.
+    /// The address of the Envoy listener.
     pub(crate) fn envoy(&self) -> SocketAddr {
         self.doors.envoy
     }
 
-    /// Connections that it accepted at `door`, as metrics call it, since it started; over HTTP that of this
-    /// question among them.
+    /// Counts the connections accepted since the start at the listener with this metric label. For
+    /// HTTP, that includes this request's own.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// Fails if the node does not answer.
     pub(crate) fn accepted(&self, door: &str) -> Result<u64, Failure> {
         self.doors.accepted(door)
     }
@@ -163,7 +162,7 @@ impl FleetNode {
     /// CPU time used so far, in nanoseconds.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if the process has exited.
     pub(crate) fn cpu_ns(&self) -> Result<u64, Failure> {
         procfs::cpu_ns(self.pid())
     }
@@ -173,45 +172,45 @@ impl FleetNode {
         self.process.pid()
     }
 
-    /// Waits for as long as `time`.
+    /// Waits for `time`.
     ///
     /// # Errors
-    /// If the node ends meanwhile.
+    /// Fails if the node exits meanwhile.
     pub(crate) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
         let has_ended = self.process.has_ended_within(time);
         if has_ended { Err(self.process.failed("ended while it was measured")) } else { Ok(()) }
     }
 
-    /// Halts it where it stands.
+    /// Pauses the node.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if it has exited.
     pub(crate) fn pause(&self) -> Result<(), Failure> {
         self.process.pause()
     }
 
-    /// Lets it go on.
+    /// Resumes the node.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if it has exited.
     pub(crate) fn resume(&self) -> Result<(), Failure> {
         self.process.resume()
     }
 }
 
-/// Where a node is before it is started.
+/// The name and addresses reserved for a node.
 #[derive(Debug)]
 struct Place {
     name: String,
     doors: Doors,
-    /// Where peers reach it.
+    /// The address that peers dial.
     peer: SocketAddr,
 }
 
-/// The one file of all nodes.
+/// The configuration that all nodes share.
 fn file_text(config: &FleetConfig<'_>, places: &[Place]) -> String {
     let peers: Vec<String> = places.iter().map(|place| format!("'{}'", place.peer)).collect();
-    // A TOML text in single quotes is taken as it is.
+    // Single quotes make TOML literal strings, which need no escaping.
     let mut text = format!(
         "[listen]\nunix = '{{node}}.sock'\n\n[memory]\nmax = '{}MiB'\n\n[cluster]\nname = 'bench'\n\
          peers = [{}]\ntls = {{ ca = 'ca.pem', cert = '{{node}}.pem', key = '{{node}}.key' }}\n{}",

@@ -1,5 +1,4 @@
-//! What is put under load: a node of ours, or redis doing the same. Both are started, asked, watched
-//! and stopped alike.
+//! Starts, watches and stops the servers under load. rlnode and Redis share one interface.
 
 mod fleet;
 mod node;
@@ -20,30 +19,30 @@ use crate::failure::Failure;
 use crate::process::{Folder, Process};
 use crate::procfs;
 
-/// A bucket that every key of a load has.
+/// The token bucket of every key of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Limit {
-    /// Milliseconds in which it gains one unit.
+    /// The time to refill one unit.
     pub(crate) period_ms: u64,
-    /// Units that it holds.
+    /// The capacity in units.
     pub(crate) burst: u64,
 }
 
 impl Limit {
-    /// One unit in an hour: a key that was asked about once stays in the table for the whole load. A
-    /// burst that only a key asked about a million times uses up.
+    /// At one unit per hour, a checked key stays in the table for the whole load. Only a million
+    /// checks of one key drain the burst.
     pub(crate) const OF_LOAD: Self = Self { period_ms: 3_600_000, burst: 1_000_000 };
 }
 
-/// A way into a node, and the way into redis that it is compared with.
+/// A listener of the node. It also selects the Redis socket for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Door {
-    /// The frame, one in a datagram.
+    /// Frames over UDP.
     Udp,
-    /// The frame on a unix stream socket.
+    /// Frames over a unix stream socket.
     Unix,
-    /// The frame, one in a message of a unix seqpacket socket.
+    /// Frames over a unix seqpacket socket.
     Seqpacket,
     /// `POST /v1/check` over TCP.
     Http,
@@ -52,11 +51,11 @@ pub(crate) enum Door {
 }
 
 impl Door {
-    /// All of them.
+    /// Every listener.
     pub(crate) const ALL: [Self; 5] =
         [Self::Udp, Self::Unix, Self::Seqpacket, Self::Http, Self::HttpUnix];
 
-    /// The word for it on the command line and in reports.
+    /// The name on the command line and in reports.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Udp => "udp",
@@ -67,7 +66,7 @@ impl Door {
         }
     }
 
-    /// The word for the way into redis that it is compared with: through the network's code, or not.
+    /// The name of the comparable Redis socket: TCP if this listener uses the network stack.
     pub(crate) fn as_str_of_redis(self) -> &'static str {
         if self.is_unix() { "unix" } else { "tcp" }
     }
@@ -88,7 +87,7 @@ impl fmt::Display for Door {
 pub(crate) struct Server {
     /// Its name in reports.
     pub(crate) name: &'static str,
-    /// Its version, as it tells it.
+    /// The version that the server reports.
     pub(crate) version: String,
     process: Running,
     endpoints: Endpoints,
@@ -97,9 +96,9 @@ pub(crate) struct Server {
 /// The process of a server.
 #[derive(Debug)]
 enum Running {
-    /// Ours. It works in the folder.
+    /// A process that the bench started, and its working directory.
     Started { process: Process, _folder: Folder },
-    /// Somebody else's, which may be watched if its id was given.
+    /// An external process, with its id if the user gave one.
     Given(Option<Pid>),
 }
 
@@ -111,7 +110,7 @@ enum Endpoints {
 }
 
 impl Server {
-    /// Where and how it is asked through `door`; none if it is not known there.
+    /// The address and protocol of a listener, if known.
     pub(crate) fn endpoint(&self, door: Door) -> Option<Endpoint> {
         match &self.endpoints {
             Endpoints::Node(doors) => Some(doors.endpoint(door)),
@@ -120,7 +119,7 @@ impl Server {
         }
     }
 
-    /// The endpoint through which keys are made: the one that takes the most at once.
+    /// The listener for preloading keys, which is the one with the highest throughput.
     pub(crate) fn endpoint_for_preload(&self) -> Endpoint {
         match &self.endpoints {
             Endpoints::Given(given) => given.own_endpoint(),
@@ -129,10 +128,10 @@ impl Server {
         }
     }
 
-    /// What a node tells about itself.
+    /// Reads the node's status.
     ///
     /// # Errors
-    /// If it is no node of ours, or does not answer.
+    /// Fails if the server is not a node that the bench started, or does not answer.
     pub(crate) fn status(&self) -> Result<Status, Failure> {
         match &self.endpoints {
             Endpoints::Node(doors) => doors.status(),
@@ -142,12 +141,12 @@ impl Server {
         }
     }
 
-    /// CPU time used so far, in nanoseconds; none if the process is not known.
+    /// CPU time used so far in nanoseconds, if the process id is known.
     pub(crate) fn cpu_ns(&self) -> Result<Option<u64>, Failure> {
         self.pid().map(procfs::cpu_ns).transpose()
     }
 
-    /// Physical memory held, in bytes; none if the process is not known.
+    /// Resident memory in bytes, if the process id is known.
     pub(crate) fn rss_bytes(&self) -> Result<Option<u64>, Failure> {
         self.pid().map(procfs::rss_bytes).transpose()
     }
@@ -159,10 +158,10 @@ impl Server {
         }
     }
 
-    /// Waits for as long as `time`.
+    /// Waits for `time`.
     ///
     /// # Errors
-    /// If the server ends meanwhile.
+    /// Fails if the server exits meanwhile, or the bench did not start it.
     pub(crate) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
         match &self.process {
             Running::Started { process, .. } if process.has_ended_within(time) => {
@@ -175,7 +174,7 @@ impl Server {
         }
     }
 
-    /// Halts it, so that it does not disturb the measuring of another.
+    /// Pauses a server that the bench started, so that it does not disturb another's measurement.
     pub(crate) fn pause(&self) -> Result<(), Failure> {
         match &self.process {
             Running::Started { process, .. } => process.pause(),
@@ -183,7 +182,7 @@ impl Server {
         }
     }
 
-    /// Lets it go on.
+    /// Resumes a paused server.
     pub(crate) fn resume(&self) -> Result<(), Failure> {
         match &self.process {
             Running::Started { process, .. } => process.resume(),
@@ -191,10 +190,10 @@ impl Server {
         }
     }
 
-    /// Stops it, if it was started here.
+    /// Stops the server, if the bench started it.
     ///
     /// # Errors
-    /// If it does not stop when told, or says that something went wrong.
+    /// Fails if it does not exit cleanly in time.
     pub(crate) fn stop(self) -> Result<(), Failure> {
         match self.process {
             Running::Started { process, .. } => process.stop(),

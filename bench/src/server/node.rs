@@ -1,4 +1,4 @@
-//! A node of ours: started from a file written for the load, or one that runs already.
+//! An rlnode under load: either started with a generated configuration, or already running.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -16,64 +16,64 @@ use crate::http::http_get;
 use crate::pin::CpuList;
 use crate::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
 
-/// Name of the program, which is looked for beside this one.
+/// The daemon's file name.
 pub(super) const PROGRAM: &str = "rlnode";
 
-/// What a node is started with.
+/// The configuration of a single node.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeConfig<'c> {
-    /// The program; none: the one beside this.
+    /// The path of rlnode. `None` means the one next to this program.
     pub(crate) program: Option<&'c Path>,
-    /// Where it runs.
+    /// The node's CPUs, if pinned.
     pub(crate) cpus: Option<&'c CpuList>,
     /// The bucket of every key.
     pub(crate) limit: Limit,
     /// Memory for the tables, in MiB.
     pub(crate) memory_mib: u64,
-    /// Further lines of the limit: its overrides.
+    /// The limit's overrides, as TOML.
     pub(crate) overrides: &'c str,
 }
 
-/// What `/v1/status` tells, as far as it is read here.
+/// The fields of `/v1/status` that the bench reads.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Status {
     /// Version of the program.
     pub(crate) version: String,
     /// Entries in the tables.
     pub(crate) entries: u64,
-    /// Most entries.
+    /// The capacity of the tables.
     pub(crate) entries_max: u64,
     /// Checks that found the tables full.
     pub(crate) full: u64,
-    /// Entries at rest that made room for others.
+    /// Idle entries evicted for new keys.
     pub(crate) evicted: u64,
-    /// Its cluster; none where it is alone.
+    /// The node's cluster, if any.
     pub(crate) cluster: Option<ClusterStatus>,
 }
 
-/// What a node tells of its cluster, as far as it is read here.
+/// The fields of `cluster` in `/v1/status` that the bench reads.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct ClusterStatus {
-    /// Members that are reached and counted, the node included.
+    /// Reachable members, including the node itself.
     pub(crate) reached: usize,
-    /// Steps in which members were lost.
+    /// Partitions that the node detected.
     pub(crate) splits: u64,
-    /// Checks that were held.
+    /// Deferred checks.
     pub(crate) held_total: u64,
 }
 
-/// The doors of a node that was started here.
+/// The listeners of a node that the bench started.
 #[derive(Debug)]
 pub(super) struct Doors {
     pub(super) udp: SocketAddr,
     pub(super) http: SocketAddr,
-    /// Open in a fleet only.
+    /// Only the nodes of a cluster enable this listener.
     pub(super) envoy: SocketAddr,
     pub(super) unix: PathBuf,
 }
 
 impl Doors {
-    /// Ports that nobody has now, and sockets named `name` in `folder`.
+    /// Picks free ports, and unix sockets named `name` in `folder`.
     pub(super) fn free(folder: &Path, name: &str) -> Result<Self, Failure> {
         let [http, envoy] = *ports(2, free_tcp_port)? else {
             return Err(Failure::new("no free ports"));
@@ -109,7 +109,7 @@ impl Doors {
         serde_json::from_str(&body).map_err(|error| fail(error.to_string()))
     }
 
-    /// Connections that the node accepted at `door`, as metrics call it, since it started.
+    /// Counts the connections accepted since the start at the listener with this metric label.
     pub(super) fn accepted(&self, door: &str) -> Result<u64, Failure> {
         let fail = |cause: String| Failure::because("cannot read the node's metrics", cause);
         let (_, text) = http_get(self.http, "/metrics").map_err(|e| fail(e.to_string()))?;
@@ -126,7 +126,7 @@ impl Server {
     /// Starts a node and waits until it is ready.
     ///
     /// # Errors
-    /// If it does not start.
+    /// Fails if it does not start.
     pub(crate) fn start_node(config: &NodeConfig<'_>) -> Result<Self, Failure> {
         let folder = Folder::new()?;
         let doors = Doors::free(folder.path(), PROGRAM)?;
@@ -144,7 +144,7 @@ impl Server {
         })
     }
 
-    /// A node that runs already, with its process if that is to be watched.
+    /// Wraps a running node. With `pid`, the bench can measure its CPU and memory.
     pub(crate) fn given_node(node: GivenNode, pid: Option<Pid>) -> Self {
         Self {
             name: PROGRAM,
@@ -158,7 +158,7 @@ impl Server {
 /// The configuration file of a node under load.
 fn file_text(config: &NodeConfig<'_>, doors: &Doors) -> String {
     let Limit { period_ms, burst } = config.limit;
-    // A TOML text in single quotes is taken as it is; a path of ours has no quote in it.
+    // Single quotes make TOML literal strings. The generated paths contain no quote.
     format!(
         "[listen]\nudp = '{}'\nhttp = '{}'\nunix = '{}'\n\n[memory]\nmax = '{}MiB'\n\n\
          [[limit]]\nname = 'per-key'\nrate = '1/{period_ms}ms'\nburst = {burst}\n{}",
@@ -170,13 +170,13 @@ fn file_text(config: &NodeConfig<'_>, doors: &Doors) -> String {
     )
 }
 
-/// The program to start: the one named, or the one beside this.
+/// Returns the path of rlnode: `named`, or else the one next to this program.
 pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf, Failure> {
     let fail = |cause: String| {
         Failure::because("cannot find rlnode; build it, or name it with --rlnode", cause)
     };
     let path = match named {
-        // It is started from another folder.
+        // The path must be absolute, because the child has another working directory.
         Some(path) => std::path::absolute(path).map_err(|error| fail(error.to_string()))?,
         None => {
             let own = std::env::current_exe().map_err(|error| fail(error.to_string()))?;
@@ -186,16 +186,16 @@ pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf, Failure> {
     if path.is_file() { Ok(path) } else { Err(fail(format!("there is no `{}`", path.display()))) }
 }
 
-/// The value of `series` in the text of metrics.
+/// Finds the value of `series` in Prometheus text.
 fn sample(text: &str, series: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(series))?;
     value.trim_start().parse().ok()
 }
 
-/// The address of a node that runs already: one door of it.
+/// One listener of a running node, given with `--addr`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GivenNode {
-    /// The door that the address leads to.
+    /// The kind of listener.
     pub(crate) door: Door,
     address: Address,
 }

@@ -1,4 +1,4 @@
-//! redis-server with a token bucket in a script, on free sockets and without persistence.
+//! Runs redis-server with a token bucket script, on free sockets and without persistence.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -17,12 +17,12 @@ use crate::process::{Folder, Process, free_tcp_port};
 
 /// The script that every check runs.
 const SCRIPT: &str = include_str!("token_bucket.lua");
-/// How long redis may take to answer a command of the preparation.
+/// The timeout of a setup command.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Longest reply to such a command.
 const REPLY_BYTES_MAX: usize = 4096;
 
-/// Where redis listens, and the script that it holds.
+/// The sockets of Redis, and the call of its loaded script.
 #[derive(Debug)]
 pub(super) struct Doors {
     tcp: SocketAddr,
@@ -42,7 +42,7 @@ impl Server {
     /// Starts `program` on `cpus` and loads the script into it.
     ///
     /// # Errors
-    /// If it is not installed or does not start.
+    /// Fails if it is not installed or does not start.
     pub(crate) fn start_redis(
         program: &Path,
         cpus: Option<&CpuList>,
@@ -53,16 +53,17 @@ impl Server {
         })
     }
 
-    /// The same with the bucket that `bucket` makes of the script's digest.
+    /// Like [`Server::start_redis`], but `bucket` builds the call from the script's digest.
     ///
     /// # Errors
-    /// As [`Server::start_redis`].
+    /// Fails if Redis is not installed or does not start.
     pub(crate) fn start_redis_with(
         program: &Path,
         cpus: Option<&CpuList>,
         bucket: impl FnOnce(&str) -> Bucket,
     ) -> Result<Self, Failure> {
-        // It is started from another folder; a bare name is looked up in the PATH.
+        // The child has another working directory, so a path must be absolute. A bare name is
+        // looked up in `PATH`.
         let absolute = program.components().count() > 1;
         let program = if absolute { std::path::absolute(program) } else { Ok(program.into()) }
             .map_err(|error| Failure::because("cannot find redis", error))?;
@@ -94,7 +95,6 @@ impl Server {
     }
 }
 
-/// The version that `program` tells.
 fn version(program: &Path) -> Result<String, Failure> {
     let fail =
         |error: String| Failure::because(format!("cannot run `{}`", program.display()), error);

@@ -1,5 +1,5 @@
-//! How the two processes of a measurement talk: the sender's asks, that of the peers answers. One line
-//! of JSON each, over a unix socket in the folder of the measurement.
+//! The control channel between the two processes. The sender's process makes requests and the
+//! peers' process replies, in JSON lines over a unix socket.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -19,38 +19,38 @@ const SOCKET: &str = "control";
 /// How long the peers may take to link, or an answer may take to come.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A question to the process of the peers.
+/// A request to the peers' process.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Ask {
-    /// What did the peers use up to now? Answered by a [`Usage`].
+    /// Requests the peers' counters. The reply is a [`Usage`].
     Usage,
-    /// When does each peer know of this marker? Answered by [`Seen`].
+    /// Requests the time at which each peer learns of the marker. The reply is a [`Seen`].
     Watch(Marker),
 }
 
-/// The peers are linked and counted.
+/// Announces that every peer reaches all members.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Whole;
 
-/// What all peers together used and counted since they started.
+/// The sum of all peers' counters since they started.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Usage {
     /// CPU time of the process, in nanoseconds.
     pub(super) cpu_ns: u64,
-    /// Buckets that found no room to be in motion.
+    /// Buckets that did not fit into the table of hot buckets.
     pub(super) rows_full: u64,
-    /// Spends received that found no room.
+    /// Received deltas that were dropped for lack of space.
     pub(super) dropped: u64,
-    /// Times that a member lost another.
+    /// Partitions that the peers detected.
     pub(super) splits: u64,
 }
 
-/// When each peer was first seen to know of a marker, in nanoseconds of the machine's clock; none if
-/// some did not come to know of it in time.
+/// When the marker was first seen at each peer, in monotonic nanoseconds. `None` means that a peer
+/// did not get it in time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Seen(pub(super) Option<Vec<u64>>);
 
-/// One end of the line.
+/// One end of the channel.
 #[derive(Debug)]
 pub(super) struct Control {
     stream: UnixStream,
@@ -64,28 +64,28 @@ impl Control {
         Ok(Self { stream, lines })
     }
 
-    /// The end of the peers' process.
+    /// Connects the peers' process to the sender's.
     ///
     /// # Errors
-    /// If nobody listens.
+    /// Fails if the sender is not listening.
     pub(super) fn connect(folder: &Path) -> Result<Self, Failure> {
         UnixStream::connect(folder.join(SOCKET)).and_then(Self::new).map_err(failed)
     }
 
-    /// Says `message`.
+    /// Sends `message`.
     ///
     /// # Errors
-    /// If the other side has gone.
+    /// Fails if the other side has closed the channel.
     pub(super) fn say(&mut self, message: &impl Serialize) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(message).map_err(failed)?;
         line.push(b'\n');
         self.stream.write_all(&line).map_err(failed)
     }
 
-    /// Waits for a message; none when the other side has gone.
+    /// Waits for a message. Returns `None` once the other side has closed the channel.
     ///
     /// # Errors
-    /// If it takes too long, where there is a bound, or cannot be read.
+    /// Fails if the read times out or the message is malformed.
     pub(super) fn hear<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
         let mut line = String::new();
         if self.lines.read_line(&mut line).map_err(failed)? == 0 {
@@ -94,8 +94,8 @@ impl Control {
         serde_json::from_str(&line).map(Some).map_err(failed)
     }
 
-    /// Waits for as long as `time`; true as soon as the other side speaks, or has gone. For when
-    /// nothing that it said is left unheard.
+    /// Waits up to `time` for input or a close, and returns whether either came. It ignores
+    /// buffered input, so the caller must have read all earlier messages.
     pub(super) fn is_spoken_to_within(&self, time: Duration) -> bool {
         let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let mut ends = [PollFd::new(&self.stream, PollFlags::IN)];
@@ -107,7 +107,7 @@ fn failed(error: impl std::fmt::Display) -> Failure {
     Failure::because("between the processes", error)
 }
 
-/// Where the sender's process waits for that of the peers.
+/// The socket on which the sender's process accepts the peers' process.
 #[derive(Debug)]
 pub(super) struct Listener(UnixListener);
 
@@ -115,7 +115,7 @@ impl Listener {
     /// Listens in `folder`.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// Fails if the socket cannot be bound.
     pub(super) fn bind(folder: &Path) -> Result<Self, Failure> {
         let listener = UnixListener::bind(folder.join(SOCKET)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
@@ -125,7 +125,7 @@ impl Listener {
     /// Waits until `process` connects.
     ///
     /// # Errors
-    /// If it ends, or does not connect in time.
+    /// Fails if it exits, or does not connect in time.
     pub(super) fn accept(&self, process: &Process) -> Result<Control, Failure> {
         let mut accepted = None;
         process.wait_until(|| {

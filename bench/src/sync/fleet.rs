@@ -1,5 +1,5 @@
-//! The members of a measurement: who they are, what they limit, and how each is started. Both
-//! processes read it from the folder of the measurement.
+//! Describes and starts the members of a measurement. The two processes share the description
+//! through a file.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -15,24 +15,22 @@ use crate::clock;
 use crate::failure::Failure;
 use crate::process::{Folder, free_udp_port, ports};
 
-/// Index of the member that spends; all others only hear of it.
+/// The index of the member that admits checks. The others only receive its usage.
 pub(super) const SENDER: usize = 0;
-/// Where the load is spent.
+/// The endpoint of the steady load.
 pub(super) const LOAD_ENDPOINT: &str = "/load";
-/// Where so much is spent at once that peers are told early.
+/// The endpoint of checks that are costly enough to trigger an early flush.
 pub(super) const EARLY_ENDPOINT: &str = "/early";
-/// As in the other commands: a burst that nothing here uses up, and one unit more in an hour, so that
-/// what was spent can be seen for as long as it takes.
+/// No run drains this burst. It refills by one unit per hour, so usage stays visible throughout.
 const LOAD_BURST: u64 = 1_000_000;
 /// Enough for every member to have a share of thousands of units.
 pub(super) const EARLY_BURST: u64 = 1_000_000;
 const NS_PER_HOUR: u64 = 3600 * clock::NS_PER_S;
 const MEMORY_BYTES: u64 = 256 << 20;
-/// A member that is missing is never forgotten in a measurement.
+/// Long enough that the cluster never forgets a missing member during a measurement.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
-/// How long all members may take until each counts all others.
+/// How long the members may take to reach each other.
 const WHOLE_WITHIN_NS: u64 = 20 * clock::NS_PER_S;
-/// Pause between two looks whether they do.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 const FILE: &str = "fleet.json";
 
@@ -40,15 +38,16 @@ const FILE: &str = "fleet.json";
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Fleet {
     interval_ns: u64,
-    /// Of each member, on loopback.
+    /// Each member's port on loopback.
     ports: Vec<u16>,
 }
 
 impl Fleet {
-    /// A sender with so many peers that exchange every `interval`; all that they need is in `folder`.
+    /// Describes a sender with `peers` peers, and writes the description and certificates to
+    /// `folder`.
     ///
     /// # Errors
-    /// If there are no ports, or a file cannot be written.
+    /// Fails if no ports are free or a file cannot be written.
     pub(super) fn new(folder: &Folder, peers: u64, interval: Duration) -> Result<Self, Failure> {
         let members = usize::try_from(peers).map_or(usize::MAX, |peers| peers + 1);
         let ports = ports(members, free_udp_port)?;
@@ -61,10 +60,10 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Reads what [`Fleet::new`] wrote.
+    /// Reads the description that [`Fleet::new`] wrote.
     ///
     /// # Errors
-    /// If it is not there.
+    /// Fails if the file is missing or malformed.
     pub(super) fn read(folder: &Path) -> Result<Self, Failure> {
         let path = folder.join(FILE);
         let fail = |error: &dyn std::fmt::Display| Failure::because(path.display(), error);
@@ -77,7 +76,7 @@ impl Fleet {
         self.ports.len()
     }
 
-    /// Time between two exchanges, in nanoseconds.
+    /// The sync interval, in nanoseconds.
     pub(super) fn interval_ns(&self) -> u64 {
         self.interval_ns
     }
@@ -105,19 +104,19 @@ impl Fleet {
             memory_bytes: MEMORY_BYTES,
             entries_max: None,
             when_full: WhenFull::Overflow,
-            // Replaced by the cluster's.
+            // The member replaces this with the cluster's secret.
             secret: [0; 16],
         };
-        // No machine is suspended while it measures, so the bench's clock does for a member's.
+        // The machine does not suspend during a measurement, so the monotonic clock is enough.
         let clock = Clock { now_ns: clock::now_ns, unix_ns: clock::unix_ns };
         Member::start(settings, plan()?, store, clock)
             .map_err(|error| Failure::because(format!("member `{}`", name(index)), error))
     }
 
-    /// Waits until each of `members` counts all members, with `pause` between two looks.
+    /// Waits until each of `members` reaches the whole cluster, calling `pause` between polls.
     ///
     /// # Errors
-    /// If they do not in time, or `pause` fails.
+    /// Fails if they do not in time, or `pause` fails.
     pub(super) fn wait_until_whole(
         &self,
         members: &[Member],
@@ -140,7 +139,6 @@ impl Fleet {
     }
 }
 
-/// Name of the member `index`.
 fn name(index: usize) -> String {
     if index == SENDER { "sender".to_owned() } else { format!("peer-{index}") }
 }

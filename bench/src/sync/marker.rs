@@ -1,4 +1,5 @@
-//! A marker: a spend on a key of its own, which peers are watched for.
+//! Markers time replication. The sender admits a check of a fresh key, and the bench watches for
+//! that usage at each peer.
 
 use limiter::{Limiter, Request};
 use serde::{Deserialize, Serialize};
@@ -7,36 +8,36 @@ use super::fleet::{EARLY_BURST, EARLY_ENDPOINT, LOAD_ENDPOINT};
 use crate::failure::Failure;
 use crate::keys::{KEY_BYTES, key_text};
 
-/// Part of its share that an early marker spends: an early flush is asked for from a quarter on.
+/// An early marker uses the share divided by this. A quarter of the share triggers an early flush.
 const EARLY_PART: u64 = 2;
 
-/// When the sender tells its peers of a marker.
+/// How the sender replicates a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Told {
-    /// With everything else, at the next tick.
+    /// In the next sync round.
     AtTick,
-    /// In an early flush, as the sender's share is soon used up.
+    /// In an early flush, because the marker uses much of the sender's share.
     Early,
 }
 
-/// A key that nothing was spent of yet.
+/// A check of an unused key.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Marker {
     pub(super) told: Told,
     number: u64,
 }
 
-/// What the sender knows when it has spent a marker.
+/// The sender's timestamps for a marker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spent {
-    /// The clock was read for it just before.
+    /// The time just before the check.
     pub(super) at_ns: u64,
-    /// When the next tick is due.
+    /// When the next sync round is due.
     pub(super) tick_ns: u64,
 }
 
 impl Marker {
-    /// The marker `number` of a measurement. No load comes that far.
+    /// Creates the marker `number`. Its key is outside the range of any load.
     pub(super) fn new(told: Told, number: u64) -> Self {
         Self { told, number: u64::MAX - number }
     }
@@ -52,8 +53,7 @@ impl Marker {
         }
     }
 
-    /// Units to spend at the sender, which is one of `members`: of a bucket that nobody asked for
-    /// yet, each has the same share.
+    /// The marker's cost. All `members` have equal shares of an unused bucket.
     fn cost(self, members: usize) -> u64 {
         match self.told {
             Told::AtTick => 1,
@@ -61,10 +61,10 @@ impl Marker {
         }
     }
 
-    /// Spends it at `now_ns` through `check`, which asks the limiter and sees to early flushes.
+    /// Checks the marker at `member`, which triggers any early flush.
     ///
     /// # Errors
-    /// If it is denied.
+    /// Fails if the member does not admit it.
     pub(super) fn spend(
         self,
         member: &member::Member,
@@ -83,7 +83,7 @@ impl Marker {
         }
     }
 
-    /// Whether a peer whose `limiter` this is knows of it at `now_ns`.
+    /// Whether a peer's `limiter` has applied the marker's usage.
     pub(super) fn is_known(self, limiter: &Limiter, now_ns: u64) -> bool {
         let key = self.key();
         let peek = Request::check(self.endpoint(), &key).with_cost(0);

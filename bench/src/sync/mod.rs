@@ -1,7 +1,7 @@
-//! `rlbench sync`: what the exchange between nodes costs, and how soon peers know of a spend.
+//! `rlbench sync`: measures the cost and delay of replication.
 //!
-//! Real members exchange over QUIC on loopback: one that spends in this process, its peers in a second
-//! one, so that what the kernel does for each side counts for that side.
+//! Real members replicate over QUIC on loopback. The sender runs in this process and its peers in
+//! another, so that each side's kernel time counts for that side.
 
 mod control;
 mod fleet;
@@ -25,10 +25,10 @@ use report::Cell;
 pub(crate) use report::Exchange;
 use sender::Sender;
 
-/// Measures as `options` say, one number of peers after the other.
+/// Runs the benchmark for each number of peers.
 ///
 /// # Errors
-/// If a member or a process does not start, or fails.
+/// Fails if a member or a process does not start or stops working.
 pub(crate) fn run(options: &SyncOptions) -> Result<Exchange, Failure> {
     let cells = options.peers.iter().map(|peers| measure(*peers, options));
     Ok(Exchange::new(options, cells.collect::<Result<_, _>>()?))
@@ -53,16 +53,16 @@ fn measure(peers: u64, options: &SyncOptions) -> Result<Cell, Failure> {
     sender.measure(options.keys, options.duration)
 }
 
-/// Waits for as long as `time`.
+/// Waits for `time`.
 ///
 /// # Errors
-/// If `process` ends.
+/// Fails if `process` exits meanwhile.
 fn pause(process: &Process, time: Duration) -> Result<(), Failure> {
     let has_ended = process.has_ended_within(time);
     if has_ended { Err(process.failed("ended while it was measured")) } else { Ok(()) }
 }
 
-/// What is needed to wait for a member's answer.
+/// Creates a runtime for awaiting a member's status.
 fn runtime() -> Result<Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     runtime.map_err(|error| Failure::because("no runtime", error))

@@ -1,4 +1,4 @@
-//! The process of the peers: it starts them, and answers what the process of the sender asks.
+//! The child process that runs the peers and answers the sender's control requests.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use super::marker::Marker;
 use crate::clock;
 use crate::failure::Failure;
 
-/// Pause between two looks whether a marker is known: to this, and to what the system adds to it, a
-/// delivery is measured, from above.
+/// How often to poll for a marker. A measured delay errs high by up to this interval plus the
+/// scheduler's latency.
 const LOOK_EVERY: Duration = Duration::from_micros(100);
-/// How long a marker is looked for. The longest interval is 10 s.
+/// How long to wait for a marker: twice the longest sync interval.
 const WATCH_NS_MAX: u64 = 20 * clock::NS_PER_S;
 
 /// Runs the peers of the measurement in `folder` until the sender has gone.
 ///
 /// # Errors
-/// If they do not start, or do not link.
+/// Fails if they do not start, or do not link.
 pub(crate) fn run(folder: &Path) -> Result<(), Failure> {
     let fleet = Fleet::read(folder)?;
     let mut control = Control::connect(folder)?;
@@ -57,7 +57,7 @@ fn usage(members: &[Member], runtime: &Runtime) -> Usage {
     usage
 }
 
-/// Looks again and again whether each of `members` knows of `marker`.
+/// Polls `members` until each has applied `marker`.
 fn watch(members: &[Member], marker: Marker, control: &Control) -> Seen {
     let mut seen_ns = vec![None; members.len()];
     let until_ns = clock::now_ns() + WATCH_NS_MAX;

@@ -1,4 +1,4 @@
-//! What an exchange came to.
+//! The report of `rlbench sync`, as text and JSON.
 
 use std::fmt;
 
@@ -15,50 +15,50 @@ use crate::report::{self, Table, decimals};
 
 const BYTES_PER_KB: f64 = 1e3;
 
-/// All numbers of peers.
+/// The results for all numbers of peers.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Exchange {
     machine: Machine,
     keys: u64,
     interval_ms: u128,
-    /// For which the cost was measured, and as long the delivery.
+    /// The length of the cost measurement, and also of the delay measurement.
     seconds: f64,
     cells: Vec<Cell>,
 }
 
-/// One number of peers.
+/// The results for one number of peers.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Cell {
     pub(super) peers: usize,
-    /// Under the load.
+    /// The cost under load.
     #[serde(flatten)]
     pub(super) cost: Cost,
-    /// Before it, when there were only the links.
+    /// The baseline, with all links open and no load.
     pub(super) idle: Cost,
     pub(super) delivery: [Way; 3],
     pub(super) faults: Faults,
 }
 
-/// What was told for some time, and what it took.
+/// The traffic and CPU time of replication.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Cost {
-    /// Units spent at the sender in a second.
+    /// Units that the sender admitted per second.
     pub(super) spends_per_s: f64,
-    /// Batches that the sender wrote in a second; each goes to every peer.
+    /// Batches that the sender wrote per second; each goes to every peer.
     pub(super) batches_per_s: f64,
-    /// Buckets in them in a second.
+    /// Deltas in those batches per second.
     pub(super) deltas_per_s: f64,
-    /// Bytes of all frames that the sender sent in a second, by peer; without what QUIC adds.
+    /// Bytes per second sent to each peer, excluding the overhead of QUIC.
     pub(super) bytes_per_s_and_peer: f64,
-    /// CPU time of the sender's sync thread, in hundredths of one CPU.
+    /// CPU time of the sender's sync thread, in percent of one CPU.
     pub(super) sender_cpu_percent: f64,
-    /// CPU time of the process of the peers, by peer.
+    /// CPU time of the peers' process, divided by the peers.
     pub(super) peer_cpu_percent: f64,
 }
 
 impl Cell {
-    /// CPU time, in nanoseconds, that the load adds at the sender for each bucket told to each peer,
-    /// and at a peer for each bucket that it hears of.
+    /// CPU nanoseconds above the baseline: per delta and peer at the sender, and per delta at a
+    /// peer.
     fn ns_per_delta(&self) -> [f64; 2] {
         const NS_PER_PERCENT_AND_S: f64 = clock::NS_PER_S as f64 / 100.0;
         let (loaded, idle) = (&self.cost, &self.idle);
@@ -68,31 +68,31 @@ impl Cell {
     }
 }
 
-/// What must not have happened, at any member, for the figures to be of what was meant.
+/// Events at any member that invalidate the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Faults {
     /// Checks of the load that were denied.
     pub(super) denied: u64,
-    /// Buckets that found no room to be in motion.
+    /// Buckets that did not fit into the table of hot buckets.
     pub(super) rows_full: u64,
-    /// Spends heard of that found no room.
+    /// Received deltas that were dropped for lack of space.
     pub(super) dropped: u64,
-    /// Times that peers were lost.
+    /// Partitions that the members detected.
     pub(super) splits: u64,
 }
 
-/// A stretch of a spend's way to a peer, and how long it took.
+/// The quantiles of one kind of replication delay.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Way {
     what: &'static str,
-    /// How many there were, of every peer.
+    /// Samples over all peers.
     deliveries: u64,
     p50_ms: f64,
     p99_ms: f64,
     longest_ms: f64,
 }
 
-/// How long spends were on their way.
+/// Histograms of the replication delay.
 pub(super) struct Delivery {
     early: Counted,
     with_wait: Counted,
@@ -126,14 +126,15 @@ impl Delivery {
         Self { early: Counted::new(), with_wait: Counted::new(), from_tick: Counted::new() }
     }
 
-    /// A marker that was `spent` was first seen at a peer at `seen_ns`.
+    /// Records that a marker was first seen at a peer at `seen_ns`.
     pub(super) fn note(&mut self, told: Told, spent: Spent, seen_ns: u64) {
         let taken_ns = seen_ns.saturating_sub(spent.at_ns);
         match told {
             Told::Early => self.early.record(taken_ns),
             Told::AtTick => {
                 self.with_wait.record(taken_ns);
-                // One that was spent while a tick was being told knows only of the next.
+                // A marker checked during a sync round can leave with it, before the recorded next
+                // round is due.
                 if let Some(taken_ns) = seen_ns.checked_sub(spent.tick_ns) {
                     self.from_tick.record(taken_ns);
                 }
@@ -161,12 +162,12 @@ impl Exchange {
         }
     }
 
-    /// Everything that was spent was told to all, so that the figures are of what was meant.
+    /// Whether all usage reached all peers, so that the run counts.
     pub(crate) fn holds(&self) -> bool {
         self.cells.iter().all(|cell| cell.faults == Faults::default())
     }
 
-    /// The exchange as JSON.
+    /// Renders the report as JSON.
     pub(crate) fn to_json(&self) -> Result<String, Failure> {
         report::to_json(self)
     }

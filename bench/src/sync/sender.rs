@@ -1,4 +1,4 @@
-//! The process of the sender: it spends, and measures what it costs to tell and how soon it is known.
+//! The sender's process. It generates the load and measures the cost and delay of replicating it.
 
 use std::panic;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,18 +20,18 @@ use crate::keys::key_text;
 use crate::process::Process;
 use crate::procfs;
 
-/// Name of the thread that exchanges with peers.
+/// The name of the member's replication thread.
 const SYNC_THREAD: &str = "rlnode-sync";
-/// Load before anything is measured. Levels are exchanged from the third second on.
+/// Unmeasured load at the start. Members begin to exchange levels in the third second.
 pub(super) const WARM_UP: Duration = Duration::from_secs(3);
-/// How long the members are measured while nothing is spent, and left alone before that.
+/// The length of the baseline without load, which begins after `SETTLE`.
 pub(super) const IDLE: Duration = Duration::from_secs(3);
 const SETTLE: Duration = Duration::from_secs(1);
-/// How often the load is spent: what is due of it, evenly.
+/// How often the load thread performs the checks that are due.
 const SPEND_EVERY: Duration = Duration::from_millis(1);
-/// Between two early markers: more than the budget of early flushes asks for.
+/// The gap between early markers, long enough to stay within the flush budget.
 const EARLY_EVERY: Duration = Duration::from_millis(40);
-/// The golden section, in thousandths: multiples of it are spread evenly over the interval.
+/// The golden ratio's fraction, in thousandths. Its multiples spread evenly over the interval.
 const GOLDEN_PERMILLE: u64 = 618;
 
 /// A sender and its peers, linked.
@@ -43,7 +43,7 @@ pub(super) struct Sender<'a> {
     pub(super) runtime: Runtime,
 }
 
-/// What was used and counted up to one moment, or between two.
+/// The counters at one moment, or the difference between two samples.
 struct Sample {
     at_ns: u64,
     sync_cpu_ns: u64,
@@ -56,7 +56,6 @@ struct Sample {
 }
 
 impl Sample {
-    /// What came since `before`.
     fn since(&self, before: &Self) -> Self {
         Self {
             at_ns: self.at_ns.saturating_sub(before.at_ns),
@@ -72,11 +71,11 @@ impl Sample {
 }
 
 impl Sender<'_> {
-    /// Measures what the links alone cost; then spends a unit of each of `keys` keys in every interval,
-    /// and measures for `duration` what that costs, then as long how soon it is known.
+    /// Measures the baseline, then checks each of `keys` keys once per sync round. Under that load
+    /// it measures the cost and then the delay, each for `duration`.
     ///
     /// # Errors
-    /// If a member or a process fails.
+    /// Fails if a member or a process stops working.
     pub(super) fn measure(&mut self, keys: u64, duration: Duration) -> Result<Cell, Failure> {
         self.pause(SETTLE)?;
         let before = self.sample()?;
@@ -144,8 +143,8 @@ impl Sender<'_> {
         heard.ok_or_else(|| self.process.failed("ended while it was measured"))
     }
 
-    /// Markers of both kinds for `duration`, at least one of each: in every interval one for the
-    /// tick, each at another part of it, and early ones in the time up to that.
+    /// Sends markers for `duration`, at least one of each kind. Every sync round gets one marker at
+    /// a varying phase, and early markers fill the time before it.
     fn deliver(&mut self, duration: Duration) -> Result<Delivery, Failure> {
         let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let until_ns = clock::now_ns().saturating_add(ns);
@@ -173,7 +172,8 @@ impl Sender<'_> {
         Ok(delivery)
     }
 
-    /// Spends `marker`, and notes when each peer knew of it. They are watched from before on.
+    /// Checks `marker` and records when each peer learns of it. The watch is requested before the
+    /// check.
     fn mark(&mut self, marker: Marker, delivery: &mut Delivery) -> Result<(), Failure> {
         self.control.say(&Ask::Watch(marker))?;
         let spent = marker.spend(self.member, self.fleet.size(), clock::now_ns())?;
@@ -201,7 +201,7 @@ impl Sender<'_> {
     }
 }
 
-/// What is spent meanwhile.
+/// The steady background load.
 struct Load<'a> {
     member: &'a Member,
     process: &'a Process,
@@ -210,7 +210,7 @@ struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// Spends at an even rate until `stop`; how many checks were denied.
+    /// Checks keys at a constant rate until `stop` is set. Returns the number of denials.
     fn spend(&self, stop: &AtomicBool) -> Result<u64, Failure> {
         let (mut spent, mut denied) = (0, 0);
         let began_ns = clock::now_ns();
@@ -218,7 +218,8 @@ impl Load<'_> {
             let passed_ns = clock::now_ns().saturating_sub(began_ns);
             let due = u128::from(self.keys) * u128::from(passed_ns)
                 / u128::from(self.fleet.interval_ns());
-            // No more at once than each key once, so that a thread that lags still sees the end.
+            // Catch up by at most one pass over the keys, so that a lagging thread still notices
+            // `stop`.
             let due = u64::try_from(due).unwrap_or(u64::MAX).min(spent + self.keys);
             for number in spent..due {
                 denied += u64::from(!self.spend_one(number % self.keys)?);

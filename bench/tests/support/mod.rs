@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The daemon next to the program under test. `cargo test --workspace` has just built it for the daemon's own
-/// tests. Where only these tests are selected, the one that is there is taken, and a missing one is built.
+/// Returns the daemon next to `rlbench`, building it if it is missing. `cargo test --workspace`
+/// keeps it up to date; a run of only these tests uses the existing build.
 pub(crate) fn rlnode() -> PathBuf {
     let rlbench = Path::new(env!("CARGO_BIN_EXE_rlbench"));
     let rlnode = rlbench.with_file_name("rlnode");

@@ -1,4 +1,4 @@
-//! The local frame, through the project's own codec.
+//! The local frame protocol, encoded by `rlnode-wire`.
 
 use limiter::Request;
 use wire::{FrameError, RequestWriter, ServerFrame, decode_reply, frame_length};

@@ -1,16 +1,16 @@
-//! `GET` of a page from a gateway that asks rlnode about the key in a header. Whether rlnode was asked
-//! is seen by the header that its answer leaves in the response.
+//! `GET` requests to a gateway that takes the key from a header. A response header shows whether
+//! rlnode decided the request.
 
 use super::Answered;
 use super::http::{self, Response};
 use crate::keys::Keys;
 
-/// Who calls: the header that a gateway takes the key from.
+/// The header from which the gateway takes the key.
 const KEY_HEADER: &str = "X-Api-Key";
-/// In every response about which rlnode was asked.
+/// Present in the response if rlnode decided the request.
 const CHECKED_HEADER: &str = "x-ratelimit-limit";
 
-/// A page, and whether its gateway asks rlnode about it.
+/// Requests one page from a gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     /// Request line and headers up to the key.
@@ -19,7 +19,7 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// The page at `path`. Of one that `is_checked`, a response that passed without an answer of
+    /// Creates a codec for `path`. If `is_checked`, a request that passes without a decision from
     /// rlnode counts as failed.
     pub(crate) fn new(path: &str, is_checked: bool) -> Self {
         let text = format!("GET {path} HTTP/1.1\r\nHost: bench\r\n{KEY_HEADER}: ");
@@ -86,7 +86,7 @@ mod tests {
         let bytes = [
             response("200 OK", checked),
             response("429 Too Many Requests", checked),
-            // It passed because rlnode was silent.
+            // This request passed because the check timed out.
             response("200 OK", ""),
             response("500 Internal Server Error", checked),
         ]

@@ -1,11 +1,11 @@
-//! `ShouldRateLimit` of Envoy's rate limit service over HTTP/2, one call for each question, written by hand
-//! as far as a client of one call at a time needs it: it acknowledges nothing, and reads of an answer its
-//! overall code.
+//! A minimal HTTP/2 client for Envoy's `ShouldRateLimit`. It makes one call at a time, acknowledges
+//! nothing, and reads only the overall code of a response.
 
 use super::Answered;
 use crate::keys::{KEY_BYTES, Keys};
 
-/// What a connection begins with: the preface, settings that say nothing, and a window that no load fills.
+/// The start of a connection: the preface, empty settings, and a flow control window that no run
+/// fills.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\
     \x00\x00\x00\x04\x00\x00\x00\x00\x00\
     \x00\x00\x04\x08\x00\x00\x00\x00\x00\x7f\xff\x00\x00";
@@ -20,14 +20,14 @@ const RST_STREAM: u8 = 3;
 const GOAWAY: u8 = 7;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
-/// Bytes of a message before itself: a flag and its length.
+/// The prefix of a gRPC message: the compression flag and the length.
 const MESSAGE_HEAD_BYTES: usize = 5;
-/// The first field of an answer, a number.
+/// The tag of a response's first field, a varint.
 const OVERALL_CODE: u8 = 0x08;
 const OK: u8 = 1;
 const OVER_LIMIT: u8 = 2;
 
-/// Appends the call with this number, 1 for the first of a connection, about the next key.
+/// Appends a call for the next key. The first call of a connection has the `id` 1.
 pub(super) fn ask(out: &mut Vec<u8>, id: u64, keys: &mut Keys) {
     if id == 1 {
         out.extend_from_slice(PREFACE);
@@ -35,10 +35,11 @@ pub(super) fn ask(out: &mut Vec<u8>, id: u64, keys: &mut Keys) {
     call(out, id, &message(&keys.next_key()));
 }
 
-/// Appends a call with this message, whatever it is.
+/// Appends a call with an arbitrary `message` of at most 255 bytes.
 pub(crate) fn call(out: &mut Vec<u8>, id: u64, message: &[u8]) {
+    // The stream id saturates if a very long run uses up all ids.
     let stream = u32::try_from(id * 2 - 1).unwrap_or(u32::MAX >> 1);
-    // Of the static table: POST and http; then literals that are not remembered.
+    // HPACK: POST and http from the static table, then literals without indexing.
     let mut headers = vec![0x83, 0x86, 0x04];
     text(&mut headers, PATH);
     headers.push(0x01);
@@ -65,7 +66,7 @@ fn message(key: &[u8; KEY_BYTES]) -> Vec<u8> {
     [field(0x0a, b"bench"), field(0x12, &field(0x0a, &entry))].concat()
 }
 
-/// Appends a text of fewer than 127 bytes behind its length.
+/// Appends a length-prefixed string. Below 127 bytes, HPACK and protobuf encode it alike.
 fn text(out: &mut Vec<u8>, text: &[u8]) {
     out.push(u8::try_from(text.len()).unwrap_or(0));
     out.extend_from_slice(text);
@@ -80,7 +81,7 @@ pub(crate) fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload
     out.extend_from_slice(payload);
 }
 
-/// Reads up to the end of the first call that has ended.
+/// Reads frames up to the end of the first completed call.
 pub(super) fn read(bytes: &[u8]) -> Result<Option<Answered>, &'static str> {
     let mut answered = Answered::default();
     let mut code = 0;

@@ -1,5 +1,5 @@
-//! `POST /v1/check` over HTTP/1.1, read only as far as the count of answers needs: the status, the
-//! length, and each `allowed`.
+//! `POST /v1/check` over HTTP/1.1. The decoder reads only the status, the length and each `allowed`
+//! field.
 
 use std::io::Write;
 
@@ -71,7 +71,7 @@ pub(super) struct Response<'b> {
     pub(super) status: u16,
     head: &'b str,
     body: &'b [u8],
-    /// Of all of it.
+    /// The length of head and body together.
     pub(super) bytes: usize,
 }
 
@@ -82,7 +82,7 @@ impl Response<'_> {
     }
 }
 
-/// Reads a response from the front of `bytes`; none if it is not complete.
+/// Parses a response from the start of `bytes`. Returns `None` if it is incomplete.
 pub(super) fn read_response(bytes: &[u8]) -> Result<Option<Response<'_>>, &'static str> {
     const HEAD_END: &[u8] = b"\r\n\r\n";
     let Some(head_bytes) = bytes.windows(HEAD_END.len()).position(|end| end == HEAD_END) else {

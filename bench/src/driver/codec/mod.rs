@@ -1,5 +1,5 @@
-//! How checks and their answers are written on each door: a codec turns keys into the bytes of one
-//! question and bytes back into the count of its answers. It sends nothing and reads no clock.
+//! The protocols of the load generator. A codec encodes checks as one request and counts the
+//! decisions in its reply. It does no I/O and reads no clock.
 
 mod frame;
 mod get;
@@ -19,20 +19,19 @@ use crate::keys::Keys;
 /// The endpoint that every check names.
 pub(crate) const ENDPOINT: &str = "GET /";
 
-/// One way to ask.
+/// A protocol for sending checks.
 #[derive(Clone, Debug)]
 pub(crate) enum Codec {
-    /// The frame of rlnode. `is_padded`: requests are as long as their reply, which a node beyond
-    /// loopback asks of UDP.
+    /// rlnode's local frame.
     Frame {
-        /// Whether requests are padded.
+        /// Pads requests to the length of their reply, as a node requires for UDP beyond loopback.
         is_padded: bool,
     },
     /// `POST /v1/check` of rlnode.
     Http,
-    /// `GET` of a page, one for each check, pipelined: what a gateway in front of rlnode is asked.
+    /// One pipelined `GET` per check, sent to a gateway in front of rlnode.
     Get(Page),
-    /// A token bucket in redis, one `EVALSHA` for each check, pipelined.
+    /// A token bucket in Redis, one `EVALSHA` for each check, pipelined.
     Redis(Bucket),
     /// `CL.THROTTLE` of rlnode, one for each check, pipelined.
     Throttle,
@@ -40,12 +39,12 @@ pub(crate) enum Codec {
     Grpc,
 }
 
-/// The answer to one question, which asked some checks.
+/// The outcomes of the checks in one reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answered {
-    /// Bytes that it took.
+    /// The length of the reply.
     pub(crate) bytes: usize,
-    /// The id of the question; none where answers come in the order of the questions.
+    /// The id of the request. `None` means that replies arrive in request order.
     pub(crate) id: Option<u64>,
     /// Checks allowed.
     pub(crate) allowed: u64,
@@ -55,16 +54,16 @@ pub(crate) struct Answered {
     pub(crate) failed: u64,
 }
 
-/// Bytes that are no answer. The connection cannot go on.
+/// A malformed reply, which makes the connection unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CodecError {
-    /// Not a frame of rlnode.
+    /// An invalid frame.
     Frame(wire::FrameError),
-    /// Not an HTTP response as rlnode or a gateway gives it; what is wrong with it.
+    /// An invalid HTTP response, with the reason.
     Http(&'static str),
-    /// Not a reply of redis; what is wrong with it.
+    /// An invalid Redis reply, with the reason.
     Resp(&'static str),
-    /// Not an answer of a gRPC service; what is wrong with it.
+    /// An invalid gRPC response, with the reason.
     Grpc(&'static str),
 }
 
@@ -80,7 +79,7 @@ impl fmt::Display for CodecError {
 }
 
 impl Codec {
-    /// Appends a question of `checks` checks, of the next keys, at `now_ms`.
+    /// Appends a request with `checks` checks for the next keys. Only Redis needs `now_ms`.
     pub(crate) fn ask(
         &self,
         out: &mut Vec<u8>,
@@ -99,11 +98,11 @@ impl Codec {
         }
     }
 
-    /// Reads the answer to a question of `checks` checks from the front of `bytes`; none if it is not
-    /// complete.
+    /// Decodes the reply to `checks` checks from the start of `bytes`. Returns `None` if it is
+    /// incomplete.
     ///
     /// # Errors
-    /// If it is no answer.
+    /// Fails if the reply is malformed.
     pub(crate) fn read(&self, bytes: &[u8], checks: usize) -> Result<Option<Answered>, CodecError> {
         match self {
             Self::Frame { .. } => frame::read(bytes, checks).map_err(CodecError::Frame),

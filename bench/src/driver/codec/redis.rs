@@ -1,4 +1,4 @@
-//! A token bucket in redis: one `EVALSHA` for each check.
+//! A token bucket in Redis: one `EVALSHA` for each check.
 
 use std::io::Write;
 
@@ -6,7 +6,7 @@ use super::Answered;
 use super::resp::{self, Reply};
 use crate::keys::Keys;
 
-/// The script in redis and its arguments.
+/// The script in Redis and its arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket {
     /// `EVALSHA`, the script's digest, and one key.
@@ -16,7 +16,7 @@ pub(crate) struct Bucket {
 }
 
 impl Bucket {
-    /// A bucket of `burst` units that gains one in `period_ms`, by the script of this digest.
+    /// Calls the script `digest` for a bucket of `burst` units that gains one every `period_ms`.
     pub(crate) fn new(digest: &str, period_ms: u64, burst: u64) -> Self {
         let mut before_key = b"*8\r\n".to_vec();
         for word in [b"EVALSHA".as_slice(), digest.as_bytes(), b"1"] {
@@ -29,8 +29,10 @@ impl Bucket {
         Self { before_key, after_key }
     }
 
-    /// A bucket of `burst` units that gains `per_s` in a second. Its times are in microseconds: the
-    /// script divides them by each other only, but keeps an idle bucket a thousand times as long.
+    /// Calls the script `digest` for a bucket of `burst` units that gains `per_s` per second.
+    ///
+    /// Times are in microseconds. Decisions depend only on ratios of times, so the sole side effect
+    /// is that idle buckets expire a thousand times later.
     pub(crate) fn per_second(digest: &str, per_s: u64, burst: u64) -> Self {
         let mut bucket = Self::new(digest, 0, burst);
         bucket.after_key.clear();
@@ -47,9 +49,8 @@ impl Bucket {
         }
     }
 
-    /// Appends a check of `key` at a time in the unit of the bucket's.
+    /// Appends a check of `key`. `now` has the same unit as the bucket's period.
     pub(crate) fn ask_for(&self, out: &mut Vec<u8>, key: &[u8], now: u64) {
-        // Digits of a 64-bit number at most.
         let mut digits = [0; 20];
         let mut rest = digits.as_mut_slice();
         let written = write!(rest, "{now}");

@@ -1,27 +1,26 @@
-//! The redis protocol, version 2, as far as the bench speaks it: commands, and replies that are
-//! plain values or one list of them.
+//! The subset of RESP2 that the bench needs: commands, scalar replies and flat arrays.
 
 use std::io::Write;
 
-/// Longest line of a reply; an error message is the longest there is.
+/// The longest line of a reply, sized for error messages.
 const LINE_BYTES_MAX: usize = 1024;
-/// Longest text of a reply.
+/// The longest bulk string.
 const TEXT_BYTES_MAX: usize = 4096;
-/// Most elements of a list.
+/// The longest array.
 const LIST_MAX: usize = 16;
 
 /// A reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reply<'a> {
-    /// `+OK`, or a text of known length.
+    /// A simple string or a bulk string.
     Text(&'a [u8]),
-    /// What redis refuses, in its words.
+    /// An error message.
     Error(&'a [u8]),
     /// A number.
     Integer(i64),
-    /// Nothing.
+    /// A null string or array.
     Nil,
-    /// A list of plain values, of which the first counts here.
+    /// An array of scalars. The bench needs only the first element.
     List {
         /// Its first element, if that is a number.
         first: Option<i64>,
@@ -30,7 +29,7 @@ pub(crate) enum Reply<'a> {
     },
 }
 
-/// Appends the command of these words.
+/// Appends a command as an array of bulk strings.
 pub(crate) fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
     let head = write!(out, "*{}\r\n", words.len());
     debug_assert!(head.is_ok(), "a vector takes every write");
@@ -47,10 +46,11 @@ pub(crate) fn write_word(out: &mut Vec<u8>, word: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Reads a reply from the front of `bytes`, and how many bytes it takes; none if it is not complete.
+/// Parses a reply from the start of `bytes` and returns it with its length, or `None` if it is
+/// incomplete.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Fails if the reply is malformed.
 pub(crate) fn read_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'static str> {
     let Some(b'*') = bytes.first() else { return read_value(bytes) };
     let Some((line, mut end)) = read_line(bytes)? else { return Ok(None) };
@@ -70,7 +70,7 @@ pub(crate) fn read_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'s
     Ok(Some((Reply::List { first, len }, end)))
 }
 
-/// Reads a value that is no list.
+/// Parses a scalar.
 fn read_value(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'static str> {
     let Some(kind) = bytes.first() else { return Ok(None) };
     let Some((line, end)) = read_line(bytes)? else { return Ok(None) };
@@ -85,7 +85,7 @@ fn read_value(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'static str> 
     Ok(Some((reply, end)))
 }
 
-/// Reads the text whose length is in `line`, and which begins at `start`.
+/// Parses a bulk string whose length is in `line` and whose data begins at `start`.
 fn read_text<'a>(
     bytes: &'a [u8],
     line: &[u8],
@@ -103,7 +103,7 @@ fn read_text<'a>(
     }
 }
 
-/// The line that begins after the first byte, and where the next begins.
+/// Returns the line without its type byte, and the offset of the next line.
 fn read_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, &'static str> {
     match bytes.iter().position(|&byte| byte == b'\r') {
         Some(at) if at + 1 == bytes.len() => Ok(None),

@@ -1,10 +1,10 @@
-//! `CL.THROTTLE` of rlnode's Redis door: one command for each check, pipelined.
+//! `CL.THROTTLE` for rlnode's Redis listener, with one pipelined command per check.
 
 use super::Answered;
 use super::resp::{self, Reply};
 use crate::keys::Keys;
 
-/// The limit that the command brings: a burst that no load uses up, and a unit that comes back in an hour.
+/// The per-request limit: a burst that no run drains, and one unit per hour.
 const BURST: &[u8] = b"1000000";
 const COUNT: &[u8] = b"1";
 const PERIOD_S: &[u8] = b"3600";
