@@ -132,10 +132,6 @@ pub(crate) struct LoadOptions {
     /// Put the same load on Redis in alternating runs, and report the ratios
     #[arg(long)]
     pub(crate) redis: bool,
-    /// Hold the figures beside Redis against the floors that the project set itself; implies --redis
-    /// and --preload
-    #[arg(long, conflicts_with_all = ["addr", "rate", "threads"])]
-    pub(crate) floors: bool,
     /// Measure a running node: udp://HOST:PORT, unix://PATH, seqpacket://PATH, http://HOST:PORT or
     /// http-unix://PATH [default: start a node]
     #[arg(long, value_name = "ADDRESS", conflicts_with = "door")]
@@ -156,14 +152,9 @@ pub(crate) struct LoadOptions {
 }
 
 impl LoadOptions {
-    /// Redis is measured too.
-    pub(crate) fn has_redis(&self) -> bool {
-        self.redis || self.floors
-    }
-
     /// Whether to create every key before the first run.
     pub(crate) fn has_preload(&self) -> bool {
-        self.preload || self.matrix || self.floors
+        self.preload || self.matrix
     }
 }
 
@@ -423,7 +414,7 @@ mod tests {
         assert_eq!((options.connections, options.window, options.threads), (1, 1, 1));
         assert_eq!(options.batch, [1]);
         assert_eq!(options.duration, Duration::from_secs(5));
-        assert!(!options.has_redis() && !options.has_preload());
+        assert!(!options.redis && !options.has_preload());
     }
 
     #[test]
@@ -527,13 +518,11 @@ mod tests {
         for arguments in [
             "--matrix --door udp",
             "--matrix --addr udp://127.0.0.1:1",
-            "--floors --rate 10",
             "--addr udp://127.0.0.1:1 --rlnode x",
             "--pid 1",
         ] {
             assert!(load(arguments).is_err(), "{arguments}");
         }
-        let floors = load("--floors").unwrap();
-        assert!(floors.has_redis() && floors.has_preload());
+        assert!(load("--matrix").unwrap().has_preload());
     }
 }

@@ -9,28 +9,12 @@ use crate::server::Door;
 
 /// The batch sizes of `--matrix`.
 const MATRIX_BATCHES: [u64; 3] = [1, 16, 64];
-/// Clients of the floors that are about many.
-const FLOOR_CONNECTIONS: usize = 50;
-
-/// What a cell is measured for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Role {
-    /// It was asked for.
-    Figure,
-    /// A round trip on one CPU over UDP, beside Redis over TCP.
-    RoundTripUdp,
-    /// A round trip on one CPU over seqpacket, beside Redis over a unix socket.
-    RoundTripUnix,
-    /// Many clients over UDP, beside as many of Redis over TCP.
-    ManyClients,
-}
 
 /// One case to measure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Cell {
     /// Always `figure`. The JSON report keeps this key for its readers.
-    pub(crate) role: Role,
+    pub(crate) role: &'static str,
     /// The node's listener.
     pub(crate) door: Door,
     /// Checks per request.
@@ -63,31 +47,15 @@ pub(super) fn plan(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Cel
     let batches = if options.matrix { MATRIX_BATCHES.as_slice() } else { options.batch.as_slice() };
     let client_cpus = pins.map(|pins| pins.client.clone());
     let mut cells = Vec::new();
-    // Floors alone are asked for without naming a door.
-    if !options.floors || options.matrix || !options.door.is_empty() {
-        for &door in &doors {
-            cells.extend(batches.iter().map(|&batch| Cell {
-                role: Role::Figure,
-                door,
-                batch: as_size(batch),
-                connections: as_size(options.connections),
-                window: as_size(options.window),
-                client_cpus: client_cpus.clone(),
-            }));
-        }
-    }
-    if let (true, Some(pins)) = (options.floors, pins) {
-        let floor = |role, door, connections, cpus: &CpuList| Cell {
-            role,
+    for &door in &doors {
+        cells.extend(batches.iter().map(|&batch| Cell {
+            role: "figure",
             door,
-            batch: 1,
-            connections,
-            window: 1,
-            client_cpus: Some(cpus.clone()),
-        };
-        cells.push(floor(Role::RoundTripUdp, Door::Udp, 1, &pins.server));
-        cells.push(floor(Role::RoundTripUnix, Door::Seqpacket, 1, &pins.server));
-        cells.push(floor(Role::ManyClients, Door::Udp, FLOOR_CONNECTIONS, &pins.client));
+            batch: as_size(batch),
+            connections: as_size(options.connections),
+            window: as_size(options.window),
+            client_cpus: client_cpus.clone(),
+        }));
     }
     Ok(cells)
 }
@@ -111,20 +79,8 @@ mod tests {
     fn a_matrix_is_every_door_with_every_batch() {
         let cells = planned("--matrix").unwrap();
         assert_eq!(cells.len(), Door::ALL.len() * MATRIX_BATCHES.len());
-        assert!(cells.iter().all(|cell| cell.role == Role::Figure));
+        assert!(cells.iter().all(|cell| cell.role == "figure"));
         assert_eq!((cells[0].door, cells[0].batch), (Door::Udp, 1));
-    }
-
-    #[test]
-    fn floors_compare_round_trips_on_one_cpu_and_many_clients_on_two() {
-        let cells = planned("--floors").unwrap();
-        let of = |role| cells.iter().find(|cell| cell.role == role).unwrap();
-        assert_eq!(cells.len(), 3);
-        assert_eq!(of(Role::RoundTripUdp).client_cpus.as_ref().unwrap().to_string(), "0");
-        assert_eq!(of(Role::RoundTripUnix).door, Door::Seqpacket);
-        assert_eq!(of(Role::ManyClients).client_cpus.as_ref().unwrap().to_string(), "1");
-        assert_eq!(of(Role::ManyClients).connections, 50);
-        assert_eq!(planned("--floors --matrix").unwrap().len(), 3 + 15);
     }
 
     #[test]

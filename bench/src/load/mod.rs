@@ -2,14 +2,12 @@
 //! on the machine affects all servers alike.
 
 mod cell;
-mod floor;
 mod measure;
 mod preload;
 
 use rustix::process::Pid;
 
-pub(crate) use cell::{Cell, Role};
-pub(crate) use floor::{Claim, FloorResult};
+pub(crate) use cell::Cell;
 pub(crate) use preload::Memory;
 
 use crate::cli::LoadOptions;
@@ -20,18 +18,13 @@ use crate::server::{Limit, NodeConfig, Server};
 
 /// The node's memory cap, which equals the default.
 const MEMORY_MIB: u64 = 1024;
-/// Where floors are measured unless told otherwise.
-const FLOOR_PINS: &str = "0:1";
 
 /// Runs the benchmark.
 ///
 /// # Errors
 /// Fails if a server does not start or does not answer.
 pub(crate) fn run(options: &LoadOptions) -> Result<Report, Failure> {
-    let pins = match &options.pin {
-        None if options.floors => Some(FLOOR_PINS.parse::<Pins>().map_err(Failure::new)?),
-        pins => pins.clone(),
-    };
+    let pins = options.pin.clone();
     let cells = cell::plan(options, pins.as_ref())?;
     let servers = start_servers(options, pins.as_ref())?;
     for server in &servers {
@@ -51,9 +44,6 @@ pub(crate) fn run(options: &LoadOptions) -> Result<Report, Failure> {
     let subjects = servers.iter().zip(memory).map(subject).collect();
     let mut report = Report::new(options, pins, subjects);
     report.cells = cells.into_iter().zip(figures).map(|(c, f)| CellReport::new(c, f)).collect();
-    if options.floors {
-        report.floors = floor::evaluate(&report);
-    }
     for server in servers {
         server.stop()?;
     }
@@ -74,7 +64,7 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
         })?,
     };
     let mut servers = vec![node];
-    if options.has_redis() {
+    if options.redis {
         servers.push(Server::start_redis(&options.redis_server, cpus, Limit::OF_LOAD)?);
     }
     Ok(servers)

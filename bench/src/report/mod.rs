@@ -13,7 +13,7 @@ use crate::cli::LoadOptions;
 use crate::driver::{Tally, Times};
 use crate::failure::Failure;
 use crate::keys::KEY_BYTES;
-use crate::load::{Cell, FloorResult, Memory};
+use crate::load::{Cell, Memory};
 use crate::pin::Pins;
 use crate::procfs::Machine;
 use crate::server::Limit;
@@ -32,9 +32,6 @@ pub(crate) struct Report {
     pub(crate) subjects: Vec<Subject>,
     /// The results of each case.
     pub(crate) cells: Vec<CellReport>,
-    /// Each floor, if they were asked for.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) floors: Vec<FloorResult>,
 }
 
 /// How a load was measured.
@@ -94,7 +91,6 @@ impl Report {
             method,
             subjects,
             cells: Vec::new(),
-            floors: Vec::new(),
         }
     }
 
@@ -131,11 +127,6 @@ impl CellReport {
             _ => None,
         };
         Self { cell, medians, runs, node_to_redis }
-    }
-
-    /// The ratios between the node and Redis, where both were measured.
-    pub(crate) fn ratios(&self) -> Option<Ratios> {
-        self.node_to_redis
     }
 }
 

@@ -3,29 +3,15 @@
 use std::fmt;
 
 use super::{CellReport, Figures, Ratios, Report, Table, decimals};
-use crate::load::{Claim, FloorResult, Role};
 
 const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_method(f)?;
-        let of_role = |is_figure| {
-            self.cells.iter().filter(move |cell| (cell.cell.role == Role::Figure) == is_figure)
-        };
-        let figures: Vec<_> = of_role(true).collect();
-        if !figures.is_empty() {
-            write!(f, "\n{}", self.table(&figures))?;
-        }
-        let of_floors: Vec<_> = of_role(false).collect();
-        if !of_floors.is_empty() {
-            write!(f, "\nfor the floors\n{}", self.table(&of_floors))?;
-        }
+        write!(f, "\n{}", self.table())?;
         if self.subjects.iter().any(|subject| subject.memory.is_some()) {
             write!(f, "\n{}", self.memory())?;
-        }
-        if !self.floors.is_empty() {
-            write!(f, "\n{}", floors(&self.floors))?;
         }
         Ok(())
     }
@@ -66,7 +52,7 @@ impl Report {
         }
     }
 
-    fn table(&self, cells: &[&CellReport]) -> Table {
+    fn table(&self) -> Table {
         let is_open = self.method.checks_per_s.is_some();
         let mut headings = vec![
             "server",
@@ -89,7 +75,7 @@ impl Report {
             headings.extend(["late p99 us", "unsent"]);
         }
         let mut table = Table::new(2, &headings);
-        for report in cells {
+        for report in &self.cells {
             for (index, (subject, figures)) in self.subjects.iter().zip(&report.medians).enumerate()
             {
                 let door = report.cell.door;
@@ -175,24 +161,6 @@ fn ratio_cells(ratios: &Ratios) -> Vec<String> {
     ]
 }
 
-fn floors(floors: &[FloorResult]) -> Table {
-    let mut table = Table::new(2, &["floor", "what", "target", "measured", "holds"]);
-    for floor in floors {
-        let target = match floor.claim {
-            Claim::AtMost(bound) => format!("<= {}", decimals(bound)),
-            Claim::AtLeast(bound) => format!(">= {}", decimals(bound)),
-        };
-        table.row(vec![
-            floor.name.to_owned(),
-            floor.what.to_owned(),
-            target,
-            floor.measured.map_or_else(|| "unknown".into(), decimals),
-            if floor.holds { "yes" } else { "NO" }.to_owned(),
-        ]);
-    }
-    table
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,22 +177,5 @@ mod tests {
         assert_eq!(row[shape_and_names + 6], "x 0.250");
         assert!(row.len() <= shape_and_names + of_figures.len());
         assert_eq!(of_figures[6], "unknown");
-    }
-
-    #[test]
-    fn a_floor_says_whether_it_holds() {
-        let floor = FloorResult {
-            name: "G5",
-            what: "p50",
-            claim: Claim::AtMost(0.7),
-            measured: Some(0.53),
-            holds: true,
-        };
-        let lost = FloorResult { measured: None, holds: false, ..floor.clone() };
-        let text = floors(&[floor, lost]).to_string();
-        let lines: Vec<Vec<&str>> =
-            text.lines().map(|line| line.split_whitespace().collect()).collect();
-        assert_eq!(lines[1], ["G5", "p50", "<=", "0.700", "0.530", "yes"]);
-        assert_eq!(lines[2], ["G5", "p50", "<=", "0.700", "unknown", "NO"]);
     }
 }
