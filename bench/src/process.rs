@@ -133,9 +133,24 @@ impl Process {
     }
 
     /// Sends SIGTERM and waits for a clean exit.
-    pub(crate) fn stop(mut self) -> Result<(), Failure> {
+    pub(crate) fn stop(self) -> Result<(), Failure> {
+        self.terminate()?;
+        self.wait_for_exit()
+    }
+
+    /// Stops several processes. It signals them all first, so that their shutdowns overlap.
+    pub(crate) fn stop_all(processes: Vec<Self>) -> Result<(), Failure> {
+        processes.iter().try_for_each(Self::terminate)?;
+        processes.into_iter().try_for_each(Self::wait_for_exit)
+    }
+
+    fn terminate(&self) -> Result<(), Failure> {
+        // A paused process cannot handle SIGTERM.
         self.resume()?;
-        self.signal(Signal::TERM)?;
+        self.signal(Signal::TERM)
+    }
+
+    fn wait_for_exit(mut self) -> Result<(), Failure> {
         if !self.has_ended_within(STOP_WITHIN) {
             let seconds = STOP_WITHIN.as_secs();
             return Err(self.failed(&format!("did not stop within {seconds} s")));

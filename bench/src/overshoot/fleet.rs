@@ -281,7 +281,7 @@ impl Fleet {
     /// # Errors
     /// Fails if a node does not exit cleanly in time.
     pub(super) fn stop(self) -> Result<(), Failure> {
-        self.nodes.into_iter().filter_map(|node| node.process).try_for_each(Process::stop)
+        Process::stop_all(self.nodes.into_iter().filter_map(|node| node.process).collect())
     }
 }
 
