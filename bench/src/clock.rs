@@ -35,7 +35,7 @@ pub(crate) fn unix_ns() -> u64 {
 
 /// Converts nanoseconds for a system call.
 pub(crate) fn timespec(ns: u64) -> Timespec {
-    let part = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+    let part = |n: u64| i64::try_from(n).expect("both parts are below 2^35");
     Timespec { tv_sec: part(ns / NS_PER_S), tv_nsec: part(ns % NS_PER_S) }
 }
 
@@ -44,7 +44,7 @@ fn read_ns(id: ClockId) -> u64 {
     let time = rustix::time::clock_gettime(id);
     // The wall clock can be set to a time before 1970.
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let ns = u64::try_from(time.tv_nsec).unwrap_or(0);
+    let ns = u64::try_from(time.tv_nsec).expect("`tv_nsec` is never negative");
     seconds.saturating_mul(NS_PER_S).saturating_add(ns)
 }
 

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::cli::FloodOptions;
 use crate::clock::{self, NS_PER_S};
+use crate::convert::to_usize;
 use crate::driver::{Driver, Shape, Tally, Until};
 use crate::failure::Failure;
 use crate::keys::{Keys, key_text};
@@ -154,8 +155,7 @@ fn start(options: &FloodOptions) -> Result<Server, Failure> {
 }
 
 fn driver(server: &Server, door: Door, shape: Shape, keys: Keys) -> Result<Driver, Failure> {
-    let endpoint =
-        server.endpoint(door).ok_or_else(|| Failure::new("the node has no such door"))?;
+    let endpoint = server.endpoint(door).expect("a started node has every listener");
     Driver::open(&endpoint, shape, keys)
 }
 
@@ -194,12 +194,8 @@ struct Flooded {
 /// Floods the node, then watches it until it has recovered or the deadline has passed.
 fn flood_and_settle(server: &Server, options: &FloodOptions) -> Result<Flooded, Failure> {
     let checks = BATCH.min(options.keys);
-    let shape = Shape {
-        connections: 1,
-        window: WINDOW,
-        checks: usize::try_from(checks).unwrap_or(1),
-        checks_per_s: None,
-    };
+    let shape =
+        Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };
     let mut flooder = driver(server, Door::Unix, shape, Keys::sequence(0, options.keys))?;
     let mut seen = Seen::default();
     let tally = thread::scope(|scope| {
@@ -237,7 +233,7 @@ fn join<T>(running: ScopedJoinHandle<'_, T>) -> T {
 }
 
 fn rss_bytes(server: &Server) -> Result<u64, Failure> {
-    server.rss_bytes()?.ok_or_else(|| Failure::new("the node's process is not known"))
+    Ok(server.rss_bytes()?.expect("a started node has a process id"))
 }
 
 impl Seen {

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::cli::GrowthOptions;
 use crate::clock;
+use crate::convert::to_usize;
 use crate::driver::Times;
 use crate::driver::codec::ENDPOINT;
 use crate::failure::Failure;
@@ -102,7 +103,7 @@ pub(crate) fn run(options: &GrowthOptions) -> Result<Growth, Failure> {
         let running: Vec<_> = (0..threads)
             .map(|at| {
                 let limiter = &limiter;
-                scope.spawn(move || grow(limiter, (from + at..to).step_by(step(threads))))
+                scope.spawn(move || grow(limiter, (from + at..to).step_by(to_usize(threads))))
             })
             .collect();
         let joined = running.into_iter().map(thread::ScopedJoinHandle::join);
@@ -125,10 +126,6 @@ pub(crate) fn run(options: &GrowthOptions) -> Result<Growth, Failure> {
         cpu: Spread::of(&measured.cpu),
         wall: Spread::of(&measured.wall),
     })
-}
-
-fn step(threads: u64) -> usize {
-    usize::try_from(threads).unwrap_or(usize::MAX)
 }
 
 fn limiter() -> Result<Limiter, Failure> {

@@ -7,6 +7,7 @@ mod added;
 mod certificates;
 mod cli;
 mod clock;
+mod convert;
 mod driver;
 mod failure;
 mod flood;

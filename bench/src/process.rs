@@ -16,6 +16,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
 use crate::clock;
+use crate::convert::to_ns;
 use crate::failure::Failure;
 use crate::pin::CpuList;
 
@@ -71,7 +72,7 @@ impl Process {
 
     /// Waits up to `timeout` for the process to exit, and returns whether it did.
     pub(crate) fn has_ended_within(&self, timeout: Duration) -> bool {
-        let ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
+        let ns = to_ns(timeout);
         let deadline_ns = clock::now_ns().saturating_add(ns);
         loop {
             let left_ns = deadline_ns.saturating_sub(clock::now_ns());

@@ -123,7 +123,7 @@ pub(super) fn send_garbage(
 
 fn due_by(elapsed_ns: u64, per_s: u64) -> u64 {
     let due = u128::from(elapsed_ns) * u128::from(per_s) / u128::from(NS_PER_S);
-    u64::try_from(due).unwrap_or(u64::MAX)
+    u64::try_from(due).expect("at most one message is due per microsecond")
 }
 
 /// Opens a connection that closes with a reset, so that frequent reconnects do not leave ports in

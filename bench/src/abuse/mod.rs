@@ -19,7 +19,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::clock;
-use crate::driver::{Driver, Shape, Tally, Until};
+use crate::driver::{Driver, Shape, Tally};
 use crate::failure::Failure;
 use crate::keys::Keys;
 use crate::procfs::MachineTime;
@@ -118,7 +118,7 @@ impl Abused<'_> {
         };
         let keys = Keys::uniform(KEYS, seed);
         let mut client = Driver::open(&self.site.endpoint(self.door), shape, keys)?;
-        run_for(&mut client, WARM_UP)?;
+        client.run_for(WARM_UP)?;
         let messages = garbage::messages(self.door, seed);
         let (mut rounds, mut seen) = (Vec::new(), Vec::new());
         for number in 0..self.options.rounds {
@@ -143,7 +143,7 @@ impl Abused<'_> {
         let started_ns = clock::now_ns();
         let (node_ns, bench_ns) = (self.site.cpu_ns()?, clock::process_cpu_ns());
         let machine = MachineTime::now()?;
-        let tally = run_for(client, self.options.phase)?;
+        let tally = client.run_for(self.options.phase)?;
         Ok(Phase {
             tally,
             elapsed_ns: clock::now_ns().saturating_sub(started_ns),
@@ -172,7 +172,7 @@ impl Abused<'_> {
         let (phase, sent, after) = thread::scope(|scope| {
             let sending =
                 scope.spawn(|| crowd::send_garbage(&address, self.options, messages, &stop));
-            let phase = run_for(client, WARM_UP).and_then(|_| self.phase(client));
+            let phase = client.run_for(WARM_UP).and_then(|_| self.phase(client));
             let after = node.counts(self.door);
             stop.store(true, Ordering::Relaxed);
             let sent = sending.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
@@ -209,10 +209,4 @@ impl Abused<'_> {
             clock::wait_until(clock::now_ns() + LOOK_EVERY_NS);
         }
     }
-}
-
-/// Runs `client` for `time`.
-fn run_for(client: &mut Driver, time: Duration) -> Result<Tally, Failure> {
-    let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    client.run(Until::Time(clock::now_ns().saturating_add(time_ns)))
 }

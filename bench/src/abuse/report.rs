@@ -130,14 +130,14 @@ impl DoorFigures {
             + seen.len() as u64 * NS_PER_S / 2;
         // Only the first round shows the growth. Later rounds reuse memory that the allocator has
         // kept.
-        let bytes_per_idle = seen.first().map_or(0, |seen| seen.idle_bytes);
+        let bytes_per_idle = seen[0].idle_bytes;
         Self {
             door,
-            ratio_median: median(ratios()).unwrap_or(0.0),
-            ratio_least: ratios().reduce(f64::min).unwrap_or(0.0),
-            ratio_most: ratios().reduce(f64::max).unwrap_or(0.0),
+            ratio_median: median(ratios()).expect("there is at least one round"),
+            ratio_least: ratios().reduce(f64::min).expect("there is at least one round"),
+            ratio_most: ratios().reduce(f64::max).expect("there is at least one round"),
             ratio_in_all: with.p99_us / without.p99_us.max(0.001),
-            own_ratio_median: median(own_ratios()).unwrap_or(0.0),
+            own_ratio_median: median(own_ratios()).expect("there is at least one round"),
             own_ratio_in_all: with.p99_us / aside.p99_us.max(0.001),
             rounds_p99_us,
             without,
@@ -145,7 +145,7 @@ impl DoorFigures {
             with,
             sent,
             abuse_cpu_percent: sent.cpu_ns as f64 * 100.0 / abused_ns.max(1) as f64,
-            open_min: seen.iter().map(|seen| seen.open).min().unwrap_or(0),
+            open_min: seen.iter().map(|seen| seen.open).min().expect("there is at least one round"),
             node_errors: seen.iter().map(|seen| seen.errors).sum(),
             idle_closed: seen.iter().map(|seen| seen.idle_closed).sum(),
             bytes_per_idle,

@@ -37,7 +37,7 @@ impl Site {
         let folder = Folder::new()?;
         let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let [http, redis, envoy] = *ports(3, crate::process::free_tcp_port)? else {
-            return Err(Failure::new("no free ports"));
+            unreachable!("`ports` returns the requested number of ports");
         };
         let (udp, http) = (local(free_udp_port()?), local(http));
         let (redis, envoy) = (local(redis), local(envoy));
@@ -88,11 +88,7 @@ impl Site {
             });
             series.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
         };
-        Ok(Counts {
-            open: sum("rlnode_connections"),
-            accepted: sum("rlnode_connections_accepted_total"),
-            errors: sum("rlnode_errors_total"),
-        })
+        Ok(Counts { open: sum("rlnode_connections"), errors: sum("rlnode_errors_total") })
     }
 
     /// CPU time used so far, in nanoseconds.
@@ -119,7 +115,6 @@ impl Site {
 pub(super) struct Counts {
     /// Connections open now.
     pub(super) open: u64,
-    pub(super) accepted: u64,
     /// Errors of every kind.
     pub(super) errors: u64,
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
+use crate::convert::to_usize;
 use crate::driver::{Driver, Endpoint, Shape, Tally, Until};
 use crate::failure::Failure;
 use crate::keys::Keys;
@@ -32,7 +33,7 @@ pub(super) fn ask(
     mut pause: impl FnMut(Duration) -> Result<(), Failure>,
 ) -> Result<Tally, Failure> {
     let shape = Shape {
-        connections: usize::try_from(AT_ONCE).unwrap_or(1),
+        connections: to_usize(AT_ONCE),
         window: 1,
         checks: 1,
         checks_per_s: Some(AT_ONCE_PER_S),

@@ -31,7 +31,7 @@ pub(super) fn start(program: Option<&Path>, node: SocketAddr) -> Result<Front, F
     let (program, version) = find(program)?;
     let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let [front, application] = *ports(2, free_tcp_port)? else {
-        return Err(Failure::new("no free ports"));
+        unreachable!("`ports` returns the requested number of ports");
     };
     let (front, application) = (local(front), local(application));
     let folder = Folder::new()?;

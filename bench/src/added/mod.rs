@@ -15,8 +15,8 @@ mod stage;
 use std::time::Duration;
 
 use crate::cli::AddedOptions;
-use crate::clock;
-use crate::driver::{Driver, Shape, Tally, Until};
+use crate::convert::to_usize;
+use crate::driver::{Driver, Shape};
 use crate::failure::Failure;
 use crate::keys::Keys;
 use crate::server::{Fleet, FleetConfig, FleetNode};
@@ -87,14 +87,14 @@ impl Site<'_> {
     /// Returns the highest rate that leaves enough idle time, and the trials that found it.
     fn find_rate(&self) -> Result<(u64, Vec<rate::Look>), Failure> {
         let mut checked = self.open(Some(Page::Load), rate::RATE_DEMANDED, 0)?;
-        run_for(&mut checked, WARM_UP)?;
+        checked.run_for(WARM_UP)?;
         let looks = rate::find(|rate| {
             checked.set_rate(rate);
             let before = Usage::now(self)?;
-            run_for(&mut checked, LOOK)?;
+            checked.run_for(LOOK)?;
             Ok(Usage::now(self)?.since(before).machine.idle_permille())
         })?;
-        let rate = looks.last().map_or(rate::RATE_DEMANDED, |look| look.rate);
+        let rate = looks.last().expect("the search tries at least one rate").rate;
         Ok((rate, looks))
     }
 
@@ -111,17 +111,11 @@ impl Site<'_> {
             _ => Keys::uniform(self.options.keys, seed),
         };
         let shape = Shape {
-            connections: usize::try_from(self.options.connections).unwrap_or(1),
+            connections: to_usize(self.options.connections),
             window: 1,
             checks: 1,
             checks_per_s: Some(rate),
         };
         Driver::open(&endpoint, shape, keys)
     }
-}
-
-/// Runs `driver` for `time`.
-fn run_for(driver: &mut Driver, time: Duration) -> Result<Tally, Failure> {
-    let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    driver.run(Until::Time(clock::now_ns().saturating_add(time_ns)))
 }

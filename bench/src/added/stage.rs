@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::bursts;
 use super::figures::{Bursts, Counts, Pair, Phase, StageFigures, Usage};
-use super::{PAUSED, Site, WARM_UP, run_for};
+use super::{PAUSED, Site, WARM_UP};
 use crate::driver::{Driver, Tally};
 use crate::failure::Failure;
 
@@ -122,8 +122,8 @@ impl Site<'_> {
     ) -> Result<StageFigures, Failure> {
         let mut plain = self.open(None, rate, number)?;
         let mut checked = self.open(Some(stage.page()), rate, number)?;
-        run_for(&mut plain, WARM_UP)?;
-        run_for(&mut checked, WARM_UP)?;
+        plain.run_for(WARM_UP)?;
+        checked.run_for(WARM_UP)?;
         let before = Counts::of(self.asked(), self.options.front)?;
         let paused = stage.is_paused().then(|| &self.fleet.nodes()[PAUSED]);
         if let Some(node) = paused {
@@ -182,7 +182,7 @@ impl Site<'_> {
 
     fn phase(&self, driver: &mut Driver) -> Result<Phase, Failure> {
         let before = Usage::now(self)?;
-        let tally = run_for(driver, self.options.phase)?;
+        let tally = driver.run_for(self.options.phase)?;
         Ok(Phase { tally, used: Usage::now(self)?.since(before) })
     }
 }

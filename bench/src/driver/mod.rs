@@ -12,12 +12,14 @@ mod tally;
 mod waiter;
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 pub(crate) use connection::{ANSWER_WITHIN, Endpoint};
 pub(crate) use socket::Address;
 pub(crate) use tally::{Tally, Times};
 
 use crate::clock;
+use crate::convert::to_ns;
 use crate::failure::Failure;
 use crate::keys::Keys;
 use connection::Connection;
@@ -97,6 +99,11 @@ impl Driver {
         if let Some(rate) = &mut self.shape.checks_per_s {
             *rate = checks_per_s;
         }
+    }
+
+    /// Like [`Driver::run`], for a run that lasts `time`.
+    pub(crate) fn run_for(&mut self, time: Duration) -> Result<Tally, Failure> {
+        self.run(Until::Time(clock::now_ns().saturating_add(to_ns(time))))
     }
 
     /// Sends requests until the run ends, then waits for the outstanding replies.

@@ -12,6 +12,7 @@ use rustix::time::{
 
 use super::connection::Connection;
 use crate::clock;
+use crate::convert::to_usize;
 use crate::failure::Failure;
 
 /// Events per wait. The next wait returns any others.
@@ -75,7 +76,7 @@ impl Waiter {
             Ok((events, _)) => {
                 let indices = events.iter().map(|event| event.data.u64());
                 let of_connections = indices.filter(|&index| index != TIMER);
-                ready.extend(of_connections.filter_map(|index| usize::try_from(index).ok()));
+                ready.extend(of_connections.map(to_usize));
                 Ok(())
             }
             Err(Errno::INTR) => Ok(()),

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::cli::LoadOptions;
+use crate::convert::to_usize;
 use crate::failure::Failure;
 use crate::pin::{CpuList, Pins};
 use crate::server::Door;
@@ -38,7 +39,6 @@ pub(super) fn plan(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Cel
             options.connections, options.threads
         )));
     }
-    let as_size = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
     let doors = match &options.addr {
         Some(node) => vec![node.door],
         None if options.matrix || options.door.is_empty() => Door::ALL.to_vec(),
@@ -51,9 +51,9 @@ pub(super) fn plan(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Cel
         cells.extend(batches.iter().map(|&batch| Cell {
             role: "figure",
             door,
-            batch: as_size(batch),
-            connections: as_size(options.connections),
-            window: as_size(options.window),
+            batch: to_usize(batch),
+            connections: to_usize(options.connections),
+            window: to_usize(options.window),
             client_cpus: client_cpus.clone(),
         }));
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Cell;
 use crate::cli::LoadOptions;
 use crate::clock;
+use crate::convert::{to_ns, to_usize};
 use crate::driver::{Driver, Endpoint, Shape, Tally, Until};
 use crate::failure::Failure;
 use crate::keys::Keys;
@@ -49,11 +50,11 @@ fn open(
     options: &LoadOptions,
     seed: u64,
 ) -> Result<Vec<Driver>, Failure> {
-    let threads = usize::try_from(options.threads).unwrap_or(1);
+    let threads = to_usize(options.threads);
     let of_rate = |at: u64| options.rate.map(|rate| part(rate, options.threads, at).max(1));
     (0..options.threads)
         .map(|at| {
-            let index = usize::try_from(at).unwrap_or(0);
+            let index = to_usize(at);
             let connections =
                 cell.connections / threads + usize::from(index < cell.connections % threads);
             let shape = Shape {
@@ -79,7 +80,7 @@ fn part(whole: u64, parts: u64, at: u64) -> u64 {
 
 /// Runs all drivers for `time`. A single driver runs on the calling thread.
 fn run_all(drivers: &mut [Driver], time: Duration) -> Result<Tally, Failure> {
-    let time_ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    let time_ns = to_ns(time);
     let until = Until::Time(clock::now_ns().saturating_add(time_ns));
     if let [driver] = drivers {
         return driver.run(until);

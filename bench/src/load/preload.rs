@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use crate::convert::to_usize;
 use crate::driver::{Driver, Shape, Until};
 use crate::failure::Failure;
 use crate::keys::Keys;
@@ -37,12 +38,8 @@ pub(crate) struct Memory {
 /// Fails if the server does not answer or does not admit a check.
 pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<Memory>, Failure> {
     let checks = BATCH.min(keys);
-    let shape = Shape {
-        connections: 1,
-        window: WINDOW,
-        checks: usize::try_from(checks).unwrap_or(1),
-        checks_per_s: None,
-    };
+    let shape =
+        Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };
     let endpoint = server.endpoint_for_preload();
     let mut driver = Driver::open(&endpoint, shape, Keys::sequence(0, keys))?;
     let before = server.rss_bytes()?;

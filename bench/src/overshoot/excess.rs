@@ -10,6 +10,7 @@ use sim::SimAlgorithm;
 use super::asker::Seen;
 use super::schedule::{Ask, Brief, Bucket};
 use crate::clock::NS_PER_S;
+use crate::convert::to_usize;
 
 /// Window lengths that are reported separately, in seconds.
 const FIXED_S: [u64; 3] = [1, 10, 60];
@@ -91,7 +92,7 @@ fn by_key(asks: &[Ask], seen: &[Seen]) -> BTreeMap<u64, Vec<DecisionInterval>> {
     let mut by_key: BTreeMap<u64, Vec<DecisionInterval>> = BTreeMap::new();
     for (ask, seen) in asks.iter().zip(seen) {
         if let (Some(from_ns), Some(to_ns)) = (seen.sent_ns, seen.received_ns) {
-            let count = usize::try_from(seen.answered.allowed).unwrap_or(usize::MAX);
+            let count = to_usize(seen.answered.allowed);
             let units = std::iter::repeat_n(DecisionInterval { from_ns, to_ns }, count);
             by_key.entry(ask.key).or_default().extend(units);
         }
@@ -142,7 +143,7 @@ fn of_period(brief: &Brief, ticks: i128, per_unit: u64) -> Over {
     let units = ticks as f64 / per_unit as f64;
     Over {
         window_s: brief.period_ns() as f64 / NS_PER_S as f64,
-        passed: u64::try_from(passed).unwrap_or(0),
+        passed: u64::try_from(passed).expect("a level never exceeds the burst"),
         units,
         percent_of_burst: units * 100.0 / burst as f64,
     }

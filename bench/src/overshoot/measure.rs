@@ -10,6 +10,7 @@ use super::fairness::{jain, starvation_ns};
 use super::schedule::{Ask, Brief, keys};
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
+use crate::convert::to_usize;
 use crate::driver::Times;
 
 /// A frame counts as late if it is sent more than this after its due time.
@@ -147,16 +148,14 @@ impl Figures {
 /// Unix time `unix_ns`. It skips unanswered frames.
 pub(super) fn central(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Vec<u64> {
     let count = keys(asks).last().map_or(0, |last| last + 1);
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let count = to_usize(count);
     let mut buckets = vec![Central::new(brief.exact(unix_ns)); count];
     let mut order: Vec<usize> = (0..asks.len()).filter(|&at| is_answered(&seen[at])).collect();
     order.sort_by_key(|&at| seen[at].sent_ns);
     let mut passed = vec![0; asks.len()];
     for at in order {
-        let bucket = usize::try_from(asks[at].key).ok().and_then(|key| buckets.get_mut(key));
-        if let (Some(bucket), Some(sent_ns)) = (bucket, seen[at].sent_ns) {
-            passed[at] = bucket.pass(sent_ns, decided(&seen[at]));
-        }
+        let sent_ns = seen[at].sent_ns.expect("an answered frame was sent");
+        passed[at] = buckets[to_usize(asks[at].key)].pass(sent_ns, decided(&seen[at]));
     }
     passed
 }

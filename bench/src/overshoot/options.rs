@@ -13,6 +13,7 @@ use super::schedule::{Brief, Bucket};
 use super::trouble::{Event, LinkProfile, Trouble, parse_event, parse_share};
 use super::workload::Workload;
 use crate::cli::{parse_algorithm, parse_duration, parse_interval};
+use crate::convert::to_usize;
 
 /// Two CPUs cannot keep more nodes on schedule.
 const MEMBERS_MAX: u64 = 16;
@@ -153,7 +154,7 @@ impl OvershootOptions {
     pub(super) fn brief(&self) -> Result<Brief, String> {
         let defaults = self.workload.defaults();
         let members = match self.nodes.len() {
-            0 => usize::try_from(self.members).unwrap_or(usize::MAX),
+            0 => to_usize(self.members),
             given => given,
         };
         let limit = Bucket {

@@ -43,19 +43,20 @@ type Bar = Vec<u64>;
 impl Picture<'_> {
     /// Renders the chart.
     pub(super) fn to_svg(self) -> String {
-        let rows: Vec<_> =
-            self.sides.iter().filter_map(|side| Some((side, side.runs.first()?))).collect();
-        let height = HEAD + ROW * u32::try_from(rows.len()).unwrap_or(1) + FOOT;
+        let rows: Vec<_> = self.sides.iter().map(|side| (side, &side.runs[0])).collect();
+        let height =
+            HEAD + ROW * u32::try_from(rows.len()).expect("there are few contenders") + FOOT;
         let members = self.brief.members;
         let title = format!("One limit on {members} nodes: what passed in each 100 ms, by node");
         let mut svg = Svg::card(WIDTH.into(), height.into(), 1, &title);
         self.draw_head(&mut svg, &title);
         // One scale for all, so that bars can be compared.
         let bars: Vec<_> = rows.iter().map(|(_, run)| self.bars(run)).collect();
-        let tallest = bars.iter().flatten().map(|bar| bar.iter().sum::<u64>()).max().unwrap_or(0);
+        let tallest = bars.iter().flatten().map(|bar| bar.iter().sum::<u64>()).max();
+        let tallest = tallest.expect("a chart has at least one bar");
         let curves: Vec<_> = rows.iter().map(|(_, run)| self.curves(run)).collect();
         let most = curves.iter().flatten().filter_map(|curve| curve.last()).max();
-        let most = most.copied().unwrap_or(0).max(1) as f64;
+        let most = most.copied().expect("a curve has at least one point").max(1) as f64;
         for (place, ((side, run), (bars, curves))) in
             (0..).zip(rows.iter().zip(bars.iter().zip(&curves)))
         {
@@ -113,7 +114,9 @@ impl Picture<'_> {
         svg.path(&[("d", &area), ("fill", &color), ("fill-opacity", &".12")]);
         svg.path(&[("d", &passed), ("fill", &"none"), ("stroke", &color), ("stroke-width", &2)]);
         draw_dashed(svg, &central);
-        let last = |points: &[u64]| grouped(points.last().copied().unwrap_or(0));
+        let last = |points: &[u64]| {
+            grouped(points.last().copied().expect("a curve has at least one point"))
+        };
         let end = Text { anchor: "end", size: 11, ..Text::at(right - 6.0, bottom - 24.0) };
         Text { fill: color, ..end }.push(svg, &format!("{} passed", last(&curves[0])));
         let end = Text { y: bottom - 9.0, ..end };

@@ -9,6 +9,8 @@ use super::options::OvershootOptions;
 use super::schedule::{Brief, Bucket};
 use super::trouble::Trouble;
 use super::workload::Workload;
+use crate::clock::NS_PER_MS;
+use crate::convert::to_ns;
 use crate::failure::Failure;
 use crate::procfs::Machine;
 use crate::report;
@@ -145,7 +147,7 @@ impl Run {
 impl Method {
     pub(super) fn new(options: &OvershootOptions, brief: &Brief, trouble: &Trouble) -> Self {
         let has_load = !brief.workload.has_own_load();
-        let interval_ms = u64::try_from(options.interval.as_millis()).unwrap_or(u64::MAX);
+        let interval_ms = to_ns(options.interval) / NS_PER_MS;
         Self {
             workload: brief.workload,
             members: brief.members,
@@ -169,7 +171,7 @@ impl Overshoot {
 
     /// Whether every run of the cluster under test counts.
     pub(crate) fn counts(&self) -> bool {
-        self.contenders.first().is_some_and(|side| side.runs.iter().all(|run| run.counts))
+        self.contenders[0].runs.iter().all(|run| run.counts)
     }
 
     /// Renders the report as JSON.

@@ -10,6 +10,7 @@ use sim::{LimitSpec, SimAlgorithm};
 
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
+use crate::convert::to_usize;
 use crate::keys::draw_below;
 
 /// The most checks per frame. Bursts use full frames.
@@ -113,7 +114,7 @@ impl Brief {
     pub(crate) fn period_ns(&self) -> u64 {
         let Bucket { per_s, burst } = self.limit;
         let ns = u128::from(burst) * u128::from(NS_PER_S) / u128::from(per_s.max(1));
-        u64::try_from(ns).unwrap_or(u64::MAX).max(1)
+        u64::try_from(ns).expect("the options bound the burst").max(1)
     }
 
     /// An exact limiter for one key, for a run that begins at the Unix time `unix_ns`.
@@ -157,7 +158,7 @@ impl Draft<'_> {
     fn any_node(&mut self) -> usize {
         let members = self.members();
         let node = draw_below(&mut self.rng, members);
-        usize::try_from(node).unwrap_or(0)
+        to_usize(node)
     }
 
     /// Adds a steady stream for one key at one node. Each frame falls at a random time within its
@@ -166,7 +167,7 @@ impl Draft<'_> {
         let checks = self.checks_in_frame(checks_per_s);
         let due_ns = |number: u64| {
             let passed = u128::from(number) * u128::from(checks) * u128::from(NS_PER_S);
-            u64::try_from(passed / u128::from(checks_per_s.max(1))).unwrap_or(u64::MAX)
+            u64::try_from(passed / u128::from(checks_per_s.max(1))).expect("a run lasts minutes")
         };
         let (mut number, mut at_ns) = (0, from_ns);
         while at_ns < to_ns {
@@ -198,7 +199,7 @@ impl Draft<'_> {
         for node in 0..self.brief.members {
             let part = u128::from(checks_per_s) * u128::from(weight(node)) / u128::from(sum.max(1));
             // Every node gets at least one check per second.
-            let part = u64::try_from(part).unwrap_or(u64::MAX).max(1);
+            let part = u64::try_from(part).expect("a part is at most the whole load").max(1);
             self.stream(node, (from_ns, to_ns), part);
         }
     }
@@ -241,8 +242,7 @@ impl Draft<'_> {
             if sneak > 0 {
                 for node in 0..self.brief.members {
                     let before = Ask { at_ns: drawn_ns, node, key: 0, checks: 1, burst: None };
-                    self.asks
-                        .extend(std::iter::repeat_n(before, usize::try_from(sneak).unwrap_or(0)));
+                    self.asks.extend(std::iter::repeat_n(before, to_usize(sneak)));
                 }
             }
             self.burst(drawn_ns + SNEAK_NS, burst);
@@ -269,7 +269,7 @@ impl Draft<'_> {
     fn pages(&mut self, end_ns: u64, checks_per_s: u64) {
         let pages_per_s = (checks_per_s / PAGE_CALLS as u64).max(1);
         let every_ns = NS_PER_S / pages_per_s;
-        for (key, at_ns) in (0..).zip((LEAD_NS..end_ns).step_by(step(every_ns))) {
+        for (key, at_ns) in (0..).zip((LEAD_NS..end_ns).step_by(to_usize(every_ns).max(1))) {
             let at_ns = at_ns + draw_below(&mut self.rng, every_ns.max(1));
             let node = self.any_node();
             let call = Ask { at_ns, node, key, checks: 1, burst: None };
@@ -295,16 +295,12 @@ impl Draft<'_> {
         self.shared(at(1), at(3), scaled(rate, 700), |node| SKEW / (node as u64 + 1));
         let members = self.brief.members;
         for part in 3..7 {
-            let most = usize::try_from(part).unwrap_or(0) % members;
+            let most = to_usize(part) % members;
             self.shared(at(part), at(part + 1), load, |node| if node == most { 6 } else { 1 });
         }
         self.burst(at(9), self.brief.limit.burst);
         self.shared(at(9), end_ns, load, |node| if node == 0 { 1 } else { 4 });
     }
-}
-
-fn step(ns: u64) -> usize {
-    usize::try_from(ns).unwrap_or(usize::MAX).max(1)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt;
 use sim::SimAlgorithm;
 
 use super::fleet::Exchange;
-use super::measure::{Figures, OfNode};
+use super::measure::OfNode;
 use super::report::{Method, Overshoot, Run, Side};
 use crate::report::{Table, decimals};
 
@@ -27,9 +27,8 @@ impl fmt::Display for Overshoot {
         for (heading, table) in parts {
             write!(f, "\n{heading}\n{table}")?;
         }
-        if let Some(side) = self.contenders.first() {
-            write!(f, "\nnodes of {}, all runs\n{}", side.name, nodes(side))?;
-        }
+        let side = &self.contenders[0];
+        write!(f, "\nnodes of {}, all runs\n{}", side.name, nodes(side))?;
         self.write_remarks(f)
     }
 }
@@ -70,10 +69,8 @@ impl Overshoot {
     }
 
     fn excess(&self) -> Table {
-        let seconds: Vec<u64> =
-            self.contenders.first().and_then(|side| side.runs.first()).map_or(Vec::new(), |run| {
-                run.figures.excess.fixed.iter().map(|fixed| fixed.seconds).collect()
-            });
+        let first = &self.contenders[0].runs[0].figures;
+        let seconds: Vec<u64> = first.excess.fixed.iter().map(|fixed| fixed.seconds).collect();
         let fixed: Vec<_> = seconds.iter().map(|s| format!("any {s} s, %")).collect();
         let mut headings =
             vec!["", "excess, units", "% of burst", "in s", "by receipt, units", "% of burst"];
@@ -233,7 +230,7 @@ fn exchange_cells(side: &Side, seconds: f64) -> Vec<String> {
     let all = || side.runs.iter().filter_map(|run| run.exchange);
     let sum = |count: fn(Exchange) -> u64| all().map(count).sum::<u64>();
     let maybe = |count: fn(Exchange) -> Option<u64>, per: f64| {
-        let sum = all().filter_map(count).fold(None, |sum, n| Some(sum.unwrap_or(0) + n));
+        let sum = all().filter_map(count).reduce(|sum, n| sum + n);
         sum.map_or_else(|| "-".to_owned(), |sum| decimals(sum as f64 / seconds / per))
     };
     if all().next().is_none() {
@@ -252,11 +249,10 @@ fn nodes(side: &Side) -> Table {
     let mut table =
         Table::new(1, &["node", "asked", "allowed", "denied", "central allows", "allowed %"]);
     let figures = || side.runs.iter().map(|run| &run.figures);
-    let count = figures().next().map_or(0, |figures: &Figures| figures.nodes.len());
+    let count = side.runs[0].figures.nodes.len();
     for node in 0..count {
-        let sum = |part: fn(&OfNode) -> u64| {
-            figures().filter_map(|f| f.nodes.get(node)).map(part).sum::<u64>()
-        };
+        let sum =
+            |part: fn(&OfNode) -> u64| figures().map(|f| &f.nodes[node]).map(part).sum::<u64>();
         let (allowed, denied) = (sum(|node| node.allowed), sum(|node| node.denied));
         let percent = allowed as f64 * 100.0 / (allowed + denied).max(1) as f64;
         table.row(vec![

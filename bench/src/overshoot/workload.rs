@@ -65,9 +65,8 @@ impl Workload {
 
     /// The description from `--help`.
     pub(crate) fn help(self) -> String {
-        let value = self.to_possible_value();
-        let help = value.as_ref().and_then(|value| value.get_help().map(ToString::to_string));
-        help.unwrap_or_default()
+        let value = self.to_possible_value().expect("no workload is skipped");
+        value.get_help().expect("every workload has a doc comment").to_string()
     }
 
     /// The parameters that apply unless the command line overrides them.

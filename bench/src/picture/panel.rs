@@ -5,6 +5,7 @@ use lab::svg::{PALE_INK, Svg};
 
 use super::Text;
 use crate::clock::NS_PER_S;
+use crate::convert::to_usize;
 
 /// Time that a bar stands for.
 pub(crate) const BAR_NS: u64 = NS_PER_S / 10;
@@ -30,7 +31,7 @@ pub(crate) struct Panel {
 
 /// The number of steps of `step_ns` that cover `seconds`; at least 1.
 pub(crate) fn steps(seconds: u64, step_ns: u64) -> usize {
-    usize::try_from((seconds * NS_PER_S).div_ceil(step_ns)).unwrap_or(usize::MAX).max(1)
+    to_usize((seconds * NS_PER_S).div_ceil(step_ns)).max(1)
 }
 
 /// Returns the step at index `number`, clamped to the last. `steps` must not be empty.
@@ -119,7 +120,7 @@ fn marks(most: f64) -> Vec<f64> {
 
 fn grouped_whole(number: f64) -> String {
     let digits = format!("{number:.0}");
-    digits.parse().map_or(digits, grouped)
+    grouped(digits.parse().expect("axis marks are small whole numbers"))
 }
 
 #[cfg(test)]

@@ -201,7 +201,9 @@ impl Figures {
 
     /// The median of each figure.
     fn median_of(runs: &[Self]) -> Self {
-        let of = |figure: fn(&Self) -> f64| median(runs.iter().map(figure)).unwrap_or(0.0);
+        let of = |figure: fn(&Self) -> f64| {
+            median(runs.iter().map(figure)).expect("there is at least one run")
+        };
         Self {
             checks_per_s: of(|run| run.checks_per_s),
             p50_us: of(|run| run.p50_us),
@@ -237,7 +239,8 @@ impl Ratios {
     fn median_of(runs: &[Figures], of_other: &[Figures]) -> Self {
         let pairs = || runs.iter().zip(of_other);
         let of = |figure: fn(&Figures) -> f64| {
-            median(pairs().map(|(one, other)| figure(one) / figure(other))).unwrap_or(0.0)
+            median(pairs().map(|(one, other)| figure(one) / figure(other)))
+                .expect("there is at least one run")
         };
         let cpu =
             pairs().filter_map(|(one, other)| Some(one.server_cpu_us? / other.server_cpu_us?));

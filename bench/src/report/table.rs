@@ -6,7 +6,7 @@ use std::fmt;
 const GAP: &str = "  ";
 
 /// A table being filled row by row.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Table {
     /// The number of leading columns that hold labels.
     words: usize,
@@ -27,10 +27,10 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
+        let columns = self.rows.iter().map(Vec::len).max().expect("a table has a heading row");
         let width = |column: usize| {
             let cells = self.rows.iter().filter_map(|row| row.get(column));
-            cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
+            cells.map(|cell| cell.chars().count()).max().expect("the longest row has every column")
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
         for row in &self.rows {

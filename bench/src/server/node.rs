@@ -76,7 +76,7 @@ impl Doors {
     /// Picks free ports, and unix sockets named `name` in `folder`.
     pub(super) fn free(folder: &Path, name: &str) -> Result<Self, Failure> {
         let [http, envoy] = *ports(2, free_tcp_port)? else {
-            return Err(Failure::new("no free ports"));
+            unreachable!("`ports` returns the requested number of ports");
         };
         Ok(Self {
             udp: SocketAddr::from(([127, 0, 0, 1], free_udp_port()?)),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::marker::Marker;
 use crate::clock;
+use crate::convert::to_ns;
 use crate::failure::Failure;
 use crate::process::Process;
 
@@ -97,7 +98,7 @@ impl Control {
     /// Waits up to `time` for input or a close, and returns whether either came. It ignores
     /// buffered input, so the caller must have read all earlier messages.
     pub(super) fn is_spoken_to_within(&self, time: Duration) -> bool {
-        let ns = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        let ns = to_ns(time);
         let mut ends = [PollFd::new(&self.stream, PollFlags::IN)];
         poll(&mut ends, Some(&clock::timespec(ns))).is_ok_and(|ready| ready > 0)
     }
@@ -132,7 +133,7 @@ impl Listener {
             accepted = self.0.accept().ok();
             accepted.is_some()
         })?;
-        let (stream, _) = accepted.ok_or_else(|| failed("nobody came"))?;
+        let (stream, _) = accepted.expect("the wait ends only with a connection");
         stream.set_read_timeout(Some(PATIENCE)).map_err(failed)?;
         Control::new(stream).map_err(failed)
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::certificates;
 use crate::clock;
+use crate::convert::{to_ns, to_usize};
 use crate::failure::Failure;
 use crate::process::{Folder, free_udp_port, ports};
 
@@ -49,9 +50,9 @@ impl Fleet {
     /// # Errors
     /// Fails if no ports are free or a file cannot be written.
     pub(super) fn new(folder: &Folder, peers: u64, interval: Duration) -> Result<Self, Failure> {
-        let members = usize::try_from(peers).map_or(usize::MAX, |peers| peers + 1);
+        let members = to_usize(peers) + 1;
         let ports = ports(members, free_udp_port)?;
-        let interval_ns = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
+        let interval_ns = to_ns(interval);
         let fleet = Self { interval_ns, ports };
         let names: Vec<_> = (0..fleet.size()).map(name).collect();
         certificates::issue(folder, &names)?;

@@ -15,6 +15,7 @@ use super::fleet::{Fleet, LOAD_ENDPOINT};
 use super::marker::{Marker, Told};
 use super::report::{Cell, Cost, Delivery, Faults};
 use crate::clock;
+use crate::convert::to_ns;
 use crate::failure::Failure;
 use crate::keys::key_text;
 use crate::process::Process;
@@ -146,14 +147,14 @@ impl Sender<'_> {
     /// Sends markers for `duration`, at least one of each kind. Every sync round gets one marker at
     /// a varying phase, and early markers fill the time before it.
     fn deliver(&mut self, duration: Duration) -> Result<Delivery, Failure> {
-        let ns = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+        let ns = to_ns(duration);
         let until_ns = clock::now_ns().saturating_add(ns);
         let mut delivery = Delivery::new();
         let mut number = 0;
         for tick in 1_u64.. {
             let phase_ns = self.fleet.interval_ns() / 1000 * (tick * GOLDEN_PERMILLE % 1000);
             let tick_marker_ns = clock::now_ns() + phase_ns;
-            let early_every_ns = u64::try_from(EARLY_EVERY.as_nanos()).unwrap_or(u64::MAX);
+            let early_every_ns = to_ns(EARLY_EVERY);
             loop {
                 number += 1;
                 self.mark(Marker::new(Told::Early, number), &mut delivery)?;

@@ -50,7 +50,7 @@ pub(crate) fn call(out: &mut Vec<u8>, id: u64, message: &[u8]) {
     text(&mut headers, b"te");
     text(&mut headers, b"trailers");
     frame(out, HEADERS, END_HEADERS, stream, &headers);
-    let mut data = vec![0, 0, 0, 0, u8::try_from(message.len()).unwrap_or(u8::MAX)];
+    let mut data = vec![0, 0, 0, 0, u8::try_from(message.len()).expect("messages are short")];
     data.extend_from_slice(message);
     frame(out, DATA, END_STREAM, stream, &data);
 }
@@ -68,13 +68,13 @@ fn message(key: &[u8; KEY_BYTES]) -> Vec<u8> {
 
 /// Appends a length-prefixed string. Below 127 bytes, HPACK and protobuf encode it alike.
 fn text(out: &mut Vec<u8>, text: &[u8]) {
-    out.push(u8::try_from(text.len()).unwrap_or(0));
+    out.push(u8::try_from(text.len()).expect("strings are short"));
     out.extend_from_slice(text);
 }
 
 /// Appends a frame.
 pub(crate) fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-    let length = u32::try_from(payload.len()).unwrap_or(0).to_be_bytes();
+    let length = u32::try_from(payload.len()).expect("payloads are short").to_be_bytes();
     out.extend_from_slice(&length[1..]);
     out.extend_from_slice(&[kind, flags]);
     out.extend_from_slice(&stream.to_be_bytes());
