@@ -342,7 +342,7 @@ pub(crate) fn parse_algorithm(text: &str) -> Result<SimAlgorithm, String> {
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let fail = || {
         let most_s = DURATION_MAX.as_secs();
-        format!("`{text}` is no time up to {most_s}s; write a whole number and ms, s or m")
+        format!("`{text}` is not a duration up to {most_s}s; write an integer and ms, s or m")
     };
     let unit_at = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(fail)?;
     let (digits, unit) = text.split_at(unit_at);
@@ -359,7 +359,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 fn parse_some_duration(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if duration.is_zero() {
-        Err(format!("`{text}` is no time; write 1ms or more"))
+        Err(format!("`{text}` is too short; write 1ms or more"))
     } else {
         Ok(duration)
     }
@@ -371,7 +371,7 @@ pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     if SYNC_INTERVAL.contains(&duration) {
         Ok(duration)
     } else {
-        Err(format!("`{text}` is no time between exchanges; write 10ms to 10s"))
+        Err(format!("`{text}` is not a valid sync interval; write 10ms to 10s"))
     }
 }
 
@@ -379,13 +379,13 @@ fn parse_http_door(text: &str) -> Result<Door, String> {
     let doors = [Door::Http, Door::HttpUnix];
     let door = doors.into_iter().find(|door| door.as_str() == text);
     door.ok_or_else(|| {
-        format!("`{text}` is no door that nginx asks at; write `http` or `http-unix`")
+        format!("`{text}` is not a listener that nginx can use; write `http` or `http-unix`")
     })
 }
 
 fn parse_zipf(text: &str) -> Result<f64, String> {
     let exponent = text.parse::<f64>().ok().filter(|&e| e > 0.0 && e <= ZIPF_MAX);
-    exponent.ok_or_else(|| format!("`{text}` is no exponent above 0 and up to {ZIPF_MAX}"))
+    exponent.ok_or_else(|| format!("`{text}` is not an exponent above 0 and up to {ZIPF_MAX}"))
 }
 
 #[cfg(test)]

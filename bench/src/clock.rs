@@ -49,7 +49,7 @@ fn read_ns(id: ClockId) -> u64 {
 }
 
 /// Sleeps until [`now_ns`] reaches `due_ns`.
-#[expect(clippy::disallowed_methods, reason = "what is due at a time waits for nothing else")]
+#[expect(clippy::disallowed_methods, reason = "a schedule waits for a time, not for an event")]
 pub(crate) fn wait_until(due_ns: u64) {
     std::thread::sleep(std::time::Duration::from_nanos(due_ns.saturating_sub(now_ns())));
 }

@@ -268,7 +268,7 @@ impl Evidence {
         let unanswered = flood.lost + flood.failed + probes.lost + probes.failed;
         vec![
             Claim {
-                what: "memory stays within the cap and the node's fixed part",
+                what: "memory stays within the cap plus the fixed overhead",
                 measured: format!(
                     "at most {} of {} MiB: cap {}, at the start {}, buffers {}",
                     mib(seen.rss_peak_bytes),
@@ -281,13 +281,13 @@ impl Evidence {
             },
             Claim {
                 what: "a drained key stays denied, during the flood and after",
-                measured: format!("{} allowed of {} asked", probes.allowed, probes.answered),
+                measured: format!("{} of {} checks admitted", probes.allowed, probes.answered),
                 holds: probes.allowed == 0 && probes.denied > 0,
             },
             Claim {
-                what: "every question is answered throughout",
+                what: "the node answers every check",
                 measured: format!(
-                    "{unanswered} were not; beside the flood p50 {} us, p99 {} us, longest {} us",
+                    "{unanswered} unanswered; probes: p50 {} us, p99 {} us, longest {} us",
                     us(0.5),
                     us(0.99),
                     us(1.0)
@@ -295,7 +295,7 @@ impl Evidence {
                 holds: unanswered == 0 && probes.answered > 0,
             },
             Claim {
-                what: "entries go within twice the time that they take to come to rest",
+                what: "entries go within twice the time that a bucket needs to become idle",
                 measured: format!(
                     "from {} to {}, after {} of {} s",
                     seen.entries_peak,
@@ -335,8 +335,8 @@ impl fmt::Display for Flood {
         writeln!(f, "rlnode {} on {}", self.version, self.machine)?;
         writeln!(
             f,
-            "{} new keys, each at rest after {} s, into {} MiB ({} entries): {:.0} checks/s, \
-             {} allowed, {} denied; {} found it full, {} made room\n",
+            "{} new keys, each idle after {} s, into {} MiB ({} entries): {:.0} checks/s, \
+             {} allowed, {} denied; {} found the tables full, {} entries evicted\n",
             self.keys,
             self.rest_s,
             self.memory_mib,
@@ -392,7 +392,7 @@ mod tests {
         let mut over = evidence();
         over.seen.note(300 * MIB, 1);
         over.seen.note(20 * MIB, 1);
-        assert_eq!(broken(&over), ["memory stays within the cap and the node's fixed part"]);
+        assert_eq!(broken(&over), ["memory stays within the cap plus the fixed overhead"]);
 
         let mut forgotten = evidence();
         forgotten.probes.allowed = 1;
@@ -400,7 +400,7 @@ mod tests {
 
         let mut silent = evidence();
         silent.probes.lost = 1;
-        assert_eq!(broken(&silent), ["every question is answered throughout"]);
+        assert_eq!(broken(&silent), ["the node answers every check"]);
 
         let mut kept = evidence();
         kept.entries_back_after_ns = None;

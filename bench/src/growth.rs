@@ -137,7 +137,7 @@ fn limiter() -> Result<Limiter, Failure> {
 /// takes an hour to refill.
 pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, Failure> {
     let plan = Plan::compile(vec![Limit::new("per-key", quota)], Unmatched::Allow)
-        .map_err(|error| Failure::because("the plan", error))?;
+        .map_err(|error| Failure::because("invalid limit", error))?;
     let config = StoreConfig {
         memory_bytes,
         entries_max: None,
@@ -165,7 +165,7 @@ fn grow(limiter: &Limiter, numbers: impl Iterator<Item = u64>) -> Measured {
 fn check(limiter: &Limiter, now_ns: u64, number: u64) {
     let key = key_text(number);
     let decision = limiter.decide(now_ns, &Request::check(ENDPOINT.as_bytes(), &key));
-    debug_assert!(decision.is_ok_and(|decision| decision.verdict.allowed), "a new key has room");
+    debug_assert!(decision.is_ok_and(|decision| decision.verdict.allowed), "a new key is admitted");
 }
 
 impl Growth {
@@ -197,7 +197,7 @@ impl fmt::Display for Growth {
         )?;
         let mut table =
             Table::new(1, &["time of a check", "p50 us", "p99 us", "p99.99 us", "worst us"]);
-        for (name, spread) in [("CPU, of its thread", &self.cpu), ("wall", &self.wall)] {
+        for (name, spread) in [("thread CPU", &self.cpu), ("wall", &self.wall)] {
             let times = [spread.p50_us, spread.p99_us, spread.p9999_us, spread.worst_us];
             let mut row = vec![name.to_owned()];
             row.extend(times.map(decimals));

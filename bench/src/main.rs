@@ -1,6 +1,6 @@
 //! `rlbench`: benchmarks of real nodes and of the limiter's tables. Each report states its method
 //! along with its figures.
-#![expect(clippy::float_arithmetic, reason = "figures for people; none decides a request")]
+#![expect(clippy::float_arithmetic, reason = "floats only report figures and decide no request")]
 
 mod abuse;
 mod added;
@@ -42,8 +42,7 @@ struct Outcome {
 fn main() -> ExitCode {
     // Use the node's allocator settings, so that `growth` and `memory` match a real node.
     if let Err(error) = allocator::configure() {
-        let _ =
-            writeln!(io::stderr().lock(), "rlbench: the allocator refuses its settings: {error}");
+        let _ = writeln!(io::stderr().lock(), "rlbench: cannot configure the allocator: {error}");
         return ExitCode::from(2);
     }
     match run(Cli::parse().command) {

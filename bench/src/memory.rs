@@ -90,7 +90,8 @@ pub(crate) fn run(options: &MemoryOptions) -> Result<Memory, Failure> {
 }
 
 fn in_a_process(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
-    let own = std::env::current_exe().map_err(|error| Failure::because("this program", error))?;
+    let own = std::env::current_exe()
+        .map_err(|error| Failure::because("cannot locate rlbench", error))?;
     let fail = |cause: String| {
         Failure::because(format!("cannot measure a `{}`", algorithm.as_str()), cause)
     };
@@ -121,7 +122,7 @@ fn taken(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
             let key = key_text(number);
             let decided = limiter.decide(now_ns, &Request::check(ENDPOINT.as_bytes(), &key));
             let is_allowed = decided.is_ok_and(|decision| decision.verdict.allowed);
-            debug_assert!(is_allowed, "every key has room for its units");
+            debug_assert!(is_allowed, "every key stays within its limit");
             now_ns += STEP_NS;
         }
     }
@@ -162,11 +163,11 @@ impl fmt::Display for Memory {
         writeln!(f, "{} keys, each algorithm in a process of its own\n", self.keys)?;
         let headings = [
             "algorithm",
-            "units a key",
-            "plain B/key",
+            "units/key",
+            "bare B/key",
             "tables B/key",
             "resident B/key",
-            "resident / plain",
+            "resident / bare",
             "resident MiB",
         ];
         let mut table = Table::new(1, &headings);

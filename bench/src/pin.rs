@@ -35,8 +35,9 @@ impl FromStr for CpuList {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fail =
-            || format!("`{text}` is no list of cpus below {CPUS_MAX}; write `0`, `0-3` or `0,2`");
+        let fail = || {
+            format!("`{text}` is not a list of CPUs below {CPUS_MAX}; write `0`, `0-3` or `0,2`")
+        };
         let number = |digits: &str| {
             digits.parse::<usize>().ok().filter(|&cpu| cpu < CPUS_MAX).ok_or_else(fail)
         };

@@ -200,7 +200,7 @@ impl Folder {
         let name = format!("rlbench-{}-{number}", std::process::id());
         let path = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
-            Failure::because(format!("cannot make `{}`", path.display()), error)
+            Failure::because(format!("cannot create `{}`", path.display()), error)
         })?;
         Ok(Self(path))
     }

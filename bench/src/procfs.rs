@@ -28,7 +28,7 @@ pub(crate) fn cpu_ns(pid: Pid) -> Result<u64, Failure> {
         total_ns = total_ns.saturating_add(ns);
     }
     if total_ns == 0 {
-        return Err(Failure::new(format!("{tasks}/*/schedstat tells nothing; enable SCHED_INFO")));
+        return Err(Failure::new(format!("{tasks}/*/schedstat has no times; enable SCHED_INFO")));
     }
     Ok(total_ns)
 }
@@ -47,7 +47,7 @@ pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, Failure> {
         (comm.trim_end() == name).then(|| parse_schedstat(&schedstat)).flatten()
     };
     let total_ns = listing.flatten().filter_map(read_ns).reduce(u64::saturating_add);
-    total_ns.ok_or_else(|| Failure::new(format!("{tasks} tells of no thread `{name}`")))
+    total_ns.ok_or_else(|| Failure::new(format!("{tasks} has no thread `{name}`")))
 }
 
 /// Resident memory of `pid`, in bytes.
@@ -57,7 +57,8 @@ pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, Failure> {
 pub(crate) fn rss_bytes(pid: Pid) -> Result<u64, Failure> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(|error| Failure::because(&path, error))?;
-    parse_rss(&text).ok_or_else(|| Failure::new(format!("`{path}` has no VmRSS: it has ended")))
+    parse_rss(&text)
+        .ok_or_else(|| Failure::new(format!("`{path}` has no VmRSS: the process exited")))
 }
 
 /// How the CPUs of the machine spent their time since it started, in the kernel's ticks over all CPUs.
@@ -224,7 +225,7 @@ mod tests {
             thread_cpu_ns(pid, "spinner").unwrap() <= cpu_ns(pid).unwrap()
         });
         assert!(spun.unwrap().join().unwrap());
-        assert!(thread_cpu_ns(pid, "nobody").unwrap_err().to_string().contains("`nobody`"));
+        assert!(thread_cpu_ns(pid, "missing").unwrap_err().to_string().contains("`missing`"));
         assert!(rss_bytes(pid).unwrap() > 0);
     }
 }

@@ -58,7 +58,7 @@ fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
     assert!(run["counts"].as_bool().unwrap(), "the split was planned: {run:#}");
     assert!(run["exchange"]["datagrams"].as_u64().unwrap() > 0, "{run:#}");
     assert!(run["exchange"]["splits"].as_u64().unwrap() > 0, "{run:#}");
-    assert!(run["remarks"][0].as_str().unwrap().starts_with("as the trouble lets expect"));
+    assert!(run["remarks"][0].as_str().unwrap().starts_with("as expected with these faults"));
 }
 
 #[test]

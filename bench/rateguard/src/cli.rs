@@ -53,7 +53,7 @@ impl Cli {
 /// Parses a loopback address. On other addresses the node would have to handle spoofed senders.
 fn loopback(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|error| format!("{error}"))?;
-    if address.ip().is_loopback() { Ok(address) } else { Err("name an address of loopback".into()) }
+    if address.ip().is_loopback() { Ok(address) } else { Err("use a loopback address".into()) }
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ fn main() -> ExitCode {
 /// Serves until SIGTERM or SIGINT, then leaves the cluster.
 fn run(cli: &Cli) -> Result<(), Box<dyn Error>> {
     let door = Door::bind(cli.udp)
-        .map_err(|error| format!("cannot answer on `{}`, see --udp: {error}", cli.udp))?;
+        .map_err(|error| format!("cannot listen on `{}`, see --udp: {error}", cli.udp))?;
     // Gossip and the listener each get a thread, so a check never waits for another task.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(serve(cli, door))

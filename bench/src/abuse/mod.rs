@@ -202,7 +202,7 @@ impl Abused<'_> {
             }
             if clock::now_ns() > deadline_ns {
                 return Err(Failure::new(format!(
-                    "the node has {} connections at {}, not as many as were opened and not closed",
+                    "the node reports an unexpected {} open connections at its {} listener",
                     counts.open, self.door
                 )));
             }

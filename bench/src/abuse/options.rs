@@ -77,8 +77,8 @@ impl AbuseOptions {
         let limit = getrlimit(Resource::Nofile);
         if let Some(maximum) = limit.maximum.filter(|&maximum| maximum < needed) {
             return Err(Failure::new(format!(
-                "the bench and the node need {needed} open files each, and may have {maximum}: raise the \
-                 hard limit, or ask for fewer `--idle`"
+                "the bench and the node need {needed} open files each, but the hard limit is \
+                 {maximum}; raise it or lower `--idle`"
             )));
         }
         let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -90,7 +90,7 @@ impl AbuseOptions {
 fn parse_phase(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if duration.is_zero() || duration > PHASE_MAX {
-        return Err(format!("`{text}` is no time for a phase; write 1ms to 20s"));
+        return Err(format!("`{text}` is not a valid phase length; write 1ms to 20s"));
     }
     Ok(duration)
 }

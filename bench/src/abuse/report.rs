@@ -192,17 +192,17 @@ impl Abuse {
 
     fn ratios(&self) -> Table {
         let headings = [
-            "door",
-            "p99 us without",
-            "at another",
-            "with",
-            "with / without: median",
-            "least",
-            "most",
-            "in all",
+            "listener",
+            "p99 us quiet",
+            "control",
+            "abused",
+            "abused / quiet: median",
+            "min",
+            "max",
+            "pooled",
             "holds",
-            "with / at another: median",
-            "in all",
+            "abused / control: median",
+            "pooled",
         ];
         let mut table = Table::new(1, &headings);
         for door in &self.doors {
@@ -225,8 +225,8 @@ impl Abuse {
 
     fn sides(&self) -> Table {
         let headings = [
-            "door",
-            "abuse",
+            "listener",
+            "phase",
             "p50 us",
             "p99.9 us",
             "max us",
@@ -241,7 +241,7 @@ impl Abuse {
         let mut table = Table::new(2, &headings);
         for door in &self.doors {
             let sides =
-                [("without", &door.without), ("another", &door.aside), ("with", &door.with)];
+                [("quiet", &door.without), ("control", &door.aside), ("abused", &door.with)];
             for (name, side) in sides {
                 let times = [side.p50_us, side.p999_us, side.max_us, side.late_p99_us];
                 let counts = [side.answered, side.errors, side.unsent];
@@ -257,13 +257,13 @@ impl Abuse {
 
     fn abuse(&self) -> Table {
         let headings = [
-            "door",
+            "listener",
             "messages",
             "refused",
             "unsent",
             "reopened",
             "abuse CPU %",
-            "open at least",
+            "min open",
             "node's errors",
             "idle closed",
             "B/idle",
@@ -288,20 +288,21 @@ impl fmt::Display for Abuse {
         writeln!(f, "rlnode {} on {}{pin}", env!("CARGO_PKG_VERSION"), self.machine)?;
         writeln!(
             f,
-            "{idle} idle connections and {garbage} that send {messages_per_s} messages/s of garbage, beside a \
-             client of {checks_per_s} checks/s; {rounds} rounds of {phase_seconds} s each without, with the abuse at another node, and with it"
+            "{idle} idle connections and {garbage} that send {messages_per_s} garbage messages/s; \
+             the client sends {checks_per_s} checks/s; {rounds} rounds of three phases, \
+             {phase_seconds} s each"
         )?;
         for table in [self.ratios(), self.sides(), self.abuse()] {
             writeln!(f, "\n{}", table.to_string().trim_end())?;
         }
         writeln!(
             f,
-            "\nmedian, least, most: of the ratios round by round; in all: of all phases together.\n\
-             at another: with the same abuse at another node, which nobody asks: what two nodes on one machine\n\
-             cost each other. with / at another: what of it is the door's.\n\
-             reopened: connections that the node closed and that were opened again. abuse CPU: of the\n\
-             sender of garbage, which is on the same machine and in the bench's.\n\
-             udp has no connections: garbage only."
+            "\nmedian, min, max: of the rounds' ratios. pooled: the ratio over all rounds.\n\
+             control: the abuse goes to another node, which shows the cost of sharing the CPUs.\n\
+             abused / control: the listener's own effect.\n\
+             reopened: garbage connections that the node closed and the sender opened again.\n\
+             abuse CPU: the garbage sender's time, which bench CPU includes.\n\
+             udp has no connections and gets only garbage."
         )?;
         let holds = if self.holds() { "yes" } else { "NO" };
         write!(f, "the client keeps its p99 within {RATIO_MAX}x and loses no answer: {holds}")

@@ -68,7 +68,7 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
 fn conf(front: SocketAddr, application: SocketAddr, node: SocketAddr) -> Result<String, Failure> {
     let fence = "```yaml\n# envoy.yaml\n";
     let block = PAGE.split_once(fence).and_then(|(_, rest)| rest.split("```").next());
-    let block = block.ok_or_else(|| Failure::new("the page of Envoy has no configuration"))?;
+    let block = block.ok_or_else(|| Failure::new("docs/envoy.md has no configuration"))?;
     let socket = |at: SocketAddr| format!("{{ address: {}, port_value: {} }}", at.ip(), at.port());
     let plain = format!(
         "              - match: {{ path: \"/{PLAIN}\" }}\n                route: {{ cluster: application }}\n"

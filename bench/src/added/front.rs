@@ -123,7 +123,7 @@ impl Front {
     /// Fails if the gateway exits meanwhile.
     pub(super) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
         let has_ended = self.process.has_ended_within(time);
-        if has_ended { Err(self.process.failed("ended while it was measured")) } else { Ok(()) }
+        if has_ended { Err(self.process.failed("exited during the measurement")) } else { Ok(()) }
     }
 
     /// Stops the gateway.
@@ -139,6 +139,6 @@ impl Front {
 pub(super) fn replaced(text: &str, old: &str, new: &str) -> Result<String, Failure> {
     match text.matches(old).count() {
         1 => Ok(text.replace(old, new)),
-        count => Err(Failure::new(format!("the recipe has `{old}` {count} times"))),
+        count => Err(Failure::new(format!("the recipe has `{old}` {count} times instead of once"))),
     }
 }

@@ -67,7 +67,7 @@ fn conf(folder: &Path, front: SocketAddr, node: &Address) -> Result<String, Fail
     let node = match node {
         Address::Tcp(address) => address.to_string(),
         Address::Unix(path) => format!("unix:{}", path.display()),
-        other => return Err(Failure::new(format!("nginx speaks no HTTP to `{other}`"))),
+        other => return Err(Failure::new(format!("nginx cannot send HTTP to `{other}`"))),
     };
     let upstream = replaced(block("upstream")?, RECIPE_NODE, &node)?;
     let protected = replaced(block("protected")?, RECIPE_APPLICATION, "")?;
@@ -91,7 +91,7 @@ fn block(name: &str) -> Result<&'static str, Failure> {
     let first_line = format!("# {name}\n");
     let mut blocks = RECIPE.split("```nginx\n").skip(1).filter_map(|rest| rest.split("```").next());
     let block = blocks.find_map(|block| block.strip_prefix(&first_line));
-    block.ok_or_else(|| Failure::new(format!("the recipe of nginx has no block `{name}`")))
+    block.ok_or_else(|| Failure::new(format!("the nginx recipe has no block `{name}`")))
 }
 
 #[cfg(test)]
@@ -135,7 +135,7 @@ mod tests {
     }
 
     /// CI must not skip a test, because the notice would go unread.
-    #[expect(clippy::disallowed_methods, reason = "the one place of these tests that reads it")]
+    #[expect(clippy::disallowed_methods, reason = "the test must know whether it runs in CI")]
     fn is_in_ci() -> bool {
         std::env::var_os("CI").is_some_and(|value| !value.is_empty())
     }

@@ -34,7 +34,7 @@ impl FromStr for Rate {
         match text {
             "auto" => Ok(Self::Auto),
             digits => digits.parse().ok().filter(given).map(Self::Given).ok_or_else(|| {
-                format!("`{text}` is no rate; write `auto`, or {RATE_MIN} to {RATE_MAX}")
+                format!("`{text}` is not a valid rate; write `auto`, or {RATE_MIN} to {RATE_MAX}")
             }),
         }
     }
@@ -68,8 +68,8 @@ pub(super) fn find(
         if rate <= RATE_MIN {
             let percent = idle_permille / 10;
             return Err(Failure::new(format!(
-                "at {rate} requests/s only {percent} % of the machine are idle: something else uses \
-                 it; stop that, or give a --rate"
+                "at {rate} requests/s only {percent} % of the machine is idle; stop other \
+                 programs, or give --rate"
             )));
         }
         rate = next(rate, idle_permille);

@@ -84,7 +84,7 @@ impl Added {
 
     fn sides(&self) -> Table {
         let headings = [
-            "under",
+            "stage",
             "check",
             "p50 us",
             "p99 us",
@@ -111,7 +111,7 @@ impl Added {
 
     fn cpu(&self) -> Table {
         let headings = [
-            "under",
+            "stage",
             "check",
             "idle %",
             "node CPU %",
@@ -142,7 +142,7 @@ impl Added {
     }
 
     fn added(&self) -> Table {
-        let headings = ["added by the check", "", "median us", "least us", "most us", "in all us"];
+        let headings = ["added by the check", "", "median us", "min us", "max us", "pooled us"];
         let mut table = Table::new(2, &headings);
         for stage in &self.stages {
             let added = &stage.added;
@@ -159,15 +159,15 @@ impl Added {
     fn bursts(&self) -> Table {
         let headings = [
             "bursts",
-            "asked",
+            "requests",
             "passed",
             "429",
             "errors",
-            "held",
+            "deferred",
             "p50 us",
             "p99 us",
-            "held p50 us",
-            "held p99 us",
+            "deferred p50 us",
+            "deferred p99 us",
         ];
         let mut table = Table::new(1, &headings);
         for stage in &self.stages {
@@ -188,7 +188,8 @@ impl Added {
     }
 
     fn counts(&self) -> Table {
-        let headings = ["the node", "reaches", "splits", "holds", "connections accepted"];
+        let headings =
+            ["node in stage", "reachable", "partitions", "deferred", "connections accepted"];
         let mut table = Table::new(1, &headings);
         for stage in &self.stages {
             let Counts { held, reached, splits, accepted } = stage.counts;
@@ -201,16 +202,16 @@ impl Added {
 
     fn method(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rate, pairs, connections, keys, door, .. } = self;
-        writeln!(f, "rlnode {} beside {} on {}", self.rlnode, self.front, self.machine)?;
+        writeln!(f, "rlnode {} behind {} on {}", self.rlnode, self.front, self.machine)?;
         writeln!(
             f,
-            "{rate} requests/s over {connections} connections about {keys} keys, {pairs} pairs of {} s \
-             each without and with the check, which goes over {door}",
+            "{rate} requests/s over {connections} connections for {keys} keys; {pairs} pairs of \
+             {} s phases, without and with the check; listener {door}",
             self.phase_seconds
         )?;
         for Look { rate, idle_permille } in &self.looks {
             let idle_percent = *idle_permille as f64 / 10.0;
-            writeln!(f, "looked for a rate: {rate} requests/s leave {idle_percent:.1} % idle")?;
+            writeln!(f, "rate search: {rate} requests/s leave {idle_percent:.1} % idle")?;
         }
         Ok(())
     }
@@ -228,20 +229,20 @@ impl fmt::Display for Added {
         }
         writeln!(
             f,
-            "\nmedian, least, most: of the differences pair by pair; in all: of all phases together.\n\
-             errors: answered otherwise, or passed because rlnode did not answer in the recipe's time.\n\
-             bursts: {AT_ONCE} at once of a key never asked about, every {} ms; held: times that checks were\n\
-             held for peers; held p50, p99: of as many of the slowest answers.",
+            "\nmedian, min, max: of the differences within pairs. pooled: over all phases.\n\
+             errors: unexpected responses, and requests that passed because the check timed out.\n\
+             bursts: {AT_ONCE} requests at once for a new key, every {} ms.\n\
+             deferred: checks that waited for peers; the slowest responses estimate their latency.",
             EVERY_NS / NS_PER_MS
         )?;
         if self.rate < RATE_DEMANDED {
-            writeln!(f, "the rate is below the {RATE_DEMANDED} requests/s that are demanded")?;
+            writeln!(f, "the rate is below the {RATE_DEMANDED} requests/s of the target")?;
         }
         if !self.is_idle_enough() {
             writeln!(
                 f,
-                "less than {IDLE_PERCENT_MIN:.0} % of the machine were idle: the figures have in them what \
-                 else it did"
+                "less than {IDLE_PERCENT_MIN:.0} % of the machine was idle, so the figures \
+                 include waits for a CPU"
             )?;
         }
         let holds = if self.holds() { "yes" } else { "NO" };
@@ -296,7 +297,7 @@ mod tests {
         let text = good.to_string();
         assert!(text.ends_with("while a node is paused: yes"), "{text}");
         assert!(text.contains("10000 requests/s leave 41.2 % idle"), "{text}");
-        assert!(!text.contains("less than 30 %") && !text.contains("demanded"), "{text}");
+        assert!(!text.contains("less than 30 %") && !text.contains("of the target"), "{text}");
         let bad = added(vec![stage(Stage::Whole, 300.0), stage(Stage::OnePaused, 5_000.0)]);
         assert!(!bad.holds() && bad.to_string().ends_with(": NO"));
         assert!(!added(Vec::new()).holds());
@@ -317,7 +318,7 @@ mod tests {
         added.set_rate(9_000, Vec::new());
         let text = added.to_string();
         assert!(text.contains("less than 30 % of the machine"), "{text}");
-        assert!(text.contains("below the 10000 requests/s that are demanded"), "{text}");
+        assert!(text.contains("below the 10000 requests/s of the target"), "{text}");
     }
 
     #[test]
@@ -334,7 +335,7 @@ mod tests {
         let expected = ["three", "nodes,", "bursts", "3", "0", "30", "41"];
         assert!(rows.iter().any(|row| *row == expected), "{text}");
         let quiet = added(vec![stage(Stage::Whole, 1.0)]).to_string();
-        assert!(!quiet.contains("held p99"), "{quiet}");
+        assert!(!quiet.contains("deferred p99"), "{quiet}");
     }
 
     #[test]

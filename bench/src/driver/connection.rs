@@ -138,7 +138,7 @@ impl Connection {
     fn receive(&mut self, flags: RecvFlags) -> Result<(), Failure> {
         let room = &mut self.inbox[self.inbox_len..];
         match recv(&self.socket, room, flags) {
-            Ok((0, _)) => Err(self.failed("cannot go on", "the server closed the connection")),
+            Ok((0, _)) => Err(self.failed("connection failed", "the server closed the connection")),
             Ok((received, _)) => {
                 self.inbox_len += received;
                 Ok(())
@@ -157,13 +157,13 @@ impl Connection {
             let answered = match self.endpoint.codec.read(bytes, self.checks) {
                 Ok(Some(answered)) => answered,
                 Ok(None) => break,
-                Err(error) => return Err(self.failed("cannot go on", error)),
+                Err(error) => return Err(self.failed("connection failed", error)),
             };
             taken += answered.bytes;
             answers += u64::from(self.count(&answered, now_ns, tally)?);
         }
         if taken == 0 && self.inbox_len == self.inbox.len() {
-            return Err(self.failed("cannot go on", "an answer is too long"));
+            return Err(self.failed("connection failed", "an answer is too long"));
         }
         self.inbox.copy_within(taken..self.inbox_len, 0);
         self.inbox_len -= taken;
@@ -185,7 +185,7 @@ impl Connection {
             return if self.endpoint.address.loses_messages() {
                 Ok(false)
             } else {
-                Err(self.failed("cannot go on", "an answer came to no question"))
+                Err(self.failed("connection failed", "a reply matches no request"))
             };
         };
         tally.answered += 1;

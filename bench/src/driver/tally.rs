@@ -15,7 +15,7 @@ impl Times {
     /// Creates an empty histogram.
     pub(crate) fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, LONGEST_NS, DIGITS);
-        Self(histogram.expect("the bounds are constants that a histogram can have"))
+        Self(histogram.expect("the constant bounds are valid"))
     }
 
     /// Adds a time.

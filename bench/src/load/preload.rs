@@ -51,7 +51,7 @@ pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<Memory>, Fail
         let tally = driver.run(Until::Asked(goal - asked))?;
         if tally.failed > 0 || tally.denied > 0 {
             return Err(Failure::new(format!(
-                "{} denied {} checks and failed {} while keys were made; start it afresh",
+                "{} denied {} checks and failed {} during the preload; restart it",
                 server.name, tally.denied, tally.failed
             )));
         }

@@ -255,7 +255,7 @@ mod tests {
         let brief = Brief { algorithm, ..brief(100, 5) };
         let asks = vec![ask(0); seen.len()];
         let excess = Excess::of(&brief, unix_ms * NS_PER_MS, &asks, seen);
-        assert!(excess.fixed.is_empty(), "no length but its own means anything");
+        assert!(excess.fixed.is_empty(), "fixed lengths apply only to buckets");
         (excess.certain.unwrap().units, excess.by_receipt.unwrap().units)
     }
 

@@ -414,7 +414,7 @@ fn status(http: SocketAddr) -> Result<Status, Failure> {
     let fail = |cause: String| Failure::because("cannot read a node's status", cause);
     let (code, body) = http_get(http, "/v1/status").map_err(|error| fail(error.to_string()))?;
     if code != 200 {
-        return Err(fail(format!("it answers {code}")));
+        return Err(fail(format!("HTTP status {code}")));
     }
     serde_json::from_str(&body).map_err(|error| fail(error.to_string()))
 }

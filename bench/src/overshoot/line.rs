@@ -118,7 +118,7 @@ impl Line {
                 self.send_datagram()
             }
             Codec::Http | Codec::Get(_) | Codec::Throttle | Codec::Grpc => {
-                Err(self.failed("cannot ask", "it is asked by the frame, or as redis is"))
+                Err(self.failed("cannot send", "only frames and Redis scripts are supported"))
             }
         }
     }
@@ -165,7 +165,9 @@ impl Line {
         loop {
             let room = &mut self.inbox[self.inbox_len..];
             match recv(&self.socket, room, RecvFlags::DONTWAIT) {
-                Ok((0, _)) => return Err(self.failed("cannot go on", "it closed the connection")),
+                Ok((0, _)) => {
+                    return Err(self.failed("connection failed", "it closed the connection"));
+                }
                 Ok((received, _)) => self.inbox_len += received,
                 Err(Errno::AGAIN) => return Ok(()),
                 // An earlier datagram may have been refused by a killed node.
@@ -192,10 +194,10 @@ impl Line {
                     count(reply)
                 }
                 Ok(None) => break,
-                Err(error) => return Err(self.failed("cannot go on", error)),
+                Err(error) => return Err(self.failed("connection failed", error)),
             };
             let (Some(reply), Some((left, answered))) = (reply, self.in_flight.front_mut()) else {
-                return Err(self.failed("cannot go on", "what came is no answer"));
+                return Err(self.failed("connection failed", "unexpected reply"));
             };
             answered.allowed += reply.allowed;
             answered.denied += reply.denied;

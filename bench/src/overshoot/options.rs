@@ -165,7 +165,7 @@ impl OvershootOptions {
         let load_permille = match self.load {
             Some(_) if self.workload.has_own_load() => {
                 let name = self.workload.as_str();
-                return Err(format!("`{name}` asks for whole bursts; leave out --load"));
+                return Err(format!("`{name}` sends whole bursts; leave out --load"));
             }
             load => load.unwrap_or(defaults.load_permille),
         };
@@ -173,7 +173,7 @@ impl OvershootOptions {
         let checks_per_s = limit.per_s.saturating_mul(load_permille) / 1000;
         if checks_per_s > LOAD_MAX {
             return Err(format!(
-                "{checks_per_s} checks in a second are more than {LOAD_MAX}; lower --load or --rate"
+                "{checks_per_s} checks per second exceed {LOAD_MAX}; lower --load or --rate"
             ));
         }
         let bursts = limit.burst * members as u64 * (seconds + 1);
@@ -181,7 +181,8 @@ impl OvershootOptions {
             (checks_per_s * seconds).max(if self.workload.has_own_load() { bursts } else { 0 });
         if sum > CHECKS_MAX {
             return Err(format!(
-                "a run of {sum} checks is too long, every answer is kept; at most {CHECKS_MAX}"
+                "a run of {sum} checks is too long: every answer is kept in memory, so the \
+                 maximum is {CHECKS_MAX}"
             ));
         }
         let (workload, algorithm) = (self.workload, self.algorithm);
@@ -194,8 +195,8 @@ impl OvershootOptions {
         let Bucket { per_s, burst } = limit;
         if !self.algorithm.is_bucket() && !burst.saturating_mul(1000).is_multiple_of(per_s) {
             return Err(format!(
-                "the windows of a `{name}` are whole milliseconds, and {burst} units at {per_s}/s take a \
-                 part of one; change --rate or --burst"
+                "the window of a `{name}` must be whole milliseconds, but {burst} units at \
+                 {per_s}/s give a fraction; change --rate or --burst"
             ));
         }
         if self.algorithm == SimAlgorithm::SlidingLog && burst > LOG_MAX {
@@ -237,7 +238,7 @@ impl OvershootOptions {
 
 /// Reads a multiple such as `1.5` as thousandths.
 fn parse_permille(text: &str) -> Result<u64, String> {
-    let fail = || format!("`{text}` is no multiple from 0.001 to 100000, such as 0.95 or 20");
+    let fail = || format!("`{text}` is not a factor from 0.001 to 100000, such as 0.95 or 20");
     let (whole, parts) = text.split_once('.').unwrap_or((text, ""));
     let is_plain = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
     if !is_plain(whole) || !is_plain(parts) || parts.len() > 3 {
@@ -250,13 +251,13 @@ fn parse_permille(text: &str) -> Result<u64, String> {
 }
 
 fn parse_node(text: &str) -> Result<SocketAddr, String> {
-    let fail = || format!("`{text}` is no UDP door of a node; write HOST:PORT");
+    let fail = || format!("`{text}` is not a valid address; write HOST:PORT");
     text.to_socket_addrs().ok().and_then(|mut found| found.next()).ok_or_else(fail)
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
     if text.is_empty() || text.len() > NAME_BYTES_MAX {
-        return Err(format!("`{text}` has not 1 to {NAME_BYTES_MAX} bytes"));
+        return Err(format!("`{text}` must have 1 to {NAME_BYTES_MAX} bytes"));
     }
     Ok(text.to_owned())
 }

@@ -47,7 +47,7 @@ impl Picture<'_> {
         let height =
             HEAD + ROW * u32::try_from(rows.len()).expect("there are few contenders") + FOOT;
         let members = self.brief.members;
-        let title = format!("One limit on {members} nodes: what passed in each 100 ms, by node");
+        let title = format!("One limit on {members} nodes: checks admitted per 100 ms, by node");
         let mut svg = Svg::card(WIDTH.into(), height.into(), 1, &title);
         self.draw_head(&mut svg, &title);
         // One scale for all, so that bars can be compared.
@@ -118,7 +118,7 @@ impl Picture<'_> {
             grouped(points.last().copied().expect("a curve has at least one point"))
         };
         let end = Text { anchor: "end", size: 11, ..Text::at(right - 6.0, bottom - 24.0) };
-        Text { fill: color, ..end }.push(svg, &format!("{} passed", last(&curves[0])));
+        Text { fill: color, ..end }.push(svg, &format!("{} admitted", last(&curves[0])));
         let end = Text { y: bottom - 9.0, ..end };
         end.push(svg, &format!("{} exact, central", last(&curves[1])));
     }
@@ -170,19 +170,16 @@ fn draw_row_head(svg: &mut Svg, side: &Side, run: &Run, top: f64) {
             let percent = over.percent_of_burst;
             (
                 format!(
-                    "{:.0} too many in the fullest window: {percent:.0} % of the burst",
+                    "{:.0} too many in the worst window: {percent:.0} % of the burst",
                     over.units
                 ),
                 OVER_COLOR,
             )
         }
-        Some(_) => ("never too many".to_owned(), INK),
-        None => ("nothing passed".to_owned(), INK),
+        Some(_) => ("no overshoot".to_owned(), INK),
+        None => ("nothing admitted".to_owned(), INK),
     };
-    let use_of = format!(
-        "{words}; {:.1} % of what an exact, central limiter lets through",
-        run.figures.usage.percent
-    );
+    let use_of = format!("{words}; utilisation {:.1} %", run.figures.usage.percent);
     Text { fill, anchor: "end", ..Text::at(RIGHT_PANEL.1, y) }.push(svg, &use_of);
 }
 
@@ -286,8 +283,8 @@ mod tests {
         let picture = Picture { brief: &brief, asks: &asks, sides: &sides };
         let svg = picture.to_svg();
         assert_eq!(svg, picture.to_svg());
-        assert_eq!(svg.matches("never too many").count(), 1, "{svg}");
-        assert_eq!(svg.matches("too many in the fullest window").count(), 1);
+        assert_eq!(svg.matches("no overshoot").count(), 1, "{svg}");
+        assert_eq!(svg.matches("too many in the worst window").count(), 1);
         assert!(svg.contains(&format!("height=\"{}\"", HEAD + 2 * ROW + FOOT)));
         assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));
         assert!(!svg.contains("NaN") && !svg.contains("inf\""));
@@ -310,6 +307,6 @@ mod tests {
             seen,
         })];
         let svg = Picture { brief: &brief, asks: &asks, sides: &[side] }.to_svg();
-        assert!(svg.contains("nothing passed") && !svg.contains("NaN"));
+        assert!(svg.contains("nothing admitted") && !svg.contains("NaN"));
     }
 }

@@ -105,12 +105,12 @@ impl Run {
         let mut remarks = Vec::new();
         if is_split {
             let how = format!(
-                "nodes lost or regained each other in {steps} steps; {apart} checks were decided by \
-                 nodes that did not reach all"
+                "nodes lost or regained peers {steps} times; {apart} checks were decided while \
+                 peers were unreachable"
             );
             remarks.push(match may_split {
-                true => format!("as the trouble lets expect, {how}"),
-                false => format!("does not count: {how}, and no such trouble was planned"),
+                true => format!("as expected with these faults, {how}"),
+                false => format!("does not count: {how}, without a planned fault"),
             });
         }
         let sending = &figures.sending;
@@ -119,17 +119,17 @@ impl Run {
         if missing > 0 {
             let how = format!("{missing} of {} checks have no answer", sending.asked);
             remarks.push(match may_split {
-                true => format!(
-                    "as the trouble lets expect, {how}; the central limiter was not asked those"
-                ),
+                true => {
+                    format!("as expected with these faults, {how}; the central limiter skips them")
+                }
                 false => format!("does not count: {how}"),
             });
         }
         if sending.in_time * 100 < sending.asked * 95 {
             let percent = sending.in_time as f64 * 100.0 / sending.asked.max(1) as f64;
             remarks.push(format!(
-                "the machine was too slow for this load: {percent:.0} % were sent within 5 ms of when \
-                 they were due"
+                "the machine was too slow for this load: {percent:.0} % of the checks were sent \
+                 within 5 ms of their due time"
             ));
         }
         Self {

@@ -19,10 +19,10 @@ impl fmt::Display for Overshoot {
             writeln!(f, "SKIPPED {}: {}", skipped.name, skipped.why)?;
         }
         let parts = [
-            ("more than may pass", self.excess()),
-            ("less than might pass", self.usage()),
-            ("time", self.waits()),
-            ("as sent", self.sending()),
+            ("overshoot", self.excess()),
+            ("utilisation", self.usage()),
+            ("latency and replication", self.waits()),
+            ("load generator", self.sending()),
         ];
         for (heading, table) in parts {
             write!(f, "\n{heading}\n{table}")?;
@@ -49,11 +49,11 @@ impl fmt::Display for Method {
             write!(f, ", load {load} x the rate")?;
         }
         if let Some(interval_ms) = self.interval_ms {
-            write!(f, ", exchange every {interval_ms} ms")?;
+            write!(f, ", sync round every {interval_ms} ms")?;
         }
         write!(f, "; {} run(s) of {} s from seed {}", self.runs, self.seconds, self.seed)?;
         if !self.trouble.is_empty() {
-            write!(f, "\ntrouble, for rlnode only: {}", self.trouble)?;
+            write!(f, "\nfaults, for rlnode only: {}", self.trouble)?;
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Overshoot {
         let seconds: Vec<u64> = first.excess.fixed.iter().map(|fixed| fixed.seconds).collect();
         let fixed: Vec<_> = seconds.iter().map(|s| format!("any {s} s, %")).collect();
         let mut headings =
-            vec!["", "excess, units", "% of burst", "in s", "by receipt, units", "% of burst"];
+            vec!["", "units", "% of burst", "window s", "by receipt, units", "% of burst"];
         headings.extend(fixed.iter().map(String::as_str));
         self.rows(&headings, |side| {
             let runs = || side.runs.iter().map(|run| &run.figures.excess);
@@ -89,7 +89,7 @@ impl Overshoot {
                     format!("{:.2}", receipt.units),
                     format!("{:.2}", receipt.percent_of_burst),
                 ],
-                _ => vec!["nothing passed".to_owned()],
+                _ => vec!["nothing admitted".to_owned()],
             };
             for seconds in &seconds {
                 let of_length = runs().flat_map(|e| &e.fixed).filter(|f| f.seconds == *seconds);
@@ -110,10 +110,10 @@ impl Overshoot {
             "allowed",
             "denied",
             "central allows",
-            "use %",
+            "utilisation %",
             "1st s %",
             "false denials",
-            "for share",
+            "share denials",
             "Jain",
             "starved ms",
         ];
@@ -147,7 +147,7 @@ impl Overshoot {
             "> 1 ms",
             "p50 ms",
             "p99 ms",
-            "held",
+            "deferred",
             "batches/s",
             "kB/s",
             "relayed/s",
@@ -172,7 +172,7 @@ impl Overshoot {
     fn sending(&self) -> Table {
         let headings = [
             "",
-            "asked",
+            "checks",
             "in time",
             "unsent",
             "unanswered",
@@ -204,10 +204,10 @@ impl Overshoot {
     fn write_remarks(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "\nOf several runs the worst is shown, or the sum of what is counted. Excess is that of the \
-             fullest\nof all windows over burst + rate x length (of another algorithm, over what that \
-             allows), where a\ndecision counts only in windows that it was in for certain, from sending to \
-             receipt; `any N s`: of\nwindows of that length, in % of what may pass."
+            "\nCounts are sums over the runs; other figures come from the worst run.\n\
+             Overshoot: the units admitted in the worst window above burst + rate x length, or\n\
+             above the algorithm's own bound. A decision counts only in windows that contain both\n\
+             its request and its reply. `any N s`: the worst window of N s, in % of its bound."
         )?;
         for side in &self.contenders {
             for Run { seed, remarks, .. } in &side.runs {
@@ -218,9 +218,9 @@ impl Overshoot {
         }
         match self.counts() {
             true if self.method.interval_ms.is_some() => {
-                write!(f, "no node lost another unplanned, and all answered: the figures count")
+                write!(f, "no unplanned partition or unanswered check: the figures count")
             }
-            true => write!(f, "all answered, and none while it missed others: the figures count"),
+            true => write!(f, "no partition or unanswered check: the figures count"),
             false => write!(f, "the figures DO NOT COUNT"),
         }
     }
@@ -247,7 +247,7 @@ fn exchange_cells(side: &Side, seconds: f64) -> Vec<String> {
 
 fn nodes(side: &Side) -> Table {
     let mut table =
-        Table::new(1, &["node", "asked", "allowed", "denied", "central allows", "allowed %"]);
+        Table::new(1, &["node", "checks", "allowed", "denied", "central allows", "allowed %"]);
     let figures = || side.runs.iter().map(|run| &run.figures);
     let count = side.runs[0].figures.nodes.len();
     for node in 0..count {

@@ -44,7 +44,7 @@ pub(super) fn name(node: usize) -> String {
 
 /// Parses an outage such as `b@2s..4s`.
 pub(super) fn parse_event(text: &str) -> Result<Event, String> {
-    let fail = || format!("`{text}` is no node and time; write such as b@2s..4s");
+    let fail = || format!("`{text}` is not NODE@FROM..TO, such as b@2s..4s");
     let (node, time) = text.split_once('@').ok_or_else(fail)?;
     let (from, to) = time.split_once("..").ok_or_else(fail)?;
     let mut letters = node.chars();
@@ -63,7 +63,7 @@ pub(super) fn parse_event(text: &str) -> Result<Event, String> {
 
 /// Parses `10%` or `0.5%` into parts per million.
 pub(super) fn parse_share(text: &str) -> Result<u32, String> {
-    let fail = || format!("`{text}` is no part from 0% to 100%, with four decimals at most");
+    let fail = || format!("`{text}` is not a percentage from 0% to 100% with up to four decimals");
     let number = text.strip_suffix('%').ok_or_else(fail)?;
     let (whole, parts) = number.split_once('.').unwrap_or((number, ""));
     let is_plain = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -155,19 +155,21 @@ impl fmt::Display for Trouble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LinkProfile { delay, jitter, loss_ppm, duplicate_ppm, reorder_ppm } = self.weather;
         let mut words = Vec::new();
-        for (time, what) in [(delay, "later"), (jitter, "of jitter")] {
+        for (time, what) in [(delay, "delay"), (jitter, "of jitter")] {
             if !time.is_zero() {
                 words.push(format!("{} ms {what}", time.as_millis()));
             }
         }
         for (ppm, what) in
-            [(loss_ppm, "lost"), (duplicate_ppm, "doubled"), (reorder_ppm, "overtaken")]
+            [(loss_ppm, "lost"), (duplicate_ppm, "duplicated"), (reorder_ppm, "reordered")]
         {
             if ppm > 0 {
                 words.push(format!("{} % {what}", f64::from(ppm) / f64::from(ALL_PPM / 100)));
             }
         }
-        for (events, what) in [(&self.kill, "kill"), (&self.pause, "pause"), (&self.cut, "cut")] {
+        for (events, what) in
+            [(&self.kill, "kill"), (&self.pause, "pause"), (&self.cut, "partition")]
+        {
             words.extend(events.iter().map(|event| format!("{what} {event}")));
         }
         f.write_str(&words.join(", "))
@@ -225,6 +227,6 @@ mod tests {
         assert!(!halted.needs_relay() && halted.may_split());
         let lossy = LinkProfile { loss_ppm: 5000, ..slow.weather };
         let words = Trouble { weather: lossy, ..halted }.to_string();
-        assert_eq!(words, "5 ms later, 0.5 % lost, pause a@1000ms..2000ms");
+        assert_eq!(words, "5 ms delay, 0.5 % lost, pause a@1000ms..2000ms");
     }
 }

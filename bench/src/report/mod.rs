@@ -102,7 +102,8 @@ impl Report {
 
 /// Renders `report` as indented JSON.
 pub(crate) fn to_json(report: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string_pretty(report).map_err(|error| Failure::because("no JSON", error))
+    serde_json::to_string_pretty(report)
+        .map_err(|error| Failure::because("cannot encode JSON", error))
 }
 
 /// The results of one case.

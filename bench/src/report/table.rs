@@ -68,10 +68,10 @@ mod tests {
 
     #[test]
     fn words_stand_left_and_numbers_right() {
-        let mut table = Table::new(1, &["door", "us"]);
+        let mut table = Table::new(1, &["name", "us"]);
         table.row(vec!["seqpacket".into(), "7.5".into()]);
         table.row(vec!["udp".into(), "10.1".into()]);
-        assert_eq!(table.to_string(), "door         us\nseqpacket   7.5\nudp        10.1\n");
+        assert_eq!(table.to_string(), "name         us\nseqpacket   7.5\nudp        10.1\n");
     }
 
     #[test]

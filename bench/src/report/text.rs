@@ -34,7 +34,7 @@ impl Report {
         };
         writeln!(
             f,
-            "{pace}; medians of {} runs of {} s in turn, each after {} s of warm-up",
+            "{pace}; medians of {} interleaved runs of {} s, each after {} s of warm-up",
             method.runs, method.seconds, method.warmup_seconds
         )?;
         match &method.pins {
@@ -56,7 +56,7 @@ impl Report {
         let is_open = self.method.checks_per_s.is_some();
         let mut headings = vec![
             "server",
-            "door",
+            "listener",
             "batch",
             "conns",
             "window",

@@ -105,7 +105,9 @@ impl Fleet {
             while !is_whole(node) {
                 if clock::now_ns() > deadline_ns {
                     let seconds = WHOLE_WITHIN_NS / clock::NS_PER_S;
-                    return Err(node.process.failed(&format!("misses nodes after {seconds} s")));
+                    return Err(node
+                        .process
+                        .failed(&format!("still lacks peers after {seconds} s")));
                 }
                 node.stays_for(LOOK_EVERY)?;
             }
@@ -142,7 +144,7 @@ impl FleetNode {
     /// Fails if the node does not answer.
     pub(crate) fn cluster(&self) -> Result<ClusterStatus, Failure> {
         let cluster = self.status()?.cluster;
-        cluster.ok_or_else(|| Failure::new("a node of the fleet says that it is alone"))
+        cluster.ok_or_else(|| Failure::new("a node reports no cluster"))
     }
 
     /// The address of the Envoy listener.
@@ -178,7 +180,7 @@ impl FleetNode {
     /// Fails if the node exits meanwhile.
     pub(crate) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
         let has_ended = self.process.has_ended_within(time);
-        if has_ended { Err(self.process.failed("ended while it was measured")) } else { Ok(()) }
+        if has_ended { Err(self.process.failed("exited during the measurement")) } else { Ok(()) }
     }
 
     /// Pauses the node.

@@ -169,7 +169,7 @@ impl Server {
             }
             Running::Started { .. } => Ok(()),
             Running::Given(_) => {
-                Err(Failure::new("a node that was not started here cannot be waited on"))
+                Err(Failure::new("cannot wait for a node that the bench did not start"))
             }
         }
     }

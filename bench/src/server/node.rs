@@ -104,7 +104,7 @@ impl Doors {
         let fail = |cause: String| Failure::because("cannot read the node's status", cause);
         let (code, body) = http_get(self.http, "/v1/status").map_err(|e| fail(e.to_string()))?;
         if code != 200 {
-            return Err(fail(format!("it answers {code}")));
+            return Err(fail(format!("HTTP status {code}")));
         }
         serde_json::from_str(&body).map_err(|error| fail(error.to_string()))
     }
@@ -221,7 +221,7 @@ impl FromStr for GivenNode {
     fn from_str(text: &str) -> Result<Self, String> {
         let fail = || {
             format!(
-                "`{text}` is no address of a node; write udp://HOST:PORT, unix://PATH, \
+                "`{text}` is not a node address; write udp://HOST:PORT, unix://PATH, \
                  seqpacket://PATH, http://HOST:PORT or http-unix://PATH"
             )
         };

@@ -82,7 +82,7 @@ impl Server {
         let process = Process::start("redis", &mut command, &folder, cpus)?;
         process.wait_until(|| ask(&unix, &[b"PING"]).is_ok_and(|reply| reply == b"PONG"))?;
         let digest = ask(&unix, &[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()])
-            .map_err(|error| Failure::because("redis does not take the script", error))?;
+            .map_err(|error| Failure::because("cannot load the script into Redis", error))?;
         let digest = String::from_utf8_lossy(&digest).into_owned();
         let bucket = bucket(&digest);
         let tcp = SocketAddr::from(([127, 0, 0, 1], port));
@@ -103,7 +103,7 @@ fn version(program: &Path) -> Result<String, Failure> {
         .output()
         .map_err(|error| fail(format!("{error}; install redis-server, or leave out --redis")))?;
     parse_version(&String::from_utf8_lossy(&output.stdout))
-        .ok_or_else(|| fail("it does not tell its version".into()))
+        .ok_or_else(|| fail("it reports no version".into()))
 }
 
 /// The version in `Redis server v=7.0.15 sha=...`.
@@ -131,7 +131,7 @@ fn ask(unix: &Path, words: &[&[u8]]) -> io::Result<Vec<u8>> {
             Some((Reply::Error(text), _)) => {
                 return Err(io::Error::other(String::from_utf8_lossy(text).into_owned()));
             }
-            Some(_) => return Err(io::Error::other("it answers with something else than text")),
+            Some(_) => return Err(io::Error::other("the reply is not a string")),
         }
     }
 }

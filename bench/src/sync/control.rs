@@ -105,7 +105,7 @@ impl Control {
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::because("between the processes", error)
+    Failure::because("the control channel failed", error)
 }
 
 /// The socket on which the sender's process accepts the peers' process.

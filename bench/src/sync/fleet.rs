@@ -152,5 +152,5 @@ fn plan() -> Result<Plan, Failure> {
     };
     let limits =
         vec![limit("load", LOAD_ENDPOINT, LOAD_BURST), limit("early", EARLY_ENDPOINT, EARLY_BURST)];
-    Plan::compile(limits, Unmatched::Deny).map_err(|error| Failure::because("the plan", error))
+    Plan::compile(limits, Unmatched::Deny).map_err(|error| Failure::because("invalid limit", error))
 }

@@ -71,15 +71,15 @@ impl Marker {
         members: usize,
         now_ns: u64,
     ) -> Result<Spent, Failure> {
-        let tick_ns = member.limiter().exchange_ns().expect("a member exchanges");
+        let tick_ns = member.limiter().exchange_ns().expect("a member has sync rounds");
         let key = self.key();
         let request = Request::check(self.endpoint(), &key).with_cost(self.cost(members));
         let answer = member.check(now_ns, &request, false);
-        match answer.map_err(|error| Failure::because("a marker", error))? {
+        match answer.map_err(|error| Failure::because("cannot check a marker", error))? {
             limiter::Answer::Decided(decision) if decision.verdict.allowed => {
                 Ok(Spent { at_ns: now_ns, tick_ns })
             }
-            other => Err(Failure::new(format!("a marker was not let through: {other:?}"))),
+            other => Err(Failure::new(format!("a marker was not admitted: {other:?}"))),
         }
     }
 

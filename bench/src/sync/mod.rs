@@ -38,8 +38,8 @@ fn measure(peers: u64, options: &SyncOptions) -> Result<Cell, Failure> {
     let folder = Folder::new()?;
     let fleet = Fleet::new(&folder, peers, options.interval)?;
     let listener = Listener::bind(folder.path())?;
-    let program =
-        std::env::current_exe().map_err(|error| Failure::because("this program", error))?;
+    let program = std::env::current_exe()
+        .map_err(|error| Failure::because("cannot locate rlbench", error))?;
     let mut command = Command::new(program);
     command.arg("sync-peers").arg("--folder").arg(folder.path());
     let process = Process::start("peers", &mut command, &folder, None)?;
@@ -59,11 +59,11 @@ fn measure(peers: u64, options: &SyncOptions) -> Result<Cell, Failure> {
 /// Fails if `process` exits meanwhile.
 fn pause(process: &Process, time: Duration) -> Result<(), Failure> {
     let has_ended = process.has_ended_within(time);
-    if has_ended { Err(process.failed("ended while it was measured")) } else { Ok(()) }
+    if has_ended { Err(process.failed("exited during the measurement")) } else { Ok(()) }
 }
 
 /// Creates a runtime for awaiting a member's status.
 fn runtime() -> Result<Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    runtime.map_err(|error| Failure::because("no runtime", error))
+    runtime.map_err(|error| Failure::because("cannot start the runtime", error))
 }

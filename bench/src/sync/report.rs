@@ -144,9 +144,9 @@ impl Delivery {
 
     pub(super) fn ways(&self) -> [Way; 3] {
         [
-            self.early.way("early flush: from the spend"),
-            self.from_tick.way("tick: from when it is due"),
-            self.with_wait.way("tick: from the spend"),
+            self.early.way("early flush: from the check"),
+            self.from_tick.way("sync round: from its due time"),
+            self.with_wait.way("sync round: from the check"),
         ]
     }
 }
@@ -175,7 +175,7 @@ impl Exchange {
     fn cost(&self) -> Table {
         let headings = [
             "peers",
-            "spends/s",
+            "checks/s",
             "batches/s",
             "deltas/s",
             "kB/s to each",
@@ -210,7 +210,7 @@ impl Exchange {
 
     fn delivery(&self) -> Table {
         let headings =
-            ["peers", "until a peer knows", "p50 ms", "p99 ms", "longest ms", "deliveries"];
+            ["peers", "replication delay", "p50 ms", "p99 ms", "longest ms", "deliveries"];
         let mut table = Table::new(2, &headings);
         for cell in &self.cells {
             for way in &cell.delivery {
@@ -230,8 +230,8 @@ impl fmt::Display for Exchange {
         writeln!(f, "members on {machine}")?;
         writeln!(
             f,
-            "{keys} keys, a unit of each spent at one member every {interval_ms} ms: idle for {} s, \
-             warm-up {} s, the cost for {seconds} s, the delivery for {seconds} s\n",
+            "{keys} keys, each checked at one member every {interval_ms} ms: idle for {} s, \
+             warm-up {} s, cost measured for {seconds} s, delay for {seconds} s\n",
             IDLE.as_secs(),
             WARM_UP.as_secs(),
         )?;
@@ -242,12 +242,12 @@ impl fmt::Display for Exchange {
         };
         write!(
             f,
-            "denied {}, without a row {}, dropped {}, splits {}: {}",
+            "denied {}, hot buckets refused {}, deltas dropped {}, partitions {}: {}",
             sum(|faults| faults.denied),
             sum(|faults| faults.rows_full),
             sum(|faults| faults.dropped),
             sum(|faults| faults.splits),
-            if self.holds() { "as meant" } else { "NOT WHAT WAS MEANT" }
+            if self.holds() { "the figures count" } else { "the figures DO NOT COUNT" }
         )
     }
 }

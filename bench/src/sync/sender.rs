@@ -141,7 +141,7 @@ impl Sender<'_> {
 
     fn hear<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Failure> {
         let heard = self.control.hear()?;
-        heard.ok_or_else(|| self.process.failed("ended while it was measured"))
+        heard.ok_or_else(|| self.process.failed("exited during the measurement"))
     }
 
     /// Sends markers for `duration`, at least one of each kind. Every sync round gets one marker at
@@ -179,7 +179,7 @@ impl Sender<'_> {
         self.control.say(&Ask::Watch(marker))?;
         let spent = marker.spend(self.member, self.fleet.size(), clock::now_ns())?;
         let Seen(seen_ns) = self.hear()?;
-        let seen_ns = seen_ns.ok_or_else(|| Failure::new("a peer never heard of a marker"))?;
+        let seen_ns = seen_ns.ok_or_else(|| Failure::new("a peer never received a marker"))?;
         for seen_ns in seen_ns {
             delivery.note(marker.told, spent, seen_ns);
         }
@@ -235,7 +235,7 @@ impl Load<'_> {
         let key = key_text(number);
         let request = Request::check(LOAD_ENDPOINT.as_bytes(), &key);
         let answer = self.member.check(clock::now_ns(), &request, false);
-        let answer = answer.map_err(|error| Failure::because("a check", error))?;
+        let answer = answer.map_err(|error| Failure::because("invalid check", error))?;
         Ok(matches!(answer, Answer::Decided(decision) if decision.verdict.allowed))
     }
 }

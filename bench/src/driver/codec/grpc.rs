@@ -101,7 +101,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Option<Answered>, &'static str> {
                     code = overall;
                 }
             }
-            GOAWAY => return Err("the node says goodbye"),
+            GOAWAY => return Err("the node sent GOAWAY"),
             _ => {}
         }
         let has_ended = kind == RST_STREAM || (kind <= HEADERS && flags & END_STREAM != 0);

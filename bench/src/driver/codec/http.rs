@@ -29,7 +29,7 @@ pub(super) fn ask(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
         "POST /v1/check HTTP/1.1\r\nHost: rlnode\r\nContent-Type: application/json\r\n\
          Content-Length: {body_bytes}\r\n\r\n"
     );
-    debug_assert!(head.is_ok(), "a vector takes every write");
+    debug_assert!(head.is_ok(), "writing to a vector cannot fail");
     if is_batch {
         out.extend_from_slice(BATCH_OPEN.as_bytes());
     }
@@ -61,7 +61,7 @@ pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, &'st
     }
     let decided = answered.allowed + answered.denied;
     answered.failed =
-        (checks as u64).checked_sub(decided).ok_or("it answers more checks than were asked")?;
+        (checks as u64).checked_sub(decided).ok_or("it has more decisions than checks")?;
     Ok(Some(answered))
 }
 
@@ -86,7 +86,7 @@ impl Response<'_> {
 pub(super) fn read_response(bytes: &[u8]) -> Result<Option<Response<'_>>, &'static str> {
     const HEAD_END: &[u8] = b"\r\n\r\n";
     let Some(head_bytes) = bytes.windows(HEAD_END.len()).position(|end| end == HEAD_END) else {
-        return if bytes.len() > HEAD_BYTES_MAX { Err("its head has no end") } else { Ok(None) };
+        return if bytes.len() > HEAD_BYTES_MAX { Err("its head is too long") } else { Ok(None) };
     };
     let head = std::str::from_utf8(&bytes[..head_bytes]).map_err(|_| "its head is not text")?;
     let status = status(head)?;
@@ -110,7 +110,9 @@ fn header<'h>(head: &'h str, name: &str) -> Option<&'h str> {
 
 fn content_length(head: &str) -> Result<usize, &'static str> {
     let length = header(head, "content-length").and_then(|value| value.parse().ok());
-    length.filter(|&bytes| bytes <= BODY_BYTES_MAX).ok_or("it has no content length within bounds")
+    length
+        .filter(|&bytes| bytes <= BODY_BYTES_MAX)
+        .ok_or("its content length is missing or too large")
 }
 
 #[cfg(test)]

@@ -70,10 +70,10 @@ pub(crate) enum CodecError {
 impl fmt::Display for CodecError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Frame(error) => write!(f, "no frame came back: {error}"),
-            Self::Http(what) => write!(f, "no HTTP response as expected came back: {what}"),
-            Self::Resp(what) => write!(f, "no redis reply as expected came back: {what}"),
-            Self::Grpc(what) => write!(f, "no answer to a call as expected came back: {what}"),
+            Self::Frame(error) => write!(f, "invalid reply frame: {error}"),
+            Self::Http(what) => write!(f, "invalid HTTP response: {what}"),
+            Self::Resp(what) => write!(f, "invalid Redis reply: {what}"),
+            Self::Grpc(what) => write!(f, "invalid gRPC response: {what}"),
         }
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, &'st
             Reply::List { first: Some(1), .. } => answered.allowed += 1,
             Reply::List { first: Some(0), .. } => answered.denied += 1,
             Reply::Error(_) => answered.failed += 1,
-            _ => return Err("it is not what the script returns"),
+            _ => return Err("it is not a result of the script"),
         }
     }
     Ok(Some(answered))

@@ -32,7 +32,7 @@ pub(crate) enum Reply<'a> {
 /// Appends a command as an array of bulk strings.
 pub(crate) fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
     let head = write!(out, "*{}\r\n", words.len());
-    debug_assert!(head.is_ok(), "a vector takes every write");
+    debug_assert!(head.is_ok(), "writing to a vector cannot fail");
     for word in words {
         write_word(out, word);
     }
@@ -41,7 +41,7 @@ pub(crate) fn write_command(out: &mut Vec<u8>, words: &[&[u8]]) {
 /// Appends one word of a command.
 pub(crate) fn write_word(out: &mut Vec<u8>, word: &[u8]) {
     let head = write!(out, "${}\r\n", word.len());
-    debug_assert!(head.is_ok(), "a vector takes every write");
+    debug_assert!(head.is_ok(), "writing to a vector cannot fail");
     out.extend_from_slice(word);
     out.extend_from_slice(b"\r\n");
 }
@@ -58,7 +58,7 @@ pub(crate) fn read_reply(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'s
         -1 => return Ok(Some((Reply::Nil, end))),
         len => usize::try_from(len).ok().filter(|&len| len <= LIST_MAX),
     };
-    let len = len.ok_or("a list has too many elements")?;
+    let len = len.ok_or("an array has too many elements")?;
     let mut first = None;
     for index in 0..len {
         let Some((value, taken)) = read_value(&bytes[end..])? else { return Ok(None) };
@@ -79,8 +79,8 @@ fn read_value(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, &'static str> 
         b'-' => Reply::Error(line),
         b':' => Reply::Integer(number(line)?),
         b'$' => return read_text(bytes, line, end),
-        b'*' => return Err("a list is in a list"),
-        _ => return Err("it begins with no known letter"),
+        b'*' => return Err("an array is nested"),
+        _ => return Err("its type byte is unknown"),
     };
     Ok(Some((reply, end)))
 }
@@ -95,11 +95,11 @@ fn read_text<'a>(
         -1 => return Ok(Some((Reply::Nil, start))),
         len => usize::try_from(len).ok().filter(|&len| len <= TEXT_BYTES_MAX),
     };
-    let text_end = start + len.ok_or("a text is too long")?;
+    let text_end = start + len.ok_or("a bulk string is too long")?;
     let Some(text) = bytes.get(start..text_end + 2) else { return Ok(None) };
     match text.strip_suffix(b"\r\n") {
         Some(text) => Ok(Some((Reply::Text(text), text_end + 2))),
-        None => Err("a text does not end where it says"),
+        None => Err("a bulk string does not match its length"),
     }
 }
 
@@ -108,7 +108,7 @@ fn read_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, &'static str> {
     match bytes.iter().position(|&byte| byte == b'\r') {
         Some(at) if at + 1 == bytes.len() => Ok(None),
         Some(at) if bytes[at + 1] == b'\n' && at > 0 => Ok(Some((&bytes[1..at], at + 2))),
-        Some(_) => Err("a line does not end as lines do"),
+        Some(_) => Err("a line does not end with CRLF"),
         None if bytes.len() > LINE_BYTES_MAX => Err("a line is too long"),
         None => Ok(None),
     }
@@ -116,7 +116,7 @@ fn read_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, &'static str> {
 
 fn number(line: &[u8]) -> Result<i64, &'static str> {
     let text = std::str::from_utf8(line).ok();
-    text.and_then(|text| text.parse().ok()).ok_or("a number is none")
+    text.and_then(|text| text.parse().ok()).ok_or("an integer is malformed")
 }
 
 #[cfg(test)]

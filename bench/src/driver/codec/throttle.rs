@@ -27,7 +27,7 @@ pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, &'st
             Reply::List { first: Some(0), len: 5 } => answered.allowed += 1,
             Reply::List { first: Some(1), len: 5 } => answered.denied += 1,
             Reply::Error(_) => answered.failed += 1,
-            _ => return Err("it is no answer to CL.THROTTLE"),
+            _ => return Err("it is not a result of CL.THROTTLE"),
         }
     }
     Ok(Some(answered))
