@@ -6,7 +6,7 @@ use std::path::Path;
 use member::tls::TlsFiles;
 use server::certificate::{Authority, DEFAULT_NODE_DAYS, new_authority};
 
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::process::Folder;
 
 const CA: &str = "ca.pem";
@@ -34,8 +34,8 @@ fn key(name: &str) -> String {
 ///
 /// # Errors
 /// Fails if one cannot be written.
-pub(crate) fn issue(folder: &Folder, names: &[String]) -> Result<(), Failure> {
-    let failed = |error| Failure::because("cannot create certificates", error);
+pub(crate) fn issue(folder: &Folder, names: &[String]) -> Result<(), BenchError> {
+    let failed = |error| BenchError::because("cannot create certificates", error);
     let now_s = server::clock::unix_s();
     let ca = new_authority(now_s, SECRET).map_err(failed)?;
     let authority = Authority::read(&ca.certificate, &ca.key).map_err(failed)?;

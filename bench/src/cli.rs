@@ -8,11 +8,11 @@ use clap::{Args, Parser, Subcommand};
 use sim::SimAlgorithm;
 
 use crate::abuse::AbuseOptions;
-use crate::added::{FrontKind, Rate, Stage};
+use crate::added::{GatewayKind, RequestRate, Stage};
 use crate::keys::KEYS_MAX;
 use crate::overshoot::OvershootOptions;
 use crate::pin::{CpuList, Pins};
-use crate::server::{Door, GivenNode};
+use crate::server::{GivenNode, LoadListener};
 
 /// The largest batch that the published figures use. It is well below the protocol's limit.
 const BATCH_MAX: u64 = 64;
@@ -33,10 +33,10 @@ const MANY_KEYS_MAX: u64 = 100_000_000;
 /// A cluster has at most 64 members, including the sender.
 const PEERS_MAX: u64 = 63;
 /// The most hot buckets that fit into the memory of a member of `sync`.
-const KEYS_IN_MOTION_MAX: u64 = 1_000_000;
+const HOT_KEYS_MAX: u64 = 1_000_000;
 const PAIRS_MAX: u64 = 1_000;
 /// The gateway opens as many connections to the node, and both must fit its limit of open files.
-const FRONT_CONNECTIONS_MAX: u64 = 256;
+const GATEWAY_CONNECTIONS_MAX: u64 = 256;
 /// The values that a node accepts for `sync_interval`.
 const SYNC_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(10);
 
@@ -80,8 +80,8 @@ pub(crate) enum Command {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct LoadOptions {
     /// Listeners to measure [default: all, or that of --addr]
-    #[arg(long, value_delimiter = ',', value_name = "DOOR,...")]
-    pub(crate) door: Vec<Door>,
+    #[arg(long, alias = "door", value_delimiter = ',', value_name = "LISTENER,...")]
+    pub(crate) listener: Vec<LoadListener>,
     /// Checks per frame, or commands per Redis pipeline: 1 to 64
     #[arg(long, value_delimiter = ',', default_value = "1", value_name = "N,...",
           value_parser = clap::value_parser!(u64).range(1..=BATCH_MAX))]
@@ -111,7 +111,7 @@ pub(crate) struct LoadOptions {
     #[arg(long, value_name = "EXPONENT", value_parser = parse_zipf)]
     pub(crate) zipf: Option<f64>,
     /// How long each run is measured: up to 3600s
-    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = parse_some_duration)]
+    #[arg(long, default_value = "5s", value_name = "TIME", value_parser = parse_nonzero_duration)]
     pub(crate) duration: Duration,
     /// Unmeasured load before each run
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = parse_duration)]
@@ -127,14 +127,14 @@ pub(crate) struct LoadOptions {
     #[arg(long)]
     pub(crate) preload: bool,
     /// Measure every listener with batches of 1, 16 and 64; implies --preload
-    #[arg(long, conflicts_with_all = ["door", "batch", "addr"])]
+    #[arg(long, conflicts_with_all = ["listener", "batch", "addr"])]
     pub(crate) matrix: bool,
     /// Put the same load on Redis in alternating runs, and report the ratios
     #[arg(long)]
     pub(crate) redis: bool,
     /// Measure a running node: udp://HOST:PORT, unix://PATH, seqpacket://PATH, http://HOST:PORT or
     /// http-unix://PATH [default: start a node]
-    #[arg(long, value_name = "ADDRESS", conflicts_with = "door")]
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "listener")]
     pub(crate) addr: Option<GivenNode>,
     /// Process id of that node, to measure its CPU and memory
     #[arg(long, value_name = "PID", requires = "addr",
@@ -257,13 +257,13 @@ pub(crate) struct SyncOptions {
     pub(crate) peers: Vec<u64>,
     /// Keys, each checked once per sync round: 1 to 1000000
     #[arg(long, default_value_t = 10_000, value_name = "N",
-          value_parser = clap::value_parser!(u64).range(1..=KEYS_IN_MOTION_MAX))]
+          value_parser = clap::value_parser!(u64).range(1..=HOT_KEYS_MAX))]
     pub(crate) keys: u64,
     /// The members' `sync_interval`: 10ms to 10s
     #[arg(long, default_value = "200ms", value_name = "TIME", value_parser = parse_interval)]
     pub(crate) interval: Duration,
     /// How long to measure the cost, and then the delay: up to 3600s
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_some_duration)]
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_nonzero_duration)]
     pub(crate) duration: Duration,
     /// Print JSON
     #[arg(long)]
@@ -276,7 +276,7 @@ pub(crate) struct AddedOptions {
     /// Requests per second, open loop: 200 to 1000000, or `auto`: the highest rate from 10000
     /// downwards that leaves 30 % of the machine idle
     #[arg(long, default_value = "auto", value_name = "REQUESTS/S")]
-    pub(crate) rate: Rate,
+    pub(crate) rate: RequestRate,
     /// Stages to measure, in order [default: all]
     #[arg(long, value_delimiter = ',', value_name = "STAGE,...")]
     pub(crate) stage: Vec<Stage>,
@@ -285,22 +285,23 @@ pub(crate) struct AddedOptions {
           value_parser = clap::value_parser!(u64).range(1..=PAIRS_MAX))]
     pub(crate) pairs: u64,
     /// How long each phase lasts: up to 3600s
-    #[arg(long, default_value = "1s", value_name = "TIME", value_parser = parse_some_duration)]
+    #[arg(long, default_value = "1s", value_name = "TIME", value_parser = parse_nonzero_duration)]
     pub(crate) phase: Duration,
     /// Connections to the gateway, for each of the two pages: 1 to 256
     #[arg(long, default_value_t = 32, value_name = "N",
-          value_parser = clap::value_parser!(u64).range(1..=FRONT_CONNECTIONS_MAX))]
+          value_parser = clap::value_parser!(u64).range(1..=GATEWAY_CONNECTIONS_MAX))]
     pub(crate) connections: u64,
     /// Distinct keys: 1 to 10000000
     #[arg(long, default_value_t = 10_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
     pub(crate) keys: u64,
     /// Listener that nginx sends checks to: http or http-unix
-    #[arg(long, default_value = "http", value_name = "DOOR", value_parser = parse_http_door)]
-    pub(crate) door: Door,
+    #[arg(long, alias = "door", default_value = "http", value_name = "LISTENER",
+          value_parser = parse_http_listener)]
+    pub(crate) listener: LoadListener,
     /// Gateway to measure
     #[arg(long, default_value = "nginx", value_name = "GATEWAY")]
-    pub(crate) front: FrontKind,
+    pub(crate) front: GatewayKind,
     /// Path of Envoy [default: `envoy` in PATH]
     #[arg(long, value_name = "PATH")]
     pub(crate) envoy: Option<PathBuf>,
@@ -356,7 +357,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     unit.checked_mul(count).filter(|duration| *duration <= DURATION_MAX).ok_or_else(fail)
 }
 
-fn parse_some_duration(text: &str) -> Result<Duration, String> {
+fn parse_nonzero_duration(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if duration.is_zero() {
         Err(format!("`{text}` is too short; write 1ms or more"))
@@ -375,10 +376,10 @@ pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     }
 }
 
-fn parse_http_door(text: &str) -> Result<Door, String> {
-    let doors = [Door::Http, Door::HttpUnix];
-    let door = doors.into_iter().find(|door| door.as_str() == text);
-    door.ok_or_else(|| {
+fn parse_http_listener(text: &str) -> Result<LoadListener, String> {
+    let listeners = [LoadListener::Http, LoadListener::HttpUnix];
+    let listener = listeners.into_iter().find(|listener| listener.as_str() == text);
+    listener.ok_or_else(|| {
         format!("`{text}` is not a listener that nginx can use; write `http` or `http-unix`")
     })
 }
@@ -408,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_has_its_default() {
+    fn omitted_options_have_defaults() {
         let options = load("").unwrap();
         assert_eq!(options.keys, 1_000_000);
         assert_eq!((options.connections, options.window, options.threads), (1, 1, 1));
@@ -418,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_taken_up_to_their_bounds_and_no_further() {
+    fn enforces_the_bounds_of_numeric_options() {
         for (option, least, most) in [
             ("--batch", 1, BATCH_MAX),
             ("--connections", 1, CONNECTIONS_MAX),
@@ -436,12 +437,22 @@ mod tests {
     }
 
     #[test]
+    fn the_listener_flag_has_an_alias() {
+        for command in ["load", "added", "abuse"] {
+            let parse = |flag| {
+                format!("{:?}", Cli::try_parse_from(["rlbench", command, flag, "http"]).unwrap())
+            };
+            assert_eq!(parse("--door"), parse("--listener"));
+        }
+    }
+
+    #[test]
     fn lists_are_separated_by_commas() {
-        let options = load("--door udp,http-unix --batch 1,16,64").unwrap();
-        assert_eq!(options.door, [Door::Udp, Door::HttpUnix]);
+        let options = load("--listener udp,http-unix --batch 1,16,64").unwrap();
+        assert_eq!(options.listener, [LoadListener::Udp, LoadListener::HttpUnix]);
         assert_eq!(options.batch, [1, 16, 64]);
         assert!(load("--batch 1,65").is_err());
-        assert!(load("--door tcp").is_err());
+        assert!(load("--listener tcp").is_err());
     }
 
     #[test]
@@ -450,7 +461,7 @@ mod tests {
         assert_eq!(parse_duration("3600s"), Ok(DURATION_MAX));
         assert_eq!(parse_duration("2m"), Ok(Duration::from_secs(120)));
         assert_eq!(parse_duration("0s"), Ok(Duration::ZERO));
-        assert!(parse_some_duration("0s").unwrap_err().contains("`0s`"));
+        assert!(parse_nonzero_duration("0s").unwrap_err().contains("`0s`"));
         for text in ["", "5", "s", "1.5s", "5 s", "-1s", "3601s", "61m", "99999999999s"] {
             let error = parse_duration(text).unwrap_err();
             assert!(error.contains(&format!("`{text}`")), "{error}");
@@ -458,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_is_what_a_node_takes() {
+    fn the_interval_has_the_bounds_of_sync_interval() {
         assert_eq!(parse_interval("10ms"), Ok(Duration::from_millis(10)));
         assert_eq!(parse_interval("10s"), Ok(Duration::from_secs(10)));
         for text in ["9ms", "11s", "0s", "x"] {
@@ -467,16 +478,19 @@ mod tests {
     }
 
     #[test]
-    fn nginx_asks_at_a_door_that_speaks_http() {
-        assert_eq!(parse_http_door("http"), Ok(Door::Http));
-        assert_eq!(parse_http_door("http-unix"), Ok(Door::HttpUnix));
+    fn nginx_needs_an_http_listener() {
+        assert_eq!(parse_http_listener("http"), Ok(LoadListener::Http));
+        assert_eq!(parse_http_listener("http-unix"), Ok(LoadListener::HttpUnix));
         for text in ["udp", "unix", "", "HTTP"] {
-            assert!(parse_http_door(text).unwrap_err().contains(&format!("`{text}`")), "{text}");
+            assert!(
+                parse_http_listener(text).unwrap_err().contains(&format!("`{text}`")),
+                "{text}"
+            );
         }
     }
 
     #[test]
-    fn the_added_time_is_measured_as_demanded_unless_it_says_otherwise() {
+    fn parses_the_defaults_and_bounds_of_added() {
         let added = |arguments: &str| {
             let words = ["rlbench", "added"].into_iter().chain(arguments.split_whitespace());
             match Cli::try_parse_from(words).map_err(|error| error.to_string())?.command {
@@ -485,19 +499,20 @@ mod tests {
             }
         };
         let options = added("").unwrap();
-        assert_eq!((options.rate, options.door), (Rate::Auto, Door::Http));
+        assert_eq!((options.rate, options.listener), (RequestRate::Auto, LoadListener::Http));
         assert_eq!((options.pairs, options.phase), (20, Duration::from_secs(1)));
         assert_eq!(options.stages(), Stage::ALL);
         let options = added("--stage denied,bursts-one-paused").unwrap();
         assert_eq!(options.stages(), [Stage::Denied, Stage::BurstsOnePaused]);
-        let options = added("--rate 500 --pairs 1000 --connections 256 --door http-unix").unwrap();
-        assert_eq!((options.rate, options.pairs), (Rate::Given(500), PAIRS_MAX));
+        let options =
+            added("--rate 500 --pairs 1000 --connections 256 --listener http-unix").unwrap();
+        assert_eq!((options.rate, options.pairs), (RequestRate::Given(500), PAIRS_MAX));
         for arguments in [
             "--rate 199",
             "--pairs 0",
             "--pairs 1001",
             "--connections 257",
-            "--door udp",
+            "--listener udp",
             "--phase 0s",
         ] {
             assert!(added(arguments).is_err(), "{arguments}");
@@ -516,7 +531,7 @@ mod tests {
     #[test]
     fn options_that_exclude_each_other_are_refused_together() {
         for arguments in [
-            "--matrix --door udp",
+            "--matrix --listener udp",
             "--matrix --addr udp://127.0.0.1:1",
             "--addr udp://127.0.0.1:1 --rlnode x",
             "--pid 1",

@@ -13,12 +13,12 @@ use serde::Serialize;
 use crate::cli::FloodOptions;
 use crate::clock::{self, NS_PER_S};
 use crate::convert::to_usize;
-use crate::driver::{Driver, Shape, Tally, Until};
-use crate::failure::Failure;
+use crate::driver::{Driver, LoadTally, Shape, Until};
+use crate::error::BenchError;
 use crate::keys::{Keys, key_text};
 use crate::procfs::Machine;
-use crate::report::{self, Table, decimals};
-use crate::server::{Door, Limit, NodeConfig, Server, Status};
+use crate::report::{self, ReportTable, decimals};
+use crate::server::{LoadLimit, LoadListener, NodeConfig, Server, StatusExcerpt};
 
 /// Checks in each frame of the flood.
 const BATCH: u64 = 64;
@@ -32,7 +32,7 @@ const DRAINED: u64 = u64::MAX;
 const DRAINED_BURST: u64 = 5;
 /// Checks of the drained key per second, in an open loop.
 const PROBES_PER_S: u64 = 1000;
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Memory that a node may use beyond its tables and its initial size: connection buffers, including
 /// freed ones that the allocator keeps.
 const BUFFERS_BYTES: u64 = 8 << 20;
@@ -43,7 +43,7 @@ const NS_PER_US: f64 = 1e3;
 
 /// The report of `rlbench flood`.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Flood {
+pub(crate) struct FloodReport {
     machine: Machine,
     version: String,
     keys: u64,
@@ -58,12 +58,12 @@ pub(crate) struct Flood {
     /// Checks that found the tables full.
     full: u64,
     evicted: u64,
-    claims: Vec<Claim>,
+    claims: Vec<FloodClaim>,
 }
 
 /// A guarantee of the node, and whether it held.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Claim {
+struct FloodClaim {
     what: &'static str,
     measured: String,
     holds: bool,
@@ -71,7 +71,7 @@ struct Claim {
 
 /// The node's latest and peak memory use.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct MemoryWatch {
     rss_bytes: u64,
     rss_peak_bytes: u64,
     entries: u64,
@@ -83,19 +83,19 @@ struct Evidence {
     memory_bytes: u64,
     rest_s: u64,
     rss_start_bytes: u64,
-    seen: Seen,
+    watch: MemoryWatch,
     /// Time from the end of the flood until the entries were gone. `None` means that they outlasted
     /// the deadline.
     entries_back_after_ns: Option<u64>,
-    flood: Tally,
-    probes: Tally,
+    flood: LoadTally,
+    probes: LoadTally,
 }
 
 /// Runs the benchmark.
 ///
 /// # Errors
 /// Fails if the node does not start, exits, or does not report its status.
-pub(crate) fn run(options: &FloodOptions) -> Result<Flood, Failure> {
+pub(crate) fn run(options: &FloodOptions) -> Result<FloodReport, BenchError> {
     let server = start(options)?;
     if let Some(pins) = &options.pin {
         pins.client.pin_this_thread()?;
@@ -109,7 +109,7 @@ pub(crate) fn run(options: &FloodOptions) -> Result<Flood, Failure> {
         stop.store(true, Ordering::Relaxed);
         (join(probing), flooded)
     });
-    let Flooded { tally, seen, entries_back_after_ns, status } = flooded?;
+    let Flooded { tally, watch, entries_back_after_ns, status } = flooded?;
     server.stop()?;
     let checks_per_s = tally.decided() as f64 * NS_PER_S as f64 / tally.elapsed_ns.max(1) as f64;
     let (allowed, denied) = (tally.allowed, tally.denied);
@@ -117,12 +117,12 @@ pub(crate) fn run(options: &FloodOptions) -> Result<Flood, Failure> {
         memory_bytes: options.memory_mib * BYTES_PER_MIB,
         rest_s: options.rest_s,
         rss_start_bytes,
-        seen,
+        watch,
         entries_back_after_ns,
         flood: tally,
         probes: probes?,
     };
-    Ok(Flood {
+    Ok(FloodReport {
         machine: Machine::this(),
         version: status.version,
         keys: options.keys,
@@ -138,7 +138,7 @@ pub(crate) fn run(options: &FloodOptions) -> Result<Flood, Failure> {
     })
 }
 
-fn start(options: &FloodOptions) -> Result<Server, Failure> {
+fn start(options: &FloodOptions) -> Result<Server, BenchError> {
     let drained = key_text(DRAINED);
     let drained = String::from_utf8_lossy(&drained);
     let overrides = format!(
@@ -148,26 +148,31 @@ fn start(options: &FloodOptions) -> Result<Server, Failure> {
     Server::start_node(&NodeConfig {
         program: options.rlnode.as_deref(),
         cpus: options.pin.as_ref().map(|pins| &pins.server),
-        limit: Limit { period_ms: options.rest_s * 1000, burst: BURST },
+        limit: LoadLimit { period_ms: options.rest_s * 1000, burst: BURST },
         memory_mib: options.memory_mib,
         overrides: &overrides,
     })
 }
 
-fn driver(server: &Server, door: Door, shape: Shape, keys: Keys) -> Result<Driver, Failure> {
-    let endpoint = server.endpoint(door).expect("a started node has every listener");
-    Driver::open(&endpoint, shape, keys)
+fn driver(
+    server: &Server,
+    listener: LoadListener,
+    shape: Shape,
+    keys: Keys,
+) -> Result<Driver, BenchError> {
+    let target = server.target(listener).expect("a started node has every listener");
+    Driver::open(&target, shape, keys)
 }
 
 /// Uses up all units of the key [`DRAINED`].
-fn drain(server: &Server) -> Result<(), Failure> {
+fn drain(server: &Server) -> Result<(), BenchError> {
     let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: None };
-    let mut driver = driver(server, Door::Unix, shape, Keys::sequence(DRAINED, 1))?;
-    let tally = driver.run(Until::Asked(DRAINED_BURST + 1))?;
+    let mut driver = driver(server, LoadListener::Unix, shape, Keys::sequence(DRAINED, 1))?;
+    let tally = driver.run(Until::Sent(DRAINED_BURST + 1))?;
     if (tally.allowed, tally.denied) == (DRAINED_BURST, 1) {
         return Ok(());
     }
-    Err(Failure::new(format!(
+    Err(BenchError::new(format!(
         "a key with {DRAINED_BURST} units was allowed {} and denied {} of {} checks",
         tally.allowed,
         tally.denied,
@@ -176,39 +181,39 @@ fn drain(server: &Server) -> Result<(), Failure> {
 }
 
 /// Checks the drained key at a constant rate until `stop` is set.
-fn probe(server: &Server, stop: &AtomicBool) -> Result<Tally, Failure> {
+fn probe(server: &Server, stop: &AtomicBool) -> Result<LoadTally, BenchError> {
     let shape =
         Shape { connections: 1, window: WINDOW, checks: 1, checks_per_s: Some(PROBES_PER_S) };
-    driver(server, Door::Udp, shape, Keys::sequence(DRAINED, 1))?.run(Until::Stopped(stop))
+    driver(server, LoadListener::Udp, shape, Keys::sequence(DRAINED, 1))?.run(Until::Stopped(stop))
 }
 
 /// Measurements of the flood and of the recovery.
 struct Flooded {
-    tally: Tally,
-    seen: Seen,
+    tally: LoadTally,
+    watch: MemoryWatch,
     entries_back_after_ns: Option<u64>,
     /// The node's status at the end of the flood.
-    status: Status,
+    status: StatusExcerpt,
 }
 
 /// Floods the node, then watches it until it has recovered or the deadline has passed.
-fn flood_and_settle(server: &Server, options: &FloodOptions) -> Result<Flooded, Failure> {
+fn flood_and_settle(server: &Server, options: &FloodOptions) -> Result<Flooded, BenchError> {
     let checks = BATCH.min(options.keys);
     let shape =
         Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };
-    let mut flooder = driver(server, Door::Unix, shape, Keys::sequence(0, options.keys))?;
-    let mut seen = Seen::default();
+    let mut flooder = driver(server, LoadListener::Unix, shape, Keys::sequence(0, options.keys))?;
+    let mut watch = MemoryWatch::default();
     let tally = thread::scope(|scope| {
-        let flooding = scope.spawn(|| flooder.run(Until::Asked(options.keys.div_ceil(checks))));
+        let flooding = scope.spawn(|| flooder.run(Until::Sent(options.keys.div_ceil(checks))));
         let mut watched = Ok(());
         while watched.is_ok() && !flooding.is_finished() {
-            watched = seen.look(server).and_then(|()| server.stays_for(LOOK_EVERY));
+            watched = watch.sample(server).and_then(|()| server.watch_for(POLL_INTERVAL));
         }
         watched.and_then(|()| join(flooding))
     })?;
     let ended_ns = clock::now_ns();
     let status = server.status()?;
-    seen.look(server)?;
+    watch.sample(server)?;
     let time_ns = 2 * options.rest_s * NS_PER_S;
     let mut entries_back_after_ns = None;
     loop {
@@ -216,33 +221,33 @@ fn flood_and_settle(server: &Server, options: &FloodOptions) -> Result<Flooded, 
         if after_ns > time_ns {
             break;
         }
-        if seen.entries_are_back() {
+        if watch.entries_are_back() {
             entries_back_after_ns.get_or_insert(after_ns);
-            if seen.memory_is_back() {
+            if watch.memory_is_back() {
                 break;
             }
         }
-        server.stays_for(LOOK_EVERY)?;
-        seen.look(server)?;
+        server.watch_for(POLL_INTERVAL)?;
+        watch.sample(server)?;
     }
-    Ok(Flooded { tally, seen, entries_back_after_ns, status })
+    Ok(Flooded { tally, watch, entries_back_after_ns, status })
 }
 
 fn join<T>(running: ScopedJoinHandle<'_, T>) -> T {
     running.join().unwrap_or_else(|panic| panic::resume_unwind(panic))
 }
 
-fn rss_bytes(server: &Server) -> Result<u64, Failure> {
+fn rss_bytes(server: &Server) -> Result<u64, BenchError> {
     Ok(server.rss_bytes()?.expect("a started node has a process id"))
 }
 
-impl Seen {
-    fn look(&mut self, server: &Server) -> Result<(), Failure> {
-        self.note(rss_bytes(server)?, server.status()?.entries);
+impl MemoryWatch {
+    fn sample(&mut self, server: &Server) -> Result<(), BenchError> {
+        self.record(rss_bytes(server)?, server.status()?.entries);
         Ok(())
     }
 
-    fn note(&mut self, rss_bytes: u64, entries: u64) {
+    fn record(&mut self, rss_bytes: u64, entries: u64) {
         self.rss_bytes = rss_bytes;
         self.rss_peak_bytes = self.rss_peak_bytes.max(rss_bytes);
         self.entries = entries;
@@ -259,32 +264,32 @@ impl Seen {
 }
 
 impl Evidence {
-    fn claims(&self) -> Vec<Claim> {
-        let Self { seen, flood, probes, .. } = self;
+    fn claims(&self) -> Vec<FloodClaim> {
+        let Self { watch, flood, probes, .. } = self;
         let mib = |bytes: u64| decimals(bytes as f64 / BYTES_PER_MIB as f64);
         let seconds = |ns: u64| decimals(ns as f64 / NS_PER_S as f64);
         let us = |quantile| decimals(probes.latency.at(quantile) as f64 / NS_PER_US);
         let rss_bound = self.memory_bytes + self.rss_start_bytes + BUFFERS_BYTES;
         let unanswered = flood.lost + flood.failed + probes.lost + probes.failed;
         vec![
-            Claim {
+            FloodClaim {
                 what: "memory stays within the cap plus the fixed overhead",
                 measured: format!(
                     "at most {} of {} MiB: cap {}, at the start {}, buffers {}",
-                    mib(seen.rss_peak_bytes),
+                    mib(watch.rss_peak_bytes),
                     mib(rss_bound),
                     mib(self.memory_bytes),
                     mib(self.rss_start_bytes),
                     mib(BUFFERS_BYTES)
                 ),
-                holds: seen.rss_peak_bytes <= rss_bound,
+                holds: watch.rss_peak_bytes <= rss_bound,
             },
-            Claim {
+            FloodClaim {
                 what: "a drained key stays denied, during the flood and after",
                 measured: format!("{} of {} checks admitted", probes.allowed, probes.answered),
                 holds: probes.allowed == 0 && probes.denied > 0,
             },
-            Claim {
+            FloodClaim {
                 what: "the node answers every check",
                 measured: format!(
                     "{unanswered} unanswered; probes: p50 {} us, p99 {} us, longest {} us",
@@ -294,43 +299,43 @@ impl Evidence {
                 ),
                 holds: unanswered == 0 && probes.answered > 0,
             },
-            Claim {
+            FloodClaim {
                 what: "entries go within twice the time that a bucket needs to become idle",
                 measured: format!(
                     "from {} to {}, after {} of {} s",
-                    seen.entries_peak,
-                    seen.entries,
+                    watch.entries_peak,
+                    watch.entries,
                     self.entries_back_after_ns.map_or_else(|| "more".into(), seconds),
                     2 * self.rest_s
                 ),
                 holds: self.entries_back_after_ns.is_some(),
             },
-            Claim {
+            FloodClaim {
                 what: "memory falls by at least half",
                 measured: format!(
                     "from {} to {} MiB",
-                    mib(seen.rss_peak_bytes),
-                    mib(seen.rss_bytes)
+                    mib(watch.rss_peak_bytes),
+                    mib(watch.rss_bytes)
                 ),
-                holds: seen.memory_is_back(),
+                holds: watch.memory_is_back(),
             },
         ]
     }
 }
 
-impl Flood {
+impl FloodReport {
     /// Whether every claim holds.
     pub(crate) fn holds(&self) -> bool {
         self.claims.iter().all(|claim| claim.holds)
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 }
 
-impl fmt::Display for Flood {
+impl fmt::Display for FloodReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "rlnode {} on {}", self.version, self.machine)?;
         writeln!(
@@ -347,7 +352,7 @@ impl fmt::Display for Flood {
             self.full,
             self.evicted
         )?;
-        let mut table = Table::new(3, &["claim", "holds", "measured"]);
+        let mut table = ReportTable::new(3, &["claim", "holds", "measured"]);
         for claim in &self.claims {
             let holds = if claim.holds { "yes" } else { "NO" };
             table.row(vec![claim.what.into(), holds.into(), claim.measured.clone()]);
@@ -364,17 +369,17 @@ mod tests {
 
     /// Measurements that satisfy every claim.
     fn evidence() -> Evidence {
-        let mut seen = Seen::default();
-        seen.note(200 * MIB, 1_000_000);
-        seen.note(20 * MIB, 1);
+        let mut watch = MemoryWatch::default();
+        watch.record(200 * MIB, 1_000_000);
+        watch.record(20 * MIB, 1);
         Evidence {
             memory_bytes: 256 * MIB,
             rest_s: 15,
             rss_start_bytes: 10 * MIB,
-            seen,
+            watch,
             entries_back_after_ns: Some(20 * NS_PER_S),
-            flood: Tally { allowed: 10, ..Tally::new() },
-            probes: Tally { answered: 5, denied: 5, ..Tally::new() },
+            flood: LoadTally { allowed: 10, ..LoadTally::new() },
+            probes: LoadTally { answered: 5, denied: 5, ..LoadTally::new() },
         }
     }
 
@@ -390,8 +395,8 @@ mod tests {
     #[test]
     fn each_claim_can_fail() {
         let mut over = evidence();
-        over.seen.note(300 * MIB, 1);
-        over.seen.note(20 * MIB, 1);
+        over.watch.record(300 * MIB, 1);
+        over.watch.record(20 * MIB, 1);
         assert_eq!(broken(&over), ["memory stays within the cap plus the fixed overhead"]);
 
         let mut forgotten = evidence();
@@ -407,14 +412,14 @@ mod tests {
         assert!(broken(&kept)[0].starts_with("entries go"));
 
         let mut held = evidence();
-        held.seen.note(101 * MIB, 1);
+        held.watch.record(101 * MIB, 1);
         assert_eq!(broken(&held), ["memory falls by at least half"]);
     }
 
     #[test]
-    fn a_flood_that_was_never_asked_about_shows_nothing() {
+    fn claims_fail_without_probes() {
         let mut unasked = evidence();
-        unasked.probes = Tally::new();
+        unasked.probes = LoadTally::new();
         assert_eq!(broken(&unasked).len(), 2);
     }
 }

@@ -14,25 +14,25 @@ use serde::Serialize;
 use crate::cli::GrowthOptions;
 use crate::clock;
 use crate::convert::to_usize;
-use crate::driver::Times;
+use crate::driver::TimeHistogram;
 use crate::driver::codec::ENDPOINT;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::keys::key_text;
 use crate::procfs::Machine;
-use crate::report::{self, Table, decimals};
+use crate::report::{self, ReportTable, decimals};
 
 /// The target for the CPU time of one check.
 const CPU_NS_MAX: u64 = 1_000_000;
 /// Enough table memory for the most keys that the command line accepts.
 const MEMORY_BYTES: u64 = 8 << 30;
 /// The report counts the checks above each of these times.
-const CLASSES_US: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
+const THRESHOLDS_US: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
 const NS_PER_US: u64 = 1000;
 const NS_PER_HOUR: u64 = 3600 * clock::NS_PER_S;
 
 /// The report of `rlbench growth`.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Growth {
+pub(crate) struct GrowthReport {
     machine: Machine,
     from: u64,
     to: u64,
@@ -42,18 +42,18 @@ pub(crate) struct Growth {
     table_bytes_before: u64,
     table_bytes_after: u64,
     /// Thread CPU time per check, including the reading of both clocks.
-    cpu: Spread,
+    cpu: CheckTimes,
     /// Wall time per check.
-    wall: Spread,
+    wall: CheckTimes,
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct Spread {
+struct CheckTimes {
     p50_us: f64,
     p99_us: f64,
     p9999_us: f64,
     worst_us: f64,
-    /// Checks that took longer than each of [`CLASSES_US`].
+    /// Checks that took longer than each of [`THRESHOLDS_US`].
     above: Vec<Above>,
 }
 
@@ -63,8 +63,8 @@ struct Above {
     checks: u64,
 }
 
-impl Spread {
-    fn of(times: &Times) -> Self {
+impl CheckTimes {
+    fn of(times: &TimeHistogram) -> Self {
         let us = |quantile| times.at(quantile) as f64 / NS_PER_US as f64;
         let above = |us: u64| Above { us, checks: times.above(us * NS_PER_US) };
         Self {
@@ -72,24 +72,24 @@ impl Spread {
             p99_us: us(0.99),
             p9999_us: us(0.9999),
             worst_us: us(1.0),
-            above: CLASSES_US.map(above).into(),
+            above: THRESHOLDS_US.map(above).into(),
         }
     }
 }
 
 struct Measured {
-    cpu: Times,
-    wall: Times,
+    cpu: TimeHistogram,
+    wall: TimeHistogram,
 }
 
 /// Runs the benchmark.
 ///
 /// # Errors
 /// Fails if `--from` is not below `--to`, or the thread cannot be pinned.
-pub(crate) fn run(options: &GrowthOptions) -> Result<Growth, Failure> {
+pub(crate) fn run(options: &GrowthOptions) -> Result<GrowthReport, BenchError> {
     let GrowthOptions { from, to, threads, .. } = *options;
     if from >= to {
-        return Err(Failure::new(format!("`--from {from}` is not below `--to {to}`")));
+        return Err(BenchError::new(format!("`--from {from}` is not below `--to {to}`")));
     }
     if let Some(cpus) = &options.pin {
         cpus.pin_this_thread()?;
@@ -108,14 +108,17 @@ pub(crate) fn run(options: &GrowthOptions) -> Result<Growth, Failure> {
             .collect();
         let joined = running.into_iter().map(thread::ScopedJoinHandle::join);
         let each = joined.map(|joined| joined.unwrap_or_else(|panic| panic::resume_unwind(panic)));
-        each.fold(Measured { cpu: Times::new(), wall: Times::new() }, |mut sum, one| {
-            sum.cpu.add(&one.cpu);
-            sum.wall.add(&one.wall);
-            sum
-        })
+        each.fold(
+            Measured { cpu: TimeHistogram::new(), wall: TimeHistogram::new() },
+            |mut sum, one| {
+                sum.cpu.add(&one.cpu);
+                sum.wall.add(&one.wall);
+                sum
+            },
+        )
     });
     let usage = limiter.usage();
-    Ok(Growth {
+    Ok(GrowthReport {
         machine: Machine::this(),
         from,
         to,
@@ -123,21 +126,21 @@ pub(crate) fn run(options: &GrowthOptions) -> Result<Growth, Failure> {
         entries: usage.entries,
         table_bytes_before,
         table_bytes_after: usage.table_bytes,
-        cpu: Spread::of(&measured.cpu),
-        wall: Spread::of(&measured.wall),
+        cpu: CheckTimes::of(&measured.cpu),
+        wall: CheckTimes::of(&measured.wall),
     })
 }
 
-fn limiter() -> Result<Limiter, Failure> {
+fn limiter() -> Result<Limiter, BenchError> {
     let rate = Rate { count: 1, period_ns: NS_PER_HOUR };
     limiter_of(Quota::TokenBucket { rate, burst: 100 }, MEMORY_BYTES)
 }
 
 /// Creates a limiter with one per-key limit. Keys stay in its table throughout a run if `quota`
 /// takes an hour to refill.
-pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, Failure> {
+pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, BenchError> {
     let plan = Plan::compile(vec![Limit::new("per-key", quota)], Unmatched::Allow)
-        .map_err(|error| Failure::because("invalid limit", error))?;
+        .map_err(|error| BenchError::because("invalid limit", error))?;
     let config = StoreConfig {
         memory_bytes,
         entries_max: None,
@@ -150,7 +153,7 @@ pub(crate) fn limiter_of(quota: Quota, memory_bytes: u64) -> Result<Limiter, Fai
 /// Times a check of each new key. One clock reading ends a check and starts the next, so no time
 /// goes unmeasured.
 fn grow(limiter: &Limiter, numbers: impl Iterator<Item = u64>) -> Measured {
-    let mut measured = Measured { cpu: Times::new(), wall: Times::new() };
+    let mut measured = Measured { cpu: TimeHistogram::new(), wall: TimeHistogram::new() };
     let (mut cpu_ns, mut wall_ns) = (clock::thread_cpu_ns(), clock::now_ns());
     for number in numbers {
         check(limiter, wall_ns, number);
@@ -168,19 +171,19 @@ fn check(limiter: &Limiter, now_ns: u64, number: u64) {
     debug_assert!(decision.is_ok_and(|decision| decision.verdict.allowed), "a new key is admitted");
 }
 
-impl Growth {
+impl GrowthReport {
     /// Whether every check met the target and every key is in the table.
     pub(crate) fn holds(&self) -> bool {
         self.entries == self.to && self.cpu.worst_us <= CPU_NS_MAX as f64 / NS_PER_US as f64
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 }
 
-impl fmt::Display for Growth {
+impl fmt::Display for GrowthReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
         let mib = |bytes: u64| bytes as f64 / BYTES_PER_MIB;
@@ -196,7 +199,7 @@ impl fmt::Display for Growth {
             mib(self.table_bytes_after),
         )?;
         let mut table =
-            Table::new(1, &["time of a check", "p50 us", "p99 us", "p99.99 us", "worst us"]);
+            ReportTable::new(1, &["time of a check", "p50 us", "p99 us", "p99.99 us", "worst us"]);
         for (name, spread) in [("thread CPU", &self.cpu), ("wall", &self.wall)] {
             let times = [spread.p50_us, spread.p99_us, spread.p9999_us, spread.worst_us];
             let mut row = vec![name.to_owned()];
@@ -204,7 +207,7 @@ impl fmt::Display for Growth {
             table.row(row);
         }
         writeln!(f, "{table}")?;
-        let mut table = Table::new(1, &["checks above", "CPU", "wall"]);
+        let mut table = ReportTable::new(1, &["checks above", "CPU", "wall"]);
         for (cpu, wall) in self.cpu.above.iter().zip(&self.wall.above) {
             let cells = [format!("{} us", cpu.us), cpu.checks.to_string(), wall.checks.to_string()];
             table.row(cells.into());
@@ -224,12 +227,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_tells_quantiles_and_what_lies_above_each_class() {
-        let mut times = Times::new();
+    fn reports_quantiles_and_counts_above_each_threshold() {
+        let mut times = TimeHistogram::new();
         for us in [1, 3, 3, 2000] {
             times.record(us * NS_PER_US);
         }
-        let spread = Spread::of(&times);
+        let spread = CheckTimes::of(&times);
         assert!((spread.p50_us - 3.0).abs() < 0.01 && (spread.worst_us - 2000.0).abs() < 2.0);
         let above = |us| spread.above.iter().find(|above| above.us == us).unwrap().checks;
         assert_eq!((above(2), above(5), above(1000)), (3, 1, 1));

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// How long a node may take to answer over HTTP.
-const HTTP_WITHIN: Duration = Duration::from_secs(2);
+const HTTP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The client truncates longer responses.
 const HTTP_BYTES_MAX: u64 = 1 << 20;
 
@@ -15,8 +15,8 @@ const HTTP_BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// Fails if the server does not answer or the response is malformed.
 pub(crate) fn http_get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address, HTTP_WITHIN)?;
-    stream.set_read_timeout(Some(HTTP_WITHIN))?;
+    let mut stream = TcpStream::connect_timeout(&address, HTTP_TIMEOUT)?;
+    stream.set_read_timeout(Some(HTTP_TIMEOUT))?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: rlnode\r\nConnection: close\r\n\r\n")?;
     let mut response = String::new();
     stream.take(HTTP_BYTES_MAX).read_to_string(&mut response)?;

@@ -36,7 +36,7 @@ enum Order {
     Uniform,
     Zipf(Zipf),
     Sequence { first: u64, next: u64 },
-    Runs { each: u64, asked: u64 },
+    Runs { each: u64, drawn: u64 },
 }
 
 impl Keys {
@@ -60,7 +60,7 @@ impl Keys {
     /// Counts up from `first` and yields every key `each` times, at least once.
     pub(crate) fn runs(first: u64, each: u64) -> Self {
         let each = each.max(1);
-        let order = Order::Runs { each, asked: first.saturating_mul(each) };
+        let order = Order::Runs { each, drawn: first.saturating_mul(each) };
         Self { count: u64::MAX, order, rng: Rng::new(0) }
     }
 
@@ -74,9 +74,9 @@ impl Keys {
                 *next = if number - *first + 1 == self.count { *first } else { number + 1 };
                 number
             }
-            Order::Runs { each, asked } => {
-                let number = *asked / *each;
-                *asked = asked.wrapping_add(1);
+            Order::Runs { each, drawn } => {
+                let number = *drawn / *each;
+                *drawn = drawn.wrapping_add(1);
                 number
             }
         }

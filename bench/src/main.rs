@@ -9,7 +9,7 @@ mod cli;
 mod clock;
 mod convert;
 mod driver;
-mod failure;
+mod error;
 mod flood;
 mod growth;
 mod http;
@@ -31,10 +31,10 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use cli::{Cli, Command};
-use failure::Failure;
+use error::BenchError;
 
 /// A command's output, and whether the run met its targets.
-struct Outcome {
+struct BenchOutcome {
     text: String,
     holds: bool,
 }
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     match run(Cli::parse().command) {
-        Ok(Outcome { text, holds }) => {
+        Ok(BenchOutcome { text, holds }) => {
             // A reader may close the pipe early, which is not an error.
             let _ = writeln!(io::stdout().lock(), "{}", text.trim_end());
             if holds { ExitCode::SUCCESS } else { ExitCode::from(1) }
@@ -58,53 +58,55 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: Command) -> Result<Outcome, Failure> {
+fn run(command: Command) -> Result<BenchOutcome, BenchError> {
     match command {
         Command::Load(options) => {
             let is_json = options.json;
             let report = load::run(&options)?;
             let text = if is_json { report.to_json()? } else { report.to_string() };
-            Ok(Outcome { text, holds: true })
+            Ok(BenchOutcome { text, holds: true })
         }
         Command::Growth(options) => {
             let growth = growth::run(&options)?;
             let text = if options.json { growth.to_json()? } else { growth.to_string() };
-            Ok(Outcome { text, holds: growth.holds() })
+            Ok(BenchOutcome { text, holds: growth.holds() })
         }
         Command::Memory(options) => {
             let memory = memory::run(&options)?;
             let text = if options.json { memory.to_json()? } else { memory.to_string() };
-            Ok(Outcome { text, holds: memory.holds() })
+            Ok(BenchOutcome { text, holds: memory.holds() })
         }
-        Command::MemoryOf(options) => Ok(Outcome { text: memory::run_of(&options)?, holds: true }),
+        Command::MemoryOf(options) => {
+            Ok(BenchOutcome { text: memory::run_child(&options)?, holds: true })
+        }
         Command::Flood(options) => {
             let flood = flood::run(&options)?;
             let text = if options.json { flood.to_json()? } else { flood.to_string() };
-            Ok(Outcome { text, holds: flood.holds() })
+            Ok(BenchOutcome { text, holds: flood.holds() })
         }
         Command::Overshoot(options) => {
             let overshoot = overshoot::run(&options)?;
             let text = if options.json { overshoot.to_json()? } else { overshoot.to_string() };
-            Ok(Outcome { text, holds: overshoot.counts() })
+            Ok(BenchOutcome { text, holds: overshoot.counts() })
         }
         Command::Sync(options) => {
             let sync = sync::run(&options)?;
             let text = if options.json { sync.to_json()? } else { sync.to_string() };
-            Ok(Outcome { text, holds: sync.holds() })
+            Ok(BenchOutcome { text, holds: sync.holds() })
         }
         Command::Added(options) => {
             let added = added::run(&options)?;
             let text = if options.json { added.to_json()? } else { added.to_string() };
-            Ok(Outcome { text, holds: added.holds() })
+            Ok(BenchOutcome { text, holds: added.holds() })
         }
         Command::Abuse(options) => {
             let abuse = abuse::run(&options)?;
             let text = if options.json { abuse.to_json()? } else { abuse.to_string() };
-            Ok(Outcome { text, holds: abuse.holds() })
+            Ok(BenchOutcome { text, holds: abuse.holds() })
         }
         Command::SyncPeers(options) => {
             sync::run_peers(&options.folder)?;
-            Ok(Outcome { text: String::new(), holds: true })
+            Ok(BenchOutcome { text: String::new(), holds: true })
         }
     }
 }

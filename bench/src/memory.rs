@@ -14,11 +14,11 @@ use sim::{LimitSpec, SimAlgorithm};
 use crate::cli::{MemoryOfOptions, MemoryOptions};
 use crate::clock::NS_PER_S;
 use crate::driver::codec::ENDPOINT;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::growth::limiter_of;
 use crate::keys::key_text;
 use crate::procfs::{Machine, rss_bytes};
-use crate::report::{self, Table, decimals};
+use crate::report::{self, ReportTable, decimals};
 
 /// Enough table memory for the most keys that the command line accepts.
 const MEMORY_BYTES: u64 = 64 << 30;
@@ -34,15 +34,15 @@ const TIME_BYTES: u64 = 8;
 
 /// The report of `rlbench memory`.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryReport {
     machine: Machine,
     keys: u64,
-    algorithms: Vec<OfAlgorithm>,
+    algorithms: Vec<AlgorithmMemory>,
 }
 
 /// The results for one algorithm.
 #[derive(Clone, Debug, Serialize)]
-struct OfAlgorithm {
+struct AlgorithmMemory {
     algorithm: &'static str,
     /// Units that each key has used.
     units: u64,
@@ -53,12 +53,12 @@ struct OfAlgorithm {
     /// Growth of resident memory per key.
     resident_bytes_per_key: f64,
     #[serde(flatten)]
-    taken: Taken,
+    footprint: MemoryFootprint,
 }
 
 /// The measurement that a child process reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Taken {
+pub(crate) struct MemoryFootprint {
     /// Entries in the tables.
     entries: u64,
     /// Bytes of the tables.
@@ -71,29 +71,29 @@ pub(crate) struct Taken {
 ///
 /// # Errors
 /// Fails if a child process cannot start or reports an error.
-pub(crate) fn run(options: &MemoryOptions) -> Result<Memory, Failure> {
+pub(crate) fn run(options: &MemoryOptions) -> Result<MemoryReport, BenchError> {
     let keys = options.keys;
     let algorithms = options.algorithms().iter().map(|algorithm| {
-        let taken = in_a_process(*algorithm, keys)?;
+        let footprint = measure_in_child(*algorithm, keys)?;
         let per_key = |bytes: u64| bytes as f64 / keys as f64;
-        Ok(OfAlgorithm {
+        Ok(AlgorithmMemory {
             algorithm: algorithm.as_str(),
             units: units(*algorithm),
             plain_bytes_per_key: plain_bytes(*algorithm),
-            table_bytes_per_key: per_key(taken.table_bytes),
-            resident_bytes_per_key: per_key(taken.resident_bytes),
-            taken,
+            table_bytes_per_key: per_key(footprint.table_bytes),
+            resident_bytes_per_key: per_key(footprint.resident_bytes),
+            footprint,
         })
     });
-    let algorithms = algorithms.collect::<Result<_, Failure>>()?;
-    Ok(Memory { machine: Machine::this(), keys, algorithms })
+    let algorithms = algorithms.collect::<Result<_, BenchError>>()?;
+    Ok(MemoryReport { machine: Machine::this(), keys, algorithms })
 }
 
-fn in_a_process(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
+fn measure_in_child(algorithm: SimAlgorithm, keys: u64) -> Result<MemoryFootprint, BenchError> {
     let own = std::env::current_exe()
-        .map_err(|error| Failure::because("cannot locate rlbench", error))?;
+        .map_err(|error| BenchError::because("cannot locate rlbench", error))?;
     let fail = |cause: String| {
-        Failure::because(format!("cannot measure a `{}`", algorithm.as_str()), cause)
+        BenchError::because(format!("cannot measure a `{}`", algorithm.as_str()), cause)
     };
     let ended = Command::new(own)
         .args(["memory-of", "--algorithm", algorithm.as_str(), "--keys", &keys.to_string()])
@@ -109,11 +109,11 @@ fn in_a_process(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
 ///
 /// # Errors
 /// Fails if the limit is invalid or the resident memory cannot be read.
-pub(crate) fn run_of(options: &MemoryOfOptions) -> Result<String, Failure> {
-    report::to_json(&taken(options.algorithm, options.keys)?)
+pub(crate) fn run_child(options: &MemoryOfOptions) -> Result<String, BenchError> {
+    report::to_json(&measure(options.algorithm, options.keys)?)
 }
 
-fn taken(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
+fn measure(algorithm: SimAlgorithm, keys: u64) -> Result<MemoryFootprint, BenchError> {
     let limiter = limiter(algorithm)?;
     let before = rss_bytes(getpid())?;
     let mut now_ns = NS_PER_HOUR;
@@ -128,10 +128,10 @@ fn taken(algorithm: SimAlgorithm, keys: u64) -> Result<Taken, Failure> {
     }
     let usage = limiter.usage();
     let resident_bytes = rss_bytes(getpid())?.saturating_sub(before);
-    Ok(Taken { entries: usage.entries, table_bytes: usage.table_bytes, resident_bytes })
+    Ok(MemoryFootprint { entries: usage.entries, table_bytes: usage.table_bytes, resident_bytes })
 }
 
-fn limiter(algorithm: SimAlgorithm) -> Result<Limiter, Failure> {
+fn limiter(algorithm: SimAlgorithm) -> Result<Limiter, BenchError> {
     let quota = LimitSpec::balanced(LIMIT, LIMIT, NS_PER_HOUR).by(algorithm).quota();
     limiter_of(quota, MEMORY_BYTES)
 }
@@ -145,19 +145,19 @@ fn plain_bytes(algorithm: SimAlgorithm) -> u64 {
     if algorithm == SimAlgorithm::SlidingLog { LIMIT * TIME_BYTES } else { PLAIN_BYTES }
 }
 
-impl Memory {
+impl MemoryReport {
     /// Whether every key is in its table.
     pub(crate) fn holds(&self) -> bool {
-        self.algorithms.iter().all(|of| of.taken.entries == self.keys)
+        self.algorithms.iter().all(|row| row.footprint.entries == self.keys)
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 }
 
-impl fmt::Display for Memory {
+impl fmt::Display for MemoryReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "the limiter on {}", self.machine)?;
         writeln!(f, "{} keys, each algorithm in a process of its own\n", self.keys)?;
@@ -170,16 +170,16 @@ impl fmt::Display for Memory {
             "resident / bare",
             "resident MiB",
         ];
-        let mut table = Table::new(1, &headings);
-        for of in &self.algorithms {
+        let mut table = ReportTable::new(1, &headings);
+        for row in &self.algorithms {
             table.row(vec![
-                of.algorithm.to_owned(),
-                of.units.to_string(),
-                of.plain_bytes_per_key.to_string(),
-                decimals(of.table_bytes_per_key),
-                decimals(of.resident_bytes_per_key),
-                decimals(of.resident_bytes_per_key / of.plain_bytes_per_key as f64),
-                decimals(of.taken.resident_bytes as f64 / (1 << 20) as f64),
+                row.algorithm.to_owned(),
+                row.units.to_string(),
+                row.plain_bytes_per_key.to_string(),
+                decimals(row.table_bytes_per_key),
+                decimals(row.resident_bytes_per_key),
+                decimals(row.resident_bytes_per_key / row.plain_bytes_per_key as f64),
+                decimals(row.footprint.resident_bytes as f64 / (1 << 20) as f64),
             ]);
         }
         writeln!(f, "{table}")?;
@@ -195,31 +195,35 @@ mod tests {
     #[test]
     fn every_key_of_every_algorithm_is_in_its_table() {
         for algorithm in SimAlgorithm::ALL {
-            let taken = taken(algorithm, 500).unwrap();
-            assert_eq!(taken.entries, 500, "{algorithm:?}");
-            assert!(taken.table_bytes >= 500 * plain_bytes(algorithm), "{algorithm:?}: {taken:?}");
+            let footprint = measure(algorithm, 500).unwrap();
+            assert_eq!(footprint.entries, 500, "{algorithm:?}");
+            assert!(
+                footprint.table_bytes >= 500 * plain_bytes(algorithm),
+                "{algorithm:?}: {footprint:?}"
+            );
         }
     }
 
     #[test]
-    fn what_a_process_tells_is_read_by_the_one_that_asked() {
+    fn the_parent_can_parse_the_output_of_the_child() {
         let options = MemoryOfOptions { algorithm: SimAlgorithm::FixedWindow, keys: 10 };
-        let told: Taken = serde_json::from_str(&run_of(&options).unwrap()).unwrap();
-        assert_eq!(told.entries, 10);
+        let reported: MemoryFootprint =
+            serde_json::from_str(&run_child(&options).unwrap()).unwrap();
+        assert_eq!(reported.entries, 10);
     }
 
     #[test]
-    fn a_key_that_is_not_in_its_table_is_told() {
-        let taken = Taken { entries: 9, table_bytes: 900, resident_bytes: 1800 };
-        let of = OfAlgorithm {
+    fn reports_a_missing_key() {
+        let footprint = MemoryFootprint { entries: 9, table_bytes: 900, resident_bytes: 1800 };
+        let row = AlgorithmMemory {
             algorithm: "sliding-log",
             units: 100,
             plain_bytes_per_key: 800,
             table_bytes_per_key: 90.0,
             resident_bytes_per_key: 180.0,
-            taken,
+            footprint,
         };
-        let memory = Memory { machine: Machine::this(), keys: 10, algorithms: vec![of] };
+        let memory = MemoryReport { machine: Machine::this(), keys: 10, algorithms: vec![row] };
         assert!(!memory.holds() && memory.to_string().contains("DOES NOT HOLD"));
         let json: serde_json::Value = serde_json::from_str(&memory.to_json().unwrap()).unwrap();
         assert_eq!(json["algorithms"][0]["resident_bytes_per_key"], 180.0);

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use rustix::thread::{CpuSet, sched_setaffinity};
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 /// The capacity of the system's CPU set.
 const CPUS_MAX: usize = CpuSet::MAX_CPU;
@@ -21,13 +21,13 @@ impl CpuList {
     ///
     /// # Errors
     /// Fails if none of them is available.
-    pub(crate) fn pin_this_thread(&self) -> Result<(), Failure> {
+    pub(crate) fn pin_this_thread(&self) -> Result<(), BenchError> {
         let mut set = CpuSet::new();
         for &cpu in &self.0 {
             set.set(cpu);
         }
         sched_setaffinity(None, &set)
-            .map_err(|error| Failure::because(format!("cannot run on cpu `{self}`"), error))
+            .map_err(|error| BenchError::because(format!("cannot run on cpu `{self}`"), error))
     }
 }
 
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_list_of_cpus() {
+    fn rejects_invalid_cpu_lists() {
         let beyond = CPUS_MAX.to_string();
         for text in ["", "a", "3-1", "1,", "-1", &beyond] {
             let error = text.parse::<CpuList>().unwrap_err();

@@ -17,14 +17,14 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
 use crate::clock;
 use crate::convert::to_ns;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::pin::CpuList;
 
 /// How long a server may take to answer for the first time.
-const READY_WITHIN: Duration = Duration::from_secs(10);
-const ASK_EVERY: Duration = Duration::from_millis(2);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a server may take to exit after SIGTERM before it is killed.
-const STOP_WITHIN: Duration = Duration::from_secs(6);
+const STOP_TIMEOUT: Duration = Duration::from_secs(6);
 /// Lines of a server's log that are shown when it fails.
 const LOG_LINES_SHOWN: usize = 12;
 
@@ -49,9 +49,10 @@ impl Process {
         command: &mut Command,
         folder: &Folder,
         cpus: Option<&CpuList>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, BenchError> {
         let program = command.get_program().display().to_string();
-        let fail = |error: io::Error| Failure::because(format!("cannot start `{program}`"), error);
+        let fail =
+            |error: io::Error| BenchError::because(format!("cannot start `{program}`"), error);
         let log = folder.path().join(format!("{name}.log"));
         let output = File::create(&log).map_err(fail)?;
         command
@@ -90,14 +91,14 @@ impl Process {
     ///
     /// # Errors
     /// Fails if the process exits or is not ready in time. The error includes the end of its log.
-    pub(crate) fn wait_until(&self, mut is_ready: impl FnMut() -> bool) -> Result<(), Failure> {
-        let deadline_ns = clock::now_ns() + READY_WITHIN.as_secs() * clock::NS_PER_S;
+    pub(crate) fn wait_until(&self, mut is_ready: impl FnMut() -> bool) -> Result<(), BenchError> {
+        let deadline_ns = clock::now_ns() + READY_TIMEOUT.as_secs() * clock::NS_PER_S;
         while !is_ready() {
-            if self.has_ended_within(ASK_EVERY) {
+            if self.has_ended_within(POLL_INTERVAL) {
                 return Err(self.failed("ended before it was ready"));
             }
             if clock::now_ns() > deadline_ns {
-                let seconds = READY_WITHIN.as_secs();
+                let seconds = READY_TIMEOUT.as_secs();
                 return Err(self.failed(&format!("is not ready after {seconds} s")));
             }
         }
@@ -105,14 +106,14 @@ impl Process {
     }
 
     /// Builds an error about the process that includes the end of its log.
-    pub(crate) fn failed(&self, what: &str) -> Failure {
+    pub(crate) fn failed(&self, what: &str) -> BenchError {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines = last_lines(&log, LOG_LINES_SHOWN);
-        Failure::new(format!("{} {what}\n{}", self.name, lines.trim_end()))
+        BenchError::new(format!("{} {what}\n{}", self.name, lines.trim_end()))
     }
 
     /// Whether the process's output contains `text`.
-    pub(crate) fn has_said(&self, text: &str) -> bool {
+    pub(crate) fn has_logged(&self, text: &str) -> bool {
         fs::read_to_string(&self.log).is_ok_and(|log| log.contains(text))
     }
 
@@ -124,43 +125,43 @@ impl Process {
     }
 
     /// Pauses the process with SIGSTOP.
-    pub(crate) fn pause(&self) -> Result<(), Failure> {
+    pub(crate) fn pause(&self) -> Result<(), BenchError> {
         self.signal(Signal::STOP)
     }
 
     /// Resumes the process with SIGCONT.
-    pub(crate) fn resume(&self) -> Result<(), Failure> {
+    pub(crate) fn resume(&self) -> Result<(), BenchError> {
         self.signal(Signal::CONT)
     }
 
     /// Sends SIGTERM and waits for a clean exit.
-    pub(crate) fn stop(self) -> Result<(), Failure> {
+    pub(crate) fn stop(self) -> Result<(), BenchError> {
         self.terminate()?;
         self.wait_for_exit()
     }
 
     /// Stops several processes. It signals them all first, so that their shutdowns overlap.
-    pub(crate) fn stop_all(processes: Vec<Self>) -> Result<(), Failure> {
+    pub(crate) fn stop_all(processes: Vec<Self>) -> Result<(), BenchError> {
         processes.iter().try_for_each(Self::terminate)?;
         processes.into_iter().try_for_each(Self::wait_for_exit)
     }
 
-    fn terminate(&self) -> Result<(), Failure> {
+    fn terminate(&self) -> Result<(), BenchError> {
         // A paused process cannot handle SIGTERM.
         self.resume()?;
         self.signal(Signal::TERM)
     }
 
-    fn wait_for_exit(mut self) -> Result<(), Failure> {
-        if !self.has_ended_within(STOP_WITHIN) {
-            let seconds = STOP_WITHIN.as_secs();
+    fn wait_for_exit(mut self) -> Result<(), BenchError> {
+        if !self.has_ended_within(STOP_TIMEOUT) {
+            let seconds = STOP_TIMEOUT.as_secs();
             return Err(self.failed(&format!("did not stop within {seconds} s")));
         }
-        let status = self.child.wait().map_err(|error| Failure::because(&self.name, error))?;
+        let status = self.child.wait().map_err(|error| BenchError::because(&self.name, error))?;
         if status.success() { Ok(()) } else { Err(self.failed(&format!("stopped with {status}"))) }
     }
 
-    fn signal(&self, signal: Signal) -> Result<(), Failure> {
+    fn signal(&self, signal: Signal) -> Result<(), BenchError> {
         kill_process(self.pid, signal).map_err(|_| self.failed("has ended"))
     }
 }
@@ -174,7 +175,10 @@ impl Drop for Process {
 }
 
 /// Spawns from a thread that is pinned to `cpus`, because a child inherits that thread's affinity.
-fn spawn_on(command: &mut Command, cpus: Option<&CpuList>) -> Result<io::Result<Child>, Failure> {
+fn spawn_on(
+    command: &mut Command,
+    cpus: Option<&CpuList>,
+) -> Result<io::Result<Child>, BenchError> {
     let Some(cpus) = cpus else { return Ok(command.spawn()) };
     thread::scope(|scope| {
         let spawned = scope.spawn(|| cpus.pin_this_thread().map(|()| command.spawn())).join();
@@ -194,13 +198,13 @@ pub(crate) struct Folder(PathBuf);
 
 impl Folder {
     /// A new folder that only this user can enter.
-    pub(crate) fn new() -> Result<Self, Failure> {
+    pub(crate) fn new() -> Result<Self, BenchError> {
         static MADE: AtomicU32 = AtomicU32::new(0);
         let number = MADE.fetch_add(1, Ordering::Relaxed);
         let name = format!("rlbench-{}-{number}", std::process::id());
         let path = std::env::temp_dir().join(name);
         DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
-            Failure::because(format!("cannot create `{}`", path.display()), error)
+            BenchError::because(format!("cannot create `{}`", path.display()), error)
         })?;
         Ok(Self(path))
     }
@@ -211,10 +215,10 @@ impl Folder {
     }
 
     /// Writes a file into the folder and returns its path.
-    pub(crate) fn write(&self, name: &str, text: &str) -> Result<PathBuf, Failure> {
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<PathBuf, BenchError> {
         let path = self.0.join(name);
         File::create(&path).and_then(|mut file| file.write_all(text.as_bytes())).map_err(
-            |error| Failure::because(format!("cannot write `{}`", path.display()), error),
+            |error| BenchError::because(format!("cannot write `{}`", path.display()), error),
         )?;
         Ok(path)
     }
@@ -228,28 +232,32 @@ impl Drop for Folder {
 }
 
 /// Finds a TCP port on loopback that is currently free.
-pub(crate) fn free_tcp_port() -> Result<u16, Failure> {
+pub(crate) fn free_tcp_port() -> Result<u16, BenchError> {
     let find = || {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
         let address = listener.local_addr()?;
-        // A connection in TIME_WAIT keeps the kernel from giving the port to another benchmark meanwhile.
+        // A connection in TIME_WAIT keeps the kernel from giving the port to another benchmark
+        // meanwhile.
         let _client = std::net::TcpStream::connect(address)?;
         listener.accept().map(|_| address.port())
     };
-    find().map_err(|error| Failure::because("no free port", error))
+    find().map_err(|error| BenchError::because("no free port", error))
 }
 
 /// Finds a UDP port on loopback that is currently free.
-pub(crate) fn free_udp_port() -> Result<u16, Failure> {
+pub(crate) fn free_udp_port() -> Result<u16, BenchError> {
     let port = UdpSocket::bind(("127.0.0.1", 0)).and_then(|socket| socket.local_addr());
-    port.map(|address| address.port()).map_err(|error| Failure::because("no free port", error))
+    port.map(|address| address.port()).map_err(|error| BenchError::because("no free port", error))
 }
 
 /// Calls `free` until it has found `count` distinct ports.
 ///
 /// # Errors
 /// Fails if no port is free.
-pub(crate) fn ports(count: usize, free: fn() -> Result<u16, Failure>) -> Result<Vec<u16>, Failure> {
+pub(crate) fn ports(
+    count: usize,
+    free: fn() -> Result<u16, BenchError>,
+) -> Result<Vec<u16>, BenchError> {
     let mut ports = BTreeSet::new();
     while ports.len() < count {
         ports.insert(free()?);
@@ -268,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_before_it_is_ready_is_told_with_its_last_words() {
+    fn an_early_exit_is_reported_with_the_end_of_the_log() {
         let folder = Folder::new().unwrap();
         let mut command = Command::new("sh");
         command.args(["-c", "echo started; echo port taken >&2; exit 3"]);
@@ -298,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_private_and_goes_with_its_owner() {
+    fn a_folder_is_private_and_removed_on_drop() {
         use std::os::unix::fs::PermissionsExt;
         let folder = Folder::new().unwrap();
         let path = folder.path().to_owned();

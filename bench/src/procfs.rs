@@ -5,7 +5,7 @@ use std::fs;
 use rustix::process::Pid;
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 const BYTES_PER_KIB: u64 = 1024;
 
@@ -14,21 +14,24 @@ const BYTES_PER_KIB: u64 = 1024;
 ///
 /// # Errors
 /// Fails if the process is gone, or the kernel keeps no `schedstat`.
-pub(crate) fn cpu_ns(pid: Pid) -> Result<u64, Failure> {
+pub(crate) fn cpu_ns(pid: Pid) -> Result<u64, BenchError> {
     let tasks = format!("/proc/{pid}/task");
-    let listing = fs::read_dir(&tasks).map_err(|error| Failure::because(&tasks, error))?;
+    let listing = fs::read_dir(&tasks).map_err(|error| BenchError::because(&tasks, error))?;
     let mut total_ns = 0_u64;
     for entry in listing {
-        let path = entry.map_err(|error| Failure::because(&tasks, error))?.path().join("schedstat");
+        let path =
+            entry.map_err(|error| BenchError::because(&tasks, error))?.path().join("schedstat");
         // A thread may end between the listing and the reading.
         let Ok(text) = fs::read_to_string(&path) else { continue };
         let ns = parse_schedstat(&text).ok_or_else(|| {
-            Failure::new(format!("`{}` is not as expected: `{text}`", path.display()))
+            BenchError::new(format!("`{}` is not as expected: `{text}`", path.display()))
         })?;
         total_ns = total_ns.saturating_add(ns);
     }
     if total_ns == 0 {
-        return Err(Failure::new(format!("{tasks}/*/schedstat has no times; enable SCHED_INFO")));
+        return Err(BenchError::new(format!(
+            "{tasks}/*/schedstat has no times; enable SCHED_INFO"
+        )));
     }
     Ok(total_ns)
 }
@@ -37,9 +40,9 @@ pub(crate) fn cpu_ns(pid: Pid) -> Result<u64, Failure> {
 ///
 /// # Errors
 /// Fails if there is none, or the kernel keeps no `schedstat`.
-pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, Failure> {
+pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, BenchError> {
     let tasks = format!("/proc/{pid}/task");
-    let listing = fs::read_dir(&tasks).map_err(|error| Failure::because(&tasks, error))?;
+    let listing = fs::read_dir(&tasks).map_err(|error| BenchError::because(&tasks, error))?;
     // A thread may end between the listing and the reading.
     let read_ns = |entry: fs::DirEntry| {
         let comm = fs::read_to_string(entry.path().join("comm")).ok()?;
@@ -47,21 +50,22 @@ pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, Failure> {
         (comm.trim_end() == name).then(|| parse_schedstat(&schedstat)).flatten()
     };
     let total_ns = listing.flatten().filter_map(read_ns).reduce(u64::saturating_add);
-    total_ns.ok_or_else(|| Failure::new(format!("{tasks} has no thread `{name}`")))
+    total_ns.ok_or_else(|| BenchError::new(format!("{tasks} has no thread `{name}`")))
 }
 
 /// Resident memory of `pid`, in bytes.
 ///
 /// # Errors
 /// Fails if the process is gone.
-pub(crate) fn rss_bytes(pid: Pid) -> Result<u64, Failure> {
+pub(crate) fn rss_bytes(pid: Pid) -> Result<u64, BenchError> {
     let path = format!("/proc/{pid}/status");
-    let text = fs::read_to_string(&path).map_err(|error| Failure::because(&path, error))?;
+    let text = fs::read_to_string(&path).map_err(|error| BenchError::because(&path, error))?;
     parse_rss(&text)
-        .ok_or_else(|| Failure::new(format!("`{path}` has no VmRSS: the process exited")))
+        .ok_or_else(|| BenchError::new(format!("`{path}` has no VmRSS: the process exited")))
 }
 
-/// How the CPUs of the machine spent their time since it started, in the kernel's ticks over all CPUs.
+/// How the CPUs of the machine spent their time since it started, in the kernel's ticks over all
+/// CPUs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MachineTime {
     /// Idle time, including waits for I/O.
@@ -75,10 +79,10 @@ impl MachineTime {
     ///
     /// # Errors
     /// Fails if `/proc/stat` is unreadable or malformed.
-    pub(crate) fn now() -> Result<Self, Failure> {
+    pub(crate) fn now() -> Result<Self, BenchError> {
         let path = "/proc/stat";
-        let text = fs::read_to_string(path).map_err(|error| Failure::because(path, error))?;
-        parse_stat(&text).ok_or_else(|| Failure::new(format!("`{path}` is not as expected")))
+        let text = fs::read_to_string(path).map_err(|error| BenchError::because(path, error))?;
+        parse_stat(&text).ok_or_else(|| BenchError::new(format!("`{path}` is not as expected")))
     }
 
     /// Returns the increase since `before`.
@@ -191,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_idle_where_nothing_runs_or_only_a_disk_is_waited_for() {
+    fn idle_time_includes_iowait() {
         let stat = "cpu  10 5 20 100 7 1 2 55 10 0\ncpu0 1 1 1 1 1 1 1 1 1 1\nintr 5\n";
         let time = parse_stat(stat).unwrap();
         assert_eq!(time, MachineTime { idle: 107, total: 200 });
@@ -206,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_tells_its_processor_and_counts_its_cpus() {
+    fn parses_the_processor_and_counts_cpus() {
         let cpuinfo = "processor\t: 0\nmodel name\t: Some CPU\n\nprocessor\t: 1\n\
                        model name\t: Some CPU\n";
         let machine = Machine::parse(cpuinfo, "6.1.0\n");

@@ -15,11 +15,11 @@ fn overshoot(arguments: &[&str]) -> Value {
     command.arg("overshoot").args(arguments).arg("--json").arg("--rlnode").arg(rlnode());
     let output = command.output().unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
-    let told: Value = serde_json::from_slice(&output.stdout).expect(&errors);
+    let report: Value = serde_json::from_slice(&output.stdout).expect(&errors);
     // A busy machine may partition the nodes. The tests accept that if the exit code is 1.
-    let counts = told["contenders"][0]["runs"][0]["counts"].as_bool().unwrap();
-    assert_eq!(output.status.code(), Some(i32::from(!counts)), "{told:#}");
-    told
+    let counts = report["contenders"][0]["runs"][0]["counts"].as_bool().unwrap();
+    assert_eq!(output.status.code(), Some(i32::from(!counts)), "{report:#}");
+    report
 }
 
 #[test]
@@ -28,10 +28,10 @@ fn two_nodes_hold_a_limit_that_each_alone_would_break() {
     let svg = picture.to_str().unwrap();
     // One second has 300 checks, and the limit admits 50 + 100.
     let common = ["steady", "--members", "2", "--rate", "100", "--burst", "50", "--load", "3"];
-    let told =
+    let report =
         overshoot(&[&common[..], &["--seconds", "1", "--beside", "static", "--svg", svg]].concat());
-    let contenders = told["contenders"].as_array().unwrap();
-    assert_eq!(contenders.len(), 2, "{told:#}");
+    let contenders = report["contenders"].as_array().unwrap();
+    assert_eq!(contenders.len(), 2, "{report:#}");
     for contender in contenders {
         let run = &contender["runs"][0];
         assert_eq!(run["sending"]["asked"], 300);
@@ -53,8 +53,8 @@ fn two_nodes_hold_a_limit_that_each_alone_would_break() {
 #[test]
 fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
     let common = ["rotating", "--members", "2", "--rate", "100", "--burst", "50", "--seconds", "2"];
-    let told = overshoot(&[&common[..], &["--kill", "b@500ms..1s", "--delay", "1ms"]].concat());
-    let run = &told["contenders"][0]["runs"][0];
+    let report = overshoot(&[&common[..], &["--kill", "b@500ms..1s", "--delay", "1ms"]].concat());
+    let run = &report["contenders"][0]["runs"][0];
     assert!(run["counts"].as_bool().unwrap(), "the split was planned: {run:#}");
     assert!(run["exchange"]["datagrams"].as_u64().unwrap() > 0, "{run:#}");
     assert!(run["exchange"]["splits"].as_u64().unwrap() > 0, "{run:#}");
@@ -62,12 +62,12 @@ fn a_node_is_killed_and_comes_back_and_the_relay_counts() {
 }
 
 #[test]
-fn what_is_not_installed_is_skipped_and_told() {
+fn reports_missing_limiters_as_skipped() {
     let common = ["small", "--members", "2", "--seconds", "1", "--beside", "redis,rateguard"];
     let missing = ["--redis-server", "/nonexistent/redis", "--rateguard", "/nonexistent/guard"];
-    let told = overshoot(&[&common[..], &missing].concat());
-    let skipped = told["skipped"].as_array().unwrap();
-    assert_eq!((skipped.len(), told["contenders"].as_array().unwrap().len()), (2, 1));
+    let report = overshoot(&[&common[..], &missing].concat());
+    let skipped = report["skipped"].as_array().unwrap();
+    assert_eq!((skipped.len(), report["contenders"].as_array().unwrap().len()), (2, 1));
     assert!(skipped[0]["why"].as_str().unwrap().contains("/nonexistent/redis"));
     assert!(skipped[1]["why"].as_str().unwrap().contains("/nonexistent/guard"));
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::Value;
 
 #[test]
-fn every_spend_is_told_to_every_peer() {
+fn usage_reaches_every_peer() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
     command.args(["sync", "--peers", "2", "--keys", "200", "--interval", "100ms"]);
     let output = command.args(["--duration", "500ms", "--json"]).output().unwrap();

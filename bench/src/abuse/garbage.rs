@@ -3,7 +3,7 @@
 
 use rng::Rng;
 
-use super::door::AbusedDoor;
+use super::listener::AbusedListener;
 use crate::driver::codec::grpc;
 use crate::driver::codec::resp::write_command;
 
@@ -22,19 +22,21 @@ fn header(length: u32, count: u16) -> Vec<u8> {
 }
 
 /// Returns the garbage for a listener. `seed` determines the random bytes.
-pub(super) fn messages(door: AbusedDoor, seed: u64) -> Vec<Vec<u8>> {
+pub(super) fn messages(listener: AbusedListener, seed: u64) -> Vec<Vec<u8>> {
     let mut rng = Rng::new(seed);
     let mut noise =
         || -> Vec<u8> { (0..NOISE_BYTES).map(|_| rng.next_u64().to_be_bytes()[0]).collect() };
-    (0..MESSAGES).map(|number| message(door, number, noise())).collect()
+    (0..MESSAGES).map(|number| message(listener, number, noise())).collect()
 }
 
-fn message(door: AbusedDoor, number: usize, noise: Vec<u8>) -> Vec<u8> {
-    match door {
-        AbusedDoor::Udp | AbusedDoor::Stream | AbusedDoor::Seqpacket => frame(number, noise),
-        AbusedDoor::Http => http(number, noise),
-        AbusedDoor::Redis => redis(number, noise),
-        AbusedDoor::Envoy => envoy(number, noise),
+fn message(listener: AbusedListener, number: usize, noise: Vec<u8>) -> Vec<u8> {
+    match listener {
+        AbusedListener::Udp | AbusedListener::Stream | AbusedListener::Seqpacket => {
+            frame(number, noise)
+        }
+        AbusedListener::Http => http(number, noise),
+        AbusedListener::Redis => redis(number, noise),
+        AbusedListener::Envoy => envoy(number, noise),
     }
 }
 
@@ -100,23 +102,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_door_has_garbage_of_several_kinds_and_the_same_for_a_seed() {
-        for door in AbusedDoor::ALL {
-            let made = messages(door, 7);
+    fn garbage_is_varied_and_seeded_for_every_listener() {
+        for listener in AbusedListener::ALL {
+            let made = messages(listener, 7);
             assert_eq!(made.len(), MESSAGES);
-            assert_eq!(made, messages(door, 7));
-            assert_ne!(made, messages(door, 8));
+            assert_eq!(made, messages(listener, 7));
+            assert_ne!(made, messages(listener, 8));
             let mut first_bytes: Vec<_> = made[..4].to_vec();
             first_bytes.sort_unstable();
             first_bytes.dedup();
-            assert_eq!(first_bytes.len(), 4, "{door}");
+            assert_eq!(first_bytes.len(), 4, "{listener}");
             assert!(made.iter().all(|message| !message.is_empty()));
         }
     }
 
     #[test]
-    fn no_frame_of_it_is_a_request_without_a_fault() {
-        for message in messages(AbusedDoor::Udp, 1) {
+    fn no_garbage_frame_is_a_valid_request() {
+        for message in messages(AbusedListener::Udp, 1) {
             let is_sound = wire::RequestFrame::decode(&message).is_ok_and(|frame| {
                 frame.checks().all(|check| check.is_ok_and(|it| !it.request.key.is_empty()))
             });

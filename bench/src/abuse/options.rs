@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::door::AbusedDoor;
+use super::listener::AbusedListener;
 use crate::cli::parse_duration;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::pin::Pins;
 
 /// A listener's connection limit, less a margin for the client and the garbage sender.
@@ -24,8 +24,8 @@ const PHASE_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AbuseOptions {
     /// Listeners to test, one at a time [default: all]
-    #[arg(long, value_delimiter = ',', value_name = "DOOR,...")]
-    pub(crate) door: Vec<AbusedDoor>,
+    #[arg(long, alias = "door", value_delimiter = ',', value_name = "LISTENER,...")]
+    pub(crate) listener: Vec<AbusedListener>,
     /// Idle connections: 0 to 16000
     #[arg(long, default_value_t = 10_000, value_name = "N",
           value_parser = clap::value_parser!(u64).range(0..=IDLE_MAX))]
@@ -62,28 +62,28 @@ pub(crate) struct AbuseOptions {
 
 impl AbuseOptions {
     /// The listeners to test.
-    pub(super) fn doors(&self) -> &[AbusedDoor] {
-        if self.door.is_empty() { &AbusedDoor::ALL } else { &self.door }
+    pub(super) fn listeners(&self) -> &[AbusedListener] {
+        if self.listener.is_empty() { &AbusedListener::ALL } else { &self.listener }
     }
 
     /// Raises the soft limit of open files to the hard limit.
     ///
     /// # Errors
     /// Fails if the hard limit is too low for the connections, or the system refuses.
-    pub(super) fn raise_open_files(&self) -> Result<(), Failure> {
+    pub(super) fn raise_open_files(&self) -> Result<(), BenchError> {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-        const BESIDE: u64 = 256;
-        let needed = self.idle + self.garbage + BESIDE;
+        const OTHER_FILES: u64 = 256;
+        let needed = self.idle + self.garbage + OTHER_FILES;
         let limit = getrlimit(Resource::Nofile);
         if let Some(maximum) = limit.maximum.filter(|&maximum| maximum < needed) {
-            return Err(Failure::new(format!(
+            return Err(BenchError::new(format!(
                 "the bench and the node need {needed} open files each, but the hard limit is \
                  {maximum}; raise it or lower `--idle`"
             )));
         }
         let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
         setrlimit(Resource::Nofile, raised)
-            .map_err(|error| Failure::because("cannot raise the limit of open files", error))
+            .map_err(|error| BenchError::because("cannot raise the limit of open files", error))
     }
 }
 
@@ -98,9 +98,9 @@ fn parse_phase(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 impl AbuseOptions {
     /// The defaults of the command line.
-    pub(super) fn of_tests() -> Self {
+    pub(super) fn for_tests() -> Self {
         Self {
-            door: Vec::new(),
+            listener: Vec::new(),
             idle: 10_000,
             garbage: 100,
             messages: 10_000,

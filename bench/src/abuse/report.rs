@@ -4,14 +4,14 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::crowd::Sent;
-use super::door::AbusedDoor;
-use super::{AbuseOptions, Phase, Round, Seen};
+use super::clients::GarbageCounters;
+use super::listener::AbusedListener;
+use super::{AbuseObservation, AbuseOptions, AbusePhase, Round};
 use crate::clock::NS_PER_S;
-use crate::driver::Tally;
-use crate::failure::Failure;
+use crate::driver::LoadTally;
+use crate::error::BenchError;
 use crate::procfs::{Machine, MachineTime};
-use crate::report::{self, Table, decimals, median};
+use crate::report::{self, ReportTable, decimals, median};
 
 /// The target: abuse multiplies the client's p99 by at most this factor.
 const RATIO_MAX: f64 = 2.0;
@@ -19,7 +19,7 @@ const NS_PER_US: f64 = 1e3;
 
 /// The results for all listeners.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Abuse {
+pub(crate) struct AbuseReport {
     machine: Machine,
     idle: u64,
     garbage: u64,
@@ -29,12 +29,13 @@ pub(crate) struct Abuse {
     phase_seconds: f64,
     /// The CPUs of the node and the bench, if pinned.
     pin: Option<String>,
-    doors: Vec<DoorFigures>,
+    #[serde(rename = "doors")]
+    listeners: Vec<ListenerFigures>,
 }
 
 /// The pooled figures of a listener's quiet, control or abused phases.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Side {
+pub(super) struct PooledPhases {
     answered: u64,
     /// Checks that got an error or no response.
     errors: u64,
@@ -55,13 +56,15 @@ pub(super) struct Side {
 
 /// The results for one listener.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct DoorFigures {
-    door: AbusedDoor,
+pub(super) struct ListenerFigures {
+    #[serde(rename = "door")]
+    listener: AbusedListener,
     /// The p99 of each round's quiet, control and abused phase.
     rounds_p99_us: Vec<[f64; 3]>,
-    without: Side,
-    aside: Side,
-    with: Side,
+    without: PooledPhases,
+    #[serde(rename = "aside")]
+    control: PooledPhases,
+    with: PooledPhases,
     /// The abused p99 divided by the quiet p99: median, minimum and maximum of the rounds, then
     /// pooled.
     ratio_median: f64,
@@ -72,7 +75,7 @@ pub(super) struct DoorFigures {
     own_ratio_median: f64,
     own_ratio_in_all: f64,
     #[serde(flatten)]
-    sent: Sent,
+    sent: GarbageCounters,
     /// CPU time of the garbage sender in percent of one CPU, including the warm-up before its
     /// phases.
     abuse_cpu_percent: f64,
@@ -85,9 +88,9 @@ pub(super) struct DoorFigures {
     bytes_per_idle: u64,
 }
 
-impl Side {
-    fn new<'p>(phases: impl Iterator<Item = &'p Phase>) -> Self {
-        let (mut tally, mut machine) = (Tally::new(), MachineTime::default());
+impl PooledPhases {
+    fn new<'p>(phases: impl Iterator<Item = &'p AbusePhase>) -> Self {
+        let (mut tally, mut machine) = (LoadTally::new(), MachineTime::default());
         let (mut elapsed_ns, mut node_ns, mut bench_ns) = (0_u64, 0_u64, 0_u64);
         for phase in phases {
             tally.add(&phase.tally);
@@ -114,34 +117,39 @@ impl Side {
     }
 }
 
-impl DoorFigures {
+impl ListenerFigures {
     /// Summarises `rounds`, which must not be empty.
-    pub(super) fn new(door: AbusedDoor, rounds: &[Round], seen: &[Seen]) -> Self {
-        let p99 = |phase: &Phase| phase.tally.latency.at(0.99) as f64 / NS_PER_US;
-        let of = |round: &Round| [&round.without, &round.aside, &round.with].map(p99);
+    pub(super) fn new(
+        listener: AbusedListener,
+        rounds: &[Round],
+        seen: &[AbuseObservation],
+    ) -> Self {
+        let p99 = |phase: &AbusePhase| phase.tally.latency.at(0.99) as f64 / NS_PER_US;
+        let of = |round: &Round| [&round.without, &round.control, &round.with].map(p99);
         let rounds_p99_us: Vec<[f64; 3]> = rounds.iter().map(of).collect();
         let ratios = || rounds_p99_us.iter().map(|[without, _, with]| with / without.max(0.001));
-        let own_ratios = || rounds_p99_us.iter().map(|[_, aside, with]| with / aside.max(0.001));
-        let without = Side::new(rounds.iter().map(|round| &round.without));
-        let aside = Side::new(rounds.iter().map(|round| &round.aside));
-        let with = Side::new(rounds.iter().map(|round| &round.with));
-        let sent = seen.iter().fold(Sent::default(), |sum, seen| sum.plus(seen.sent));
+        let own_ratios =
+            || rounds_p99_us.iter().map(|[_, control, with]| with / control.max(0.001));
+        let without = PooledPhases::new(rounds.iter().map(|round| &round.without));
+        let control = PooledPhases::new(rounds.iter().map(|round| &round.control));
+        let with = PooledPhases::new(rounds.iter().map(|round| &round.with));
+        let sent = seen.iter().fold(GarbageCounters::default(), |sum, seen| sum.plus(seen.sent));
         let abused_ns = rounds.iter().fold(0, |sum, round| sum + round.with.elapsed_ns)
             + seen.len() as u64 * NS_PER_S / 2;
         // Only the first round shows the growth. Later rounds reuse memory that the allocator has
         // kept.
         let bytes_per_idle = seen[0].idle_bytes;
         Self {
-            door,
+            listener,
             ratio_median: median(ratios()).expect("there is at least one round"),
             ratio_least: ratios().reduce(f64::min).expect("there is at least one round"),
             ratio_most: ratios().reduce(f64::max).expect("there is at least one round"),
             ratio_in_all: with.p99_us / without.p99_us.max(0.001),
             own_ratio_median: median(own_ratios()).expect("there is at least one round"),
-            own_ratio_in_all: with.p99_us / aside.p99_us.max(0.001),
+            own_ratio_in_all: with.p99_us / control.p99_us.max(0.001),
             rounds_p99_us,
             without,
-            aside,
+            control,
             with,
             sent,
             abuse_cpu_percent: sent.cpu_ns as f64 * 100.0 / abused_ns.max(1) as f64,
@@ -158,7 +166,7 @@ impl DoorFigures {
     }
 }
 
-impl Abuse {
+impl AbuseReport {
     /// Creates an empty report.
     pub(super) fn new(options: &AbuseOptions) -> Self {
         Self {
@@ -170,27 +178,27 @@ impl Abuse {
             rounds: options.rounds,
             phase_seconds: options.phase.as_secs_f64(),
             pin: options.pin.as_ref().map(|pins| format!("{}:{}", pins.server, pins.client)),
-            doors: Vec::new(),
+            listeners: Vec::new(),
         }
     }
 
     /// Adds a listener's figures, dividing its memory growth by the number of idle connections.
-    pub(super) fn push(&mut self, mut door: DoorFigures) {
-        door.bytes_per_idle /= self.idle.max(1);
-        self.doors.push(door);
+    pub(super) fn push(&mut self, mut listener: ListenerFigures) {
+        listener.bytes_per_idle /= self.idle.max(1);
+        self.listeners.push(listener);
     }
 
     /// Whether the client kept its p99 and got every response at every listener.
     pub(crate) fn holds(&self) -> bool {
-        !self.doors.is_empty() && self.doors.iter().all(DoorFigures::holds)
+        !self.listeners.is_empty() && self.listeners.iter().all(ListenerFigures::holds)
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 
-    fn ratios(&self) -> Table {
+    fn ratios(&self) -> ReportTable {
         let headings = [
             "listener",
             "p99 us quiet",
@@ -204,26 +212,26 @@ impl Abuse {
             "abused / control: median",
             "pooled",
         ];
-        let mut table = Table::new(1, &headings);
-        for door in &self.doors {
+        let mut table = ReportTable::new(1, &headings);
+        for listener in &self.listeners {
             let figures = [
-                door.without.p99_us,
-                door.aside.p99_us,
-                door.with.p99_us,
-                door.ratio_median,
-                door.ratio_least,
-                door.ratio_most,
-                door.ratio_in_all,
+                listener.without.p99_us,
+                listener.control.p99_us,
+                listener.with.p99_us,
+                listener.ratio_median,
+                listener.ratio_least,
+                listener.ratio_most,
+                listener.ratio_in_all,
             ];
-            let holds = if door.holds() { "yes" } else { "NO" };
-            let cells = std::iter::once(door.door.to_string()).chain(figures.map(decimals));
-            let own = [door.own_ratio_median, door.own_ratio_in_all].map(decimals);
+            let holds = if listener.holds() { "yes" } else { "NO" };
+            let cells = std::iter::once(listener.listener.to_string()).chain(figures.map(decimals));
+            let own = [listener.own_ratio_median, listener.own_ratio_in_all].map(decimals);
             table.row(cells.chain([holds.to_owned()]).chain(own).collect());
         }
         table
     }
 
-    fn sides(&self) -> Table {
+    fn sides(&self) -> ReportTable {
         let headings = [
             "listener",
             "phase",
@@ -238,15 +246,18 @@ impl Abuse {
             "node CPU %",
             "bench CPU %",
         ];
-        let mut table = Table::new(2, &headings);
-        for door in &self.doors {
-            let sides =
-                [("quiet", &door.without), ("control", &door.aside), ("abused", &door.with)];
+        let mut table = ReportTable::new(2, &headings);
+        for listener in &self.listeners {
+            let sides = [
+                ("quiet", &listener.without),
+                ("control", &listener.control),
+                ("abused", &listener.with),
+            ];
             for (name, side) in sides {
                 let times = [side.p50_us, side.p999_us, side.max_us, side.late_p99_us];
                 let counts = [side.answered, side.errors, side.unsent];
                 let shares = [side.idle_percent, side.node_cpu_percent, side.bench_cpu_percent];
-                let cells = [door.door.as_str(), name].map(str::to_owned).into_iter();
+                let cells = [listener.listener.as_str(), name].map(str::to_owned).into_iter();
                 let cells = cells.chain(times.map(decimals));
                 let cells = cells.chain(counts.map(|count| count.to_string()));
                 table.row(cells.chain(shares.map(decimals)).collect());
@@ -255,7 +266,7 @@ impl Abuse {
         table
     }
 
-    fn abuse(&self) -> Table {
+    fn abuse(&self) -> ReportTable {
         let headings = [
             "listener",
             "messages",
@@ -268,20 +279,25 @@ impl Abuse {
             "idle closed",
             "B/idle",
         ];
-        let mut table = Table::new(1, &headings);
-        for door in &self.doors {
-            let Sent { messages, refused, reopened, unsent, .. } = door.sent;
+        let mut table = ReportTable::new(1, &headings);
+        for listener in &self.listeners {
+            let GarbageCounters { messages, refused, reopened, unsent, .. } = listener.sent;
             let sent = [messages, refused, unsent, reopened].map(|count| count.to_string());
-            let seen = [door.open_min, door.node_errors, door.idle_closed, door.bytes_per_idle];
-            let cells = std::iter::once(door.door.to_string()).chain(sent);
-            let cells = cells.chain([decimals(door.abuse_cpu_percent)]);
+            let seen = [
+                listener.open_min,
+                listener.node_errors,
+                listener.idle_closed,
+                listener.bytes_per_idle,
+            ];
+            let cells = std::iter::once(listener.listener.to_string()).chain(sent);
+            let cells = cells.chain([decimals(listener.abuse_cpu_percent)]);
             table.row(cells.chain(seen.map(|count| count.to_string())).collect());
         }
         table
     }
 }
 
-impl fmt::Display for Abuse {
+impl fmt::Display for AbuseReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { idle, garbage, messages_per_s, checks_per_s, rounds, phase_seconds, .. } = self;
         let pin = self.pin.as_ref().map_or_else(String::new, |pin| format!(", pinned {pin}"));
@@ -313,15 +329,15 @@ impl fmt::Display for Abuse {
 mod tests {
     use super::*;
 
-    fn phase(ns: u64, lost: u64) -> Phase {
-        let mut tally = Tally { answered: 10, lost, ..Tally::new() };
+    fn phase(ns: u64, lost: u64) -> AbusePhase {
+        let mut tally = LoadTally { answered: 10, lost, ..LoadTally::new() };
         tally.latency.record(ns);
         let machine = MachineTime { idle: 1, total: 2 };
-        Phase { tally, elapsed_ns: NS_PER_S, node_ns: NS_PER_S / 4, bench_ns: 1, machine }
+        AbusePhase { tally, elapsed_ns: NS_PER_S, node_ns: NS_PER_S / 4, bench_ns: 1, machine }
     }
 
-    fn abuse(doors: Vec<DoorFigures>) -> Abuse {
-        Abuse {
+    fn abuse(listeners: Vec<ListenerFigures>) -> AbuseReport {
+        AbuseReport {
             machine: Machine::this(),
             idle: 10,
             garbage: 2,
@@ -330,16 +346,16 @@ mod tests {
             rounds: 1,
             phase_seconds: 1.0,
             pin: None,
-            doors,
+            listeners,
         }
     }
 
     #[test]
-    fn it_holds_where_p99_is_at_most_doubled_and_nothing_is_lost() {
+    fn target_needs_at_most_double_p99_and_no_loss() {
         let figures = |with_ns, lost| {
-            let (without, aside) = (phase(100_000, 0), phase(150_000, 0));
-            let rounds = [Round { without, aside, with: phase(with_ns, lost) }];
-            DoorFigures::new(AbusedDoor::Stream, &rounds, &[Seen::default()])
+            let (without, control) = (phase(100_000, 0), phase(150_000, 0));
+            let rounds = [Round { without, control, with: phase(with_ns, lost) }];
+            ListenerFigures::new(AbusedListener::Stream, &rounds, &[AbuseObservation::default()])
         };
         assert!(abuse(vec![figures(199_000, 0)]).holds());
         assert!(!abuse(vec![figures(202_000, 0)]).holds());
@@ -350,15 +366,15 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_that_of_the_first_round_by_connection() {
-        let round = || Round { without: phase(1, 0), aside: phase(2, 0), with: phase(6, 0) };
+    fn memory_per_connection_comes_from_the_first_round() {
+        let round = || Round { without: phase(1, 0), control: phase(2, 0), with: phase(6, 0) };
         let rounds = [round(), round()];
         let seen = [
-            Seen { idle_bytes: 40_960, open: 12, ..Seen::default() },
-            Seen { open: 9, ..Seen::default() },
+            AbuseObservation { idle_bytes: 40_960, open: 12, ..AbuseObservation::default() },
+            AbuseObservation { open: 9, ..AbuseObservation::default() },
         ];
         let mut abuse = abuse(Vec::new());
-        abuse.push(DoorFigures::new(AbusedDoor::Http, &rounds, &seen));
+        abuse.push(ListenerFigures::new(AbusedListener::Http, &rounds, &seen));
         let json: serde_json::Value = serde_json::from_str(&abuse.to_json().unwrap()).unwrap();
         assert_eq!(json["doors"][0]["bytes_per_idle"], 4_096);
         assert_eq!(json["doors"][0]["open_min"], 9);

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
-use crate::driver::{Driver, Endpoint, Shape, Tally, Until};
-use crate::failure::Failure;
+use crate::driver::{Driver, LoadTally, LoadTarget, Shape, Until};
+use crate::error::BenchError;
 use crate::keys::Keys;
 
 /// Requests of a burst.
@@ -26,23 +26,23 @@ const AT_ONCE_PER_S: u64 = NS_PER_S;
 ///
 /// # Errors
 /// Fails if a request gets no response, or `pause` fails.
-pub(super) fn ask(
-    endpoint: &Endpoint,
+pub(super) fn send(
+    target: &LoadTarget,
     first_key: u64,
     stop: &AtomicBool,
-    mut pause: impl FnMut(Duration) -> Result<(), Failure>,
-) -> Result<Tally, Failure> {
+    mut pause: impl FnMut(Duration) -> Result<(), BenchError>,
+) -> Result<LoadTally, BenchError> {
     let shape = Shape {
         connections: to_usize(AT_ONCE),
         window: 1,
         checks: 1,
         checks_per_s: Some(AT_ONCE_PER_S),
     };
-    let mut driver = Driver::open(endpoint, shape, Keys::runs(first_key, AT_ONCE))?;
-    let mut sum = Tally::new();
+    let mut driver = Driver::open(target, shape, Keys::runs(first_key, AT_ONCE))?;
+    let mut sum = LoadTally::new();
     let mut due_ns = clock::now_ns();
     while !stop.load(Ordering::Relaxed) {
-        sum.add(&driver.run(Until::Asked(AT_ONCE))?);
+        sum.add(&driver.run(Until::Sent(AT_ONCE))?);
         // After a late burst, skip the missed ones instead of catching up.
         due_ns = (due_ns + EVERY_NS).max(clock::now_ns());
         pause(Duration::from_nanos(due_ns - clock::now_ns().min(due_ns)))?;
@@ -57,20 +57,20 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::driver::Address;
-    use crate::driver::codec::{Codec, Page};
+    use crate::driver::ServerAddress;
+    use crate::driver::codec::{Codec, PageCodec};
 
     #[test]
-    fn a_share_of_a_bucket_is_less_than_a_burst_and_the_bucket_is_more() {
+    fn a_burst_exceeds_the_share_but_fits_the_bucket() {
         const { assert!(UNITS / 3 < AT_ONCE && UNITS * 2 / 3 / 2 < AT_ONCE) };
         const { assert!(UNITS * 2 / 3 > AT_ONCE) };
     }
 
     #[test]
-    fn every_burst_asks_about_a_key_of_its_own() {
+    fn every_burst_uses_a_new_key() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let address = Address::Tcp(listener.local_addr().unwrap());
-        let endpoint = Endpoint { address, codec: Codec::Get(Page::new("/", false)) };
+        let address = ServerAddress::Tcp(listener.local_addr().unwrap());
+        let target = LoadTarget { address, codec: Codec::Get(PageCodec::new("/", false)) };
         let stop = AtomicBool::new(false);
         let mut bursts = 0;
         let (tally, mut keys) = thread::scope(|scope| {
@@ -91,7 +91,7 @@ mod tests {
                     })
                 })
                 .collect();
-            let tally = ask(&endpoint, 5, &stop, |time| {
+            let tally = send(&target, 5, &stop, |time| {
                 bursts += 1;
                 assert!(time.as_nanos() <= bursts * u128::from(EVERY_NS));
                 stop.store(bursts == 2, Ordering::Relaxed);

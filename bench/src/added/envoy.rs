@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::front::{ANSWER, Front, PLAIN, replaced};
-use crate::failure::Failure;
+use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN, replaced};
+use crate::error::BenchError;
 use crate::process::{Folder, Process, free_tcp_port, ports};
 
 const PAGE: &str = include_str!("../../../docs/envoy.md");
@@ -27,7 +27,10 @@ const ACTIONS: &str =
 ///
 /// # Errors
 /// Fails if Envoy is missing or does not start.
-pub(super) fn start(program: Option<&Path>, node: SocketAddr) -> Result<Front, Failure> {
+pub(super) fn start(
+    program: Option<&Path>,
+    node: SocketAddr,
+) -> Result<GatewayProcess, BenchError> {
     let (program, version) = find(program)?;
     let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let [front, application] = *ports(2, free_tcp_port)? else {
@@ -40,11 +43,11 @@ pub(super) fn start(program: Option<&Path>, node: SocketAddr) -> Result<Front, F
     command.arg("-c").arg(file);
     command.args(["--concurrency", "1", "--disable-hot-restart", "--log-level", "warning"]);
     let process = Process::start("envoy", &mut command, &folder, None)?;
-    Front::ready(process, front, version, folder)
+    GatewayProcess::ready(process, front, version, folder)
 }
 
 /// Returns the path and version of Envoy.
-fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
+fn find(named: Option<&Path>) -> Result<(PathBuf, String), BenchError> {
     // The path must be absolute, because the child has another working directory.
     let program = named.map_or_else(
         || PathBuf::from("envoy"),
@@ -58,17 +61,21 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
     });
     let fail = || {
         let name = program.display();
-        Failure::new(format!("cannot run `{name}`; install Envoy, or name it with --envoy"))
+        BenchError::new(format!("cannot run `{name}`; install Envoy, or name it with --envoy"))
     };
     version.map(|version| (program.clone(), version)).ok_or_else(fail)
 }
 
 /// Adapts the documented configuration. It replaces the addresses, takes the key from a header, and
 /// adds an unchecked route and the application.
-fn conf(front: SocketAddr, application: SocketAddr, node: SocketAddr) -> Result<String, Failure> {
+fn conf(
+    front: SocketAddr,
+    application: SocketAddr,
+    node: SocketAddr,
+) -> Result<String, BenchError> {
     let fence = "```yaml\n# envoy.yaml\n";
     let block = PAGE.split_once(fence).and_then(|(_, rest)| rest.split("```").next());
-    let block = block.ok_or_else(|| Failure::new("docs/envoy.md has no configuration"))?;
+    let block = block.ok_or_else(|| BenchError::new("docs/envoy.md has no configuration"))?;
     let socket = |at: SocketAddr| format!("{{ address: {}, port_value: {} }}", at.ip(), at.port());
     let plain = format!(
         "              - match: {{ path: \"/{PLAIN}\" }}\n                route: {{ cluster: application }}\n"
@@ -98,7 +105,7 @@ fn conf(front: SocketAddr, application: SocketAddr, node: SocketAddr) -> Result<
               domains: [\"*\"]
               routes:
               - match: {{ prefix: \"/\" }}
-                direct_response: {{ status: 200, body: {{ inline_string: {ANSWER:?} }} }}\n",
+                direct_response: {{ status: 200, body: {{ inline_string: {PAGE_BODY:?} }} }}\n",
         socket(application)
     );
     replaced(&text, "  clusters:\n", &format!("{answering}  clusters:\n"))
@@ -109,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_changed_where_it_must_be_and_nowhere_else() {
+    fn adapts_the_documented_configuration() {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let text = conf(at(1), at(2), at(3)).unwrap();
         for (line, count) in [
@@ -130,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_no_envoy_is_named() {
+    fn rejects_a_program_that_is_not_envoy() {
         let failure = find(Some(Path::new("/nonexistent/envoy"))).unwrap_err().to_string();
         assert!(
             failure.contains("`/nonexistent/envoy`") && failure.contains("--envoy"),

@@ -3,22 +3,22 @@
 use serde::Serialize;
 
 use super::stage::Stage;
-use super::{ASKED, FrontKind, Site};
+use super::{GATEWAY_NODE, GatewayBench, GatewayKind};
 use crate::clock;
-use crate::driver::{Tally, Times};
-use crate::failure::Failure;
+use crate::driver::{LoadTally, TimeHistogram};
+use crate::error::BenchError;
 use crate::procfs::MachineTime;
 use crate::report::median;
-use crate::server::{ClusterStatus, FleetNode};
+use crate::server::{ClusterExcerpt, LocalNode};
 
 const NS_PER_US: f64 = 1e3;
 /// The quantiles reported for bursts.
-const HALF: f64 = 0.5;
-const NINETY_NINE: f64 = 0.99;
+const P50: f64 = 0.5;
+const P99: f64 = 0.99;
 
 /// CPU time used up to a moment, or between two.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct CpuTimes {
     at_ns: u64,
     node_ns: u64,
     peers_ns: u64,
@@ -27,21 +27,21 @@ pub(super) struct Usage {
     pub(super) machine: MachineTime,
 }
 
-impl Usage {
+impl CpuTimes {
     /// Reads the current CPU times.
     ///
     /// # Errors
     /// Fails if a process has exited.
-    pub(super) fn now(site: &Site<'_>) -> Result<Self, Failure> {
+    pub(super) fn now(bench: &GatewayBench<'_>) -> Result<Self, BenchError> {
         let mut usage = Self {
             at_ns: clock::now_ns(),
-            front_ns: site.front.cpu_ns()?,
+            front_ns: bench.front.cpu_ns()?,
             bench_ns: clock::process_cpu_ns(),
             machine: MachineTime::now()?,
             ..Self::default()
         };
-        for (index, node) in site.fleet.nodes().iter().enumerate() {
-            let of = if index == ASKED { &mut usage.node_ns } else { &mut usage.peers_ns };
+        for (index, node) in bench.fleet.nodes().iter().enumerate() {
+            let of = if index == GATEWAY_NODE { &mut usage.node_ns } else { &mut usage.peers_ns };
             *of += node.cpu_ns()?;
         }
         Ok(usage)
@@ -73,16 +73,16 @@ impl Usage {
 
 /// The results and the CPU time of one phase.
 #[derive(Clone, Debug)]
-pub(super) struct Phase {
-    pub(super) tally: Tally,
-    pub(super) used: Usage,
+pub(super) struct GatewayPhase {
+    pub(super) tally: LoadTally,
+    pub(super) used: CpuTimes,
 }
 
 /// Two consecutive phases, without and with the check.
 #[derive(Clone, Debug)]
 pub(super) struct Pair {
-    pub(super) without: Phase,
-    pub(super) with: Phase,
+    pub(super) without: GatewayPhase,
+    pub(super) with: GatewayPhase,
 }
 
 /// The results of one stage.
@@ -92,14 +92,14 @@ pub(super) struct StageFigures {
     /// Each pair, in the order in which they were measured.
     pub(super) pairs: Vec<[Quantiles; 2]>,
     /// All phases without the check.
-    pub(super) without: Side,
+    pub(super) without: GatewayFigures,
     /// All phases with the check.
-    pub(super) with: Side,
+    pub(super) with: GatewayFigures,
     /// The latency that the check adds.
     pub(super) added: AddedTime,
     /// The node's counters.
     #[serde(flatten)]
-    pub(super) counts: Counts,
+    pub(super) counts: GatewayNodeCounters,
     /// The results of the bursts, if the stage has any.
     pub(super) bursts: Option<Bursts>,
 }
@@ -107,8 +107,8 @@ pub(super) struct StageFigures {
 impl StageFigures {
     /// Summarises `pairs`. Without pairs, all figures are zero.
     pub(super) fn new(stage: Stage, pairs: &[Pair]) -> Self {
-        let sum = |phases: &mut dyn Iterator<Item = &Phase>| {
-            let mut all = Phase { tally: Tally::new(), used: Usage::default() };
+        let sum = |phases: &mut dyn Iterator<Item = &GatewayPhase>| {
+            let mut all = GatewayPhase { tally: LoadTally::new(), used: CpuTimes::default() };
             for phase in phases {
                 all.tally.add(&phase.tally);
                 all.used = all.used.plus(phase.used);
@@ -117,7 +117,7 @@ impl StageFigures {
         };
         let without = sum(&mut pairs.iter().map(|pair| &pair.without));
         let with = sum(&mut pairs.iter().map(|pair| &pair.with));
-        let added = |quantile| Spread::new(pairs, &without.tally, &with.tally, quantile);
+        let added = |quantile| LatencyDifference::new(pairs, &without.tally, &with.tally, quantile);
         Self {
             stage,
             pairs: pairs
@@ -125,9 +125,9 @@ impl StageFigures {
                 .map(|pair| [&pair.without, &pair.with].map(|phase| Quantiles::of(&phase.tally)))
                 .collect(),
             added: AddedTime { p50: added(0.5), p99: added(0.99), p999: added(0.999) },
-            without: Side::new(&without),
-            with: Side::new(&with),
-            counts: Counts::default(),
+            without: GatewayFigures::new(&without),
+            with: GatewayFigures::new(&with),
+            counts: GatewayNodeCounters::default(),
             bursts: None,
         }
     }
@@ -135,9 +135,10 @@ impl StageFigures {
 
 /// Counters of the gateway's node, or the difference between two readings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Counts {
+pub(super) struct GatewayNodeCounters {
     /// Deferred checks, including those of bursts.
-    pub(super) held: u64,
+    #[serde(rename = "held")]
+    pub(super) deferred: u64,
     /// Reachable members at the latest reading, including the node itself.
     pub(super) reached: usize,
     /// Partitions that the node detected.
@@ -146,22 +147,22 @@ pub(super) struct Counts {
     pub(super) accepted: u64,
 }
 
-impl Counts {
+impl GatewayNodeCounters {
     /// Reads the current counters, with the connections of the gateway's listener.
     ///
     /// # Errors
     /// Fails if `node` does not answer.
-    pub(super) fn of(node: &FleetNode, front: FrontKind) -> Result<Self, Failure> {
+    pub(super) fn of(node: &LocalNode, front: GatewayKind) -> Result<Self, BenchError> {
         let cluster = node.cluster()?;
-        let accepted = node.accepted(front.counted_door())?;
-        let ClusterStatus { held_total: held, reached, splits } = cluster;
-        Ok(Self { held, reached, splits, accepted })
+        let accepted = node.accepted(front.listener_label())?;
+        let ClusterExcerpt { held_total: deferred, reached, splits } = cluster;
+        Ok(Self { deferred, reached, splits, accepted })
     }
 
     /// Returns the increase since `before`.
     pub(super) fn since(self, before: Self) -> Self {
         Self {
-            held: self.held.saturating_sub(before.held),
+            deferred: self.deferred.saturating_sub(before.deferred),
             reached: self.reached,
             splits: self.splits.saturating_sub(before.splits),
             accepted: self.accepted.saturating_sub(before.accepted),
@@ -171,7 +172,7 @@ impl Counts {
 
 /// All phases of a stage with the check, or all without.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Side {
+pub(super) struct GatewayFigures {
     /// Requests that passed.
     pub(super) passed: u64,
     /// Requests that were answered with 429.
@@ -198,9 +199,9 @@ pub(super) struct Side {
     pub(super) bench_cpu_percent: f64,
 }
 
-impl Side {
-    fn new(all: &Phase) -> Self {
-        let Phase { tally, used } = all;
+impl GatewayFigures {
+    fn new(all: &GatewayPhase) -> Self {
+        let GatewayPhase { tally, used } = all;
         let percent = |ns: u64| ns as f64 * 100.0 / used.at_ns.max(1) as f64;
         Self {
             passed: tally.allowed,
@@ -228,28 +229,28 @@ pub(super) struct Quantiles {
 }
 
 impl Quantiles {
-    fn of(tally: &Tally) -> Self {
+    fn of(tally: &LoadTally) -> Self {
         let at = |quantile| us(&tally.latency, quantile);
         Self { p50_us: at(0.5), p99_us: at(0.99), p999_us: at(0.999), max_us: at(1.0) }
     }
 }
 
 /// Returns a quantile in microseconds.
-fn us(times: &Times, quantile: f64) -> f64 {
+fn us(times: &TimeHistogram, quantile: f64) -> f64 {
     times.at(quantile) as f64 / NS_PER_US
 }
 
 /// The added latency: each quantile with the check minus the same quantile without it.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct AddedTime {
-    pub(super) p50: Spread,
-    pub(super) p99: Spread,
-    pub(super) p999: Spread,
+    pub(super) p50: LatencyDifference,
+    pub(super) p99: LatencyDifference,
+    pub(super) p999: LatencyDifference,
 }
 
 /// The difference in one quantile, per pair and pooled.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(super) struct Spread {
+pub(super) struct LatencyDifference {
     /// The median difference within a pair.
     pub(super) median_us: f64,
     /// The smallest difference within a pair.
@@ -260,9 +261,9 @@ pub(super) struct Spread {
     pub(super) in_all_us: f64,
 }
 
-impl Spread {
-    fn new(pairs: &[Pair], without: &Tally, with: &Tally, quantile: f64) -> Self {
-        let difference = |with: &Tally, without: &Tally| {
+impl LatencyDifference {
+    fn new(pairs: &[Pair], without: &LoadTally, with: &LoadTally, quantile: f64) -> Self {
+        let difference = |with: &LoadTally, without: &LoadTally| {
             us(&with.latency, quantile) - us(&without.latency, quantile)
         };
         let of_pairs =
@@ -288,40 +289,43 @@ pub(super) struct Bursts {
     /// Requests that got any other response, or passed without a decision from rlnode.
     pub(super) errors: u64,
     /// Checks that the node deferred.
-    pub(super) held: u64,
+    #[serde(rename = "held")]
+    pub(super) deferred: u64,
     /// Median latency, counted from the time when the burst was due.
     pub(super) p50_us: f64,
     pub(super) p99_us: f64,
     /// Median latency of the deferred checks, if any, assuming that they were the slowest.
-    pub(super) held_p50_us: Option<f64>,
+    #[serde(rename = "held_p50_us")]
+    pub(super) deferred_p50_us: Option<f64>,
     /// Their p99, under the same assumption.
-    pub(super) held_p99_us: Option<f64>,
+    #[serde(rename = "held_p99_us")]
+    pub(super) deferred_p99_us: Option<f64>,
 }
 
 impl Bursts {
-    /// Summarises `tally`, in which the node deferred `held` checks.
-    pub(super) fn new(tally: &Tally, held: u64) -> Self {
+    /// Summarises `tally`, in which the node deferred `deferred` checks.
+    pub(super) fn new(tally: &LoadTally, deferred: u64) -> Self {
         let at = |quantile| us(&tally.latency, quantile);
-        let of_held = |part| slowest(part, held, tally.answered).map(at);
+        let of_deferred = |part| slowest(part, deferred, tally.answered).map(at);
         Self {
             asked: tally.answered,
             passed: tally.allowed,
             denied: tally.denied,
             errors: tally.failed + tally.lost,
-            held,
-            p50_us: at(HALF),
-            p99_us: at(NINETY_NINE),
-            held_p50_us: of_held(HALF),
-            held_p99_us: of_held(NINETY_NINE),
+            deferred,
+            p50_us: at(P50),
+            p99_us: at(P99),
+            deferred_p50_us: of_deferred(P50),
+            deferred_p99_us: of_deferred(P99),
         }
     }
 }
 
-/// Converts the quantile `part` of the `held` slowest responses into a quantile of `all` responses.
-/// Returns `None` if no check was deferred.
-fn slowest(part: f64, held: u64, all: u64) -> Option<f64> {
-    let held = held.min(all);
-    (held > 0).then(|| 1.0 - (1.0 - part) * held as f64 / all as f64)
+/// Converts the quantile `part` of the `deferred` slowest responses into a quantile of `all`
+/// responses. Returns `None` if no check was deferred.
+fn slowest(part: f64, deferred: u64, all: u64) -> Option<f64> {
+    let deferred = deferred.min(all);
+    (deferred > 0).then(|| 1.0 - (1.0 - part) * deferred as f64 / all as f64)
 }
 
 #[cfg(test)]
@@ -333,12 +337,13 @@ mod tests {
     }
 
     /// A phase of 100 responses: 98 take `us`, and two take `slow_us`.
-    fn phase(us: u64, slow_us: u64) -> Phase {
-        let mut tally = Tally { answered: 100, allowed: 100, ..Tally::new() };
+    fn phase(us: u64, slow_us: u64) -> GatewayPhase {
+        let mut tally = LoadTally { answered: 100, allowed: 100, ..LoadTally::new() };
         (0..100).for_each(|n| tally.latency.record(if n < 98 { us } else { slow_us } * 1000));
         let machine = MachineTime { idle: 80, total: 200 };
-        let used = Usage { at_ns: 1000, node_ns: 100, front_ns: 300, machine, ..Usage::default() };
-        Phase { tally, used }
+        let used =
+            CpuTimes { at_ns: 1000, node_ns: 100, front_ns: 300, machine, ..CpuTimes::default() };
+        GatewayPhase { tally, used }
     }
 
     fn pair(without: (u64, u64), with: (u64, u64)) -> Pair {
@@ -346,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_check_adds_is_taken_pair_by_pair() {
+    fn added_latency_is_computed_per_pair() {
         // The machine was slow in both phases of the second pair.
         let pairs = [
             pair((100, 200), (150, 400)),
@@ -364,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_may_add_less_than_nothing() {
+    fn added_latency_can_be_negative() {
         let figures = StageFigures::new(Stage::Whole, &[pair((200, 300), (100, 100))]);
         assert!(close(figures.added.p99.median_us, -200.0));
         assert!(close(figures.added.p99.in_all_us, -200.0));
@@ -384,31 +389,34 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_taken_from_where_they_stood() {
-        let before = Counts { held: 5, reached: 3, splits: 1, accepted: 40 };
-        let after = Counts { held: 7, reached: 2, splits: 2, accepted: 44 };
-        assert_eq!(after.since(before), Counts { held: 2, reached: 2, splits: 1, accepted: 4 });
+    fn counters_are_differences_between_readings() {
+        let before = GatewayNodeCounters { deferred: 5, reached: 3, splits: 1, accepted: 40 };
+        let after = GatewayNodeCounters { deferred: 7, reached: 2, splits: 2, accepted: 44 };
+        assert_eq!(
+            after.since(before),
+            GatewayNodeCounters { deferred: 2, reached: 2, splits: 1, accepted: 4 }
+        );
     }
 
     #[test]
-    fn no_pairs_have_figures_too() {
+    fn figures_are_zero_without_pairs() {
         let figures = StageFigures::new(Stage::Whole, &[]);
         assert!(close(figures.added.p99.median_us, 0.0) && close(figures.with.idle_percent, 0.0));
     }
 
     #[test]
-    fn those_that_were_held_are_the_slowest() {
+    fn deferred_checks_are_assumed_to_be_the_slowest() {
         assert_eq!(slowest(0.99, 0, 800), None);
         assert!(close(slowest(0.99, 300, 800).unwrap(), 1.0 - 0.01 * 300.0 / 800.0));
         assert!(close(slowest(0.5, 800, 800).unwrap(), 0.5));
         // The node may also defer checks of the steady load.
         assert!(close(slowest(0.5, 900, 800).unwrap(), 0.5));
 
-        let mut tally = Tally { answered: 1000, allowed: 990, denied: 10, ..Tally::new() };
+        let mut tally = LoadTally { answered: 1000, allowed: 990, denied: 10, ..LoadTally::new() };
         (0..1000).for_each(|n| tally.latency.record(if n < 600 { 1_000_000 } else { 3_000_000 }));
         let bursts = Bursts::new(&tally, 400);
-        assert!(close(bursts.p50_us, 1000.0) && close(bursts.held_p50_us.unwrap(), 3000.0));
+        assert!(close(bursts.p50_us, 1000.0) && close(bursts.deferred_p50_us.unwrap(), 3000.0));
         assert_eq!((bursts.asked, bursts.passed, bursts.denied), (1000, 990, 10));
-        assert_eq!(Bursts::new(&tally, 0).held_p99_us, None);
+        assert_eq!(Bursts::new(&tally, 0).deferred_p99_us, None);
     }
 }

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::front::{ANSWER, Front, PLAIN, replaced};
-use crate::driver::Address;
-use crate::failure::Failure;
+use super::gateway::{GatewayProcess, PAGE_BODY, PLAIN, replaced};
+use crate::driver::ServerAddress;
+use crate::error::BenchError;
 use crate::process::{Folder, Process, free_tcp_port};
 
 const RECIPE: &str = include_str!("../../../docs/recipes/nginx.md");
@@ -26,24 +26,24 @@ const KEY: &str = "X-RateLimit-Key $http_x_api_key;";
 /// Fails if nginx is missing or does not start.
 pub(super) fn start(
     program: Option<&Path>,
-    node: &Address,
+    node: &ServerAddress,
     pages: &[&str],
-) -> Result<Front, Failure> {
+) -> Result<GatewayProcess, BenchError> {
     let (program, version) = find(program)?;
     let folder = Folder::new()?;
     for page in pages.iter().chain(&[PLAIN]) {
-        folder.write(page, ANSWER)?;
+        folder.write(page, PAGE_BODY)?;
     }
     let address = SocketAddr::from(([127, 0, 0, 1], free_tcp_port()?));
     folder.write("nginx.conf", &conf(folder.path(), address, node)?)?;
     let mut command = Command::new(program);
     command.arg("-p").arg(folder.path()).args(["-e", "stderr", "-c", "nginx.conf"]);
     let process = Process::start("nginx", &mut command, &folder, None)?;
-    Front::ready(process, address, version, folder)
+    GatewayProcess::ready(process, address, version, folder)
 }
 
 /// Returns the path and version of the first candidate that runs.
-fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
+fn find(named: Option<&Path>) -> Result<(PathBuf, String), BenchError> {
     let candidates = match named {
         // The path must be absolute, because the child has another working directory.
         Some(path) => vec![std::path::absolute(path).unwrap_or_else(|_| path.to_owned())],
@@ -58,20 +58,20 @@ fn find(named: Option<&Path>) -> Result<(PathBuf, String), Failure> {
     });
     found.ok_or_else(|| {
         let name = named.map_or_else(|| PROGRAMS[0].into(), |path| path.display().to_string());
-        Failure::new(format!("cannot run `{name}`; install nginx, or name it with --nginx"))
+        BenchError::new(format!("cannot run `{name}`; install nginx, or name it with --nginx"))
     })
 }
 
 /// Builds a configuration in which the recipe protects every file except [`PLAIN`].
-fn conf(folder: &Path, front: SocketAddr, node: &Address) -> Result<String, Failure> {
+fn conf(folder: &Path, front: SocketAddr, node: &ServerAddress) -> Result<String, BenchError> {
     let node = match node {
-        Address::Tcp(address) => address.to_string(),
-        Address::Unix(path) => format!("unix:{}", path.display()),
-        other => return Err(Failure::new(format!("nginx cannot send HTTP to `{other}`"))),
+        ServerAddress::Tcp(address) => address.to_string(),
+        ServerAddress::Unix(path) => format!("unix:{}", path.display()),
+        other => return Err(BenchError::new(format!("nginx cannot send HTTP to `{other}`"))),
     };
     let upstream = replaced(block("upstream")?, RECIPE_NODE, &node)?;
     let protected = replaced(block("protected")?, RECIPE_APPLICATION, "")?;
-    let question = replaced(block("open")?, RECIPE_KEY, KEY)?;
+    let subrequest = replaced(block("open")?, RECIPE_KEY, KEY)?;
     let root = folder.display();
     Ok(format!(
         "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\
@@ -82,16 +82,16 @@ fn conf(folder: &Path, front: SocketAddr, node: &Address) -> Result<String, Fail
          open_file_cache max=16 inactive=1h;\nopen_file_cache_valid 1h;\n\
          {upstream}\
          server {{\nlisten {front};\nroot {root};\nlocation = /{PLAIN} {{ }}\n\
-         {protected}{question}}}\n}}\n"
+         {protected}{subrequest}}}\n}}\n"
     ))
 }
 
 /// The block of the recipe whose first line is `# name`.
-fn block(name: &str) -> Result<&'static str, Failure> {
+fn block(name: &str) -> Result<&'static str, BenchError> {
     let first_line = format!("# {name}\n");
     let mut blocks = RECIPE.split("```nginx\n").skip(1).filter_map(|rest| rest.split("```").next());
     let block = blocks.find_map(|block| block.strip_prefix(&first_line));
-    block.ok_or_else(|| Failure::new(format!("the nginx recipe has no block `{name}`")))
+    block.ok_or_else(|| BenchError::new(format!("the nginx recipe has no block `{name}`")))
 }
 
 #[cfg(test)]
@@ -101,13 +101,14 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::driver::{Driver, Endpoint, Shape, Tally, Until};
+    use crate::driver::{Driver, LoadTally, LoadTarget, Shape, Until};
     use crate::keys::{Keys, key_text};
 
     #[test]
-    fn the_recipe_is_changed_where_it_must_be_and_nowhere_else() {
+    fn adapts_the_recipe() {
         let front = SocketAddr::from(([127, 0, 0, 1], 80));
-        let text = conf(Path::new("/tmp/x"), front, &Address::Unix("/tmp/y.http".into())).unwrap();
+        let text =
+            conf(Path::new("/tmp/x"), front, &ServerAddress::Unix("/tmp/y.http".into())).unwrap();
         for line in [
             "    server unix:/tmp/y.http max_fails=0;",
             "    auth_request /_rlnode;",
@@ -120,12 +121,12 @@ mod tests {
             assert_eq!(text.lines().filter(|l| *l == line).count(), 1, "`{line}` in:\n{text}");
         }
         assert!(!text.contains("http://application"), "{text}");
-        let udp = Address::Udp(front);
+        let udp = ServerAddress::Udp(front);
         assert!(conf(Path::new("/"), front, &udp).unwrap_err().to_string().contains("udp://"));
     }
 
     #[test]
-    fn a_program_that_is_no_nginx_is_named() {
+    fn rejects_a_program_that_is_not_nginx() {
         let failure = find(Some(Path::new("/nonexistent/nginx"))).unwrap_err().to_string();
         assert!(
             failure.contains("`/nonexistent/nginx`") && failure.contains("--nginx"),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_nginx_asks_about_every_page_but_one() {
+    fn nginx_checks_every_page_except_the_plain_one() {
         if find(None).is_err() {
             assert!(!is_in_ci(), "nginx is not installed, and in CI it must be");
             let left_out = "\n*** LEFT OUT *** the nginx of the bench: nginx is not installed\n";
@@ -176,15 +177,15 @@ mod tests {
                 thread::spawn(move || answer(stream));
             }
         });
-        let nginx = start(None, &Address::Unix(path), &["page"]).unwrap();
-        let ask = |endpoint: &Endpoint| -> Tally {
+        let nginx = start(None, &ServerAddress::Unix(path), &["page"]).unwrap();
+        let send = |target: &LoadTarget| -> LoadTally {
             let shape = Shape { connections: 2, window: 1, checks: 1, checks_per_s: None };
-            let mut driver = Driver::open(endpoint, shape, Keys::sequence(0, 4)).unwrap();
-            driver.run(Until::Asked(40)).unwrap()
+            let mut driver = Driver::open(target, shape, Keys::sequence(0, 4)).unwrap();
+            driver.run(Until::Sent(40)).unwrap()
         };
-        let plain = ask(&nginx.plain());
+        let plain = send(&nginx.plain());
         assert_eq!((plain.allowed, plain.denied, plain.failed), (40, 0, 0));
-        let checked = ask(&nginx.checked("page"));
+        let checked = send(&nginx.checked("page"));
         // On a busy machine, some checks may exceed the recipe's timeout.
         assert_eq!(checked.allowed + checked.denied + checked.failed, 40);
         assert!(checked.allowed > 0 && checked.allowed <= 10, "{checked:?}");

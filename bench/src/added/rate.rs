@@ -5,10 +5,10 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 /// The rate at which the latency target is defined, in requests per second. The search starts here.
-pub(crate) const RATE_DEMANDED: u64 = 10_000;
+pub(crate) const TARGET_RATE: u64 = 10_000;
 /// The required idle time of the machine, in thousandths.
 pub(super) const IDLE_PERMILLE_MIN: u64 = 300;
 /// Below this rate, a phase has too few requests for a p99.
@@ -18,14 +18,14 @@ const STEP: u64 = 100;
 
 /// The value of `--rate`, in requests per second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rate {
-    /// The highest up to [`RATE_DEMANDED`] that leaves enough of the machine idle.
+pub(crate) enum RequestRate {
+    /// The highest up to [`TARGET_RATE`] that leaves enough of the machine idle.
     Auto,
     /// A fixed rate.
     Given(u64),
 }
 
-impl FromStr for Rate {
+impl FromStr for RequestRate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -42,7 +42,7 @@ impl FromStr for Rate {
 
 /// One step of the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Look {
+pub(super) struct RateTrial {
     /// Checked requests per second.
     pub(super) rate: u64,
     /// Idle time of the machine, in thousandths.
@@ -55,19 +55,19 @@ pub(super) struct Look {
 /// # Errors
 /// Fails if the machine is busy even at the lowest rate, or `idle_permille_at` fails.
 pub(super) fn find(
-    mut idle_permille_at: impl FnMut(u64) -> Result<u64, Failure>,
-) -> Result<Vec<Look>, Failure> {
-    let mut looks = Vec::new();
-    let mut rate = RATE_DEMANDED;
+    mut idle_permille_at: impl FnMut(u64) -> Result<u64, BenchError>,
+) -> Result<Vec<RateTrial>, BenchError> {
+    let mut trials = Vec::new();
+    let mut rate = TARGET_RATE;
     loop {
         let idle_permille = idle_permille_at(rate)?;
-        looks.push(Look { rate, idle_permille });
+        trials.push(RateTrial { rate, idle_permille });
         if idle_permille >= IDLE_PERMILLE_MIN {
-            return Ok(looks);
+            return Ok(trials);
         }
         if rate <= RATE_MIN {
             let percent = idle_permille / 10;
-            return Err(Failure::new(format!(
+            return Err(BenchError::new(format!(
                 "at {rate} requests/s only {percent} % of the machine is idle; stop other \
                  programs, or give --rate"
             )));
@@ -89,24 +89,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_a_number_or_left_to_the_command() {
-        assert_eq!("auto".parse(), Ok(Rate::Auto));
-        assert_eq!("200".parse(), Ok(Rate::Given(200)));
-        assert_eq!("1000000".parse(), Ok(Rate::Given(1_000_000)));
+    fn a_rate_is_a_number_or_auto() {
+        assert_eq!("auto".parse(), Ok(RequestRate::Auto));
+        assert_eq!("200".parse(), Ok(RequestRate::Given(200)));
+        assert_eq!("1000000".parse(), Ok(RequestRate::Given(1_000_000)));
         for text in ["", "199", "1000001", "-1", "1e4", "Auto"] {
-            assert!(text.parse::<Rate>().unwrap_err().contains(&format!("`{text}`")), "{text}");
+            assert!(
+                text.parse::<RequestRate>().unwrap_err().contains(&format!("`{text}`")),
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn the_first_rate_that_leaves_enough_idle_is_taken() {
-        let looks = find(|_| Ok(300)).unwrap();
-        assert_eq!(looks, [Look { rate: RATE_DEMANDED, idle_permille: 300 }]);
+        let trials = find(|_| Ok(300)).unwrap();
+        assert_eq!(trials, [RateTrial { rate: TARGET_RATE, idle_permille: 300 }]);
         // Every 1,000 requests/s use 8 % of the machine, and other programs use 10 %.
-        let looks = find(|rate| Ok(900_u64.saturating_sub(rate * 80 / 1000))).unwrap();
-        let rates: Vec<u64> = looks.iter().map(|look| look.rate).collect();
+        let trials = find(|rate| Ok(900_u64.saturating_sub(rate * 80 / 1000))).unwrap();
+        let rates: Vec<u64> = trials.iter().map(|trial| trial.rate).collect();
         assert_eq!(rates, [10_000, 7_700, 6_900]);
-        assert!(looks.iter().rev().skip(1).all(|look| look.idle_permille < 300));
+        assert!(trials.iter().rev().skip(1).all(|trial| trial.idle_permille < 300));
     }
 
     #[test]
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_is_busy_without_a_load_is_told_of() {
+    fn search_fails_on_a_busy_machine() {
         let mut asked = 0;
         let failure = find(|_| {
             asked += 1;
@@ -127,6 +130,6 @@ mod tests {
         });
         assert!(failure.unwrap_err().to_string().contains("only 12 % of the machine"));
         assert!(asked < 40, "{asked}");
-        assert!(find(|_| Err(Failure::new("gone"))).is_err());
+        assert!(find(|_| Err(BenchError::new("gone"))).is_err());
     }
 }

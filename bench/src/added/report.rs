@@ -5,13 +5,15 @@ use std::fmt;
 use serde::Serialize;
 
 use super::bursts::{AT_ONCE, EVERY_NS};
-use super::figures::{Bursts, Counts, Quantiles, Side, Spread, StageFigures};
-use super::rate::{IDLE_PERMILLE_MIN, Look, RATE_DEMANDED};
+use super::figures::{
+    Bursts, GatewayFigures, GatewayNodeCounters, LatencyDifference, Quantiles, StageFigures,
+};
+use super::rate::{IDLE_PERMILLE_MIN, RateTrial, TARGET_RATE};
 use crate::cli::AddedOptions;
 use crate::clock::NS_PER_MS;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::procfs::Machine;
-use crate::report::{self, Table, decimals};
+use crate::report::{self, ReportTable, decimals};
 
 /// The target: the check adds less than this to p99.
 const ADDED_P99_MAX_US: f64 = 5_000.0;
@@ -19,17 +21,19 @@ const IDLE_PERCENT_MIN: f64 = IDLE_PERMILLE_MIN as f64 / 10.0;
 
 /// The results of all stages.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Added {
+pub(crate) struct AddedReport {
     machine: Machine,
     rlnode: String,
     /// Name and version of the gateway.
     front: String,
     /// The listener that the gateway uses.
-    door: &'static str,
+    #[serde(rename = "door")]
+    listener: &'static str,
     /// Requests per second.
     rate: u64,
     /// The trials of the rate search. Empty if the rate was given.
-    looks: Vec<Look>,
+    #[serde(rename = "looks")]
+    trials: Vec<RateTrial>,
     pairs: u64,
     phase_seconds: f64,
     connections: u64,
@@ -37,16 +41,16 @@ pub(crate) struct Added {
     stages: Vec<StageFigures>,
 }
 
-impl Added {
+impl AddedReport {
     /// Creates an empty report for these versions of rlnode and the gateway.
     pub(super) fn new(options: &AddedOptions, rlnode: &str, front: &str) -> Self {
         Self {
             machine: Machine::this(),
             rlnode: rlnode.to_owned(),
             front: front.to_owned(),
-            door: options.front.door(options),
+            listener: options.front.listener(options),
             rate: 0,
-            looks: Vec::new(),
+            trials: Vec::new(),
             pairs: options.pairs,
             phase_seconds: options.phase.as_secs_f64(),
             connections: options.connections,
@@ -56,8 +60,8 @@ impl Added {
     }
 
     /// Records the rate and the trials that found it.
-    pub(super) fn set_rate(&mut self, rate: u64, looks: Vec<Look>) {
-        (self.rate, self.looks) = (rate, looks);
+    pub(super) fn set_rate(&mut self, rate: u64, trials: Vec<RateTrial>) {
+        (self.rate, self.trials) = (rate, trials);
     }
 
     /// Adds the figures of a stage.
@@ -67,7 +71,7 @@ impl Added {
 
     /// Whether every stage meets the target, both by the median of its pairs and pooled.
     pub(crate) fn holds(&self) -> bool {
-        let is_below = |spread: &Spread| {
+        let is_below = |spread: &LatencyDifference| {
             spread.median_us < ADDED_P99_MAX_US && spread.in_all_us < ADDED_P99_MAX_US
         };
         !self.stages.is_empty() && self.stages.iter().all(|stage| is_below(&stage.added.p99))
@@ -78,11 +82,11 @@ impl Added {
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 
-    fn sides(&self) -> Table {
+    fn sides(&self) -> ReportTable {
         let headings = [
             "stage",
             "check",
@@ -96,7 +100,7 @@ impl Added {
             "unsent",
             "late p99 us",
         ];
-        let mut table = Table::new(2, &headings);
+        let mut table = ReportTable::new(2, &headings);
         self.each_side(|stage, check, side| {
             let Quantiles { p50_us, p99_us, p999_us, max_us } = side.times;
             let times = [p50_us, p99_us, p999_us, max_us].map(decimals);
@@ -109,7 +113,7 @@ impl Added {
         table
     }
 
-    fn cpu(&self) -> Table {
+    fn cpu(&self) -> ReportTable {
         let headings = [
             "stage",
             "check",
@@ -119,7 +123,7 @@ impl Added {
             "peers CPU %",
             "bench CPU %",
         ];
-        let mut table = Table::new(2, &headings);
+        let mut table = ReportTable::new(2, &headings);
         self.each_side(|stage, check, side| {
             let percents = [
                 side.idle_percent,
@@ -134,20 +138,20 @@ impl Added {
         table
     }
 
-    fn each_side(&self, mut of: impl FnMut(&str, &str, &Side)) {
+    fn each_side(&self, mut of: impl FnMut(&str, &str, &GatewayFigures)) {
         for stage in &self.stages {
             of(stage.stage.as_str(), "without", &stage.without);
             of(stage.stage.as_str(), "with", &stage.with);
         }
     }
 
-    fn added(&self) -> Table {
+    fn added(&self) -> ReportTable {
         let headings = ["added by the check", "", "median us", "min us", "max us", "pooled us"];
-        let mut table = Table::new(2, &headings);
+        let mut table = ReportTable::new(2, &headings);
         for stage in &self.stages {
             let added = &stage.added;
             for (what, spread) in [("p50", added.p50), ("p99", added.p99), ("p99.9", added.p999)] {
-                let Spread { median_us, least_us, most_us, in_all_us } = spread;
+                let LatencyDifference { median_us, least_us, most_us, in_all_us } = spread;
                 let names = [stage.stage.as_str(), what].map(str::to_owned);
                 let figures = [median_us, least_us, most_us, in_all_us].map(decimals);
                 table.row(names.into_iter().chain(figures).collect());
@@ -156,7 +160,7 @@ impl Added {
         table
     }
 
-    fn bursts(&self) -> Table {
+    fn bursts(&self) -> ReportTable {
         let headings = [
             "bursts",
             "requests",
@@ -169,17 +173,17 @@ impl Added {
             "deferred p50 us",
             "deferred p99 us",
         ];
-        let mut table = Table::new(1, &headings);
+        let mut table = ReportTable::new(1, &headings);
         for stage in &self.stages {
             let Some(bursts) = &stage.bursts else { continue };
-            let Bursts { asked, passed, denied, errors, held, .. } = *bursts;
-            let counts = [asked, passed, denied, errors, held].map(|count| count.to_string());
-            let of_held = |us: Option<f64>| us.map_or_else(|| "-".to_owned(), decimals);
+            let Bursts { asked, passed, denied, errors, deferred, .. } = *bursts;
+            let counts = [asked, passed, denied, errors, deferred].map(|count| count.to_string());
+            let of_deferred = |us: Option<f64>| us.map_or_else(|| "-".to_owned(), decimals);
             let times = [
                 decimals(bursts.p50_us),
                 decimals(bursts.p99_us),
-                of_held(bursts.held_p50_us),
-                of_held(bursts.held_p99_us),
+                of_deferred(bursts.deferred_p50_us),
+                of_deferred(bursts.deferred_p99_us),
             ];
             let name = stage.stage.as_str().to_owned();
             table.row(std::iter::once(name).chain(counts).chain(times).collect());
@@ -187,13 +191,14 @@ impl Added {
         table
     }
 
-    fn counts(&self) -> Table {
+    fn counts(&self) -> ReportTable {
         let headings =
             ["node in stage", "reachable", "partitions", "deferred", "connections accepted"];
-        let mut table = Table::new(1, &headings);
+        let mut table = ReportTable::new(1, &headings);
         for stage in &self.stages {
-            let Counts { held, reached, splits, accepted } = stage.counts;
-            let counts = [reached as u64, splits, held, accepted].map(|count| count.to_string());
+            let GatewayNodeCounters { deferred, reached, splits, accepted } = stage.counts;
+            let counts =
+                [reached as u64, splits, deferred, accepted].map(|count| count.to_string());
             let name = stage.stage.as_str().to_owned();
             table.row(std::iter::once(name).chain(counts).collect());
         }
@@ -201,15 +206,15 @@ impl Added {
     }
 
     fn method(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { rate, pairs, connections, keys, door, .. } = self;
+        let Self { rate, pairs, connections, keys, listener, .. } = self;
         writeln!(f, "rlnode {} behind {} on {}", self.rlnode, self.front, self.machine)?;
         writeln!(
             f,
             "{rate} requests/s over {connections} connections for {keys} keys; {pairs} pairs of \
-             {} s phases, without and with the check; listener {door}",
+             {} s phases, without and with the check; listener {listener}",
             self.phase_seconds
         )?;
-        for Look { rate, idle_permille } in &self.looks {
+        for RateTrial { rate, idle_permille } in &self.trials {
             let idle_percent = *idle_permille as f64 / 10.0;
             writeln!(f, "rate search: {rate} requests/s leave {idle_percent:.1} % idle")?;
         }
@@ -217,7 +222,7 @@ impl Added {
     }
 }
 
-impl fmt::Display for Added {
+impl fmt::Display for AddedReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.method(f)?;
         let mut tables = vec![self.added(), self.sides(), self.cpu(), self.counts()];
@@ -235,8 +240,8 @@ impl fmt::Display for Added {
              deferred: checks that waited for peers; the slowest responses estimate their latency.",
             EVERY_NS / NS_PER_MS
         )?;
-        if self.rate < RATE_DEMANDED {
-            writeln!(f, "the rate is below the {RATE_DEMANDED} requests/s of the target")?;
+        if self.rate < TARGET_RATE {
+            writeln!(f, "the rate is below the {TARGET_RATE} requests/s of the target")?;
         }
         if !self.is_idle_enough() {
             writeln!(
@@ -256,42 +261,46 @@ mod tests {
     use std::time::Duration;
 
     use super::super::stage::Stage;
-    use super::super::{FrontKind, Rate};
+    use super::super::{GatewayKind, RequestRate};
     use super::*;
-    use crate::driver::Tally;
-    use crate::server::Door;
+    use crate::driver::LoadTally;
+    use crate::server::LoadListener;
 
     fn stage(stage: Stage, p99_us: f64) -> StageFigures {
         let mut figures = StageFigures::new(stage, &[]);
-        figures.added.p99 =
-            Spread { median_us: p99_us, least_us: 1.0, most_us: 9_999.0, in_all_us: p99_us };
+        figures.added.p99 = LatencyDifference {
+            median_us: p99_us,
+            least_us: 1.0,
+            most_us: 9_999.0,
+            in_all_us: p99_us,
+        };
         figures.with.idle_percent = 40.0;
         figures
     }
 
-    fn added(stages: Vec<StageFigures>) -> Added {
+    fn added(stages: Vec<StageFigures>) -> AddedReport {
         let options = AddedOptions {
-            rate: Rate::Auto,
+            rate: RequestRate::Auto,
             stage: Vec::new(),
             pairs: 2,
             phase: Duration::from_secs(1),
             connections: 32,
             keys: 10,
-            door: Door::Http,
-            front: FrontKind::Nginx,
+            listener: LoadListener::Http,
+            front: GatewayKind::Nginx,
             nginx: None,
             envoy: None,
             rlnode: None,
             json: false,
         };
-        let mut added = Added::new(&options, "1.0.0", "nginx/1.22.1");
-        added.set_rate(RATE_DEMANDED, vec![Look { rate: RATE_DEMANDED, idle_permille: 412 }]);
+        let mut added = AddedReport::new(&options, "1.0.0", "nginx/1.22.1");
+        added.set_rate(TARGET_RATE, vec![RateTrial { rate: TARGET_RATE, idle_permille: 412 }]);
         stages.into_iter().for_each(|stage| added.push(stage));
         added
     }
 
     #[test]
-    fn it_holds_where_every_stage_stays_below_the_bound() {
+    fn every_stage_must_meet_the_target() {
         let good = added(vec![stage(Stage::Whole, 300.0), stage(Stage::OnePaused, 4_999.0)]);
         assert!(good.holds());
         let text = good.to_string();
@@ -304,14 +313,14 @@ mod tests {
     }
 
     #[test]
-    fn one_of_median_and_whole_is_not_enough() {
+    fn the_pooled_figure_must_meet_the_target_too() {
         let mut figures = stage(Stage::OnePaused, 300.0);
         figures.added.p99.in_all_us = 6_000.0;
         assert!(!added(vec![figures]).holds());
     }
 
     #[test]
-    fn a_lower_rate_and_a_busy_machine_are_said() {
+    fn reports_a_lower_rate_and_a_busy_machine() {
         let mut busy = stage(Stage::Whole, 300.0);
         busy.with.idle_percent = 29.0;
         let mut added = added(vec![busy]);
@@ -322,10 +331,10 @@ mod tests {
     }
 
     #[test]
-    fn bursts_have_a_line_where_there_were_any() {
-        let tally = Tally { answered: 80, allowed: 78, denied: 2, ..Tally::new() };
+    fn reports_bursts_only_if_a_stage_had_them() {
+        let tally = LoadTally { answered: 80, allowed: 78, denied: 2, ..LoadTally::new() };
         let bursts = Some(Bursts::new(&tally, 30));
-        let counts = Counts { held: 30, reached: 3, splits: 0, accepted: 41 };
+        let counts = GatewayNodeCounters { deferred: 30, reached: 3, splits: 0, accepted: 41 };
         let figures = StageFigures { bursts, counts, ..stage(Stage::Bursts, 300.0) };
         let text = added(vec![stage(Stage::Whole, 1.0), figures]).to_string();
         let rows: Vec<Vec<_>> =

@@ -8,21 +8,21 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use super::bursts;
-use super::figures::{Bursts, Counts, Pair, Phase, StageFigures, Usage};
-use super::{PAUSED, Site, WARM_UP};
-use crate::driver::{Driver, Tally};
-use crate::failure::Failure;
+use super::figures::{Bursts, CpuTimes, GatewayNodeCounters, GatewayPhase, Pair, StageFigures};
+use super::{GatewayBench, PAUSED, WARM_UP};
+use crate::driver::{Driver, LoadTally};
+use crate::error::BenchError;
 
-/// The capacity of the single key of [`Page::Denied`]. The warm-up drains it.
+/// The capacity of the single key of [`CheckedPage::Denied`]. The warm-up drains it.
 const DENIED_UNITS: u64 = 100;
-/// The capacity of each key of [`Page::Load`]. No run drains it.
+/// The capacity of each key of [`CheckedPage::Load`]. No run drains it.
 const LOAD_UNITS: u64 = 1_000_000;
 /// The size of each stage's range of burst keys. No stage uses them all.
 const BURST_KEYS_MAX: u64 = 1 << 32;
 
 /// A checked page. Each has its own limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Page {
+pub(super) enum CheckedPage {
     /// Every request passes.
     Load,
     /// Each key's bucket covers one burst.
@@ -31,7 +31,7 @@ pub(super) enum Page {
     Denied,
 }
 
-impl Page {
+impl CheckedPage {
     pub(super) const ALL: [Self; 3] = [Self::Load, Self::Burst, Self::Denied];
 
     /// The name of the page and of its limit.
@@ -55,13 +55,13 @@ impl Page {
 /// Returns a TOML limit for each page. Buckets refill by one unit per hour, so every checked key
 /// stays in the tables.
 pub(super) fn limits() -> String {
-    let limit = |page: Page| {
+    let limit = |page: CheckedPage| {
         let (name, units) = (page.as_str(), page.units());
         format!(
             "[[limit]]\nname = '{name}'\nendpoint = 'GET /{name}'\nrate = '1/h'\nburst = {units}\n"
         )
     };
-    Page::ALL.map(limit).concat()
+    CheckedPage::ALL.map(limit).concat()
 }
 
 /// The conditions of a measurement.
@@ -104,12 +104,12 @@ impl Stage {
         matches!(self, Self::OnePaused | Self::BurstsOnePaused)
     }
 
-    fn page(self) -> Page {
-        if self == Self::Denied { Page::Denied } else { Page::Load }
+    fn page(self) -> CheckedPage {
+        if self == Self::Denied { CheckedPage::Denied } else { CheckedPage::Load }
     }
 }
 
-impl Site<'_> {
+impl GatewayBench<'_> {
     /// Measures `stage` at `rate`. Its position `number` selects the keys.
     ///
     /// # Errors
@@ -119,47 +119,47 @@ impl Site<'_> {
         stage: Stage,
         number: u64,
         rate: u64,
-    ) -> Result<StageFigures, Failure> {
+    ) -> Result<StageFigures, BenchError> {
         let mut plain = self.open(None, rate, number)?;
         let mut checked = self.open(Some(stage.page()), rate, number)?;
         plain.run_for(WARM_UP)?;
         checked.run_for(WARM_UP)?;
-        let before = Counts::of(self.asked(), self.options.front)?;
+        let before = GatewayNodeCounters::of(self.gateway_node(), self.options.front)?;
         let paused = stage.is_paused().then(|| &self.fleet.nodes()[PAUSED]);
         if let Some(node) = paused {
             node.pause()?;
         }
-        let (pairs, burst) = self.pairs_beside_bursts(stage, number, &mut plain, &mut checked)?;
-        let counts = Counts::of(self.asked(), self.options.front)?.since(before);
+        let (pairs, burst) = self.pairs_with_bursts(stage, number, &mut plain, &mut checked)?;
+        let counts =
+            GatewayNodeCounters::of(self.gateway_node(), self.options.front)?.since(before);
         if let Some(node) = paused {
             node.resume()?;
-            self.fleet.wait_until_whole()?;
+            self.fleet.wait_until_formed()?;
         }
-        let bursts = burst.map(|tally| Bursts::new(&tally, counts.held));
+        let bursts = burst.map(|tally| Bursts::new(&tally, counts.deferred));
         Ok(StageFigures { counts, bursts, ..StageFigures::new(stage, &pairs) })
     }
 
     /// Measures the pairs while another thread sends the stage's bursts, if any.
-    fn pairs_beside_bursts(
+    fn pairs_with_bursts(
         &self,
         stage: Stage,
         number: u64,
         plain: &mut Driver,
         checked: &mut Driver,
-    ) -> Result<(Vec<Pair>, Option<Tally>), Failure> {
+    ) -> Result<(Vec<Pair>, Option<LoadTally>), BenchError> {
         let stop = AtomicBool::new(false);
-        let (endpoint, front) = (self.front.checked(Page::Burst.as_str()), self.front);
+        let (target, front) = (self.front.checked(CheckedPage::Burst.as_str()), self.front);
         let first_key = number * BURST_KEYS_MAX;
         thread::scope(|scope| {
-            let asking = stage.has_bursts().then(|| {
-                scope.spawn(|| {
-                    bursts::ask(&endpoint, first_key, &stop, |time| front.stays_for(time))
-                })
+            let sending = stage.has_bursts().then(|| {
+                scope
+                    .spawn(|| bursts::send(&target, first_key, &stop, |time| front.watch_for(time)))
             });
             let pairs = self.pairs(plain, checked);
             stop.store(true, Ordering::Relaxed);
-            let burst = asking
-                .map(|asking| asking.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
+            let burst = sending
+                .map(|sending| sending.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
                 .transpose()?;
             Ok((pairs?, burst))
         })
@@ -167,7 +167,7 @@ impl Site<'_> {
 
     /// Measures all pairs. Every second pair reverses its phases, to cancel any effect of the
     /// order.
-    fn pairs(&self, plain: &mut Driver, checked: &mut Driver) -> Result<Vec<Pair>, Failure> {
+    fn pairs(&self, plain: &mut Driver, checked: &mut Driver) -> Result<Vec<Pair>, BenchError> {
         let mut pair = |number: u64| {
             Ok(if number.is_multiple_of(2) {
                 let without = self.phase(plain)?;
@@ -180,10 +180,10 @@ impl Site<'_> {
         (0..self.options.pairs).map(&mut pair).collect()
     }
 
-    fn phase(&self, driver: &mut Driver) -> Result<Phase, Failure> {
-        let before = Usage::now(self)?;
+    fn phase(&self, driver: &mut Driver) -> Result<GatewayPhase, BenchError> {
+        let before = CpuTimes::now(self)?;
         let tally = driver.run_for(self.options.phase)?;
-        Ok(Phase { tally, used: Usage::now(self)?.since(before) })
+        Ok(GatewayPhase { tally, used: CpuTimes::now(self)?.since(before) })
     }
 }
 
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn every_page_has_a_limit_of_its_own() {
         let limits = limits();
-        for page in Page::ALL {
+        for page in CheckedPage::ALL {
             let name = page.as_str();
             assert_eq!(limits.matches(&format!("endpoint = 'GET /{name}'\n")).count(), 1);
         }
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn every_stage_has_words_of_its_own() {
+    fn stage_labels_are_distinct() {
         let mut words: Vec<_> = Stage::ALL.map(Stage::as_str).to_vec();
         words.sort_unstable();
         words.dedup();

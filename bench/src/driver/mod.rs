@@ -14,20 +14,20 @@ mod waiter;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-pub(crate) use connection::{ANSWER_WITHIN, Endpoint};
-pub(crate) use socket::Address;
-pub(crate) use tally::{Tally, Times};
+pub(crate) use connection::{LoadTarget, REPLY_TIMEOUT};
+pub(crate) use socket::ServerAddress;
+pub(crate) use tally::{LoadTally, TimeHistogram};
 
 use crate::clock;
 use crate::convert::to_ns;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::keys::Keys;
 use connection::Connection;
 use schedule::Schedule;
 use waiter::Waiter;
 
 /// How often the driver looks for lost requests, which also bounds each wait.
-const LOOK_EVERY_NS: u64 = 100_000_000;
+const EXPIRY_INTERVAL_NS: u64 = 100_000_000;
 
 /// The concurrency, batch size and rate of a load.
 #[derive(Clone, Copy, Debug)]
@@ -49,16 +49,16 @@ pub(crate) enum Until<'s> {
     /// The monotonic clock reaches this time, in nanoseconds.
     Time(u64),
     /// The driver has sent this many requests.
-    Asked(u64),
+    Sent(u64),
     /// Another thread sets this flag.
     Stopped(&'s AtomicBool),
 }
 
 impl Until<'_> {
-    fn is_over(&self, now_ns: u64, asked: u64) -> bool {
+    fn is_over(&self, now_ns: u64, sent: u64) -> bool {
         match self {
             Self::Time(end_ns) => now_ns >= *end_ns,
-            Self::Asked(count) => asked >= *count,
+            Self::Sent(count) => sent >= *count,
             Self::Stopped(stop) => stop.load(Ordering::Relaxed),
         }
     }
@@ -83,9 +83,9 @@ impl Driver {
     ///
     /// # Errors
     /// Fails if the server does not accept them.
-    pub(crate) fn open(endpoint: &Endpoint, shape: Shape, keys: Keys) -> Result<Self, Failure> {
+    pub(crate) fn open(target: &LoadTarget, shape: Shape, keys: Keys) -> Result<Self, BenchError> {
         let connections: Vec<_> = (0..shape.connections)
-            .map(|_| Connection::open(endpoint, shape.checks))
+            .map(|_| Connection::open(target, shape.checks))
             .collect::<Result<_, _>>()?;
         let waiter = match (connections.len(), shape.checks_per_s) {
             (1, None) => None,
@@ -102,7 +102,7 @@ impl Driver {
     }
 
     /// Like [`Driver::run`], for a run that lasts `time`.
-    pub(crate) fn run_for(&mut self, time: Duration) -> Result<Tally, Failure> {
+    pub(crate) fn run_for(&mut self, time: Duration) -> Result<LoadTally, BenchError> {
         self.run(Until::Time(clock::now_ns().saturating_add(to_ns(time))))
     }
 
@@ -110,27 +110,27 @@ impl Driver {
     ///
     /// # Errors
     /// Fails if the server stops answering or sends a malformed reply.
-    pub(crate) fn run(&mut self, until: Until<'_>) -> Result<Tally, Failure> {
+    pub(crate) fn run(&mut self, until: Until<'_>) -> Result<LoadTally, BenchError> {
         let started_ns = clock::now_ns();
-        let mut run = Run {
-            tally: Tally::new(),
+        let mut run = DriverRun {
+            tally: LoadTally::new(),
             schedule: self
                 .shape
                 .checks_per_s
                 .map(|rate| Schedule::new(started_ns, self.shape.checks as u64, rate)),
-            asked: 0,
+            sent: 0,
             answered_ns: started_ns,
-            looked_ns: started_ns,
+            expired_ns: started_ns,
         };
         self.ready = (0..self.connections.len()).collect();
         let mut now_ns = started_ns;
         loop {
-            let is_over = until.is_over(now_ns, run.asked);
+            let is_over = until.is_over(now_ns, run.sent);
             if is_over && self.connections.iter().all(Connection::is_idle) {
                 break;
             }
             if !is_over {
-                self.ask(&mut run, &until, now_ns)?;
+                self.send_due(&mut run, &until, now_ns)?;
             }
             self.wait(&run, is_over)?;
             now_ns = clock::now_ns();
@@ -143,31 +143,35 @@ impl Driver {
         Ok(run.tally)
     }
 
-    fn ask(&mut self, run: &mut Run, until: &Until<'_>, now_ns: u64) -> Result<(), Failure> {
+    fn send_due(
+        &mut self,
+        run: &mut DriverRun,
+        until: &Until<'_>,
+        now_ns: u64,
+    ) -> Result<(), BenchError> {
         match &mut run.schedule {
             Some(schedule) => {
-                while schedule.next_ns() <= now_ns && !until.is_over(now_ns, run.asked) {
+                while schedule.next_ns() <= now_ns && !until.is_over(now_ns, run.sent) {
                     let Some(index) = self.next_with_room() else { break };
                     let due_ns = schedule.next_ns();
                     let connection = &mut self.connections[index];
-                    let sent_ns = connection.ask(&mut self.keys, Some(due_ns))?;
+                    let sent_ns = connection.send_request(&mut self.keys, Some(due_ns))?;
                     connection.flush()?;
                     if connection.has_unsent() {
                         self.ready.push(index);
                     }
                     run.tally.lateness.record(sent_ns.saturating_sub(due_ns));
-                    run.asked += 1;
+                    run.sent += 1;
                     schedule.advance();
                 }
             }
             None => {
                 for &index in &self.ready {
                     let connection = &mut self.connections[index];
-                    while connection.has_room(self.shape.window)
-                        && !until.is_over(now_ns, run.asked)
+                    while connection.has_room(self.shape.window) && !until.is_over(now_ns, run.sent)
                     {
-                        connection.ask(&mut self.keys, None)?;
-                        run.asked += 1;
+                        connection.send_request(&mut self.keys, None)?;
+                        run.sent += 1;
                     }
                     connection.flush()?;
                 }
@@ -187,19 +191,19 @@ impl Driver {
     }
 
     /// Waits until a socket is ready or a request is due, then serves the ready sockets.
-    fn wait(&mut self, run: &Run, is_over: bool) -> Result<(), Failure> {
+    fn wait(&mut self, run: &DriverRun, is_over: bool) -> Result<(), BenchError> {
         let Some(waiter) = &mut self.waiter else {
             return self.connections[0].wait_and_receive();
         };
         for &index in &self.ready {
-            waiter.settle(index, &self.connections[index])?;
+            waiter.update_interest(index, &self.connections[index])?;
         }
         if let Some(schedule) = run.schedule {
             let window = self.shape.window;
-            let can_ask = !is_over && self.connections.iter().any(|c| c.has_room(window));
-            waiter.set_timer(can_ask.then(|| schedule.next_ns()))?;
+            let can_send = !is_over && self.connections.iter().any(|c| c.has_room(window));
+            waiter.set_timer(can_send.then(|| schedule.next_ns()))?;
         }
-        waiter.wait(LOOK_EVERY_NS, &mut self.ready)?;
+        waiter.wait(EXPIRY_INTERVAL_NS, &mut self.ready)?;
         for &index in &self.ready {
             self.connections[index].flush()?;
             self.connections[index].receive_ready()?;
@@ -207,17 +211,17 @@ impl Driver {
         Ok(())
     }
 
-    fn take_answers(&mut self, run: &mut Run, now_ns: u64) -> Result<(), Failure> {
+    fn take_answers(&mut self, run: &mut DriverRun, now_ns: u64) -> Result<(), BenchError> {
         for &index in &self.ready {
             if self.connections[index].take_answers(now_ns, &mut run.tally)? > 0 {
                 run.answered_ns = now_ns;
             }
         }
-        if now_ns.saturating_sub(run.looked_ns) >= LOOK_EVERY_NS {
-            run.looked_ns = now_ns;
+        if now_ns.saturating_sub(run.expired_ns) >= EXPIRY_INTERVAL_NS {
+            run.expired_ns = now_ns;
             for (index, connection) in self.connections.iter_mut().enumerate() {
                 let lost_before = run.tally.lost;
-                connection.give_up_old(now_ns, &mut run.tally)?;
+                connection.expire_requests(now_ns, &mut run.tally)?;
                 if run.tally.lost > lost_before && !self.ready.contains(&index) {
                     self.ready.push(index);
                 }
@@ -229,16 +233,16 @@ impl Driver {
 
 /// The state of one call to [`Driver::run`].
 #[derive(Debug)]
-struct Run {
-    tally: Tally,
+struct DriverRun {
+    tally: LoadTally,
     /// Open loop only.
     schedule: Option<Schedule>,
     /// Requests sent.
-    asked: u64,
+    sent: u64,
     /// When the last reply arrived.
     answered_ns: u64,
     /// When the driver last looked for lost requests.
-    looked_ns: u64,
+    expired_ns: u64,
 }
 
 #[cfg(test)]
@@ -304,26 +308,28 @@ mod tests {
         keys: Keys,
         until: Until<'_>,
         answers_max: usize,
-    ) -> Result<Tally, Failure> {
+    ) -> Result<LoadTally, BenchError> {
         let folder = Folder::new().unwrap();
         let path = folder.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        let endpoint =
-            Endpoint { address: Address::Unix(path), codec: Codec::Frame { is_padded: false } };
+        let target = LoadTarget {
+            address: ServerAddress::Unix(path),
+            codec: Codec::Frame { is_padded: false },
+        };
         let limiter = limiter(3);
         thread::scope(|scope| {
             for _ in 0..shape.connections {
                 scope.spawn(|| serve(&listener, &limiter, answers_max));
             }
-            Driver::open(&endpoint, shape, keys).and_then(|mut driver| driver.run(until))
+            Driver::open(&target, shape, keys).and_then(|mut driver| driver.run(until))
         })
     }
 
     #[test]
-    fn every_question_is_asked_once_and_its_answers_are_counted() {
+    fn sends_every_request_once_and_counts_its_decisions() {
         for (connections, window, checks) in [(1, 1, 1), (1, 8, 16), (3, 4, 2)] {
             let shape = Shape { connections, window, checks, checks_per_s: None };
-            let tally = drive(shape, Keys::sequence(0, 1), Until::Asked(30), usize::MAX).unwrap();
+            let tally = drive(shape, Keys::sequence(0, 1), Until::Sent(30), usize::MAX).unwrap();
             assert_eq!(tally.answered, 30);
             // One key, which has three units.
             assert_eq!(tally.allowed, 3);
@@ -333,9 +339,9 @@ mod tests {
     }
 
     #[test]
-    fn an_open_loop_counts_latency_from_when_a_question_was_due() {
+    fn an_open_loop_counts_latency_from_the_due_time() {
         let shape = Shape { connections: 2, window: 1, checks: 1, checks_per_s: Some(1 << 30) };
-        let tally = drive(shape, Keys::sequence(0, 1000), Until::Asked(1000), usize::MAX).unwrap();
+        let tally = drive(shape, Keys::sequence(0, 1000), Until::Sent(1000), usize::MAX).unwrap();
         assert_eq!((tally.answered, tally.allowed), (1000, 1000));
         // All were due in the first microsecond, and the last was answered at the end.
         assert!(tally.latency.at(1.0) * 2 > tally.elapsed_ns);
@@ -348,20 +354,22 @@ mod tests {
         let path = folder.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
         let limiter = limiter(2);
-        let endpoint =
-            Endpoint { address: Address::Unix(path), codec: Codec::Frame { is_padded: false } };
+        let target = LoadTarget {
+            address: ServerAddress::Unix(path),
+            codec: Codec::Frame { is_padded: false },
+        };
         let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: Some(1) };
         thread::scope(|scope| {
             scope.spawn(|| serve(&listener, &limiter, usize::MAX));
-            let mut driver = Driver::open(&endpoint, shape, Keys::sequence(0, 1)).unwrap();
+            let mut driver = Driver::open(&target, shape, Keys::sequence(0, 1)).unwrap();
             driver.set_rate(1 << 30);
             assert_eq!(driver.shape.checks_per_s, Some(1 << 30));
-            assert_eq!(driver.run(Until::Asked(1)).unwrap().answered, 1);
+            assert_eq!(driver.run(Until::Sent(1)).unwrap().answered, 1);
         });
     }
 
     #[test]
-    fn a_time_that_has_passed_asks_nothing() {
+    fn a_finished_run_sends_nothing() {
         let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: None };
         let tally = drive(shape, Keys::sequence(0, 1), Until::Time(0), usize::MAX).unwrap();
         assert_eq!((tally.answered, tally.elapsed_ns), (0, 0));
@@ -373,7 +381,7 @@ mod tests {
     #[test]
     fn a_server_that_goes_away_is_a_failure() {
         let shape = Shape { connections: 1, window: 1, checks: 1, checks_per_s: None };
-        let failure = drive(shape, Keys::sequence(0, 9), Until::Asked(9), 4).unwrap_err();
+        let failure = drive(shape, Keys::sequence(0, 9), Until::Sent(9), 4).unwrap_err();
         assert!(failure.to_string().contains("unix://"), "{failure}");
     }
 }

@@ -10,25 +10,25 @@ pub(super) struct Schedule {
     started_ns: u64,
     checks: u64,
     checks_per_s: u64,
-    asked: u64,
+    sent: u64,
 }
 
 impl Schedule {
     /// Starts a schedule at `started_ns`, with `checks` checks per request.
     pub(super) fn new(started_ns: u64, checks: u64, checks_per_s: u64) -> Self {
-        Self { started_ns, checks, checks_per_s: checks_per_s.max(1), asked: 0 }
+        Self { started_ns, checks, checks_per_s: checks_per_s.max(1), sent: 0 }
     }
 
     /// When the next request is due.
     pub(super) fn next_ns(&self) -> u64 {
-        let checks = u128::from(self.asked) * u128::from(self.checks);
+        let checks = u128::from(self.sent) * u128::from(self.checks);
         let after_ns = checks * u128::from(NS_PER_S) / u128::from(self.checks_per_s);
         self.started_ns.saturating_add(u64::try_from(after_ns).unwrap_or(u64::MAX))
     }
 
     /// Marks the next request as sent.
     pub(super) fn advance(&mut self) {
-        self.asked += 1;
+        self.sent += 1;
     }
 
     /// Counts the checks that were due by `now_ns` but not sent.
@@ -38,7 +38,7 @@ impl Schedule {
         }
         let passed = u128::from(now_ns - self.started_ns) * u128::from(self.checks_per_s);
         let due = passed / u128::from(NS_PER_S) / u128::from(self.checks) + 1;
-        u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.asked) * self.checks
+        u64::try_from(due).unwrap_or(u64::MAX).saturating_sub(self.sent) * self.checks
     }
 }
 
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_are_due_at_an_even_rate_without_drift() {
+    fn requests_are_due_at_a_constant_rate_without_drift() {
         let mut schedule = Schedule::new(100, 16, 48);
         let due: Vec<u64> = (0..4)
             .map(|_| {
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_due_and_not_asked_is_counted_in_checks() {
+    fn counts_overdue_requests_in_checks() {
         let mut schedule = Schedule::new(0, 2, 20);
         assert_eq!(schedule.behind(0), 2);
         schedule.advance();

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 /// UDP drops replies that overflow the receive buffer. The system may grant less than this.
 const UDP_RECEIVE_BYTES: usize = 4 << 20;
 
 /// A listening socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Address {
+pub(crate) enum ServerAddress {
     /// A UDP port.
     Udp(SocketAddr),
     /// A TCP port.
@@ -28,17 +28,17 @@ pub(crate) enum Address {
     Seqpacket(PathBuf),
 }
 
-impl Address {
+impl ServerAddress {
     /// Connects a socket with the receive timeout `timeout`.
     ///
     /// # Errors
     /// Fails if the connection cannot be established.
-    pub(crate) fn connect(&self, timeout: Duration) -> Result<OwnedFd, Failure> {
+    pub(crate) fn connect(&self, timeout: Duration) -> Result<OwnedFd, BenchError> {
         let connected = self.open().and_then(|socket| {
             sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(timeout))?;
             Ok(socket)
         });
-        connected.map_err(|error| Failure::because(format!("cannot connect to `{self}`"), error))
+        connected.map_err(|error| BenchError::because(format!("cannot connect to `{self}`"), error))
     }
 
     fn open(&self) -> io::Result<OwnedFd> {
@@ -83,7 +83,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for ServerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Udp(address) => write!(f, "udp://{address}"),

@@ -9,9 +9,9 @@ const DIGITS: u8 = 3;
 
 /// A histogram of nanoseconds with [`DIGITS`] significant digits.
 #[derive(Clone, Debug)]
-pub(crate) struct Times(Histogram<u64>);
+pub(crate) struct TimeHistogram(Histogram<u64>);
 
-impl Times {
+impl TimeHistogram {
     /// Creates an empty histogram.
     pub(crate) fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, LONGEST_NS, DIGITS);
@@ -44,7 +44,7 @@ impl Times {
 
 /// The results of one run of a driver.
 #[derive(Clone, Debug)]
-pub(crate) struct Tally {
+pub(crate) struct LoadTally {
     /// Requests answered.
     pub(crate) answered: u64,
     /// Checks allowed.
@@ -60,12 +60,12 @@ pub(crate) struct Tally {
     /// From the start to the last answer, in nanoseconds.
     pub(crate) elapsed_ns: u64,
     /// Time from sending a request to its reply. An open loop counts from the due time.
-    pub(crate) latency: Times,
+    pub(crate) latency: TimeHistogram,
     /// How late requests were sent; open loop only.
-    pub(crate) lateness: Times,
+    pub(crate) lateness: TimeHistogram,
 }
 
-impl Tally {
+impl LoadTally {
     /// Creates an empty tally.
     pub(crate) fn new() -> Self {
         Self {
@@ -76,8 +76,8 @@ impl Tally {
             lost: 0,
             unsent: 0,
             elapsed_ns: 0,
-            latency: Times::new(),
-            lateness: Times::new(),
+            latency: TimeHistogram::new(),
+            lateness: TimeHistogram::new(),
         }
     }
 
@@ -110,18 +110,18 @@ mod tests {
 
     #[test]
     fn quantiles_are_exact_to_three_digits() {
-        let mut times = Times::new();
+        let mut times = TimeHistogram::new();
         (1..=10_000).for_each(|us| times.record(us * 1000));
         for (quantile, us) in [(0.5, 5000), (0.9, 9000), (0.99, 9900), (0.999, 9990), (1.0, 10_000)]
         {
             assert!(close(times.at(quantile), us * 1000), "{quantile}: {}", times.at(quantile));
         }
-        assert_eq!(Times::new().at(0.5), 0);
+        assert_eq!(TimeHistogram::new().at(0.5), 0);
     }
 
     #[test]
     fn a_time_beyond_the_histogram_counts_as_its_longest() {
-        let mut times = Times::new();
+        let mut times = TimeHistogram::new();
         times.record(u64::MAX);
         assert_eq!(times.0.len(), 1);
         assert!(close(times.at(1.0), LONGEST_NS));
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn counts_the_times_above_a_bound() {
-        let mut times = Times::new();
+        let mut times = TimeHistogram::new();
         [10, 20, 1_000_000, 2_000_000].into_iter().for_each(|ns| times.record(ns));
         assert_eq!(times.above(1_100_000), 1);
         assert_eq!(times.above(100), 2);
@@ -137,9 +137,9 @@ mod tests {
     }
 
     #[test]
-    fn tallies_of_one_stretch_add_up_but_their_time_does_not() {
-        let mut first = Tally { allowed: 2, denied: 1, elapsed_ns: 5, ..Tally::new() };
-        let mut second = Tally { allowed: 3, lost: 4, elapsed_ns: 7, ..Tally::new() };
+    fn merging_adds_counts_but_not_elapsed_time() {
+        let mut first = LoadTally { allowed: 2, denied: 1, elapsed_ns: 5, ..LoadTally::new() };
+        let mut second = LoadTally { allowed: 3, lost: 4, elapsed_ns: 7, ..LoadTally::new() };
         second.latency.record(1000);
         first.add(&second);
         assert_eq!((first.decided(), first.lost, first.elapsed_ns), (6, 4, 7));

@@ -13,7 +13,7 @@ use rustix::time::{
 use super::connection::Connection;
 use crate::clock;
 use crate::convert::to_usize;
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 /// Events per wait. The next wait returns any others.
 const EVENTS_MAX: usize = 64;
@@ -31,7 +31,7 @@ pub(super) struct Waiter {
 
 impl Waiter {
     /// Registers `connections`, with their indices as tokens.
-    pub(super) fn new(connections: &[Connection]) -> Result<Self, Failure> {
+    pub(super) fn new(connections: &[Connection]) -> Result<Self, BenchError> {
         let open = || -> Result<Self, Errno> {
             let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
             let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
@@ -42,11 +42,15 @@ impl Waiter {
             }
             Ok(Self { epoll, timer, waits_to_write: vec![false; connections.len()] })
         };
-        open().map_err(|error| Failure::because("epoll", error))
+        open().map_err(|error| BenchError::because("epoll", error))
     }
 
     /// Registers the connection for write readiness only while it has pending output.
-    pub(super) fn settle(&mut self, index: usize, connection: &Connection) -> Result<(), Failure> {
+    pub(super) fn update_interest(
+        &mut self,
+        index: usize,
+        connection: &Connection,
+    ) -> Result<(), BenchError> {
         if self.waits_to_write[index] == connection.has_unsent() {
             return Ok(());
         }
@@ -54,25 +58,25 @@ impl Waiter {
         let mut events = EventFlags::IN;
         events.set(EventFlags::OUT, connection.has_unsent());
         epoll::modify(&self.epoll, connection.fd(), EventData::new_u64(index as u64), events)
-            .map_err(|error| Failure::because("epoll", error))
+            .map_err(|error| BenchError::because("epoll", error))
     }
 
     /// Arms the timer for `due_ns`, or disarms it. Either clears an earlier expiry.
-    pub(super) fn set_timer(&self, due_ns: Option<u64>) -> Result<(), Failure> {
+    pub(super) fn set_timer(&self, due_ns: Option<u64>) -> Result<(), BenchError> {
         let spec = Itimerspec {
             it_interval: clock::timespec(0),
             it_value: clock::timespec(due_ns.unwrap_or(0)),
         };
         timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &spec)
             .map(|_| ())
-            .map_err(|error| Failure::because("timerfd", error))
+            .map_err(|error| BenchError::because("timerfd", error))
     }
 
     /// Waits for at most `timeout_ns` and fills `ready` with the indices of ready connections.
-    pub(super) fn wait(&self, timeout_ns: u64, ready: &mut Vec<usize>) -> Result<(), Failure> {
+    pub(super) fn wait(&self, timeout_ns: u64, ready: &mut Vec<usize>) -> Result<(), BenchError> {
         ready.clear();
-        let mut room = [MaybeUninit::uninit(); EVENTS_MAX];
-        match epoll::wait(&self.epoll, &mut room, Some(&clock::timespec(timeout_ns))) {
+        let mut buffer = [MaybeUninit::uninit(); EVENTS_MAX];
+        match epoll::wait(&self.epoll, &mut buffer, Some(&clock::timespec(timeout_ns))) {
             Ok((events, _)) => {
                 let indices = events.iter().map(|event| event.data.u64());
                 let of_connections = indices.filter(|&index| index != TIMER);
@@ -80,7 +84,7 @@ impl Waiter {
                 Ok(())
             }
             Err(Errno::INTR) => Ok(()),
-            Err(error) => Err(Failure::because("epoll", error)),
+            Err(error) => Err(BenchError::because("epoll", error)),
         }
     }
 }

@@ -4,63 +4,66 @@ use std::panic;
 use std::thread;
 use std::time::Duration;
 
-use super::Cell;
+use super::LoadCase;
 use crate::cli::LoadOptions;
 use crate::clock;
 use crate::convert::{to_ns, to_usize};
-use crate::driver::{Driver, Endpoint, Shape, Tally, Until};
-use crate::failure::Failure;
+use crate::driver::{Driver, LoadTally, LoadTarget, Shape, Until};
+use crate::error::BenchError;
 use crate::keys::Keys;
-use crate::report::{Cpu, Figures};
+use crate::report::{Cpu, LoadFigures};
 use crate::server::Server;
 
-/// Measures `cell` on `server`. `seed` decides the order of keys.
+/// Measures `case` on `server`. `seed` decides the order of keys.
 ///
 /// # Errors
 /// Fails if the server does not answer.
 pub(super) fn measure(
     server: &Server,
-    cell: &Cell,
+    case: &LoadCase,
     options: &LoadOptions,
     seed: u64,
-) -> Result<Figures, Failure> {
-    let endpoint = server.endpoint(cell.door).ok_or_else(|| {
-        Failure::new(format!("{} was given without an address for `{}`", server.name, cell.door))
+) -> Result<LoadFigures, BenchError> {
+    let target = server.target(case.listener).ok_or_else(|| {
+        BenchError::new(format!(
+            "{} was given without an address for `{}`",
+            server.name, case.listener
+        ))
     })?;
-    if let Some(cpus) = &cell.client_cpus {
+    if let Some(cpus) = &case.client_cpus {
         cpus.pin_this_thread()?;
     }
-    let mut drivers = open(&endpoint, cell, options, seed)?;
+    let mut drivers = open(&target, case, options, seed)?;
     if !options.warmup.is_zero() {
         run_all(&mut drivers, options.warmup)?;
     }
-    let cpu = || -> Result<Cpu, Failure> {
+    let cpu = || -> Result<Cpu, BenchError> {
         Ok(Cpu { server_ns: server.cpu_ns()?, client_ns: clock::process_cpu_ns() })
     };
     let before = cpu()?;
     let tally = run_all(&mut drivers, options.duration)?;
     let used = cpu()?.since(before);
-    Ok(Figures::new(&tally, used))
+    Ok(LoadFigures::new(&tally, used))
 }
 
 /// Opens a driver per thread, dividing the connections and any rate between them.
 fn open(
-    endpoint: &Endpoint,
-    cell: &Cell,
+    target: &LoadTarget,
+    case: &LoadCase,
     options: &LoadOptions,
     seed: u64,
-) -> Result<Vec<Driver>, Failure> {
+) -> Result<Vec<Driver>, BenchError> {
     let threads = to_usize(options.threads);
     let of_rate = |at: u64| options.rate.map(|rate| part(rate, options.threads, at).max(1));
     (0..options.threads)
         .map(|at| {
             let index = to_usize(at);
             let connections =
-                cell.connections / threads + usize::from(index < cell.connections % threads);
+                case.connections / threads + usize::from(index < case.connections % threads);
             let shape = Shape {
                 connections,
-                window: cell.window,
-                checks: cell.batch,
+                window: case.window,
+                checks: case.batch,
                 checks_per_s: of_rate(at),
             };
             let seed = seed * options.threads + at;
@@ -68,7 +71,7 @@ fn open(
                 Some(exponent) => Keys::zipf(options.keys, exponent, seed),
                 None => Keys::uniform(options.keys, seed),
             };
-            Driver::open(endpoint, shape, keys)
+            Driver::open(target, shape, keys)
         })
         .collect()
 }
@@ -79,19 +82,19 @@ fn part(whole: u64, parts: u64, at: u64) -> u64 {
 }
 
 /// Runs all drivers for `time`. A single driver runs on the calling thread.
-fn run_all(drivers: &mut [Driver], time: Duration) -> Result<Tally, Failure> {
+fn run_all(drivers: &mut [Driver], time: Duration) -> Result<LoadTally, BenchError> {
     let time_ns = to_ns(time);
     let until = Until::Time(clock::now_ns().saturating_add(time_ns));
     if let [driver] = drivers {
         return driver.run(until);
     }
-    let tallies: Vec<Result<Tally, Failure>> = thread::scope(|scope| {
+    let tallies: Vec<Result<LoadTally, BenchError>> = thread::scope(|scope| {
         let running: Vec<_> =
             drivers.iter_mut().map(|driver| scope.spawn(move || driver.run(until))).collect();
         let joined = running.into_iter().map(thread::ScopedJoinHandle::join);
         joined.map(|tally| tally.unwrap_or_else(|panic| panic::resume_unwind(panic))).collect()
     });
-    let mut sum = Tally::new();
+    let mut sum = LoadTally::new();
     for tally in tallies {
         sum.add(&tally?);
     }

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::convert::to_usize;
 use crate::driver::{Driver, Shape, Until};
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::keys::Keys;
 use crate::server::Server;
 
@@ -19,7 +19,7 @@ const STEPS_SKIPPED: u64 = STEPS / 4;
 
 /// A server's memory growth during the preload.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Memory {
+pub(crate) struct PreloadMemory {
     /// Keys created.
     pub(crate) keys: u64,
     /// Resident memory before the first key.
@@ -36,34 +36,34 @@ pub(crate) struct Memory {
 ///
 /// # Errors
 /// Fails if the server does not answer or does not admit a check.
-pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<Memory>, Failure> {
+pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<PreloadMemory>, BenchError> {
     let checks = BATCH.min(keys);
     let shape =
         Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };
-    let endpoint = server.endpoint_for_preload();
-    let mut driver = Driver::open(&endpoint, shape, Keys::sequence(0, keys))?;
+    let target = server.preload_target();
+    let mut driver = Driver::open(&target, shape, Keys::sequence(0, keys))?;
     let before = server.rss_bytes()?;
     // The last request may repeat some keys.
-    let questions = keys.div_ceil(checks);
-    let (mut asked, mut worst) = (0, 0.0_f64);
+    let requests = keys.div_ceil(checks);
+    let (mut sent, mut worst) = (0, 0.0_f64);
     for step in 1..=STEPS {
-        let goal = questions * step / STEPS;
-        let tally = driver.run(Until::Asked(goal - asked))?;
+        let goal = requests * step / STEPS;
+        let tally = driver.run(Until::Sent(goal - sent))?;
         if tally.failed > 0 || tally.denied > 0 {
-            return Err(Failure::new(format!(
+            return Err(BenchError::new(format!(
                 "{} denied {} checks and failed {} during the preload; restart it",
                 server.name, tally.denied, tally.failed
             )));
         }
-        asked = goal;
+        sent = goal;
         if let (Some(before), Some(now), true) =
-            (before, server.rss_bytes()?, step > STEPS_SKIPPED && asked > 0)
+            (before, server.rss_bytes()?, step > STEPS_SKIPPED && sent > 0)
         {
-            worst = worst.max(per_key(before, now, asked * checks));
+            worst = worst.max(per_key(before, now, sent * checks));
         }
     }
     let (Some(before), Some(after)) = (before, server.rss_bytes()?) else { return Ok(None) };
-    Ok(Some(Memory {
+    Ok(Some(PreloadMemory {
         keys,
         rss_before_bytes: before,
         rss_after_bytes: after,
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_by_key_is_what_was_added() {
+    fn memory_per_key_counts_only_growth() {
         assert!((per_key(1_000, 51_000, 1_000) - 50.0).abs() < 1e-9);
         assert!(per_key(1_000, 900, 1_000).abs() < 1e-9);
     }

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::fleet::{Exchange, Fleet, Orders, Snapshot, loopback};
+use super::faults::FaultStep;
+use super::fleet::{CounterSnapshot, NodesConfig, OvershootNodes, ReplicationCounters, loopback};
 use super::options::{Comparator, OvershootOptions};
-use super::schedule::Brief;
-use super::trouble::Step;
+use super::schedule::WorkloadSpec;
 use crate::clock::{self, NS_PER_S};
-use crate::driver::codec::{Bucket as Script, Codec};
-use crate::driver::{Address, Endpoint};
-use crate::failure::Failure;
+use crate::driver::codec::{BucketScript, Codec};
+use crate::driver::{LoadTarget, ServerAddress};
+use crate::error::BenchError;
 use crate::process::{Folder, Process, free_udp_port, ports};
-use crate::server::{Door, Server};
+use crate::server::{LoadListener, Server};
 
 /// The file name of the rateguard adapter, by default next to this program.
 const RATEGUARD: &str = "rateguard-node";
@@ -21,27 +21,27 @@ const RATEGUARD_VERSION: &str = "0.7";
 /// The adapter prints this once it is ready.
 const READY: &str = "ready";
 /// Extra time for rateguard's nodes to discover each other.
-const ACQUAINT_NS: u64 = 2 * NS_PER_S;
+const DISCOVERY_NS: u64 = 2 * NS_PER_S;
 
 /// A limiter of several nodes.
 #[derive(Debug)]
 pub(super) enum Contender {
     /// An rlnode cluster that the bench started.
-    Ours(Fleet),
+    Cluster(OvershootNodes),
     /// The running cluster of `--nodes`.
-    Given(Vec<Endpoint>),
+    Given(Vec<LoadTarget>),
     /// Independent rlnode nodes that split the limit evenly.
-    Static(Fleet),
+    Static(OvershootNodes),
     /// One Redis server, and the number of nodes that share it.
     Redis(Server, usize),
     /// A rateguard cluster.
-    Rateguard(Guards),
+    Rateguard(RateguardNodes),
 }
 
 /// Nodes of rateguard.
 #[derive(Debug)]
-pub(super) struct Guards {
-    endpoints: Vec<Endpoint>,
+pub(super) struct RateguardNodes {
+    targets: Vec<LoadTarget>,
     /// Dropping them kills them.
     _processes: Vec<Process>,
     _folder: Folder,
@@ -54,16 +54,16 @@ impl Contender {
     /// Fails if the cluster does not start.
     pub(super) fn subject(
         options: &OvershootOptions,
-        orders: &Orders<'_>,
-    ) -> Result<Self, Failure> {
+        config: &NodesConfig<'_>,
+    ) -> Result<Self, BenchError> {
         if options.nodes.is_empty() {
-            return Fleet::cluster(orders).map(Self::Ours);
+            return OvershootNodes::cluster(config).map(Self::Cluster);
         }
-        let endpoint = |to: &std::net::SocketAddr| Endpoint {
-            address: Address::Udp(*to),
+        let target = |to: &std::net::SocketAddr| LoadTarget {
+            address: ServerAddress::Udp(*to),
             codec: Codec::Frame { is_padded: !to.ip().is_loopback() },
         };
-        Ok(Self::Given(options.nodes.iter().map(endpoint).collect()))
+        Ok(Self::Given(options.nodes.iter().map(target).collect()))
     }
 
     /// Starts a limiter for comparison.
@@ -73,19 +73,20 @@ impl Contender {
     pub(super) fn comparator(
         kind: Comparator,
         options: &OvershootOptions,
-        orders: &Orders<'_>,
-        brief: &Brief,
-    ) -> Result<Self, Failure> {
-        let limit = brief.limit;
+        config: &NodesConfig<'_>,
+        spec: &WorkloadSpec,
+    ) -> Result<Self, BenchError> {
+        let limit = spec.limit;
         match kind {
-            Comparator::Static => Fleet::split(orders).map(Self::Static),
+            Comparator::Static => OvershootNodes::split(config).map(Self::Static),
             Comparator::Redis => {
-                let script = |digest: &str| Script::per_second(digest, limit.per_s, limit.burst);
+                let script =
+                    |digest: &str| BucketScript::per_second(digest, limit.per_s, limit.burst);
                 let server = Server::start_redis_with(&options.redis_server, None, script)?;
-                Ok(Self::Redis(server, brief.members))
+                Ok(Self::Redis(server, spec.members))
             }
             Comparator::Rateguard => {
-                Guards::start(options.rateguard.as_deref(), brief).map(Self::Rateguard)
+                RateguardNodes::start(options.rateguard.as_deref(), spec).map(Self::Rateguard)
             }
         }
     }
@@ -93,7 +94,7 @@ impl Contender {
     /// Its name in reports.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Ours(_) => "rlnode",
+            Self::Cluster(_) => "rlnode",
             Self::Given(_) => "the given nodes",
             Self::Static(_) => Comparator::Static.as_str(),
             Self::Redis(..) => Comparator::Redis.as_str(),
@@ -104,7 +105,7 @@ impl Contender {
     /// Its version.
     pub(super) fn version(&self) -> &str {
         match self {
-            Self::Ours(fleet) | Self::Static(fleet) => &fleet.version,
+            Self::Cluster(fleet) | Self::Static(fleet) => &fleet.version,
             Self::Given(_) => "unknown",
             Self::Redis(server, _) => &server.version,
             Self::Rateguard(_) => RATEGUARD_VERSION,
@@ -112,20 +113,20 @@ impl Contender {
     }
 
     /// Whether its replies show when a node cannot reach all peers.
-    pub(super) fn tells_splits(&self) -> bool {
-        matches!(self, Self::Ours(_) | Self::Given(_))
+    pub(super) fn reports_partitions(&self) -> bool {
+        matches!(self, Self::Cluster(_) | Self::Given(_))
     }
 
     /// The address and protocol of each node.
-    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+    pub(super) fn targets(&self) -> Vec<LoadTarget> {
         match self {
-            Self::Ours(fleet) | Self::Static(fleet) => fleet.endpoints(),
-            Self::Given(endpoints) => endpoints.clone(),
+            Self::Cluster(fleet) | Self::Static(fleet) => fleet.targets(),
+            Self::Given(targets) => targets.clone(),
             Self::Redis(server, count) => {
                 // Every node has a connection of its own to the one server.
-                server.endpoint(Door::Udp).into_iter().cycle().take(*count).collect()
+                server.target(LoadListener::Udp).into_iter().cycle().take(*count).collect()
             }
-            Self::Rateguard(guards) => guards.endpoints.clone(),
+            Self::Rateguard(guards) => guards.targets.clone(),
         }
     }
 
@@ -133,9 +134,9 @@ impl Contender {
     ///
     /// # Errors
     /// Fails if they do not in time.
-    pub(super) fn settle(&self) -> Result<(), Failure> {
+    pub(super) fn settle(&self) -> Result<(), BenchError> {
         match self {
-            Self::Ours(fleet) | Self::Static(fleet) => fleet.wait_until_whole(),
+            Self::Cluster(fleet) | Self::Static(fleet) => fleet.wait_until_formed(),
             Self::Given(_) | Self::Redis(..) | Self::Rateguard(_) => Ok(()),
         }
     }
@@ -144,9 +145,9 @@ impl Contender {
     ///
     /// # Errors
     /// Fails if a node does not report its status.
-    pub(super) fn snapshot(&self) -> Result<Option<Snapshot>, Failure> {
+    pub(super) fn snapshot(&self) -> Result<Option<CounterSnapshot>, BenchError> {
         match self {
-            Self::Ours(fleet) => fleet.snapshot().map(Some),
+            Self::Cluster(fleet) => fleet.snapshot().map(Some),
             _ => Ok(None),
         }
     }
@@ -155,9 +156,13 @@ impl Contender {
     ///
     /// # Errors
     /// Fails if a step fails.
-    pub(super) fn perform(&mut self, steps: &[Step], started_ns: u64) -> Result<(), Failure> {
+    pub(super) fn perform(
+        &mut self,
+        steps: &[FaultStep],
+        started_ns: u64,
+    ) -> Result<(), BenchError> {
         match self {
-            Self::Ours(fleet) => fleet.perform(steps, started_ns),
+            Self::Cluster(fleet) => fleet.perform(steps, started_ns),
             _ => Ok(()),
         }
     }
@@ -166,9 +171,9 @@ impl Contender {
     ///
     /// # Errors
     /// Fails if one does not exit cleanly in time.
-    pub(super) fn stop(self) -> Result<(), Failure> {
+    pub(super) fn stop(self) -> Result<(), BenchError> {
         match self {
-            Self::Ours(fleet) | Self::Static(fleet) => fleet.stop(),
+            Self::Cluster(fleet) | Self::Static(fleet) => fleet.stop(),
             Self::Redis(server, _) => server.stop(),
             // Given nodes keep running. Dropping rateguard's nodes kills them.
             Self::Given(_) | Self::Rateguard(_) => Ok(()),
@@ -187,45 +192,45 @@ impl Comparator {
     }
 }
 
-impl Guards {
-    fn start(program: Option<&Path>, brief: &Brief) -> Result<Self, Failure> {
+impl RateguardNodes {
+    fn start(program: Option<&Path>, spec: &WorkloadSpec) -> Result<Self, BenchError> {
         let program = rateguard(program)?;
         let folder = Folder::new()?;
-        let all = loopback(&ports(2 * brief.members, free_udp_port)?);
-        let (doors, gossip) = all.split_at(brief.members);
+        let all = loopback(&ports(2 * spec.members, free_udp_port)?);
+        let (listeners, gossip) = all.split_at(spec.members);
         let peers: Vec<_> = gossip.iter().map(ToString::to_string).collect();
         let mut processes = Vec::new();
-        for (node, (door, own)) in doors.iter().zip(gossip).enumerate() {
+        for (node, (listener, own)) in listeners.iter().zip(gossip).enumerate() {
             let others: Vec<_> =
                 peers.iter().filter(|peer| **peer != own.to_string()).cloned().collect();
             let name = format!("guard-{node}");
             let mut command = Command::new(&program);
             command
-                .args(["--udp", &door.to_string(), "--gossip", &own.to_string()])
+                .args(["--udp", &listener.to_string(), "--gossip", &own.to_string()])
                 .args(["--peers", &others.join(",")])
-                .args(["--rate", &brief.limit.per_s.to_string()])
-                .args(["--burst", &brief.limit.burst.to_string(), "--name", &name]);
+                .args(["--rate", &spec.limit.per_s.to_string()])
+                .args(["--burst", &spec.limit.burst.to_string(), "--name", &name]);
             processes.push(Process::start(&name, &mut command, &folder, None)?);
         }
         for process in &processes {
-            process.wait_until(|| process.has_said(READY))?;
+            process.wait_until(|| process.has_logged(READY))?;
         }
-        clock::wait_until(clock::now_ns() + ACQUAINT_NS);
-        let endpoint = |door: &std::net::SocketAddr| Endpoint {
-            address: Address::Udp(*door),
+        clock::wait_until(clock::now_ns() + DISCOVERY_NS);
+        let target = |listener: &std::net::SocketAddr| LoadTarget {
+            address: ServerAddress::Udp(*listener),
             codec: Codec::Frame { is_padded: false },
         };
-        let endpoints = doors.iter().map(endpoint).collect();
-        Ok(Self { endpoints, _processes: processes, _folder: folder })
+        let targets = listeners.iter().map(target).collect();
+        Ok(Self { targets, _processes: processes, _folder: folder })
     }
 }
 
-fn rateguard(named: Option<&Path>) -> Result<PathBuf, Failure> {
+fn rateguard(named: Option<&Path>) -> Result<PathBuf, BenchError> {
     let fail = |cause: String| {
         let tried = format!(
             "cannot find {RATEGUARD}; build it in bench/rateguard, or name it with --rateguard"
         );
-        Failure::because(tried, cause)
+        BenchError::because(tried, cause)
     };
     let path = match named {
         Some(path) => std::path::absolute(path),
@@ -236,7 +241,10 @@ fn rateguard(named: Option<&Path>) -> Result<PathBuf, Failure> {
 }
 
 /// The difference between two snapshots, if both exist.
-pub(super) fn exchange(before: Option<&Snapshot>, after: Option<&Snapshot>) -> Option<Exchange> {
+pub(super) fn exchange(
+    before: Option<&CounterSnapshot>,
+    after: Option<&CounterSnapshot>,
+) -> Option<ReplicationCounters> {
     Some(before?.until(after?))
 }
 

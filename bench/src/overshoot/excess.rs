@@ -7,8 +7,8 @@ use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
 use serde::Serialize;
 use sim::SimAlgorithm;
 
-use super::asker::Seen;
-use super::schedule::{Ask, Brief, Bucket};
+use super::generator::FrameRecord;
+use super::schedule::{LimitParameters, ScheduledFrame, WorkloadSpec};
 use crate::clock::NS_PER_S;
 use crate::convert::to_usize;
 
@@ -17,19 +17,19 @@ const FIXED_S: [u64; 3] = [1, 10, 60];
 
 /// The overshoot of a run.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Excess {
+pub(super) struct OvershootFigures {
     /// The worst window, counting only decisions that certainly fell inside it. `None` means that
     /// no check was admitted.
-    pub(super) certain: Option<Over>,
+    pub(super) certain: Option<WindowOvershoot>,
     /// The worst window, timing each decision by the receipt of its reply.
-    pub(super) by_receipt: Option<Over>,
+    pub(super) by_receipt: Option<WindowOvershoot>,
     /// The worst window of each fixed length, counted like `certain`.
-    pub(super) fixed: Vec<Fixed>,
+    pub(super) fixed: Vec<FixedLengthOvershoot>,
 }
 
 /// The window with the largest overshoot.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Over {
+pub(super) struct WindowOvershoot {
     /// Its length.
     pub(super) window_s: f64,
     /// Units admitted in the window.
@@ -42,7 +42,7 @@ pub(super) struct Over {
 
 /// The worst window of a fixed length.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Fixed {
+pub(super) struct FixedLengthOvershoot {
     /// Its length.
     pub(super) seconds: u64,
     /// Units admitted in the window.
@@ -53,21 +53,26 @@ pub(super) struct Fixed {
     pub(super) percent: f64,
 }
 
-impl Excess {
+impl OvershootFigures {
     /// Computes the overshoot of the worst key, for a run that began at the Unix time `unix_ns`.
-    pub(super) fn of(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Self {
-        let limit = brief.limit;
-        let over = |units: &[DecisionInterval]| match brief.algorithm {
+    pub(super) fn of(
+        spec: &WorkloadSpec,
+        unix_ns: u64,
+        frames: &[ScheduledFrame],
+        seen: &[FrameRecord],
+    ) -> Self {
+        let limit = spec.limit;
+        let over = |units: &[DecisionInterval]| match spec.algorithm {
             SimAlgorithm::FixedWindow | SimAlgorithm::SlidingWindow => {
-                in_windows(brief, unix_ns, units)
+                in_windows(spec, unix_ns, units)
             }
-            SimAlgorithm::SlidingLog => in_periods(brief, units),
+            SimAlgorithm::SlidingLog => in_periods(spec, units),
             _ => over(limit, units),
         };
         // Only buckets bound every window by burst + rate × length.
-        let is_of_length = |length: &u64| brief.algorithm.is_bucket() && *length <= brief.seconds;
+        let is_of_length = |length: &u64| spec.algorithm.is_bucket() && *length <= spec.seconds;
         let mut excess = Self::default();
-        for units in by_key(asks, seen).values() {
+        for units in by_key(frames, seen).values() {
             let received: Vec<_> = units
                 .iter()
                 .map(|unit| DecisionInterval { from_ns: unit.to_ns, ..*unit })
@@ -88,23 +93,23 @@ impl Excess {
 }
 
 /// Groups the admitted units by key.
-fn by_key(asks: &[Ask], seen: &[Seen]) -> BTreeMap<u64, Vec<DecisionInterval>> {
+fn by_key(frames: &[ScheduledFrame], seen: &[FrameRecord]) -> BTreeMap<u64, Vec<DecisionInterval>> {
     let mut by_key: BTreeMap<u64, Vec<DecisionInterval>> = BTreeMap::new();
-    for (ask, seen) in asks.iter().zip(seen) {
+    for (frame, seen) in frames.iter().zip(seen) {
         if let (Some(from_ns), Some(to_ns)) = (seen.sent_ns, seen.received_ns) {
             let count = to_usize(seen.answered.allowed);
             let units = std::iter::repeat_n(DecisionInterval { from_ns, to_ns }, count);
-            by_key.entry(ask.key).or_default().extend(units);
+            by_key.entry(frame.key).or_default().extend(units);
         }
     }
     by_key
 }
 
-fn over(limit: Bucket, units: &[DecisionInterval]) -> Option<Over> {
+fn over(limit: LimitParameters, units: &[DecisionInterval]) -> Option<WindowOvershoot> {
     let bound = RateBound::per_second(limit.per_s, limit.burst);
     let window = WindowSearch::of_intervals(&bound, units)?;
     let units = bound.overshoot(&window) as f64 / bound.ticks(1) as f64;
-    Some(Over {
+    Some(WindowOvershoot {
         window_s: window.length_ns() as f64 / NS_PER_S as f64,
         passed: u64::try_from(window.units).expect("intervals have no refunds"),
         units,
@@ -115,9 +120,13 @@ fn over(limit: Bucket, units: &[DecisionInterval]) -> Option<Over> {
 /// A lower bound of the overshoot of a window algorithm. A unit counts only if it was sent and
 /// answered in the same window. It is charged at its receipt, when the previous window weighs
 /// least.
-fn in_windows(brief: &Brief, unix_ns: u64, units: &[DecisionInterval]) -> Option<Over> {
-    let mut exact = brief.exact(unix_ns);
-    let number = |at_ns: u64| (unix_ns + at_ns) / brief.period_ns();
+fn in_windows(
+    spec: &WorkloadSpec,
+    unix_ns: u64,
+    units: &[DecisionInterval],
+) -> Option<WindowOvershoot> {
+    let mut exact = spec.exact(unix_ns);
+    let number = |at_ns: u64| (unix_ns + at_ns) / spec.period_ns();
     let mut certain: Vec<_> = units
         .iter()
         .filter(|unit| number(unit.from_ns) == number(unit.to_ns))
@@ -125,31 +134,31 @@ fn in_windows(brief: &Brief, unix_ns: u64, units: &[DecisionInterval]) -> Option
         .collect();
     certain.sort_unstable();
     certain.iter().for_each(|&to_ns| exact.charge(to_ns, 1));
-    (!certain.is_empty()).then(|| of_period(brief, -exact.least(), exact.per_unit()))
+    (!certain.is_empty()).then(|| of_period(spec, -exact.least(), exact.per_unit()))
 }
 
 /// A lower bound of the overshoot of a sliding log.
-fn in_periods(brief: &Brief, units: &[DecisionInterval]) -> Option<Over> {
+fn in_periods(spec: &WorkloadSpec, units: &[DecisionInterval]) -> Option<WindowOvershoot> {
     // A unit expires exactly one period after its admission.
-    let most = most_within(units, brief.period_ns() - 1);
-    let beyond = i128::from(most) - i128::from(brief.limit.burst);
-    (!units.is_empty()).then(|| of_period(brief, beyond, 1))
+    let most = most_within(units, spec.period_ns() - 1);
+    let beyond = i128::from(most) - i128::from(spec.limit.burst);
+    (!units.is_empty()).then(|| of_period(spec, beyond, 1))
 }
 
 /// Describes a window or period with an overshoot of `ticks`. Admitted units are rounded down.
-fn of_period(brief: &Brief, ticks: i128, per_unit: u64) -> Over {
-    let burst = brief.limit.burst;
+fn of_period(spec: &WorkloadSpec, ticks: i128, per_unit: u64) -> WindowOvershoot {
+    let burst = spec.limit.burst;
     let passed = i128::from(burst) + ticks.div_euclid(per_unit.into());
     let units = ticks as f64 / per_unit as f64;
-    Over {
-        window_s: brief.period_ns() as f64 / NS_PER_S as f64,
+    WindowOvershoot {
+        window_s: spec.period_ns() as f64 / NS_PER_S as f64,
         passed: u64::try_from(passed).expect("a level never exceeds the burst"),
         units,
         percent_of_burst: units * 100.0 / burst as f64,
     }
 }
 
-fn worse(one: Option<Over>, other: Option<Over>) -> Option<Over> {
+fn worse(one: Option<WindowOvershoot>, other: Option<WindowOvershoot>) -> Option<WindowOvershoot> {
     match (one, other) {
         (Some(one), Some(other)) if one.units >= other.units => Some(one),
         (one, other) => other.or(one),
@@ -157,11 +166,11 @@ fn worse(one: Option<Over>, other: Option<Over>) -> Option<Over> {
 }
 
 /// The worst window of this length, counting only decisions that certainly fell inside it.
-fn fixed(limit: Bucket, units: &[DecisionInterval], seconds: u64) -> Fixed {
+fn fixed(limit: LimitParameters, units: &[DecisionInterval], seconds: u64) -> FixedLengthOvershoot {
     let passed = most_within(units, seconds * NS_PER_S);
     let may_pass = limit.burst.saturating_add(limit.per_s.saturating_mul(seconds));
     let percent = (passed as f64 - may_pass as f64) * 100.0 / may_pass as f64;
-    Fixed { seconds, passed, may_pass, percent }
+    FixedLengthOvershoot { seconds, passed, may_pass, percent }
 }
 
 /// The most units that lie wholly in one window of this length. The interval from a to b lies in
@@ -191,36 +200,37 @@ fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
 mod tests {
     use rng::Rng;
 
-    use super::super::line::Answered;
+    use super::super::connection::CheckOutcomes;
     use super::super::workload::Workload;
     use super::*;
     use crate::clock::NS_PER_MS;
 
-    fn brief(per_s: u64, burst: u64) -> Brief {
-        let limit = Bucket { per_s, burst };
+    fn spec(per_s: u64, burst: u64) -> WorkloadSpec {
+        let limit = LimitParameters { per_s, burst };
         let (workload, algorithm) = (Workload::Steady, SimAlgorithm::TokenBucket);
-        Brief { workload, members: 1, algorithm, limit, load_permille: 1000, seconds: 1 }
+        WorkloadSpec { workload, members: 1, algorithm, limit, load_permille: 1000, seconds: 1 }
     }
 
-    fn ask(key: u64) -> Ask {
-        Ask { at_ns: 0, node: 0, key, checks: 9, burst: None }
+    fn frame(key: u64) -> ScheduledFrame {
+        ScheduledFrame { at_ns: 0, node: 0, key, checks: 9, burst: None }
     }
 
-    fn seen(from_ms: u64, to_ms: u64, allowed: u64) -> Seen {
-        Seen {
+    fn seen(from_ms: u64, to_ms: u64, allowed: u64) -> FrameRecord {
+        FrameRecord {
             sent_ns: Some(from_ms * NS_PER_MS),
             received_ns: Some(to_ms * NS_PER_MS),
-            answered: Answered { allowed, denied: 9 - allowed, ..Answered::default() },
+            answered: CheckOutcomes { allowed, denied: 9 - allowed, ..CheckOutcomes::default() },
         }
     }
 
     #[test]
-    fn a_frame_counts_as_often_as_it_has_units_and_only_where_it_was_for_certain() {
-        let brief = brief(100, 5);
-        let asks = [ask(0), ask(0), ask(0)];
+    fn units_count_only_in_windows_that_certainly_contain_them() {
+        let spec = spec(100, 5);
+        let frames = [frame(0), frame(0), frame(0)];
         // 5 units at once, and 3 more within 20 ms, in which 2 refill. The last frame has no reply.
-        let unanswered = Seen { received_ns: None, ..seen(0, 0, 9) };
-        let excess = Excess::of(&brief, 0, &asks, &[seen(0, 1, 5), seen(8, 20, 3), unanswered]);
+        let unanswered = FrameRecord { received_ns: None, ..seen(0, 0, 9) };
+        let excess =
+            OvershootFigures::of(&spec, 0, &frames, &[seen(0, 1, 5), seen(8, 20, 3), unanswered]);
         let certain = excess.certain.unwrap();
         assert_eq!((certain.passed, certain.window_s), (8, 0.020));
         assert!(
@@ -235,33 +245,34 @@ mod tests {
     #[test]
     fn keys_are_not_added_up() {
         let all = [seen(0, 1, 5), seen(0, 1, 6)];
-        let excess = Excess::of(&brief(1, 5), 0, &[ask(0), ask(1)], &all);
+        let excess = OvershootFigures::of(&spec(1, 5), 0, &[frame(0), frame(1)], &all);
         assert_eq!(excess.certain.unwrap().passed, 6);
         assert!((excess.certain.unwrap().units - 0.999).abs() < 1e-9);
         assert_eq!(excess.fixed[0].passed, 6);
     }
 
     #[test]
-    fn where_nothing_passed_there_is_no_window() {
+    fn there_is_no_worst_window_without_admissions() {
         for algorithm in SimAlgorithm::ALL {
-            let brief = Brief { algorithm, ..brief(1, 1) };
-            let excess = Excess::of(&brief, 0, &[ask(0)], &[seen(0, 1, 0)]);
+            let spec = WorkloadSpec { algorithm, ..spec(1, 1) };
+            let excess = OvershootFigures::of(&spec, 0, &[frame(0)], &[seen(0, 1, 0)]);
             assert!(excess.certain.is_none() && excess.by_receipt.is_none());
         }
     }
 
     /// The overshoot in units, certain and by receipt, under a limit of 5 per 50 ms.
-    fn of_five(algorithm: SimAlgorithm, unix_ms: u64, seen: &[Seen]) -> (f64, f64) {
-        let brief = Brief { algorithm, ..brief(100, 5) };
-        let asks = vec![ask(0); seen.len()];
-        let excess = Excess::of(&brief, unix_ms * NS_PER_MS, &asks, seen);
+    fn of_five(algorithm: SimAlgorithm, unix_ms: u64, seen: &[FrameRecord]) -> (f64, f64) {
+        let spec = WorkloadSpec { algorithm, ..spec(100, 5) };
+        let frames = vec![frame(0); seen.len()];
+        let excess = OvershootFigures::of(&spec, unix_ms * NS_PER_MS, &frames, seen);
         assert!(excess.fixed.is_empty(), "fixed lengths apply only to buckets");
         (excess.certain.unwrap().units, excess.by_receipt.unwrap().units)
     }
 
     #[test]
-    fn a_window_has_only_what_was_decided_in_it_for_certain() {
-        // By receipt all eight are in the window from 50 ms on; three may have been in the one before.
+    fn a_fixed_window_counts_only_certain_decisions() {
+        // By receipt all eight are in the window from 50 ms on; three may have been in the one
+        // before.
         let seen = [seen(45, 51, 3), seen(52, 53, 5), seen(110, 111, 4)];
         assert_eq!(of_five(SimAlgorithm::FixedWindow, 0, &seen), (0.0, 3.0));
         // The run begins 10 ms into a window: now all eight are in one.
@@ -269,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn a_sliding_window_weighs_what_was_in_the_one_before_for_certain() {
+    fn a_sliding_window_weighs_the_previous_window() {
         let seen = [seen(10, 11, 5), seen(60, 75, 4)];
         // 5 x 25 / 50 + 4 - 5.
         assert_eq!(of_five(SimAlgorithm::SlidingWindow, 0, &seen), (1.5, 1.5));
     }
 
     #[test]
-    fn a_log_has_what_lies_less_than_a_period_apart() {
+    fn a_log_counts_units_less_than_a_period_apart() {
         let apart = |ms: u64| [seen(10, 10, 5), seen(10 + ms, 10 + ms, 1)];
         assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &apart(49)), (1.0, 1.0));
         assert_eq!(of_five(SimAlgorithm::SlidingLog, 0, &apart(50)), (0.0, 0.0));
@@ -286,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn most_within_a_length_is_what_trying_every_beginning_finds() {
+    fn most_within_matches_a_brute_force_search() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let units: Vec<_> = (0..1 + rng.below(40))

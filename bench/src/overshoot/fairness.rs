@@ -1,11 +1,11 @@
 //! Measures fairness between nodes and the longest starvation of a node.
 
-use super::asker::Seen;
-use super::schedule::Ask;
+use super::generator::FrameRecord;
+use super::schedule::ScheduledFrame;
 use crate::clock::NS_PER_S;
 
 /// A longer gap between a node's requests ends its starvation.
-const KEEPS_ASKING_NS: u64 = NS_PER_S / 4;
+const DEMAND_GAP_NS: u64 = NS_PER_S / 4;
 
 /// Jain's index (Jain, Chiu, Hawe 1984) of each node's `admitted` units, relative to its max-min
 /// fair allocation of their sum. It is 1 if all nodes are served alike, and 1/n if one of n gets
@@ -41,32 +41,37 @@ fn max_min(asked: &[u64], sum: u64) -> Vec<f64> {
 /// The longest starvation of a node, in nanoseconds. It begins when the node denies a frame that
 /// the central limiter admits. It ends at the last denial before the node admits a check or its
 /// requests stop. `central` holds the central limiter's admissions per frame.
-pub(super) fn starvation_ns(asks: &[Ask], seen: &[Seen], central: &[u64], members: usize) -> u64 {
+pub(super) fn starvation_ns(
+    frames: &[ScheduledFrame],
+    seen: &[FrameRecord],
+    central: &[u64],
+    members: usize,
+) -> u64 {
     #[derive(Clone, Copy, Default)]
-    struct Hunger {
+    struct Starvation {
         since_ns: Option<u64>,
         last_ns: u64,
     }
-    let mut hungers = vec![Hunger::default(); members];
+    let mut states = vec![Starvation::default(); members];
     let mut longest_ns = 0;
-    for ((ask, seen), &passed) in asks.iter().zip(seen).zip(central) {
+    for ((frame, seen), &passed) in frames.iter().zip(seen).zip(central) {
         let (Some(sent_ns), Some(_)) = (seen.sent_ns, seen.received_ns) else { continue };
-        let hunger = &mut hungers[ask.node];
-        if seen.answered.allowed > 0 || sent_ns.saturating_sub(hunger.last_ns) > KEEPS_ASKING_NS {
-            hunger.since_ns = None;
+        let state = &mut states[frame.node];
+        if seen.answered.allowed > 0 || sent_ns.saturating_sub(state.last_ns) > DEMAND_GAP_NS {
+            state.since_ns = None;
         }
-        if seen.answered.allowed == 0 && hunger.since_ns.is_none() && passed > 0 {
-            hunger.since_ns = Some(sent_ns);
+        if seen.answered.allowed == 0 && state.since_ns.is_none() && passed > 0 {
+            state.since_ns = Some(sent_ns);
         }
-        hunger.last_ns = sent_ns;
-        longest_ns = longest_ns.max(sent_ns.saturating_sub(hunger.since_ns.unwrap_or(sent_ns)));
+        state.last_ns = sent_ns;
+        longest_ns = longest_ns.max(sent_ns.saturating_sub(state.since_ns.unwrap_or(sent_ns)));
     }
     longest_ns
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::Answered;
+    use super::super::connection::CheckOutcomes;
     use super::*;
     use crate::clock::NS_PER_MS;
 
@@ -82,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_less_than_its_part_is_served_if_it_gets_all_of_it() {
+    fn a_node_with_low_demand_is_served_fairly_if_it_gets_all_of_it() {
         assert!(close(jain(&[10, 1000, 1000], &[10, 45, 45]), 1.0));
         assert!(jain(&[10, 1000, 1000], &[1, 49, 50]).unwrap() < 0.8);
         // A node without demand does not count.
@@ -93,24 +98,28 @@ mod tests {
 
     /// Each row is a frame: node, time in milliseconds, admitted, admitted by the central limiter.
     fn starved_ms(lines: &[(usize, u64, u64, u64)]) -> u64 {
-        let asks: Vec<_> = lines
+        let frames: Vec<_> = lines
             .iter()
-            .map(|&(node, ..)| Ask { at_ns: 0, node, key: 0, checks: 1, burst: None })
+            .map(|&(node, ..)| ScheduledFrame { at_ns: 0, node, key: 0, checks: 1, burst: None })
             .collect();
         let seen: Vec<_> = lines
             .iter()
-            .map(|&(_, at_ms, allowed, _)| Seen {
+            .map(|&(_, at_ms, allowed, _)| FrameRecord {
                 sent_ns: Some(at_ms * NS_PER_MS),
                 received_ns: Some(at_ms * NS_PER_MS + 1),
-                answered: Answered { allowed, denied: 1 - allowed, ..Answered::default() },
+                answered: CheckOutcomes {
+                    allowed,
+                    denied: 1 - allowed,
+                    ..CheckOutcomes::default()
+                },
             })
             .collect();
         let central: Vec<_> = lines.iter().map(|&(.., passed)| passed).collect();
-        starvation_ns(&asks, &seen, &central, 2) / NS_PER_MS
+        starvation_ns(&frames, &seen, &central, 2) / NS_PER_MS
     }
 
     #[test]
-    fn a_node_starves_from_what_it_might_have_passed_until_it_passes_something() {
+    fn a_node_starves_from_a_false_denial_until_it_admits() {
         assert_eq!(starved_ms(&[(0, 0, 0, 1), (0, 100, 0, 0), (0, 150, 1, 0)]), 100);
         // A node does not starve while the central limiter denies too.
         assert_eq!(starved_ms(&[(0, 0, 0, 0), (0, 100, 0, 0)]), 0);
@@ -119,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_not_asked_does_not_starve() {
+    fn a_node_without_requests_does_not_starve() {
         assert_eq!(
             starved_ms(&[(0, 0, 0, 1), (0, 200, 0, 1), (0, 900, 0, 1), (0, 950, 0, 1)]),
             200

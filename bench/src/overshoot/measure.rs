@@ -3,15 +3,15 @@
 
 use serde::Serialize;
 
-use super::asker::Seen;
-use super::central::Central;
-use super::excess::Excess;
+use super::central::CentralLimiter;
+use super::excess::OvershootFigures;
 use super::fairness::{jain, starvation_ns};
-use super::schedule::{Ask, Brief, keys};
+use super::generator::FrameRecord;
+use super::schedule::{ScheduledFrame, WorkloadSpec, keys};
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
-use crate::driver::Times;
+use crate::driver::TimeHistogram;
 
 /// A frame counts as late if it is sent more than this after its due time.
 const LATE_NS: u64 = 5 * NS_PER_MS;
@@ -20,26 +20,26 @@ const WAITED_NS: u64 = NS_PER_MS;
 
 /// The figures of one run, as the client saw it.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Figures {
+pub(super) struct RunFigures {
     /// How well the generator kept to the schedule.
-    pub(super) sending: Sending,
+    pub(super) sending: SendFigures,
     /// The overshoot.
-    pub(super) excess: Excess,
+    pub(super) excess: OvershootFigures,
     /// The utilisation.
-    pub(super) usage: Usage,
+    pub(super) usage: UtilisationFigures,
     /// The latency of replies.
     pub(super) waits: Waits,
     /// The timing of each burst.
-    pub(super) bursts: Vec<Spread>,
+    pub(super) bursts: Vec<BurstTiming>,
     /// The counts of each node.
-    pub(super) nodes: Vec<OfNode>,
+    pub(super) nodes: Vec<NodeChecks>,
     /// Checks that were decided while members were missing.
     pub(super) apart: u64,
 }
 
 /// How well the generator kept to the schedule. Counts are in checks.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Sending {
+pub(super) struct SendFigures {
     /// Scheduled.
     pub(super) asked: u64,
     /// Sent within 5 ms of when they were due.
@@ -59,7 +59,7 @@ pub(super) struct Sending {
 /// Compares the admitted checks with an exact central limiter, which gets the answered requests at
 /// their send times.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Usage {
+pub(super) struct UtilisationFigures {
     /// Checks admitted.
     pub(super) allowed: u64,
     /// Checks denied.
@@ -103,7 +103,7 @@ pub(super) struct Waits {
 
 /// How long a burst took to send and to decide.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Spread {
+pub(super) struct BurstTiming {
     /// Checks in the burst.
     pub(super) checks: u64,
     /// Checks admitted.
@@ -116,7 +116,7 @@ pub(super) struct Spread {
 
 /// The checks of one node.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct OfNode {
+pub(super) struct NodeChecks {
     /// Scheduled.
     pub(super) asked: u64,
     /// Admitted.
@@ -127,17 +127,22 @@ pub(super) struct OfNode {
     pub(super) central_allowed: u64,
 }
 
-impl Figures {
+impl RunFigures {
     /// Evaluates a run that began at the Unix time `unix_ns`, given one record per frame.
-    pub(super) fn of(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Self {
-        let central = central(brief, unix_ns, asks, seen);
-        let nodes = nodes(brief, asks, seen, &central);
+    pub(super) fn of(
+        spec: &WorkloadSpec,
+        unix_ns: u64,
+        frames: &[ScheduledFrame],
+        seen: &[FrameRecord],
+    ) -> Self {
+        let central = central(spec, unix_ns, frames, seen);
+        let nodes = nodes(spec, frames, seen, &central);
         Self {
-            sending: sending(asks, seen),
-            excess: Excess::of(brief, unix_ns, asks, seen),
-            usage: usage(brief, asks, seen, &central, &nodes),
+            sending: sending(frames, seen),
+            excess: OvershootFigures::of(spec, unix_ns, frames, seen),
+            usage: usage(spec, frames, seen, &central, &nodes),
             waits: waits(seen),
-            bursts: spreads(asks, seen),
+            bursts: spreads(frames, seen),
             nodes,
             apart: seen.iter().map(|seen| seen.answered.apart).sum(),
         }
@@ -146,53 +151,63 @@ impl Figures {
 
 /// Returns how many checks of each frame the central limiter admits, for a run that began at the
 /// Unix time `unix_ns`. It skips unanswered frames.
-pub(super) fn central(brief: &Brief, unix_ns: u64, asks: &[Ask], seen: &[Seen]) -> Vec<u64> {
-    let count = keys(asks).last().map_or(0, |last| last + 1);
+pub(super) fn central(
+    spec: &WorkloadSpec,
+    unix_ns: u64,
+    frames: &[ScheduledFrame],
+    seen: &[FrameRecord],
+) -> Vec<u64> {
+    let count = keys(frames).last().map_or(0, |last| last + 1);
     let count = to_usize(count);
-    let mut buckets = vec![Central::new(brief.exact(unix_ns)); count];
-    let mut order: Vec<usize> = (0..asks.len()).filter(|&at| is_answered(&seen[at])).collect();
+    let mut buckets = vec![CentralLimiter::new(spec.exact(unix_ns)); count];
+    let mut order: Vec<usize> = (0..frames.len()).filter(|&at| is_answered(&seen[at])).collect();
     order.sort_by_key(|&at| seen[at].sent_ns);
-    let mut passed = vec![0; asks.len()];
+    let mut passed = vec![0; frames.len()];
     for at in order {
         let sent_ns = seen[at].sent_ns.expect("an answered frame was sent");
-        passed[at] = buckets[to_usize(asks[at].key)].pass(sent_ns, decided(&seen[at]));
+        passed[at] = buckets[to_usize(frames[at].key)].admit(sent_ns, decided(&seen[at]));
     }
     passed
 }
 
-fn is_answered(seen: &Seen) -> bool {
+fn is_answered(seen: &FrameRecord) -> bool {
     seen.sent_ns.is_some() && seen.received_ns.is_some()
 }
 
-fn decided(seen: &Seen) -> u64 {
+fn decided(seen: &FrameRecord) -> u64 {
     seen.answered.allowed + seen.answered.denied
 }
 
-fn sending(asks: &[Ask], seen: &[Seen]) -> Sending {
-    let mut late = Times::new();
-    let mut sending = Sending::default();
-    for (ask, seen) in asks.iter().zip(seen) {
-        sending.asked += ask.checks;
+fn sending(frames: &[ScheduledFrame], seen: &[FrameRecord]) -> SendFigures {
+    let mut late = TimeHistogram::new();
+    let mut sending = SendFigures::default();
+    for (frame, seen) in frames.iter().zip(seen) {
+        sending.asked += frame.checks;
         sending.failed += seen.answered.failed;
         match seen.sent_ns {
-            None => sending.unsent += ask.checks,
+            None => sending.unsent += frame.checks,
             Some(sent_ns) => {
-                let late_ns = sent_ns.saturating_sub(ask.at_ns);
+                let late_ns = sent_ns.saturating_sub(frame.at_ns);
                 late.record(late_ns);
-                sending.in_time += if late_ns <= LATE_NS { ask.checks } else { 0 };
-                sending.unanswered += if seen.received_ns.is_none() { ask.checks } else { 0 };
+                sending.in_time += if late_ns <= LATE_NS { frame.checks } else { 0 };
+                sending.unanswered += if seen.received_ns.is_none() { frame.checks } else { 0 };
             }
         }
     }
     let [late_p50_ms, late_p99_ms, late_max_ms] = [0.5, 0.99, 1.0].map(|q| ms(late.at(q)));
-    Sending { late_p50_ms, late_p99_ms, late_max_ms, ..sending }
+    SendFigures { late_p50_ms, late_p99_ms, late_max_ms, ..sending }
 }
 
-fn nodes(brief: &Brief, asks: &[Ask], seen: &[Seen], central: &[u64]) -> Vec<OfNode> {
-    let mut nodes = vec![OfNode::default(); brief.members];
-    for ((ask, seen), passed) in asks.iter().zip(seen).zip(central) {
-        let node = &mut nodes[ask.node];
-        node.asked += ask.checks;
+fn nodes(
+    spec: &WorkloadSpec,
+    frames: &[ScheduledFrame],
+    seen: &[FrameRecord],
+    central: &[u64],
+) -> Vec<NodeChecks> {
+    let mut nodes = vec![NodeChecks::default(); spec.members];
+    for ((frame, seen), passed) in frames.iter().zip(seen).zip(central) {
+        let node = &mut nodes[frame.node];
+        node.asked += frame.checks;
         node.allowed += seen.answered.allowed;
         node.denied += seen.answered.denied;
         node.central_allowed += passed;
@@ -200,28 +215,34 @@ fn nodes(brief: &Brief, asks: &[Ask], seen: &[Seen], central: &[u64]) -> Vec<OfN
     nodes
 }
 
-fn usage(brief: &Brief, asks: &[Ask], seen: &[Seen], central: &[u64], nodes: &[OfNode]) -> Usage {
+fn usage(
+    spec: &WorkloadSpec,
+    frames: &[ScheduledFrame],
+    seen: &[FrameRecord],
+    central: &[u64],
+    nodes: &[NodeChecks],
+) -> UtilisationFigures {
     let allowed = nodes.iter().map(|node| node.allowed).sum();
     let central_allowed: u64 = central.iter().sum();
-    let first_ns = asks.first().map_or(0, |ask| ask.at_ns);
-    let is_first = |ask: &Ask| ask.at_ns - first_ns < NS_PER_S;
+    let first_ns = frames.first().map_or(0, |frame| frame.at_ns);
+    let is_first = |frame: &ScheduledFrame| frame.at_ns - first_ns < NS_PER_S;
     let (mut first, mut first_central, mut denied_not_by_central) = (0, 0, 0);
-    for ((ask, seen), &passed) in asks.iter().zip(seen).zip(central) {
+    for ((frame, seen), &passed) in frames.iter().zip(seen).zip(central) {
         denied_not_by_central += passed.saturating_sub(seen.answered.allowed);
-        if is_first(ask) {
+        if is_first(frame) {
             first += seen.answered.allowed;
             first_central += passed;
         }
     }
-    let by_node = |count: fn(&OfNode) -> u64| nodes.iter().map(count).collect::<Vec<_>>();
-    let starved_ns = starvation_ns(asks, seen, central, brief.members);
-    Usage {
+    let by_node = |count: fn(&NodeChecks) -> u64| nodes.iter().map(count).collect::<Vec<_>>();
+    let starved_ns = starvation_ns(frames, seen, central, spec.members);
+    UtilisationFigures {
         allowed,
         denied: nodes.iter().map(|node| node.denied).sum(),
         central_allowed,
         percent: percent(allowed, central_allowed),
         first_second_percent: percent(first, first_central),
-        quiet_percent: quiet_percent(brief, nodes),
+        quiet_percent: quiet_percent(spec, nodes),
         false_denials: central_allowed.saturating_sub(allowed),
         denied_not_by_central,
         share_denied: seen.iter().map(|seen| seen.answered.share).sum(),
@@ -231,15 +252,15 @@ fn usage(brief: &Brief, asks: &[Ask], seen: &[Seen], central: &[u64], nodes: &[O
 }
 
 /// The percentage of checks admitted on all nodes except the flooded one, which is the last.
-fn quiet_percent(brief: &Brief, nodes: &[OfNode]) -> Option<f64> {
-    let (_, quiet) = nodes.split_last().filter(|_| brief.workload == Workload::Flooder)?;
-    let sum = |count: fn(&OfNode) -> u64| quiet.iter().map(count).sum::<u64>();
+fn quiet_percent(spec: &WorkloadSpec, nodes: &[NodeChecks]) -> Option<f64> {
+    let (_, quiet) = nodes.split_last().filter(|_| spec.workload == Workload::Flooder)?;
+    let sum = |count: fn(&NodeChecks) -> u64| quiet.iter().map(count).sum::<u64>();
     let decided = sum(|node| node.allowed + node.denied);
     (decided > 0).then(|| percent(sum(|node| node.allowed), decided))
 }
 
-fn waits(seen: &[Seen]) -> Waits {
-    let (mut allowed, mut waited) = (Times::new(), Times::new());
+fn waits(seen: &[FrameRecord]) -> Waits {
+    let (mut allowed, mut waited) = (TimeHistogram::new(), TimeHistogram::new());
     let mut count = 0;
     for seen in seen {
         let (Some(sent_ns), Some(received_ns)) = (seen.sent_ns, seen.received_ns) else { continue };
@@ -262,15 +283,17 @@ fn waits(seen: &[Seen]) -> Waits {
     }
 }
 
-fn spreads(asks: &[Ask], seen: &[Seen]) -> Vec<Spread> {
-    let numbers: std::collections::BTreeSet<_> = asks.iter().filter_map(|ask| ask.burst).collect();
+fn spreads(frames: &[ScheduledFrame], seen: &[FrameRecord]) -> Vec<BurstTiming> {
+    let numbers: std::collections::BTreeSet<_> =
+        frames.iter().filter_map(|frame| frame.burst).collect();
     let spread = |number| {
-        let of_burst = || asks.iter().zip(seen).filter(move |(ask, _)| ask.burst == Some(number));
+        let of_burst =
+            || frames.iter().zip(seen).filter(move |(frame, _)| frame.burst == Some(number));
         let first_ns = of_burst().filter_map(|(_, seen)| seen.sent_ns).min()?;
         let last_ns = of_burst().filter_map(|(_, seen)| seen.sent_ns).max()?;
         let end_ns = of_burst().filter_map(|(_, seen)| seen.received_ns).max()?;
-        Some(Spread {
-            checks: of_burst().map(|(ask, _)| ask.checks).sum(),
+        Some(BurstTiming {
+            checks: of_burst().map(|(frame, _)| frame.checks).sum(),
             allowed: of_burst().map(|(_, seen)| seen.answered.allowed).sum(),
             sent_ms: ms(last_ns - first_ns),
             decided_ms: ms(end_ns.saturating_sub(first_ns)),
@@ -290,38 +313,38 @@ fn percent(part: u64, whole: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::line::Answered;
-    use super::super::schedule::Bucket;
+    use super::super::connection::CheckOutcomes;
+    use super::super::schedule::LimitParameters;
     use super::*;
     use sim::SimAlgorithm;
 
-    fn brief(workload: Workload) -> Brief {
-        let limit = Bucket { per_s: 10, burst: 5 };
+    fn spec(workload: Workload) -> WorkloadSpec {
+        let limit = LimitParameters { per_s: 10, burst: 5 };
         let algorithm = SimAlgorithm::TokenBucket;
-        Brief { workload, members: 2, algorithm, limit, load_permille: 1000, seconds: 1 }
+        WorkloadSpec { workload, members: 2, algorithm, limit, load_permille: 1000, seconds: 1 }
     }
 
-    fn ask(node: usize, at_ms: u64, checks: u64) -> Ask {
-        Ask { at_ns: at_ms * NS_PER_MS, node, key: 0, checks, burst: None }
+    fn frame(node: usize, at_ms: u64, checks: u64) -> ScheduledFrame {
+        ScheduledFrame { at_ns: at_ms * NS_PER_MS, node, key: 0, checks, burst: None }
     }
 
-    fn seen(sent_ms: u64, received_ms: u64, allowed: u64, denied: u64) -> Seen {
-        Seen {
+    fn seen(sent_ms: u64, received_ms: u64, allowed: u64, denied: u64) -> FrameRecord {
+        FrameRecord {
             sent_ns: Some(sent_ms * NS_PER_MS),
             received_ns: Some(received_ms * NS_PER_MS),
-            answered: Answered { allowed, denied, ..Answered::default() },
+            answered: CheckOutcomes { allowed, denied, ..CheckOutcomes::default() },
         }
     }
 
     #[test]
-    fn the_central_limiter_gets_what_was_answered_when_it_was_sent() {
-        let asks = [ask(0, 0, 4), ask(1, 1, 9), ask(0, 2, 4), ask(1, 1500, 3)];
-        let lost = Seen { received_ns: None, ..seen(1, 1, 0, 0) };
+    fn the_central_limiter_gets_answered_checks_at_their_send_times() {
+        let frames = [frame(0, 0, 4), frame(1, 1, 9), frame(0, 2, 4), frame(1, 1500, 3)];
+        let lost = FrameRecord { received_ns: None, ..seen(1, 1, 0, 0) };
         // The third was sent before the first.
         let all = [seen(3, 4, 4, 0), lost, seen(2, 3, 0, 4), seen(1500, 1501, 2, 1)];
-        let brief = brief(Workload::Steady);
-        assert_eq!(central(&brief, 0, &asks, &all), [1, 0, 4, 3]);
-        let figures = Figures::of(&brief, 0, &asks, &all);
+        let spec = spec(Workload::Steady);
+        assert_eq!(central(&spec, 0, &frames, &all), [1, 0, 4, 3]);
+        let figures = RunFigures::of(&spec, 0, &frames, &all);
         let usage = figures.usage;
         assert_eq!((usage.allowed, usage.denied, usage.central_allowed), (6, 5, 8));
         assert_eq!((usage.false_denials, usage.denied_not_by_central), (2, 5));
@@ -333,21 +356,21 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_central_limiter_lets_through_is_no_false_denial() {
+    fn overshoot_causes_no_false_denials() {
         let figures =
-            Figures::of(&brief(Workload::Steady), 0, &[ask(0, 0, 9)], &[seen(0, 1, 7, 2)]);
+            RunFigures::of(&spec(Workload::Steady), 0, &[frame(0, 0, 9)], &[seen(0, 1, 7, 2)]);
         assert_eq!(figures.usage.false_denials, 0);
         assert!((figures.usage.percent - 140.0).abs() < 1e-9);
     }
 
     #[test]
-    fn what_was_sent_late_or_never_is_told() {
-        let asks = [ask(0, 0, 2), ask(0, 10, 3), ask(0, 20, 4)];
-        let never = Seen::default();
-        let figures = Figures::of(
-            &brief(Workload::Steady),
+    fn reports_late_and_unsent_checks() {
+        let frames = [frame(0, 0, 2), frame(0, 10, 3), frame(0, 20, 4)];
+        let never = FrameRecord::default();
+        let figures = RunFigures::of(
+            &spec(Workload::Steady),
             0,
-            &asks,
+            &frames,
             &[seen(1, 2, 2, 0), seen(30, 31, 3, 0), never],
         );
         let sending = figures.sending;
@@ -356,21 +379,21 @@ mod tests {
     }
 
     #[test]
-    fn waits_are_of_frames_with_something_let_through_and_of_long_ones() {
-        let asks = [ask(0, 0, 1), ask(0, 0, 1), ask(0, 0, 1)];
+    fn reports_latency_of_admitted_and_of_slow_frames() {
+        let frames = [frame(0, 0, 1), frame(0, 0, 1), frame(0, 0, 1)];
         let all = [seen(0, 1, 1, 0), seen(0, 4, 1, 0), seen(0, 6, 0, 1)];
-        let waits = Figures::of(&brief(Workload::Steady), 0, &asks, &all).waits;
+        let waits = RunFigures::of(&spec(Workload::Steady), 0, &frames, &all).waits;
         assert_eq!(waits.waited, 2);
         assert!((waits.max_ms - 4.0).abs() < 0.1 && (waits.waited_p99_ms - 6.0).abs() < 0.1);
     }
 
     #[test]
     fn a_burst_is_spread_from_its_first_frame_to_its_last_answer() {
-        let part = |at_ms| Ask { burst: Some(1), ..ask(0, at_ms, 2) };
-        let figures = Figures::of(
-            &brief(Workload::Burst),
+        let part = |at_ms| ScheduledFrame { burst: Some(1), ..frame(0, at_ms, 2) };
+        let figures = RunFigures::of(
+            &spec(Workload::Burst),
             0,
-            &[part(0), part(0), ask(0, 0, 9)],
+            &[part(0), part(0), frame(0, 0, 9)],
             &[seen(1, 2, 2, 0), seen(3, 7, 0, 2), seen(0, 90, 9, 0)],
         );
         let [spread] = figures.bursts.as_slice() else { panic!("{figures:?}") };
@@ -379,12 +402,12 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_flooder_the_others_are_counted_by_themselves() {
-        let asks = [ask(0, 0, 4), ask(1, 0, 99)];
-        let figures = Figures::of(
-            &brief(Workload::Flooder),
+    fn quiet_nodes_are_counted_separately_from_the_flooded_one() {
+        let frames = [frame(0, 0, 4), frame(1, 0, 99)];
+        let figures = RunFigures::of(
+            &spec(Workload::Flooder),
             0,
-            &asks,
+            &frames,
             &[seen(0, 1, 3, 1), seen(0, 1, 9, 90)],
         );
         assert_eq!(figures.usage.quiet_percent, Some(75.0));

@@ -9,8 +9,8 @@ use limiter::LOG_MAX;
 use serde::Serialize;
 use sim::SimAlgorithm;
 
-use super::schedule::{Brief, Bucket};
-use super::trouble::{Event, LinkProfile, Trouble, parse_event, parse_share};
+use super::faults::{InjectedFaults, LinkProfile, NodeOutage, parse_outage, parse_percent};
+use super::schedule::{LimitParameters, WorkloadSpec};
 use super::workload::Workload;
 use crate::cli::{parse_algorithm, parse_duration, parse_interval};
 use crate::convert::to_usize;
@@ -52,7 +52,8 @@ pub(crate) struct OvershootOptions {
     /// Algorithm: token-bucket, leaky-bucket, leaky-queue (a leaky bucket that queues calls),
     /// fixed-window, sliding-window or sliding-log. A window admits the burst and lasts burst /
     /// rate
-    #[arg(long, default_value = "token-bucket", value_name = "NAME", value_parser = parse_algorithm)]
+    #[arg(long, default_value = "token-bucket", value_name = "NAME",
+          value_parser = parse_algorithm)]
     pub(crate) algorithm: SimAlgorithm,
     /// Nodes: 2 to 16
     #[arg(long, default_value_t = 3, value_name = "N", conflicts_with = "nodes",
@@ -88,11 +89,12 @@ pub(crate) struct OvershootOptions {
     #[arg(long, value_delimiter = ',', value_name = "NAME,...", conflicts_with = "nodes")]
     pub(crate) beside: Vec<Comparator>,
     #[command(flatten)]
-    pub(crate) trouble: TroubleOptions,
+    pub(crate) faults: FaultOptions,
     /// UDP listeners of a running cluster; give its limit with `--rate` and `--burst`
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT,...", value_parser = parse_node,
           requires = "rate", requires = "burst",
-          conflicts_with_all = ["delay", "jitter", "loss", "duplicate", "reorder", "kill", "pause", "cut"])]
+          conflicts_with_all = ["delay", "jitter", "loss", "duplicate", "reorder",
+                                "kill", "pause", "cut"])]
     pub(crate) nodes: Vec<SocketAddr>,
     /// Endpoint that every check names
     #[arg(long, default_value = "GET /", value_name = "ENDPOINT", value_parser = parse_name)]
@@ -119,7 +121,7 @@ pub(crate) struct OvershootOptions {
 
 /// Fault injection, which applies only to the rlnode cluster that the bench starts.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct TroubleOptions {
+pub(crate) struct FaultOptions {
     /// Delay of every datagram between nodes: up to 3600s
     #[arg(long, default_value = "0ms", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) delay: Duration,
@@ -127,23 +129,23 @@ pub(crate) struct TroubleOptions {
     #[arg(long, default_value = "0ms", value_name = "TIME", value_parser = parse_duration)]
     pub(crate) jitter: Duration,
     /// Percentage of datagrams to drop, such as 10%
-    #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_share)]
+    #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_percent)]
     pub(crate) loss: u32,
     /// Percentage of datagrams to duplicate
-    #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_share)]
+    #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_percent)]
     pub(crate) duplicate: u32,
     /// Percentage of datagrams to reorder
-    #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_share)]
+    #[arg(long, default_value = "0%", value_name = "PERCENT", value_parser = parse_percent)]
     pub(crate) reorder: u32,
     /// Kill a node (nodes are a, b, c, ...) and start it again, such as b@2s..4s
-    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_event)]
-    pub(crate) kill: Vec<Event>,
+    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_outage)]
+    pub(crate) kill: Vec<NodeOutage>,
     /// Pause a node and resume it
-    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_event)]
-    pub(crate) pause: Vec<Event>,
+    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_outage)]
+    pub(crate) pause: Vec<NodeOutage>,
     /// Partition a node from its peers for a time; its clients still reach it
-    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_event)]
-    pub(crate) cut: Vec<Event>,
+    #[arg(long, value_delimiter = ',', value_name = "NODE@FROM..TO", value_parser = parse_outage)]
+    pub(crate) cut: Vec<NodeOutage>,
 }
 
 impl OvershootOptions {
@@ -151,13 +153,13 @@ impl OvershootOptions {
     ///
     /// # Errors
     /// Fails if the options conflict or the run is too large.
-    pub(super) fn brief(&self) -> Result<Brief, String> {
+    pub(super) fn spec(&self) -> Result<WorkloadSpec, String> {
         let defaults = self.workload.defaults();
         let members = match self.nodes.len() {
             0 => to_usize(self.members),
             given => given,
         };
-        let limit = Bucket {
+        let limit = LimitParameters {
             per_s: self.rate.unwrap_or(defaults.rate),
             burst: self.burst.unwrap_or(defaults.burst),
         };
@@ -186,13 +188,13 @@ impl OvershootOptions {
             ));
         }
         let (workload, algorithm) = (self.workload, self.algorithm);
-        Ok(Brief { workload, members, algorithm, limit, load_permille, seconds })
+        Ok(WorkloadSpec { workload, members, algorithm, limit, load_permille, seconds })
     }
 
     /// Verifies that the algorithm supports the limit and any comparison.
-    fn check_algorithm(&self, limit: Bucket) -> Result<(), String> {
+    fn check_algorithm(&self, limit: LimitParameters) -> Result<(), String> {
         let name = self.algorithm.as_str();
-        let Bucket { per_s, burst } = limit;
+        let LimitParameters { per_s, burst } = limit;
         if !self.algorithm.is_bucket() && !burst.saturating_mul(1000).is_multiple_of(per_s) {
             return Err(format!(
                 "the window of a `{name}` must be whole milliseconds, but {burst} units at \
@@ -214,25 +216,25 @@ impl OvershootOptions {
     ///
     /// # Errors
     /// Fails if a fault names an unknown node or ends after the run.
-    pub(super) fn trouble(&self, brief: &Brief) -> Result<Trouble, String> {
-        let TroubleOptions { delay, jitter, loss, duplicate, reorder, .. } = self.trouble;
-        let TroubleOptions { kill, pause, cut, .. } = &self.trouble;
+    pub(super) fn faults(&self, spec: &WorkloadSpec) -> Result<InjectedFaults, String> {
+        let FaultOptions { delay, jitter, loss, duplicate, reorder, .. } = self.faults;
+        let FaultOptions { kill, pause, cut, .. } = &self.faults;
         for event in [kill, pause, cut].into_iter().flatten() {
-            if event.node >= brief.members {
+            if event.node >= spec.members {
                 return Err(format!("there is no node `{}`", event.name()));
             }
-            if event.to_ns > brief.seconds * crate::clock::NS_PER_S {
-                return Err(format!("`{event}` ends after the run of {} s", brief.seconds));
+            if event.to_ns > spec.seconds * crate::clock::NS_PER_S {
+                return Err(format!("`{event}` ends after the run of {} s", spec.seconds));
             }
         }
-        let weather = LinkProfile {
+        let link = LinkProfile {
             delay,
             jitter,
             loss_ppm: loss,
             duplicate_ppm: duplicate,
             reorder_ppm: reorder,
         };
-        Ok(Trouble { weather, kill: kill.clone(), pause: pause.clone(), cut: cut.clone() })
+        Ok(InjectedFaults { link, kill: kill.clone(), pause: pause.clone(), cut: cut.clone() })
     }
 }
 
@@ -278,16 +280,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_the_workloads() {
-        let brief = overshoot("small --members 5").unwrap().brief().unwrap();
-        assert_eq!((brief.limit, brief.members), (Bucket { per_s: 20, burst: 20 }, 5));
-        let brief = overshoot("--load 20 --burst 7").unwrap().brief().unwrap();
-        assert_eq!((brief.workload, brief.load_permille), (Workload::Steady, 20_000));
-        assert_eq!(brief.limit, Bucket { per_s: 1000, burst: 7 });
+    fn omitted_options_come_from_the_workload() {
+        let spec = overshoot("small --members 5").unwrap().spec().unwrap();
+        assert_eq!((spec.limit, spec.members), (LimitParameters { per_s: 20, burst: 20 }, 5));
+        let spec = overshoot("--load 20 --burst 7").unwrap().spec().unwrap();
+        assert_eq!((spec.workload, spec.load_permille), (Workload::Steady, 20_000));
+        assert_eq!(spec.limit, LimitParameters { per_s: 1000, burst: 7 });
     }
 
     #[test]
-    fn numbers_are_taken_up_to_their_bounds_and_no_further() {
+    fn enforces_the_bounds_of_numeric_options() {
         for (option, least, most) in [
             ("--members", 2, MEMBERS_MAX),
             ("--rate", 1, RATE_MAX),
@@ -317,8 +319,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_driven_or_kept_is_refused() {
-        let error = |arguments: &str| overshoot(arguments).unwrap().brief().unwrap_err();
+    fn rejects_excessive_or_inapplicable_load() {
+        let error = |arguments: &str| overshoot(arguments).unwrap().spec().unwrap_err();
         assert!(error("--rate 100000 --load 20").contains("2000000 checks"));
         assert!(error("--rate 50000 --load 2 --seconds 300").contains("30000000"));
         assert!(error("burst --burst 100000 --members 16").contains("every answer is kept"));
@@ -326,20 +328,20 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_an_algorithm_cannot_hold_or_be_compared_by_is_refused() {
-        let brief = |arguments: &str| overshoot(arguments).unwrap().brief();
+    fn rejects_limits_and_comparisons_that_the_algorithm_does_not_support() {
+        let spec = |arguments: &str| overshoot(arguments).unwrap().spec();
         let log = "--algorithm sliding-log";
-        assert_eq!(brief(log).unwrap().algorithm, SimAlgorithm::SlidingLog);
-        assert!(brief(&format!("{log} --burst 20000")).unwrap_err().contains("10000"));
-        assert!(brief(&format!("{log} --rate 3000")).unwrap_err().contains("whole milliseconds"));
-        assert!(brief(&format!("{log} --beside static")).unwrap_err().contains("--beside"));
+        assert_eq!(spec(log).unwrap().algorithm, SimAlgorithm::SlidingLog);
+        assert!(spec(&format!("{log} --burst 20000")).unwrap_err().contains("10000"));
+        assert!(spec(&format!("{log} --rate 3000")).unwrap_err().contains("whole milliseconds"));
+        assert!(spec(&format!("{log} --beside static")).unwrap_err().contains("--beside"));
         assert!(overshoot("--algorithm bucket").unwrap_err().contains("`bucket`"));
     }
 
     #[test]
-    fn a_cluster_that_runs_already_is_asked_and_left_alone() {
+    fn given_nodes_exclude_faults_and_comparisons() {
         let given = "--nodes 127.0.0.1:7400,127.0.0.1:7401 --rate 10 --burst 20";
-        assert_eq!(overshoot(given).unwrap().brief().unwrap().members, 2);
+        assert_eq!(overshoot(given).unwrap().spec().unwrap().members, 2);
         for more in ["--kill a@1s..2s", "--loss 1%", "--beside redis", "--members 2"] {
             assert!(overshoot(&format!("{given} {more}")).is_err(), "{more}");
         }
@@ -348,14 +350,14 @@ mod tests {
     }
 
     #[test]
-    fn trouble_is_for_nodes_that_there_are_and_within_the_run() {
-        let trouble = |arguments: &str| {
+    fn faults_need_an_existing_node_and_a_time_within_the_run() {
+        let faults = |arguments: &str| {
             let options = overshoot(arguments).unwrap();
-            options.trouble(&options.brief().unwrap())
+            options.faults(&options.spec().unwrap())
         };
-        let made = trouble("--kill b@2s..4s,c@1s..2s --delay 5ms --loss 10%").unwrap();
-        assert_eq!((made.kill.len(), made.weather.loss_ppm), (2, 100_000));
-        assert!(trouble("--kill d@2s..4s").unwrap_err().contains("`d`"));
-        assert!(trouble("--cut a@2s..11s").unwrap_err().contains("10 s"));
+        let made = faults("--kill b@2s..4s,c@1s..2s --delay 5ms --loss 10%").unwrap();
+        assert_eq!((made.kill.len(), made.link.loss_ppm), (2, 100_000));
+        assert!(faults("--kill d@2s..4s").unwrap_err().contains("`d`"));
+        assert!(faults("--cut a@2s..11s").unwrap_err().contains("10 s"));
     }
 }

@@ -5,8 +5,8 @@ use lab::number::grouped;
 use lab::svg::{INK, PALE_INK, Svg};
 
 use super::measure::central;
-use super::report::{Run, Side};
-use super::schedule::{Ask, Brief, Bucket};
+use super::report::{ContenderRuns, OvershootRun};
+use super::schedule::{LimitParameters, ScheduledFrame, WorkloadSpec};
 use crate::clock::NS_PER_S;
 use crate::picture::{BAR_NS, Panel, Text, draw_legend, step_of, steps};
 
@@ -30,11 +30,11 @@ const SMALL_EXCESS: f64 = 0.5;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Picture<'p> {
     /// The workload and the limit.
-    pub(super) brief: &'p Brief,
+    pub(super) spec: &'p WorkloadSpec,
     /// The schedule of the first run.
-    pub(super) asks: &'p [Ask],
+    pub(super) frames: &'p [ScheduledFrame],
     /// The contenders.
-    pub(super) sides: &'p [Side],
+    pub(super) sides: &'p [ContenderRuns],
 }
 
 /// Each node's admitted checks in the time of one bar.
@@ -46,7 +46,7 @@ impl Picture<'_> {
         let rows: Vec<_> = self.sides.iter().map(|side| (side, &side.runs[0])).collect();
         let height =
             HEAD + ROW * u32::try_from(rows.len()).expect("there are few contenders") + FOOT;
-        let members = self.brief.members;
+        let members = self.spec.members;
         let title = format!("One limit on {members} nodes: checks admitted per 100 ms, by node");
         let mut svg = Svg::card(WIDTH.into(), height.into(), 1, &title);
         self.draw_head(&mut svg, &title);
@@ -69,21 +69,22 @@ impl Picture<'_> {
     }
 
     fn draw_head(&self, svg: &mut Svg, title: &str) {
-        let Bucket { per_s, burst } = self.brief.limit;
-        let members = self.brief.members;
+        let LimitParameters { per_s, burst } = self.spec.limit;
+        let members = self.spec.members;
         let heading = Text { size: 17, weight: 600, ..Text::at(20.0, 34.0) };
         heading.push(svg, title);
-        let checks: u64 = self.asks.iter().map(|ask| ask.checks).sum();
+        let checks: u64 = self.frames.iter().map(|frame| frame.checks).sum();
         let subtitle = format!(
-            "Limit {}/s, burst {}; workload {}: {} checks in {} s, the same for all. Dashed: the limit.",
+            "Limit {}/s, burst {}; workload {}: {} checks in {} s, the same for all. \
+             Dashed: the limit.",
             grouped(per_s),
             grouped(burst),
-            self.brief.workload.as_str(),
+            self.spec.workload.as_str(),
             grouped(checks),
-            self.brief.seconds
+            self.spec.seconds
         );
         Text { fill: PALE_INK, ..Text::at(20.0, 55.0) }.push(svg, &subtitle);
-        let names: Vec<_> = (0..members).map(super::trouble::name).collect();
+        let names: Vec<_> = (0..members).map(super::faults::name).collect();
         let styles = names.iter().enumerate().map(|(node, name)| (name.as_str(), color(node)));
         draw_legend(svg, 20.0, 70.0, styles);
     }
@@ -93,14 +94,14 @@ impl Picture<'_> {
         let panel = self.panel(left, right, most, top);
         panel.draw_axes(svg);
         let mut bottoms = vec![0; bars.len()];
-        for node in 0..self.brief.members {
+        for node in 0..self.spec.members {
             panel.draw_layer(svg, color(node), &mut bottoms, bars.iter().map(|bar| bar[node]));
         }
-        let per_bar = self.brief.limit.per_s as f64 * BAR_NS as f64 / NS_PER_S as f64;
+        let per_bar = self.spec.limit.per_s as f64 * BAR_NS as f64 / NS_PER_S as f64;
         let y = panel.y(per_bar.min(most));
         draw_dashed(svg, &format!("M{left:.1} {y:.1}H{right:.1}"));
         let label = Text { anchor: "end", size: 11, ..Text::at(right, y - 4.0) };
-        label.push(svg, &format!("{}/s", grouped(self.brief.limit.per_s)));
+        label.push(svg, &format!("{}/s", grouped(self.spec.limit.per_s)));
     }
 
     /// Draws the running total as a filled curve, and the central limiter's as a dashed one.
@@ -124,25 +125,25 @@ impl Picture<'_> {
     }
 
     fn panel(&self, left: f64, right: f64, most: f64, top: f64) -> Panel {
-        let seconds = self.brief.seconds as f64;
+        let seconds = self.spec.seconds as f64;
         Panel { left, right, top: top + 30.0, bottom: top + 148.0, seconds, most }
     }
 
     /// Groups the admitted checks by 100 ms. Replies after the end count in the last bar.
-    fn bars(&self, run: &Run) -> Vec<Bar> {
-        let mut bars = vec![vec![0; self.brief.members]; steps(self.brief.seconds, BAR_NS)];
-        for (ask, seen) in self.asks.iter().zip(&run.seen) {
+    fn bars(&self, run: &OvershootRun) -> Vec<Bar> {
+        let mut bars = vec![vec![0; self.spec.members]; steps(self.spec.seconds, BAR_NS)];
+        for (frame, seen) in self.frames.iter().zip(&run.seen) {
             if let Some(received_ns) = seen.received_ns {
-                step_of(&mut bars, received_ns / BAR_NS)[ask.node] += seen.answered.allowed;
+                step_of(&mut bars, received_ns / BAR_NS)[frame.node] += seen.answered.allowed;
             }
         }
         bars
     }
 
     /// The running totals of the contender and of the central limiter, in steps of [`POINT_NS`].
-    fn curves(&self, run: &Run) -> [Vec<u64>; 2] {
-        let central = central(self.brief, run.unix_ns, self.asks, &run.seen);
-        let mut curves = [(); 2].map(|()| vec![0; steps(self.brief.seconds, POINT_NS)]);
+    fn curves(&self, run: &OvershootRun) -> [Vec<u64>; 2] {
+        let central = central(self.spec, run.unix_ns, self.frames, &run.seen);
+        let mut curves = [(); 2].map(|()| vec![0; steps(self.spec.seconds, POINT_NS)]);
         for (seen, by_central) in run.seen.iter().zip(central) {
             if let (Some(sent_ns), Some(received_ns)) = (seen.sent_ns, seen.received_ns) {
                 *step_of(&mut curves[0], received_ns / POINT_NS) += seen.answered.allowed;
@@ -161,7 +162,7 @@ impl Picture<'_> {
 }
 
 /// Draws the contender's name, overshoot and utilisation.
-fn draw_row_head(svg: &mut Svg, side: &Side, run: &Run, top: f64) {
+fn draw_row_head(svg: &mut Svg, side: &ContenderRuns, run: &OvershootRun, top: f64) {
     let y = top + 16.0;
     let name = Text { weight: 600, size: 13, ..Text::at(20.0, y) };
     name.push(svg, &format!("{} {}", side.name, side.version));
@@ -208,19 +209,19 @@ fn line(panel: &Panel, points: &[u64]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::asker::Seen;
-    use super::super::line::Answered;
-    use super::super::measure::Figures;
-    use super::super::report::Taken;
+    use super::super::connection::CheckOutcomes;
+    use super::super::generator::FrameRecord;
+    use super::super::measure::RunFigures;
+    use super::super::report::RunData;
     use super::super::schedule::draw;
     use super::super::workload::Workload;
     use super::*;
     use sim::SimAlgorithm;
 
-    fn brief() -> Brief {
-        let limit = Bucket { per_s: 50, burst: 10 };
+    fn spec() -> WorkloadSpec {
+        let limit = LimitParameters { per_s: 50, burst: 10 };
         let algorithm = SimAlgorithm::TokenBucket;
-        Brief {
+        WorkloadSpec {
             workload: Workload::Steady,
             members: 3,
             algorithm,
@@ -231,43 +232,43 @@ mod tests {
     }
 
     /// A contender that admits every frame, or every second frame.
-    fn side(brief: &Brief, asks: &[Ask], passes_all: bool) -> Side {
+    fn side(spec: &WorkloadSpec, frames: &[ScheduledFrame], passes_all: bool) -> ContenderRuns {
         let seen: Vec<_> = (0..)
-            .zip(asks)
-            .map(|(number, ask)| {
-                let allowed = u64::from(passes_all || number % 2 == 0) * ask.checks;
-                Seen {
-                    sent_ns: Some(ask.at_ns),
-                    received_ns: Some(ask.at_ns + 1000),
-                    answered: Answered {
+            .zip(frames)
+            .map(|(number, frame)| {
+                let allowed = u64::from(passes_all || number % 2 == 0) * frame.checks;
+                FrameRecord {
+                    sent_ns: Some(frame.at_ns),
+                    received_ns: Some(frame.at_ns + 1000),
+                    answered: CheckOutcomes {
                         allowed,
-                        denied: ask.checks - allowed,
-                        ..Answered::default()
+                        denied: frame.checks - allowed,
+                        ..CheckOutcomes::default()
                     },
                 }
             })
             .collect();
-        let run = Run::new(Taken {
+        let run = OvershootRun::new(RunData {
             seed: 1,
             unix_ns: 0,
-            figures: Figures::of(brief, 0, asks, &seen),
+            figures: RunFigures::of(spec, 0, frames, &seen),
             exchange: None,
-            tells_splits: true,
-            may_split: false,
+            reports_partitions: true,
+            may_partition: false,
             seen,
         });
-        Side { name: "rlnode", version: "1".into(), runs: vec![run] }
+        ContenderRuns { name: "rlnode", version: "1".into(), runs: vec![run] }
     }
 
     #[test]
-    fn a_bar_holds_what_passed_at_each_node() {
-        let brief = brief();
-        let asks = draw(&brief, 1);
-        let side = side(&brief, &asks, true);
-        let picture = Picture { brief: &brief, asks: &asks, sides: std::slice::from_ref(&side) };
+    fn bars_and_curves_cover_all_admitted_checks() {
+        let spec = spec();
+        let frames = draw(&spec, 1);
+        let side = side(&spec, &frames, true);
+        let picture = Picture { spec: &spec, frames: &frames, sides: std::slice::from_ref(&side) };
         let bars = picture.bars(&side.runs[0]);
         assert_eq!(bars.len(), 20);
-        let checks: u64 = asks.iter().map(|ask| ask.checks).sum();
+        let checks: u64 = frames.iter().map(|frame| frame.checks).sum();
         assert_eq!(bars.iter().flatten().sum::<u64>(), checks);
         let [passed, central] = picture.curves(&side.runs[0]);
         assert_eq!(passed.last(), Some(&checks));
@@ -276,11 +277,11 @@ mod tests {
     }
 
     #[test]
-    fn contenders_stand_beneath_each_other_and_who_lets_too_many_pass_is_told() {
-        let brief = brief();
-        let asks = draw(&brief, 1);
-        let sides = [side(&brief, &asks, false), side(&brief, &asks, true)];
-        let picture = Picture { brief: &brief, asks: &asks, sides: &sides };
+    fn draws_a_row_per_contender_and_marks_overshoot() {
+        let spec = spec();
+        let frames = draw(&spec, 1);
+        let sides = [side(&spec, &frames, false), side(&spec, &frames, true)];
+        let picture = Picture { spec: &spec, frames: &frames, sides: &sides };
         let svg = picture.to_svg();
         assert_eq!(svg, picture.to_svg());
         assert_eq!(svg.matches("no overshoot").count(), 1, "{svg}");
@@ -292,21 +293,21 @@ mod tests {
 
     #[test]
     fn a_run_in_which_nothing_was_answered_is_drawn_too() {
-        let brief = brief();
-        let asks = draw(&brief, 1);
-        let seen = vec![Seen::default(); asks.len()];
-        let figures = Figures::of(&brief, 0, &asks, &seen);
-        let mut side = side(&brief, &asks, true);
-        side.runs = vec![Run::new(Taken {
+        let spec = spec();
+        let frames = draw(&spec, 1);
+        let seen = vec![FrameRecord::default(); frames.len()];
+        let figures = RunFigures::of(&spec, 0, &frames, &seen);
+        let mut side = side(&spec, &frames, true);
+        side.runs = vec![OvershootRun::new(RunData {
             seed: 1,
             unix_ns: 0,
             figures,
             exchange: None,
-            tells_splits: false,
-            may_split: false,
+            reports_partitions: false,
+            may_partition: false,
             seen,
         })];
-        let svg = Picture { brief: &brief, asks: &asks, sides: &[side] }.to_svg();
+        let svg = Picture { spec: &spec, frames: &frames, sides: &[side] }.to_svg();
         assert!(svg.contains("nothing admitted") && !svg.contains("NaN"));
     }
 }

@@ -2,39 +2,39 @@
 
 use serde::Serialize;
 
-use super::asker::Seen;
-use super::fleet::Exchange;
-use super::measure::Figures;
+use super::faults::InjectedFaults;
+use super::fleet::ReplicationCounters;
+use super::generator::FrameRecord;
+use super::measure::RunFigures;
 use super::options::OvershootOptions;
-use super::schedule::{Brief, Bucket};
-use super::trouble::Trouble;
+use super::schedule::{LimitParameters, WorkloadSpec};
 use super::workload::Workload;
 use crate::clock::NS_PER_MS;
 use crate::convert::to_ns;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::procfs::Machine;
 use crate::report;
 
 /// The report of `rlbench overshoot`.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Overshoot {
+pub(crate) struct OvershootReport {
     /// Version of the bench.
     pub(super) version: &'static str,
     pub(super) machine: Machine,
-    pub(super) method: Method,
+    pub(super) method: OvershootMethod,
     /// The cluster under test, followed by the compared limiters.
-    pub(super) contenders: Vec<Side>,
+    pub(super) contenders: Vec<ContenderRuns>,
     /// Limiters that could not start.
     pub(super) skipped: Vec<Skipped>,
 }
 
 /// The parameters of the measurement.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Method {
+pub(super) struct OvershootMethod {
     pub(super) workload: Workload,
     pub(super) members: usize,
     pub(super) algorithm: &'static str,
-    pub(super) limit: Bucket,
+    pub(super) limit: LimitParameters,
     /// The load as a multiple of the rate. `None` for workloads that consist of bursts.
     pub(super) load: Option<f64>,
     pub(super) seconds: u64,
@@ -43,15 +43,16 @@ pub(super) struct Method {
     /// The sync interval, if the bench started the nodes.
     pub(super) interval_ms: Option<u64>,
     /// A description of the injected faults, or an empty string.
-    pub(super) trouble: String,
+    #[serde(rename = "trouble")]
+    pub(super) faults: String,
 }
 
 /// The results of one contender, with at least one run.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Side {
+pub(super) struct ContenderRuns {
     pub(super) name: &'static str,
     pub(super) version: String,
-    pub(super) runs: Vec<Run>,
+    pub(super) runs: Vec<OvershootRun>,
 }
 
 /// A contender that was not measured.
@@ -63,7 +64,7 @@ pub(super) struct Skipped {
 
 /// One run of a contender.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Run {
+pub(super) struct OvershootRun {
     pub(super) seed: u64,
     /// False after an unplanned partition or unanswered check. The figures then describe an
     /// overloaded machine.
@@ -71,36 +72,37 @@ pub(super) struct Run {
     /// Notes on partitions, missing replies and late requests.
     pub(super) remarks: Vec<String>,
     #[serde(flatten)]
-    pub(super) figures: Figures,
+    pub(super) figures: RunFigures,
     /// Replication counters, if the contender reports them.
-    pub(super) exchange: Option<Exchange>,
+    pub(super) exchange: Option<ReplicationCounters>,
     /// Unix time at which it began.
     #[serde(skip)]
     pub(super) unix_ns: u64,
     #[serde(skip)]
-    pub(super) seen: Vec<Seen>,
+    pub(super) seen: Vec<FrameRecord>,
 }
 
-/// The measurements from which a [`Run`] is built.
+/// The measurements from which a [`OvershootRun`] is built.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct RunData {
     pub(super) seed: u64,
     /// Unix time at which it began.
     pub(super) unix_ns: u64,
-    pub(super) figures: Figures,
-    pub(super) exchange: Option<Exchange>,
+    pub(super) figures: RunFigures,
+    pub(super) exchange: Option<ReplicationCounters>,
     /// Whether the contender's replies report partitions.
-    pub(super) tells_splits: bool,
+    pub(super) reports_partitions: bool,
     /// Whether the injected faults can cause a partition.
-    pub(super) may_split: bool,
-    pub(super) seen: Vec<Seen>,
+    pub(super) may_partition: bool,
+    pub(super) seen: Vec<FrameRecord>,
 }
 
-impl Run {
-    pub(super) fn new(taken: Taken) -> Self {
-        let Taken { seed, unix_ns, figures, exchange, tells_splits, may_split, seen } = taken;
+impl OvershootRun {
+    pub(super) fn new(data: RunData) -> Self {
+        let RunData { seed, unix_ns, figures, exchange, reports_partitions, may_partition, seen } =
+            data;
         let steps = exchange.map_or(0, |exchange| exchange.splits);
-        let apart = if tells_splits { figures.apart } else { 0 };
+        let apart = if reports_partitions { figures.apart } else { 0 };
         let is_split = steps > 0 || apart > 0;
         let mut remarks = Vec::new();
         if is_split {
@@ -108,17 +110,17 @@ impl Run {
                 "nodes lost or regained peers {steps} times; {apart} checks were decided while \
                  peers were unreachable"
             );
-            remarks.push(match may_split {
+            remarks.push(match may_partition {
                 true => format!("as expected with these faults, {how}"),
                 false => format!("does not count: {how}, without a planned fault"),
             });
         }
         let sending = &figures.sending;
         let missing = sending.unsent + sending.unanswered + sending.failed;
-        let is_silent = missing > 0 && !may_split;
+        let is_silent = missing > 0 && !may_partition;
         if missing > 0 {
             let how = format!("{missing} of {} checks have no answer", sending.asked);
-            remarks.push(match may_split {
+            remarks.push(match may_partition {
                 true => {
                     format!("as expected with these faults, {how}; the central limiter skips them")
                 }
@@ -134,7 +136,7 @@ impl Run {
         }
         Self {
             seed,
-            counts: (!is_split || may_split) && !is_silent,
+            counts: (!is_split || may_partition) && !is_silent,
             remarks,
             figures,
             exchange,
@@ -144,27 +146,35 @@ impl Run {
     }
 }
 
-impl Method {
-    pub(super) fn new(options: &OvershootOptions, brief: &Brief, trouble: &Trouble) -> Self {
-        let has_load = !brief.workload.has_own_load();
+impl OvershootMethod {
+    pub(super) fn new(
+        options: &OvershootOptions,
+        spec: &WorkloadSpec,
+        faults: &InjectedFaults,
+    ) -> Self {
+        let has_load = !spec.workload.has_own_load();
         let interval_ms = to_ns(options.interval) / NS_PER_MS;
         Self {
-            workload: brief.workload,
-            members: brief.members,
-            algorithm: brief.algorithm.as_str(),
-            limit: brief.limit,
-            load: has_load.then(|| brief.load_permille as f64 / 1000.0),
-            seconds: brief.seconds,
+            workload: spec.workload,
+            members: spec.members,
+            algorithm: spec.algorithm.as_str(),
+            limit: spec.limit,
+            load: has_load.then(|| spec.load_permille as f64 / 1000.0),
+            seconds: spec.seconds,
             seed: options.seed,
             runs: options.runs,
             interval_ms: options.nodes.is_empty().then_some(interval_ms),
-            trouble: trouble.to_string(),
+            faults: faults.to_string(),
         }
     }
 }
 
-impl Overshoot {
-    pub(super) fn new(method: Method, contenders: Vec<Side>, skipped: Vec<Skipped>) -> Self {
+impl OvershootReport {
+    pub(super) fn new(
+        method: OvershootMethod,
+        contenders: Vec<ContenderRuns>,
+        skipped: Vec<Skipped>,
+    ) -> Self {
         let (version, machine) = (env!("CARGO_PKG_VERSION"), Machine::this());
         Self { version, machine, method, contenders, skipped }
     }
@@ -175,7 +185,7 @@ impl Overshoot {
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 }

@@ -33,7 +33,7 @@ const BURST_EVERY_NS: u64 = NS_PER_S;
 
 /// The parameters of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Bucket {
+pub(crate) struct LimitParameters {
     /// The rate in units per second; at least 1.
     pub(crate) per_s: u64,
     /// The capacity in units; at least 1.
@@ -42,7 +42,7 @@ pub(crate) struct Bucket {
 
 /// The inputs of a schedule.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Brief {
+pub(crate) struct WorkloadSpec {
     /// The pattern of the requests.
     pub(crate) workload: Workload,
     /// Nodes; at least 1.
@@ -50,7 +50,7 @@ pub(crate) struct Brief {
     /// The limit's algorithm.
     pub(crate) algorithm: SimAlgorithm,
     /// The limit. A window admits the burst and lasts burst / rate.
-    pub(crate) limit: Bucket,
+    pub(crate) limit: LimitParameters,
     /// The load in thousandths of the rate.
     pub(crate) load_permille: u64,
     /// The length of a run; at least 1.
@@ -59,7 +59,7 @@ pub(crate) struct Brief {
 
 /// One frame of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ask {
+pub(crate) struct ScheduledFrame {
     /// The due time, counted from the start of the run.
     pub(crate) at_ns: u64,
     /// Index of the node.
@@ -73,53 +73,53 @@ pub(crate) struct Ask {
 }
 
 /// Draws a schedule, sorted by due time.
-pub(crate) fn draw(brief: &Brief, seed: u64) -> Vec<Ask> {
-    let mut draft = Draft { brief, rng: Rng::new(seed), asks: Vec::new(), bursts: 0 };
-    let (end_ns, load) = (brief.seconds * NS_PER_S, brief.load());
-    match brief.workload {
-        Workload::Steady | Workload::Small => draft.shared(0, end_ns, load, |_| 1),
-        Workload::Skewed => draft.shared(0, end_ns, load, |node| SKEW / (node as u64 + 1)),
-        Workload::Rotating => draft.rotating(0, end_ns, load),
+pub(crate) fn draw(spec: &WorkloadSpec, seed: u64) -> Vec<ScheduledFrame> {
+    let mut builder = ScheduleBuilder { spec, rng: Rng::new(seed), frames: Vec::new(), bursts: 0 };
+    let (end_ns, load) = (spec.seconds * NS_PER_S, spec.load());
+    match spec.workload {
+        Workload::Steady | Workload::Small => builder.shared(0, end_ns, load, |_| 1),
+        Workload::Skewed => builder.shared(0, end_ns, load, |node| SKEW / (node as u64 + 1)),
+        Workload::Rotating => builder.rotating(0, end_ns, load),
         Workload::FirstSecond => {
-            let node = draft.any_node();
-            draft.stream(node, (LEAD_NS, end_ns), load);
+            let node = builder.any_node();
+            builder.stream(node, (LEAD_NS, end_ns), load);
         }
-        Workload::Burst => draft.bursts(end_ns, 0),
+        Workload::Burst => builder.bursts(end_ns, 0),
         Workload::NearTheta => {
             // An idle node may have 1/N of the burst in flight, and flushes early at a quarter of
             // that.
-            let quarter = brief.limit.burst.div_ceil(4 * brief.members as u64);
-            draft.bursts(end_ns, quarter.saturating_sub(1));
+            let quarter = spec.limit.burst.div_ceil(4 * spec.members as u64);
+            builder.bursts(end_ns, quarter.saturating_sub(1));
         }
-        Workload::WindowEdge => draft.edges(end_ns),
-        Workload::PageLoad => draft.pages(end_ns, load),
-        Workload::Flooder => draft.flooder(end_ns, load),
-        Workload::Showcase => draft.showcase(end_ns),
+        Workload::WindowEdge => builder.edges(end_ns),
+        Workload::PageLoad => builder.pages(end_ns, load),
+        Workload::Flooder => builder.flooder(end_ns, load),
+        Workload::Showcase => builder.showcase(end_ns),
     }
-    let mut asks = draft.asks;
-    asks.sort_by_key(|ask| ask.at_ns);
-    asks
+    let mut frames = builder.frames;
+    frames.sort_by_key(|frame| frame.at_ns);
+    frames
 }
 
 /// Keys of a schedule.
-pub(crate) fn keys(asks: &[Ask]) -> BTreeSet<u64> {
-    asks.iter().map(|ask| ask.key).collect()
+pub(crate) fn keys(frames: &[ScheduledFrame]) -> BTreeSet<u64> {
+    frames.iter().map(|frame| frame.key).collect()
 }
 
 /// The k-th node has the weight `SKEW / k`. Every k from 1 to 16 divides it.
 const SKEW: u64 = 720_720;
 
-impl Brief {
+impl WorkloadSpec {
     /// The length of a window or period: burst / rate.
     pub(crate) fn period_ns(&self) -> u64 {
-        let Bucket { per_s, burst } = self.limit;
+        let LimitParameters { per_s, burst } = self.limit;
         let ns = u128::from(burst) * u128::from(NS_PER_S) / u128::from(per_s.max(1));
         u64::try_from(ns).expect("the options bound the burst").max(1)
     }
 
     /// An exact limiter for one key, for a run that begins at the Unix time `unix_ns`.
     pub(super) fn exact(&self, unix_ns: u64) -> Exact {
-        let Bucket { per_s, burst } = self.limit;
+        let LimitParameters { per_s, burst } = self.limit;
         LimitSpec::balanced(burst, per_s, NS_PER_S).by(self.algorithm).exact(unix_ns)
     }
 
@@ -143,16 +143,16 @@ fn scaled(rate: u64, permille: u64) -> u64 {
 }
 
 /// A schedule being drawn.
-struct Draft<'b> {
-    brief: &'b Brief,
+struct ScheduleBuilder<'b> {
+    spec: &'b WorkloadSpec,
     rng: Rng,
-    asks: Vec<Ask>,
+    frames: Vec<ScheduledFrame>,
     bursts: u64,
 }
 
-impl Draft<'_> {
+impl ScheduleBuilder<'_> {
     fn members(&self) -> u64 {
-        self.brief.members as u64
+        self.spec.members as u64
     }
 
     fn any_node(&mut self) -> usize {
@@ -175,7 +175,13 @@ impl Draft<'_> {
             let next_ns = from_ns.saturating_add(due_ns(number));
             let drawn_ns = at_ns + draw_below(&mut self.rng, next_ns - at_ns);
             if drawn_ns < to_ns {
-                self.asks.push(Ask { at_ns: drawn_ns, node, key: 0, checks, burst: None });
+                self.frames.push(ScheduledFrame {
+                    at_ns: drawn_ns,
+                    node,
+                    key: 0,
+                    checks,
+                    burst: None,
+                });
             }
             at_ns = next_ns;
         }
@@ -183,7 +189,7 @@ impl Draft<'_> {
 
     /// The batch size that keeps the total frame rate within [`FRAMES_PER_S_MAX`].
     fn checks_in_frame(&self, checks_per_s: u64) -> u64 {
-        let all = checks_per_s.max(self.brief.load());
+        let all = checks_per_s.max(self.spec.load());
         all.div_ceil(FRAMES_PER_S_MAX).clamp(1, FRAME_CHECKS_MAX)
     }
 
@@ -195,8 +201,8 @@ impl Draft<'_> {
         checks_per_s: u64,
         weight: impl Fn(usize) -> u64,
     ) {
-        let sum: u64 = (0..self.brief.members).map(&weight).sum();
-        for node in 0..self.brief.members {
+        let sum: u64 = (0..self.spec.members).map(&weight).sum();
+        for node in 0..self.spec.members {
             let part = u128::from(checks_per_s) * u128::from(weight(node)) / u128::from(sum.max(1));
             // Every node gets at least one check per second.
             let part = u64::try_from(part).expect("a part is at most the whole load").max(1);
@@ -210,7 +216,7 @@ impl Draft<'_> {
             let until_ns = (at_ns + STAY_NS).min(to_ns);
             self.stream(node, (at_ns, until_ns), checks_per_s);
             at_ns = until_ns;
-            node = (node + 1) % self.brief.members;
+            node = (node + 1) % self.spec.members;
         }
     }
 
@@ -222,9 +228,15 @@ impl Draft<'_> {
         while left > 0 {
             let checks = left.min(FRAME_CHECKS_MAX);
             left -= checks;
-            for step in 0..self.brief.members {
-                let node = (first + step) % self.brief.members;
-                self.asks.push(Ask { at_ns, node, key: 0, checks, burst: Some(self.bursts) });
+            for step in 0..self.spec.members {
+                let node = (first + step) % self.spec.members;
+                self.frames.push(ScheduledFrame {
+                    at_ns,
+                    node,
+                    key: 0,
+                    checks,
+                    burst: Some(self.bursts),
+                });
             }
         }
     }
@@ -232,17 +244,18 @@ impl Draft<'_> {
     /// Adds a whole burst on every node whenever the bucket has refilled. Each node gets `sneak`
     /// checks shortly before.
     fn bursts(&mut self, end_ns: u64, sneak: u64) {
-        let burst = self.brief.limit.burst;
+        let burst = self.spec.limit.burst;
         // Wait two periods, because the bucket must first repay any debt.
-        let every_ns = self.brief.period_ns().saturating_mul(2).max(BURST_EVERY_NS);
+        let every_ns = self.spec.period_ns().saturating_mul(2).max(BURST_EVERY_NS);
         let mut at_ns = LEAD_NS;
         while at_ns < end_ns {
             // Randomise the phase relative to the sync rounds.
             let drawn_ns = at_ns + draw_below(&mut self.rng, every_ns / 4);
             if sneak > 0 {
-                for node in 0..self.brief.members {
-                    let before = Ask { at_ns: drawn_ns, node, key: 0, checks: 1, burst: None };
-                    self.asks.extend(std::iter::repeat_n(before, to_usize(sneak)));
+                for node in 0..self.spec.members {
+                    let before =
+                        ScheduledFrame { at_ns: drawn_ns, node, key: 0, checks: 1, burst: None };
+                    self.frames.extend(std::iter::repeat_n(before, to_usize(sneak)));
                 }
             }
             self.burst(drawn_ns + SNEAK_NS, burst);
@@ -253,7 +266,7 @@ impl Draft<'_> {
     /// Adds a whole burst on every node before and after a window's edge. Repeats this once those
     /// bursts no longer count.
     fn edges(&mut self, end_ns: u64) {
-        let (burst, period_ns) = (self.brief.limit.burst, self.brief.period_ns());
+        let (burst, period_ns) = (self.spec.limit.burst, self.spec.period_ns());
         let every = BURST_EVERY_NS.div_ceil(period_ns).max(3);
         let mut edge_ns = period_ns.saturating_mul(EDGE_NS.div_ceil(period_ns));
         while edge_ns < end_ns {
@@ -272,14 +285,14 @@ impl Draft<'_> {
         for (key, at_ns) in (0..).zip((LEAD_NS..end_ns).step_by(to_usize(every_ns).max(1))) {
             let at_ns = at_ns + draw_below(&mut self.rng, every_ns.max(1));
             let node = self.any_node();
-            let call = Ask { at_ns, node, key, checks: 1, burst: None };
-            self.asks.extend(std::iter::repeat_n(call, PAGE_CALLS));
+            let call = ScheduledFrame { at_ns, node, key, checks: 1, burst: None };
+            self.frames.extend(std::iter::repeat_n(call, PAGE_CALLS));
         }
     }
 
     fn flooder(&mut self, end_ns: u64, checks_per_s: u64) {
-        let last = self.brief.members - 1;
-        let quiet = (self.brief.limit.per_s / (2 * self.members())).max(1);
+        let last = self.spec.members - 1;
+        let quiet = (self.spec.limit.per_s / (2 * self.members())).max(1);
         for node in 0..last {
             self.stream(node, (0, end_ns), quiet);
         }
@@ -290,15 +303,15 @@ impl Draft<'_> {
     /// (2 and 3), moving overload (4 to 7), a pause (8 and 9), then a burst and uneven overload.
     fn showcase(&mut self, end_ns: u64) {
         let at = |twelfth: u64| end_ns / 12 * twelfth;
-        let (rate, load) = (self.brief.limit.per_s, self.brief.load());
-        self.burst(at(1) / 2, self.brief.limit.burst);
+        let (rate, load) = (self.spec.limit.per_s, self.spec.load());
+        self.burst(at(1) / 2, self.spec.limit.burst);
         self.shared(at(1), at(3), scaled(rate, 700), |node| SKEW / (node as u64 + 1));
-        let members = self.brief.members;
+        let members = self.spec.members;
         for part in 3..7 {
             let most = to_usize(part) % members;
             self.shared(at(part), at(part + 1), load, |node| if node == most { 6 } else { 1 });
         }
-        self.burst(at(9), self.brief.limit.burst);
+        self.burst(at(9), self.spec.limit.burst);
         self.shared(at(9), end_ns, load, |node| if node == 0 { 1 } else { 4 });
     }
 }
@@ -309,44 +322,44 @@ mod tests {
 
     use super::*;
 
-    fn brief(workload: Workload, members: usize) -> Brief {
+    fn spec(workload: Workload, members: usize) -> WorkloadSpec {
         let defaults = workload.defaults();
-        Brief {
+        WorkloadSpec {
             workload,
             members,
             algorithm: SimAlgorithm::TokenBucket,
-            limit: Bucket { per_s: defaults.rate, burst: defaults.burst },
+            limit: LimitParameters { per_s: defaults.rate, burst: defaults.burst },
             load_permille: defaults.load_permille,
             seconds: defaults.seconds,
         }
     }
 
-    fn checks<'a>(asks: impl IntoIterator<Item = &'a Ask>) -> u64 {
-        asks.into_iter().map(|ask| ask.checks).sum()
+    fn checks<'a>(frames: impl IntoIterator<Item = &'a ScheduledFrame>) -> u64 {
+        frames.into_iter().map(|frame| frame.checks).sum()
     }
 
     #[test]
     fn a_schedule_follows_from_its_seed() {
         for &workload in Workload::value_variants() {
-            let brief = brief(workload, 3);
-            let asks = draw(&brief, 7);
-            assert_eq!(asks, draw(&brief, 7), "{workload:?}");
-            assert_ne!(asks, draw(&brief, 8), "{workload:?}");
+            let spec = spec(workload, 3);
+            let frames = draw(&spec, 7);
+            assert_eq!(frames, draw(&spec, 7), "{workload:?}");
+            assert_ne!(frames, draw(&spec, 8), "{workload:?}");
         }
     }
 
     #[test]
-    fn every_frame_is_due_within_the_run_in_order_at_a_node_that_there_is() {
+    fn frames_are_sorted_and_within_bounds() {
         for &workload in Workload::value_variants() {
             for members in [1, 2, 10] {
-                let brief = brief(workload, members);
-                let asks = draw(&brief, 3);
-                assert!(!asks.is_empty());
-                assert!(asks.is_sorted_by_key(|ask| ask.at_ns));
-                for ask in &asks {
-                    assert!(ask.node < members && (1..=FRAME_CHECKS_MAX).contains(&ask.checks));
+                let spec = spec(workload, members);
+                let frames = draw(&spec, 3);
+                assert!(!frames.is_empty());
+                assert!(frames.is_sorted_by_key(|frame| frame.at_ns));
+                for frame in &frames {
+                    assert!(frame.node < members && (1..=FRAME_CHECKS_MAX).contains(&frame.checks));
                     // Their random offset can move bursts and pages slightly past the end.
-                    assert!(ask.at_ns < (brief.seconds + 1) * NS_PER_S, "{workload:?}");
+                    assert!(frame.at_ns < (spec.seconds + 1) * NS_PER_S, "{workload:?}");
                 }
             }
         }
@@ -361,19 +374,19 @@ mod tests {
             (Workload::Rotating, 1500),
             (Workload::Small, 1500),
         ] {
-            let brief = Brief { load_permille: permille, ..brief(workload, 3) };
-            let asked = checks(&draw(&brief, 1));
-            let expected = brief.limit.per_s * permille / 1000 * brief.seconds;
+            let spec = WorkloadSpec { load_permille: permille, ..spec(workload, 3) };
+            let asked = checks(&draw(&spec, 1));
+            let expected = spec.limit.per_s * permille / 1000 * spec.seconds;
             assert!(asked.abs_diff(expected) * 50 <= expected, "{workload:?}: {asked}");
         }
     }
 
     #[test]
-    fn one_client_is_at_one_node_at_a_time_and_comes_to_all() {
-        let asks = draw(&brief(Workload::Rotating, 3), 1);
+    fn a_rotating_client_visits_every_node_in_turn() {
+        let frames = draw(&spec(Workload::Rotating, 3), 1);
         let mut nodes = BTreeSet::new();
-        for stay in asks.chunk_by(|a, b| a.at_ns / STAY_NS == b.at_ns / STAY_NS) {
-            assert!(stay.iter().all(|ask| ask.node == stay[0].node));
+        for stay in frames.chunk_by(|a, b| a.at_ns / STAY_NS == b.at_ns / STAY_NS) {
+            assert!(stay.iter().all(|frame| frame.node == stay[0].node));
             nodes.insert(stay[0].node);
         }
         assert_eq!(nodes.len(), 3);
@@ -381,65 +394,69 @@ mod tests {
 
     #[test]
     fn a_burst_is_the_whole_bucket_on_every_node_at_one_moment() {
-        let brief = brief(Workload::Burst, 10);
-        let asks = draw(&brief, 1);
-        let first: Vec<_> = asks.iter().filter(|ask| ask.burst == Some(1)).collect();
+        let spec = spec(Workload::Burst, 10);
+        let frames = draw(&spec, 1);
+        let first: Vec<_> = frames.iter().filter(|frame| frame.burst == Some(1)).collect();
         for node in 0..10 {
-            let of_node = first.iter().copied().filter(|ask| ask.node == node);
+            let of_node = first.iter().copied().filter(|frame| frame.node == node);
             assert_eq!(checks(of_node), 1000);
         }
-        assert!(first.iter().all(|ask| ask.at_ns == first[0].at_ns));
-        assert!(asks.iter().any(|ask| ask.burst == Some(2)));
+        assert!(first.iter().all(|frame| frame.at_ns == first[0].at_ns));
+        assert!(frames.iter().any(|frame| frame.burst == Some(2)));
     }
 
     #[test]
     fn bursts_lie_on_both_sides_of_an_edge() {
-        let brief = brief(Workload::WindowEdge, 2);
-        let asks = draw(&brief, 1);
-        assert_eq!(brief.period_ns(), NS_PER_S);
+        let spec = spec(Workload::WindowEdge, 2);
+        let frames = draw(&spec, 1);
+        assert_eq!(spec.period_ns(), NS_PER_S);
         for (number, edge_ns) in [(1, NS_PER_S), (3, 4 * NS_PER_S), (5, 7 * NS_PER_S)] {
-            let at = |number| asks.iter().find(|ask| ask.burst == Some(number)).unwrap().at_ns;
+            let at =
+                |number| frames.iter().find(|frame| frame.burst == Some(number)).unwrap().at_ns;
             assert!((edge_ns - EDGE_NS..edge_ns).contains(&at(number)));
             assert!((edge_ns + 1..edge_ns + EDGE_NS).contains(&at(number + 1)));
         }
-        assert_eq!(checks(&asks), 6 * 2 * 1000);
-        assert_eq!(brief.begins_after_ns(5 * NS_PER_S - 7), 7);
+        assert_eq!(checks(&frames), 6 * 2 * 1000);
+        assert_eq!(spec.begins_after_ns(5 * NS_PER_S - 7), 7);
     }
 
     #[test]
-    fn what_is_near_theta_stays_below_a_quarter_of_the_allowance() {
-        let asks = draw(&brief(Workload::NearTheta, 5), 1);
-        let first_ns = asks[0].at_ns;
-        let before = asks.iter().take_while(|ask| ask.at_ns == first_ns);
-        let by_first: u64 = checks(before.filter(|ask| ask.node == 0));
+    fn near_theta_stays_below_a_quarter_of_the_share() {
+        let frames = draw(&spec(Workload::NearTheta, 5), 1);
+        let first_ns = frames[0].at_ns;
+        let before = frames.iter().take_while(|frame| frame.at_ns == first_ns);
+        let by_first: u64 = checks(before.filter(|frame| frame.node == 0));
         // A quarter of a fifth of 1000 is 50.
         assert_eq!(by_first, 49);
     }
 
     #[test]
     fn a_page_is_eight_calls_of_a_key_of_its_own_at_one_node() {
-        let asks = draw(&brief(Workload::PageLoad, 10), 1);
-        for key in keys(&asks) {
-            let page: Vec<_> = asks.iter().filter(|ask| ask.key == key).collect();
+        let frames = draw(&spec(Workload::PageLoad, 10), 1);
+        for key in keys(&frames) {
+            let page: Vec<_> = frames.iter().filter(|frame| frame.key == key).collect();
             assert_eq!(page.len(), 8);
-            assert!(page.iter().all(|ask| (ask.at_ns, ask.node) == (page[0].at_ns, page[0].node)));
+            assert!(
+                page.iter().all(|frame| (frame.at_ns, frame.node) == (page[0].at_ns, page[0].node))
+            );
         }
-        assert!(keys(&asks).len() > 100);
+        assert!(keys(&frames).len() > 100);
     }
 
     #[test]
-    fn a_flooder_is_alone_in_asking_more_than_its_part() {
-        let brief = brief(Workload::Flooder, 5);
-        let asks = draw(&brief, 1);
-        let of = |node| checks(asks.iter().filter(|ask| ask.node == node));
+    fn only_the_flooded_node_is_overloaded() {
+        let spec = spec(Workload::Flooder, 5);
+        let frames = draw(&spec, 1);
+        let of = |node| checks(frames.iter().filter(|frame| frame.node == node));
         assert!((990..=1010).contains(&of(0)), "{}", of(0));
         assert!(of(4) > 190_000);
     }
 
     #[test]
     fn the_showcase_pauses() {
-        let asks = draw(&brief(Workload::Showcase, 3), 1);
-        let second = |from: u64| asks.iter().filter(|ask| ask.at_ns / NS_PER_S == from).count();
+        let frames = draw(&spec(Workload::Showcase, 3), 1);
+        let second =
+            |from: u64| frames.iter().filter(|frame| frame.at_ns / NS_PER_S == from).count();
         assert_eq!((second(7), second(8)), (0, 0));
         assert!(second(5) > 0 && second(11) > 0);
     }

@@ -4,12 +4,12 @@ use std::fmt;
 
 use sim::SimAlgorithm;
 
-use super::fleet::Exchange;
-use super::measure::OfNode;
-use super::report::{Method, Overshoot, Run, Side};
-use crate::report::{Table, decimals};
+use super::fleet::ReplicationCounters;
+use super::measure::NodeChecks;
+use super::report::{ContenderRuns, OvershootMethod, OvershootReport, OvershootRun};
+use crate::report::{ReportTable, decimals};
 
-impl fmt::Display for Overshoot {
+impl fmt::Display for OvershootReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<_> =
             self.contenders.iter().map(|side| format!("{} {}", side.name, side.version)).collect();
@@ -33,7 +33,7 @@ impl fmt::Display for Overshoot {
     }
 }
 
-impl fmt::Display for Method {
+impl fmt::Display for OvershootMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.workload.as_str();
         writeln!(f, "{name}: {}", self.workload.help().replace('\n', " "))?;
@@ -52,23 +52,27 @@ impl fmt::Display for Method {
             write!(f, ", sync round every {interval_ms} ms")?;
         }
         write!(f, "; {} run(s) of {} s from seed {}", self.runs, self.seconds, self.seed)?;
-        if !self.trouble.is_empty() {
-            write!(f, "\nfaults, for rlnode only: {}", self.trouble)?;
+        if !self.faults.is_empty() {
+            write!(f, "\nfaults, for rlnode only: {}", self.faults)?;
         }
         Ok(())
     }
 }
 
-impl Overshoot {
-    fn rows(&self, headings: &[&str], cells: impl Fn(&Side) -> Vec<String>) -> Table {
-        let mut table = Table::new(1, headings);
+impl OvershootReport {
+    fn rows(
+        &self,
+        headings: &[&str],
+        cells: impl Fn(&ContenderRuns) -> Vec<String>,
+    ) -> ReportTable {
+        let mut table = ReportTable::new(1, headings);
         for side in &self.contenders {
             table.row(std::iter::once(side.name.to_owned()).chain(cells(side)).collect());
         }
         table
     }
 
-    fn excess(&self) -> Table {
+    fn excess(&self) -> ReportTable {
         let first = &self.contenders[0].runs[0].figures;
         let seconds: Vec<u64> = first.excess.fixed.iter().map(|fixed| fixed.seconds).collect();
         let fixed: Vec<_> = seconds.iter().map(|s| format!("any {s} s, %")).collect();
@@ -99,7 +103,7 @@ impl Overshoot {
         })
     }
 
-    fn usage(&self) -> Table {
+    fn usage(&self) -> ReportTable {
         let has_quiet = self
             .contenders
             .iter()
@@ -138,7 +142,7 @@ impl Overshoot {
         })
     }
 
-    fn waits(&self) -> Table {
+    fn waits(&self) -> ReportTable {
         let headings = [
             "",
             "allowed p50 ms",
@@ -169,7 +173,7 @@ impl Overshoot {
         })
     }
 
-    fn sending(&self) -> Table {
+    fn sending(&self) -> ReportTable {
         let headings = [
             "",
             "checks",
@@ -210,7 +214,7 @@ impl Overshoot {
              its request and its reply. `any N s`: the worst window of N s, in % of its bound."
         )?;
         for side in &self.contenders {
-            for Run { seed, remarks, .. } in &side.runs {
+            for OvershootRun { seed, remarks, .. } in &side.runs {
                 for remark in remarks {
                     writeln!(f, "{}, seed {seed}: {remark}", side.name)?;
                 }
@@ -226,10 +230,10 @@ impl Overshoot {
     }
 }
 
-fn exchange_cells(side: &Side, seconds: f64) -> Vec<String> {
+fn exchange_cells(side: &ContenderRuns, seconds: f64) -> Vec<String> {
     let all = || side.runs.iter().filter_map(|run| run.exchange);
-    let sum = |count: fn(Exchange) -> u64| all().map(count).sum::<u64>();
-    let maybe = |count: fn(Exchange) -> Option<u64>, per: f64| {
+    let sum = |count: fn(ReplicationCounters) -> u64| all().map(count).sum::<u64>();
+    let maybe = |count: fn(ReplicationCounters) -> Option<u64>, per: f64| {
         let sum = all().filter_map(count).reduce(|sum, n| sum + n);
         sum.map_or_else(|| "-".to_owned(), |sum| decimals(sum as f64 / seconds / per))
     };
@@ -237,7 +241,7 @@ fn exchange_cells(side: &Side, seconds: f64) -> Vec<String> {
         return vec!["-".to_owned(); 5];
     }
     vec![
-        sum(|exchange| exchange.held).to_string(),
+        sum(|exchange| exchange.deferred).to_string(),
         decimals(sum(|exchange| exchange.batches) as f64 / seconds),
         decimals(sum(|exchange| exchange.bytes) as f64 / seconds / 1e3),
         maybe(|exchange| exchange.datagrams, 1.0),
@@ -245,18 +249,20 @@ fn exchange_cells(side: &Side, seconds: f64) -> Vec<String> {
     ]
 }
 
-fn nodes(side: &Side) -> Table {
-    let mut table =
-        Table::new(1, &["node", "checks", "allowed", "denied", "central allows", "allowed %"]);
+fn nodes(side: &ContenderRuns) -> ReportTable {
+    let mut table = ReportTable::new(
+        1,
+        &["node", "checks", "allowed", "denied", "central allows", "allowed %"],
+    );
     let figures = || side.runs.iter().map(|run| &run.figures);
     let count = side.runs[0].figures.nodes.len();
     for node in 0..count {
         let sum =
-            |part: fn(&OfNode) -> u64| figures().map(|f| &f.nodes[node]).map(part).sum::<u64>();
+            |part: fn(&NodeChecks) -> u64| figures().map(|f| &f.nodes[node]).map(part).sum::<u64>();
         let (allowed, denied) = (sum(|node| node.allowed), sum(|node| node.denied));
         let percent = allowed as f64 * 100.0 / (allowed + denied).max(1) as f64;
         table.row(vec![
-            super::trouble::name(node),
+            super::faults::name(node),
             sum(|node| node.asked).to_string(),
             allowed.to_string(),
             denied.to_string(),

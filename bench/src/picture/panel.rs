@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_stand_upon_each_other_at_their_time() {
+    fn stacks_bars_at_their_time() {
         let panel =
             Panel { left: 100.0, right: 120.0, top: 0.0, bottom: 50.0, seconds: 0.2, most: 10.0 };
         let mut svg = Svg::new(1, 1, 1, "", &[]);

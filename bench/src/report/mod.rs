@@ -7,36 +7,36 @@ mod text;
 use serde::Serialize;
 
 pub(crate) use statistics::median;
-pub(crate) use table::{Table, decimals};
+pub(crate) use table::{ReportTable, decimals};
 
 use crate::cli::LoadOptions;
-use crate::driver::{Tally, Times};
-use crate::failure::Failure;
+use crate::driver::{LoadTally, TimeHistogram};
+use crate::error::BenchError;
 use crate::keys::KEY_BYTES;
-use crate::load::{Cell, Memory};
+use crate::load::{LoadCase, PreloadMemory};
 use crate::pin::Pins;
 use crate::procfs::Machine;
-use crate::server::Limit;
+use crate::server::LoadLimit;
 
 const NS_PER_US: f64 = 1e3;
 const NS_PER_S: f64 = 1e9;
 
 /// The report of `rlbench load`.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Report {
+pub(crate) struct LoadReport {
     /// Version of the bench.
     pub(crate) version: &'static str,
     pub(crate) machine: Machine,
-    pub(crate) method: Method,
+    pub(crate) method: LoadMethod,
     /// The node, followed by Redis if it was measured.
-    pub(crate) subjects: Vec<Subject>,
+    pub(crate) subjects: Vec<MeasuredServer>,
     /// The results of each case.
-    pub(crate) cells: Vec<CellReport>,
+    pub(crate) cells: Vec<CaseReport>,
 }
 
 /// How a load was measured.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Method {
+pub(crate) struct LoadMethod {
     /// Repetitions.
     pub(crate) runs: u64,
     /// The length of each run.
@@ -56,24 +56,28 @@ pub(crate) struct Method {
     /// The CPUs of the servers and the generator, if pinned.
     pub(crate) pins: Option<Pins>,
     /// The limit of every key, if the bench started the node.
-    pub(crate) limit: Option<Limit>,
+    pub(crate) limit: Option<LoadLimit>,
 }
 
 /// A measured server.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Subject {
+pub(crate) struct MeasuredServer {
     /// Its name.
     pub(crate) name: &'static str,
     /// Its version.
     pub(crate) version: String,
     /// The memory growth, if the keys were preloaded and the process id is known.
-    pub(crate) memory: Option<Memory>,
+    pub(crate) memory: Option<PreloadMemory>,
 }
 
-impl Report {
+impl LoadReport {
     /// Creates a report without cases.
-    pub(crate) fn new(options: &LoadOptions, pins: Option<Pins>, subjects: Vec<Subject>) -> Self {
-        let method = Method {
+    pub(crate) fn new(
+        options: &LoadOptions,
+        pins: Option<Pins>,
+        subjects: Vec<MeasuredServer>,
+    ) -> Self {
+        let method = LoadMethod {
             runs: options.runs,
             seconds: options.duration.as_secs_f64(),
             warmup_seconds: options.warmup.as_secs_f64(),
@@ -83,7 +87,7 @@ impl Report {
             checks_per_s: options.rate,
             threads: options.threads,
             pins,
-            limit: options.addr.is_none().then_some(Limit::OF_LOAD),
+            limit: options.addr.is_none().then_some(LoadLimit::DEFAULT),
         };
         Self {
             version: env!("CARGO_PKG_VERSION"),
@@ -95,39 +99,39 @@ impl Report {
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         to_json(self)
     }
 }
 
 /// Renders `report` as indented JSON.
-pub(crate) fn to_json(report: &impl Serialize) -> Result<String, Failure> {
+pub(crate) fn to_json(report: &impl Serialize) -> Result<String, BenchError> {
     serde_json::to_string_pretty(report)
-        .map_err(|error| Failure::because("cannot encode JSON", error))
+        .map_err(|error| BenchError::because("cannot encode JSON", error))
 }
 
 /// The results of one case.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct CellReport {
+pub(crate) struct CaseReport {
     #[serde(flatten)]
-    pub(crate) cell: Cell,
+    pub(crate) case: LoadCase,
     /// Each server's medians over all runs, in the order of the subjects.
-    pub(crate) medians: Vec<Figures>,
+    pub(crate) medians: Vec<LoadFigures>,
     /// Each server's runs.
-    pub(crate) runs: Vec<Vec<Figures>>,
+    pub(crate) runs: Vec<Vec<LoadFigures>>,
     /// The node's figures divided by those of Redis.
     pub(crate) node_to_redis: Option<Ratios>,
 }
 
-impl CellReport {
+impl CaseReport {
     /// Summarises a case. `runs` holds at least one run for each server.
-    pub(crate) fn new(cell: Cell, runs: Vec<Vec<Figures>>) -> Self {
-        let medians = runs.iter().map(|runs| Figures::median_of(runs)).collect();
+    pub(crate) fn new(case: LoadCase, runs: Vec<Vec<LoadFigures>>) -> Self {
+        let medians = runs.iter().map(|runs| LoadFigures::median_of(runs)).collect();
         let node_to_redis = match runs.as_slice() {
             [node, redis] => Some(Ratios::median_of(node, redis)),
             _ => None,
         };
-        Self { cell, medians, runs, node_to_redis }
+        Self { case, medians, runs, node_to_redis }
     }
 }
 
@@ -153,7 +157,7 @@ impl Cpu {
 
 /// The figures of one run, or the medians of several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Figures {
+pub(crate) struct LoadFigures {
     /// Checks decided per second.
     pub(crate) checks_per_s: f64,
     /// The median latency of a request, in microseconds.
@@ -177,12 +181,12 @@ pub(crate) struct Figures {
     pub(crate) unsent: f64,
 }
 
-impl Figures {
+impl LoadFigures {
     /// Computes the figures of one run.
-    pub(crate) fn new(tally: &Tally, cpu: Cpu) -> Self {
+    pub(crate) fn new(tally: &LoadTally, cpu: Cpu) -> Self {
         let decided = tally.decided().max(1) as f64;
         let by_check = |ns: u64| ns as f64 / NS_PER_US / decided;
-        let us = |times: &Times, quantile| times.at(quantile) as f64 / NS_PER_US;
+        let us = |times: &TimeHistogram, quantile| times.at(quantile) as f64 / NS_PER_US;
         let latency = &tally.latency;
         Self {
             checks_per_s: tally.decided() as f64 * NS_PER_S / tally.elapsed_ns.max(1) as f64,
@@ -237,9 +241,9 @@ pub(crate) struct Ratios {
 }
 
 impl Ratios {
-    fn median_of(runs: &[Figures], of_other: &[Figures]) -> Self {
+    fn median_of(runs: &[LoadFigures], of_other: &[LoadFigures]) -> Self {
         let pairs = || runs.iter().zip(of_other);
-        let of = |figure: fn(&Figures) -> f64| {
+        let of = |figure: fn(&LoadFigures) -> f64| {
             median(pairs().map(|(one, other)| figure(one) / figure(other)))
                 .expect("there is at least one run")
         };
@@ -264,16 +268,16 @@ mod tests {
 
     #[test]
     fn figures_are_by_check_and_by_second() {
-        let tally = Tally {
+        let tally = LoadTally {
             allowed: 900,
             denied: 100,
             failed: 3,
             lost: 4,
             elapsed_ns: 500_000_000,
-            ..Tally::new()
+            ..LoadTally::new()
         };
         let cpu = Cpu { server_ns: Some(2_000_000), client_ns: 5_000_000 };
-        let figures = Figures::new(&tally, cpu);
+        let figures = LoadFigures::new(&tally, cpu);
         assert!(close(figures.checks_per_s, 2000.0));
         assert!(close(figures.server_cpu_us.unwrap(), 2.0));
         assert!(close(figures.client_cpu_us, 5.0));
@@ -282,13 +286,13 @@ mod tests {
 
     #[test]
     fn a_run_without_an_answer_has_figures_too() {
-        let figures = Figures::new(&Tally::new(), Cpu { server_ns: None, client_ns: 0 });
+        let figures = LoadFigures::new(&LoadTally::new(), Cpu { server_ns: None, client_ns: 0 });
         assert!(close(figures.checks_per_s, 0.0) && close(figures.p50_us, 0.0));
         assert_eq!(figures.server_cpu_us, None);
     }
 
     #[test]
-    fn cpu_is_counted_from_where_it_stood() {
+    fn cpu_time_is_a_difference_between_readings() {
         let before = Cpu { server_ns: Some(10), client_ns: 100 };
         let used = Cpu { server_ns: Some(15), client_ns: 130 }.since(before);
         assert_eq!((used.server_ns, used.client_ns), (Some(5), 30));
@@ -297,7 +301,8 @@ mod tests {
 
     #[test]
     fn ratios_are_taken_pair_by_pair() {
-        let run = |p50_us, checks_per_s| Figures { p50_us, checks_per_s, ..Figures::default() };
+        let run =
+            |p50_us, checks_per_s| LoadFigures { p50_us, checks_per_s, ..LoadFigures::default() };
         // The machine was slow for both servers in the second pair.
         let node = [run(10.0, 100.0), run(50.0, 20.0), run(10.0, 100.0)];
         let redis = [run(20.0, 50.0), run(100.0, 10.0), run(20.0, 50.0)];
@@ -308,8 +313,8 @@ mod tests {
 
     #[test]
     fn medians_are_taken_figure_by_figure() {
-        let run = |p50_us, p99_us| Figures { p50_us, p99_us, ..Figures::default() };
-        let median = Figures::median_of(&[run(1.0, 9.0), run(2.0, 8.0), run(3.0, 7.0)]);
+        let run = |p50_us, p99_us| LoadFigures { p50_us, p99_us, ..LoadFigures::default() };
+        let median = LoadFigures::median_of(&[run(1.0, 9.0), run(2.0, 8.0), run(3.0, 7.0)]);
         assert!(close(median.p50_us, 2.0) && close(median.p99_us, 8.0));
     }
 }

@@ -7,16 +7,19 @@ const GAP: &str = "  ";
 
 /// A table being filled row by row.
 #[derive(Clone, Debug)]
-pub(crate) struct Table {
+pub(crate) struct ReportTable {
     /// The number of leading columns that hold labels.
-    words: usize,
+    label_columns: usize,
     rows: Vec<Vec<String>>,
 }
 
-impl Table {
-    /// Creates a table whose first `words` columns are left-aligned.
-    pub(crate) fn new(words: usize, headings: &[&str]) -> Self {
-        Self { words, rows: vec![headings.iter().map(|&heading| heading.to_owned()).collect()] }
+impl ReportTable {
+    /// Creates a table whose first `label_columns` columns are left-aligned.
+    pub(crate) fn new(label_columns: usize, headings: &[&str]) -> Self {
+        Self {
+            label_columns,
+            rows: vec![headings.iter().map(|&heading| heading.to_owned()).collect()],
+        }
     }
 
     /// Adds a row.
@@ -25,7 +28,7 @@ impl Table {
     }
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for ReportTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.rows.iter().map(Vec::len).max().expect("a table has a heading row");
         let width = |column: usize| {
@@ -38,7 +41,7 @@ impl fmt::Display for Table {
             for (column, (cell, &width)) in row.iter().zip(&widths).enumerate() {
                 let gap = if column > 0 { GAP } else { "" };
                 line += gap;
-                line += &if column < self.words {
+                line += &if column < self.label_columns {
                     format!("{cell:<width$}")
                 } else {
                     format!("{cell:>width$}")
@@ -67,8 +70,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_stand_left_and_numbers_right() {
-        let mut table = Table::new(1, &["name", "us"]);
+    fn aligns_labels_left_and_numbers_right() {
+        let mut table = ReportTable::new(1, &["name", "us"]);
         table.row(vec!["seqpacket".into(), "7.5".into()]);
         table.row(vec!["udp".into(), "10.1".into()]);
         assert_eq!(table.to_string(), "name         us\nseqpacket   7.5\nudp        10.1\n");

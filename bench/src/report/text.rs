@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use super::{CellReport, Figures, Ratios, Report, Table, decimals};
+use super::{CaseReport, LoadFigures, LoadReport, Ratios, ReportTable, decimals};
 
 const BYTES_PER_MIB: f64 = 1024.0 * 1024.0;
 
-impl fmt::Display for Report {
+impl fmt::Display for LoadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_method(f)?;
         write!(f, "\n{}", self.table())?;
@@ -17,7 +17,7 @@ impl fmt::Display for Report {
     }
 }
 
-impl Report {
+impl LoadReport {
     fn write_method(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (method, machine) = (&self.method, &self.machine);
         let subjects: Vec<String> =
@@ -52,7 +52,7 @@ impl Report {
         }
     }
 
-    fn table(&self) -> Table {
+    fn table(&self) -> ReportTable {
         let is_open = self.method.checks_per_s.is_some();
         let mut headings = vec![
             "server",
@@ -74,13 +74,13 @@ impl Report {
         if is_open {
             headings.extend(["late p99 us", "unsent"]);
         }
-        let mut table = Table::new(2, &headings);
+        let mut table = ReportTable::new(2, &headings);
         for report in &self.cells {
             for (index, (subject, figures)) in self.subjects.iter().zip(&report.medians).enumerate()
             {
-                let door = report.cell.door;
-                let door = if index == 0 { door.as_str() } else { door.as_str_of_redis() };
-                let mut row = vec![subject.name.to_owned(), door.to_owned()];
+                let listener = report.case.listener;
+                let listener = if index == 0 { listener.as_str() } else { listener.redis_socket() };
+                let mut row = vec![subject.name.to_owned(), listener.to_owned()];
                 row.extend(shape_cells(report));
                 row.extend(figure_cells(figures, is_open));
                 table.row(row);
@@ -92,10 +92,10 @@ impl Report {
         table
     }
 
-    fn memory(&self) -> Table {
+    fn memory(&self) -> ReportTable {
         let headings =
             ["server", "keys", "RSS before MiB", "RSS after MiB", "bytes/key", "at worst"];
-        let mut table = Table::new(1, &headings);
+        let mut table = ReportTable::new(1, &headings);
         for subject in &self.subjects {
             if let Some(memory) = subject.memory {
                 let mib = |bytes: u64| format!("{:.1}", bytes as f64 / BYTES_PER_MIB);
@@ -121,12 +121,12 @@ impl Report {
     }
 }
 
-fn shape_cells(report: &CellReport) -> [String; 3] {
-    let cell = &report.cell;
-    [cell.batch.to_string(), cell.connections.to_string(), cell.window.to_string()]
+fn shape_cells(report: &CaseReport) -> [String; 3] {
+    let case = &report.case;
+    [case.batch.to_string(), case.connections.to_string(), case.window.to_string()]
 }
 
-fn figure_cells(figures: &Figures, is_open: bool) -> Vec<String> {
+fn figure_cells(figures: &LoadFigures, is_open: bool) -> Vec<String> {
     let whole = |number: f64| format!("{number:.0}");
     let mut cells = vec![whole(figures.checks_per_s)];
     let times = [figures.p50_us, figures.p90_us, figures.p99_us, figures.p999_us, figures.max_us];
@@ -166,11 +166,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ratio_stands_below_the_figures_that_it_is_of() {
+    fn ratios_align_with_their_figures() {
         let ratios = Ratios { checks_per_s: 3.0, p50: 0.5, p99: 0.6, server_cpu: Some(0.25) };
         let row = ratio_cells(&ratios);
         let shape_and_names = 5;
-        let of_figures = figure_cells(&Figures::default(), false);
+        let of_figures = figure_cells(&LoadFigures::default(), false);
         assert_eq!(row[shape_and_names], "x 3.00");
         assert_eq!(row[shape_and_names + 1], "x 0.500");
         assert_eq!(row[shape_and_names + 3], "x 0.600");

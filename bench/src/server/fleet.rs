@@ -8,22 +8,22 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
-use super::node::{self, ClusterStatus, Doors};
-use super::{Door, Status};
+use super::node::{self, ClusterExcerpt, NodeListeners};
+use super::{LoadListener, StatusExcerpt};
 use crate::clock;
-use crate::driver::Endpoint;
-use crate::failure::Failure;
+use crate::driver::LoadTarget;
+use crate::error::BenchError;
 use crate::process::{Folder, Process, free_udp_port, ports};
 use crate::procfs;
 
 /// How long all nodes may take until each reaches all others.
-const WHOLE_WITHIN_NS: u64 = 30 * clock::NS_PER_S;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const FORMATION_TIMEOUT_NS: u64 = 30 * clock::NS_PER_S;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const FILE: &str = "cluster.toml";
 
 /// The configuration of a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FleetConfig<'c> {
+pub(crate) struct LocalClusterConfig<'c> {
     /// The path of rlnode. `None` means the one next to this program.
     pub(crate) program: Option<&'c Path>,
     /// Nodes, at least 1.
@@ -38,56 +38,60 @@ pub(crate) struct FleetConfig<'c> {
 
 /// A running cluster.
 #[derive(Debug)]
-pub(crate) struct Fleet {
-    nodes: Vec<FleetNode>,
+pub(crate) struct LocalCluster {
+    nodes: Vec<LocalNode>,
     /// Declared after the nodes, so that it is removed after they exit.
     _folder: Folder,
 }
 
 /// A running node of the cluster.
 #[derive(Debug)]
-pub(crate) struct FleetNode {
+pub(crate) struct LocalNode {
     process: Process,
-    doors: Doors,
+    listeners: NodeListeners,
 }
 
-impl Fleet {
+impl LocalCluster {
     /// Starts the nodes, and waits until all are ready and each reaches all others.
     ///
     /// # Errors
     /// Fails if a node does not start, or they do not find each other in time.
-    pub(crate) fn start(config: &FleetConfig<'_>) -> Result<Self, Failure> {
+    pub(crate) fn start(config: &LocalClusterConfig<'_>) -> Result<Self, BenchError> {
         let folder = Folder::new()?;
         let program = node::program(config.program)?;
         let names: Vec<String> =
             (1..=config.nodes).map(|number| format!("node-{number}")).collect();
         certify(&program, folder.path(), &names)?;
-        let places: Vec<Place> = names
+        let nodes: Vec<NodeAddresses> = names
             .into_iter()
             .zip(ports(config.nodes, free_udp_port)?)
             .map(|(name, port)| {
-                let doors = Doors::free(folder.path(), &name)?;
-                Ok(Place { name, doors, peer: SocketAddr::from(([127, 0, 0, 1], port)) })
+                let listeners = NodeListeners::free(folder.path(), &name)?;
+                Ok(NodeAddresses {
+                    name,
+                    listeners,
+                    peer: SocketAddr::from(([127, 0, 0, 1], port)),
+                })
             })
-            .collect::<Result<_, Failure>>()?;
-        let file = folder.write(FILE, &file_text(config, &places))?;
-        let start = |place: Place| {
+            .collect::<Result<_, BenchError>>()?;
+        let file = folder.write(FILE, &file_text(config, &nodes))?;
+        let start = |node: NodeAddresses| {
             let mut command = Command::new(&program);
-            command.arg("--config").arg(&file).arg("--node").arg(&place.name);
-            let process = Process::start(&place.name, &mut command, &folder, None)?;
-            Ok(FleetNode { process, doors: place.doors })
+            command.arg("--config").arg(&file).arg("--node").arg(&node.name);
+            let process = Process::start(&node.name, &mut command, &folder, None)?;
+            Ok(LocalNode { process, listeners: node.listeners })
         };
-        let nodes: Vec<_> = places.into_iter().map(start).collect::<Result<_, Failure>>()?;
+        let nodes: Vec<_> = nodes.into_iter().map(start).collect::<Result<_, BenchError>>()?;
         for node in &nodes {
-            node.process.wait_until(|| node.doors.is_ready())?;
+            node.process.wait_until(|| node.listeners.is_ready())?;
         }
         let fleet = Self { nodes, _folder: folder };
-        fleet.wait_until_whole()?;
+        fleet.wait_until_formed()?;
         Ok(fleet)
     }
 
     /// The nodes, in the order of their names.
-    pub(crate) fn nodes(&self) -> &[FleetNode] {
+    pub(crate) fn nodes(&self) -> &[LocalNode] {
         &self.nodes
     }
 
@@ -95,21 +99,21 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if they do not in time, or one exits.
-    pub(crate) fn wait_until_whole(&self) -> Result<(), Failure> {
-        let deadline_ns = clock::now_ns() + WHOLE_WITHIN_NS;
-        let is_whole = |node: &FleetNode| {
+    pub(crate) fn wait_until_formed(&self) -> Result<(), BenchError> {
+        let deadline_ns = clock::now_ns() + FORMATION_TIMEOUT_NS;
+        let has_formed = |node: &LocalNode| {
             let cluster = node.cluster();
             cluster.is_ok_and(|cluster| cluster.reached == self.nodes.len())
         };
         for node in &self.nodes {
-            while !is_whole(node) {
+            while !has_formed(node) {
                 if clock::now_ns() > deadline_ns {
-                    let seconds = WHOLE_WITHIN_NS / clock::NS_PER_S;
+                    let seconds = FORMATION_TIMEOUT_NS / clock::NS_PER_S;
                     return Err(node
                         .process
                         .failed(&format!("still lacks peers after {seconds} s")));
                 }
-                node.stays_for(LOOK_EVERY)?;
+                node.watch_for(POLL_INTERVAL)?;
             }
         }
         Ok(())
@@ -119,37 +123,37 @@ impl Fleet {
     ///
     /// # Errors
     /// Fails if a node does not exit cleanly in time.
-    pub(crate) fn stop(self) -> Result<(), Failure> {
+    pub(crate) fn stop(self) -> Result<(), BenchError> {
         self.nodes.into_iter().try_for_each(|node| node.process.stop())
     }
 }
 
-impl FleetNode {
+impl LocalNode {
     /// The address and protocol of a listener.
-    pub(crate) fn endpoint(&self, door: Door) -> Endpoint {
-        self.doors.endpoint(door)
+    pub(crate) fn target(&self, listener: LoadListener) -> LoadTarget {
+        self.listeners.target(listener)
     }
 
     /// Reads the node's status.
     ///
     /// # Errors
     /// Fails if the node does not answer.
-    pub(crate) fn status(&self) -> Result<Status, Failure> {
-        self.doors.status()
+    pub(crate) fn status(&self) -> Result<StatusExcerpt, BenchError> {
+        self.listeners.status()
     }
 
     /// Reads the node's view of its cluster.
     ///
     /// # Errors
     /// Fails if the node does not answer.
-    pub(crate) fn cluster(&self) -> Result<ClusterStatus, Failure> {
+    pub(crate) fn cluster(&self) -> Result<ClusterExcerpt, BenchError> {
         let cluster = self.status()?.cluster;
-        cluster.ok_or_else(|| Failure::new("a node reports no cluster"))
+        cluster.ok_or_else(|| BenchError::new("a node reports no cluster"))
     }
 
     /// The address of the Envoy listener.
     pub(crate) fn envoy(&self) -> SocketAddr {
-        self.doors.envoy
+        self.listeners.envoy
     }
 
     /// Counts the connections accepted since the start at the listener with this metric label. For
@@ -157,15 +161,15 @@ impl FleetNode {
     ///
     /// # Errors
     /// Fails if the node does not answer.
-    pub(crate) fn accepted(&self, door: &str) -> Result<u64, Failure> {
-        self.doors.accepted(door)
+    pub(crate) fn accepted(&self, listener: &str) -> Result<u64, BenchError> {
+        self.listeners.accepted(listener)
     }
 
     /// CPU time used so far, in nanoseconds.
     ///
     /// # Errors
     /// Fails if the process has exited.
-    pub(crate) fn cpu_ns(&self) -> Result<u64, Failure> {
+    pub(crate) fn cpu_ns(&self) -> Result<u64, BenchError> {
         procfs::cpu_ns(self.pid())
     }
 
@@ -178,7 +182,7 @@ impl FleetNode {
     ///
     /// # Errors
     /// Fails if the node exits meanwhile.
-    pub(crate) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
+    pub(crate) fn watch_for(&self, time: Duration) -> Result<(), BenchError> {
         let has_ended = self.process.has_ended_within(time);
         if has_ended { Err(self.process.failed("exited during the measurement")) } else { Ok(()) }
     }
@@ -187,7 +191,7 @@ impl FleetNode {
     ///
     /// # Errors
     /// Fails if it has exited.
-    pub(crate) fn pause(&self) -> Result<(), Failure> {
+    pub(crate) fn pause(&self) -> Result<(), BenchError> {
         self.process.pause()
     }
 
@@ -195,23 +199,23 @@ impl FleetNode {
     ///
     /// # Errors
     /// Fails if it has exited.
-    pub(crate) fn resume(&self) -> Result<(), Failure> {
+    pub(crate) fn resume(&self) -> Result<(), BenchError> {
         self.process.resume()
     }
 }
 
 /// The name and addresses reserved for a node.
 #[derive(Debug)]
-struct Place {
+struct NodeAddresses {
     name: String,
-    doors: Doors,
+    listeners: NodeListeners,
     /// The address that peers dial.
     peer: SocketAddr,
 }
 
 /// The configuration that all nodes share.
-fn file_text(config: &FleetConfig<'_>, places: &[Place]) -> String {
-    let peers: Vec<String> = places.iter().map(|place| format!("'{}'", place.peer)).collect();
+fn file_text(config: &LocalClusterConfig<'_>, nodes: &[NodeAddresses]) -> String {
+    let peers: Vec<String> = nodes.iter().map(|node| format!("'{}'", node.peer)).collect();
     // Single quotes make TOML literal strings, which need no escaping.
     let mut text = format!(
         "[listen]\nunix = '{{node}}.sock'\n\n[memory]\nmax = '{}MiB'\n\n[cluster]\nname = 'bench'\n\
@@ -220,17 +224,18 @@ fn file_text(config: &FleetConfig<'_>, places: &[Place]) -> String {
         peers.join(", "),
         config.cluster,
     );
-    for Place { name, doors, peer } in places {
+    for NodeAddresses { name, listeners, peer } in nodes {
         text += &format!(
-            "\n[node.{name}]\nlisten = {{ udp = '{}', http = '{}', envoy = '{}' }}\ncluster = {{ listen = '{peer}' }}\n",
-            doors.udp, doors.http, doors.envoy
+            "\n[node.{name}]\nlisten = {{ udp = '{}', http = '{}', envoy = '{}' }}\n\
+             cluster = {{ listen = '{peer}' }}\n",
+            listeners.udp, listeners.http, listeners.envoy
         );
     }
     text + "\n" + config.limits
 }
 
 /// Makes an authority and the certificates of `names` in `folder`.
-fn certify(program: &PathBuf, folder: &Path, names: &[String]) -> Result<(), Failure> {
+fn certify(program: &PathBuf, folder: &Path, names: &[String]) -> Result<(), BenchError> {
     let mut init = Command::new(program);
     init.args(["cert", "init"]);
     let mut issue = Command::new(program);
@@ -241,11 +246,14 @@ fn certify(program: &PathBuf, folder: &Path, names: &[String]) -> Result<(), Fai
     for mut command in [init, issue] {
         let output = command.current_dir(folder).stdin(Stdio::null()).output();
         let output = output.map_err(|error| {
-            Failure::because(format!("cannot start `{}`", program.display()), error)
+            BenchError::because(format!("cannot start `{}`", program.display()), error)
         })?;
         if !output.status.success() {
             let words = String::from_utf8_lossy(&output.stderr);
-            return Err(Failure::because("`rlnode cert` made no certificates", words.trim_end()));
+            return Err(BenchError::because(
+                "`rlnode cert` made no certificates",
+                words.trim_end(),
+            ));
         }
     }
     Ok(())
@@ -257,9 +265,9 @@ mod tests {
 
     #[test]
     fn the_file_names_every_node_once_and_all_peers() {
-        let place = |number: u16| Place {
+        let node = |number: u16| NodeAddresses {
             name: format!("node-{number}"),
-            doors: Doors {
+            listeners: NodeListeners {
                 udp: SocketAddr::from(([127, 0, 0, 1], number)),
                 http: SocketAddr::from(([127, 0, 0, 1], number + 10)),
                 envoy: SocketAddr::from(([127, 0, 0, 1], number + 30)),
@@ -267,7 +275,7 @@ mod tests {
             },
             peer: SocketAddr::from(([127, 0, 0, 1], number + 20)),
         };
-        let config = FleetConfig {
+        let config = LocalClusterConfig {
             program: None,
             nodes: 2,
             memory_mib: 64,
@@ -275,20 +283,23 @@ mod tests {
             limits: "[[limit]]\nname = 'l'\nrate = '1/h'\n",
         };
         assert_eq!(
-            file_text(&config, &[place(1), place(2)]),
+            file_text(&config, &[node(1), node(2)]),
             "[listen]\nunix = '{node}.sock'\n\n[memory]\nmax = '64MiB'\n\n\
              [cluster]\nname = 'bench'\npeers = ['127.0.0.1:21', '127.0.0.1:22']\n\
-             tls = { ca = 'ca.pem', cert = '{node}.pem', key = '{node}.key' }\nforget_after = '1h'\n\n\
-             [node.node-1]\nlisten = { udp = '127.0.0.1:1', http = '127.0.0.1:11', envoy = '127.0.0.1:31' }\n\
+             tls = { ca = 'ca.pem', cert = '{node}.pem', key = '{node}.key' }\n\
+             forget_after = '1h'\n\n\
+             [node.node-1]\n\
+             listen = { udp = '127.0.0.1:1', http = '127.0.0.1:11', envoy = '127.0.0.1:31' }\n\
              cluster = { listen = '127.0.0.1:21' }\n\n\
-             [node.node-2]\nlisten = { udp = '127.0.0.1:2', http = '127.0.0.1:12', envoy = '127.0.0.1:32' }\n\
+             [node.node-2]\n\
+             listen = { udp = '127.0.0.1:2', http = '127.0.0.1:12', envoy = '127.0.0.1:32' }\n\
              cluster = { listen = '127.0.0.1:22' }\n\n\
              [[limit]]\nname = 'l'\nrate = '1/h'\n"
         );
     }
 
     #[test]
-    fn a_program_that_makes_no_certificates_is_told_with_its_words() {
+    fn reports_a_failure_to_create_certificates() {
         let folder = Folder::new().unwrap();
         let program = folder.write("program", "").unwrap();
         let failure = certify(&program, folder.path(), &["a".into()]).unwrap_err().to_string();

@@ -11,33 +11,33 @@ use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
 
-pub(crate) use fleet::{Fleet, FleetConfig, FleetNode};
-pub(crate) use node::{ClusterStatus, GivenNode, NodeConfig, Status, program};
+pub(crate) use fleet::{LocalCluster, LocalClusterConfig, LocalNode};
+pub(crate) use node::{ClusterExcerpt, GivenNode, NodeConfig, StatusExcerpt, program};
 
-use crate::driver::Endpoint;
-use crate::failure::Failure;
+use crate::driver::LoadTarget;
+use crate::error::BenchError;
 use crate::process::{Folder, Process};
 use crate::procfs;
 
 /// The token bucket of every key of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Limit {
+pub(crate) struct LoadLimit {
     /// The time to refill one unit.
     pub(crate) period_ms: u64,
     /// The capacity in units.
     pub(crate) burst: u64,
 }
 
-impl Limit {
+impl LoadLimit {
     /// At one unit per hour, a checked key stays in the table for the whole load. Only a million
     /// checks of one key drain the burst.
-    pub(crate) const OF_LOAD: Self = Self { period_ms: 3_600_000, burst: 1_000_000 };
+    pub(crate) const DEFAULT: Self = Self { period_ms: 3_600_000, burst: 1_000_000 };
 }
 
 /// A listener of the node. It also selects the Redis socket for comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Door {
+pub(crate) enum LoadListener {
     /// Frames over UDP.
     Udp,
     /// Frames over a unix stream socket.
@@ -50,7 +50,7 @@ pub(crate) enum Door {
     HttpUnix,
 }
 
-impl Door {
+impl LoadListener {
     /// Every listener.
     pub(crate) const ALL: [Self; 5] =
         [Self::Udp, Self::Unix, Self::Seqpacket, Self::Http, Self::HttpUnix];
@@ -67,7 +67,7 @@ impl Door {
     }
 
     /// The name of the comparable Redis socket: TCP if this listener uses the network stack.
-    pub(crate) fn as_str_of_redis(self) -> &'static str {
+    pub(crate) fn redis_socket(self) -> &'static str {
         if self.is_unix() { "unix" } else { "tcp" }
     }
 
@@ -76,7 +76,7 @@ impl Door {
     }
 }
 
-impl fmt::Display for Door {
+impl fmt::Display for LoadListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
@@ -90,7 +90,7 @@ pub(crate) struct Server {
     /// The version that the server reports.
     pub(crate) version: String,
     process: Running,
-    endpoints: Endpoints,
+    targets: ServerListeners,
 }
 
 /// The process of a server.
@@ -103,28 +103,28 @@ enum Running {
 }
 
 #[derive(Debug)]
-enum Endpoints {
-    Node(node::Doors),
+enum ServerListeners {
+    Node(node::NodeListeners),
     Given(GivenNode),
-    Redis(redis::Doors),
+    Redis(redis::RedisSockets),
 }
 
 impl Server {
     /// The address and protocol of a listener, if known.
-    pub(crate) fn endpoint(&self, door: Door) -> Option<Endpoint> {
-        match &self.endpoints {
-            Endpoints::Node(doors) => Some(doors.endpoint(door)),
-            Endpoints::Given(given) => given.endpoint(door),
-            Endpoints::Redis(doors) => Some(doors.endpoint(door.is_unix())),
+    pub(crate) fn target(&self, listener: LoadListener) -> Option<LoadTarget> {
+        match &self.targets {
+            ServerListeners::Node(listeners) => Some(listeners.target(listener)),
+            ServerListeners::Given(given) => given.target(listener),
+            ServerListeners::Redis(listeners) => Some(listeners.target(listener.is_unix())),
         }
     }
 
     /// The listener for preloading keys, which is the one with the highest throughput.
-    pub(crate) fn endpoint_for_preload(&self) -> Endpoint {
-        match &self.endpoints {
-            Endpoints::Given(given) => given.own_endpoint(),
-            Endpoints::Node(doors) => doors.endpoint(Door::Unix),
-            Endpoints::Redis(doors) => doors.endpoint(true),
+    pub(crate) fn preload_target(&self) -> LoadTarget {
+        match &self.targets {
+            ServerListeners::Given(given) => given.own_target(),
+            ServerListeners::Node(listeners) => listeners.target(LoadListener::Unix),
+            ServerListeners::Redis(listeners) => listeners.target(true),
         }
     }
 
@@ -132,22 +132,22 @@ impl Server {
     ///
     /// # Errors
     /// Fails if the server is not a node that the bench started, or does not answer.
-    pub(crate) fn status(&self) -> Result<Status, Failure> {
-        match &self.endpoints {
-            Endpoints::Node(doors) => doors.status(),
-            Endpoints::Given(_) | Endpoints::Redis(_) => {
-                Err(Failure::new(format!("{} has no status to read", self.name)))
+    pub(crate) fn status(&self) -> Result<StatusExcerpt, BenchError> {
+        match &self.targets {
+            ServerListeners::Node(listeners) => listeners.status(),
+            ServerListeners::Given(_) | ServerListeners::Redis(_) => {
+                Err(BenchError::new(format!("{} has no status to read", self.name)))
             }
         }
     }
 
     /// CPU time used so far in nanoseconds, if the process id is known.
-    pub(crate) fn cpu_ns(&self) -> Result<Option<u64>, Failure> {
+    pub(crate) fn cpu_ns(&self) -> Result<Option<u64>, BenchError> {
         self.pid().map(procfs::cpu_ns).transpose()
     }
 
     /// Resident memory in bytes, if the process id is known.
-    pub(crate) fn rss_bytes(&self) -> Result<Option<u64>, Failure> {
+    pub(crate) fn rss_bytes(&self) -> Result<Option<u64>, BenchError> {
         self.pid().map(procfs::rss_bytes).transpose()
     }
 
@@ -162,20 +162,20 @@ impl Server {
     ///
     /// # Errors
     /// Fails if the server exits meanwhile, or the bench did not start it.
-    pub(crate) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
+    pub(crate) fn watch_for(&self, time: Duration) -> Result<(), BenchError> {
         match &self.process {
             Running::Started { process, .. } if process.has_ended_within(time) => {
                 Err(process.failed("ended under load"))
             }
             Running::Started { .. } => Ok(()),
             Running::Given(_) => {
-                Err(Failure::new("cannot wait for a node that the bench did not start"))
+                Err(BenchError::new("cannot wait for a node that the bench did not start"))
             }
         }
     }
 
     /// Pauses a server that the bench started, so that it does not disturb another's measurement.
-    pub(crate) fn pause(&self) -> Result<(), Failure> {
+    pub(crate) fn pause(&self) -> Result<(), BenchError> {
         match &self.process {
             Running::Started { process, .. } => process.pause(),
             Running::Given(_) => Ok(()),
@@ -183,7 +183,7 @@ impl Server {
     }
 
     /// Resumes a paused server.
-    pub(crate) fn resume(&self) -> Result<(), Failure> {
+    pub(crate) fn resume(&self) -> Result<(), BenchError> {
         match &self.process {
             Running::Started { process, .. } => process.resume(),
             Running::Given(_) => Ok(()),
@@ -194,7 +194,7 @@ impl Server {
     ///
     /// # Errors
     /// Fails if it does not exit cleanly in time.
-    pub(crate) fn stop(self) -> Result<(), Failure> {
+    pub(crate) fn stop(self) -> Result<(), BenchError> {
         match self.process {
             Running::Started { process, .. } => process.stop(),
             Running::Given(_) => Ok(()),
@@ -207,12 +207,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_word_for_a_door_is_the_one_on_the_command_line() {
-        for door in Door::ALL {
-            let value = door.to_possible_value().unwrap();
-            assert_eq!(value.get_name(), door.as_str());
-            assert_eq!(serde_json::to_value(door).unwrap(), door.as_str());
+    fn listener_names_match_the_command_line_and_json() {
+        for listener in LoadListener::ALL {
+            let value = listener.to_possible_value().unwrap();
+            assert_eq!(value.get_name(), listener.as_str());
+            assert_eq!(serde_json::to_value(listener).unwrap(), listener.as_str());
         }
-        assert_eq!(Door::ALL.as_slice(), Door::value_variants());
+        assert_eq!(LoadListener::ALL.as_slice(), LoadListener::value_variants());
     }
 }

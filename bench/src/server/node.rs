@@ -8,10 +8,10 @@ use std::str::FromStr;
 use rustix::process::Pid;
 use serde::Deserialize;
 
-use super::{Door, Endpoints, Limit, Running, Server};
+use super::{LoadLimit, LoadListener, Running, Server, ServerListeners};
 use crate::driver::codec::Codec;
-use crate::driver::{Address, Endpoint};
-use crate::failure::Failure;
+use crate::driver::{LoadTarget, ServerAddress};
+use crate::error::BenchError;
 use crate::http::http_get;
 use crate::pin::CpuList;
 use crate::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
@@ -27,7 +27,7 @@ pub(crate) struct NodeConfig<'c> {
     /// The node's CPUs, if pinned.
     pub(crate) cpus: Option<&'c CpuList>,
     /// The bucket of every key.
-    pub(crate) limit: Limit,
+    pub(crate) limit: LoadLimit,
     /// Memory for the tables, in MiB.
     pub(crate) memory_mib: u64,
     /// The limit's overrides, as TOML.
@@ -36,7 +36,7 @@ pub(crate) struct NodeConfig<'c> {
 
 /// The fields of `/v1/status` that the bench reads.
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Status {
+pub(crate) struct StatusExcerpt {
     /// Version of the program.
     pub(crate) version: String,
     /// Entries in the tables.
@@ -48,12 +48,12 @@ pub(crate) struct Status {
     /// Idle entries evicted for new keys.
     pub(crate) evicted: u64,
     /// The node's cluster, if any.
-    pub(crate) cluster: Option<ClusterStatus>,
+    pub(crate) cluster: Option<ClusterExcerpt>,
 }
 
 /// The fields of `cluster` in `/v1/status` that the bench reads.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) struct ClusterStatus {
+pub(crate) struct ClusterExcerpt {
     /// Reachable members, including the node itself.
     pub(crate) reached: usize,
     /// Partitions that the node detected.
@@ -64,7 +64,7 @@ pub(crate) struct ClusterStatus {
 
 /// The listeners of a node that the bench started.
 #[derive(Debug)]
-pub(super) struct Doors {
+pub(super) struct NodeListeners {
     pub(super) udp: SocketAddr,
     pub(super) http: SocketAddr,
     /// Only the nodes of a cluster enable this listener.
@@ -72,9 +72,9 @@ pub(super) struct Doors {
     pub(super) unix: PathBuf,
 }
 
-impl Doors {
+impl NodeListeners {
     /// Picks free ports, and unix sockets named `name` in `folder`.
-    pub(super) fn free(folder: &Path, name: &str) -> Result<Self, Failure> {
+    pub(super) fn free(folder: &Path, name: &str) -> Result<Self, BenchError> {
         let [http, envoy] = *ports(2, free_tcp_port)? else {
             unreachable!("`ports` returns the requested number of ports");
         };
@@ -86,22 +86,26 @@ impl Doors {
         })
     }
 
-    pub(super) fn endpoint(&self, door: Door) -> Endpoint {
-        let (address, codec) = match door {
-            Door::Udp => (Address::Udp(self.udp), Codec::Frame { is_padded: false }),
-            Door::Unix => (Address::Unix(self.unix.clone()), Codec::Frame { is_padded: false }),
-            Door::Seqpacket => {
-                let path = self.unix.with_extension("seq");
-                (Address::Seqpacket(path), Codec::Frame { is_padded: false })
+    pub(super) fn target(&self, listener: LoadListener) -> LoadTarget {
+        let (address, codec) = match listener {
+            LoadListener::Udp => (ServerAddress::Udp(self.udp), Codec::Frame { is_padded: false }),
+            LoadListener::Unix => {
+                (ServerAddress::Unix(self.unix.clone()), Codec::Frame { is_padded: false })
             }
-            Door::Http => (Address::Tcp(self.http), Codec::Http),
-            Door::HttpUnix => (Address::Unix(self.unix.with_extension("http")), Codec::Http),
+            LoadListener::Seqpacket => {
+                let path = self.unix.with_extension("seq");
+                (ServerAddress::Seqpacket(path), Codec::Frame { is_padded: false })
+            }
+            LoadListener::Http => (ServerAddress::Tcp(self.http), Codec::Http),
+            LoadListener::HttpUnix => {
+                (ServerAddress::Unix(self.unix.with_extension("http")), Codec::Http)
+            }
         };
-        Endpoint { address, codec }
+        LoadTarget { address, codec }
     }
 
-    pub(super) fn status(&self) -> Result<Status, Failure> {
-        let fail = |cause: String| Failure::because("cannot read the node's status", cause);
+    pub(super) fn status(&self) -> Result<StatusExcerpt, BenchError> {
+        let fail = |cause: String| BenchError::because("cannot read the node's status", cause);
         let (code, body) = http_get(self.http, "/v1/status").map_err(|e| fail(e.to_string()))?;
         if code != 200 {
             return Err(fail(format!("HTTP status {code}")));
@@ -110,10 +114,10 @@ impl Doors {
     }
 
     /// Counts the connections accepted since the start at the listener with this metric label.
-    pub(super) fn accepted(&self, door: &str) -> Result<u64, Failure> {
-        let fail = |cause: String| Failure::because("cannot read the node's metrics", cause);
+    pub(super) fn accepted(&self, listener: &str) -> Result<u64, BenchError> {
+        let fail = |cause: String| BenchError::because("cannot read the node's metrics", cause);
         let (_, text) = http_get(self.http, "/metrics").map_err(|e| fail(e.to_string()))?;
-        let series = format!("rlnode_connections_accepted_total{{door=\"{door}\"}}");
+        let series = format!("rlnode_connections_accepted_total{{door=\"{listener}\"}}");
         sample(&text, &series).ok_or_else(|| fail(format!("there is no `{series}`")))
     }
 
@@ -127,20 +131,20 @@ impl Server {
     ///
     /// # Errors
     /// Fails if it does not start.
-    pub(crate) fn start_node(config: &NodeConfig<'_>) -> Result<Self, Failure> {
+    pub(crate) fn start_node(config: &NodeConfig<'_>) -> Result<Self, BenchError> {
         let folder = Folder::new()?;
-        let doors = Doors::free(folder.path(), PROGRAM)?;
-        let file = folder.write("bench.toml", &file_text(config, &doors))?;
+        let listeners = NodeListeners::free(folder.path(), PROGRAM)?;
+        let file = folder.write("bench.toml", &file_text(config, &listeners))?;
         let mut command = Command::new(program(config.program)?);
         command.arg("--config").arg(file);
         let process = Process::start(PROGRAM, &mut command, &folder, config.cpus)?;
-        process.wait_until(|| doors.is_ready())?;
-        let version = doors.status()?.version;
+        process.wait_until(|| listeners.is_ready())?;
+        let version = listeners.status()?.version;
         Ok(Self {
             name: PROGRAM,
             version,
             process: Running::Started { process, _folder: folder },
-            endpoints: Endpoints::Node(doors),
+            targets: ServerListeners::Node(listeners),
         })
     }
 
@@ -150,30 +154,30 @@ impl Server {
             name: PROGRAM,
             version: "unknown".into(),
             process: Running::Given(pid),
-            endpoints: Endpoints::Given(node),
+            targets: ServerListeners::Given(node),
         }
     }
 }
 
 /// The configuration file of a node under load.
-fn file_text(config: &NodeConfig<'_>, doors: &Doors) -> String {
-    let Limit { period_ms, burst } = config.limit;
+fn file_text(config: &NodeConfig<'_>, listeners: &NodeListeners) -> String {
+    let LoadLimit { period_ms, burst } = config.limit;
     // Single quotes make TOML literal strings. The generated paths contain no quote.
     format!(
         "[listen]\nudp = '{}'\nhttp = '{}'\nunix = '{}'\n\n[memory]\nmax = '{}MiB'\n\n\
          [[limit]]\nname = 'per-key'\nrate = '1/{period_ms}ms'\nburst = {burst}\n{}",
-        doors.udp,
-        doors.http,
-        doors.unix.display(),
+        listeners.udp,
+        listeners.http,
+        listeners.unix.display(),
         config.memory_mib,
         config.overrides,
     )
 }
 
 /// Returns the path of rlnode: `named`, or else the one next to this program.
-pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf, Failure> {
+pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf, BenchError> {
     let fail = |cause: String| {
-        Failure::because("cannot find rlnode; build it, or name it with --rlnode", cause)
+        BenchError::because("cannot find rlnode; build it, or name it with --rlnode", cause)
     };
     let path = match named {
         // The path must be absolute, because the child has another working directory.
@@ -196,22 +200,22 @@ fn sample(text: &str, series: &str) -> Option<u64> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GivenNode {
     /// The kind of listener.
-    pub(crate) door: Door,
-    address: Address,
+    pub(crate) listener: LoadListener,
+    address: ServerAddress,
 }
 
 impl GivenNode {
-    pub(super) fn endpoint(&self, door: Door) -> Option<Endpoint> {
-        (door == self.door).then(|| self.own_endpoint())
+    pub(super) fn target(&self, listener: LoadListener) -> Option<LoadTarget> {
+        (listener == self.listener).then(|| self.own_target())
     }
 
-    pub(super) fn own_endpoint(&self) -> Endpoint {
-        let codec = match (self.door, &self.address) {
-            (Door::Http | Door::HttpUnix, _) => Codec::Http,
-            (_, Address::Udp(to)) => Codec::Frame { is_padded: !to.ip().is_loopback() },
+    pub(super) fn own_target(&self) -> LoadTarget {
+        let codec = match (self.listener, &self.address) {
+            (LoadListener::Http | LoadListener::HttpUnix, _) => Codec::Http,
+            (_, ServerAddress::Udp(to)) => Codec::Frame { is_padded: !to.ip().is_loopback() },
             _ => Codec::Frame { is_padded: false },
         };
-        Endpoint { address: self.address.clone(), codec }
+        LoadTarget { address: self.address.clone(), codec }
     }
 }
 
@@ -230,15 +234,15 @@ impl FromStr for GivenNode {
         let socket = || {
             rest.to_socket_addrs().ok().and_then(|mut addresses| addresses.next()).ok_or_else(fail)
         };
-        let (door, address) = match scheme {
-            "udp" => (Door::Udp, Address::Udp(socket()?)),
-            "unix" => (Door::Unix, Address::Unix(path()?)),
-            "seqpacket" => (Door::Seqpacket, Address::Seqpacket(path()?)),
-            "http" => (Door::Http, Address::Tcp(socket()?)),
-            "http-unix" => (Door::HttpUnix, Address::Unix(path()?)),
+        let (listener, address) = match scheme {
+            "udp" => (LoadListener::Udp, ServerAddress::Udp(socket()?)),
+            "unix" => (LoadListener::Unix, ServerAddress::Unix(path()?)),
+            "seqpacket" => (LoadListener::Seqpacket, ServerAddress::Seqpacket(path()?)),
+            "http" => (LoadListener::Http, ServerAddress::Tcp(socket()?)),
+            "http-unix" => (LoadListener::HttpUnix, ServerAddress::Unix(path()?)),
             _ => return Err(fail()),
         };
-        Ok(Self { door, address })
+        Ok(Self { listener, address })
     }
 }
 
@@ -247,24 +251,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_leads_to_one_door() {
-        for (text, door) in [
-            ("udp://127.0.0.1:7400", Door::Udp),
-            ("unix:///run/rlnode.sock", Door::Unix),
-            ("seqpacket:///run/rlnode.seq", Door::Seqpacket),
-            ("http://[::1]:7480", Door::Http),
-            ("http-unix:///run/rlnode.http", Door::HttpUnix),
+    fn an_address_selects_one_listener() {
+        for (text, listener) in [
+            ("udp://127.0.0.1:7400", LoadListener::Udp),
+            ("unix:///run/rlnode.sock", LoadListener::Unix),
+            ("seqpacket:///run/rlnode.seq", LoadListener::Seqpacket),
+            ("http://[::1]:7480", LoadListener::Http),
+            ("http-unix:///run/rlnode.http", LoadListener::HttpUnix),
         ] {
             let node: GivenNode = text.parse().unwrap();
-            assert_eq!(node.door, door);
-            let asked: Vec<_> =
-                Door::ALL.into_iter().filter(|d| node.endpoint(*d).is_some()).collect();
-            assert_eq!(asked, [door]);
+            assert_eq!(node.listener, listener);
+            let sent: Vec<_> =
+                LoadListener::ALL.into_iter().filter(|d| node.target(*d).is_some()).collect();
+            assert_eq!(sent, [listener]);
         }
     }
 
     #[test]
-    fn refuses_what_is_no_address() {
+    fn rejects_invalid_addresses() {
         for text in ["", "127.0.0.1:7400", "tcp://127.0.0.1:1", "udp://nowhere", "unix://"] {
             let error = text.parse::<GivenNode>().unwrap_err();
             assert!(error.contains(&format!("`{text}`")), "{error}");
@@ -273,7 +277,7 @@ mod tests {
 
     #[test]
     fn requests_are_padded_only_beyond_loopback() {
-        let padded = |text: &str| match text.parse::<GivenNode>().unwrap().own_endpoint().codec {
+        let padded = |text: &str| match text.parse::<GivenNode>().unwrap().own_target().codec {
             Codec::Frame { is_padded } => is_padded,
             _ => panic!("not a frame"),
         };
@@ -283,8 +287,8 @@ mod tests {
     }
 
     #[test]
-    fn the_file_names_every_door_and_the_limit() {
-        let doors = Doors {
+    fn the_file_names_every_listener_and_the_limit() {
+        let listeners = NodeListeners {
             udp: SocketAddr::from(([127, 0, 0, 1], 1)),
             http: SocketAddr::from(([127, 0, 0, 1], 2)),
             envoy: SocketAddr::from(([127, 0, 0, 1], 3)),
@@ -293,12 +297,12 @@ mod tests {
         let config = NodeConfig {
             program: None,
             cpus: None,
-            limit: Limit { period_ms: 10_000, burst: 5 },
+            limit: LoadLimit { period_ms: 10_000, burst: 5 },
             memory_mib: 256,
             overrides: "",
         };
         assert_eq!(
-            file_text(&config, &doors),
+            file_text(&config, &listeners),
             "[listen]\nudp = '127.0.0.1:1'\nhttp = '127.0.0.1:2'\nunix = '/tmp/x/rlnode.sock'\n\n\
              [memory]\nmax = '256MiB'\n\n\
              [[limit]]\nname = 'per-key'\nrate = '1/10000ms'\nburst = 5\n"
@@ -306,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_has_its_value_behind_it() {
+    fn finds_the_value_of_a_series() {
         let text = "# TYPE x counter\nseries{door=\"http\"} 12\nother 3\n";
         assert_eq!(sample(text, "series{door=\"http\"}"), Some(12));
         assert_eq!(sample(text, "missing"), None);

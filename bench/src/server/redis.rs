@@ -7,34 +7,37 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::{Endpoints, Limit, Running, Server};
+use super::{LoadLimit, Running, Server, ServerListeners};
 use crate::driver::codec::resp::{Reply, read_reply, write_command};
-use crate::driver::codec::{Bucket, Codec};
-use crate::driver::{Address, Endpoint};
-use crate::failure::Failure;
+use crate::driver::codec::{BucketScript, Codec};
+use crate::driver::{LoadTarget, ServerAddress};
+use crate::error::BenchError;
 use crate::pin::CpuList;
 use crate::process::{Folder, Process, free_tcp_port};
 
 /// The script that every check runs.
 const SCRIPT: &str = include_str!("token_bucket.lua");
 /// The timeout of a setup command.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest reply to such a command.
 const REPLY_BYTES_MAX: usize = 4096;
 
 /// The sockets of Redis, and the call of its loaded script.
 #[derive(Debug)]
-pub(super) struct Doors {
+pub(super) struct RedisSockets {
     tcp: SocketAddr,
     unix: PathBuf,
-    bucket: Bucket,
+    bucket: BucketScript,
 }
 
-impl Doors {
-    pub(super) fn endpoint(&self, is_unix: bool) -> Endpoint {
-        let address =
-            if is_unix { Address::Unix(self.unix.clone()) } else { Address::Tcp(self.tcp) };
-        Endpoint { address, codec: Codec::Redis(self.bucket.clone()) }
+impl RedisSockets {
+    pub(super) fn target(&self, is_unix: bool) -> LoadTarget {
+        let address = if is_unix {
+            ServerAddress::Unix(self.unix.clone())
+        } else {
+            ServerAddress::Tcp(self.tcp)
+        };
+        LoadTarget { address, codec: Codec::Redis(self.bucket.clone()) }
     }
 }
 
@@ -46,10 +49,10 @@ impl Server {
     pub(crate) fn start_redis(
         program: &Path,
         cpus: Option<&CpuList>,
-        limit: Limit,
-    ) -> Result<Self, Failure> {
+        limit: LoadLimit,
+    ) -> Result<Self, BenchError> {
         Self::start_redis_with(program, cpus, |digest| {
-            Bucket::new(digest, limit.period_ms, limit.burst)
+            BucketScript::new(digest, limit.period_ms, limit.burst)
         })
     }
 
@@ -60,13 +63,13 @@ impl Server {
     pub(crate) fn start_redis_with(
         program: &Path,
         cpus: Option<&CpuList>,
-        bucket: impl FnOnce(&str) -> Bucket,
-    ) -> Result<Self, Failure> {
+        bucket: impl FnOnce(&str) -> BucketScript,
+    ) -> Result<Self, BenchError> {
         // The child has another working directory, so a path must be absolute. A bare name is
         // looked up in `PATH`.
         let absolute = program.components().count() > 1;
         let program = if absolute { std::path::absolute(program) } else { Ok(program.into()) }
-            .map_err(|error| Failure::because("cannot find redis", error))?;
+            .map_err(|error| BenchError::because("cannot find redis", error))?;
         let version = version(&program)?;
         let folder = Folder::new()?;
         let port = free_tcp_port()?;
@@ -80,9 +83,9 @@ impl Server {
             .arg("--dir")
             .arg(folder.path());
         let process = Process::start("redis", &mut command, &folder, cpus)?;
-        process.wait_until(|| ask(&unix, &[b"PING"]).is_ok_and(|reply| reply == b"PONG"))?;
-        let digest = ask(&unix, &[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()])
-            .map_err(|error| Failure::because("cannot load the script into Redis", error))?;
+        process.wait_until(|| call(&unix, &[b"PING"]).is_ok_and(|reply| reply == b"PONG"))?;
+        let digest = call(&unix, &[b"SCRIPT", b"LOAD", SCRIPT.as_bytes()])
+            .map_err(|error| BenchError::because("cannot load the script into Redis", error))?;
         let digest = String::from_utf8_lossy(&digest).into_owned();
         let bucket = bucket(&digest);
         let tcp = SocketAddr::from(([127, 0, 0, 1], port));
@@ -90,14 +93,14 @@ impl Server {
             name: "redis",
             version,
             process: Running::Started { process, _folder: folder },
-            endpoints: Endpoints::Redis(Doors { tcp, unix, bucket }),
+            targets: ServerListeners::Redis(RedisSockets { tcp, unix, bucket }),
         })
     }
 }
 
-fn version(program: &Path) -> Result<String, Failure> {
+fn version(program: &Path) -> Result<String, BenchError> {
     let fail =
-        |error: String| Failure::because(format!("cannot run `{}`", program.display()), error);
+        |error: String| BenchError::because(format!("cannot run `{}`", program.display()), error);
     let output = Command::new(program)
         .arg("--version")
         .output()
@@ -112,9 +115,9 @@ fn parse_version(text: &str) -> Option<String> {
 }
 
 /// Sends one command, and returns the text of the reply.
-fn ask(unix: &Path, words: &[&[u8]]) -> io::Result<Vec<u8>> {
+fn call(unix: &Path, words: &[&[u8]]) -> io::Result<Vec<u8>> {
     let mut stream = UnixStream::connect(unix)?;
-    stream.set_read_timeout(Some(ANSWER_WITHIN))?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
     let mut command = Vec::new();
     write_command(&mut command, words);
     stream.write_all(&command)?;

@@ -13,29 +13,30 @@ use serde::{Deserialize, Serialize};
 use super::marker::Marker;
 use crate::clock;
 use crate::convert::to_ns;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::process::Process;
 
 const SOCKET: &str = "control";
 /// How long the peers may take to link, or an answer may take to come.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request to the peers' process.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Ask {
-    /// Requests the peers' counters. The reply is a [`Usage`].
-    Usage,
-    /// Requests the time at which each peer learns of the marker. The reply is a [`Seen`].
+pub(super) enum ControlRequest {
+    /// Requests the peers' counters. The reply is a [`PeerCounters`].
+    PeerCounters,
+    /// Requests the time at which each peer learns of the marker. The reply is a
+    /// [`MarkerArrivals`].
     Watch(Marker),
 }
 
 /// Announces that every peer reaches all members.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Whole;
+pub(super) struct PeersReady;
 
 /// The sum of all peers' counters since they started.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Usage {
+pub(super) struct PeerCounters {
     /// CPU time of the process, in nanoseconds.
     pub(super) cpu_ns: u64,
     /// Buckets that did not fit into the table of hot buckets.
@@ -49,16 +50,16 @@ pub(super) struct Usage {
 /// When the marker was first seen at each peer, in monotonic nanoseconds. `None` means that a peer
 /// did not get it in time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Seen(pub(super) Option<Vec<u64>>);
+pub(super) struct MarkerArrivals(pub(super) Option<Vec<u64>>);
 
 /// One end of the channel.
 #[derive(Debug)]
-pub(super) struct Control {
+pub(super) struct ControlChannel {
     stream: UnixStream,
     lines: BufReader<UnixStream>,
 }
 
-impl Control {
+impl ControlChannel {
     fn new(stream: UnixStream) -> io::Result<Self> {
         stream.set_nonblocking(false)?;
         let lines = BufReader::new(stream.try_clone()?);
@@ -69,7 +70,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the sender is not listening.
-    pub(super) fn connect(folder: &Path) -> Result<Self, Failure> {
+    pub(super) fn connect(folder: &Path) -> Result<Self, BenchError> {
         UnixStream::connect(folder.join(SOCKET)).and_then(Self::new).map_err(failed)
     }
 
@@ -77,7 +78,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the other side has closed the channel.
-    pub(super) fn say(&mut self, message: &impl Serialize) -> Result<(), Failure> {
+    pub(super) fn send(&mut self, message: &impl Serialize) -> Result<(), BenchError> {
         let mut line = serde_json::to_vec(message).map_err(failed)?;
         line.push(b'\n');
         self.stream.write_all(&line).map_err(failed)
@@ -87,7 +88,7 @@ impl Control {
     ///
     /// # Errors
     /// Fails if the read times out or the message is malformed.
-    pub(super) fn hear<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
+    pub(super) fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, BenchError> {
         let mut line = String::new();
         if self.lines.read_line(&mut line).map_err(failed)? == 0 {
             return Ok(None);
@@ -97,27 +98,27 @@ impl Control {
 
     /// Waits up to `time` for input or a close, and returns whether either came. It ignores
     /// buffered input, so the caller must have read all earlier messages.
-    pub(super) fn is_spoken_to_within(&self, time: Duration) -> bool {
+    pub(super) fn is_readable_within(&self, time: Duration) -> bool {
         let ns = to_ns(time);
         let mut ends = [PollFd::new(&self.stream, PollFlags::IN)];
         poll(&mut ends, Some(&clock::timespec(ns))).is_ok_and(|ready| ready > 0)
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::because("the control channel failed", error)
+fn failed(error: impl std::fmt::Display) -> BenchError {
+    BenchError::because("the control channel failed", error)
 }
 
 /// The socket on which the sender's process accepts the peers' process.
 #[derive(Debug)]
-pub(super) struct Listener(UnixListener);
+pub(super) struct ControlListener(UnixListener);
 
-impl Listener {
+impl ControlListener {
     /// Listens in `folder`.
     ///
     /// # Errors
     /// Fails if the socket cannot be bound.
-    pub(super) fn bind(folder: &Path) -> Result<Self, Failure> {
+    pub(super) fn bind(folder: &Path) -> Result<Self, BenchError> {
         let listener = UnixListener::bind(folder.join(SOCKET)).map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         Ok(Self(listener))
@@ -127,14 +128,14 @@ impl Listener {
     ///
     /// # Errors
     /// Fails if it exits, or does not connect in time.
-    pub(super) fn accept(&self, process: &Process) -> Result<Control, Failure> {
+    pub(super) fn accept(&self, process: &Process) -> Result<ControlChannel, BenchError> {
         let mut accepted = None;
         process.wait_until(|| {
             accepted = self.0.accept().ok();
             accepted.is_some()
         })?;
         let (stream, _) = accepted.expect("the wait ends only with a connection");
-        stream.set_read_timeout(Some(PATIENCE)).map_err(failed)?;
-        Control::new(stream).map_err(failed)
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(failed)?;
+        ControlChannel::new(stream).map_err(failed)
     }
 }

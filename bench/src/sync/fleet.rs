@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::certificates;
 use crate::clock;
 use crate::convert::{to_ns, to_usize};
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::process::{Folder, free_udp_port, ports};
 
 /// The index of the member that admits checks. The others only receive its usage.
@@ -31,43 +31,44 @@ const MEMORY_BYTES: u64 = 256 << 20;
 /// Long enough that the cluster never forgets a missing member during a measurement.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 /// How long the members may take to reach each other.
-const WHOLE_WITHIN_NS: u64 = 20 * clock::NS_PER_S;
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const FORMATION_TIMEOUT_NS: u64 = 20 * clock::NS_PER_S;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const FILE: &str = "fleet.json";
 
 /// The members, by index.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Fleet {
+pub(super) struct SyncCluster {
     interval_ns: u64,
     /// Each member's port on loopback.
     ports: Vec<u16>,
 }
 
-impl Fleet {
+impl SyncCluster {
     /// Describes a sender with `peers` peers, and writes the description and certificates to
     /// `folder`.
     ///
     /// # Errors
     /// Fails if no ports are free or a file cannot be written.
-    pub(super) fn new(folder: &Folder, peers: u64, interval: Duration) -> Result<Self, Failure> {
+    pub(super) fn new(folder: &Folder, peers: u64, interval: Duration) -> Result<Self, BenchError> {
         let members = to_usize(peers) + 1;
         let ports = ports(members, free_udp_port)?;
         let interval_ns = to_ns(interval);
         let fleet = Self { interval_ns, ports };
         let names: Vec<_> = (0..fleet.size()).map(name).collect();
         certificates::issue(folder, &names)?;
-        let text = serde_json::to_string(&fleet).map_err(|error| Failure::because(FILE, error))?;
+        let text =
+            serde_json::to_string(&fleet).map_err(|error| BenchError::because(FILE, error))?;
         folder.write(FILE, &text)?;
         Ok(fleet)
     }
 
-    /// Reads the description that [`Fleet::new`] wrote.
+    /// Reads the description that [`SyncCluster::new`] wrote.
     ///
     /// # Errors
     /// Fails if the file is missing or malformed.
-    pub(super) fn read(folder: &Path) -> Result<Self, Failure> {
+    pub(super) fn read(folder: &Path) -> Result<Self, BenchError> {
         let path = folder.join(FILE);
-        let fail = |error: &dyn std::fmt::Display| Failure::because(path.display(), error);
+        let fail = |error: &dyn std::fmt::Display| BenchError::because(path.display(), error);
         let text = fs::read_to_string(&path).map_err(|error| fail(&error))?;
         serde_json::from_str(&text).map_err(|error| fail(&error))
     }
@@ -86,7 +87,7 @@ impl Fleet {
     ///
     /// # Errors
     /// As [`Member::start`].
-    pub(super) fn start(&self, folder: &Path, index: usize) -> Result<Member, Failure> {
+    pub(super) fn start(&self, folder: &Path, index: usize) -> Result<Member, BenchError> {
         let address = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let settings = Settings {
             node: name(index),
@@ -111,30 +112,30 @@ impl Fleet {
         // The machine does not suspend during a measurement, so the monotonic clock is enough.
         let clock = Clock { now_ns: clock::now_ns, unix_ns: clock::unix_ns };
         Member::start(settings, plan()?, store, clock)
-            .map_err(|error| Failure::because(format!("member `{}`", name(index)), error))
+            .map_err(|error| BenchError::because(format!("member `{}`", name(index)), error))
     }
 
     /// Waits until each of `members` reaches the whole cluster, calling `pause` between polls.
     ///
     /// # Errors
     /// Fails if they do not in time, or `pause` fails.
-    pub(super) fn wait_until_whole(
+    pub(super) fn wait_until_formed(
         &self,
         members: &[Member],
-        mut pause: impl FnMut(Duration) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let deadline_ns = clock::now_ns() + WHOLE_WITHIN_NS;
-        while !members.iter().all(|member| self.is_whole(member)) {
+        mut pause: impl FnMut(Duration) -> Result<(), BenchError>,
+    ) -> Result<(), BenchError> {
+        let deadline_ns = clock::now_ns() + FORMATION_TIMEOUT_NS;
+        while !members.iter().all(|member| self.has_formed(member)) {
             if clock::now_ns() > deadline_ns {
-                let seconds = WHOLE_WITHIN_NS / clock::NS_PER_S;
-                return Err(Failure::new(format!("the members do not link within {seconds} s")));
+                let seconds = FORMATION_TIMEOUT_NS / clock::NS_PER_S;
+                return Err(BenchError::new(format!("the members do not link within {seconds} s")));
             }
-            pause(LOOK_EVERY)?;
+            pause(POLL_INTERVAL)?;
         }
         Ok(())
     }
 
-    fn is_whole(&self, member: &Member) -> bool {
+    fn has_formed(&self, member: &Member) -> bool {
         let cluster = &member.status().cluster;
         member.has_started() && cluster.members == self.size() && cluster.reached == self.size()
     }
@@ -144,7 +145,7 @@ fn name(index: usize) -> String {
     if index == SENDER { "sender".to_owned() } else { format!("peer-{index}") }
 }
 
-fn plan() -> Result<Plan, Failure> {
+fn plan() -> Result<Plan, BenchError> {
     let limit = |name: &str, endpoint: &str, burst: u64| {
         let rate = Rate { count: 1, period_ns: NS_PER_HOUR };
         let selector = Selector { endpoint: Some(endpoint.to_owned()), ..Selector::default() };
@@ -152,5 +153,6 @@ fn plan() -> Result<Plan, Failure> {
     };
     let limits =
         vec![limit("load", LOAD_ENDPOINT, LOAD_BURST), limit("early", EARLY_ENDPOINT, EARLY_BURST)];
-    Plan::compile(limits, Unmatched::Deny).map_err(|error| Failure::because("invalid limit", error))
+    Plan::compile(limits, Unmatched::Deny)
+        .map_err(|error| BenchError::because("invalid limit", error))
 }

@@ -5,17 +5,17 @@ use limiter::{Limiter, Request};
 use serde::{Deserialize, Serialize};
 
 use super::fleet::{EARLY_BURST, EARLY_ENDPOINT, LOAD_ENDPOINT};
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::keys::{KEY_BYTES, key_text};
 
 /// An early marker uses the share divided by this. A quarter of the share triggers an early flush.
-const EARLY_PART: u64 = 2;
+const EARLY_SHARE_DIVISOR: u64 = 2;
 
 /// How the sender replicates a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Told {
+pub(super) enum MarkerKind {
     /// In the next sync round.
-    AtTick,
+    SyncRound,
     /// In an early flush, because the marker uses much of the sender's share.
     Early,
 }
@@ -23,23 +23,23 @@ pub(super) enum Told {
 /// A check of an unused key.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Marker {
-    pub(super) told: Told,
+    pub(super) kind: MarkerKind,
     number: u64,
 }
 
 /// The sender's timestamps for a marker.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spent {
+pub(super) struct MarkerTimes {
     /// The time just before the check.
     pub(super) at_ns: u64,
     /// When the next sync round is due.
-    pub(super) tick_ns: u64,
+    pub(super) round_ns: u64,
 }
 
 impl Marker {
     /// Creates the marker `number`. Its key is outside the range of any load.
-    pub(super) fn new(told: Told, number: u64) -> Self {
-        Self { told, number: u64::MAX - number }
+    pub(super) fn new(kind: MarkerKind, number: u64) -> Self {
+        Self { kind, number: u64::MAX - number }
     }
 
     fn key(self) -> [u8; KEY_BYTES] {
@@ -47,17 +47,17 @@ impl Marker {
     }
 
     fn endpoint(self) -> &'static [u8] {
-        match self.told {
-            Told::AtTick => LOAD_ENDPOINT.as_bytes(),
-            Told::Early => EARLY_ENDPOINT.as_bytes(),
+        match self.kind {
+            MarkerKind::SyncRound => LOAD_ENDPOINT.as_bytes(),
+            MarkerKind::Early => EARLY_ENDPOINT.as_bytes(),
         }
     }
 
     /// The marker's cost. All `members` have equal shares of an unused bucket.
     fn cost(self, members: usize) -> u64 {
-        match self.told {
-            Told::AtTick => 1,
-            Told::Early => EARLY_BURST / members as u64 / EARLY_PART,
+        match self.kind {
+            MarkerKind::SyncRound => 1,
+            MarkerKind::Early => EARLY_BURST / members as u64 / EARLY_SHARE_DIVISOR,
         }
     }
 
@@ -70,16 +70,16 @@ impl Marker {
         member: &member::Member,
         members: usize,
         now_ns: u64,
-    ) -> Result<Spent, Failure> {
-        let tick_ns = member.limiter().exchange_ns().expect("a member has sync rounds");
+    ) -> Result<MarkerTimes, BenchError> {
+        let round_ns = member.limiter().exchange_ns().expect("a member has sync rounds");
         let key = self.key();
         let request = Request::check(self.endpoint(), &key).with_cost(self.cost(members));
         let answer = member.check(now_ns, &request, false);
-        match answer.map_err(|error| Failure::because("cannot check a marker", error))? {
+        match answer.map_err(|error| BenchError::because("cannot check a marker", error))? {
             limiter::Answer::Decided(decision) if decision.verdict.allowed => {
-                Ok(Spent { at_ns: now_ns, tick_ns })
+                Ok(MarkerTimes { at_ns: now_ns, round_ns })
             }
-            other => Err(Failure::new(format!("a marker was not admitted: {other:?}"))),
+            other => Err(BenchError::new(format!("a marker was not admitted: {other:?}"))),
         }
     }
 

@@ -16,40 +16,45 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use crate::cli::SyncOptions;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::process::{Folder, Process};
-use control::{Listener, Whole};
-use fleet::{Fleet, SENDER};
+use control::{ControlListener, PeersReady};
+use fleet::{SENDER, SyncCluster};
 pub(crate) use peers::run as run_peers;
-use report::Cell;
-pub(crate) use report::Exchange;
-use sender::Sender;
+use report::SyncCase;
+pub(crate) use report::SyncReport;
+use sender::SyncSender;
 
 /// Runs the benchmark for each number of peers.
 ///
 /// # Errors
 /// Fails if a member or a process does not start or stops working.
-pub(crate) fn run(options: &SyncOptions) -> Result<Exchange, Failure> {
+pub(crate) fn run(options: &SyncOptions) -> Result<SyncReport, BenchError> {
     let cells = options.peers.iter().map(|peers| measure(*peers, options));
-    Ok(Exchange::new(options, cells.collect::<Result<_, _>>()?))
+    Ok(SyncReport::new(options, cells.collect::<Result<_, _>>()?))
 }
 
-fn measure(peers: u64, options: &SyncOptions) -> Result<Cell, Failure> {
+fn measure(peers: u64, options: &SyncOptions) -> Result<SyncCase, BenchError> {
     let folder = Folder::new()?;
-    let fleet = Fleet::new(&folder, peers, options.interval)?;
-    let listener = Listener::bind(folder.path())?;
+    let fleet = SyncCluster::new(&folder, peers, options.interval)?;
+    let listener = ControlListener::bind(folder.path())?;
     let program = std::env::current_exe()
-        .map_err(|error| Failure::because("cannot locate rlbench", error))?;
+        .map_err(|error| BenchError::because("cannot locate rlbench", error))?;
     let mut command = Command::new(program);
     command.arg("sync-peers").arg("--folder").arg(folder.path());
     let process = Process::start("peers", &mut command, &folder, None)?;
     let mut control = listener.accept(&process)?;
     let member = fleet.start(folder.path(), SENDER)?;
     let failed = || process.failed("ended before its members were linked");
-    let Whole = control.hear()?.ok_or_else(failed)?;
-    fleet.wait_until_whole(std::slice::from_ref(&member), |time| pause(&process, time))?;
-    let mut sender =
-        Sender { fleet: &fleet, member: &member, process: &process, control, runtime: runtime()? };
+    let PeersReady = control.receive()?.ok_or_else(failed)?;
+    fleet.wait_until_formed(std::slice::from_ref(&member), |time| pause(&process, time))?;
+    let mut sender = SyncSender {
+        fleet: &fleet,
+        member: &member,
+        process: &process,
+        control,
+        runtime: runtime()?,
+    };
     sender.measure(options.keys, options.duration)
 }
 
@@ -57,13 +62,13 @@ fn measure(peers: u64, options: &SyncOptions) -> Result<Cell, Failure> {
 ///
 /// # Errors
 /// Fails if `process` exits meanwhile.
-fn pause(process: &Process, time: Duration) -> Result<(), Failure> {
+fn pause(process: &Process, time: Duration) -> Result<(), BenchError> {
     let has_ended = process.has_ended_within(time);
     if has_ended { Err(process.failed("exited during the measurement")) } else { Ok(()) }
 }
 
 /// Creates a runtime for awaiting a member's status.
-fn runtime() -> Result<Runtime, Failure> {
+fn runtime() -> Result<Runtime, BenchError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    runtime.map_err(|error| Failure::because("cannot start the runtime", error))
+    runtime.map_err(|error| BenchError::because("cannot start the runtime", error))
 }

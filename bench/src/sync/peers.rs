@@ -6,15 +6,15 @@ use std::time::Duration;
 use member::Member;
 use tokio::runtime::Runtime;
 
-use super::control::{Ask, Control, Seen, Usage, Whole};
-use super::fleet::{Fleet, SENDER};
+use super::control::{ControlChannel, ControlRequest, MarkerArrivals, PeerCounters, PeersReady};
+use super::fleet::{SENDER, SyncCluster};
 use super::marker::Marker;
 use crate::clock;
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 /// How often to poll for a marker. A measured delay errs high by up to this interval plus the
 /// scheduler's latency.
-const LOOK_EVERY: Duration = Duration::from_micros(100);
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 /// How long to wait for a marker: twice the longest sync interval.
 const WATCH_NS_MAX: u64 = 20 * clock::NS_PER_S;
 
@@ -22,32 +22,32 @@ const WATCH_NS_MAX: u64 = 20 * clock::NS_PER_S;
 ///
 /// # Errors
 /// Fails if they do not start, or do not link.
-pub(crate) fn run(folder: &Path) -> Result<(), Failure> {
-    let fleet = Fleet::read(folder)?;
-    let mut control = Control::connect(folder)?;
+pub(crate) fn run(folder: &Path) -> Result<(), BenchError> {
+    let fleet = SyncCluster::read(folder)?;
+    let mut control = ControlChannel::connect(folder)?;
     let runtime = super::runtime()?;
     let members = (0..fleet.size()).filter(|index| *index != SENDER);
     let members: Vec<_> =
         members.map(|index| fleet.start(folder, index)).collect::<Result<_, _>>()?;
-    fleet.wait_until_whole(&members, |time| {
-        let has_gone = control.is_spoken_to_within(time);
-        if has_gone { Err(Failure::new("the sender has gone")) } else { Ok(()) }
+    fleet.wait_until_formed(&members, |time| {
+        let has_gone = control.is_readable_within(time);
+        if has_gone { Err(BenchError::new("the sender has gone")) } else { Ok(()) }
     })?;
-    control.say(&Whole)?;
-    while let Some(ask) = control.hear()? {
-        match ask {
-            Ask::Usage => control.say(&usage(&members, &runtime))?,
-            Ask::Watch(marker) => {
+    control.send(&PeersReady)?;
+    while let Some(request) = control.receive()? {
+        match request {
+            ControlRequest::PeerCounters => control.send(&usage(&members, &runtime))?,
+            ControlRequest::Watch(marker) => {
                 let seen = watch(&members, marker, &control);
-                control.say(&seen)?;
+                control.send(&seen)?;
             }
         }
     }
     Ok(())
 }
 
-fn usage(members: &[Member], runtime: &Runtime) -> Usage {
-    let mut usage = Usage { cpu_ns: clock::process_cpu_ns(), ..Usage::default() };
+fn usage(members: &[Member], runtime: &Runtime) -> PeerCounters {
+    let mut usage = PeerCounters { cpu_ns: clock::process_cpu_ns(), ..PeerCounters::default() };
     for member in members {
         let cluster = &runtime.block_on(member.status_now()).cluster;
         usage.rows_full += cluster.shares.rows_full;
@@ -58,7 +58,7 @@ fn usage(members: &[Member], runtime: &Runtime) -> Usage {
 }
 
 /// Polls `members` until each has applied `marker`.
-fn watch(members: &[Member], marker: Marker, control: &Control) -> Seen {
+fn watch(members: &[Member], marker: Marker, control: &ControlChannel) -> MarkerArrivals {
     let mut seen_ns = vec![None; members.len()];
     let until_ns = clock::now_ns() + WATCH_NS_MAX;
     loop {
@@ -68,10 +68,10 @@ fn watch(members: &[Member], marker: Marker, control: &Control) -> Seen {
             }
         }
         if let Some(all) = seen_ns.iter().copied().collect() {
-            return Seen(Some(all));
+            return MarkerArrivals(Some(all));
         }
-        if control.is_spoken_to_within(LOOK_EVERY) || clock::now_ns() > until_ns {
-            return Seen(None);
+        if control.is_readable_within(POLL_INTERVAL) || clock::now_ns() > until_ns {
+            return MarkerArrivals(None);
         }
     }
 }

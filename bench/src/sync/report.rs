@@ -4,44 +4,44 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::marker::{Spent, Told};
+use super::marker::{MarkerKind, MarkerTimes};
 use super::sender::{IDLE, WARM_UP};
 use crate::cli::SyncOptions;
 use crate::clock;
-use crate::driver::Times;
-use crate::failure::Failure;
+use crate::driver::TimeHistogram;
+use crate::error::BenchError;
 use crate::procfs::Machine;
-use crate::report::{self, Table, decimals};
+use crate::report::{self, ReportTable, decimals};
 
 const BYTES_PER_KB: f64 = 1e3;
 
 /// The results for all numbers of peers.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Exchange {
+pub(crate) struct SyncReport {
     machine: Machine,
     keys: u64,
     interval_ms: u128,
     /// The length of the cost measurement, and also of the delay measurement.
     seconds: f64,
-    cells: Vec<Cell>,
+    cells: Vec<SyncCase>,
 }
 
 /// The results for one number of peers.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Cell {
+pub(super) struct SyncCase {
     pub(super) peers: usize,
     /// The cost under load.
     #[serde(flatten)]
-    pub(super) cost: Cost,
+    pub(super) cost: SyncCost,
     /// The baseline, with all links open and no load.
-    pub(super) idle: Cost,
-    pub(super) delivery: [Way; 3],
-    pub(super) faults: Faults,
+    pub(super) idle: SyncCost,
+    pub(super) delivery: [DelayFigures; 3],
+    pub(super) faults: SyncAnomalies,
 }
 
 /// The traffic and CPU time of replication.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Cost {
+pub(super) struct SyncCost {
     /// Units that the sender admitted per second.
     pub(super) spends_per_s: f64,
     /// Batches that the sender wrote per second; each goes to every peer.
@@ -56,7 +56,7 @@ pub(super) struct Cost {
     pub(super) peer_cpu_percent: f64,
 }
 
-impl Cell {
+impl SyncCase {
     /// CPU nanoseconds above the baseline: per delta and peer at the sender, and per delta at a
     /// peer.
     fn ns_per_delta(&self) -> [f64; 2] {
@@ -70,7 +70,7 @@ impl Cell {
 
 /// Events at any member that invalidate the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Faults {
+pub(super) struct SyncAnomalies {
     /// Checks of the load that were denied.
     pub(super) denied: u64,
     /// Buckets that did not fit into the table of hot buckets.
@@ -83,7 +83,7 @@ pub(super) struct Faults {
 
 /// The quantiles of one kind of replication delay.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Way {
+pub(super) struct DelayFigures {
     what: &'static str,
     /// Samples over all peers.
     deliveries: u64,
@@ -94,19 +94,19 @@ pub(super) struct Way {
 
 /// Histograms of the replication delay.
 pub(super) struct Delivery {
-    early: Counted,
-    with_wait: Counted,
-    from_tick: Counted,
+    early: DelayHistogram,
+    with_wait: DelayHistogram,
+    from_round: DelayHistogram,
 }
 
-struct Counted {
+struct DelayHistogram {
     count: u64,
-    times: Times,
+    times: TimeHistogram,
 }
 
-impl Counted {
+impl DelayHistogram {
     fn new() -> Self {
-        Self { count: 0, times: Times::new() }
+        Self { count: 0, times: TimeHistogram::new() }
     }
 
     fn record(&mut self, ns: u64) {
@@ -114,45 +114,49 @@ impl Counted {
         self.times.record(ns);
     }
 
-    fn way(&self, what: &'static str) -> Way {
+    fn summary(&self, what: &'static str) -> DelayFigures {
         let ms = |quantile| self.times.at(quantile) as f64 / clock::NS_PER_MS as f64;
         let (p50_ms, p99_ms, longest_ms) = (ms(0.5), ms(0.99), ms(1.0));
-        Way { what, deliveries: self.count, p50_ms, p99_ms, longest_ms }
+        DelayFigures { what, deliveries: self.count, p50_ms, p99_ms, longest_ms }
     }
 }
 
 impl Delivery {
     pub(super) fn new() -> Self {
-        Self { early: Counted::new(), with_wait: Counted::new(), from_tick: Counted::new() }
+        Self {
+            early: DelayHistogram::new(),
+            with_wait: DelayHistogram::new(),
+            from_round: DelayHistogram::new(),
+        }
     }
 
     /// Records that a marker was first seen at a peer at `seen_ns`.
-    pub(super) fn note(&mut self, told: Told, spent: Spent, seen_ns: u64) {
+    pub(super) fn record(&mut self, kind: MarkerKind, spent: MarkerTimes, seen_ns: u64) {
         let taken_ns = seen_ns.saturating_sub(spent.at_ns);
-        match told {
-            Told::Early => self.early.record(taken_ns),
-            Told::AtTick => {
+        match kind {
+            MarkerKind::Early => self.early.record(taken_ns),
+            MarkerKind::SyncRound => {
                 self.with_wait.record(taken_ns);
                 // A marker checked during a sync round can leave with it, before the recorded next
                 // round is due.
-                if let Some(taken_ns) = seen_ns.checked_sub(spent.tick_ns) {
-                    self.from_tick.record(taken_ns);
+                if let Some(taken_ns) = seen_ns.checked_sub(spent.round_ns) {
+                    self.from_round.record(taken_ns);
                 }
             }
         }
     }
 
-    pub(super) fn ways(&self) -> [Way; 3] {
+    pub(super) fn summaries(&self) -> [DelayFigures; 3] {
         [
-            self.early.way("early flush: from the check"),
-            self.from_tick.way("sync round: from its due time"),
-            self.with_wait.way("sync round: from the check"),
+            self.early.summary("early flush: from the check"),
+            self.from_round.summary("sync round: from its due time"),
+            self.with_wait.summary("sync round: from the check"),
         ]
     }
 }
 
-impl Exchange {
-    pub(super) fn new(options: &SyncOptions, cells: Vec<Cell>) -> Self {
+impl SyncReport {
+    pub(super) fn new(options: &SyncOptions, cells: Vec<SyncCase>) -> Self {
         Self {
             machine: Machine::this(),
             keys: options.keys,
@@ -164,15 +168,15 @@ impl Exchange {
 
     /// Whether all usage reached all peers, so that the run counts.
     pub(crate) fn holds(&self) -> bool {
-        self.cells.iter().all(|cell| cell.faults == Faults::default())
+        self.cells.iter().all(|cell| cell.faults == SyncAnomalies::default())
     }
 
     /// Renders the report as JSON.
-    pub(crate) fn to_json(&self) -> Result<String, Failure> {
+    pub(crate) fn to_json(&self) -> Result<String, BenchError> {
         report::to_json(self)
     }
 
-    fn cost(&self) -> Table {
+    fn cost(&self) -> ReportTable {
         let headings = [
             "peers",
             "checks/s",
@@ -186,7 +190,7 @@ impl Exchange {
             "idle",
             "ns/delta",
         ];
-        let mut table = Table::new(1, &headings);
+        let mut table = ReportTable::new(1, &headings);
         for cell in &self.cells {
             let (cost, [sender_ns, peer_ns]) = (&cell.cost, cell.ns_per_delta());
             let figures = [
@@ -208,15 +212,15 @@ impl Exchange {
         table
     }
 
-    fn delivery(&self) -> Table {
+    fn delivery(&self) -> ReportTable {
         let headings =
             ["peers", "replication delay", "p50 ms", "p99 ms", "longest ms", "deliveries"];
-        let mut table = Table::new(2, &headings);
+        let mut table = ReportTable::new(2, &headings);
         for cell in &self.cells {
-            for way in &cell.delivery {
-                let mut row = vec![cell.peers.to_string(), way.what.to_owned()];
-                row.extend([way.p50_ms, way.p99_ms, way.longest_ms].map(decimals));
-                row.push(way.deliveries.to_string());
+            for summary in &cell.delivery {
+                let mut row = vec![cell.peers.to_string(), summary.what.to_owned()];
+                row.extend([summary.p50_ms, summary.p99_ms, summary.longest_ms].map(decimals));
+                row.push(summary.deliveries.to_string());
                 table.row(row);
             }
         }
@@ -224,7 +228,7 @@ impl Exchange {
     }
 }
 
-impl fmt::Display for Exchange {
+impl fmt::Display for SyncReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { machine, keys, interval_ms, seconds, .. } = self;
         writeln!(f, "members on {machine}")?;
@@ -237,7 +241,7 @@ impl fmt::Display for Exchange {
         )?;
         writeln!(f, "{}", self.cost())?;
         writeln!(f, "{}", self.delivery())?;
-        let sum = |count: fn(&Faults) -> u64| -> u64 {
+        let sum = |count: fn(&SyncAnomalies) -> u64| -> u64 {
             self.cells.iter().map(|cell| count(&cell.faults)).sum()
         };
         write!(
@@ -259,20 +263,20 @@ mod tests {
     const MS: u64 = clock::NS_PER_MS;
 
     #[test]
-    fn a_tick_is_told_with_its_wait_and_without() {
-        let spent = Spent { at_ns: 100 * MS, tick_ns: 150 * MS };
+    fn a_sync_round_is_timed_from_the_check_and_from_its_due_time() {
+        let spent = MarkerTimes { at_ns: 100 * MS, round_ns: 150 * MS };
         let mut delivery = Delivery::new();
-        delivery.note(Told::AtTick, spent, 153 * MS);
-        delivery.note(Told::Early, spent, 101 * MS);
-        let ways = delivery.ways();
-        let p50_ms = ways.each_ref().map(|way| way.p50_ms.round());
+        delivery.record(MarkerKind::SyncRound, spent, 153 * MS);
+        delivery.record(MarkerKind::Early, spent, 101 * MS);
+        let summaries = delivery.summaries();
+        let p50_ms = summaries.each_ref().map(|summary| summary.p50_ms.round());
         assert_eq!(p50_ms.map(|ms| format!("{ms}")), ["1", "3", "53"]);
-        assert!(ways.iter().all(|way| way.deliveries == 1));
+        assert!(summaries.iter().all(|summary| summary.deliveries == 1));
     }
 
     #[test]
-    fn a_delta_costs_what_the_load_adds_to_the_links() {
-        let idle = Cost {
+    fn cost_per_delta_excludes_the_baseline() {
+        let idle = SyncCost {
             spends_per_s: 0.0,
             batches_per_s: 0.0,
             deltas_per_s: 0.0,
@@ -280,18 +284,26 @@ mod tests {
             sender_cpu_percent: 1.0,
             peer_cpu_percent: 2.0,
         };
-        let cost =
-            Cost { deltas_per_s: 50_000.0, sender_cpu_percent: 3.0, peer_cpu_percent: 2.5, ..idle };
-        let delivery = Delivery::new().ways();
-        let cell = Cell { peers: 4, cost, idle, delivery, faults: Faults::default() };
+        let cost = SyncCost {
+            deltas_per_s: 50_000.0,
+            sender_cpu_percent: 3.0,
+            peer_cpu_percent: 2.5,
+            ..idle
+        };
+        let delivery = Delivery::new().summaries();
+        let cell = SyncCase { peers: 4, cost, idle, delivery, faults: SyncAnomalies::default() };
         assert_eq!(cell.ns_per_delta().map(|ns| ns.round().to_string()), ["100", "100"]);
     }
 
     #[test]
-    fn what_came_before_the_tick_that_was_waited_for_says_nothing_of_it() {
+    fn a_marker_that_arrives_before_its_round_does_not_time_that_round() {
         let mut delivery = Delivery::new();
-        delivery.note(Told::AtTick, Spent { at_ns: 100 * MS, tick_ns: 300 * MS }, 101 * MS);
-        let [_, from_tick, with_wait] = delivery.ways();
-        assert_eq!((from_tick.deliveries, with_wait.deliveries), (0, 1));
+        delivery.record(
+            MarkerKind::SyncRound,
+            MarkerTimes { at_ns: 100 * MS, round_ns: 300 * MS },
+            101 * MS,
+        );
+        let [_, from_round, with_wait] = delivery.summaries();
+        assert_eq!((from_round.deliveries, with_wait.deliveries), (0, 1));
     }
 }

@@ -10,13 +10,13 @@ use member::Member;
 use rustix::process::getpid;
 use tokio::runtime::Runtime;
 
-use super::control::{Ask, Control, Seen, Usage};
-use super::fleet::{Fleet, LOAD_ENDPOINT};
-use super::marker::{Marker, Told};
-use super::report::{Cell, Cost, Delivery, Faults};
+use super::control::{ControlChannel, ControlRequest, MarkerArrivals, PeerCounters};
+use super::fleet::{LOAD_ENDPOINT, SyncCluster};
+use super::marker::{Marker, MarkerKind};
+use super::report::{Delivery, SyncAnomalies, SyncCase, SyncCost};
 use crate::clock;
 use crate::convert::to_ns;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::keys::key_text;
 use crate::process::Process;
 use crate::procfs;
@@ -36,11 +36,11 @@ const EARLY_EVERY: Duration = Duration::from_millis(40);
 const GOLDEN_PERMILLE: u64 = 618;
 
 /// A sender and its peers, linked.
-pub(super) struct Sender<'a> {
-    pub(super) fleet: &'a Fleet,
+pub(super) struct SyncSender<'a> {
+    pub(super) fleet: &'a SyncCluster,
     pub(super) member: &'a Member,
     pub(super) process: &'a Process,
-    pub(super) control: Control,
+    pub(super) control: ControlChannel,
     pub(super) runtime: Runtime,
 }
 
@@ -52,7 +52,7 @@ struct Sample {
     batches: u64,
     deltas: u64,
     bytes: u64,
-    faults: Faults,
+    faults: SyncAnomalies,
     peers_cpu_ns: u64,
 }
 
@@ -71,13 +71,17 @@ impl Sample {
     }
 }
 
-impl Sender<'_> {
+impl SyncSender<'_> {
     /// Measures the baseline, then checks each of `keys` keys once per sync round. Under that load
     /// it measures the cost and then the delay, each for `duration`.
     ///
     /// # Errors
     /// Fails if a member or a process stops working.
-    pub(super) fn measure(&mut self, keys: u64, duration: Duration) -> Result<Cell, Failure> {
+    pub(super) fn measure(
+        &mut self,
+        keys: u64,
+        duration: Duration,
+    ) -> Result<SyncCase, BenchError> {
         self.pause(SETTLE)?;
         let before = self.sample()?;
         self.pause(IDLE)?;
@@ -93,13 +97,13 @@ impl Sender<'_> {
         });
         let denied = denied?;
         let (loaded, delivery) = measured?;
-        let faults = Faults { denied, ..self.sample()?.faults };
+        let faults = SyncAnomalies { denied, ..self.sample()?.faults };
         let (idle, loaded) = (self.cost(&idle), self.cost(&loaded));
         let peers = self.fleet.size() - 1;
-        Ok(Cell { peers, cost: loaded, idle, delivery: delivery.ways(), faults })
+        Ok(SyncCase { peers, cost: loaded, idle, delivery: delivery.summaries(), faults })
     }
 
-    fn measure_under_load(&mut self, duration: Duration) -> Result<(Sample, Delivery), Failure> {
+    fn measure_under_load(&mut self, duration: Duration) -> Result<(Sample, Delivery), BenchError> {
         self.pause(WARM_UP)?;
         let before = self.sample()?;
         self.pause(duration)?;
@@ -107,16 +111,16 @@ impl Sender<'_> {
         Ok((loaded, self.deliver(duration)?))
     }
 
-    fn pause(&self, time: Duration) -> Result<(), Failure> {
+    fn pause(&self, time: Duration) -> Result<(), BenchError> {
         super::pause(self.process, time)
     }
 
-    fn sample(&mut self) -> Result<Sample, Failure> {
+    fn sample(&mut self) -> Result<Sample, BenchError> {
         let status = self.runtime.block_on(self.member.status_now());
         let (counts, shares) = (&status.cluster.counts, &status.cluster.shares);
         let at_ns = clock::now_ns();
         let sync_cpu_ns = procfs::thread_cpu_ns(getpid(), SYNC_THREAD)?;
-        let peers: Usage = self.ask(Ask::Usage)?;
+        let peers: PeerCounters = self.request(ControlRequest::PeerCounters)?;
         Ok(Sample {
             at_ns,
             sync_cpu_ns,
@@ -124,7 +128,7 @@ impl Sender<'_> {
             batches: counts.batches_sent,
             deltas: counts.deltas_sent,
             bytes: counts.bytes_sent,
-            faults: Faults {
+            faults: SyncAnomalies {
                 denied: 0,
                 rows_full: shares.rows_full + peers.rows_full,
                 dropped: shares.dropped + peers.dropped,
@@ -134,38 +138,41 @@ impl Sender<'_> {
         })
     }
 
-    fn ask<T: serde::de::DeserializeOwned>(&mut self, ask: Ask) -> Result<T, Failure> {
-        self.control.say(&ask)?;
-        self.hear()
+    fn request<T: serde::de::DeserializeOwned>(
+        &mut self,
+        request: ControlRequest,
+    ) -> Result<T, BenchError> {
+        self.control.send(&request)?;
+        self.receive()
     }
 
-    fn hear<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, Failure> {
-        let heard = self.control.hear()?;
-        heard.ok_or_else(|| self.process.failed("exited during the measurement"))
+    fn receive<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, BenchError> {
+        let reply = self.control.receive()?;
+        reply.ok_or_else(|| self.process.failed("exited during the measurement"))
     }
 
     /// Sends markers for `duration`, at least one of each kind. Every sync round gets one marker at
     /// a varying phase, and early markers fill the time before it.
-    fn deliver(&mut self, duration: Duration) -> Result<Delivery, Failure> {
+    fn deliver(&mut self, duration: Duration) -> Result<Delivery, BenchError> {
         let ns = to_ns(duration);
         let until_ns = clock::now_ns().saturating_add(ns);
         let mut delivery = Delivery::new();
         let mut number = 0;
-        for tick in 1_u64.. {
-            let phase_ns = self.fleet.interval_ns() / 1000 * (tick * GOLDEN_PERMILLE % 1000);
-            let tick_marker_ns = clock::now_ns() + phase_ns;
+        for round in 1_u64.. {
+            let phase_ns = self.fleet.interval_ns() / 1000 * (round * GOLDEN_PERMILLE % 1000);
+            let round_marker_ns = clock::now_ns() + phase_ns;
             let early_every_ns = to_ns(EARLY_EVERY);
             loop {
                 number += 1;
-                self.mark(Marker::new(Told::Early, number), &mut delivery)?;
-                let left_ns = tick_marker_ns.saturating_sub(clock::now_ns());
+                self.mark(Marker::new(MarkerKind::Early, number), &mut delivery)?;
+                let left_ns = round_marker_ns.saturating_sub(clock::now_ns());
                 self.pause(Duration::from_nanos(left_ns.min(early_every_ns)))?;
                 if left_ns < early_every_ns {
                     break;
                 }
             }
             number += 1;
-            self.mark(Marker::new(Told::AtTick, number), &mut delivery)?;
+            self.mark(Marker::new(MarkerKind::SyncRound, number), &mut delivery)?;
             if clock::now_ns() >= until_ns {
                 break;
             }
@@ -175,27 +182,27 @@ impl Sender<'_> {
 
     /// Checks `marker` and records when each peer learns of it. The watch is requested before the
     /// check.
-    fn mark(&mut self, marker: Marker, delivery: &mut Delivery) -> Result<(), Failure> {
-        self.control.say(&Ask::Watch(marker))?;
+    fn mark(&mut self, marker: Marker, delivery: &mut Delivery) -> Result<(), BenchError> {
+        self.control.send(&ControlRequest::Watch(marker))?;
         let spent = marker.spend(self.member, self.fleet.size(), clock::now_ns())?;
-        let Seen(seen_ns) = self.hear()?;
-        let seen_ns = seen_ns.ok_or_else(|| Failure::new("a peer never received a marker"))?;
+        let MarkerArrivals(seen_ns) = self.receive()?;
+        let seen_ns = seen_ns.ok_or_else(|| BenchError::new("a peer never received a marker"))?;
         for seen_ns in seen_ns {
-            delivery.note(marker.told, spent, seen_ns);
+            delivery.record(marker.kind, spent, seen_ns);
         }
         Ok(())
     }
 
-    fn cost(&self, sample: &Sample) -> Cost {
+    fn cost(&self, sample: &Sample) -> SyncCost {
         let peers = (self.fleet.size() - 1) as f64;
         let elapsed_ns = sample.at_ns.max(1) as f64;
-        let in_a_second = |count: u64| count as f64 * clock::NS_PER_S as f64 / elapsed_ns;
+        let per_second = |count: u64| count as f64 * clock::NS_PER_S as f64 / elapsed_ns;
         let percent = |cpu_ns: u64| 100.0 * cpu_ns as f64 / elapsed_ns;
-        Cost {
-            spends_per_s: in_a_second(sample.spends),
-            batches_per_s: in_a_second(sample.batches),
-            deltas_per_s: in_a_second(sample.deltas),
-            bytes_per_s_and_peer: in_a_second(sample.bytes) / peers,
+        SyncCost {
+            spends_per_s: per_second(sample.spends),
+            batches_per_s: per_second(sample.batches),
+            deltas_per_s: per_second(sample.deltas),
+            bytes_per_s_and_peer: per_second(sample.bytes) / peers,
             sender_cpu_percent: percent(sample.sync_cpu_ns),
             peer_cpu_percent: percent(sample.peers_cpu_ns) / peers,
         }
@@ -206,13 +213,13 @@ impl Sender<'_> {
 struct Load<'a> {
     member: &'a Member,
     process: &'a Process,
-    fleet: &'a Fleet,
+    fleet: &'a SyncCluster,
     keys: u64,
 }
 
 impl Load<'_> {
     /// Checks keys at a constant rate until `stop` is set. Returns the number of denials.
-    fn spend(&self, stop: &AtomicBool) -> Result<u64, Failure> {
+    fn spend(&self, stop: &AtomicBool) -> Result<u64, BenchError> {
         let (mut spent, mut denied) = (0, 0);
         let began_ns = clock::now_ns();
         while !stop.load(Ordering::Relaxed) {
@@ -231,11 +238,11 @@ impl Load<'_> {
         Ok(denied)
     }
 
-    fn spend_one(&self, number: u64) -> Result<bool, Failure> {
+    fn spend_one(&self, number: u64) -> Result<bool, BenchError> {
         let key = key_text(number);
         let request = Request::check(LOAD_ENDPOINT.as_bytes(), &key);
         let answer = self.member.check(clock::now_ns(), &request, false);
-        let answer = answer.map_err(|error| Failure::because("invalid check", error))?;
+        let answer = answer.map_err(|error| BenchError::because("invalid check", error))?;
         Ok(matches!(answer, Answer::Decided(decision) if decision.verdict.allowed))
     }
 }

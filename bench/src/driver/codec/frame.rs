@@ -3,10 +3,10 @@
 use limiter::Request;
 use wire::{FrameError, RequestWriter, ServerFrame, decode_reply, frame_length};
 
-use super::{Answered, ENDPOINT};
+use super::{ENDPOINT, ReplyCounts};
 use crate::keys::Keys;
 
-pub(super) fn ask(out: &mut Vec<u8>, id: u64, keys: &mut Keys, checks: usize, is_padded: bool) {
+pub(super) fn encode(out: &mut Vec<u8>, id: u64, keys: &mut Keys, checks: usize, is_padded: bool) {
     let mut frame = RequestWriter::new(out, id);
     for _ in 0..checks {
         let key = keys.next_key();
@@ -17,12 +17,12 @@ pub(super) fn ask(out: &mut Vec<u8>, id: u64, keys: &mut Keys, checks: usize, is
     frame.finish();
 }
 
-pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, FrameError> {
+pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, FrameError> {
     let length = match frame_length(bytes)? {
         Some(length) if length <= bytes.len() => length,
         _ => return Ok(None),
     };
-    let mut answered = Answered { bytes: length, ..Answered::default() };
+    let mut answered = ReplyCounts { bytes: length, ..ReplyCounts::default() };
     match decode_reply(&bytes[..length])? {
         ServerFrame::Reply(reply) => {
             answered.id = Some(reply.id);
@@ -50,9 +50,9 @@ mod tests {
     use crate::keys::key_text;
 
     #[test]
-    fn a_question_is_a_frame_with_a_check_for_each_key() {
+    fn a_request_is_a_frame_with_a_check_per_key() {
         let mut out = Vec::new();
-        ask(&mut out, 7, &mut Keys::sequence(0, 10), 3, false);
+        encode(&mut out, 7, &mut Keys::sequence(0, 10), 3, false);
         let frame = RequestFrame::decode(&out).unwrap();
         assert_eq!((frame.id, frame.len()), (7, 3));
         for (number, check) in (0..).zip(frame.checks()) {
@@ -64,9 +64,9 @@ mod tests {
     }
 
     #[test]
-    fn a_padded_question_covers_its_reply() {
+    fn a_padded_request_covers_its_reply() {
         let mut out = Vec::new();
-        ask(&mut out, 7, &mut Keys::sequence(0, 10), 1, true);
+        encode(&mut out, 7, &mut Keys::sequence(0, 10), 1, true);
         assert!(RequestFrame::decode(&out).unwrap().covers_reply());
     }
 
@@ -76,7 +76,8 @@ mod tests {
         let mut reply = ReplyWriter::new(&mut bytes, 9);
         reply.status(Status::KeyEmpty);
         reply.finish();
-        let whole = Answered { bytes: bytes.len(), id: Some(9), failed: 1, ..Answered::default() };
+        let whole =
+            ReplyCounts { bytes: bytes.len(), id: Some(9), failed: 1, ..ReplyCounts::default() };
         for end in 0..bytes.len() {
             assert_eq!(read(&bytes[..end], 1), Ok(None));
         }
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_frame_fails_every_check_of_its_question() {
+    fn an_error_frame_fails_every_check_of_its_request() {
         let mut bytes = Vec::new();
         write_error(&mut bytes, 4, ErrorCode::Busy);
         let answered = read(&bytes, 16).unwrap().unwrap();
@@ -93,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_frame_are_refused() {
+    fn rejects_a_malformed_frame() {
         assert_eq!(read(b"HTTP/1.1 200 OK\r\n", 1), Err(FrameError::Magic));
     }
 }

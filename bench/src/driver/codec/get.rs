@@ -1,7 +1,7 @@
 //! `GET` requests to a gateway that takes the key from a header. A response header shows whether
 //! rlnode decided the request.
 
-use super::Answered;
+use super::ReplyCounts;
 use super::http::{self, Response};
 use crate::keys::Keys;
 
@@ -12,13 +12,13 @@ const CHECKED_HEADER: &str = "x-ratelimit-limit";
 
 /// Requests one page from a gateway.
 #[derive(Clone, Debug)]
-pub(crate) struct Page {
+pub(crate) struct PageCodec {
     /// Request line and headers up to the key.
     before_key: Vec<u8>,
     is_checked: bool,
 }
 
-impl Page {
+impl PageCodec {
     /// Creates a codec for `path`. If `is_checked`, a request that passes without a decision from
     /// rlnode counts as failed.
     pub(crate) fn new(path: &str, is_checked: bool) -> Self {
@@ -26,7 +26,7 @@ impl Page {
         Self { before_key: text.into_bytes(), is_checked }
     }
 
-    pub(super) fn ask(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
         for _ in 0..checks {
             out.extend_from_slice(&self.before_key);
             out.extend_from_slice(&keys.next_key());
@@ -38,8 +38,8 @@ impl Page {
         &self,
         bytes: &[u8],
         checks: usize,
-    ) -> Result<Option<Answered>, &'static str> {
-        let mut answered = Answered::default();
+    ) -> Result<Option<ReplyCounts>, &'static str> {
+        let mut answered = ReplyCounts::default();
         for _ in 0..checks {
             let Some(response) = http::read_response(&bytes[answered.bytes..])? else {
                 return Ok(None);
@@ -50,11 +50,11 @@ impl Page {
         Ok(Some(answered))
     }
 
-    fn count_of<'a>(&self, response: &Response<'_>, answered: &'a mut Answered) -> &'a mut u64 {
-        let is_whole = response.has_header(CHECKED_HEADER) == self.is_checked;
+    fn count_of<'a>(&self, response: &Response<'_>, answered: &'a mut ReplyCounts) -> &'a mut u64 {
+        let is_expected = response.has_header(CHECKED_HEADER) == self.is_checked;
         match response.status {
-            200 if is_whole => &mut answered.allowed,
-            429 if is_whole => &mut answered.denied,
+            200 if is_expected => &mut answered.allowed,
+            429 if is_expected => &mut answered.denied,
             _ => &mut answered.failed,
         }
     }
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn each_check_is_a_request_with_its_key() {
         let mut out = Vec::new();
-        Page::new("/page", true).ask(&mut out, &mut Keys::sequence(0, 9), 2);
+        PageCodec::new("/page", true).encode(&mut out, &mut Keys::sequence(0, 9), 2);
         let request = |key: &str| {
             format!(
                 "GET /page HTTP/1.1\r\nHost: bench\r\nX-Api-Key: key:000000000000000{key}\r\n\r\n"
@@ -91,7 +91,7 @@ mod tests {
             response("500 Internal Server Error", checked),
         ]
         .concat();
-        let page = Page::new("/", true);
+        let page = PageCodec::new("/", true);
         for end in 0..bytes.len() {
             assert_eq!(page.read(&bytes.as_bytes()[..end], 4), Ok(None));
         }
@@ -101,16 +101,16 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_not_to_be_checked_fails_where_it_is() {
-        let page = Page::new("/", false);
+    fn an_unchecked_page_fails_if_it_was_checked() {
+        let page = PageCodec::new("/", false);
         let read = |bytes: &str| page.read(bytes.as_bytes(), 1).unwrap().unwrap();
         assert_eq!(read(&response("200 OK", "")).allowed, 1);
         assert_eq!(read(&response("200 OK", "x-ratelimit-limit: 5\r\n")).failed, 1);
     }
 
     #[test]
-    fn what_is_no_response_is_refused() {
-        assert!(Page::new("/", false).read(b"SSH-2.0-x\r\n\r\n", 1).is_err());
-        assert!(Page::new("/", false).read(b"HTTP/1.1 200 OK\r\n\r\n", 1).is_err());
+    fn rejects_a_malformed_response() {
+        assert!(PageCodec::new("/", false).read(b"SSH-2.0-x\r\n\r\n", 1).is_err());
+        assert!(PageCodec::new("/", false).read(b"HTTP/1.1 200 OK\r\n\r\n", 1).is_err());
     }
 }

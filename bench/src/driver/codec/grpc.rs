@@ -1,7 +1,7 @@
 //! A minimal HTTP/2 client for Envoy's `ShouldRateLimit`. It makes one call at a time, acknowledges
 //! nothing, and reads only the overall code of a response.
 
-use super::Answered;
+use super::ReplyCounts;
 use crate::keys::{KEY_BYTES, Keys};
 
 /// The start of a connection: the preface, empty settings, and a flow control window that no run
@@ -28,7 +28,7 @@ const OK: u8 = 1;
 const OVER_LIMIT: u8 = 2;
 
 /// Appends a call for the next key. The first call of a connection has the `id` 1.
-pub(super) fn ask(out: &mut Vec<u8>, id: u64, keys: &mut Keys) {
+pub(super) fn encode(out: &mut Vec<u8>, id: u64, keys: &mut Keys) {
     if id == 1 {
         out.extend_from_slice(PREFACE);
     }
@@ -82,8 +82,8 @@ pub(crate) fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload
 }
 
 /// Reads frames up to the end of the first completed call.
-pub(super) fn read(bytes: &[u8]) -> Result<Option<Answered>, &'static str> {
-    let mut answered = Answered::default();
+pub(super) fn read(bytes: &[u8]) -> Result<Option<ReplyCounts>, &'static str> {
+    let mut answered = ReplyCounts::default();
     let mut code = 0;
     let mut at = 0;
     while let Some(head) = bytes.get(at..at + FRAME_HEAD_BYTES) {
@@ -136,8 +136,8 @@ mod tests {
     fn only_the_first_call_has_the_preface_before_it() {
         let (mut first, mut second) = (Vec::new(), Vec::new());
         let mut keys = Keys::sequence(0, 9);
-        ask(&mut first, 1, &mut keys);
-        ask(&mut second, 2, &mut keys);
+        encode(&mut first, 1, &mut keys);
+        encode(&mut second, 2, &mut keys);
         assert!(first.starts_with(PREFACE) && !second.starts_with(PREFACE));
         assert_eq!(first.len(), PREFACE.len() + second.len());
         assert_eq!(second[5..9], 3_u32.to_be_bytes());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_without_a_code_failed_and_a_goodbye_ends_all() {
+    fn a_missing_code_fails_the_check_and_goaway_the_connection() {
         let mut bytes = Vec::new();
         frame(&mut bytes, HEADERS, END_HEADERS | END_STREAM, 1, &[0x88]);
         assert_eq!(read(&bytes).unwrap().unwrap().failed, 1);

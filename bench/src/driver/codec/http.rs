@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-use super::{Answered, ENDPOINT};
+use super::{ENDPOINT, ReplyCounts};
 use crate::keys::{KEY_BYTES, Keys};
 
 /// Longest head of a response; rlnode's are a tenth of this.
@@ -17,7 +17,7 @@ const BATCH_CLOSE: &str = "]}";
 /// The field of a decision that is counted.
 const ALLOWED: &str = r#""allowed":"#;
 
-pub(super) fn ask(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
+pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
     let open = format!(r#"{{"endpoint":"{ENDPOINT}","key":""#);
     let close = r#""}"#;
     let check_bytes = open.len() + KEY_BYTES + close.len();
@@ -46,9 +46,9 @@ pub(super) fn ask(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
     }
 }
 
-pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, &'static str> {
+pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
     let Some(response) = read_response(bytes)? else { return Ok(None) };
-    let mut answered = Answered { bytes: response.bytes, ..Answered::default() };
+    let mut answered = ReplyCounts { bytes: response.bytes, ..ReplyCounts::default() };
     if response.status == 200 {
         let body = std::str::from_utf8(response.body).map_err(|_| "its body is not text")?;
         for (at, field) in body.match_indices(ALLOWED) {
@@ -134,20 +134,20 @@ mod tests {
     #[test]
     fn one_check_is_an_object_and_many_are_a_list() {
         let mut out = Vec::new();
-        ask(&mut out, &mut Keys::sequence(0, 10), 1);
+        encode(&mut out, &mut Keys::sequence(0, 10), 1);
         let body = body_of(&out);
         assert_eq!(body["key"], "key:0000000000000000");
         assert_eq!(body["endpoint"], ENDPOINT);
 
         out.clear();
-        ask(&mut out, &mut Keys::sequence(0, 10), 3);
+        encode(&mut out, &mut Keys::sequence(0, 10), 3);
         let body = body_of(&out);
         assert_eq!(body["checks"].as_array().map(Vec::len), Some(3));
         assert_eq!(body["checks"][2]["key"], "key:0000000000000002");
     }
 
     #[test]
-    fn counts_what_was_allowed_and_denied() {
+    fn counts_admissions_and_denials() {
         let body = r#"{"decisions":[{"allowed":true,"limit":1},{"allowed":false}]}"#;
         let bytes = response("200 OK", body);
         let answered = read(&bytes, 2).unwrap().unwrap();
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_it_cannot_count() {
+    fn rejects_malformed_responses() {
         assert!(read(b"HTTP/1.1 200 OK\r\n\r\n", 1).is_err());
         assert!(read(b"HTTP/1.1 200 OK\r\ncontent-length: 99999999\r\n\r\n", 1).is_err());
         assert!(read(b"SSH-2.0-x\r\n\r\n", 1).is_err());

@@ -11,8 +11,8 @@ mod throttle;
 
 use std::fmt;
 
-pub(crate) use get::Page;
-pub(crate) use redis::Bucket;
+pub(crate) use get::PageCodec;
+pub(crate) use redis::BucketScript;
 
 use crate::keys::Keys;
 
@@ -30,9 +30,9 @@ pub(crate) enum Codec {
     /// `POST /v1/check` of rlnode.
     Http,
     /// One pipelined `GET` per check, sent to a gateway in front of rlnode.
-    Get(Page),
+    Get(PageCodec),
     /// A token bucket in Redis, one `EVALSHA` for each check, pipelined.
-    Redis(Bucket),
+    Redis(BucketScript),
     /// `CL.THROTTLE` of rlnode, one for each check, pipelined.
     Throttle,
     /// `ShouldRateLimit` of rlnode, one check in a call.
@@ -41,7 +41,7 @@ pub(crate) enum Codec {
 
 /// The outcomes of the checks in one reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answered {
+pub(crate) struct ReplyCounts {
     /// The length of the reply.
     pub(crate) bytes: usize,
     /// The id of the request. `None` means that replies arrive in request order.
@@ -80,7 +80,7 @@ impl fmt::Display for CodecError {
 
 impl Codec {
     /// Appends a request with `checks` checks for the next keys. Only Redis needs `now_ms`.
-    pub(crate) fn ask(
+    pub(crate) fn encode(
         &self,
         out: &mut Vec<u8>,
         id: u64,
@@ -89,12 +89,12 @@ impl Codec {
         now_ms: u64,
     ) {
         match self {
-            Self::Frame { is_padded } => frame::ask(out, id, keys, checks, *is_padded),
-            Self::Http => http::ask(out, keys, checks),
-            Self::Get(page) => page.ask(out, keys, checks),
-            Self::Redis(bucket) => bucket.ask(out, keys, checks, now_ms),
-            Self::Throttle => throttle::ask(out, keys, checks),
-            Self::Grpc => grpc::ask(out, id, keys),
+            Self::Frame { is_padded } => frame::encode(out, id, keys, checks, *is_padded),
+            Self::Http => http::encode(out, keys, checks),
+            Self::Get(page) => page.encode(out, keys, checks),
+            Self::Redis(bucket) => bucket.encode(out, keys, checks, now_ms),
+            Self::Throttle => throttle::encode(out, keys, checks),
+            Self::Grpc => grpc::encode(out, id, keys),
         }
     }
 
@@ -103,7 +103,11 @@ impl Codec {
     ///
     /// # Errors
     /// Fails if the reply is malformed.
-    pub(crate) fn read(&self, bytes: &[u8], checks: usize) -> Result<Option<Answered>, CodecError> {
+    pub(crate) fn read(
+        &self,
+        bytes: &[u8],
+        checks: usize,
+    ) -> Result<Option<ReplyCounts>, CodecError> {
         match self {
             Self::Frame { .. } => frame::read(bytes, checks).map_err(CodecError::Frame),
             Self::Http => http::read(bytes, checks).map_err(CodecError::Http),

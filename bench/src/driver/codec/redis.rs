@@ -2,20 +2,20 @@
 
 use std::io::Write;
 
-use super::Answered;
+use super::ReplyCounts;
 use super::resp::{self, Reply};
 use crate::keys::Keys;
 
 /// The script in Redis and its arguments.
 #[derive(Clone, Debug)]
-pub(crate) struct Bucket {
+pub(crate) struct BucketScript {
     /// `EVALSHA`, the script's digest, and one key.
     before_key: Vec<u8>,
     /// Period, burst and cost.
     after_key: Vec<u8>,
 }
 
-impl Bucket {
+impl BucketScript {
     /// Calls the script `digest` for a bucket of `burst` units that gains one every `period_ms`.
     pub(crate) fn new(digest: &str, period_ms: u64, burst: u64) -> Self {
         let mut before_key = b"*8\r\n".to_vec();
@@ -43,14 +43,14 @@ impl Bucket {
         bucket
     }
 
-    pub(super) fn ask(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize, now_ms: u64) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>, keys: &mut Keys, checks: usize, now_ms: u64) {
         for _ in 0..checks {
-            self.ask_for(out, &keys.next_key(), now_ms);
+            self.encode_check(out, &keys.next_key(), now_ms);
         }
     }
 
     /// Appends a check of `key`. `now` has the same unit as the bucket's period.
-    pub(crate) fn ask_for(&self, out: &mut Vec<u8>, key: &[u8], now: u64) {
+    pub(crate) fn encode_check(&self, out: &mut Vec<u8>, key: &[u8], now: u64) {
         let mut digits = [0; 20];
         let mut rest = digits.as_mut_slice();
         let written = write!(rest, "{now}");
@@ -64,8 +64,8 @@ impl Bucket {
     }
 }
 
-pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, &'static str> {
-    let mut answered = Answered::default();
+pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
+    let mut answered = ReplyCounts::default();
     for _ in 0..checks {
         let Some((reply, taken)) = resp::read_reply(&bytes[answered.bytes..])? else {
             return Ok(None);
@@ -87,9 +87,9 @@ mod tests {
 
     #[test]
     fn each_check_is_a_command() {
-        let bucket = Bucket::new("abc", 3_600_000, 100);
+        let bucket = BucketScript::new("abc", 3_600_000, 100);
         let mut out = Vec::new();
-        bucket.ask(&mut out, &mut Keys::sequence(0, 10), 2, 1234);
+        bucket.encode(&mut out, &mut Keys::sequence(0, 10), 2, 1234);
         let mut expected = Vec::new();
         for key in [b"key:0000000000000000", b"key:0000000000000001"] {
             let words: [&[u8]; 8] =
@@ -100,9 +100,9 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_that_no_millisecond_divides_is_told_in_microseconds() {
+    fn a_per_second_rate_is_encoded_in_microseconds() {
         let mut out = Vec::new();
-        Bucket::per_second("abc", 3000, 100).ask_for(&mut out, b"k", 1_234_567);
+        BucketScript::per_second("abc", 3000, 100).encode_check(&mut out, b"k", 1_234_567);
         let mut expected = Vec::new();
         let words: [&[u8]; 8] =
             [b"EVALSHA", b"abc", b"1", b"k", b"333.333333333", b"100", b"1", b"1234567"];

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_reply() {
+    fn rejects_malformed_replies() {
         for bytes in [
             b"HTTP/1.1 400\r\n".as_slice(),
             b":1x\r\n",

@@ -1,6 +1,6 @@
 //! `CL.THROTTLE` for rlnode's Redis listener, with one pipelined command per check.
 
-use super::Answered;
+use super::ReplyCounts;
 use super::resp::{self, Reply};
 use crate::keys::Keys;
 
@@ -9,15 +9,15 @@ const BURST: &[u8] = b"1000000";
 const COUNT: &[u8] = b"1";
 const PERIOD_S: &[u8] = b"3600";
 
-pub(super) fn ask(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
+pub(super) fn encode(out: &mut Vec<u8>, keys: &mut Keys, checks: usize) {
     for _ in 0..checks {
         let key = keys.next_key();
         resp::write_command(out, &[b"CL.THROTTLE", &key, BURST, COUNT, PERIOD_S]);
     }
 }
 
-pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<Answered>, &'static str> {
-    let mut answered = Answered::default();
+pub(super) fn read(bytes: &[u8], checks: usize) -> Result<Option<ReplyCounts>, &'static str> {
+    let mut answered = ReplyCounts::default();
     for _ in 0..checks {
         let Some((reply, taken)) = resp::read_reply(&bytes[answered.bytes..])? else {
             return Ok(None);
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn each_check_is_a_command() {
         let (mut out, mut expected) = (Vec::new(), Vec::new());
-        ask(&mut out, &mut Keys::sequence(0, 9), 1);
+        encode(&mut out, &mut Keys::sequence(0, 9), 1);
         let words: [&[u8]; 5] =
             [b"CL.THROTTLE", b"key:0000000000000000", b"1000000", b"1", b"3600"];
         resp::write_command(&mut expected, &words);
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_number_is_one_where_it_was_denied() {
+    fn a_leading_one_means_denied() {
         let bytes =
             b"*5\r\n:0\r\n:9\r\n:8\r\n:-1\r\n:2\r\n*5\r\n:1\r\n:9\r\n:0\r\n:4\r\n:2\r\n-ERR x\r\n";
         for end in 0..bytes.len() {

@@ -3,10 +3,10 @@
 
 use rustix::event::{PollFd, PollFlags, poll};
 
-use super::line::{Answered, Line, Naming};
-use super::schedule::Ask;
+use super::connection::{CheckOutcomes, NodeConnection, RequestNames};
+use super::schedule::ScheduledFrame;
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
-use crate::failure::Failure;
+use crate::error::BenchError;
 
 /// The most frames to send before reading replies, so that a burst does not delay their receipt.
 const SENDS_IN_A_ROW: usize = 8;
@@ -19,38 +19,39 @@ const SLEEP_NS_MAX: u64 = 100 * NS_PER_MS;
 
 /// The record of one frame. Times count from the start of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct FrameRecord {
     /// The time just before sending, if the frame was sent.
     pub(super) sent_ns: Option<u64>,
     /// The time just after receiving the reply, if one arrived.
     pub(super) received_ns: Option<u64>,
     /// The outcomes in the reply.
-    pub(super) answered: Answered,
+    pub(super) answered: CheckOutcomes,
 }
 
-/// Sends `asks` over one connection per node, starting at `started_ns`. Returns one record per
+/// Sends `frames` over one connection per node, starting at `started_ns`. Returns one record per
 /// frame.
 ///
 /// # Errors
 /// Fails if a connection fails.
 pub(super) fn run(
-    asks: &[Ask],
-    lines: &mut [Line],
-    naming: &Naming,
+    frames: &[ScheduledFrame],
+    connections: &mut [NodeConnection],
+    naming: &RequestNames,
     started_ns: u64,
-) -> Result<Vec<Seen>, Failure> {
-    let mut seen = vec![Seen::default(); asks.len()];
+) -> Result<Vec<FrameRecord>, BenchError> {
+    let mut seen = vec![FrameRecord::default(); frames.len()];
     let (mut next, mut open, mut sent_last_ns) = (0, 0_usize, started_ns);
     loop {
         let mut now_ns = clock::now_ns();
         let mut in_a_row = 0;
-        while let Some(ask) = asks.get(next).filter(|ask| started_ns + ask.at_ns <= now_ns) {
+        while let Some(frame) = frames.get(next).filter(|frame| started_ns + frame.at_ns <= now_ns)
+        {
             let sent_ns = clock::now_ns();
-            if lines[ask.node].ask(next, naming, ask.key, ask.checks)? {
+            if connections[frame.node].send_frame(next, naming, frame.key, frame.checks)? {
                 seen[next].sent_ns = Some(sent_ns.saturating_sub(started_ns));
                 (open, sent_last_ns) = (open + 1, sent_ns);
                 next += 1;
-            } else if sent_ns.saturating_sub(started_ns + ask.at_ns) > GIVE_UP_NS {
+            } else if sent_ns.saturating_sub(started_ns + frame.at_ns) > GIVE_UP_NS {
                 next += 1;
             } else {
                 break;
@@ -61,40 +62,40 @@ pub(super) fn run(
             }
             now_ns = sent_ns;
         }
-        for line in lines.iter_mut() {
-            open -= take_answers(line, &mut seen, asks, started_ns)?;
+        for connection in connections.iter_mut() {
+            open -= take_answers(connection, &mut seen, frames, started_ns)?;
         }
         now_ns = clock::now_ns();
-        let due_ns = match asks.get(next) {
-            Some(ask) => started_ns + ask.at_ns,
+        let due_ns = match frames.get(next) {
+            Some(frame) => started_ns + frame.at_ns,
             None if open == 0 || now_ns > sent_last_ns + LINGER_NS => return Ok(seen),
             None => sent_last_ns + LINGER_NS,
         };
         if in_a_row < SENDS_IN_A_ROW {
-            sleep(lines, due_ns.saturating_sub(now_ns));
+            sleep(connections, due_ns.saturating_sub(now_ns));
         }
     }
 }
 
 /// Records all available replies and returns the number of frames that they complete.
 fn take_answers(
-    line: &mut Line,
-    seen: &mut [Seen],
-    asks: &[Ask],
+    connection: &mut NodeConnection,
+    seen: &mut [FrameRecord],
+    frames: &[ScheduledFrame],
     started_ns: u64,
-) -> Result<usize, Failure> {
+) -> Result<usize, BenchError> {
     let mut closed = 0;
-    line.flush()?;
-    line.receive(|mut answered| {
+    connection.flush()?;
+    connection.receive(|mut answered| {
         let received_ns = clock::now_ns().saturating_sub(started_ns);
-        let at = answered.ask;
+        let at = answered.index;
         // The id comes from the network, so it may be unknown or a duplicate.
-        let (Some(seen), Some(ask)) = (seen.get_mut(at), asks.get(at)) else { return };
+        let (Some(seen), Some(frame)) = (seen.get_mut(at), frames.get(at)) else { return };
         if seen.sent_ns.is_none() || seen.received_ns.is_some() {
             return;
         }
         if answered.allowed + answered.denied + answered.failed == 0 {
-            answered.failed = ask.checks;
+            answered.failed = frame.checks;
         }
         seen.received_ns = Some(received_ns);
         seen.answered = answered;
@@ -104,13 +105,13 @@ fn take_answers(
 }
 
 /// Sleeps until something can be received or sent, or for `ns` at most.
-fn sleep(lines: &[Line], ns: u64) {
-    let mut ends: Vec<_> = lines
+fn sleep(connections: &[NodeConnection], ns: u64) {
+    let mut ends: Vec<_> = connections
         .iter()
-        .map(|line| {
+        .map(|connection| {
             let mut flags = PollFlags::IN;
-            flags.set(PollFlags::OUT, line.has_unsent());
-            PollFd::from_borrowed_fd(line.fd(), flags)
+            flags.set(PollFlags::OUT, connection.has_unsent());
+            PollFd::from_borrowed_fd(connection.fd(), flags)
         })
         .collect();
     // An interruption is handled like a timeout: the caller tries again.

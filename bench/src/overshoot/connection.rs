@@ -12,8 +12,8 @@ use wire::{RequestWriter, ServerFrame, decode_reply};
 use crate::clock;
 use crate::driver::codec::Codec;
 use crate::driver::codec::resp::{Reply, read_reply};
-use crate::driver::{ANSWER_WITHIN, Address, Endpoint};
-use crate::failure::Failure;
+use crate::driver::{LoadTarget, REPLY_TIMEOUT, ServerAddress};
+use crate::error::BenchError;
 
 /// Twice the longest frame.
 const INBOX_BYTES: usize = 128 * 1024;
@@ -21,9 +21,9 @@ const NS_PER_US: u64 = 1000;
 
 /// The outcomes of one frame's checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Answered {
+pub(super) struct CheckOutcomes {
     /// The frame's index in the schedule.
-    pub(super) ask: usize,
+    pub(super) index: usize,
     /// Checks allowed.
     pub(super) allowed: u64,
     /// Checks denied.
@@ -38,7 +38,7 @@ pub(super) struct Answered {
 
 /// The endpoint and key prefix of a run's checks.
 #[derive(Clone, Debug)]
-pub(super) struct Naming {
+pub(super) struct RequestNames {
     /// The endpoint.
     pub(super) endpoint: String,
     /// A key is this prefix followed by a number.
@@ -47,26 +47,26 @@ pub(super) struct Naming {
 
 /// A connection to one node.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct NodeConnection {
     socket: OwnedFd,
-    address: Address,
+    address: ServerAddress,
     codec: Codec,
     /// Pending Redis pipelines, oldest first: the number of missing replies, and the outcomes so
     /// far.
-    in_flight: VecDeque<(u64, Answered)>,
+    in_flight: VecDeque<(u64, CheckOutcomes)>,
     outbox: Vec<u8>,
     inbox: Vec<u8>,
     inbox_len: usize,
 }
 
-impl Line {
+impl NodeConnection {
     /// Connects to a node.
     ///
     /// # Errors
     /// Fails if the connection cannot be established.
-    pub(super) fn open(to: &Endpoint) -> Result<Self, Failure> {
+    pub(super) fn open(to: &LoadTarget) -> Result<Self, BenchError> {
         Ok(Self {
-            socket: to.address.connect(ANSWER_WITHIN)?,
+            socket: to.address.connect(REPLY_TIMEOUT)?,
             address: to.address.clone(),
             codec: to.codec.clone(),
             in_flight: VecDeque::new(),
@@ -86,31 +86,32 @@ impl Line {
     ///
     /// # Errors
     /// Fails if the socket fails, or the checks do not fit into a frame.
-    pub(super) fn ask(
+    pub(super) fn send_frame(
         &mut self,
-        ask: usize,
-        naming: &Naming,
+        index: usize,
+        naming: &RequestNames,
         key: u64,
         checks: u64,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, BenchError> {
         let key = format!("{}{key}", naming.prefix);
         match &self.codec {
             Codec::Redis(bucket) => {
                 let now_us = clock::now_ns() / NS_PER_US;
                 for _ in 0..checks {
-                    bucket.ask_for(&mut self.outbox, key.as_bytes(), now_us);
+                    bucket.encode_check(&mut self.outbox, key.as_bytes(), now_us);
                 }
-                self.in_flight.push_back((checks, Answered { ask, ..Answered::default() }));
+                self.in_flight
+                    .push_back((checks, CheckOutcomes { index, ..CheckOutcomes::default() }));
                 self.flush()?;
                 Ok(true)
             }
             Codec::Frame { is_padded } => {
                 self.outbox.clear();
-                let mut frame = RequestWriter::new(&mut self.outbox, ask as u64);
+                let mut frame = RequestWriter::new(&mut self.outbox, index as u64);
                 for _ in 0..checks {
                     let request = Request::check(naming.endpoint.as_bytes(), key.as_bytes());
                     frame.check(&request, None).map_err(|_| {
-                        Failure::new("the endpoint or the key is too long for a frame")
+                        BenchError::new("the endpoint or the key is too long for a frame")
                     })?;
                 }
                 let frame = if *is_padded { frame.pad_for_reply() } else { frame };
@@ -123,7 +124,7 @@ impl Line {
         }
     }
 
-    fn send_datagram(&mut self) -> Result<bool, Failure> {
+    fn send_datagram(&mut self) -> Result<bool, BenchError> {
         // The first attempt may only report that an earlier datagram was refused.
         for _ in 0..2 {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
@@ -140,7 +141,7 @@ impl Line {
     ///
     /// # Errors
     /// Fails if the socket fails.
-    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+    pub(super) fn flush(&mut self) -> Result<(), BenchError> {
         while self.has_unsent() {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(sent) => drop(self.outbox.drain(..sent)),
@@ -161,10 +162,13 @@ impl Line {
     ///
     /// # Errors
     /// Fails if the socket fails or a stream delivers a malformed reply.
-    pub(super) fn receive(&mut self, mut take: impl FnMut(Answered)) -> Result<(), Failure> {
+    pub(super) fn receive(
+        &mut self,
+        mut take: impl FnMut(CheckOutcomes),
+    ) -> Result<(), BenchError> {
         loop {
-            let room = &mut self.inbox[self.inbox_len..];
-            match recv(&self.socket, room, RecvFlags::DONTWAIT) {
+            let buffer = &mut self.inbox[self.inbox_len..];
+            match recv(&self.socket, buffer, RecvFlags::DONTWAIT) {
                 Ok((0, _)) => {
                     return Err(self.failed("connection failed", "it closed the connection"));
                 }
@@ -185,12 +189,12 @@ impl Line {
         }
     }
 
-    fn take_replies(&mut self, take: &mut impl FnMut(Answered)) -> Result<(), Failure> {
-        let mut taken = 0;
+    fn take_replies(&mut self, take: &mut impl FnMut(CheckOutcomes)) -> Result<(), BenchError> {
+        let mut consumed = 0;
         loop {
-            let reply = match read_reply(&self.inbox[taken..self.inbox_len]) {
+            let reply = match read_reply(&self.inbox[consumed..self.inbox_len]) {
                 Ok(Some((reply, bytes))) => {
-                    taken += bytes;
+                    consumed += bytes;
                     count(reply)
                 }
                 Ok(None) => break,
@@ -208,33 +212,33 @@ impl Line {
                 self.in_flight.pop_front();
             }
         }
-        self.inbox.copy_within(taken..self.inbox_len, 0);
-        self.inbox_len -= taken;
+        self.inbox.copy_within(consumed..self.inbox_len, 0);
+        self.inbox_len -= consumed;
         Ok(())
     }
 
-    fn failed(&self, what: &str, cause: impl std::fmt::Display) -> Failure {
-        Failure::because(format!("{what} at `{}`", self.address), cause)
+    fn failed(&self, what: &str, cause: impl std::fmt::Display) -> BenchError {
+        BenchError::because(format!("{what} at `{}`", self.address), cause)
     }
 }
 
 /// Classifies a reply of the Redis script. Returns `None` for any other reply.
-fn count(reply: Reply<'_>) -> Option<Answered> {
-    let none = Answered::default();
+fn count(reply: Reply<'_>) -> Option<CheckOutcomes> {
+    let none = CheckOutcomes::default();
     match reply {
-        Reply::List { first: Some(1), .. } => Some(Answered { allowed: 1, ..none }),
-        Reply::List { first: Some(0), .. } => Some(Answered { denied: 1, ..none }),
-        Reply::Error(_) => Some(Answered { failed: 1, ..none }),
+        Reply::List { first: Some(1), .. } => Some(CheckOutcomes { allowed: 1, ..none }),
+        Reply::List { first: Some(0), .. } => Some(CheckOutcomes { denied: 1, ..none }),
+        Reply::Error(_) => Some(CheckOutcomes { failed: 1, ..none }),
         _ => None,
     }
 }
 
 /// Decodes a reply. Returns `None` for a stray datagram.
-fn read_frame(bytes: &[u8]) -> Option<Answered> {
-    let mut answered = Answered::default();
+fn read_frame(bytes: &[u8]) -> Option<CheckOutcomes> {
+    let mut answered = CheckOutcomes::default();
     match decode_reply(bytes).ok()? {
         ServerFrame::Reply(reply) => {
-            answered.ask = usize::try_from(reply.id).ok()?;
+            answered.index = usize::try_from(reply.id).ok()?;
             for answer in reply.answers() {
                 let Ok(answer) = answer else {
                     answered.failed += 1;
@@ -249,7 +253,7 @@ fn read_frame(bytes: &[u8]) -> Option<Answered> {
             }
         }
         // An error frame has no count of checks. The caller takes it from the schedule.
-        ServerFrame::Error { id, .. } => answered.ask = usize::try_from(id).ok()?,
+        ServerFrame::Error { id, .. } => answered.index = usize::try_from(id).ok()?,
     }
     Some(answered)
 }
@@ -260,17 +264,17 @@ mod tests {
     use std::net::{TcpListener, UdpSocket};
 
     use super::*;
-    use crate::driver::codec::Bucket;
+    use crate::driver::codec::BucketScript;
 
-    fn naming() -> Naming {
-        Naming { endpoint: "GET /".into(), prefix: "run-1-".into() }
+    fn naming() -> RequestNames {
+        RequestNames { endpoint: "GET /".into(), prefix: "run-1-".into() }
     }
 
     /// Waits for at least one reply, which the server has already sent.
-    fn answers(line: &mut Line) -> Vec<Answered> {
+    fn answers(connection: &mut NodeConnection) -> Vec<CheckOutcomes> {
         let mut all = Vec::new();
         while all.is_empty() {
-            line.receive(|answered| all.push(answered)).unwrap();
+            connection.receive(|answered| all.push(answered)).unwrap();
         }
         all
     }
@@ -278,12 +282,12 @@ mod tests {
     #[test]
     fn a_datagram_has_the_checks_of_one_key_and_its_answer_is_matched_by_id() {
         let server = UdpSocket::bind(("127.0.0.1", 0)).unwrap();
-        let to = Endpoint {
-            address: Address::Udp(server.local_addr().unwrap()),
+        let to = LoadTarget {
+            address: ServerAddress::Udp(server.local_addr().unwrap()),
             codec: Codec::Frame { is_padded: false },
         };
-        let mut line = Line::open(&to).unwrap();
-        assert!(line.ask(7, &naming(), 3, 2).unwrap());
+        let mut connection = NodeConnection::open(&to).unwrap();
+        assert!(connection.send_frame(7, &naming(), 3, 2).unwrap());
         let mut bytes = [0; 2048];
         let (length, sender) = server.recv_from(&mut bytes).unwrap();
         let frame = wire::RequestFrame::decode(&bytes[..length]).unwrap();
@@ -297,26 +301,29 @@ mod tests {
         writer.status(wire::Status::Starting);
         writer.finish();
         server.send_to(&reply, sender).unwrap();
-        let expected = Answered { ask: 7, failed: 2, ..Answered::default() };
-        assert_eq!(answers(&mut line), [expected]);
+        let expected = CheckOutcomes { index: 7, failed: 2, ..CheckOutcomes::default() };
+        assert_eq!(answers(&mut connection), [expected]);
     }
 
     #[test]
-    fn replies_of_redis_belong_to_what_was_asked_first() {
+    fn redis_replies_match_requests_in_order() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let to = Endpoint {
-            address: Address::Tcp(listener.local_addr().unwrap()),
-            codec: Codec::Redis(Bucket::per_second("abc", 10, 5)),
+        let to = LoadTarget {
+            address: ServerAddress::Tcp(listener.local_addr().unwrap()),
+            codec: Codec::Redis(BucketScript::per_second("abc", 10, 5)),
         };
-        let mut line = Line::open(&to).unwrap();
+        let mut connection = NodeConnection::open(&to).unwrap();
         let (mut server, _) = listener.accept().unwrap();
-        assert!(line.ask(4, &naming(), 0, 2).unwrap() && line.ask(5, &naming(), 0, 1).unwrap());
+        assert!(
+            connection.send_frame(4, &naming(), 0, 2).unwrap()
+                && connection.send_frame(5, &naming(), 0, 1).unwrap()
+        );
         assert!(server.read(&mut [0; 4096]).unwrap() > 0);
         server.write_all(b"*3\r\n:1\r\n:4\r\n:0\r\n*3\r\n:0\r\n:0\r\n:5\r\n*3\r\n:1").unwrap();
-        let first = Answered { ask: 4, allowed: 1, denied: 1, ..Answered::default() };
-        assert_eq!(answers(&mut line), [first]);
+        let first = CheckOutcomes { index: 4, allowed: 1, denied: 1, ..CheckOutcomes::default() };
+        assert_eq!(answers(&mut connection), [first]);
         server.write_all(b"\r\n:3\r\n:0\r\n").unwrap();
-        let second = Answered { ask: 5, allowed: 1, ..Answered::default() };
-        assert_eq!(answers(&mut line), [second]);
+        let second = CheckOutcomes { index: 5, allowed: 1, ..CheckOutcomes::default() };
+        assert_eq!(answers(&mut connection), [second]);
     }
 }

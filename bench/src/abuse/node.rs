@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::door::AbusedDoor;
+use super::listener::AbusedListener;
 use crate::driver::codec::Codec;
-use crate::driver::{Address, Endpoint};
-use crate::failure::Failure;
+use crate::driver::{LoadTarget, ServerAddress};
+use crate::error::BenchError;
 use crate::http::http_get;
 use crate::pin::CpuList;
 use crate::process::{Folder, Process, free_udp_port, ports};
@@ -18,7 +18,7 @@ const NAME: &str = "rlnode";
 
 /// A running node and the addresses of its listeners.
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct AbusedNode {
     process: Process,
     udp: SocketAddr,
     http: SocketAddr,
@@ -28,12 +28,12 @@ pub(super) struct Site {
     _folder: Folder,
 }
 
-impl Site {
+impl AbusedNode {
     /// Starts a node and waits until it is ready.
     ///
     /// # Errors
     /// Fails if it does not start.
-    pub(super) fn start(named: Option<&Path>, cpus: Option<&CpuList>) -> Result<Self, Failure> {
+    pub(super) fn start(named: Option<&Path>, cpus: Option<&CpuList>) -> Result<Self, BenchError> {
         let folder = Folder::new()?;
         let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let [http, redis, envoy] = *ports(3, crate::process::free_tcp_port)? else {
@@ -56,48 +56,50 @@ impl Site {
     }
 
     /// The address and protocol of a listener.
-    pub(super) fn endpoint(&self, door: AbusedDoor) -> Endpoint {
-        let (address, codec) = match door {
-            AbusedDoor::Udp => (Address::Udp(self.udp), Codec::Frame { is_padded: false }),
-            AbusedDoor::Stream => {
-                (Address::Unix(self.unix.clone()), Codec::Frame { is_padded: false })
+    pub(super) fn target(&self, listener: AbusedListener) -> LoadTarget {
+        let (address, codec) = match listener {
+            AbusedListener::Udp => {
+                (ServerAddress::Udp(self.udp), Codec::Frame { is_padded: false })
             }
-            AbusedDoor::Seqpacket => {
+            AbusedListener::Stream => {
+                (ServerAddress::Unix(self.unix.clone()), Codec::Frame { is_padded: false })
+            }
+            AbusedListener::Seqpacket => {
                 let path = self.unix.with_extension("seq");
-                (Address::Seqpacket(path), Codec::Frame { is_padded: false })
+                (ServerAddress::Seqpacket(path), Codec::Frame { is_padded: false })
             }
-            AbusedDoor::Http => (Address::Tcp(self.http), Codec::Http),
-            AbusedDoor::Redis => (Address::Tcp(self.redis), Codec::Throttle),
-            AbusedDoor::Envoy => (Address::Tcp(self.envoy), Codec::Grpc),
+            AbusedListener::Http => (ServerAddress::Tcp(self.http), Codec::Http),
+            AbusedListener::Redis => (ServerAddress::Tcp(self.redis), Codec::Throttle),
+            AbusedListener::Envoy => (ServerAddress::Tcp(self.envoy), Codec::Grpc),
         };
-        Endpoint { address, codec }
+        LoadTarget { address, codec }
     }
 
     /// Reads a listener's counters from the node's metrics.
     ///
     /// # Errors
     /// Fails if the node does not answer.
-    pub(super) fn counts(&self, door: AbusedDoor) -> Result<Counts, Failure> {
-        let fail = |cause: String| Failure::because("cannot read the node's metrics", cause);
+    pub(super) fn counts(&self, listener: AbusedListener) -> Result<ScrapedCounters, BenchError> {
+        let fail = |cause: String| BenchError::because("cannot read the node's metrics", cause);
         let (_, text) = http_get(self.http, "/metrics").map_err(|e| fail(e.to_string()))?;
-        let door = format!("door=\"{door}\"");
+        let listener = format!("door=\"{listener}\"");
         let sum = |name: &str| -> u64 {
             let series = text.lines().filter(|line| {
                 line.strip_prefix(name).is_some_and(|rest| rest.starts_with('{'))
-                    && line.contains(&door)
+                    && line.contains(&listener)
             });
             series.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
         };
-        Ok(Counts { open: sum("rlnode_connections"), errors: sum("rlnode_errors_total") })
+        Ok(ScrapedCounters { open: sum("rlnode_connections"), errors: sum("rlnode_errors_total") })
     }
 
     /// CPU time used so far, in nanoseconds.
-    pub(super) fn cpu_ns(&self) -> Result<u64, Failure> {
+    pub(super) fn cpu_ns(&self) -> Result<u64, BenchError> {
         procfs::cpu_ns(self.process.pid())
     }
 
     /// Resident memory, in bytes.
-    pub(super) fn rss_bytes(&self) -> Result<u64, Failure> {
+    pub(super) fn rss_bytes(&self) -> Result<u64, BenchError> {
         procfs::rss_bytes(self.process.pid())
     }
 
@@ -105,14 +107,14 @@ impl Site {
     ///
     /// # Errors
     /// Fails if it does not exit cleanly in time.
-    pub(super) fn stop(self) -> Result<(), Failure> {
+    pub(super) fn stop(self) -> Result<(), BenchError> {
         self.process.stop()
     }
 }
 
 /// A listener's counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct ScrapedCounters {
     /// Connections open now.
     pub(super) open: u64,
     /// Errors of every kind.

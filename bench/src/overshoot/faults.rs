@@ -13,7 +13,7 @@ const ALL_PPM: u32 = 1_000_000;
 
 /// The node and the time span of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Event {
+pub(crate) struct NodeOutage {
     /// Index of the node.
     pub(super) node: usize,
     /// The start of the fault, counted from the start of the run.
@@ -22,14 +22,14 @@ pub(crate) struct Event {
     pub(super) to_ns: u64,
 }
 
-impl Event {
+impl NodeOutage {
     /// Name of the node.
     pub(super) fn name(&self) -> String {
         name(self.node)
     }
 }
 
-impl fmt::Display for Event {
+impl fmt::Display for NodeOutage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from_ms, to_ms) = (self.from_ns / NS_PER_MS, self.to_ns / NS_PER_MS);
         write!(f, "{}@{from_ms}ms..{to_ms}ms", self.name())
@@ -43,7 +43,7 @@ pub(super) fn name(node: usize) -> String {
 }
 
 /// Parses an outage such as `b@2s..4s`.
-pub(super) fn parse_event(text: &str) -> Result<Event, String> {
+pub(super) fn parse_outage(text: &str) -> Result<NodeOutage, String> {
     let fail = || format!("`{text}` is not NODE@FROM..TO, such as b@2s..4s");
     let (node, time) = text.split_once('@').ok_or_else(fail)?;
     let (from, to) = time.split_once("..").ok_or_else(fail)?;
@@ -58,11 +58,11 @@ pub(super) fn parse_event(text: &str) -> Result<Event, String> {
     if to_ns <= from_ns {
         return Err(fail());
     }
-    Ok(Event { node: usize::try_from(number).map_err(|_| fail())?, from_ns, to_ns })
+    Ok(NodeOutage { node: usize::try_from(number).map_err(|_| fail())?, from_ns, to_ns })
 }
 
 /// Parses `10%` or `0.5%` into parts per million.
-pub(super) fn parse_share(text: &str) -> Result<u32, String> {
+pub(super) fn parse_percent(text: &str) -> Result<u32, String> {
     let fail = || format!("`{text}` is not a percentage from 0% to 100% with up to four decimals");
     let number = text.strip_suffix('%').ok_or_else(fail)?;
     let (whole, parts) = number.split_once('.').unwrap_or((number, ""));
@@ -78,69 +78,69 @@ pub(super) fn parse_share(text: &str) -> Result<u32, String> {
 
 /// All faults of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Trouble {
+pub(super) struct InjectedFaults {
     /// The profile of every link, in both directions.
-    pub(super) weather: LinkProfile,
+    pub(super) link: LinkProfile,
     /// Nodes that are killed, and started again.
-    pub(super) kill: Vec<Event>,
+    pub(super) kill: Vec<NodeOutage>,
     /// Nodes that are paused.
-    pub(super) pause: Vec<Event>,
+    pub(super) pause: Vec<NodeOutage>,
     /// Nodes that are partitioned from their peers.
-    pub(super) cut: Vec<Event>,
+    pub(super) cut: Vec<NodeOutage>,
 }
 
 /// An action that begins or ends a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Deed {
+pub(super) enum FaultAction {
     /// SIGKILL.
     Kill,
     /// Restarts the node with the same configuration.
     Start,
     /// SIGSTOP.
-    Halt,
+    Pause,
     /// SIGCONT.
     Resume,
     /// Drops all traffic between the node and its peers.
-    Cut,
+    Isolate,
     /// Restores that traffic.
-    Mend,
+    Rejoin,
 }
 
 /// A timed action on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct FaultStep {
     /// The due time, counted from the start of the run.
     pub(super) at_ns: u64,
     /// Index of the node.
     pub(super) node: usize,
-    pub(super) deed: Deed,
+    pub(super) action: FaultAction,
 }
 
-impl Trouble {
+impl InjectedFaults {
     /// Whether traffic between the nodes must pass through a relay.
     pub(super) fn needs_relay(&self) -> bool {
-        self.weather != LinkProfile::default() || !self.cut.is_empty()
+        self.link != LinkProfile::default() || !self.cut.is_empty()
     }
 
     /// Whether the faults can cause a partition, which then does not indicate an overloaded
     /// machine.
-    pub(super) fn may_split(&self) -> bool {
-        self.weather.loss_ppm > 0
+    pub(super) fn may_partition(&self) -> bool {
+        self.link.loss_ppm > 0
             || [&self.kill, &self.pause, &self.cut].into_iter().any(|events| !events.is_empty())
     }
 
     /// Returns all steps, sorted by time.
-    pub(super) fn steps(&self) -> Vec<Step> {
+    pub(super) fn steps(&self) -> Vec<FaultStep> {
         let kinds = [
-            (&self.kill, Deed::Kill, Deed::Start),
-            (&self.pause, Deed::Halt, Deed::Resume),
-            (&self.cut, Deed::Cut, Deed::Mend),
+            (&self.kill, FaultAction::Kill, FaultAction::Start),
+            (&self.pause, FaultAction::Pause, FaultAction::Resume),
+            (&self.cut, FaultAction::Isolate, FaultAction::Rejoin),
         ];
         let mut steps: Vec<_> = kinds
             .into_iter()
             .flat_map(|(events, first, then)| events.iter().map(move |event| (event, first, then)))
             .flat_map(|(event, first, then)| {
-                let step = |at_ns, deed| Step { at_ns, node: event.node, deed };
+                let step = |at_ns, action| FaultStep { at_ns, node: event.node, action };
                 [step(event.from_ns, first), step(event.to_ns, then)]
             })
             .collect();
@@ -151,9 +151,9 @@ impl Trouble {
 
 /// Describes the faults, as in `5 ms delay, 10 % lost, kill b@2000ms..4000ms`. Writes nothing if
 /// there are none.
-impl fmt::Display for Trouble {
+impl fmt::Display for InjectedFaults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LinkProfile { delay, jitter, loss_ppm, duplicate_ppm, reorder_ppm } = self.weather;
+        let LinkProfile { delay, jitter, loss_ppm, duplicate_ppm, reorder_ppm } = self.link;
         let mut words = Vec::new();
         for (time, what) in [(delay, "delay"), (jitter, "of jitter")] {
             if !time.is_zero() {
@@ -184,49 +184,57 @@ mod tests {
     use crate::clock::NS_PER_S;
 
     #[test]
-    fn an_event_is_a_node_and_a_stretch_of_time() {
-        let event = parse_event("b@2s..4500ms").unwrap();
-        assert_eq!(event, Event { node: 1, from_ns: 2 * NS_PER_S, to_ns: 4500 * NS_PER_MS });
+    fn parses_an_outage() {
+        let event = parse_outage("b@2s..4500ms").unwrap();
+        assert_eq!(event, NodeOutage { node: 1, from_ns: 2 * NS_PER_S, to_ns: 4500 * NS_PER_MS });
         assert_eq!(event.to_string(), "b@2000ms..4500ms");
-        assert_eq!(parse_event("C@0s..1s").unwrap().node, 2);
+        assert_eq!(parse_outage("C@0s..1s").unwrap().node, 2);
         for text in ["", "b", "b@2s", "b@4s..2s", "b@2s..2s", "bb@1s..2s", "1@1s..2s", "b@1..2"] {
-            assert!(parse_event(text).unwrap_err().contains(&format!("`{text}`")), "{text}");
+            assert!(parse_outage(text).unwrap_err().contains(&format!("`{text}`")), "{text}");
         }
     }
 
     #[test]
-    fn a_share_is_a_percentage() {
+    fn parses_a_percentage() {
         for (text, ppm) in [("0%", 0), ("10%", 100_000), ("0.5%", 5000), ("100%", 1_000_000)] {
-            assert_eq!(parse_share(text), Ok(ppm));
+            assert_eq!(parse_percent(text), Ok(ppm));
         }
         for text in ["", "10", "%", "101%", "100.1%", "-1%", "1.23456%", "x%"] {
-            assert!(parse_share(text).unwrap_err().contains(&format!("`{text}`")), "{text}");
+            assert!(parse_percent(text).unwrap_err().contains(&format!("`{text}`")), "{text}");
         }
     }
 
     #[test]
-    fn every_event_is_two_steps_in_the_order_of_time() {
-        let trouble = Trouble {
-            kill: vec![parse_event("a@2s..4s").unwrap()],
-            cut: vec![parse_event("b@1s..3s").unwrap()],
-            ..Trouble::default()
+    fn every_outage_becomes_two_steps_sorted_by_time() {
+        let faults = InjectedFaults {
+            kill: vec![parse_outage("a@2s..4s").unwrap()],
+            cut: vec![parse_outage("b@1s..3s").unwrap()],
+            ..InjectedFaults::default()
         };
-        let deeds: Vec<_> = trouble.steps().iter().map(|step| (step.node, step.deed)).collect();
-        assert_eq!(deeds, [(1, Deed::Cut), (0, Deed::Kill), (1, Deed::Mend), (0, Deed::Start)]);
+        let actions: Vec<_> = faults.steps().iter().map(|step| (step.node, step.action)).collect();
+        assert_eq!(
+            actions,
+            [
+                (1, FaultAction::Isolate),
+                (0, FaultAction::Kill),
+                (1, FaultAction::Rejoin),
+                (0, FaultAction::Start)
+            ]
+        );
     }
 
     #[test]
-    fn trouble_says_what_it_needs_and_what_it_may_do() {
-        let none = Trouble::default();
-        assert!(!none.needs_relay() && !none.may_split() && none.to_string().is_empty());
+    fn faults_determine_relay_partitions_and_description() {
+        let none = InjectedFaults::default();
+        assert!(!none.needs_relay() && !none.may_partition() && none.to_string().is_empty());
         let slow = LinkProfile { delay: Duration::from_millis(5), ..LinkProfile::default() };
-        let slow = Trouble { weather: slow, ..Trouble::default() };
-        assert!(slow.needs_relay() && !slow.may_split());
-        let pause = vec![parse_event("a@1s..2s").unwrap()];
-        let halted = Trouble { pause, ..Trouble::default() };
-        assert!(!halted.needs_relay() && halted.may_split());
-        let lossy = LinkProfile { loss_ppm: 5000, ..slow.weather };
-        let words = Trouble { weather: lossy, ..halted }.to_string();
+        let slow = InjectedFaults { link: slow, ..InjectedFaults::default() };
+        assert!(slow.needs_relay() && !slow.may_partition());
+        let pause = vec![parse_outage("a@1s..2s").unwrap()];
+        let halted = InjectedFaults { pause, ..InjectedFaults::default() };
+        assert!(!halted.needs_relay() && halted.may_partition());
+        let lossy = LinkProfile { loss_ppm: 5000, ..slow.link };
+        let words = InjectedFaults { link: lossy, ..halted }.to_string();
         assert_eq!(words, "5 ms delay, 0.5 % lost, pause a@1000ms..2000ms");
     }
 }

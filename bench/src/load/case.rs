@@ -4,20 +4,21 @@ use serde::Serialize;
 
 use crate::cli::LoadOptions;
 use crate::convert::to_usize;
-use crate::failure::Failure;
+use crate::error::BenchError;
 use crate::pin::{CpuList, Pins};
-use crate::server::Door;
+use crate::server::LoadListener;
 
 /// The batch sizes of `--matrix`.
 const MATRIX_BATCHES: [u64; 3] = [1, 16, 64];
 
 /// One case to measure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Cell {
+pub(crate) struct LoadCase {
     /// Always `figure`. The JSON report keeps this key for its readers.
     pub(crate) role: &'static str,
     /// The node's listener.
-    pub(crate) door: Door,
+    #[serde(rename = "door")]
+    pub(crate) listener: LoadListener,
     /// Checks per request.
     pub(crate) batch: usize,
     /// Connections of all threads.
@@ -32,32 +33,35 @@ pub(crate) struct Cell {
 ///
 /// # Errors
 /// Fails if there are fewer connections than threads.
-pub(super) fn plan(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Cell>, Failure> {
+pub(super) fn plan(
+    options: &LoadOptions,
+    pins: Option<&Pins>,
+) -> Result<Vec<LoadCase>, BenchError> {
     if options.connections < options.threads {
-        return Err(Failure::new(format!(
+        return Err(BenchError::new(format!(
             "`--connections {}` is less than `--threads {}`; each thread needs one",
             options.connections, options.threads
         )));
     }
-    let doors = match &options.addr {
-        Some(node) => vec![node.door],
-        None if options.matrix || options.door.is_empty() => Door::ALL.to_vec(),
-        None => options.door.clone(),
+    let listeners = match &options.addr {
+        Some(node) => vec![node.listener],
+        None if options.matrix || options.listener.is_empty() => LoadListener::ALL.to_vec(),
+        None => options.listener.clone(),
     };
     let batches = if options.matrix { MATRIX_BATCHES.as_slice() } else { options.batch.as_slice() };
     let client_cpus = pins.map(|pins| pins.client.clone());
-    let mut cells = Vec::new();
-    for &door in &doors {
-        cells.extend(batches.iter().map(|&batch| Cell {
+    let mut cases = Vec::new();
+    for &listener in &listeners {
+        cases.extend(batches.iter().map(|&batch| LoadCase {
             role: "figure",
-            door,
+            listener,
             batch: to_usize(batch),
             connections: to_usize(options.connections),
             window: to_usize(options.window),
             client_cpus: client_cpus.clone(),
         }));
     }
-    Ok(cells)
+    Ok(cases)
 }
 
 #[cfg(test)]
@@ -67,7 +71,7 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    fn planned(arguments: &str) -> Result<Vec<Cell>, Failure> {
+    fn planned(arguments: &str) -> Result<Vec<LoadCase>, BenchError> {
         let words = ["rlbench", "load"].into_iter().chain(arguments.split_whitespace());
         let Command::Load(options) = Cli::try_parse_from(words).unwrap().command else {
             panic!("not a load")
@@ -76,18 +80,18 @@ mod tests {
     }
 
     #[test]
-    fn a_matrix_is_every_door_with_every_batch() {
-        let cells = planned("--matrix").unwrap();
-        assert_eq!(cells.len(), Door::ALL.len() * MATRIX_BATCHES.len());
-        assert!(cells.iter().all(|cell| cell.role == "figure"));
-        assert_eq!((cells[0].door, cells[0].batch), (Door::Udp, 1));
+    fn a_matrix_combines_every_listener_with_every_batch() {
+        let cases = planned("--matrix").unwrap();
+        assert_eq!(cases.len(), LoadListener::ALL.len() * MATRIX_BATCHES.len());
+        assert!(cases.iter().all(|case| case.role == "figure"));
+        assert_eq!((cases[0].listener, cases[0].batch), (LoadListener::Udp, 1));
     }
 
     #[test]
-    fn a_given_node_is_asked_through_its_own_door() {
-        let cells = planned("--addr seqpacket:///x.seq --batch 4,8").unwrap();
-        assert!(cells.iter().all(|cell| cell.door == Door::Seqpacket));
-        assert_eq!(cells.iter().map(|cell| cell.batch).collect::<Vec<_>>(), [4, 8]);
+    fn a_given_node_is_measured_at_its_own_listener() {
+        let cases = planned("--addr seqpacket:///x.seq --batch 4,8").unwrap();
+        assert!(cases.iter().all(|case| case.listener == LoadListener::Seqpacket));
+        assert_eq!(cases.iter().map(|case| case.batch).collect::<Vec<_>>(), [4, 8]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// A listener of the node. It determines the protocol of the garbage and of the measured client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum AbusedDoor {
+pub(crate) enum AbusedListener {
     /// Frames over UDP, which has no connections and gets only garbage
     Udp,
     /// Frames over a unix stream socket
@@ -23,7 +23,7 @@ pub(crate) enum AbusedDoor {
     Envoy,
 }
 
-impl AbusedDoor {
+impl AbusedListener {
     /// Every listener.
     pub(super) const ALL: [Self; 6] =
         [Self::Udp, Self::Stream, Self::Seqpacket, Self::Http, Self::Redis, Self::Envoy];
@@ -46,7 +46,7 @@ impl AbusedDoor {
     }
 }
 
-impl fmt::Display for AbusedDoor {
+impl fmt::Display for AbusedListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }

@@ -5,9 +5,9 @@ use std::fmt;
 
 /// The reason why a benchmark could not run.
 #[derive(Debug)]
-pub(crate) struct Failure(String);
+pub(crate) struct BenchError(String);
 
-impl Failure {
+impl BenchError {
     /// Creates an error from a message.
     pub(crate) fn new(message: impl Into<String>) -> Self {
         Self(message.into())
@@ -19,10 +19,10 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for BenchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for BenchError {}

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use super::AbuseOptions;
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
-use crate::driver::Address;
-use crate::failure::Failure;
+use crate::driver::ServerAddress;
+use crate::error::BenchError;
 
 /// The receive timeout. It is only a safeguard, because these sockets never block in a receive.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The sender's pacing interval. It is short so that messages arrive singly, as from independent
 /// senders, and the measured client does not queue behind clumps of them.
 const EVERY_NS: u64 = NS_PER_MS / 10;
@@ -25,15 +25,15 @@ const READ_BYTES: usize = 4096;
 
 /// Connections that send nothing.
 #[derive(Debug)]
-pub(super) struct Idle(Vec<OwnedFd>);
+pub(super) struct IdleConnections(Vec<OwnedFd>);
 
-impl Idle {
+impl IdleConnections {
     /// Opens `count` connections.
     ///
     /// # Errors
     /// Fails if the node refuses one.
-    pub(super) fn open(address: &Address, count: u64) -> Result<Self, Failure> {
-        (0..count).map(|_| address.connect(PATIENCE)).collect::<Result<_, _>>().map(Self)
+    pub(super) fn open(address: &ServerAddress, count: u64) -> Result<Self, BenchError> {
+        (0..count).map(|_| address.connect(RECEIVE_TIMEOUT)).collect::<Result<_, _>>().map(Self)
     }
 
     /// Counts the connections that the node has closed.
@@ -51,7 +51,7 @@ impl Idle {
 
 /// Counters of the garbage sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Sent {
+pub(super) struct GarbageCounters {
     /// Messages sent.
     pub(super) messages: u64,
     /// Messages that did not fit into the socket, because the node was not reading.
@@ -64,7 +64,7 @@ pub(super) struct Sent {
     pub(super) cpu_ns: u64,
 }
 
-impl Sent {
+impl GarbageCounters {
     /// Returns the sum of both counters.
     pub(super) fn plus(self, other: Self) -> Self {
         Self {
@@ -83,16 +83,16 @@ impl Sent {
 /// # Errors
 /// Fails if a connection cannot be opened.
 pub(super) fn send_garbage(
-    address: &Address,
+    address: &ServerAddress,
     options: &AbuseOptions,
     messages: &[Vec<u8>],
     stop: &AtomicBool,
-) -> Result<Sent, Failure> {
+) -> Result<GarbageCounters, BenchError> {
     let AbuseOptions { garbage: connections, messages: per_s, .. } = *options;
     let cpu_before_ns = clock::thread_cpu_ns();
     let mut sockets: Vec<OwnedFd> =
         (0..connections).map(|_| open(address)).collect::<Result<_, _>>()?;
-    let (mut sent, started_ns) = (Sent::default(), clock::now_ns());
+    let (mut sent, started_ns) = (GarbageCounters::default(), clock::now_ns());
     let (mut due_ns, mut next) = (started_ns, 0_usize);
     while !stop.load(Ordering::Relaxed) {
         due_ns = (due_ns + EVERY_NS).max(clock::now_ns());
@@ -128,22 +128,22 @@ fn due_by(elapsed_ns: u64, per_s: u64) -> u64 {
 
 /// Opens a connection that closes with a reset, so that frequent reconnects do not leave ports in
 /// `TIME_WAIT`.
-fn open(address: &Address) -> Result<OwnedFd, Failure> {
-    let socket = address.connect(PATIENCE)?;
-    if matches!(address, Address::Tcp(_)) {
+fn open(address: &ServerAddress) -> Result<OwnedFd, BenchError> {
+    let socket = address.connect(RECEIVE_TIMEOUT)?;
+    if matches!(address, ServerAddress::Tcp(_)) {
         sockopt::set_socket_linger(&socket, Some(Duration::ZERO))
-            .map_err(|error| Failure::because("cannot set a socket's linger", error))?;
+            .map_err(|error| BenchError::because("cannot set a socket's linger", error))?;
     }
     Ok(socket)
 }
 
 fn send_one(
-    address: &Address,
+    address: &ServerAddress,
     socket: &mut OwnedFd,
     message: &[u8],
-    sent: &mut Sent,
-) -> Result<(), Failure> {
-    if !matches!(address, Address::Udp(_)) && is_closed(socket) {
+    sent: &mut GarbageCounters,
+) -> Result<(), BenchError> {
+    if !matches!(address, ServerAddress::Udp(_)) && is_closed(socket) {
         *socket = open(address)?;
         sent.reopened += 1;
     }
@@ -156,7 +156,7 @@ fn send_one(
         }
         Err(_) => sent.refused += 1,
     }
-    if matches!(address, Address::Udp(_)) {
+    if matches!(address, ServerAddress::Udp(_)) {
         // Only discard the replies. UDP has no connection to close.
         is_closed(socket);
     }
@@ -165,9 +165,9 @@ fn send_one(
 
 /// Discards pending input and returns whether the node has closed the connection.
 fn is_closed(socket: &OwnedFd) -> bool {
-    let mut room = [0; READ_BYTES];
+    let mut buffer = [0; READ_BYTES];
     for _ in 0..READS_MAX {
-        match recv(socket, &mut room, RecvFlags::DONTWAIT) {
+        match recv(socket, &mut buffer, RecvFlags::DONTWAIT) {
             Ok((0, _)) => return true,
             Ok(_) => {}
             Err(Errno::AGAIN | Errno::INTR) => return false,
@@ -194,9 +194,9 @@ mod tests {
     #[test]
     fn a_connection_that_is_closed_is_opened_again_and_counted() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let address = Address::Tcp(listener.local_addr().unwrap());
+        let address = ServerAddress::Tcp(listener.local_addr().unwrap());
         let stop = AtomicBool::new(false);
-        let options = AbuseOptions { garbage: 1, messages: 1000, ..AbuseOptions::of_tests() };
+        let options = AbuseOptions { garbage: 1, messages: 1000, ..AbuseOptions::for_tests() };
         let sent = thread::scope(|scope| {
             let sending = scope.spawn(|| send_garbage(&address, &options, &[vec![7; 4]], &stop));
             for _ in 0..5 {
@@ -215,8 +215,8 @@ mod tests {
     #[test]
     fn an_idle_connection_that_was_closed_is_noticed() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let address = Address::Tcp(listener.local_addr().unwrap());
-        let idle = Idle::open(&address, 3).unwrap();
+        let address = ServerAddress::Tcp(listener.local_addr().unwrap());
+        let idle = IdleConnections::open(&address, 3).unwrap();
         let mut taken: Vec<_> = (0..3).map(|_| listener.accept().unwrap()).collect();
         assert_eq!(idle.closed(), 0);
         drop(taken.pop());

@@ -8,41 +8,41 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::cli::AddedOptions;
-use crate::driver::codec::{Codec, Page};
-use crate::driver::{Address, Endpoint};
-use crate::failure::Failure;
+use crate::driver::codec::{Codec, PageCodec};
+use crate::driver::{LoadTarget, ServerAddress};
+use crate::error::BenchError;
 use crate::process::{Folder, Process};
 use crate::procfs;
-use crate::server::FleetNode;
+use crate::server::LocalNode;
 
 use super::{envoy, nginx};
 
 /// The page that the gateway serves without a check.
 pub(super) const PLAIN: &str = "plain";
 /// The body of every page.
-pub(super) const ANSWER: &str = "ok\n";
+pub(super) const PAGE_BODY: &str = "ok\n";
 
 /// A supported gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum FrontKind {
+pub(crate) enum GatewayKind {
     /// nginx with `auth_request`
     Nginx,
     /// Envoy with its rate limit filter
     Envoy,
 }
 
-impl FrontKind {
+impl GatewayKind {
     /// The name of the listener that the gateway uses.
-    pub(super) fn door(self, options: &AddedOptions) -> &'static str {
+    pub(super) fn listener(self, options: &AddedOptions) -> &'static str {
         match self {
-            Self::Nginx => options.door.as_str(),
+            Self::Nginx => options.listener.as_str(),
             Self::Envoy => "envoy",
         }
     }
 
     /// That listener's label in the node's metrics.
-    pub(super) fn counted_door(self) -> &'static str {
+    pub(super) fn listener_label(self) -> &'static str {
         match self {
             Self::Nginx => "http",
             Self::Envoy => "envoy",
@@ -52,7 +52,7 @@ impl FrontKind {
 
 /// A running gateway.
 #[derive(Debug)]
-pub(super) struct Front {
+pub(super) struct GatewayProcess {
     process: Process,
     address: SocketAddr,
     /// The name and version that the gateway reports.
@@ -61,22 +61,22 @@ pub(super) struct Front {
     _folder: Folder,
 }
 
-impl Front {
+impl GatewayProcess {
     /// Starts the gateway of `options`, which checks requests for `pages` at `node`.
     ///
     /// # Errors
     /// Fails if the gateway is missing or does not start.
     pub(super) fn start(
         options: &AddedOptions,
-        node: &FleetNode,
+        node: &LocalNode,
         pages: &[&str],
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, BenchError> {
         match options.front {
-            FrontKind::Nginx => {
-                let node = node.endpoint(options.door);
+            GatewayKind::Nginx => {
+                let node = node.target(options.listener);
                 nginx::start(options.nginx.as_deref(), &node.address, pages)
             }
-            FrontKind::Envoy => envoy::start(options.envoy.as_deref(), node.envoy()),
+            GatewayKind::Envoy => envoy::start(options.envoy.as_deref(), node.envoy()),
         }
     }
 
@@ -89,31 +89,31 @@ impl Front {
         address: SocketAddr,
         version: String,
         folder: Folder,
-    ) -> Result<Self, Failure> {
-        let front = Address::Tcp(address);
+    ) -> Result<Self, BenchError> {
+        let front = ServerAddress::Tcp(address);
         process.wait_until(|| front.connect(Duration::from_secs(1)).is_ok())?;
         Ok(Self { process, address, version, _folder: folder })
     }
 
     /// The page that is served without a check.
-    pub(super) fn plain(&self) -> Endpoint {
-        self.endpoint(Page::new(&format!("/{PLAIN}"), false))
+    pub(super) fn plain(&self) -> LoadTarget {
+        self.target(PageCodec::new(&format!("/{PLAIN}"), false))
     }
 
     /// A page that is served after a check.
-    pub(super) fn checked(&self, page: &str) -> Endpoint {
-        self.endpoint(Page::new(&format!("/{page}"), true))
+    pub(super) fn checked(&self, page: &str) -> LoadTarget {
+        self.target(PageCodec::new(&format!("/{page}"), true))
     }
 
-    fn endpoint(&self, page: Page) -> Endpoint {
-        Endpoint { address: Address::Tcp(self.address), codec: Codec::Get(page) }
+    fn target(&self, page: PageCodec) -> LoadTarget {
+        LoadTarget { address: ServerAddress::Tcp(self.address), codec: Codec::Get(page) }
     }
 
     /// CPU time used so far, in nanoseconds.
     ///
     /// # Errors
     /// Fails if the process has exited.
-    pub(super) fn cpu_ns(&self) -> Result<u64, Failure> {
+    pub(super) fn cpu_ns(&self) -> Result<u64, BenchError> {
         procfs::cpu_ns(self.process.pid())
     }
 
@@ -121,7 +121,7 @@ impl Front {
     ///
     /// # Errors
     /// Fails if the gateway exits meanwhile.
-    pub(super) fn stays_for(&self, time: Duration) -> Result<(), Failure> {
+    pub(super) fn watch_for(&self, time: Duration) -> Result<(), BenchError> {
         let has_ended = self.process.has_ended_within(time);
         if has_ended { Err(self.process.failed("exited during the measurement")) } else { Ok(()) }
     }
@@ -130,15 +130,17 @@ impl Front {
     ///
     /// # Errors
     /// Fails if it does not exit cleanly in time.
-    pub(super) fn stop(self) -> Result<(), Failure> {
+    pub(super) fn stop(self) -> Result<(), BenchError> {
         self.process.stop()
     }
 }
 
 /// Replaces `old`, which must occur exactly once in `text`.
-pub(super) fn replaced(text: &str, old: &str, new: &str) -> Result<String, Failure> {
+pub(super) fn replaced(text: &str, old: &str, new: &str) -> Result<String, BenchError> {
     match text.matches(old).count() {
         1 => Ok(text.replace(old, new)),
-        count => Err(Failure::new(format!("the recipe has `{old}` {count} times instead of once"))),
+        count => {
+            Err(BenchError::new(format!("the recipe has `{old}` {count} times instead of once")))
+        }
     }
 }
