@@ -77,10 +77,11 @@ SECTIONS = [
         "Simulation",
         """The simulator runs the real code on virtual clocks and a virtual network, so
         these figures do not depend on the machine. The defaults are a rate r of
-        1,000/s, a burst B of 1,000, a one-way delay of 1 ms, a `sync_interval` of
+        1,000/s, a burst B of 1,000, a one-way delay of 1 ms, a `sync_interval` D of
         200 ms and a `max_wait` of 5 ms. Overshoot is the worst of all seeds in % of B,
         reference rows come from an independent floating-point model, and empty cells
-        were not run.""",
+        were not run. A load of 1.5x is 1.5 times r. Each row of the first table names
+        a scenario and its goal; its number selects it in `rlnode-sim table`.""",
         TABLES,
         tables,
         parallel=True,

@@ -10,7 +10,7 @@ use crate::{Findings, assert_finds, assert_holds};
 const EXEMPT: [&str; 3] = ["crates/limiter/", "crates/cluster/", "bench/rateguard/"];
 
 /// Released names that more than one type has.
-const RELEASED: [&str; 3] = ["Client", "NamedLimit", "Pacer"];
+const RELEASED: [&str; 4] = ["Client", "Counts", "Pacer", "Status"];
 
 fn type_names_are_distinct(tree: &Tree) -> Findings {
     let mut paths = BTreeMap::<&str, Vec<&str>>::new();

@@ -95,7 +95,7 @@ fn the_first_of_a_pair_forgets_the_second_by_itself() {
     assert_eq!(a.cluster()["isolated"], false);
     assert_eq!(left(a, "alice"), 50);
     let advice = a.cluster()["advice"].as_str().expect("advice").to_owned();
-    assert!(advice.contains("`b`; removed automatically in "), "{advice}");
+    assert!(advice.contains("`b`; missing members are forgotten in "), "{advice}");
     await_all_reachable(a, 1);
     assert_eq!(left(a, "alice"), 100);
 }

@@ -6,7 +6,7 @@
 
 mod answer;
 mod cli;
-mod door;
+mod listener;
 mod member;
 
 use std::error::Error;
@@ -22,7 +22,7 @@ use tokio::task::spawn_blocking;
 
 use crate::answer::Answerer;
 use crate::cli::Cli;
-use crate::door::Door;
+use crate::listener::Listener;
 
 fn main() -> ExitCode {
     match run(&Cli::parse()) {
@@ -37,21 +37,21 @@ fn main() -> ExitCode {
 
 /// Serves until SIGTERM or SIGINT, then leaves the cluster.
 fn run(cli: &Cli) -> Result<(), Box<dyn Error>> {
-    let door = Door::bind(cli.udp)
+    let listener = Listener::bind(cli.udp)
         .map_err(|error| format!("cannot listen on `{}`, see --udp: {error}", cli.udp))?;
     // Gossip and the listener each get a thread, so a check never waits for another task.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(serve(cli, door))
+    runtime.block_on(serve(cli, listener))
 }
 
-async fn serve(cli: &Cli, door: Door) -> Result<(), Box<dyn Error>> {
+async fn serve(cli: &Cli, listener: Listener) -> Result<(), Box<dyn Error>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let guard = member::start(cli)?;
     let answerer = Answerer::new(guard.clone(), cli.name.clone(), cli.members());
     let stop = Arc::new(AtomicBool::new(false));
     let stops = Arc::clone(&stop);
-    let mut answering = spawn_blocking(move || door.serve(&answerer, &stops));
+    let mut answering = spawn_blocking(move || listener.serve(&answerer, &stops));
     let announced = async {
         member::formed(&guard, cli.members()).await;
         announce()?;

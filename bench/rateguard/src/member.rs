@@ -6,7 +6,7 @@ use rateguard::{Guard, Stats};
 
 use crate::cli::Cli;
 
-/// How often the node's state changes: a quarter of its protocol period.
+/// How often to poll the node's state: a quarter of its protocol period.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Starts the node in the current runtime. Other settings keep the crate's defaults, for the

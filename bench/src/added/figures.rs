@@ -257,7 +257,7 @@ pub(super) struct LatencyDifference {
     pub(super) least_us: f64,
     /// The largest difference within a pair.
     pub(super) most_us: f64,
-    /// The difference between all phases with and all without.
+    /// The difference between all phases with the check and all phases without it.
     pub(super) in_all_us: f64,
 }
 
@@ -269,9 +269,9 @@ impl LatencyDifference {
         let of_pairs =
             || pairs.iter().map(|pair| difference(&pair.with.tally, &pair.without.tally));
         Self {
-            median_us: median(of_pairs()).unwrap_or(0.0),
-            least_us: of_pairs().reduce(f64::min).unwrap_or(0.0),
-            most_us: of_pairs().reduce(f64::max).unwrap_or(0.0),
+            median_us: median(of_pairs()).expect("a stage has a pair"),
+            least_us: of_pairs().reduce(f64::min).expect("a stage has a pair"),
+            most_us: of_pairs().reduce(f64::max).expect("a stage has a pair"),
             in_all_us: difference(with, without),
         }
     }

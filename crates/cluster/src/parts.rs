@@ -109,7 +109,7 @@ impl Node {
     /// The peer at `index` sent a part and not what it is a part of.
     pub(crate) fn refuse_torn(&mut self, now_ns: u64, index: u8) {
         if let Some(id) = self.table.link(index).map(|link| link.id) {
-            let text = "parts of a frame that does not follow".to_owned();
+            let text = "an incomplete multi-part frame".to_owned();
             self.refuse(now_ns, id, RefusalReason::Malformed, text);
         }
     }

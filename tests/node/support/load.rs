@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
 use wire::{ServerFrame, Status};
 
 use super::client::{frame_of, read_frame};
@@ -237,30 +238,14 @@ impl Outcome {
     /// The exact time of a decision is unknown, so a check counts only in windows that contain both
     /// its request and its reply.
     pub(crate) fn overshoot(&self) -> i64 {
-        let mut allowed: Vec<_> = self.decided().filter(|it| it.is_allowed).copied().collect();
-        allowed.sort_by_key(|it| it.answered);
-        let mut sent: Vec<_> =
-            allowed.iter().enumerate().map(|(index, it)| (it.sent, index)).collect();
-        sent.sort_unstable();
-        // A window starts at a request and ends at a reply. Visit the starts from the latest to the
-        // earliest. A segment tree over the sorted replies stores, per range, the admitted units
-        // and the score of the best end.
-        let leaves = allowed.len().next_power_of_two();
-        let (mut passed, mut best) = (vec![0; 2 * leaves], vec![i64::MIN / 2; 2 * leaves]);
-        let mut worst = i64::MIN / 2;
-        for (begin, index) in sent.into_iter().rev() {
-            let mut part = leaves + index;
-            passed[part] = UNIT;
-            best[part] = UNIT - refilled(allowed[index].answered);
-            while part > 1 {
-                part /= 2;
-                let (early, late) = (2 * part, 2 * part + 1);
-                passed[part] = passed[early] + passed[late];
-                best[part] = best[early].max(passed[early] + best[late]);
-            }
-            worst = worst.max(best[1] + refilled(begin));
-        }
-        (worst - signed(RATE) * UNIT).div_euclid(UNIT)
+        let ns = |time: Duration| u64::try_from(time.as_nanos()).expect("a test is short");
+        let allowed = self.decided().filter(|it| it.is_allowed);
+        let units: Vec<_> = allowed
+            .map(|it| DecisionInterval { from_ns: ns(it.sent), to_ns: ns(it.answered) })
+            .collect();
+        let bound = RateBound::per_second(RATE, RATE);
+        let window = WindowSearch::of_intervals(&bound, &units).unwrap_or_default();
+        i64::try_from(bound.units(bound.overshoot(&window), false)).expect("few units")
     }
 
     /// The units that one exact central bucket admits for the same requests.

@@ -70,10 +70,7 @@ impl fmt::Display for AcquireError {
                 write!(f, "no turn is available yet; retry in {retry_after:?}")
             }
             Self::Denied { limit_name, retry_after: Some(wait) } => {
-                write!(
-                    f,
-                    "`{limit_name}` denies for {wait:?}, which is longer than this call waits"
-                )
+                write!(f, "`{limit_name}` requires a wait of {wait:?}, above this call's maximum")
             }
             Self::Denied { limit_name, retry_after: None } => {
                 write!(f, "`{limit_name}` denies, and no wait helps; check its configuration")

@@ -38,12 +38,12 @@ pub(super) struct EventOutcome {
 }
 
 impl DemoEvent {
-    /// `7.0 s  isolated C off`.
+    /// `7.0 s  cut C off`.
     pub(super) fn line(&self) -> String {
         format!("{:>7}  {}", seconds(self.at_ms), self.what)
     }
 
-    /// Formats the outcome, if any: `7.5 s  0.6 s after isolated C: A and B hold 2/3, C 1/3`.
+    /// Formats the outcome, if any: `7.5 s  0.6 s after cut C: A and B hold 2/3, C 1/3`.
     pub(super) fn outcome_line(&self) -> Option<String> {
         let outcome = self.outcome.as_ref()?;
         let at = seconds(self.at_ms + outcome.after_ms);

@@ -141,7 +141,7 @@ member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, region eu, diff
  parameters for per-key, does not have login, has 1 limit that this node does not have
 member c: missing for 20 s, round trip 400 us, region eu, different \
  parameters for per-key, does not have login, has 1 limit that this node does not have
-** 2/3 of every limit without `c`; removed automatically in 40 s, or now by `rlnode node forget c`
+** 2/3 of every limit without `c`; missing members are forgotten in 40 s, or now by `rlnode node forget c`
 shares: 2 deferred now, 0 in total, 0 denied; 0 hot buckets, 0 with unreplicated usage, \
  deepest debt 0 %
 refused: 3 for authority

@@ -54,7 +54,7 @@ impl ExplainArgs {
             Ok(status) => {
                 let uptime = Duration::from_millis(status.uptime_ms);
                 output.print_line(&format_args!(
-                    "\nnode {}, in {}:",
+                    "\nnode {}, up {}:",
                     status.node,
                     display::wait(Some(uptime))
                 ));

@@ -256,8 +256,8 @@ impl NodeAccessArgs {
         if self.json {
             return Ok(answer.to_string());
         }
-        let number = |name| answer.get(name).and_then(Value::as_u64).unwrap_or(0);
-        let (changed, units) = (number("changed"), number("units"));
+        let number = |name| super::number_field(&answer, name);
+        let (changed, units) = (number("changed")?, number("units")?);
         Ok(match route {
             "reset" | "grant" => {
                 format!("{}, {} given back", count(changed, "bucket"), count(units, "unit"))

@@ -94,3 +94,9 @@ fn host(node: Option<String>) -> Result<config::HostContext, String> {
         })?;
     Ok(config::HostContext { name, environment: environment::of_process() })
 }
+
+/// Reads a whole number from a node's JSON response.
+fn number_field(response: &serde_json::Value, name: &str) -> Result<u64, String> {
+    let number = response.get(name).and_then(serde_json::Value::as_u64);
+    number.ok_or_else(|| format!("the response has no `{name}`; is the address that of an rlnode?"))
+}

@@ -64,7 +64,7 @@ impl Forget {
         let operator = Operator::new(target, token_file.as_deref())?;
         let path = format!("/v1/nodes/{name}/forget");
         let answer: serde_json::Value = send_as(&operator, &path, &serde_json::Value::Null)?;
-        let members = answer.get("members").and_then(serde_json::Value::as_u64).unwrap_or(0);
+        let members = super::number_field(&answer, "members")?;
         Ok(format!("forgot `{name}`: {}", server::display::count(members, "member")))
     }
 }

@@ -41,13 +41,13 @@ impl ReloadArgs {
         let target = HttpTarget::choose(self.addr.as_deref(), &environment::of_process())?;
         let operator = Operator::new(target, self.token_file.as_deref())?;
         let answer: Value = send_as(&operator, "/v1/reload", &Value::Null)?;
-        let number = |name: &str| answer.get(name).and_then(Value::as_u64).unwrap_or(0);
+        let number = |name: &str| super::number_field(&answer, name);
         let mut line = format!(
             "reloaded limits and overrides: {} kept, {} changed, {} added, {} removed",
-            number("kept"),
-            number("changed"),
-            number("added"),
-            number("removed")
+            number("kept")?,
+            number("changed")?,
+            number("added")?,
+            number("removed")?
         );
         let names = |field: &str| {
             let names = answer.get(field).and_then(Value::as_array);

@@ -73,8 +73,9 @@ fn format_status(status: &NodeStatusJson) -> String {
     );
     let _ = writeln!(
         text,
-        "no limit matched {} checks; {} lacked an attribute",
-        store.unmatched, store.missing_attribute
+        "{} matched no limit; {} lacked an attribute",
+        display::count(store.unmatched, "check"),
+        store.missing_attribute
     );
     if let Some(audit) = &status.audit {
         let missing = audit.dropped.saturating_add(audit.unwritten);
@@ -134,11 +135,12 @@ pub(super) fn format_limit(limit: &LimitStatus) -> String {
 fn format_listener(listener: &ListenerStatus) -> String {
     let checks: u64 = listener.checks.values().sum();
     let mut text = format!(
-        "{} at {}: {} frames, {checks} checks, {} connections",
+        "{} at {}: {}, {}, {}",
         listener.listener,
         listener.addresses.join(", "),
-        listener.frames,
-        listener.connections
+        display::count(listener.frames, "frame"),
+        display::count(checks, "check"),
+        display::count(listener.connections, "connection")
     );
     for (kind, count) in &listener.errors {
         let _ = write!(text, ", {count} {kind}");

@@ -37,8 +37,11 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     }
     let _ = writeln!(text, "configuration: read {} ago", wait(why.configuration_age_ms));
     if let Some(now_ms) = why.now_ms {
-        let _ =
-            writeln!(text, "clock: {}; only windows follow it", format_clock_skew(now_ms, unix_ms));
+        let _ = writeln!(
+            text,
+            "clock: {}; only window algorithms use it",
+            format_clock_skew(now_ms, unix_ms)
+        );
     }
     text
 }
@@ -324,7 +327,7 @@ limit per-key: denies it (share)
 cluster edge: reaches 3 of 3 members
 member a: counted, heard 12 ms ago, lag 3 ms, round trip 400 us, 1 batches not acknowledged
 configuration: read 90 s ago
-clock: the node's wall clock matches this host's; only windows follow it
+clock: the node's wall clock matches this host's; only window algorithms use it
 ";
         assert_eq!(format_why(&why(vec![limit(bucket())]), NOW_MS + 7), want);
     }

@@ -87,7 +87,7 @@ pub(super) fn describe_mode(deployment: &Deployment<'_>, accuracy: Accuracy) -> 
              milliseconds for more, or for the last units"
         }
         (_, Accuracy::Fast) => {
-            "fast: as balanced without waiting, and some 8 units more on each member"
+            "fast: checks never wait, and each member may admit up to 8 extra units"
         }
     }
 }

@@ -9,16 +9,11 @@ use crate::audit::recorder::AuditCounters;
 
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, counts: &AuditCounters) -> Encoded {
     let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    counter(
-        encoder,
-        "rlnode_audit_spends",
-        "Spends of sampled keys that are recorded",
-        read(&counts.recorded),
-    )?;
+    counter(encoder, "rlnode_audit_spends", "Usage records written", read(&counts.recorded))?;
     counter_family(
         encoder,
         "rlnode_audit_missing",
-        "Spends of sampled keys that are not recorded, by reason",
+        "Usage records dropped, by reason",
         [
             ([("reason", "queue")], read(&counts.dropped)),
             ([("reason", "disk")], read(&counts.unwritten)),

@@ -113,7 +113,7 @@ mod tests {
                 assert!(fleet.units.abs_diff(alone.units) * 20 <= alone.units, "{what}");
                 assert_eq!(fleet.allowed, fleet.units, "{what}");
                 let (fullest, one) = (fleet.worst_two_seconds.units, alone.worst_two_seconds.units);
-                // The queue of a node does not know at once of what others let through.
+                // A node's queue learns of its peers' usage only after a delay.
                 assert!(fullest.abs_diff(one) * 10 <= one, "{what}: {one}");
             }
         }

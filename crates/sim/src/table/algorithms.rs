@@ -128,11 +128,11 @@ const ROWS: &[WorkloadRow] = &[
     },
     WorkloadRow {
         name: "attacks on the token bucket, undisturbed; disturbed",
-        figures: "overshoot of B >= 100; units of smaller ones",
+        figures: "overshoot in % for B >= 100; in units for smaller B",
         make: finds,
     },
     WorkloadRow {
-        name: "leaving the queue, at 1.5x, at 20x, of a burst on every node",
+        name: "queue output at 1.5x, at 20x, and after a burst on every node",
         figures: "units above the rate plus one call; overtakes; longest delay in ms",
         make: queue,
     },

@@ -28,7 +28,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     RequirementRow {
         requirement: "11. load on one side, then on all: shares within 0.15 within 5 s of the \
                       resync",
-        figures: "A / B",
+        figures: "first group / second group",
         reference: ["0.71 / 0.61", "0.67 / 0.66", "0.63 / 0.68", "0.64 / 0.68", ""],
         sizes: &SOME,
         make: one_sided,

@@ -36,7 +36,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
         make: flood,
     },
     RequirementRow {
-        requirement: "6. Jain >= 0.95 at 1.5x and 20x, B >= 3 r D",
+        requirement: "6. Jain's fairness index >= 0.95 at 1.5x and 20x, B >= 3 r D",
         figures: "1.5x; 20x",
         reference: ["0.996; 0.999", "0.989; 0.981", "0.978; 0.964", "0.997; 0.999", "0.999; 1.000"],
         sizes: &SIZES,
@@ -44,7 +44,7 @@ pub(super) const ROWS: &[RequirementRow] = &[
     },
     RequirementRow {
         requirement: "7. quiet nodes next to a 20x flooder: >= 98.5 % admitted",
-        figures: "least",
+        figures: "lowest share admitted",
         reference: ["99.16 %", "99.49 %", "100.00 %", "100.00 %", "100.00 %"],
         sizes: &SIZES,
         make: quiet_during_flood,

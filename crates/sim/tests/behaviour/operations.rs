@@ -27,13 +27,12 @@ fn scenario(seed: u64) -> Scenario {
 }
 
 /// Derives a number below `bound` from `seed` and `turn`.
-fn rng(seed: u64, turn: u64, bound: u64) -> u64 {
-    let word = limiter::rendezvous(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15), turn);
-    word % bound
+fn draw(seed: u64, turn: u64, bound: u64) -> u64 {
+    rng::Rng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ turn).below(bound)
 }
 
 fn node(seed: u64, turn: u64) -> usize {
-    usize::try_from(rng(seed, turn, NODES as u64)).unwrap()
+    usize::try_from(draw(seed, turn, NODES as u64)).unwrap()
 }
 
 /// Asserts that every probed level is within one unit of the truth.
@@ -63,7 +62,7 @@ fn a_reset_in_the_middle_of_load_holds_everywhere_within_a_second() {
         let operator = node(seed, 0);
         for burst in 0..3 {
             for turn in 0..2 {
-                let at_ns = burst * 6 * SECOND + rng(seed, 1 + 2 * burst + turn, 2_000) * MS;
+                let at_ns = burst * 6 * SECOND + draw(seed, 1 + 2 * burst + turn, 2_000) * MS;
                 scenario.script.push((at_ns, ScriptAction::Reset(operator, 0)));
             }
         }
@@ -80,12 +79,12 @@ fn a_reset_in_a_partition_applies_everywhere_after_the_resync() {
         let mut scenario = scenario(seed);
         let operator = node(seed, 0);
         for turn in 0..3 {
-            let at_ns = 200 * MS + rng(seed, 10 + turn, 13_800) * MS;
+            let at_ns = 200 * MS + draw(seed, 10 + turn, 13_800) * MS;
             scenario.script.push((at_ns, ScriptAction::Reset(operator, 0)));
-            let from_ns = at_ns.saturating_sub(rng(seed, 20 + turn, 600) * MS);
-            let to_ns = at_ns + (50 + rng(seed, 30 + turn, 1_500)) * MS;
-            let a = 1 + rng(seed, 40 + turn, all_nodes(NODES) - 1);
-            let b = match rng(seed, 50 + turn, 2) {
+            let from_ns = at_ns.saturating_sub(draw(seed, 20 + turn, 600) * MS);
+            let to_ns = at_ns + (50 + draw(seed, 30 + turn, 1_500)) * MS;
+            let a = 1 + draw(seed, 40 + turn, all_nodes(NODES) - 1);
+            let b = match draw(seed, 50 + turn, 2) {
                 0 => all_nodes(NODES) & !a,
                 _ => 1 << node(seed, 60 + turn),
             };
@@ -115,7 +114,7 @@ fn a_reset_reaches_a_starting_node() {
             let back_ns = (3 + 6 * turn) * SECOND;
             scenario.script.push((back_ns - SECOND, ScriptAction::Leave(joiner)));
             scenario.script.push((back_ns, ScriptAction::Boot(joiner, 0)));
-            let at_ns = back_ns + rng(seed, 10 + turn, 1_000) * MS;
+            let at_ns = back_ns + draw(seed, 10 + turn, 1_000) * MS;
             scenario.script.push((at_ns, ScriptAction::Reset(operator, 0)));
         }
         scenario.script.sort_by_key(|(at_ns, _)| *at_ns);

@@ -38,7 +38,7 @@ fn check(bytes: &[u8]) {
         Ok(PeerDecoded::Frame(again)) => again,
         other => panic!("the encoded frame decodes as {other:?}"),
     };
-    assert_eq!(told(&frame), told(&again));
+    assert_eq!(describe(&frame), describe(&again));
     assert_eq!(rewritten(&again), written);
 }
 
@@ -96,7 +96,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
 
 /// Renders a frame for comparison, without the count of skipped batch sections. The deltas of a
 /// batch keep their order only within each kind, so they are grouped by kind.
-fn told(frame: &PeerFrame<'_>) -> String {
+fn describe(frame: &PeerFrame<'_>) -> String {
     match frame {
         PeerFrame::Batch(batch) => {
             let mut deltas: Vec<Delta> = batch.deltas(NOW_NS).collect();

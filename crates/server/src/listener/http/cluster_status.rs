@@ -209,7 +209,7 @@ fn advice(status: &cluster::Status, forget_after_ms: u64) -> Option<String> {
     let missing_ms = missing.iter().filter_map(|peer| peer.missing_ms).max().unwrap_or(0);
     let left_s = forget_after_ms.saturating_sub(missing_ms).div_ceil(1_000);
     Some(format!(
-        "{reached}/{members} of every limit without {names}; removed automatically in \
+        "{reached}/{members} of every limit without {names}; missing members are forgotten in \
          {left_s} s, or now by `rlnode node forget {forget}`"
     ))
 }
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(
             status.advice.as_deref(),
             Some(
-                "2/3 of every limit without `c`; removed automatically in 40 s, or now by \
+                "2/3 of every limit without `c`; missing members are forgotten in 40 s, or now by \
                  `rlnode node forget c`"
             )
         );

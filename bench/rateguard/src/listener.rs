@@ -18,11 +18,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// A bound socket.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct Listener {
     socket: UdpSocket,
 }
 
-impl Door {
+impl Listener {
     /// Binds `address`.
     ///
     /// # Errors
