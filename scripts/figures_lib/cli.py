@@ -1,7 +1,7 @@
 """Measures rlnode and writes docs/figures.md.
 
 Needs release binaries, redis-server, nginx and a quiet Linux machine. All sections take
-about 20 minutes. Exits with 1 if the page lacks a required measurement.
+about 25 minutes. Exits with 1 if the page lacks a required measurement.
 """
 
 import argparse
