@@ -269,9 +269,9 @@ impl LatencyDifference {
         let of_pairs =
             || pairs.iter().map(|pair| difference(&pair.with.tally, &pair.without.tally));
         Self {
-            median_us: median(of_pairs()).expect("a stage has a pair"),
-            least_us: of_pairs().reduce(f64::min).expect("a stage has a pair"),
-            most_us: of_pairs().reduce(f64::max).expect("a stage has a pair"),
+            median_us: median(of_pairs()).unwrap_or(0.0),
+            least_us: of_pairs().reduce(f64::min).unwrap_or(0.0),
+            most_us: of_pairs().reduce(f64::max).unwrap_or(0.0),
             in_all_us: difference(with, without),
         }
     }
