@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use limiter::ATTRIBUTES_MAX;
 use serde_json::{Map, Value, json};
 use server::config::parse_time;
-use server::display;
+use server::display::{self, count};
 use server::environment;
 
 use super::Console;
@@ -233,10 +233,6 @@ fn fields<const N: usize>(fields: [(&str, Value); N]) -> JsonFields {
 
 fn format_wait(ms: u64) -> String {
     display::wait(Some(Duration::from_millis(ms)))
-}
-
-fn count(number: u64, thing: &str) -> String {
-    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Builds the `for_ms` field. It rounds up, so that a very short duration does not become 0.
