@@ -238,6 +238,10 @@ impl Acts {
         self.has_bans.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn due_ns(&self) -> u64 {
+        self.due_ns.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn bans(&self) -> Guard<Arc<Subjects<Option<u64>>>> {
         self.bans.load()
     }

@@ -53,7 +53,7 @@ pub use limit::{
     Accuracy, LOG_MAX, Limit, Missing, NAME_BYTES_MAX, Override, Quota, RULES_MAX, Rate, Selector,
     Unmatched, WhenFull, WhenIsolated, Window,
 };
-pub use limiter::{Limiter, ShareConfig, StoreConfig, Usage};
+pub use limiter::{BATCH_MAX, Limiter, ShareConfig, StoreConfig, Usage};
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub use operation::{
     Lists, Network, OPERATION_KEY_BYTES_MAX, OPERATION_NS_MAX, OPERATIONS_MAX, Operated, Operation,

@@ -1,6 +1,6 @@
 //! The limiter: resolves a request to its buckets, tests all of them, and spends in all or in none.
 
-use std::ops::Deref;
+use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
@@ -27,6 +27,9 @@ use crate::{
     Decision, Missing, Op, ReplaceError, Request, RequestError, Spend, Terms, Unmatched, WhenFull,
     Witness,
 };
+
+/// The number of requests that a batch prepares at once. A longer batch proceeds in such steps.
+pub const BATCH_MAX: usize = 64;
 
 /// Bounds and secret of the store.
 #[derive(Clone, Copy, Debug)]
@@ -233,6 +236,38 @@ impl Limiter {
         let mut held = None;
         let decision = self.ask(now_ns, request, may_hold, &mut held)?;
         Ok(held.map_or(Answer::Decided(decision), Answer::Held))
+    }
+
+    /// Decides `requests` in order, exactly as [`Limiter::decide`] would, and passes each result to
+    /// `answer`.
+    pub fn decide_batch<'l>(
+        &'l self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        mut answer: impl FnMut(Result<Decision<'l>, RequestError>),
+    ) {
+        requests.iter().for_each(|request| answer(self.decide(now_ns, request)));
+    }
+
+    /// Like [`Limiter::decide_batch`], for [`Limiter::check`]. Both callbacks get the request's
+    /// index. If `answer` breaks, the remaining requests stay undecided.
+    pub fn check_batch<'l>(
+        &'l self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        may_defer: impl Fn(usize) -> bool,
+        mut answer: impl FnMut(usize, Result<Answer<'l>, RequestError>) -> ControlFlow<()>,
+    ) {
+        for (index, request) in requests.iter().enumerate() {
+            if answer(index, self.check(now_ns, request, may_defer(index))).is_break() {
+                return;
+            }
+        }
+    }
+
+    /// Returns when the next ban or key override expires. [`Limiter::sweep`] ends it from then on.
+    pub fn next_expiry_ns(&self) -> Option<u64> {
+        Some(self.acts.due_ns()).filter(|ns| *ns < u64::MAX)
     }
 
     fn ask(
