@@ -9,6 +9,7 @@ use sim::SimAlgorithm;
 
 use crate::abuse::AbuseOptions;
 use crate::added::{GatewayKind, RequestRate, Stage};
+use crate::in_process::InProcessOptions;
 use crate::keys::KEYS_MAX;
 use crate::overshoot::OvershootOptions;
 use crate::pin::{CpuList, Pins};
@@ -52,6 +53,10 @@ pub(crate) struct Cli {
 /// A benchmark.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Time per check of rlnode, governor and rateguard, alternately in one process
+    Core(InProcessOptions),
+    /// Instructions per check, counted by callgrind
+    Instructions(InProcessOptions),
     /// Throughput, latency and CPU per check for each listener, and memory per key
     Load(Box<LoadOptions>),
     /// The longest check while tables grow, in CPU time and wall time

@@ -13,6 +13,7 @@ mod error;
 mod flood;
 mod growth;
 mod http;
+mod in_process;
 mod keys;
 mod load;
 mod memory;
@@ -60,6 +61,8 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> Result<BenchOutcome, BenchError> {
     match command {
+        Command::Core(options) => Err(in_process::exec("core", &options)),
+        Command::Instructions(options) => Err(in_process::exec("instructions", &options)),
         Command::Load(options) => {
             let is_json = options.json;
             let report = load::run(&options)?;
