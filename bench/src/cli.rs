@@ -9,8 +9,10 @@ use sim::SimAlgorithm;
 
 use crate::abuse::AbuseOptions;
 use crate::added::{GatewayKind, RequestRate, Stage};
+use crate::idle::IdleOptions;
 use crate::in_process::InProcessOptions;
 use crate::keys::KEYS_MAX;
+use crate::member_cost::MemberCostOptions;
 use crate::overshoot::OvershootOptions;
 use crate::pin::{CpuList, Pins};
 use crate::server::{GivenNode, LoadListener};
@@ -23,8 +25,9 @@ const CONNECTIONS_MAX: u64 = 1024;
 const WINDOW_MAX: u64 = 256;
 const THREADS_MAX: u64 = 64;
 /// The highest rate of an open loop, in checks per second.
-const RATE_MAX: u64 = 1_000_000_000;
-const RUNS_MAX: u64 = 99;
+pub(crate) const RATE_MAX: u64 = 1_000_000_000;
+/// The most repetitions of a measurement.
+pub(crate) const RUNS_MAX: u64 = 99;
 /// Longest duration or warm-up.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
 /// With a larger exponent, nearly every check uses the same key.
@@ -59,6 +62,10 @@ pub(crate) enum Command {
     Instructions(InProcessOptions),
     /// Throughput, latency and CPU per check for each listener, and memory per key
     Load(Box<LoadOptions>),
+    /// CPU per check and memory per key of a cluster member, next to a standalone node
+    Member(MemberCostOptions),
+    /// Startup time, and the memory, CPU and wake-ups of a node without load
+    Idle(IdleOptions),
     /// The longest check while tables grow, in CPU time and wall time
     Growth(GrowthOptions),
     /// Table memory and resident memory per key under each algorithm
@@ -362,7 +369,8 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     unit.checked_mul(count).filter(|duration| *duration <= DURATION_MAX).ok_or_else(fail)
 }
 
-fn parse_nonzero_duration(text: &str) -> Result<Duration, String> {
+/// Parses a duration of at least a millisecond.
+pub(crate) fn parse_nonzero_duration(text: &str) -> Result<Duration, String> {
     let duration = parse_duration(text)?;
     if duration.is_zero() {
         Err(format!("`{text}` is too short; write 1ms or more"))

@@ -13,9 +13,11 @@ mod error;
 mod flood;
 mod growth;
 mod http;
+mod idle;
 mod in_process;
 mod keys;
 mod load;
+mod member_cost;
 mod memory;
 mod overshoot;
 mod picture;
@@ -68,6 +70,16 @@ fn run(command: Command) -> Result<BenchOutcome, BenchError> {
             let report = load::run(&options)?;
             let text = if is_json { report.to_json()? } else { report.to_string() };
             Ok(BenchOutcome { text, holds: true })
+        }
+        Command::Member(options) => {
+            let cost = member_cost::run(&options)?;
+            let text = if options.json { report::to_json(&cost)? } else { cost.to_string() };
+            Ok(BenchOutcome { text, holds: cost.holds() })
+        }
+        Command::Idle(options) => {
+            let idle = idle::run(&options)?;
+            let text = if options.json { report::to_json(&idle)? } else { idle.to_string() };
+            Ok(BenchOutcome { text, holds: idle.holds() })
         }
         Command::Growth(options) => {
             let growth = growth::run(&options)?;

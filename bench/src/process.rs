@@ -36,6 +36,7 @@ pub(crate) struct Process {
     pid: Pid,
     pidfd: OwnedFd,
     log: PathBuf,
+    started_ns: u64,
 }
 
 impl Process {
@@ -60,10 +61,11 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(output.try_clone().map_err(fail)?)
             .stderr(output);
+        let started_ns = clock::now_ns();
         let child = spawn_on(command, cpus)?.map_err(fail)?;
         let pid = Pid::from_child(&child);
         let pidfd = pidfd_open(pid, PidfdFlags::empty()).map_err(|error| fail(error.into()))?;
-        Ok(Self { name: name.to_owned(), child, pid, pidfd, log })
+        Ok(Self { name: name.to_owned(), child, pid, pidfd, log, started_ns })
     }
 
     /// Its process id.
@@ -91,10 +93,20 @@ impl Process {
     ///
     /// # Errors
     /// Fails if the process exits or is not ready in time. The error includes the end of its log.
-    pub(crate) fn wait_until(&self, mut is_ready: impl FnMut() -> bool) -> Result<(), BenchError> {
+    pub(crate) fn wait_until(&self, is_ready: impl FnMut() -> bool) -> Result<(), BenchError> {
+        self.time_until(POLL_INTERVAL, is_ready).map(drop)
+    }
+
+    /// Like [`Process::wait_until`], but polls every `interval`. Returns the nanoseconds since the
+    /// start of the process.
+    pub(crate) fn time_until(
+        &self,
+        interval: Duration,
+        mut is_ready: impl FnMut() -> bool,
+    ) -> Result<u64, BenchError> {
         let deadline_ns = clock::now_ns() + READY_TIMEOUT.as_secs() * clock::NS_PER_S;
         while !is_ready() {
-            if self.has_ended_within(POLL_INTERVAL) {
+            if self.has_ended_within(interval) {
                 return Err(self.failed("ended before it was ready"));
             }
             if clock::now_ns() > deadline_ns {
@@ -102,7 +114,7 @@ impl Process {
                 return Err(self.failed(&format!("is not ready after {seconds} s")));
             }
         }
-        Ok(())
+        Ok(clock::now_ns() - self.started_ns)
     }
 
     /// Builds an error about the process that includes the end of its log.

@@ -1,6 +1,8 @@
 //! Reads CPU time, resident memory and a description of the machine from `/proc`.
 
+use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 
 use rustix::process::Pid;
 use serde::Serialize;
@@ -58,10 +60,70 @@ pub(crate) fn thread_cpu_ns(pid: Pid, name: &str) -> Result<u64, BenchError> {
 /// # Errors
 /// Fails if the process is gone.
 pub(crate) fn rss_bytes(pid: Pid) -> Result<u64, BenchError> {
+    status_bytes(pid, "VmRSS")
+}
+
+/// The highest resident memory of `pid` since its start, in bytes.
+///
+/// # Errors
+/// Fails if the process is gone.
+pub(crate) fn peak_rss_bytes(pid: Pid) -> Result<u64, BenchError> {
+    status_bytes(pid, "VmHWM")
+}
+
+fn status_bytes(pid: Pid, field: &str) -> Result<u64, BenchError> {
     let path = format!("/proc/{pid}/status");
     let text = fs::read_to_string(&path).map_err(|error| BenchError::because(&path, error))?;
-    parse_rss(&text)
-        .ok_or_else(|| BenchError::new(format!("`{path}` has no VmRSS: the process exited")))
+    parse_bytes(&text, field)
+        .ok_or_else(|| BenchError::new(format!("`{path}` has no {field}: the process exited")))
+}
+
+/// CPU time and wake-ups of one or more threads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ThreadActivity {
+    /// Time on a CPU.
+    pub(crate) cpu_ns: u64,
+    /// Voluntary context switches. A thread wakes up once after each.
+    pub(crate) wakeups: u64,
+}
+
+/// The activity of each live thread of a process since the thread's start.
+#[derive(Debug)]
+pub(crate) struct ProcessActivity(BTreeMap<PathBuf, ThreadActivity>);
+
+impl ProcessActivity {
+    /// Reads the threads of `pid`.
+    ///
+    /// # Errors
+    /// Fails if the process is gone, or the kernel keeps no `schedstat`.
+    pub(crate) fn of(pid: Pid) -> Result<Self, BenchError> {
+        let tasks = format!("/proc/{pid}/task");
+        let listing = fs::read_dir(&tasks).map_err(|error| BenchError::because(&tasks, error))?;
+        // A thread may end between the listing and the reading.
+        let threads = listing.flatten().filter_map(|entry| {
+            let read = |file| fs::read_to_string(entry.path().join(file)).ok();
+            let cpu_ns = parse_schedstat(&read("schedstat")?)?;
+            let wakeups =
+                status_field(&read("status")?, "voluntary_ctxt_switches")?.parse().ok()?;
+            Some((entry.path(), ThreadActivity { cpu_ns, wakeups }))
+        });
+        let threads: BTreeMap<_, _> = threads.collect();
+        if threads.values().all(|thread| thread.cpu_ns == 0) {
+            return Err(BenchError::new(format!("{tasks}/*/schedstat has no times")));
+        }
+        Ok(Self(threads))
+    }
+
+    /// Sums the increase since `before`. A thread that exited in between counts as zero.
+    pub(crate) fn since(&self, before: &Self) -> ThreadActivity {
+        let mut sum = ThreadActivity::default();
+        for (thread, now) in &self.0 {
+            let before = before.0.get(thread).copied().unwrap_or_default();
+            sum.cpu_ns += now.cpu_ns.saturating_sub(before.cpu_ns);
+            sum.wakeups += now.wakeups.saturating_sub(before.wakeups);
+        }
+        sum
+    }
 }
 
 /// How the CPUs of the machine spent their time since it started, in the kernel's ticks over all
@@ -168,10 +230,14 @@ fn parse_stat(text: &str) -> Option<MachineTime> {
     Some(MachineTime { idle: idle.saturating_add(iowait), total })
 }
 
-/// `VmRSS` of a `status`, in bytes.
-fn parse_rss(text: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim_end().parse().ok()?;
+/// The value of `field` in a `status`.
+fn status_field<'t>(text: &'t str, field: &str) -> Option<&'t str> {
+    text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).map(str::trim)
+}
+
+/// A size in a `status`, in bytes.
+fn parse_bytes(text: &str, field: &str) -> Option<u64> {
+    let kib: u64 = status_field(text, field)?.strip_suffix("kB")?.trim_end().parse().ok()?;
     kib.checked_mul(BYTES_PER_KIB)
 }
 
@@ -187,7 +253,19 @@ mod tests {
     }
 
     #[test]
+    fn a_thread_that_exits_does_not_hide_the_activity_of_others() {
+        let process = |threads: [(&str, u64); 2]| {
+            let thread =
+                |(id, n)| (PathBuf::from(id), ThreadActivity { cpu_ns: 10 * n, wakeups: n });
+            ProcessActivity(threads.map(thread).into())
+        };
+        let increase = process([("1", 7), ("3", 1)]).since(&process([("1", 5), ("2", 100)]));
+        assert_eq!(increase, ThreadActivity { cpu_ns: 30, wakeups: 3 });
+    }
+
+    #[test]
     fn resident_memory_is_read_from_a_status() {
+        let parse_rss = |text| parse_bytes(text, "VmRSS");
         let status = "Name:\trlnode\nVmPeak:\t  999999 kB\nVmRSS:\t   12345 kB\nThreads:\t3\n";
         assert_eq!(parse_rss(status), Some(12345 * 1024));
         assert_eq!(parse_rss("Name:\tzombie\nThreads:\t1\n"), None);

@@ -48,6 +48,7 @@ const TRIAL_TIME: Duration = Duration::from_secs(3);
 /// enough idle time.
 pub(crate) fn run(options: &AddedOptions) -> Result<AddedReport, BenchError> {
     let fleet = LocalCluster::start(&LocalClusterConfig {
+        pins: None,
         program: options.rlnode.as_deref(),
         nodes: NODES,
         memory_mib: MEMORY_MIB,

@@ -8,16 +8,13 @@ mod preload;
 use rustix::process::Pid;
 
 pub(crate) use case::LoadCase;
-pub(crate) use preload::PreloadMemory;
+pub(crate) use preload::{PreloadMemory, per_key, preload};
 
 use crate::cli::LoadOptions;
 use crate::error::BenchError;
 use crate::pin::Pins;
 use crate::report::{CaseReport, LoadFigures, LoadReport, MeasuredServer};
-use crate::server::{LoadLimit, NodeConfig, Server};
-
-/// The node's memory cap, which equals the default.
-const MEMORY_MIB: u64 = 1024;
+use crate::server::{DEFAULT_MEMORY_MIB, LoadLimit, NodeConfig, Server};
 
 /// Runs the benchmark.
 ///
@@ -61,7 +58,7 @@ fn start_servers(options: &LoadOptions, pins: Option<&Pins>) -> Result<Vec<Serve
             program: options.rlnode.as_deref(),
             cpus,
             limit: LoadLimit::DEFAULT,
-            memory_mib: MEMORY_MIB,
+            memory_mib: DEFAULT_MEMORY_MIB,
             overrides: "",
         })?,
     };
@@ -84,8 +81,10 @@ fn preload_all(
     if let Some(pins) = pins {
         pins.client.pin_this_thread()?;
     }
-    let preload = |server| while_resumed(server, || preload::preload(server, options.keys));
-    servers.iter().map(preload).collect()
+    servers
+        .iter()
+        .map(|server| while_resumed(server, || preload(server, options.keys, None)))
+        .collect()
 }
 
 /// Resumes `server` for the duration of `work`. It stays paused otherwise, because a node's sweeps
@@ -101,7 +100,7 @@ fn while_resumed<T>(
 }
 
 /// The order of the servers in a run. It alternates, to cancel any effect of the order.
-fn turns(run: u64, count: usize) -> Vec<usize> {
+pub(crate) fn turns(run: u64, count: usize) -> Vec<usize> {
     let forwards = 0..count;
     if run.is_multiple_of(2) { forwards.collect() } else { forwards.rev().collect() }
 }

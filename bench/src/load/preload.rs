@@ -32,14 +32,18 @@ pub(crate) struct PreloadMemory {
     pub(crate) worst_bytes_per_key: f64,
 }
 
-/// Checks each of `keys` keys once. Returns `None` if the server's process id is unknown.
+/// Checks each of `keys` keys once, at `checks_per_s` or else at full speed. Returns `None` if the
+/// server's process id is unknown.
 ///
 /// # Errors
 /// Fails if the server does not answer or does not admit a check.
-pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<PreloadMemory>, BenchError> {
+pub(crate) fn preload(
+    server: &Server,
+    keys: u64,
+    checks_per_s: Option<u64>,
+) -> Result<Option<PreloadMemory>, BenchError> {
     let checks = BATCH.min(keys);
-    let shape =
-        Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s: None };
+    let shape = Shape { connections: 1, window: WINDOW, checks: to_usize(checks), checks_per_s };
     let target = server.preload_target();
     let mut driver = Driver::open(&target, shape, Keys::sequence(0, keys))?;
     let before = server.rss_bytes()?;
@@ -73,7 +77,7 @@ pub(super) fn preload(server: &Server, keys: u64) -> Result<Option<PreloadMemory
 }
 
 /// Memory growth per key, or 0 if memory shrank.
-fn per_key(before_bytes: u64, after_bytes: u64, keys: u64) -> f64 {
+pub(crate) fn per_key(before_bytes: u64, after_bytes: u64, keys: u64) -> f64 {
     after_bytes.saturating_sub(before_bytes) as f64 / keys as f64
 }
 

@@ -1,11 +1,13 @@
 //! The results of `rlbench load`: every run, the medians, and the ratios between servers.
 
+mod goal;
 mod statistics;
 mod table;
 mod text;
 
 use serde::Serialize;
 
+pub(crate) use goal::{GoalResult, write_goals};
 pub(crate) use statistics::median;
 pub(crate) use table::{ReportTable, decimals};
 

@@ -9,10 +9,11 @@ use std::time::Duration;
 use rustix::process::Pid;
 
 use super::node::{self, ClusterExcerpt, NodeListeners};
-use super::{LoadListener, StatusExcerpt};
+use super::{GivenNode, LoadListener, NodeConfig, Server, StatusExcerpt};
 use crate::clock;
 use crate::driver::LoadTarget;
 use crate::error::BenchError;
+use crate::pin::{CpuList, Pins};
 use crate::process::{Folder, Process, free_udp_port, ports};
 use crate::procfs;
 
@@ -26,6 +27,8 @@ const FILE: &str = "cluster.toml";
 pub(crate) struct LocalClusterConfig<'c> {
     /// The path of rlnode. `None` means the one next to this program.
     pub(crate) program: Option<&'c Path>,
+    /// The first node runs on the server's CPUs, and the others on the client's.
+    pub(crate) pins: Option<&'c Pins>,
     /// Nodes, at least 1.
     pub(crate) nodes: usize,
     /// Each node's memory cap, in MiB.
@@ -40,11 +43,12 @@ pub(crate) struct LocalClusterConfig<'c> {
 #[derive(Debug)]
 pub(crate) struct LocalCluster {
     nodes: Vec<LocalNode>,
+    program: PathBuf,
     /// Declared after the nodes, so that it is removed after they exit.
-    _folder: Folder,
+    folder: Folder,
 }
 
-/// A running node of the cluster.
+/// A running node.
 #[derive(Debug)]
 pub(crate) struct LocalNode {
     process: Process,
@@ -59,8 +63,7 @@ impl LocalCluster {
     pub(crate) fn start(config: &LocalClusterConfig<'_>) -> Result<Self, BenchError> {
         let folder = Folder::new()?;
         let program = node::program(config.program)?;
-        let names: Vec<String> =
-            (1..=config.nodes).map(|number| format!("node-{number}")).collect();
+        let names: Vec<String> = (1..=config.nodes).map(node_name).collect();
         certify(&program, folder.path(), &names)?;
         let nodes: Vec<NodeAddresses> = names
             .into_iter()
@@ -74,18 +77,16 @@ impl LocalCluster {
                 })
             })
             .collect::<Result<_, BenchError>>()?;
-        let file = folder.write(FILE, &file_text(config, &nodes))?;
-        let start = |node: NodeAddresses| {
-            let mut command = Command::new(&program);
-            command.arg("--config").arg(&file).arg("--node").arg(&node.name);
-            let process = Process::start(&node.name, &mut command, &folder, None)?;
+        folder.write(FILE, &file_text(config, &nodes))?;
+        let start = |(index, node): (usize, NodeAddresses)| {
+            let cpus = config.pins.map(|pins| if index == 0 { &pins.server } else { &pins.client });
+            let process = spawn(&program, &folder, &node.name, cpus)?;
             Ok(LocalNode { process, listeners: node.listeners })
         };
-        let nodes: Vec<_> = nodes.into_iter().map(start).collect::<Result<_, BenchError>>()?;
-        for node in &nodes {
-            node.process.wait_until(|| node.listeners.is_ready())?;
-        }
-        let fleet = Self { nodes, _folder: folder };
+        let nodes: Vec<_> =
+            nodes.into_iter().enumerate().map(start).collect::<Result<_, BenchError>>()?;
+        nodes.iter().try_for_each(LocalNode::wait_until_ready)?;
+        let fleet = Self { nodes, program, folder };
         fleet.wait_until_formed()?;
         Ok(fleet)
     }
@@ -119,6 +120,18 @@ impl LocalCluster {
         Ok(())
     }
 
+    /// Stops the last node and starts it again, unpinned. Returns it without waiting for it.
+    ///
+    /// # Errors
+    /// Fails if the process does not exit cleanly, or cannot start.
+    pub(super) fn restart_last(&mut self) -> Result<&LocalNode, BenchError> {
+        let name = node_name(self.nodes.len());
+        let LocalNode { process, listeners } = self.nodes.pop().expect("a cluster has a node");
+        process.stop()?;
+        let process = spawn(&self.program, &self.folder, &name, None)?;
+        Ok(self.nodes.push_mut(LocalNode { process, listeners }))
+    }
+
     /// Stops all nodes.
     ///
     /// # Errors
@@ -129,6 +142,29 @@ impl LocalCluster {
 }
 
 impl LocalNode {
+    /// Starts a standalone node in `folder`, and does not wait for it.
+    pub(super) fn spawn_alone(
+        config: &NodeConfig<'_>,
+        folder: &Folder,
+    ) -> Result<Self, BenchError> {
+        node::spawn(config, folder).map(|(process, listeners)| Self { process, listeners })
+    }
+
+    pub(super) fn wait_until_ready(&self) -> Result<(), BenchError> {
+        self.process.wait_until(|| self.listeners.is_ready())
+    }
+
+    /// Returns the nanoseconds from the node's start to its first decision. Call it at once.
+    pub(super) fn time_first_answer(&self) -> Result<u64, BenchError> {
+        self.listeners.time_first_answer(&self.process)
+    }
+
+    /// One listener of the node as a server, which does not own the process.
+    pub(crate) fn to_server(&self, listener: LoadListener) -> Server {
+        let address = self.target(listener).address;
+        Server::given_node(GivenNode { listener, address }, Some(self.pid()))
+    }
+
     /// The address and protocol of a listener.
     pub(crate) fn target(&self, listener: LoadListener) -> LoadTarget {
         self.listeners.target(listener)
@@ -213,6 +249,22 @@ struct NodeAddresses {
     peer: SocketAddr,
 }
 
+fn node_name(number: usize) -> String {
+    format!("node-{number}")
+}
+
+/// Starts the member `name` with the configuration in `folder`.
+fn spawn(
+    program: &Path,
+    folder: &Folder,
+    name: &str,
+    cpus: Option<&CpuList>,
+) -> Result<Process, BenchError> {
+    let mut command = Command::new(program);
+    command.arg("--config").arg(folder.path().join(FILE)).arg("--node").arg(name);
+    Process::start(name, &mut command, folder, cpus)
+}
+
 /// The configuration that all nodes share.
 fn file_text(config: &LocalClusterConfig<'_>, nodes: &[NodeAddresses]) -> String {
     let peers: Vec<String> = nodes.iter().map(|node| format!("'{}'", node.peer)).collect();
@@ -277,6 +329,7 @@ mod tests {
         };
         let config = LocalClusterConfig {
             program: None,
+            pins: None,
             nodes: 2,
             memory_mib: 64,
             cluster: "forget_after = '1h'\n",

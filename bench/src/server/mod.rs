@@ -2,6 +2,7 @@
 
 mod fleet;
 mod node;
+mod pair;
 mod redis;
 
 use std::fmt;
@@ -13,11 +14,15 @@ use serde::Serialize;
 
 pub(crate) use fleet::{LocalCluster, LocalClusterConfig, LocalNode};
 pub(crate) use node::{ClusterExcerpt, GivenNode, NodeConfig, StatusExcerpt, program};
+pub(crate) use pair::NodePair;
 
 use crate::driver::LoadTarget;
 use crate::error::BenchError;
 use crate::process::{Folder, Process};
 use crate::procfs;
+
+/// A node's default memory cap.
+pub(crate) const DEFAULT_MEMORY_MIB: u64 = 1024;
 
 /// The token bucket of every key of a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -32,6 +37,12 @@ impl LoadLimit {
     /// At one unit per hour, a checked key stays in the table for the whole load. Only a million
     /// checks of one key drain the burst.
     pub(crate) const DEFAULT: Self = Self { period_ms: 3_600_000, burst: 1_000_000 };
+
+    /// The limit as a part of a node's configuration.
+    fn to_toml(self) -> String {
+        let Self { period_ms, burst } = self;
+        format!("[[limit]]\nname = 'per-key'\nrate = '1/{period_ms}ms'\nburst = {burst}\n")
+    }
 }
 
 /// A listener of the node. It also selects the Redis socket for comparison.

@@ -1,9 +1,10 @@
 //! An rlnode under load: either started with a generated configuration, or already running.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
+use std::time::Duration;
 
 use rustix::process::Pid;
 use serde::Deserialize;
@@ -13,11 +14,16 @@ use crate::driver::codec::Codec;
 use crate::driver::{LoadTarget, ServerAddress};
 use crate::error::BenchError;
 use crate::http::http_get;
+use crate::keys::Keys;
 use crate::pin::CpuList;
 use crate::process::{Folder, Process, free_tcp_port, free_udp_port, ports};
 
 /// The daemon's file name.
 pub(super) const PROGRAM: &str = "rlnode";
+/// The pause between checks of a node that is starting. It bounds the error of its startup time.
+const PROBE_INTERVAL: Duration = Duration::from_micros(100);
+/// How long such a check waits for its reply, once the node has bound its port.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The configuration of a single node.
 #[derive(Clone, Debug)]
@@ -60,6 +66,10 @@ pub(crate) struct ClusterExcerpt {
     pub(crate) splits: u64,
     /// Deferred checks.
     pub(crate) held_total: u64,
+    /// Hot buckets.
+    pub(crate) motions: u64,
+    /// Buckets that found no room for their replication state.
+    pub(crate) rows_full: u64,
 }
 
 /// The listeners of a node that the bench started.
@@ -121,6 +131,20 @@ impl NodeListeners {
         sample(&text, &series).ok_or_else(|| fail(format!("there is no `{series}`")))
     }
 
+    /// Returns the nanoseconds from the start of `process` to its first decision over UDP.
+    pub(super) fn time_first_answer(&self, process: &Process) -> Result<u64, BenchError> {
+        let LoadTarget { address, codec } = self.target(LoadListener::Udp);
+        let socket = UdpSocket::from(address.connect(PROBE_TIMEOUT)?);
+        let (mut request, mut reply) = (Vec::new(), [0; 512]);
+        codec.encode(&mut request, 1, &mut Keys::sequence(0, 1), 1, 0);
+        process.time_until(PROBE_INTERVAL, || {
+            // While the port is closed, `recv` fails at once.
+            let received = socket.send(&request).and_then(|_| socket.recv(&mut reply));
+            let counts = received.ok().and_then(|len| codec.read(&reply[..len], 1).ok()?);
+            counts.is_some_and(|counts| counts.allowed + counts.denied == 1)
+        })
+    }
+
     pub(super) fn is_ready(&self) -> bool {
         http_get(self.http, "/readyz").is_ok_and(|(code, _)| code == 200)
     }
@@ -133,11 +157,7 @@ impl Server {
     /// Fails if it does not start.
     pub(crate) fn start_node(config: &NodeConfig<'_>) -> Result<Self, BenchError> {
         let folder = Folder::new()?;
-        let listeners = NodeListeners::free(folder.path(), PROGRAM)?;
-        let file = folder.write("bench.toml", &file_text(config, &listeners))?;
-        let mut command = Command::new(program(config.program)?);
-        command.arg("--config").arg(file);
-        let process = Process::start(PROGRAM, &mut command, &folder, config.cpus)?;
+        let (process, listeners) = spawn(config, &folder)?;
         process.wait_until(|| listeners.is_ready())?;
         let version = listeners.status()?.version;
         Ok(Self {
@@ -159,17 +179,28 @@ impl Server {
     }
 }
 
+/// Starts a standalone node in `folder`, and does not wait for it.
+pub(super) fn spawn(
+    config: &NodeConfig<'_>,
+    folder: &Folder,
+) -> Result<(Process, NodeListeners), BenchError> {
+    let listeners = NodeListeners::free(folder.path(), PROGRAM)?;
+    let file = folder.write("bench.toml", &file_text(config, &listeners))?;
+    let mut command = Command::new(program(config.program)?);
+    command.arg("--config").arg(file);
+    Ok((Process::start(PROGRAM, &mut command, folder, config.cpus)?, listeners))
+}
+
 /// The configuration file of a node under load.
 fn file_text(config: &NodeConfig<'_>, listeners: &NodeListeners) -> String {
-    let LoadLimit { period_ms, burst } = config.limit;
     // Single quotes make TOML literal strings. The generated paths contain no quote.
     format!(
-        "[listen]\nudp = '{}'\nhttp = '{}'\nunix = '{}'\n\n[memory]\nmax = '{}MiB'\n\n\
-         [[limit]]\nname = 'per-key'\nrate = '1/{period_ms}ms'\nburst = {burst}\n{}",
+        "[listen]\nudp = '{}'\nhttp = '{}'\nunix = '{}'\n\n[memory]\nmax = '{}MiB'\n\n{}{}",
         listeners.udp,
         listeners.http,
         listeners.unix.display(),
         config.memory_mib,
+        config.limit.to_toml(),
         config.overrides,
     )
 }
@@ -201,7 +232,7 @@ fn sample(text: &str, series: &str) -> Option<u64> {
 pub(crate) struct GivenNode {
     /// The kind of listener.
     pub(crate) listener: LoadListener,
-    address: ServerAddress,
+    pub(super) address: ServerAddress,
 }
 
 impl GivenNode {

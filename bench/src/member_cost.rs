@@ -1,0 +1,235 @@
+//! `rlbench member`: puts the same load on a cluster member and on a standalone node, and compares
+//! the CPU time and resident memory of their whole processes.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::cli::{RATE_MAX, RUNS_MAX, parse_duration, parse_nonzero_duration};
+use crate::clock::{self, NS_PER_S};
+use crate::convert::to_ns;
+use crate::driver::{Driver, Shape};
+use crate::error::BenchError;
+use crate::keys::{KEYS_MAX, Keys};
+use crate::load::{PreloadMemory, per_key, preload, turns};
+use crate::pin::Pins;
+use crate::procfs::{self, Machine, ProcessActivity};
+use crate::report::{GoalResult, ReportTable, decimals, median, write_goals};
+use crate::server::{LoadListener, LocalNode, NodePair};
+
+const LOAD: Shape = Shape { connections: 1, window: 8, checks: 64, checks_per_s: None };
+/// The member gets its keys at this rate. At full speed on two CPUs, it often loses its peers.
+const NEW_KEYS_PER_S: u64 = 150_000;
+/// The goals apply only to this many keys.
+const GOAL_KEYS: u64 = 1_000_000;
+/// The time for work that follows a load: two sync rounds, and the allocator's release of memory.
+const PAUSE: Duration = Duration::from_millis(500);
+const NS_PER_US: f64 = 1000.0;
+
+/// Options of `rlbench member`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct MemberCostOptions {
+    /// Distinct keys: 1 to 10000000; the goals apply to the default
+    #[arg(long, default_value_t = GOAL_KEYS, value_name = "N",
+          value_parser = clap::value_parser!(u64).range(1..=KEYS_MAX))]
+    keys: u64,
+    /// Checks per second of an open loop, in case the peers cannot keep up [default: closed loop]
+    #[arg(long, value_name = "CHECKS/S", value_parser = clap::value_parser!(u64).range(1..=RATE_MAX))]
+    rate: Option<u64>,
+    /// How long each run lasts: up to 3600s
+    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = parse_nonzero_duration)]
+    duration: Duration,
+    /// Runs on each node, interleaved; the report gives their medians: 1 to 99
+    #[arg(long, default_value_t = 5, value_name = "N",
+          value_parser = clap::value_parser!(u64).range(1..=RUNS_MAX))]
+    runs: u64,
+    /// The longest wait after the runs until the member has no hot bucket
+    #[arg(long, default_value = "40s", value_name = "TIME", value_parser = parse_duration)]
+    settle: Duration,
+    /// CPUs of the measured nodes, and of this program and the peers, such as `0:1` [default: anywhere]
+    #[arg(long, value_name = "SERVER:CLIENT")]
+    pin: Option<Pins>,
+    /// Path of rlnode [default: next to this program]
+    #[arg(long, value_name = "PATH")]
+    rlnode: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+/// The report of `rlbench member`.
+#[derive(Debug, Serialize)]
+pub(crate) struct MemberCostReport {
+    machine: Machine,
+    keys: u64,
+    alone: NodeCost,
+    member: NodeCost,
+    /// The member's CPU per check divided by the standalone node's: the median over pairs of runs.
+    cpu_ratio: f64,
+    /// The member's hot buckets when its settled memory was read.
+    hot_buckets_left: u64,
+    goals: Vec<GoalResult>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+struct NodeCost {
+    checks_per_s: f64,
+    cpu_us_per_check: f64,
+    /// The largest sample while the keys were created, divided by the keys so far.
+    filling_bytes_per_key: f64,
+    /// Right after the last key was created.
+    filled_bytes_per_key: f64,
+    /// The highest resident memory, divided by all keys.
+    highest_bytes_per_key: f64,
+    settled_bytes_per_key: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct RunCost {
+    checks_per_s: f64,
+    cpu_us_per_check: f64,
+}
+
+/// Runs the benchmark.
+///
+/// # Errors
+/// Fails if a node does not start or does not admit a check, or if the run does not count.
+pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, BenchError> {
+    let keys = options.keys;
+    let pair = NodePair::start(options.rlnode.as_deref(), options.pin.as_ref())?;
+    if let Some(pins) = &options.pin {
+        pins.client.pin_this_thread()?;
+    }
+    let nodes @ [alone, member] = pair.nodes();
+    let filled = [fill(alone, keys, None)?, fill(member, keys, Some(NEW_KEYS_PER_S))?];
+    let mut runs = Vec::new();
+    for run in 0..options.runs {
+        pair.verify()?;
+        let mut costs = [RunCost::default(); 2];
+        for node in turns(run, nodes.len()) {
+            costs[node] = run_load(nodes[node], options, run + 1)?;
+        }
+        runs.push(costs);
+    }
+    let hot_buckets_left = settle(member, options.settle)?;
+    let settled_bytes = pair.measure(|node| procfs::rss_bytes(node.pid()))?;
+    let highest_bytes = pair.measure(|node| procfs::peak_rss_bytes(node.pid()))?;
+    pair.verify()?;
+    let entries = pair.measure(|node| Ok(node.status()?.entries))?;
+    if let Some(entries) = entries.into_iter().find(|&entries| entries != keys) {
+        return Err(BenchError::new(format!("a node has {entries} entries for {keys} keys")));
+    }
+
+    let of_runs = |figure: &dyn Fn(&[RunCost; 2]) -> f64| {
+        median(runs.iter().map(figure)).expect("there is at least one run")
+    };
+    let [alone, member] = std::array::from_fn(|node| NodeCost {
+        checks_per_s: of_runs(&|costs| costs[node].checks_per_s),
+        cpu_us_per_check: of_runs(&|costs| costs[node].cpu_us_per_check),
+        filling_bytes_per_key: filled[node].worst_bytes_per_key,
+        filled_bytes_per_key: filled[node].bytes_per_key,
+        highest_bytes_per_key: per_key(filled[node].rss_before_bytes, highest_bytes[node], keys),
+        settled_bytes_per_key: per_key(filled[node].rss_before_bytes, settled_bytes[node], keys),
+    });
+    let cpu_ratio = of_runs(&|[alone, member]| member.cpu_us_per_check / alone.cpu_us_per_check);
+    let goals = if keys == GOAL_KEYS { goals(alone, member, cpu_ratio) } else { Vec::new() };
+    let machine = Machine::this();
+    Ok(MemberCostReport { machine, keys, alone, member, cpu_ratio, hot_buckets_left, goals })
+}
+
+/// Creates every key.
+fn fill(node: &LocalNode, keys: u64, keys_per_s: Option<u64>) -> Result<PreloadMemory, BenchError> {
+    let memory = preload(&node.to_server(LoadListener::Unix), keys, keys_per_s)?;
+    node.watch_for(PAUSE)?;
+    Ok(memory.expect("the process id is known"))
+}
+
+/// Loads `node` for one run. The CPU time includes the replication of the last checks.
+fn run_load(
+    node: &LocalNode,
+    options: &MemberCostOptions,
+    seed: u64,
+) -> Result<RunCost, BenchError> {
+    let shape = Shape { checks_per_s: options.rate, ..LOAD };
+    let keys = Keys::uniform(options.keys, seed);
+    let mut driver = Driver::open(&node.target(LoadListener::Udp), shape, keys)?;
+    let before = ProcessActivity::of(node.pid())?;
+    let tally = driver.run_for(options.duration)?;
+    node.watch_for(PAUSE)?;
+    let cpu_ns = ProcessActivity::of(node.pid())?.since(&before).cpu_ns;
+    if tally.denied + tally.failed + tally.lost > 0 {
+        return Err(BenchError::new(format!(
+            "the run does not count: a node denied {} checks, failed {} and lost {}",
+            tally.denied, tally.failed, tally.lost
+        )));
+    }
+    Ok(RunCost {
+        checks_per_s: tally.allowed as f64 * NS_PER_S as f64 / tally.elapsed_ns as f64,
+        cpu_us_per_check: cpu_ns as f64 / NS_PER_US / tally.allowed as f64,
+    })
+}
+
+/// Waits up to `timeout` until `member` has no hot bucket, and returns how many are left.
+fn settle(member: &LocalNode, timeout: Duration) -> Result<u64, BenchError> {
+    let deadline_ns = clock::now_ns() + to_ns(timeout);
+    loop {
+        let hot_buckets = member.cluster()?.motions;
+        member.watch_for(PAUSE)?;
+        if hot_buckets == 0 || clock::now_ns() >= deadline_ns {
+            return Ok(hot_buckets);
+        }
+    }
+}
+
+fn goals(alone: NodeCost, member: NodeCost, cpu_ratio: f64) -> Vec<GoalResult> {
+    let peak = |node: NodeCost| node.filling_bytes_per_key.max(node.highest_bytes_per_key);
+    vec![
+        GoalResult::at_most("member: CPU per check / alone", cpu_ratio, 1.6),
+        GoalResult::at_most("member: bytes per key, settled", member.settled_bytes_per_key, 64.0),
+        GoalResult::at_most("member: bytes per key, peak", peak(member), 140.0),
+        GoalResult::at_most("alone: bytes per key, settled", alone.settled_bytes_per_key, 32.0),
+        GoalResult::at_most("alone: bytes per key, peak", peak(alone), 48.0),
+    ]
+}
+
+impl MemberCostReport {
+    /// Whether the run met every goal.
+    pub(crate) fn holds(&self) -> bool {
+        self.goals.iter().all(|goal| goal.is_met)
+    }
+}
+
+impl fmt::Display for MemberCostReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let headings = [
+            "node",
+            "checks/s",
+            "CPU us/check",
+            "bytes/key: filling",
+            "filled",
+            "highest",
+            "settled",
+        ];
+        let mut table = ReportTable::new(1, &headings);
+        for (name, node) in [("alone", self.alone), ("member", self.member)] {
+            table.row(vec![
+                name.to_owned(),
+                decimals(node.checks_per_s),
+                decimals(node.cpu_us_per_check),
+                decimals(node.filling_bytes_per_key),
+                decimals(node.filled_bytes_per_key),
+                decimals(node.highest_bytes_per_key),
+                decimals(node.settled_bytes_per_key),
+            ]);
+        }
+        let Self { machine, keys, hot_buckets_left, .. } = self;
+        writeln!(f, "{keys} keys in UDP frames of {} on {machine}\n\n{table}", LOAD.checks)?;
+        if *hot_buckets_left > 0 {
+            writeln!(f, "the member has not settled: {hot_buckets_left} buckets are still hot\n")?;
+        }
+        write_goals(f, &self.goals)
+    }
+}

@@ -1,0 +1,122 @@
+//! Runs a standalone node next to a cluster, to compare it with one of the members.
+
+use std::path::Path;
+
+use super::{
+    ClusterExcerpt, DEFAULT_MEMORY_MIB, LoadLimit, LocalCluster, LocalClusterConfig, LocalNode,
+    NodeConfig,
+};
+use crate::error::BenchError;
+use crate::pin::Pins;
+use crate::process::Folder;
+
+const MEMBERS: usize = 3;
+
+/// A standalone node and a member of three, with the same limit and memory cap. Every array of two
+/// lists them in this order. Dropping the pair kills all nodes.
+#[derive(Debug)]
+pub(crate) struct NodePair<'c> {
+    config: NodeConfig<'c>,
+    alone: LocalNode,
+    cluster: LocalCluster,
+    /// The partitions that each member saw while the cluster formed.
+    initial_splits: Vec<u64>,
+    _folder: Folder,
+}
+
+impl<'c> NodePair<'c> {
+    /// Starts all nodes and waits until they are ready. The member's peers run on the client's CPUs.
+    ///
+    /// # Errors
+    /// Fails if a node does not start, or the cluster does not form.
+    pub(crate) fn start(
+        program: Option<&'c Path>,
+        pins: Option<&'c Pins>,
+    ) -> Result<Self, BenchError> {
+        let (limit, memory_mib) = (LoadLimit::DEFAULT, DEFAULT_MEMORY_MIB);
+        let cpus = pins.map(|pins| &pins.server);
+        let config = NodeConfig { program, cpus, limit, memory_mib, overrides: "" };
+        let folder = Folder::new()?;
+        let alone = LocalNode::spawn_alone(&config, &folder)?;
+        alone.wait_until_ready()?;
+        let cluster = LocalCluster::start(&LocalClusterConfig {
+            program,
+            pins,
+            nodes: MEMBERS,
+            memory_mib,
+            cluster: "",
+            limits: &limit.to_toml(),
+        })?;
+        let splits = cluster.nodes().iter().map(|member| Ok(member.cluster()?.splits));
+        let initial_splits = splits.collect::<Result<_, BenchError>>()?;
+        Ok(Self { config, alone, cluster, initial_splits, _folder: folder })
+    }
+
+    /// Both nodes.
+    pub(crate) fn nodes(&self) -> [&LocalNode; 2] {
+        [&self.alone, &self.cluster.nodes()[0]]
+    }
+
+    /// Measures both nodes, one after the other.
+    pub(crate) fn measure<T>(
+        &self,
+        measure: impl Fn(&LocalNode) -> Result<T, BenchError>,
+    ) -> Result<[T; 2], BenchError> {
+        let [alone, member] = self.nodes();
+        Ok([measure(alone)?, measure(member)?])
+    }
+
+    /// Checks that all members have replicated normally since the cluster formed.
+    ///
+    /// # Errors
+    /// Fails if a member lost a peer, or had no room for a hot bucket.
+    pub(crate) fn verify(&self) -> Result<(), BenchError> {
+        let mut members = self.cluster.nodes().iter().zip(&self.initial_splits);
+        members.try_for_each(|(member, &splits)| verify_member(member.cluster()?, splits))
+    }
+
+    /// Starts another standalone node, and then restarts a peer of the member. Returns the
+    /// nanoseconds until each decided its first check.
+    ///
+    /// # Errors
+    /// Fails if a node does not answer.
+    pub(crate) fn time_starts(&mut self) -> Result<[u64; 2], BenchError> {
+        self.cluster.wait_until_formed()?;
+        let folder = Folder::new()?;
+        let alone_ns = LocalNode::spawn_alone(&self.config, &folder)?.time_first_answer()?;
+        Ok([alone_ns, self.cluster.restart_last()?.time_first_answer()?])
+    }
+}
+
+fn verify_member(member: ClusterExcerpt, initial_splits: u64) -> Result<(), BenchError> {
+    let fault = if member.splits > initial_splits || member.reached < MEMBERS {
+        "a member lost a peer; lower the load of the machine"
+    } else if member.rows_full > 0 {
+        "a member had no room for a hot bucket; use fewer keys"
+    } else {
+        return Ok(());
+    };
+    Err(BenchError::because("the run does not count", fault))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_does_not_count_after_a_lost_peer_or_without_room() {
+        let sound =
+            ClusterExcerpt { reached: 3, splits: 1, held_total: 0, motions: 9, rows_full: 0 };
+        verify_member(sound, 1).unwrap();
+        for (member, fault) in [
+            (ClusterExcerpt { reached: 2, ..sound }, "lost a peer"),
+            (ClusterExcerpt { splits: 2, ..sound }, "lost a peer"),
+            (ClusterExcerpt { rows_full: 1, ..sound }, "no room"),
+        ] {
+            assert!(
+                verify_member(member, 1).unwrap_err().to_string().contains(fault),
+                "{member:?}"
+            );
+        }
+    }
+}

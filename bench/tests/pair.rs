@@ -1,0 +1,48 @@
+//! Runs `rlbench member` and `rlbench idle` briefly on real nodes.
+
+mod support;
+
+use std::process::Command;
+
+use serde_json::Value;
+use support::rlnode;
+
+/// A busy machine may partition the members, and such a run does not count.
+const ATTEMPTS: usize = 3;
+
+fn report_of(arguments: &str) -> Value {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_rlbench"));
+    command.args(arguments.split(' ')).args(["--json", "--rlnode"]).arg(rlnode());
+    for _ in 0..ATTEMPTS {
+        let output = command.output().expect("rlbench starts");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        if !errors.contains("lost a peer") {
+            return serde_json::from_slice(&output.stdout).expect(&errors);
+        }
+    }
+    panic!("a member lost a peer in each of {ATTEMPTS} runs");
+}
+
+fn assert_positive(report: &Value, nodes: &[&str], figure: &str) {
+    for node in nodes {
+        assert!(report[node][figure].as_f64() > Some(0.0), "{node}, {figure}: {report:#}");
+    }
+}
+
+#[test]
+fn compares_a_loaded_member_with_a_standalone_node() {
+    let report = report_of("member --keys 5000 --runs 1 --duration 100ms --settle 0s");
+    assert_positive(&report, &["alone", "member"], "checks_per_s");
+    assert_positive(&report, &["alone", "member"], "cpu_us_per_check");
+    assert_positive(&report, &["member"], "highest_bytes_per_key");
+    assert_eq!(report["goals"], Value::Array(Vec::new()), "the goals need a million keys");
+}
+
+#[test]
+fn times_starts_and_watches_idle_nodes() {
+    let report = report_of("idle --starts 1 --duration 1s");
+    assert_positive(&report, &["alone", "member"], "first_answer_ms");
+    assert_positive(&report, &["alone", "member"], "resident_mib");
+    assert_positive(&report, &["member"], "cpu_percent");
+    assert_positive(&report, &["member"], "wakeups_per_s");
+}
