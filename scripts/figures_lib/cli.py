@@ -1,7 +1,8 @@
 """Measures rlnode and writes docs/figures.md.
 
-Needs release binaries, redis-server, nginx and a quiet Linux machine. All sections take
-about 25 minutes. Exits with 1 if the page lacks a required measurement.
+Needs release binaries, redis-server, nginx, valgrind and a quiet Linux machine. All
+sections take about 30 minutes. A section without stored results keeps its text. Exits
+with 1 if the page lacks a required measurement.
 """
 
 import argparse
@@ -9,11 +10,16 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import accuracy, performance, simulation
-from .page import NOT_MEASURED, Reader, Section, paragraph
+from . import accuracy, cost, performance, simulation
+from .page import NOT_MEASURED, ExistingPage, Reader, Section, paragraph
 from .runner import ROOT, Runner, Store, log
 
-SECTIONS = [*performance.SECTIONS, *accuracy.SECTIONS, *simulation.SECTIONS]
+SECTIONS = [
+    *performance.SECTIONS,
+    *cost.SECTIONS,
+    *accuracy.SECTIONS,
+    *simulation.SECTIONS,
+]
 INTRODUCTION = """`scripts/figures` generates this page; do not edit it.
 [bench/README.md](../bench/README.md) explains the methods and their limits, and the
 [glossary](glossary.md) defines the terms. All processes share one machine, so no figure
@@ -62,6 +68,9 @@ def parse_arguments() -> argparse.Namespace:
                 f"{options.binaries / program} is missing;"
                 " run `cargo build --release --workspace`"
             )
+    core = options.binaries / "rlbench-core"
+    if "core" in options.sections and not core.is_file():
+        parser.error(f"{core} is missing; bench/README.md says how to build it")
     return options
 
 
@@ -81,12 +90,13 @@ def measure(section: Section, runner: Runner, *, resume: bool) -> None:
     log(f"{section.title}: {time.monotonic() - started:.0f} s")
 
 
-def machines(store: Store) -> str:
+def machines(store: Store, existing: ExistingPage) -> str:
     """Names the machines that measured, which need not be the one that renders."""
     titles: dict[str, list[str]] = {}
     for section in SECTIONS:
         results = map(store.load, section.commands)
-        for machine in sorted({result.machine for result in results if result}):
+        measured = sorted({result.machine for result in results if result})
+        for machine in measured or existing.machines(section.title):
             titles.setdefault(machine, []).append(section.title)
     if len(titles) <= 1:
         return f"Machine: {next(iter(titles), NOT_MEASURED)}."
@@ -108,8 +118,14 @@ def main() -> int:
             measure(section, runner, resume=options.resume)
 
     reader = Reader(store)
-    parts = ["# Measured figures", paragraph(INTRODUCTION), machines(store)]
-    parts += [section.render(reader) for section in SECTIONS]
+    existing = ExistingPage.read(options.output)
+    parts = ["# Measured figures", paragraph(INTRODUCTION), machines(store, existing)]
+    for section in SECTIONS:
+        has_results = any(map(store.load, section.commands))
+        kept = None if has_results else existing.section(section.title)
+        if kept:
+            log(f"{section.title}: kept, because it has no stored results")
+        parts.append(kept or section.render(reader))
     options.output.write_text("\n\n".join(parts) + "\n", encoding="utf-8")
     for command in sorted(reader.gaps):
         log(f"no figures: {command}")

@@ -1,10 +1,12 @@
 """Building blocks of the Markdown page."""
 
 import json
+import re
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from pathlib import Path
+from typing import Any, Self
 
 from .runner import Store, log
 
@@ -69,6 +71,35 @@ class Section:
         return "\n\n".join(
             [f"## {self.title}", paragraph(self.method), *self.body(reader)]
         )
+
+
+@dataclass(frozen=True)
+class ExistingPage:
+    """The page before this run. A fresh clone has its text, but no stored results."""
+
+    text: str
+
+    @classmethod
+    def read(cls, path: Path) -> Self:
+        return cls(path.read_text(encoding="utf-8") if path.is_file() else "")
+
+    def section(self, title: str) -> str | None:
+        """The text of a section, if it has a table of figures."""
+        for text in re.split(r"^(?=## )", self.text, flags=re.MULTILINE):
+            if text.startswith(f"## {title}\n") and "|---" in text:
+                return text.rstrip()
+        return None
+
+    def machines(self, title: str) -> list[str]:
+        """The machines that measured a section."""
+        if self.section(title) is None:
+            return []
+        line = r"^(?:Machine|- Machine for (.+?)): (.+)\.$"
+        return [
+            machine
+            for titles, machine in re.findall(line, self.text, re.MULTILINE)
+            if not titles or title in titles.split(", ")
+        ]
 
 
 def paragraph(text: str) -> str:

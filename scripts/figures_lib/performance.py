@@ -8,6 +8,10 @@ LOAD = (
     "rlbench load --batch 1,64 --redis --preload --pin 0:0"
     " --duration 1s --warmup 100ms --runs 3"
 )
+THROUGHPUT = (
+    "rlbench load --listener udp --batch 64 --window 8 --redis --preload --pin 0:1"
+    " --duration 1s --warmup 100ms"
+)
 MEMORY = "rlbench memory --keys 1000000"
 GROWTH = "rlbench growth --from 1000000 --to 4000000 --pin 0"
 FLOOD = "rlbench flood --keys 20000000 --memory-mib 256"
@@ -15,6 +19,8 @@ NGINX = "rlbench added --pairs 5"
 ENVOY = "rlbench added --front envoy --rate 1500 --stage whole,one-paused --pairs 5"
 ABUSE = "rlbench abuse --rounds 3 --phase 1s"
 SYNC = "rlbench sync --peers 2,9 --keys 10000 --interval 200ms --duration 4s"
+
+REDIS_RATIO_MIN = 25
 
 STAGES = {
     "whole": "three nodes",
@@ -50,6 +56,16 @@ def speed(report: Json) -> str:
     )
     versions = ", ".join(f"{s['name']} {s['version']}" for s in report["subjects"])
     return f"{table(rows)}\n\nServers: {versions}. Errors in all runs: {errors:,.0f}."
+
+
+def throughput(report: Json) -> str:
+    (case,) = report["cells"]
+    ratio = case["node_to_redis"]["checks_per_s"]
+    verdict = "met" if ratio >= REDIS_RATIO_MIN else "**missed**"
+    return (
+        f"{speed(report)}\n\nTarget: {REDIS_RATIO_MIN} times the checks/s of Redis."
+        f" This run {verdict} it, with {cell(ratio)}."
+    )
 
 
 def server_memory(report: Json) -> str:
@@ -193,6 +209,13 @@ SECTIONS = [
         three runs, and latency is that of a whole batch.""",
         [LOAD],
         lambda reader: [reader.block(LOAD, speed)],
+    ),
+    Section(
+        "Throughput",
+        """The client has its own CPU, and keeps eight UDP frames or Redis pipelines of
+        64 checks in flight. Figures are medians of five runs.""",
+        [THROUGHPUT],
+        lambda reader: [reader.block(THROUGHPUT, throughput)],
     ),
     Section(
         "Memory",

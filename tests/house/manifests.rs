@@ -6,7 +6,7 @@ use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
 /// Each of our packages, with those of our packages that it may import.
-const MAY_IMPORT: [(&str, &[&str]); 15] = [
+const MAY_IMPORT: [(&str, &[&str]); 16] = [
     ("rlnode-allocator", &[]),
     ("rlnode-rng", &[]),
     ("rlnode-limiter", &[]),
@@ -63,6 +63,7 @@ const MAY_IMPORT: [(&str, &[&str]); 15] = [
             "rlnode-lab",
         ],
     ),
+    ("rlbench-core", &["rlnode-rng", "rlnode-limiter"]),
     // It serves another limiter over our wire protocol and needs only our types and codec.
     ("rlbench-rateguard", &["rlnode-limiter", "rlnode-wire"]),
     (
@@ -86,12 +87,13 @@ const CONFINED: [(&str, &[&str]); 11] = [
             "rlnode-lab",
             "rlnode",
             "rlbench",
+            "rlbench-core",
             "rlbench-rateguard",
         ],
     ),
     ("axum", &["rlnode-server", "rlnode", "rlnode-fuzz"]),
     ("tonic", &["rlnode-server"]),
-    ("clap", &["rlnode", "rlbench", "rlbench-rateguard"]),
+    ("clap", &["rlnode", "rlbench", "rlbench-core", "rlbench-rateguard"]),
     ("ratatui", &["rlnode-lab"]),
     ("foca", &["rlnode-member"]),
     ("quinn", &["rlnode-member"]),
@@ -104,7 +106,8 @@ const CONFINED: [(&str, &[&str]); 11] = [
 const FUZZ_MANIFEST: &str = "tests/fuzz/Cargo.toml";
 
 /// Manifests outside the root workspace, which cannot inherit its versions.
-const SEPARATE_WORKSPACES: [&str; 2] = [FUZZ_MANIFEST, "bench/rateguard/Cargo.toml"];
+const SEPARATE_WORKSPACES: [&str; 3] =
+    [FUZZ_MANIFEST, "bench/core/Cargo.toml", "bench/rateguard/Cargo.toml"];
 
 /// The only permitted crate source.
 const CRATES_IO: &str = "registry+https://github.com/rust-lang/crates.io-index";

@@ -1,0 +1,125 @@
+"""The sections about the cost of the limiter alone, of a member and of an idle node."""
+
+from collections.abc import Iterator
+
+from .page import Json, Reader, Section, table
+
+CORE = "rlbench core"
+INSTRUCTIONS = "rlbench instructions"
+MEMBER = "rlbench member --pin 0:1"
+IDLE = "rlbench idle"
+
+NODES = {"alone": "standalone", "member": "member of three"}
+LIMIT_CASES = ("limits", "matching")
+
+
+def with_goals(report: Json, *tables: str) -> str:
+    goals = table(
+        {
+            "goal": goal["what"],
+            "measured": goal["measured"],
+            "at most": f"{goal['goal']:g}",
+            "result": "met" if goal["is_met"] else "**missed**",
+        }
+        for goal in report["goals"]
+    )
+    return "\n\n".join([*tables, goals])
+
+
+def times(report: Json) -> str:
+    cases = [case for case in report["cases"] if case["case"] not in LIMIT_CASES]
+    blank = dict.fromkeys(row["variant"] for case in cases for row in case["variants"])
+    by_keys = table(
+        {"keys": case["keys"], "threads": case["threads"]}
+        | blank
+        | {row["variant"]: row["ns_per_check"] for row in case["variants"]}
+        for case in cases
+    )
+    by_limits = table(
+        {
+            "a million keys, one thread": row["variant"],
+            "ns/check": row["ns_per_check"],
+            "/ one limit": row["ratios"]["single"],
+        }
+        for case in report["cases"]
+        for row in case["variants"]
+        if case["case"] in LIMIT_CASES and row["variant"] != "single"
+    )
+    return with_goals(report, by_keys, by_limits)
+
+
+def instructions(report: Json) -> str:
+    counts = table(
+        {
+            "variant": row["variant"],
+            "instructions per check": row["check"],
+            "per bucket in a sync round": row["sync"],
+        }
+        for row in report["variants"]
+    )
+    return with_goals(report, counts)
+
+
+def core(reader: Reader) -> Iterator[str]:
+    yield reader.block(CORE, times)
+    yield reader.block(INSTRUCTIONS, instructions)
+
+
+def member(report: Json) -> str:
+    costs = table(
+        {
+            "node": label,
+            "checks/s": report[node]["checks_per_s"],
+            "CPU µs/check": report[node]["cpu_us_per_check"],
+            "bytes/key while filling": report[node]["filling_bytes_per_key"],
+            "just filled": report[node]["filled_bytes_per_key"],
+            "at the highest memory": report[node]["highest_bytes_per_key"],
+            "settled": report[node]["settled_bytes_per_key"],
+        }
+        for node, label in NODES.items()
+    )
+    if hot := report["hot_buckets_left"]:
+        costs += f"\n\nThe member had not settled: {hot:,} buckets were still hot."
+    return with_goals(report, costs)
+
+
+def idle(report: Json) -> str:
+    costs = table(
+        {
+            "node": label,
+            "start to first answer, ms": report[node]["first_answer_ms"],
+            "resident MiB": report[node]["resident_mib"],
+            "CPU %": report[node]["cpu_percent"],
+            "wake-ups/s": report[node]["wakeups_per_s"],
+        }
+        for node, label in NODES.items()
+    )
+    return with_goals(report, costs)
+
+
+SECTIONS = [
+    Section(
+        "Core",
+        """rlnode's limiter, governor 0.10.4 and rateguard 0.7.4 take turns in one
+        process, without sockets. Times are nanoseconds per check and thread, and a
+        member's include its sync rounds. Ratios are medians of the ratios within
+        rounds. [bench/README.md](../bench/README.md#core) defines the variants.""",
+        [CORE, INSTRUCTIONS],
+        core,
+    ),
+    Section(
+        "Member",
+        """A standalone node and a member take turns under the same load: a million
+        keys in UDP frames of 64. CPU time and resident memory are those of the whole
+        process. Memory has settled once no bucket is hot.""",
+        [MEMBER],
+        lambda reader: [reader.block(MEMBER, member)],
+    ),
+    Section(
+        "Idle",
+        """The nodes have one limit, no keys and no clients. The startup time is the
+        median of 11 starts, until the first decision over UDP.""",
+        [IDLE],
+        lambda reader: [reader.block(IDLE, idle)],
+    ),
+]
