@@ -1,182 +1,189 @@
-//! Levels that differ after trouble come together.
+//! Drift correction: makes levels converge that differ after a fault.
 //!
-//! What cannot be known for certain counts twice rather than not at all. Where that may have happened, the
-//! node knows it: once everybody is back and calm, it takes the counts anew. Everybody else tells the
-//! levels of the buckets that are not full, once after each change of who is reached: the lower of two
-//! levels stays, since that lets nothing through that should not be.
+//! After each membership change, every node sends the levels of its buckets that are not full. The
+//! lower level wins, because it cannot overshoot. Nodes compare a bucket only while it is *quiet*
+//! on both sides, so that no usage is in flight. They retry the other buckets.
 //!
-//! Only buckets that are at rest on both nodes compare, since everything spent has arrived then. The others
-//! are tried again.
+//! A node that may have counted usage twice would spread its low levels. It loads a new snapshot
+//! instead, once every member is reachable and the membership is stable.
 
 use std::collections::BTreeMap;
 
 use limiter::{Bucket, Delta, StorePart};
-use wire::peer::BATCH_DELTAS_MAX;
 
 use crate::config::{MS, SECOND};
-use crate::flush::CALM_NS;
-use crate::node::Node;
-use crate::output::Channel;
+use crate::context::NodeContext;
+use crate::membership::Membership;
+use crate::replication::{IncomingBatch, Replication, STABLE_AFTER_NS};
 
-/// Time between two parts of a comparison.
-const STEP_NS: u64 = 200 * MS;
-/// Levels in one part: 20,000 in a second, which take 400 kB to each peer.
-const LEVELS_MAX: usize = 4_096;
-/// A bucket is at rest when nothing of it came for so long: whoever spent it then has told everybody, or
-/// has lost somebody.
-const REST_NS: u64 = SECOND;
-/// Time between two looks at the buckets that were not at rest.
-const AGAIN_NS: u64 = SECOND;
-/// Most buckets that wait to be at rest. What finds no room is compared after the next change.
+const STEP_EVERY_NS: u64 = 200 * MS;
+/// The levels per step. That makes 20,000 levels, or 400 kB, per second and peer.
+const STEP_LEVELS_MAX: usize = 4_096;
+/// A bucket is quiet after this long without usage. By then, a sender has either reached all of its
+/// peers or lost one.
+const QUIET_NS: u64 = SECOND;
+const RETRY_EVERY_NS: u64 = SECOND;
+/// The maximum number of buckets to retry. Further ones wait for the next membership change.
 const WAITING_MAX: usize = 65_536;
-/// A bucket is looked at so often. One that is spent without a pause all that time tells its level beside
-/// its spends.
-const LOOKS_MAX: u8 = 60;
-/// Nodes that take the counts anew do so one after the other, by their names: in doubt all at once, they
-/// would have nobody to take them from.
+/// The maximum number of retries per bucket. A bucket that stays busy sends its level in each sync
+/// round anyway.
+const RETRIES_MAX: u8 = 60;
+/// Nodes reload in turns of this length, ordered by name, so that some can serve the snapshots.
 const TURN_NS: u64 = 250 * MS;
 
-/// How far this node has told its levels.
 #[derive(Debug, Default)]
-pub(crate) struct Comparison {
-    /// The change of who is reached that it comes after.
+pub(crate) struct LevelComparison {
+    /// The time of the membership change that started the scan.
     changed_ns: u64,
-    /// Where the next part begins; none: all is told.
-    from: Option<StorePart>,
-    /// Buckets that were not at rest, and how often they were looked at.
+    /// Where the scan resumes, if one is in progress.
+    scan_from: Option<StorePart>,
+    /// The buckets to retry, with their numbers of retries.
     waiting: BTreeMap<Bucket, u8>,
-    step_ns: u64,
-    again_ns: u64,
-    /// When a peer last reported a reset or grant of a bucket. Other peers may not have heard of it, and their
-    /// levels are lower for that: the bucket does not compare until they have.
-    given_ns: BTreeMap<Bucket, u64>,
-    /// When `given_ns` last had no room. That holds back every bucket.
+    step_at_ns: u64,
+    retry_at_ns: u64,
+    /// When a peer last reported a reset or grant of each bucket. Other peers have lower levels
+    /// until it reaches them, so the bucket is not quiet.
+    granted_ns: BTreeMap<Bucket, u64>,
+    /// When `granted_ns` last overflowed, which counts as a grant to every bucket.
     overflowed_ns: Option<u64>,
 }
 
-impl Comparison {
-    /// A peer reported that an operator gave units of `bucket` back.
-    pub(crate) fn note_given(&mut self, now_ns: u64, bucket: Bucket) {
-        if self.given_ns.len() < WAITING_MAX {
-            self.given_ns.insert(bucket, now_ns);
+impl LevelComparison {
+    /// Sends the next levels if they are due. Returns whether the node must load a new snapshot.
+    #[must_use]
+    pub(crate) fn poll(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        replication: &mut Replication,
+    ) -> bool {
+        if cx.now_ns < self.step_at_ns {
+            return false;
+        }
+        self.step_at_ns = cx.now_ns + STEP_EVERY_NS;
+        self.granted_ns.retain(|_, at_ns| cx.elapsed_ns(*at_ns) < QUIET_NS);
+        if !members.is_whole() || members.size() == 1 {
+            return false;
+        }
+        if replication.may_double_count() {
+            let turn = members.names().iter().filter(|name| **name < cx.config.node).count() as u64;
+            return cx.elapsed_ns(members.changed_ns()) > STABLE_AFTER_NS + turn * TURN_NS;
+        }
+        if replication.is_stable(cx, members) {
+            let mut levels = self.next_levels(cx, members);
+            self.retain_quiet(cx, replication, &mut levels, |waiting, bucket| {
+                waiting.remove(&bucket);
+            });
+            replication.publish_levels(cx, members, &levels);
+        }
+        false
+    }
+
+    /// Records the grants in a peer's batch, and takes out the levels to compare.
+    pub(crate) fn extract_levels(&mut self, now_ns: u64, batch: &mut IncomingBatch) -> Vec<Delta> {
+        for (bucket, _) in batch.notices.iter().flat_map(|notice| &notice.credits) {
+            self.record_grant(now_ns, *bucket);
+        }
+        take_levels(&mut batch.deltas)
+    }
+
+    /// Compares a peer's `levels` with this node's.
+    pub(crate) fn handle_levels(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        replication: &Replication,
+        mut levels: Vec<Delta>,
+    ) {
+        if levels.is_empty() {
+            return;
+        }
+        if !members.is_whole() || !replication.is_stable(cx, members) {
+            // The peer sends its levels once. It repeats a lower one when it sees this node's.
+            return levels.iter().for_each(|level| self.retry_later(level.bucket));
+        }
+        self.retain_quiet(cx, replication, &mut levels, |_, _| ());
+        let mut unresolved = Vec::new();
+        cx.limiter.compare(cx.now_ns, &levels.iter().collect::<Vec<_>>(), &mut unresolved);
+        unresolved.into_iter().for_each(|bucket| self.retry_later(bucket));
+    }
+
+    /// Returns the next levels of the scan. After the scan, it returns those to retry.
+    fn next_levels(&mut self, cx: &NodeContext, members: &Membership) -> Vec<Delta> {
+        if self.changed_ns != members.changed_ns() {
+            self.changed_ns = members.changed_ns();
+            self.scan_from = Some(StorePart::START);
+        }
+        let (mut levels, mut later) = (Vec::new(), Vec::new());
+        if let Some(from) = self.scan_from {
+            self.scan_from =
+                cx.limiter.levels(cx.now_ns, from, STEP_LEVELS_MAX, &mut levels, &mut later);
+            later.into_iter().for_each(|bucket| self.retry_later(bucket));
+        } else if cx.now_ns >= self.retry_at_ns {
+            self.retry_at_ns = cx.now_ns + RETRY_EVERY_NS;
+            cx.limiter.take_differing(&mut later);
+            later.into_iter().for_each(|bucket| self.retry_later(bucket));
+            self.waiting.retain(|_, retries| {
+                *retries += 1;
+                *retries <= RETRIES_MAX
+            });
+            let waiting: Vec<_> = self.waiting.keys().copied().collect();
+            cx.limiter.levels_of(cx.now_ns, &waiting, &mut levels);
+        }
+        levels
+    }
+
+    /// Keeps the levels of quiet buckets and calls `on_quiet` for each. The others are retried.
+    fn retain_quiet(
+        &mut self,
+        cx: &NodeContext,
+        replication: &Replication,
+        levels: &mut Vec<Delta>,
+        on_quiet: impl Fn(&mut BTreeMap<Bucket, u8>, Bucket),
+    ) {
+        if levels.is_empty() {
+            return;
+        }
+        let buckets = levels.iter().map(|level| level.bucket);
+        let unused =
+            replication.received().unused_since(cx.now_ns.saturating_sub(QUIET_NS), buckets);
+        levels.retain(|&Delta { bucket, .. }| {
+            let is_quiet = unused.contains(&bucket) && !self.has_recent_grant(cx.now_ns, bucket);
+            if is_quiet {
+                on_quiet(&mut self.waiting, bucket);
+            } else {
+                self.retry_later(bucket);
+            }
+            is_quiet
+        });
+    }
+
+    fn record_grant(&mut self, now_ns: u64, bucket: Bucket) {
+        if self.granted_ns.len() < WAITING_MAX {
+            self.granted_ns.insert(bucket, now_ns);
         } else {
             self.overflowed_ns = Some(now_ns);
         }
     }
 
-    fn is_given_lately(&self, now_ns: u64, bucket: Bucket) -> bool {
-        let given_ns = self.given_ns.get(&bucket).copied().max(self.overflowed_ns);
-        given_ns.is_some_and(|at_ns| now_ns.saturating_sub(at_ns) < REST_NS)
+    fn has_recent_grant(&self, now_ns: u64, bucket: Bucket) -> bool {
+        let granted_ns = self.granted_ns.get(&bucket).copied().max(self.overflowed_ns);
+        granted_ns.is_some_and(|at_ns| now_ns.saturating_sub(at_ns) < QUIET_NS)
     }
 
-    fn wait(&mut self, bucket: Bucket) {
+    fn retry_later(&mut self, bucket: Bucket) {
         if self.waiting.len() < WAITING_MAX {
             self.waiting.entry(bucket).or_default();
         }
     }
 }
 
-/// Takes the levels that a peer tells to be compared out of the `deltas` of a batch: nothing was spent there.
-pub(crate) fn take_levels(deltas: &mut Vec<Delta>) -> Vec<Delta> {
+/// Removes and returns the deltas that carry only a level.
+fn take_levels(deltas: &mut Vec<Delta>) -> Vec<Delta> {
     let is_level = |delta: &mut Delta| {
         delta.spent == 0 && delta.demand == 0 && delta.reserved.is_none() && delta.level.is_some()
     };
     deltas.extract_if(.., is_level).collect()
-}
-
-impl Node {
-    /// Tells the next levels, or takes the counts anew, where it is time.
-    pub(crate) fn step_comparison(&mut self, now_ns: u64) {
-        if now_ns < self.comparison.step_ns || !self.is_synced() || self.leaving.is_some() {
-            return;
-        }
-        self.comparison.step_ns = now_ns + STEP_NS;
-        self.comparison.given_ns.retain(|_, at_ns| now_ns.saturating_sub(*at_ns) < REST_NS);
-        if !self.table.is_whole() || self.table.size() == 1 {
-            return;
-        }
-        if self.is_in_doubt {
-            let names = self.table.names();
-            let turn = names.iter().filter(|name| **name < self.config.node).count() as u64;
-            if now_ns.saturating_sub(self.changed_ns) > CALM_NS + turn * TURN_NS {
-                self.take_anew(now_ns);
-            }
-            return;
-        }
-        if !self.is_calm(now_ns) {
-            return;
-        }
-        let comparison = &mut self.comparison;
-        if comparison.changed_ns != self.changed_ns {
-            comparison.changed_ns = self.changed_ns;
-            comparison.from = Some(StorePart::START);
-        }
-        let (mut levels, mut moving) = (Vec::new(), Vec::new());
-        if let Some(from) = comparison.from {
-            comparison.from =
-                self.limiter.levels(now_ns, from, LEVELS_MAX, &mut levels, &mut moving);
-        } else if now_ns >= comparison.again_ns {
-            comparison.again_ns = now_ns + AGAIN_NS;
-            self.limiter.take_differing(&mut moving);
-            moving.drain(..).for_each(|bucket| comparison.wait(bucket));
-            comparison.waiting.retain(|_, looks| {
-                *looks += 1;
-                *looks <= LOOKS_MAX
-            });
-            let waiting: Vec<_> = comparison.waiting.keys().copied().collect();
-            self.limiter.levels_of(now_ns, &waiting, &mut levels);
-        }
-        moving.into_iter().for_each(|bucket| comparison.wait(bucket));
-        if levels.is_empty() {
-            return;
-        }
-        let spent = self.received.spent_since(now_ns.saturating_sub(REST_NS));
-        levels.retain(|level| {
-            let is_moving =
-                spent.contains(&level.bucket) || comparison.is_given_lately(now_ns, level.bucket);
-            if is_moving {
-                comparison.wait(level.bucket);
-            } else {
-                comparison.waiting.remove(&level.bucket);
-            }
-            !is_moving
-        });
-        self.tell_levels(now_ns, &levels);
-    }
-
-    /// A peer told its `levels`.
-    pub(crate) fn compare(&mut self, now_ns: u64, levels: &[Delta]) {
-        if levels.is_empty() {
-            return;
-        }
-        if !self.table.is_whole() || !self.is_calm(now_ns) {
-            // The peer sends its levels once. It repeats a lower one when it sees this node's.
-            return levels.iter().for_each(|level| self.comparison.wait(level.bucket));
-        }
-        let spent = self.received.spent_since(now_ns.saturating_sub(REST_NS));
-        let (moving, resting): (Vec<&Delta>, Vec<&Delta>) = levels.iter().partition(|level| {
-            spent.contains(&level.bucket) || self.comparison.is_given_lately(now_ns, level.bucket)
-        });
-        let mut waiting: Vec<_> = moving.iter().map(|level: &&Delta| level.bucket).collect();
-        self.limiter.compare(now_ns, &resting, &mut waiting);
-        waiting.into_iter().for_each(|bucket| self.comparison.wait(bucket));
-    }
-
-    /// Sends `levels` to every peer: a batch in which nothing is spent, and which closes nothing.
-    fn tell_levels(&mut self, now_ns: u64, levels: &[Delta]) {
-        let links: Vec<_> = self.table.links().map(|(_, link)| link.id).collect();
-        for told in levels.chunks(BATCH_DELTAS_MAX) {
-            let terms = self.terms_of(now_ns, told.iter().map(|level| level.bucket));
-            for link in &links {
-                self.send_terms(*link, Channel::Ordered, &terms);
-            }
-            self.send_batch(now_ns, told);
-            self.log.push(self.next_seq, Vec::new(), now_ns, false);
-            self.next_seq += 1;
-            self.upto = self.next_seq;
-            self.counts.batches_sent += 1;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -186,38 +193,42 @@ mod tests {
     use super::*;
 
     #[test]
-    fn so_many_buckets_wait_to_be_at_rest_and_no_more() {
-        let mut comparison = Comparison::default();
+    fn the_buckets_to_retry_are_bounded() {
+        let mut comparison = LevelComparison::default();
         for hash in 0..=WAITING_MAX as u64 {
-            comparison.wait(Bucket { slot: 0, hash });
+            comparison.retry_later(Bucket { slot: 0, hash });
         }
         assert_eq!(comparison.waiting.len(), WAITING_MAX);
     }
 
     #[test]
-    fn a_reset_holds_back_its_own_bucket_and_too_many_hold_back_all() {
-        let mut comparison = Comparison::default();
+    fn a_grant_delays_its_own_bucket_and_too_many_delay_all() {
+        let mut comparison = LevelComparison::default();
         let bucket = |hash| Bucket { slot: 0, hash };
-        (1..=WAITING_MAX as u64).for_each(|hash| comparison.note_given(0, bucket(hash)));
-        assert_eq!([0, 1].map(|hash| comparison.is_given_lately(0, bucket(hash))), [false, true]);
-        comparison.note_given(0, bucket(u64::MAX));
-        assert_eq!([0, REST_NS].map(|ns| comparison.is_given_lately(ns, bucket(0))), [true, false]);
+        (1..=WAITING_MAX as u64).for_each(|hash| comparison.record_grant(0, bucket(hash)));
+        assert_eq!([0, 1].map(|hash| comparison.has_recent_grant(0, bucket(hash))), [false, true]);
+        comparison.record_grant(0, bucket(u64::MAX));
+        assert_eq!(
+            [0, QUIET_NS].map(|ns| comparison.has_recent_grant(ns, bucket(0))),
+            [true, false]
+        );
     }
 
     #[test]
     fn only_a_delta_that_says_nothing_but_a_level_is_compared() {
         let bucket = Bucket { slot: 0, hash: 1 };
         let (level, when) = (Some(5), When::Untimed);
-        let told = Delta { bucket, spent: 0, demand: 0, shift: 0, reserved: None, level, when };
-        let spends = [
-            Delta { spent: 1, ..told },
-            Delta { demand: 1, ..told },
-            Delta { reserved: Some(0), ..told },
-            Delta { level: None, ..told },
+        let only_level =
+            Delta { bucket, spent: 0, demand: 0, shift: 0, reserved: None, level, when };
+        let others = [
+            Delta { spent: 1, ..only_level },
+            Delta { demand: 1, ..only_level },
+            Delta { reserved: Some(0), ..only_level },
+            Delta { level: None, ..only_level },
         ];
-        let mut deltas = spends.to_vec();
-        deltas.insert(2, told);
-        assert_eq!(take_levels(&mut deltas), [told]);
-        assert_eq!(deltas, spends);
+        let mut deltas = others.to_vec();
+        deltas.insert(2, only_level);
+        assert_eq!(take_levels(&mut deltas), [only_level]);
+        assert_eq!(deltas, others);
     }
 }

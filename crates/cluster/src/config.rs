@@ -1,10 +1,10 @@
-//! What a node is told about itself and its cluster.
+//! The settings of a node, and the identifiers that its transport supplies.
 
 use std::fmt;
 
 /// The settings of this node and its cluster.
 #[derive(Clone)]
-pub struct Config {
+pub struct NodeSettings {
     /// This node's name, which must match its certificate: 1 to [`wire::peer::PEER_NAME_BYTES_MAX`]
     /// bytes.
     pub node: String,
@@ -28,10 +28,10 @@ pub struct Config {
     pub forget_after_ns: u64,
 }
 
-/// Without the secret.
-impl fmt::Debug for Config {
+/// Omits the secret.
+impl fmt::Debug for NodeSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Config")
+        f.debug_struct("NodeSettings")
             .field("node", &self.node)
             .field("cluster", &self.cluster)
             .field("region", &self.region)
@@ -67,11 +67,8 @@ impl Identity {
     }
 }
 
-/// A millisecond.
 pub(crate) const MS: u64 = 1_000_000;
-/// A second.
 pub(crate) const SECOND: u64 = 1_000 * MS;
-/// A peer that sent nothing for so long, or left a batch unacknowledged for so long, is lost. Long
-/// enough that a busy machine is not taken for a dead one, short enough that what a cut costs is a
-/// fraction of a second's spends.
-pub(crate) const DETECT_NS: u64 = 500 * MS;
+/// A peer is lost if it is silent, or leaves a batch unacknowledged, for this long. A busy machine
+/// responds sooner, and a partition goes unnoticed for only a fraction of a second's usage.
+pub(crate) const FAILURE_TIMEOUT_NS: u64 = 500 * MS;

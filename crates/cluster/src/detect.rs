@@ -1,92 +1,79 @@
-//! Who is gone: silence, batches without acknowledgement, a handshake that leads nowhere.
+//! Failure detection. A peer fails if it is silent, does not acknowledge, or does not resync.
 
 use limiter::Members;
 
 use crate::Cause;
-use crate::config::{DETECT_NS, MS, SECOND};
-use crate::member::{Link, Peer};
-use crate::node::Node;
+use crate::config::{FAILURE_TIMEOUT_NS, MS, SECOND};
+use crate::membership::{Membership, PROBATION_NS, PeerLink};
+use crate::replication::BatchSender;
+use crate::resync::Resyncs;
 
-/// When one peer is lost, so is everybody who was silent for nearly as long: one split instead of two.
-const TOGETHER_NS: u64 = 250 * MS;
-/// A peer that knows the counts is counted within so long of being linked, or lost: longer than either
-/// side may keep the other waiting because it comes and goes too often.
-const COUNT_NS: u64 = QUIET_NS + 2 * SECOND;
-/// A peer that takes a snapshot has so long.
-const JOIN_NS: u64 = 30 * SECOND;
-/// A link that is lost within so long of its beginning is a flap. A link that was counted, and used,
-/// before it was lost is none, however often that happens.
-const FLAP_NS: u64 = SECOND;
-/// So many flaps...
-const FLAPS_MAX: usize = 3;
-/// ...in so long keep a peer uncounted...
-const FLAPS_WITHIN_NS: u64 = 30 * SECOND;
-/// ...until its link has lasted so long.
-const QUIET_NS: u64 = 10 * SECOND;
+/// When one peer fails, so do all peers that have been silent for this long. That makes one
+/// partition instead of two.
+const SUSPECT_AFTER_NS: u64 = 250 * MS;
+/// A synced peer must become reachable within this time, which allows for a probation on its side.
+const RESYNC_TIMEOUT_NS: u64 = PROBATION_NS + 2 * SECOND;
+/// A joining peer must load its snapshot within this time.
+const JOIN_TIMEOUT_NS: u64 = 30 * SECOND;
 
-/// Time before which a peer that is linked now is not counted; 0: it may be at once.
-pub(crate) fn quiet_until_ns(peer: &Peer, now_ns: u64) -> u64 {
-    let recent = |at: &&u64| now_ns.saturating_sub(**at) <= FLAPS_WITHIN_NS;
-    let is_flapping = peer.flaps_ns.iter().filter(recent).count() >= FLAPS_MAX;
-    if is_flapping { now_ns.saturating_add(QUIET_NS) } else { 0 }
+/// Derives the peers' deadlines from the state of other components.
+#[derive(Debug)]
+pub(crate) struct FailureDetector<'n> {
+    pub(crate) members: &'n Membership,
+    pub(crate) sender: &'n BatchSender,
+    pub(crate) resyncs: &'n Resyncs,
+    /// Since when this node has the cluster's usage, if it has.
+    pub(crate) synced_ns: Option<u64>,
 }
 
-/// Remembers that the link of a peer is lost.
-pub(crate) fn note_loss(peer: &mut Peer, since_ns: u64, now_ns: u64) {
-    if now_ns.saturating_sub(since_ns) < FLAP_NS {
-        peer.flaps_ns.push(now_ns);
-        if peer.flaps_ns.len() > FLAPS_MAX {
-            peer.flaps_ns.remove(0);
-        }
-    }
-}
-
-impl Node {
-    /// Loses whoever is gone.
-    pub(crate) fn detect(&mut self, now_ns: u64) {
-        let mut gone = Members::EMPTY;
-        let mut cause = Cause::Silent;
-        for (index, link) in self.table.links() {
-            if let Some((_, why)) = self.fate(link).filter(|(at_ns, _)| now_ns > *at_ns) {
-                if gone.is_empty() {
-                    cause = why;
-                }
-                gone = gone.with(index);
-            }
-        }
-        if gone.is_empty() {
-            return;
-        }
-        let nearly_ns = DETECT_NS - TOGETHER_NS;
-        let nearly =
-            self.table.links().filter(|(_, link)| now_ns.saturating_sub(link.heard_ns) > nearly_ns);
-        gone = nearly.map(|(index, _)| index).fold(gone, Members::with);
-        self.lose(now_ns, gone, cause);
+impl FailureDetector<'_> {
+    /// Returns the failed peers, if any, and why the first of them failed.
+    pub(crate) fn failed(&self, now_ns: u64) -> Option<(Members, Cause)> {
+        let mut overdue = self.members.links().filter_map(|(peer, link)| {
+            let (deadline_ns, cause) = self.deadline(peer, link);
+            (now_ns > deadline_ns).then_some((peer, cause))
+        });
+        let (first, cause) = overdue.next()?;
+        let suspects = silent_peers(self.members, now_ns, SUSPECT_AFTER_NS);
+        Some((overdue.map(|(peer, _)| peer).fold(suspects.with(first), Members::with), cause))
     }
 
-    /// The time after which the peer of `link` is gone if nothing changes, and why.
-    fn fate(&self, link: &Link) -> Option<(u64, Cause)> {
-        let silent = (link.heard_ns + DETECT_NS, Cause::Silent);
-        let (_, oldest_ns) = self.log.unacknowledged(link.acked);
-        let unacknowledged = oldest_ns
-            .map(|sent_ns| (sent_ns.max(link.since_ns) + DETECT_NS, Cause::Unacknowledged));
-        let uncounted = if self.is_synced() {
-            let patience_ns = match link.synced_ns {
-                Some(synced_ns) => synced_ns.max(link.quiet_until_ns) + COUNT_NS,
-                None => link.since_ns + JOIN_NS,
-            };
-            (!link.counted).then_some(patience_ns.max(self.synced_ns + COUNT_NS))
-        } else {
-            // A joiner counts nobody, but waits for the heals of all.
-            let is_awaited = link.synced_ns.is_some() && !link.heal_in;
-            is_awaited.then_some(link.since_ns + COUNT_NS)
+    pub(crate) fn due_ns(&self) -> Option<u64> {
+        self.members.links().map(|(peer, link)| self.deadline(peer, link).0 + 1).min()
+    }
+
+    /// Returns the time after which `peer` fails unless something arrives, and the cause.
+    fn deadline(&self, peer: u8, link: &PeerLink) -> (u64, Cause) {
+        let silent = (link.heard_ns + FAILURE_TIMEOUT_NS, Cause::Silent);
+        let (_, oldest_ns) = self.sender.unacknowledged(peer);
+        let ack_ns = oldest_ns.map(|sent_ns| sent_ns.max(link.since_ns) + FAILURE_TIMEOUT_NS);
+        let others = [
+            ack_ns.map(|at_ns| (at_ns, Cause::Unacknowledged)),
+            self.resync_deadline_ns(peer, link).map(|at_ns| (at_ns, Cause::Uncounted)),
+        ];
+        others.into_iter().flatten().fold(silent, |a, b| std::cmp::min_by_key(a, b, |it| it.0))
+    }
+
+    fn resync_deadline_ns(&self, peer: u8, link: &PeerLink) -> Option<u64> {
+        if self.members.reachable().contains(peer) {
+            return None;
+        }
+        let peer_synced_ns = self.resyncs.synced_ns(peer);
+        let Some(synced_ns) = self.synced_ns else {
+            // A joining node reaches no peer, but it needs the resync of every synced one.
+            let is_awaited = peer_synced_ns.is_some() && self.resyncs.batches_start(peer).is_none();
+            return is_awaited.then_some(link.since_ns + RESYNC_TIMEOUT_NS);
         };
-        let uncounted = uncounted.map(|at_ns| (at_ns, Cause::Uncounted));
-        [Some(silent), unacknowledged, uncounted].into_iter().flatten().min_by_key(|fate| fate.0)
+        let deadline_ns = match peer_synced_ns {
+            Some(since_ns) => since_ns.max(link.probation_until_ns) + RESYNC_TIMEOUT_NS,
+            None => link.since_ns + JOIN_TIMEOUT_NS,
+        };
+        Some(deadline_ns.max(synced_ns + RESYNC_TIMEOUT_NS))
     }
+}
 
-    pub(crate) fn detection_due_ns(&self) -> Option<u64> {
-        let fates = self.table.links().filter_map(|(_, link)| self.fate(link));
-        fates.map(|(at_ns, _)| at_ns + 1).min()
-    }
+/// Returns the linked peers that have been silent for more than `silent_ns`.
+pub(crate) fn silent_peers(members: &Membership, now_ns: u64, silent_ns: u64) -> Members {
+    let is_silent = |link: &PeerLink| now_ns.saturating_sub(link.heard_ns) > silent_ns;
+    members.select(|peer| peer.link.as_ref().is_some_and(is_silent))
 }

@@ -1,80 +1,117 @@
-//! What a node says of itself in a handshake, and what it makes of what the other says.
+//! Validates a peer's hello, regardless of any other connections to that peer.
 
 use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher24};
 use wire::peer::{Hello, LimitNumbers, PEER_VERSION_MAX, PEER_VERSION_MIN, RefusalReason};
 
-use crate::clock::skew_ms;
-use crate::slots::{OwnLimits, SlotMap};
-use crate::{Config, Identity};
+use crate::context::NodeContext;
+use crate::output::LinkRefusal;
+use crate::{Identity, NodeSettings};
 
-/// Sets the digest of a hello apart from every other use of the secret.
+/// Separates the digest of a hello from every other use of the secret.
 const DIGEST_DOMAIN: &[u8] = b"rlnode peer 1";
 
-/// Bit of a hello's capabilities: see [`Greeting::began`].
-pub(crate) const BEGAN: u64 = 1;
-/// Bit of a hello's capabilities: see [`Greeting::reserves`].
-pub(crate) const RESERVES: u64 = 1 << 1;
+/// The capability bit for [`Greeting::has_formed_alone`].
+pub(crate) const FORMED_ALONE: u64 = 1;
+/// The capability bit for [`Greeting::reads_reservations`].
+pub(crate) const READS_RESERVATIONS: u64 = 1 << 1;
 
-/// What a hello said, as far as it is still needed once the hello was judged.
+/// A peer's description of itself at the time of the handshake.
 #[derive(Clone, Debug)]
 pub(crate) struct Greeting {
     pub(crate) node: String,
     pub(crate) region: String,
-    pub(crate) life: u64,
-    pub(crate) synced: bool,
-    /// It began with nothing while members were missing, and has met nobody since who knows more.
-    pub(crate) began: bool,
-    /// It reads the reserved units of a delta.
-    pub(crate) reserves: bool,
-    /// Names of the members that it counts.
+    pub(crate) incarnation: u64,
+    /// Whether the peer has the cluster's usage.
+    pub(crate) is_synced: bool,
+    /// Whether the peer formed a cluster while members were missing, and so may lack their usage.
+    pub(crate) has_formed_alone: bool,
+    /// Whether the peer can decode the reserved units of a delta.
+    pub(crate) reads_reservations: bool,
+    /// The members that the peer knows by name.
     pub(crate) members: Vec<String>,
-    /// It expects members that it never met: whoever they are, it owes them what it spent.
+    /// Whether the peer expects members that it has never seen. It keeps a backlog for them.
     pub(crate) expects_more: bool,
-    /// Its limits by slot.
+    /// The peer's limits, by slot.
     pub(crate) limits: Vec<LimitNumbers>,
-    /// What they are here.
-    pub(crate) slots: SlotMap,
-    /// Its wall clock less this node's, in milliseconds; none where one of them is not known.
+    /// The peer's wall clock minus this node's in milliseconds, if both are known.
     pub(crate) skew_ms: Option<i64>,
 }
 
 impl Greeting {
-    pub(crate) fn new(hello: Hello, own: &OwnLimits, unix_ms: Option<u64>) -> Self {
-        let slots = SlotMap::new(own, &hello.limits);
-        let known_ms = unix_ms.filter(|_| hello.unix_ms != 0);
-        let skew_ms = known_ms.map(|unix_ms| skew_ms(hello.unix_ms, unix_ms));
-        let began = hello.capabilities & BEGAN != 0;
-        let reserves = hello.capabilities & RESERVES != 0;
-        let Hello { node, region, life, synced, members, size, limits, .. } = hello;
-        let expects_more = size as usize > members.len();
+    /// `unix_ms` is this node's wall clock, if known.
+    pub(crate) fn new(hello: Hello, unix_ms: Option<u64>) -> Self {
+        let ours_ms = unix_ms.filter(|_| hello.unix_ms != 0);
         Self {
-            node,
-            region,
-            life,
-            synced,
-            began,
-            reserves,
-            members,
-            expects_more,
-            limits,
-            slots,
-            skew_ms,
+            node: hello.node,
+            region: hello.region,
+            incarnation: hello.incarnation,
+            is_synced: hello.synced,
+            has_formed_alone: hello.capabilities & FORMED_ALONE != 0,
+            reads_reservations: hello.capabilities & READS_RESERVATIONS != 0,
+            expects_more: hello.size as usize > hello.members.len(),
+            members: hello.members,
+            limits: hello.limits,
+            skew_ms: ours_ms.map(|ours_ms| skew_ms(hello.unix_ms, ours_ms)),
         }
-    }
-
-    /// Finds anew which limits of the peer are which of `own`.
-    pub(crate) fn map_slots(&mut self, own: &OwnLimits) {
-        self.slots = SlotMap::new(own, &self.limits);
     }
 }
 
-/// Proof that a node knows the cluster's secret: SipHash-2-4, 128 bits, keyed with the secret, over
-/// length-prefixed parts that name the node and its life, so that no other can use it.
-pub(crate) fn digest(config: &Config, node: &str, life: u64) -> [u8; 16] {
+/// Checks that `hello` comes from another node of this cluster, and reports the first mismatch.
+pub(crate) fn verify(
+    cx: &NodeContext,
+    identity: &Identity,
+    hello: &Hello,
+) -> Result<(), LinkRefusal> {
+    let config = &cx.config;
+    if hello.cluster != config.cluster {
+        let text = format!("cluster `{}` is not `{}`", hello.cluster, config.cluster);
+        return Err(LinkRefusal::new(RefusalReason::Cluster, text));
+    }
+    if hello.common_protocol().is_none() {
+        let text = format!(
+            "protocol versions {} to {} are outside {PEER_VERSION_MIN} to {PEER_VERSION_MAX}",
+            hello.protocol_min, hello.protocol_max
+        );
+        return Err(LinkRefusal::new(RefusalReason::Protocol, text));
+    }
+    if hello.digest != digest(config, &hello.node, hello.incarnation) {
+        return Err(LinkRefusal::new(RefusalReason::Secret, "the cluster secrets differ"));
+    }
+    if let Identity::Named(name) = identity
+        && *name != hello.node
+    {
+        let text = format!("node `{}` has the certificate of `{name}`", hello.node);
+        return Err(LinkRefusal::new(RefusalReason::Identity, text));
+    }
+    if !is_name(&hello.node) || !hello.members.iter().all(|name| is_name(name)) {
+        let text = "a name may contain only letters, digits, `-`, `_` and `.`";
+        return Err(LinkRefusal::malformed(text));
+    }
+    if hello.incarnation == 0 {
+        return Err(LinkRefusal::malformed("the incarnation is 0"));
+    }
+    if hello.incarnation == cx.incarnation {
+        return Err(LinkRefusal::new(RefusalReason::Itself, "the address is this node's own"));
+    }
+    if hello.node == config.node {
+        return Err(duplicate_name(&config.node));
+    }
+    Ok(())
+}
+
+pub(crate) fn duplicate_name(name: &str) -> LinkRefusal {
+    LinkRefusal::new(RefusalReason::DuplicateName, format!("another process is named `{name}` too"))
+}
+
+/// Returns the proof that a node knows the cluster's secret: a 128-bit SipHash-2-4, keyed with the
+/// secret. It covers the node's name and incarnation, so that no other node can reuse it.
+pub(crate) fn digest(config: &NodeSettings, node: &str, incarnation: u64) -> [u8; 16] {
     let mut hasher = SipHasher24::new_with_key(&config.secret);
-    for part in [DIGEST_DOMAIN, config.cluster.as_bytes(), node.as_bytes(), &life.to_le_bytes()] {
+    for part in
+        [DIGEST_DOMAIN, config.cluster.as_bytes(), node.as_bytes(), &incarnation.to_le_bytes()]
+    {
         hasher.write(&(part.len() as u64).to_le_bytes());
         hasher.write(part);
     }
@@ -91,61 +128,18 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_of_name)
 }
 
-/// Whether `hello` may come from a node of this cluster that is not this one, whatever connections
-/// there are to it.
-///
-/// # Errors
-/// The first thing that is wrong, for a machine and for a person.
-pub(crate) fn judge(
-    config: &Config,
-    own_life: u64,
-    identity: &Identity,
-    hello: &Hello,
-) -> Result<(), (RefusalReason, String)> {
-    if hello.cluster != config.cluster {
-        let (theirs, ours) = (&hello.cluster, &config.cluster);
-        return Err((RefusalReason::Cluster, format!("cluster `{theirs}` is not `{ours}`")));
-    }
-    if hello.common_protocol().is_none() {
-        let text = format!(
-            "protocol versions {} to {} are outside {PEER_VERSION_MIN} to {PEER_VERSION_MAX}",
-            hello.protocol_min, hello.protocol_max
-        );
-        return Err((RefusalReason::Protocol, text));
-    }
-    if hello.digest != digest(config, &hello.node, hello.life) {
-        let text = "the cluster secrets differ".to_owned();
-        return Err((RefusalReason::Secret, text));
-    }
-    if let Identity::Named(name) = identity
-        && *name != hello.node
-    {
-        let text = format!("node `{}` has the certificate of `{name}`", hello.node);
-        return Err((RefusalReason::Identity, text));
-    }
-    if !is_name(&hello.node) || !hello.members.iter().all(|name| is_name(name)) {
-        let text = "a name may contain only letters, digits, `-`, `_` and `.`".to_owned();
-        return Err((RefusalReason::Malformed, text));
-    }
-    if hello.life == 0 {
-        return Err((RefusalReason::Malformed, "the incarnation is 0".to_owned()));
-    }
-    if hello.life == own_life {
-        return Err((RefusalReason::Itself, "the address is this node's own".to_owned()));
-    }
-    if hello.node == config.node {
-        let text = format!("another process is named `{}` too", config.node);
-        return Err((RefusalReason::DuplicateName, text));
-    }
-    Ok(())
+/// Returns `theirs_ms - ours_ms`. It saturates, because a peer may report any time.
+pub(crate) fn skew_ms(theirs_ms: u64, ours_ms: u64) -> i64 {
+    let skew = i128::from(theirs_ms) - i128::from(ours_ms);
+    i64::try_from(skew).unwrap_or(if skew < 0 { i64::MIN } else { i64::MAX })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn config() -> Config {
-        Config {
+    fn config() -> NodeSettings {
+        NodeSettings {
             node: "edge-1".into(),
             cluster: "edge".into(),
             region: String::new(),
@@ -163,8 +157,8 @@ mod tests {
             digest(&config(), "edge-2", 5),
             digest(&config(), "edge-3", 5),
             digest(&config(), "edge-2", 6),
-            digest(&Config { cluster: "other".into(), ..config() }, "edge-2", 5),
-            digest(&Config { secret: [8; 16], ..config() }, "edge-2", 5),
+            digest(&NodeSettings { cluster: "other".into(), ..config() }, "edge-2", 5),
+            digest(&NodeSettings { secret: [8; 16], ..config() }, "edge-2", 5),
         ];
         for (at, one) in all.iter().enumerate() {
             assert!(all[at + 1..].iter().all(|other| other != one), "{at}");

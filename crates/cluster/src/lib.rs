@@ -5,68 +5,63 @@
 //! each bucket's share. This crate schedules replication, so that all usage reaches every node
 //! exactly once.
 //!
-//! | file | contents |
+//! Behind [`Cluster`], `node` routes frames and timers to components. Each component owns its
+//! state, takes the other components as arguments, and imports only those below it in this table.
+//! A component never calls back: it returns a result such as "these peers have failed", and `node`
+//! passes that on.
+//!
+//! | module | responsibility |
 //! |---|---|
-//! | `cluster.rs`, `hold.rs` | the public API, and deferred checks |
-//! | `node.rs` | the node's state, and frame dispatch |
-//! | `link.rs`, `greeting.rs`, `slots.rs` | handshake, duplicate connections, mapping of limits |
-//! | `start.rs`, `join.rs`, `coverage.rs`, `serve.rs` | first start, and snapshots |
-//! | `strangers.rs` | nodes of another authority, cluster or protocol, which can block startup |
-//! | `member.rs`, `forget.rs` | membership, leaving and forgetting |
-//! | `found.rs` | the worst overshoot that the attack search found |
-//! | `flush.rs`, `batch.rs` | sending local usage to peers |
-//! | `receive.rs` | applying usage from a peer, and acknowledgements |
-//! | `detect.rs`, `split.rs`, `heal.rs` | failure detection, partitions and resync |
-//! | `compare.rs` | drift correction after faults |
-//! | `parts.rs` | resyncs and snapshots of windows and logs, which span several frames |
-//! | `acts.rs` | replication of bans and key overrides |
-//! | `renew.rs` | reloaded limits, and parameters of per-request limits |
-//! | `operation.rs`, `credit.rs` | operator commands, and credit for late usage |
-//! | `clock.rs` | wall clock skew between peers |
-//! | `status.rs`, `notes.rs` | status and log messages |
+//! | `cluster`, `deferred` | the public API, and deferred checks |
+//! | `node` | routing, and the order of the steps that span components |
+//! | `lifecycle` | readiness, freshness and leaving |
+//! | `join` | forming a cluster, and loading and serving snapshots |
+//! | `detect` | failure detection |
+//! | `resync` | the progress of a peer from linked to reachable |
+//! | `compare` | drift correction after faults |
+//! | `flush` | the schedule of sync rounds and early flushes |
+//! | `replication` | batches, acknowledgements, backlogs and credits |
+//! | `preamble` | frames that belong to a later frame |
+//! | `handshake` | new and duplicate connections |
+//! | `limits`, `commands`, `clock` | the peers' limits; bans and key overrides; wall clock skew |
+//! | `membership` | members, their links, and how much of their usage has arrived |
+//! | `greeting` | the validation of a hello |
+//! | `context`, `output` | the time, the limiter and the outbox, which all components use |
+//! | `config`, `status`, `notes`, [`found`] | plain data |
 
-mod acts;
-mod batch;
 mod clock;
 mod cluster;
+mod commands;
 mod compare;
 mod config;
-mod coverage;
-mod credit;
+mod context;
+mod deferred;
 mod detect;
 mod flush;
-mod forget;
 pub mod found;
 mod greeting;
-mod heal;
-mod hold;
+mod handshake;
 mod join;
-mod link;
-mod member;
+mod lifecycle;
+mod limits;
+mod membership;
 mod node;
 mod notes;
-mod operation;
 mod output;
-mod parts;
-mod prepaid;
-mod receive;
-mod renew;
-mod serve;
-mod slots;
-mod split;
-mod start;
+mod preamble;
+mod replication;
+mod resync;
 mod status;
-mod strangers;
 #[cfg(test)]
 mod tests;
 
 pub use clock::SKEW_MAX_MS;
 pub use cluster::Cluster;
-pub use config::{Config, Identity, LinkId};
-pub use forget::ForgetError;
+pub use config::{Identity, LinkId, NodeSettings};
+pub use deferred::DEFERRED_CHECKS_MAX;
 pub use greeting::is_of_name;
-pub use hold::HELD_MAX;
+pub use join::Mismatch;
+pub use membership::ForgetError;
 pub use notes::{Cause, Note};
 pub use output::{Channel, Output};
 pub use status::{Counts, PeerState, PeerStatus, Readiness, Refusals, Status};
-pub use strangers::Mismatch;

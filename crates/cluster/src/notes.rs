@@ -1,4 +1,6 @@
-//! What happened, for people: one line of a log each.
+//! Cluster events for the log, one line each.
+//!
+//! `rlnode-sim replay` prints the names of the variants.
 
 use std::fmt;
 
@@ -11,8 +13,6 @@ pub enum Cause {
     Silent,
     /// The peer left a batch unacknowledged for half a second.
     Unacknowledged,
-    /// The peer was close to its timeout when another was lost, so both are lost in one step.
-    WithAnother,
     /// The connection closed.
     Closed,
     /// A new connection replaced the link.
@@ -35,7 +35,6 @@ impl Cause {
         match self {
             Self::Silent => "silent",
             Self::Unacknowledged => "does not acknowledge",
-            Self::WithAnother => "close to its timeout when another peer was lost",
             Self::Closed => "connection closed",
             Self::Replaced => "reconnected",
             Self::Uncounted => "linked for too long without becoming reachable",
@@ -184,7 +183,7 @@ impl fmt::Display for Note {
     }
 }
 
-/// Most names in one line. The rest are counted: a log line must not grow with the number of limits.
+/// The maximum number of names per line, so that a line does not grow with the number of limits.
 const NAMES_MAX: usize = 20;
 
 fn quoted(names: &[String]) -> String {

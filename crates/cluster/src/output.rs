@@ -1,5 +1,6 @@
-//! What a node wants done.
+//! The actions that a node requests from its owner, and their queue.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use limiter::Bucket;
@@ -19,8 +20,8 @@ pub enum Channel {
 /// An action for the owner of a [`crate::Cluster`], which must execute the actions in order.
 #[derive(Debug)]
 pub enum Output<W> {
-    /// Send this frame. Frames of one link and channel arrive in order, whole, and once, or the link
-    /// is closed.
+    /// Send this frame. The frames of one link and channel must arrive whole, once and in order, or
+    /// the link must close.
     Send {
         /// The connection.
         link: LinkId,
@@ -33,8 +34,8 @@ pub enum Output<W> {
     Close {
         /// The connection.
         link: LinkId,
-        /// The reason, if either side refused the other. [`RefusalReason::Itself`] means that this node
-        /// dialled its own address.
+        /// The reason, if either side refused the other. [`RefusalReason::Itself`] means that this
+        /// node dialled its own address.
         refusal: Option<RefusalReason>,
     },
     /// Retry this deferred check.
@@ -47,13 +48,105 @@ pub enum Output<W> {
     Note(Note),
 }
 
-/// What a node wants done, before held checks are looked up.
+/// An [`Output`] that does not depend on the type of the waker.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send { link: LinkId, channel: Channel, frame: Arc<[u8]> },
     Close { link: LinkId, refusal: Option<RefusalReason> },
-    Woken(Bucket),
+    Wake(Vec<Bucket>),
     Ready,
     Left,
     Note(Note),
+}
+
+/// The effects that the owner has not taken yet.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    effects: VecDeque<Effect>,
+    bytes_sent: u64,
+}
+
+impl Outbox {
+    /// Sends the frame that `write` appends on the ordered stream.
+    pub(crate) fn send(&mut self, link: LinkId, write: impl FnOnce(&mut Vec<u8>)) {
+        self.send_frame(link, Channel::Ordered, encode(write));
+    }
+
+    pub(crate) fn send_frame(&mut self, link: LinkId, channel: Channel, frame: Arc<[u8]>) {
+        self.bytes_sent += frame.len() as u64;
+        self.push(Effect::Send { link, channel, frame });
+    }
+
+    /// Sends `entries` in as many frames as they need. `write` appends one frame and returns the
+    /// number of entries in it.
+    pub(crate) fn send_list<T>(
+        &mut self,
+        link: LinkId,
+        channel: Channel,
+        mut entries: &[T],
+        write: impl Fn(&mut Vec<u8>, &[T]) -> usize,
+    ) {
+        while !entries.is_empty() {
+            let mut bytes = Vec::new();
+            let written = write(&mut bytes, entries);
+            assert!(written > 0, "one entry always fits in a frame");
+            entries = &entries[written..];
+            self.send_frame(link, channel, bytes.into());
+        }
+    }
+
+    pub(crate) fn close(&mut self, link: LinkId, refusal: Option<RefusalReason>) {
+        self.push(Effect::Close { link, refusal });
+    }
+
+    /// Wakes the deferred checks of `buckets`.
+    pub(crate) fn wake(&mut self, buckets: Vec<Bucket>) {
+        if !buckets.is_empty() {
+            self.push(Effect::Wake(buckets));
+        }
+    }
+
+    pub(crate) fn note(&mut self, note: Note) {
+        self.push(Effect::Note(note));
+    }
+
+    pub(crate) fn push(&mut self, effect: Effect) {
+        self.effects.push_back(effect);
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.effects.is_empty()
+    }
+
+    pub(crate) fn bytes_sent(&self) -> u64 {
+        self.bytes_sent
+    }
+}
+
+/// Returns the frame that `write` appends, in a form that several links can share.
+pub(crate) fn encode(write: impl FnOnce(&mut Vec<u8>)) -> Arc<[u8]> {
+    let mut bytes = Vec::new();
+    write(&mut bytes);
+    bytes.into()
+}
+
+/// Why this node refuses a connection. A component returns it, and the node closes the connection.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct LinkRefusal {
+    pub(crate) reason: RefusalReason,
+    pub(crate) text: String,
+}
+
+impl LinkRefusal {
+    pub(crate) fn new(reason: RefusalReason, text: impl Into<String>) -> Self {
+        Self { reason, text: text.into() }
+    }
+
+    pub(crate) fn malformed(text: impl Into<String>) -> Self {
+        Self::new(RefusalReason::Malformed, text)
+    }
 }

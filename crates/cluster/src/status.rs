@@ -1,11 +1,7 @@
-//! What an operator can see of a node and its peers.
+//! The status and the counters that a node reports to operators.
 
 use limiter::{Freshness, ShareCounts};
 use wire::peer::RefusalReason;
-
-use crate::config::MS;
-use crate::member::Peer;
-use crate::node::Node;
 
 /// Whether a node is ready for checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +95,31 @@ pub struct PeerStatus {
     pub flapping: bool,
 }
 
+impl PeerStatus {
+    pub(crate) fn unlinked(name: Option<String>, incarnation: u64, has_backlog: bool) -> Self {
+        Self {
+            state: if name.is_some() { PeerState::Missing } else { PeerState::Unmet },
+            name,
+            region: String::new(),
+            life: incarnation,
+            synced: false,
+            heard_ms: None,
+            missing_ms: None,
+            unacknowledged: 0,
+            lag_ms: 0,
+            rtt_us: None,
+            skew_ms: None,
+            linked_skew_ms: None,
+            clock_off: false,
+            drift: Vec::new(),
+            unknown_there: Vec::new(),
+            unknown_here: 0,
+            owed: has_backlog,
+            flapping: false,
+        }
+    }
+}
+
 /// A node as it sees itself and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
@@ -146,21 +167,22 @@ pub struct Refusals([u64; RefusalReason::ALL.len() + 1]);
 
 impl Refusals {
     pub(crate) fn count(&mut self, refusal: RefusalReason) {
-        let known = RefusalReason::ALL.iter().position(|other| *other == refusal);
-        if let Some(count) = self.0.get_mut(known.unwrap_or(RefusalReason::ALL.len())) {
-            *count += 1;
-        }
+        self.0[Self::index(refusal)] += 1;
     }
 
     /// Returns the count for `refusal`. All reasons unknown to this version share one counter.
     pub fn of(&self, refusal: RefusalReason) -> u64 {
-        let known = RefusalReason::ALL.iter().position(|other| *other == refusal);
-        self.0.get(known.unwrap_or(RefusalReason::ALL.len())).copied().unwrap_or(0)
+        self.0[Self::index(refusal)]
     }
 
     /// Returns the sum over all reasons.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
+    }
+
+    /// The last counter is for unknown reasons.
+    fn index(refusal: RefusalReason) -> usize {
+        RefusalReason::ALL.iter().take_while(|known| **known != refusal).count()
     }
 }
 
@@ -239,78 +261,4 @@ pub struct Counts {
     pub buckets_given: u64,
     /// Buckets whose credit was dropped because the credit table was full.
     pub credits_dropped: u64,
-}
-
-impl Node {
-    pub(crate) fn readiness(&self) -> Readiness {
-        if self.has_left {
-            Readiness::Left
-        } else if self.leaving.is_some() {
-            Readiness::Leaving
-        } else if self.is_ready {
-            Readiness::Ready
-        } else {
-            Readiness::Starting
-        }
-    }
-
-    pub(crate) fn status(&self, now_ns: u64, held: usize) -> Status {
-        let mut peers: Vec<_> =
-            self.table.peers.values().map(|peer| self.peer_status(now_ns, peer)).collect();
-        peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
-        Status {
-            node: self.config.node.clone(),
-            cluster: self.config.cluster.clone(),
-            region: self.config.region.clone(),
-            life: self.life,
-            members: self.table.size(),
-            reached: self.table.reached(),
-            isolated: self.table.is_isolated(),
-            readiness: self.readiness(),
-            freshness: self.freshness.0,
-            stale_ms: self.freshness.1,
-            peers,
-            held,
-            log_batches: self.log.unacknowledged(0).0 as u64,
-            log_bytes: (self.log.bytes() + self.received.bytes()) as u64,
-            handshakes: self.attempts.len(),
-            credits: self.credits.waiting().count(),
-            counts: Counts { credits_dropped: self.credits.dropped, ..self.counts },
-            shares: self.limiter.share_counts(),
-        }
-    }
-
-    fn peer_status(&self, now_ns: u64, peer: &Peer) -> PeerStatus {
-        let link = peer.link.as_ref();
-        let since_ms = |at_ns: u64| now_ns.saturating_sub(at_ns) / MS;
-        let (unacknowledged, oldest_ns) =
-            link.map_or((0, None), |link| self.log.unacknowledged(link.acked));
-        PeerStatus {
-            name: peer.name.clone(),
-            region: link.map(|link| link.greeting.region.clone()).unwrap_or_default(),
-            state: match link {
-                Some(link) if link.counted => PeerState::Counted,
-                Some(_) => PeerState::Linked,
-                None if peer.name.is_some() => PeerState::Missing,
-                None => PeerState::Unmet,
-            },
-            life: peer.life,
-            synced: link.is_some_and(|link| link.synced_ns.is_some()),
-            heard_ms: link.map(|link| since_ms(link.heard_ns)),
-            missing_ms: link.is_none().then(|| since_ms(peer.missing_since_ns)),
-            unacknowledged: unacknowledged as u64,
-            lag_ms: oldest_ns.map_or(0, since_ms),
-            rtt_us: link.and_then(|link| link.rtt_ns).map(|rtt_ns| rtt_ns / 1_000),
-            skew_ms: link.and_then(|link| link.skew.ms(link.rtt_ns)),
-            linked_skew_ms: link.and_then(|link| link.greeting.skew_ms),
-            clock_off: link.is_some_and(|link| link.skew.is_off),
-            drift: link.map(|link| link.greeting.slots.drift.clone()).unwrap_or_default(),
-            unknown_there: link
-                .map(|link| link.greeting.slots.unknown_there.clone())
-                .unwrap_or_default(),
-            unknown_here: link.map_or(0, |link| link.greeting.slots.unknown_here as u64),
-            owed: peer.owed,
-            flapping: link.is_some_and(|link| link.quiet_until_ns > now_ns),
-        }
-    }
 }

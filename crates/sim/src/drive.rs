@@ -61,7 +61,7 @@ impl Simulation {
         let bucket = ticket.bucket();
         process.deferred.insert(waiter, DeferredArrival { arrival: index, ticket });
         let id = ProcessId { node, incarnation: process.incarnation };
-        if process.cluster.hold(bucket, waiter).is_ok() {
+        if process.cluster.defer(bucket, waiter).is_ok() {
             self.queue.push(self.now_ns + max_wait_ns, SimEvent::WaitExpired(id, waiter));
         } else {
             self.retry(node, waiter, true);
@@ -85,7 +85,7 @@ impl Simulation {
             Answer::Held(ticket) => {
                 let bucket = ticket.bucket();
                 process.deferred.insert(waiter, DeferredArrival { arrival, ticket });
-                if last || process.cluster.hold(bucket, waiter).is_err() {
+                if last || process.cluster.defer(bucket, waiter).is_err() {
                     self.inspector
                         .violated(self.now_ns, format!("node {node}: a check stays deferred"));
                 }

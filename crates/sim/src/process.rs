@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::{Cluster, Config, LinkId};
+use cluster::{Cluster, LinkId, NodeSettings};
 use limiter::{Bucket, Limiter, Plan, Request, ShareConfig, StoreConfig, Ticket, WhenFull};
 
 use crate::acknowledged::OpenBatches;
@@ -94,8 +94,8 @@ pub(crate) fn name(node: usize) -> String {
     format!("node-{node:02}")
 }
 
-fn config(scenario: &Scenario, node: usize) -> Config {
-    Config {
+fn config(scenario: &Scenario, node: usize) -> NodeSettings {
+    NodeSettings {
         node: name(node),
         cluster: "sim".into(),
         region: "here".into(),

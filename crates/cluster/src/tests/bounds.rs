@@ -1,43 +1,43 @@
-//! What is bounded, met.
+//! Tests that reach the bounds of queues, logs and frames.
 
 use limiter::MEMBERS_MAX;
 use wire::peer::RefusalReason;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Cause, HELD_MAX, Note};
+use crate::{Cause, DEFERRED_CHECKS_MAX, Note};
 
 #[test]
-fn checks_held_above_the_bound_are_given_back() {
+fn deferred_checks_above_the_bound_are_refused() {
     let mut net = Network::formed(&["a", "b", "c"]);
     let now_ns = net.now_ns;
     let node = net.node("a");
-    let mut held = 0;
-    let mut given_back = 0;
-    while given_back == 0 {
+    let mut deferred = 0;
+    let mut refused = 0;
+    while refused == 0 {
         let request = limiter::Request::check(b"", b"alice");
         match node.limiter.check(now_ns, &request, true).unwrap() {
             limiter::Answer::Decided(_) => {}
-            limiter::Answer::Held(ticket) => match node.cluster.hold(ticket.bucket(), ticket) {
-                Ok(()) => held += 1,
+            limiter::Answer::Held(ticket) => match node.cluster.defer(ticket.bucket(), ticket) {
+                Ok(()) => deferred += 1,
                 Err(ticket) => {
-                    given_back += 1;
+                    refused += 1;
                     node.limiter.abandon(now_ns, ticket);
                 }
             },
         }
     }
-    assert_eq!(held, HELD_MAX);
+    assert_eq!(deferred, DEFERRED_CHECKS_MAX);
     assert_eq!(net.counts("a").holds_refused, 1);
     net.run(50 * MS);
-    assert!(net.status("a").held < HELD_MAX);
+    assert!(net.status("a").held < DEFERRED_CHECKS_MAX);
 }
 
 #[test]
 fn the_slowest_peer_is_lost_when_the_log_is_full() {
     let mut net = Network::formed(&["a", "b", "c"]);
     net.node("a").cluster.bound_log(1_000);
-    net.cut("a", "c");
+    net.partition("a", "c");
     let mut lost = None;
     for key in 0..40u8 {
         // Enough for an early flush each.
@@ -57,7 +57,7 @@ fn the_slowest_peer_is_lost_when_the_log_is_full() {
 }
 
 #[test]
-fn a_cluster_that_is_full_takes_nobody() {
+fn a_full_cluster_refuses_a_new_member() {
     let mut net = Network::new();
     net.dials = false;
     net.start("a", config("a", MEMBERS_MAX), vec![hourly("l")]);
@@ -84,16 +84,16 @@ fn many_deltas_go_in_several_batches() {
 }
 
 #[test]
-fn many_sums_go_in_several_heals() {
+fn a_large_backlog_takes_several_resync_frames() {
     let mut net = Network::formed(&["a", "b"]);
-    net.cut("a", "b");
+    net.partition("a", "b");
     net.run(SECOND);
     for key in 0..150_000u32 {
         assert_eq!(net.spend_key("a", &key.to_le_bytes(), 1), 1);
     }
     net.run(300 * MS);
     let before = net.counts("a").heals_sent;
-    net.mend();
+    net.reconnect();
     net.run(SECOND);
     assert!(net.counts("a").heals_sent - before >= 2);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));

@@ -1,10 +1,10 @@
-//! Wall clocks that differ: shown, warned of, and nothing else.
+//! Wall clock skew is reported, but affects no decision.
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::{Counts, Note};
 
-/// The type of a frame that says what the wall clock reads.
+/// The type of a clock frame.
 const CLOCK: u8 = 0x04;
 
 /// `a`, `b` and `c`, of which `b` is `off_ms` ahead.
@@ -15,7 +15,7 @@ fn three(off_ms: i64) -> Network {
         net.start(name, config(name, 3), vec![hourly("l")]);
     }
     net.run(1_500 * MS);
-    // How long a round trip takes is known from the first batch on.
+    // The first batch measures the round trip.
     for name in ["a", "b", "c"] {
         net.spend_all(name, 1);
         net.run(300 * MS);
@@ -23,8 +23,8 @@ fn three(off_ms: i64) -> Network {
     net
 }
 
-/// What was said of clocks at `name`: of whom, and whether it is off from then on.
-fn said(net: &mut Network, name: &str) -> Vec<(String, i64, bool)> {
+/// Returns the clock notes of `name`: the peer, its skew, and whether the warning is active.
+fn clock_notes(net: &mut Network, name: &str) -> Vec<(String, i64, bool)> {
     let notes = net.node(name).notes.iter().filter_map(|note| match note {
         Note::Clock { peer, skew_ms, is_off } => Some((peer.clone(), *skew_ms, *is_off)),
         _ => None,
@@ -33,17 +33,17 @@ fn said(net: &mut Network, name: &str) -> Vec<(String, i64, bool)> {
 }
 
 #[test]
-fn a_clock_that_is_right_is_shown_as_that() {
+fn a_correct_clock_shows_no_skew() {
     let mut net = three(0);
     net.run(3 * SECOND);
     for (name, peer) in [("a", "b"), ("b", "c"), ("c", "a")] {
         let status = net.peer(name, peer);
         assert_eq!((status.skew_ms, status.clock_off), (Some(0), false), "{name}: {peer}");
-        assert!(said(&mut net, name).is_empty());
+        assert!(clock_notes(&mut net, name).is_empty());
     }
-    // Each tells each of the two others every second.
-    let told = net.arrived.iter().filter(|(to, frame)| (*to, *frame) == ("a", CLOCK)).count();
-    assert!((9..=12).contains(&told), "{told} in five and a half seconds");
+    // Each node sends a reading to both peers every second.
+    let sent = net.arrived.iter().filter(|(to, frame)| (*to, *frame) == ("a", CLOCK)).count();
+    assert!((9..=12).contains(&sent), "{sent} in five and a half seconds");
 }
 
 #[test]
@@ -63,31 +63,31 @@ fn a_clock_that_steps_is_warned_of_while_it_is_off() {
     let mut net = three(0);
     net.walls.insert("b", 5_000);
     net.run(3 * SECOND);
-    // Whoever is ahead is the one or the other: each warns of each.
+    // No node knows which clock is wrong, so both sides warn.
     for (name, peer, skew_ms) in [("a", "b", 5_000), ("c", "b", 5_000)] {
         let status = net.peer(name, peer);
         assert_eq!((status.skew_ms, status.clock_off), (Some(skew_ms), true), "{name}");
-        assert_eq!(said(&mut net, name), [("b".to_owned(), skew_ms, true)]);
+        assert_eq!(clock_notes(&mut net, name), [("b".to_owned(), skew_ms, true)]);
         assert_eq!(net.counts(name).clock_alarms, 1);
     }
     assert!(!net.peer("a", "c").clock_off);
-    // Behind could be late: that takes a few readings.
+    // A clock that seems behind may be a delayed frame, so that warning takes several readings.
     net.run(4 * SECOND);
-    let mut of_b = said(&mut net, "b");
+    let mut of_b = clock_notes(&mut net, "b");
     of_b.sort();
     assert_eq!(of_b, [("a".to_owned(), -5_000, true), ("c".to_owned(), -5_000, true)]);
 
     net.walls.insert("b", 100);
     net.run(6 * SECOND);
     assert_eq!(net.peer("a", "b").skew_ms, Some(100));
-    assert_eq!(said(&mut net, "a").last(), Some(&("b".to_owned(), 100, false)));
-    assert_eq!((said(&mut net, "a").len(), said(&mut net, "b").len()), (2, 4));
+    assert_eq!(clock_notes(&mut net, "a").last(), Some(&("b".to_owned(), 100, false)));
+    assert_eq!((clock_notes(&mut net, "a").len(), clock_notes(&mut net, "b").len()), (2, 4));
     assert!(!net.peer("b", "a").clock_off);
     assert_eq!(net.counts("a").clock_alarms, 1);
 }
 
 #[test]
-fn a_peer_that_says_it_only_in_the_handshake_is_judged_by_that() {
+fn without_clock_frames_the_handshake_determines_the_skew() {
     let mut net = Network::new();
     net.lost.extend([("a", CLOCK), ("b", CLOCK)]);
     net.walls.extend([("a", 0), ("b", 400)]);
@@ -99,7 +99,7 @@ fn a_peer_that_says_it_only_in_the_handshake_is_judged_by_that() {
     assert_eq!(net.peer("a", "b").linked_skew_ms, Some(399), "late by a millisecond");
     net.walls.insert("b", 0);
     net.run(3 * SECOND);
-    assert!(net.peer("a", "b").clock_off, "nobody knows better");
+    assert!(net.peer("a", "b").clock_off, "no later reading has arrived");
 }
 
 #[test]
@@ -111,10 +111,10 @@ fn clocks_that_differ_by_a_day_change_no_decision() {
             spent.push(["a", "b", "c"].map(|name| net.spend(name, 2)));
             net.run(20 * MS);
         }
-        net.cut("a", "b");
+        net.partition("a", "b");
         net.run(2 * SECOND);
         spent.push(["a", "b", "c"].map(|name| net.spend(name, 2)));
-        net.mend();
+        net.reconnect();
         net.run(2 * SECOND);
         let left = ["a", "b", "c"].map(|name| net.remaining(name));
         let Counts { batches_sent, heals_sent, .. } = net.counts("a");

@@ -1,21 +1,21 @@
-//! Who is linked, who is refused, and which of two connections stays.
+//! Handshakes, refusals and duplicate connections.
 
 use wire::peer::{Hello, PeerDecoded, PeerFrame, RefusalReason, decode_peer, write_hello};
 
 use super::network::{Network, START_NS, TestNode, config, hourly};
 use crate::config::{MS, SECOND};
 use crate::greeting::digest;
-use crate::link::ATTEMPTS_MAX;
-use crate::{Config, Identity, LinkId, Note, Output, PeerState};
+use crate::handshake::HANDSHAKES_MAX;
+use crate::{Identity, LinkId, NodeSettings, Note, Output, PeerState};
 
 const HELLO: u8 = 0x80;
 const ANSWER: u8 = 0x81;
 const DONE: u8 = 0x82;
-const HEAL: u8 = 0x86;
-const HEAL_ACK: u8 = 0x87;
+const RESYNC: u8 = 0x86;
+const RESYNC_ACK: u8 = 0x87;
 
-/// `a` and `b`, who do not dial by themselves.
-fn pair(b: Config) -> Network {
+/// Starts `a` and `b` without automatic dials.
+fn pair(b: NodeSettings) -> Network {
     let mut net = Network::new();
     net.dials = false;
     net.start("a", config("a", 2), vec![hourly("l")]);
@@ -23,8 +23,8 @@ fn pair(b: Config) -> Network {
     net
 }
 
-/// What `a`, which `b` dials, refuses it for; `b` is told.
-fn refusal(b: Config, identity: Identity) -> (RefusalReason, String) {
+/// Lets `b` dial `a`, checks that both record the refusal, and returns it.
+fn refusal(b: NodeSettings, identity: Identity) -> (RefusalReason, String) {
     let mut net = pair(b);
     net.identities.insert("b", identity);
     net.dial("b", "a");
@@ -48,17 +48,17 @@ fn named(name: &str) -> Identity {
 }
 
 #[test]
-fn the_handshake_is_hello_answer_done_and_then_heals() {
+fn the_handshake_is_hello_answer_done_and_then_resyncs() {
     let mut net = pair(config("b", 2));
     net.dial("b", "a");
     net.run(10 * MS);
-    let of_handshake = |(_, frame): &&(_, u8)| *frame <= HEAL_ACK;
+    let of_handshake = |(_, frame): &&(_, u8)| *frame <= RESYNC_ACK;
     let order: Vec<_> = net.arrived.iter().filter(of_handshake).copied().collect();
-    // Both begin with nothing when they are linked: `b` at the answer, `a` at done.
+    // Both form a cluster once they are linked: `b` at the answer, `a` at done.
     assert_eq!(order[..3], [("a", HELLO), ("b", ANSWER), ("a", DONE)]);
-    let mut heals = order[3..].to_vec();
-    heals.sort_unstable();
-    assert_eq!(heals, [("a", HEAL), ("a", HEAL_ACK), ("b", HEAL), ("b", HEAL_ACK)]);
+    let mut resyncs = order[3..].to_vec();
+    resyncs.sort_unstable();
+    assert_eq!(resyncs, [("a", RESYNC), ("a", RESYNC_ACK), ("b", RESYNC), ("b", RESYNC_ACK)]);
     assert_eq!(net.state("a", "b"), PeerState::Counted);
     assert_eq!(net.state("b", "a"), PeerState::Counted);
     assert_eq!(net.node("a").notes[0], Note::Linked { peer: "b".into() });
@@ -67,10 +67,10 @@ fn the_handshake_is_hello_answer_done_and_then_heals() {
 
 #[test]
 fn strangers_are_refused_by_name() {
-    let other = Config { cluster: "core".into(), ..config("b", 2) };
+    let other = NodeSettings { cluster: "core".into(), ..config("b", 2) };
     let cluster = refusal(other, named("b"));
     assert_eq!(cluster, (RefusalReason::Cluster, "cluster `core` is not `edge`".into()));
-    let secret = refusal(Config { secret: [8; 16], ..config("b", 2) }, named("b"));
+    let secret = refusal(NodeSettings { secret: [8; 16], ..config("b", 2) }, named("b"));
     assert_eq!(secret.0, RefusalReason::Secret);
     let identity = refusal(config("b", 2), named("c"));
     assert_eq!(identity, (RefusalReason::Identity, "node `b` has the certificate of `c`".into()));
@@ -87,8 +87,8 @@ fn a_fleet_certificate_names_itself() {
     assert_eq!(net.members("a"), (2, 2));
 }
 
-/// A node, and what it does with a hello of `b` that `change` was done to.
-fn judged(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
+/// Returns why a node refuses a hello that `change` has altered, if it does.
+fn refusal_of(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
     let mut node = TestNode::new(config("a", 2), vec![hourly("l")], 5, START_NS);
     let mut hello = Hello {
         protocol_min: 1,
@@ -97,7 +97,7 @@ fn judged(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
         cluster: "edge".into(),
         region: String::new(),
         node: "b".into(),
-        life: 6,
+        incarnation: 6,
         synced: false,
         members: vec!["b".into()],
         members_version: 1,
@@ -107,7 +107,7 @@ fn judged(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
         size: 2,
     };
     change(&mut hello);
-    hello.digest = digest(&config("a", 2), &hello.node, hello.life);
+    hello.digest = digest(&config("a", 2), &hello.node, hello.incarnation);
     let mut bytes = Vec::new();
     write_hello(&mut bytes, &hello).unwrap();
     node.cluster.connected(START_NS, LinkId(1), false, Identity::Fleet);
@@ -119,12 +119,12 @@ fn judged(change: impl Fn(&mut Hello)) -> Option<RefusalReason> {
 }
 
 #[test]
-fn itself_and_other_protocols_are_refused() {
-    assert_eq!(judged(|_| ()), None);
-    assert_eq!(judged(|hello| hello.life = 5), Some(RefusalReason::Itself));
+fn the_own_incarnation_and_other_protocols_are_refused() {
+    assert_eq!(refusal_of(|_| ()), None);
+    assert_eq!(refusal_of(|hello| hello.incarnation = 5), Some(RefusalReason::Itself));
     let later = |hello: &mut Hello| (hello.protocol_min, hello.protocol_max) = (2, 9);
-    assert_eq!(judged(later), Some(RefusalReason::Protocol));
-    assert_eq!(judged(|hello| hello.protocol_max = 9), None);
+    assert_eq!(refusal_of(later), Some(RefusalReason::Protocol));
+    assert_eq!(refusal_of(|hello| hello.protocol_max = 9), None);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn two_dials_of_fleet_certificates_end_in_the_same_link() {
     net.dials = true;
     net.run(SECOND);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
-    // Neither knows whom it dials before the answer.
+    // Neither dialler knows its peer's name before the answer.
     net.dials = false;
     net.sever("a", "b");
     net.dial("b", "a");
@@ -201,7 +201,7 @@ fn a_second_link_of_the_larger_name_is_refused_while_the_first_is_heard() {
     net.run(20 * MS);
     assert_eq!(net.node("b").refusals, [RefusalReason::Busy]);
     assert_eq!(net.link_of("a", "b"), first);
-    // Once the peer is not heard any more, its new connection is taken.
+    // Once the old link is silent, the new connection replaces it.
     net.dials = false;
     net.node("b").paused = true;
     net.run(300 * MS);
@@ -217,7 +217,7 @@ fn a_second_link_of_the_larger_name_is_refused_while_the_first_is_heard() {
 fn a_new_link_of_the_smaller_name_replaces_the_old() {
     let mut net = Network::formed(&["a", "b"]);
     net.dials = false;
-    // The first has lost the connection, and the second has not noticed.
+    // `a` has lost the connection, and `b` has not noticed.
     let (first, now_ns) = (net.link_of("a", "b"), net.now_ns);
     net.node("a").cluster.closed(now_ns, first);
     let second = net.dial("a", "b");
@@ -230,7 +230,7 @@ fn a_new_link_of_the_smaller_name_replaces_the_old() {
 #[test]
 fn a_second_process_of_a_name_is_refused_until_the_first_is_silent() {
     let mut net = Network::formed(&["a", "b"]);
-    net.start("c", Config { node: "b".into(), ..config("c", 2) }, vec![hourly("l")]);
+    net.start("c", NodeSettings { node: "b".into(), ..config("c", 2) }, vec![hourly("l")]);
     net.identities.insert("c", named("b"));
     net.run(SECOND);
     assert!(net.counts("a").refused.of(RefusalReason::DuplicateName) > 0);
@@ -244,28 +244,28 @@ fn a_second_process_of_a_name_is_refused_until_the_first_is_silent() {
 #[test]
 fn handshakes_are_bounded_in_time_and_number() {
     let mut node = TestNode::new(config("a", 2), vec![hourly("l")], 5, START_NS);
-    for link in 0..=ATTEMPTS_MAX as u64 {
+    for link in 0..=HANDSHAKES_MAX as u64 {
         node.cluster.connected(START_NS, LinkId(link), false, Identity::Fleet);
     }
     let outputs: Vec<_> = std::iter::from_fn(|| node.cluster.output()).collect();
-    let last = LinkId(ATTEMPTS_MAX as u64);
+    let last = LinkId(HANDSHAKES_MAX as u64);
     assert!(matches!(
         outputs.as_slice(),
         [Output::Close { link, refusal: Some(RefusalReason::Busy) }] if *link == last
     ));
-    assert_eq!(node.cluster.status(START_NS).handshakes, ATTEMPTS_MAX);
+    assert_eq!(node.cluster.status(START_NS).handshakes, HANDSHAKES_MAX);
     node.cluster.poll(START_NS + 2 * SECOND);
     assert_eq!(node.cluster.status(START_NS).handshakes, 0);
 }
 
 #[test]
-fn clocks_on_the_wall_are_compared_and_decide_nothing() {
+fn the_handshake_measures_skew_and_links_regardless() {
     let mut net = pair(config("b", 2));
     net.node("a").cluster.set_wall_clock(START_NS, 5_000);
     net.node("b").cluster.set_wall_clock(START_NS, 65_000);
     net.dial("b", "a");
     net.run(10 * MS);
-    // Each is off by the time that the hello was under way.
+    // Each estimate is off by the transit time of the hello.
     assert!(net.peer("b", "a").skew_ms.is_some_and(|skew| (-60_010..=-60_000).contains(&skew)));
     assert!(net.peer("a", "b").skew_ms.is_some_and(|skew| (59_990..=60_000).contains(&skew)));
     assert_eq!(net.members("a"), (2, 2));

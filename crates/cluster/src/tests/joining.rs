@@ -4,7 +4,7 @@ use limiter::Freshness;
 
 use super::network::{Network, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Config, Note, PeerState, Readiness};
+use crate::{NodeSettings, Note, PeerState, Readiness};
 
 #[test]
 fn nodes_that_start_together_begin_at_once() {
@@ -19,7 +19,7 @@ fn nodes_that_start_together_begin_at_once() {
 }
 
 #[test]
-fn some_of_those_expected_begin_after_a_second() {
+fn a_partial_group_forms_a_cluster_after_a_second() {
     let mut net = Network::new();
     for name in ["a", "b"] {
         net.start(name, config(name, 3), vec![hourly("l")]);
@@ -35,7 +35,7 @@ fn some_of_those_expected_begin_after_a_second() {
 }
 
 #[test]
-fn a_node_that_meets_nobody_begins_after_three_seconds_on_its_part() {
+fn a_lone_node_starts_after_three_seconds_with_its_partition_quota() {
     let mut net = Network::new();
     net.start("a", config("a", 3), vec![hourly("l")]);
     net.run(2_900 * MS);
@@ -46,7 +46,7 @@ fn a_node_that_meets_nobody_begins_after_three_seconds_on_its_part() {
     assert!(status.isolated);
     let spent = net.spend("a", 100);
     assert!((33..=34).contains(&spent), "{spent}");
-    // Whoever comes later learns what was spent.
+    // A later node receives that usage.
     net.start("b", config("b", 3), vec![hourly("l")]);
     net.run(2 * SECOND);
     assert_eq!(net.status("b").readiness, Readiness::Ready);
@@ -56,9 +56,9 @@ fn a_node_that_meets_nobody_begins_after_three_seconds_on_its_part() {
 }
 
 #[test]
-fn ready_early_answers_on_its_part_before_it_knows_the_counts() {
+fn ready_early_serves_its_partition_quota_before_it_is_synced() {
     let mut net = Network::new();
-    net.start("a", Config { ready_early: true, ..config("a", 2) }, vec![hourly("l")]);
+    net.start("a", NodeSettings { ready_early: true, ..config("a", 2) }, vec![hourly("l")]);
     assert_eq!(net.status("a").readiness, Readiness::Ready);
     assert_eq!(net.status("a").freshness, Freshness::Starting);
     assert_eq!(net.spend("a", 100), 50);
@@ -69,7 +69,7 @@ fn ready_early_answers_on_its_part_before_it_knows_the_counts() {
 }
 
 #[test]
-fn a_node_that_restarts_takes_the_counts_of_the_others() {
+fn a_restarted_node_loads_a_snapshot() {
     let mut net = Network::formed(&["a", "b", "c"]);
     net.spend_all("a", 40);
     net.run(500 * MS);
@@ -89,7 +89,7 @@ fn a_node_that_restarts_takes_the_counts_of_the_others() {
 }
 
 #[test]
-fn a_joiner_counts_what_is_spent_meanwhile_once() {
+fn a_joiner_counts_concurrent_usage_once() {
     let mut net = Network::formed(&["a", "b"]);
     net.start("c", config("c", 2), vec![hourly("l")]);
     let mut spent = 0;
@@ -111,11 +111,11 @@ fn a_joiner_counts_what_is_spent_meanwhile_once() {
 }
 
 #[test]
-fn a_joiner_makes_the_cluster_larger_and_is_counted_by_all() {
+fn a_joiner_enlarges_the_cluster_and_becomes_reachable() {
     let mut net = Network::formed(&["a", "b"]);
     net.start("c", config("c", 1), vec![hourly("l")]);
     net.dials = false;
-    // A node that expects nobody else begins alone, before it meets the others.
+    // A node that expects no peers forms a cluster before it meets the others.
     net.run(50 * MS);
     assert_eq!(net.spend("c", 10), 10);
     net.run(500 * MS);
@@ -156,8 +156,7 @@ fn two_joiners_at_once_are_both_served() {
     }
 }
 
-/// PE-16: fifteen nodes join one at once that has the counts of many keys. It serves each once, and
-/// all have all counts.
+/// PE-16: fifteen nodes join at once. Each gets exactly one snapshot, with the usage of all keys.
 #[test]
 fn fifteen_joiners_at_once_are_served_once_each() {
     const JOINERS: [&str; 15] =
@@ -200,7 +199,7 @@ fn a_joiner_whose_server_dies_asks_another() {
 }
 
 #[test]
-fn a_joiner_of_many_chunks_counts_what_is_spent_meanwhile_once() {
+fn a_joiner_counts_concurrent_usage_once_across_many_chunks() {
     let mut net = Network::formed(&["a", "b"]);
     let key = |at: u32| at.to_le_bytes();
     for at in 0..20_000 {
@@ -226,12 +225,12 @@ fn a_joiner_of_many_chunks_counts_what_is_spent_meanwhile_once() {
 }
 
 #[test]
-fn what_was_spent_before_the_counts_were_known_is_told() {
+fn usage_from_before_the_snapshot_is_replicated() {
     let mut net = Network::formed(&["a", "b"]);
     net.spend_all("a", 30);
     net.run(300 * MS);
     net.dials = false;
-    net.start("c", Config { ready_early: true, ..config("c", 3) }, vec![hourly("l")]);
+    net.start("c", NodeSettings { ready_early: true, ..config("c", 3) }, vec![hourly("l")]);
     assert_eq!(net.spend("c", 5), 5);
     net.run(100 * MS);
     net.dials = true;
@@ -240,13 +239,13 @@ fn what_was_spent_before_the_counts_were_known_is_told() {
 }
 
 #[test]
-fn a_node_that_waits_sleeps() {
+fn a_waiting_node_does_not_busy_poll() {
     let mut net = Network::formed(&["a", "b"]);
     net.lost.push(("c", 0x86));
     net.start("c", config("c", 2), vec![hourly("l")]);
     net.run(SECOND);
     assert_eq!(net.status("c").readiness, Readiness::Starting);
-    // About as often as it hears something, and fifty times more: not at every look.
+    // It polls for each input and 50 more times, rather than at every step of the network.
     let polls = net.node("c").polls;
     assert!(polls < 300, "{polls}");
     net.lost.clear();

@@ -19,7 +19,7 @@ fn leaving_makes_the_cluster_smaller_at_once() {
     assert_eq!(net.remaining("a"), 100 - spent as u64);
     let left = Note::Forgotten { peer: Some("c".into()), left: true, members: 2 };
     assert!(net.node("a").notes.contains(&left));
-    // A node that left takes no further link, and everybody is whole without it.
+    // A node that has left accepts no link, and the cluster is whole without it.
     net.run(SECOND);
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
     assert_eq!(net.node("c").left, 1);
@@ -72,17 +72,17 @@ fn a_rolling_restart_forgets_nothing() {
 }
 
 #[test]
-fn a_missing_member_is_forgotten_by_whoever_is_not_isolated() {
+fn only_a_group_that_is_not_isolated_forgets_a_missing_member() {
     let mut net = Network::formed(&["a", "b", "c"]);
-    net.cut("a", "c");
-    net.cut("b", "c");
+    net.partition("a", "c");
+    net.partition("b", "c");
     net.run(61 * SECOND);
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(2, 2), (2, 2), (1, 3)]);
     assert_eq!(net.counts("a").forgotten, 1);
 }
 
 #[test]
-fn of_a_pair_the_first_by_name_forgets_by_itself() {
+fn in_a_pair_only_the_first_by_name_forgets_automatically() {
     for (stays, goes, is_whole) in [("a", "b", true), ("b", "a", false)] {
         let mut net = Network::formed(&["a", "b"]);
         net.crash(goes);
@@ -99,7 +99,7 @@ fn of_a_pair_the_first_by_name_forgets_by_itself() {
 }
 
 #[test]
-fn forgetting_by_hand_is_told_to_the_others() {
+fn a_forget_command_reaches_the_peers() {
     let mut net = Network::formed(&["a", "b", "c"]);
     let now_ns = net.now_ns;
     let forget = |net: &mut Network, name| net.node("a").cluster.forget(now_ns, name);
@@ -114,9 +114,9 @@ fn forgetting_by_hand_is_told_to_the_others() {
 }
 
 #[test]
-fn a_member_that_others_have_is_not_forgotten_on_hearsay() {
+fn a_linked_member_survives_the_forget_command_of_a_peer() {
     let mut net = Network::formed(&["a", "b", "c"]);
-    net.cut("a", "c");
+    net.partition("a", "c");
     net.run(SECOND);
     let now_ns = net.now_ns;
     assert_eq!(net.node("a").cluster.forget(now_ns, "c"), Ok(()));
@@ -125,47 +125,47 @@ fn a_member_that_others_have_is_not_forgotten_on_hearsay() {
 }
 
 #[test]
-fn whoever_was_forgotten_comes_back_and_delivers_what_it_owes() {
+fn a_forgotten_node_rejoins_and_delivers_its_backlog() {
     let mut net = Network::formed(&["a", "b", "c"]);
     net.spend_all("a", 40);
     net.run(300 * MS);
-    net.cut("a", "c");
-    net.cut("b", "c");
+    net.partition("a", "c");
+    net.partition("b", "c");
     net.run(61 * SECOND);
     net.spend_all("b", 6);
     assert_eq!(net.spend("c", 5), 5);
     net.run(300 * MS);
-    net.mend();
+    net.reconnect();
     net.run(2 * SECOND);
     assert!(net.node("c").notes.iter().any(|note| matches!(note, Note::Rejoins { .. })));
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
-    // 51 were spent, and two came back in 64 seconds.
+    // The nodes spent 51 units, and two refilled in 64 seconds.
     let left = ["a", "b", "c"].map(|name| net.remaining(name));
     assert!((49..=51).contains(&left[0]), "{left:?}");
     assert_eq!(left, [left[0]; 3]);
 }
 
 #[test]
-fn a_restarted_node_that_began_alone_takes_the_counts_when_it_meets_them() {
+fn a_restarted_node_that_formed_alone_rejoins_its_cluster() {
     let mut net = Network::formed(&["a", "b", "c"]);
     net.spend_all("a", 40);
     net.run(300 * MS);
     net.crash("c");
-    net.cut("a", "c");
-    net.cut("b", "c");
+    net.partition("a", "c");
+    net.partition("b", "c");
     net.start("c", config("c", 3), vec![hourly("l")]);
     net.run(4 * SECOND);
     assert_eq!(net.status("c").readiness, Readiness::Ready);
     assert_eq!(net.spend("c", 5), 5);
     net.run(300 * MS);
-    net.mend();
+    net.reconnect();
     net.run(2 * SECOND);
     assert_eq!(["a", "b", "c"].map(|name| net.remaining(name)), [55; 3]);
     assert_eq!(["a", "b", "c"].map(|name| net.members(name)), [(3, 3); 3]);
 }
 
 #[test]
-fn a_place_that_nobody_took_is_forgotten_by_any_name() {
+fn an_unseen_member_is_forgotten_by_any_name() {
     let mut net = Network::new();
     for name in ["a", "b"] {
         net.start(name, config(name, 3), vec![hourly("l")]);

@@ -1,19 +1,19 @@
-//! A few whole nodes, with real limiters, that talk to each other through real frames.
+//! Tests of small clusters, with real limiters and real frames on a virtual network.
 
-mod acts;
+mod batches;
 mod bounds;
 mod clocks;
-mod comparing;
-mod counting;
-mod exchange;
+mod commands;
+mod drift;
+mod faults;
 mod handshake;
 mod joining;
-mod lives;
 mod membership;
 mod network;
-mod numbers;
-mod operations;
-mod renewing;
-mod splitting;
-mod storm;
+mod parameters;
+mod partitions;
+mod reloads;
+mod resets;
+mod restarts;
 mod strangers;
+mod windows;

@@ -1,5 +1,5 @@
-//! A few nodes on a network without loss, in virtual time: every frame arrives a millisecond after it
-//! was sent, in order on its channel, unless the two are cut off from each other.
+//! A lossless network in virtual time. Each frame arrives after a millisecond and in the order of
+//! its channel, unless the two nodes are partitioned.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -13,25 +13,25 @@ use wire::peer::RefusalReason;
 
 use crate::config::{MS, SECOND};
 use crate::{
-    Channel, Cluster, Config, Counts, Identity, LinkId, Mismatch, Note, Output, PeerState,
+    Channel, Cluster, Counts, Identity, LinkId, Mismatch, NodeSettings, Note, Output, PeerState,
     PeerStatus, Readiness, Status,
 };
 
-/// Time that a frame takes.
+/// The transit time of a frame.
 pub(super) const DELAY_NS: u64 = MS;
-/// Time between two looks at the network.
+/// The resolution of virtual time.
 const STEP_NS: u64 = MS / 4;
 const PING_NS: u64 = 100 * MS;
 /// How often a node that has a wall clock reads it.
 const WALL_NS: u64 = SECOND;
-/// Unix time, in milliseconds, when the tests begin on a wall clock that is right: a full minute.
+/// The correct Unix time at the start of a test, in milliseconds. It is a full minute.
 pub(super) const START_UNIX_MS: u64 = 1_700_000_040_000;
 const DIAL_NS: u64 = 200 * MS;
-/// When the tests begin: some time after the clock did.
+/// The monotonic time at the start of a test.
 pub(super) const START_NS: u64 = 1_000 * SECOND;
 
-pub(super) fn config(name: &str, expect: usize) -> Config {
-    Config {
+pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
+    NodeSettings {
         node: name.into(),
         cluster: "edge".into(),
         region: "here".into(),
@@ -43,7 +43,7 @@ pub(super) fn config(name: &str, expect: usize) -> Config {
     }
 }
 
-/// Where a node listens. The first two letters of its name tell it from all others.
+/// Derives a node's address from the first two letters of its name.
 pub(super) fn address_of(name: &str) -> SocketAddr {
     let letter = |at: usize| name.as_bytes().get(at).copied().unwrap_or(0);
     SocketAddr::from(([127, 0, 0, 1], u16::from_be_bytes([letter(0), letter(1)])))
@@ -63,22 +63,27 @@ pub(super) struct TestNode {
     pub(super) cluster: Cluster<Ticket>,
     pub(super) limiter: Arc<Limiter>,
     pub(super) notes: Vec<Note>,
-    /// What held checks were decided.
+    /// Whether each check of [`Network::check_deferring`] was admitted.
     pub(super) decided: Vec<bool>,
     pub(super) refusals: Vec<RefusalReason>,
     pub(super) ready: usize,
     pub(super) left: usize,
     poll_ns: u64,
-    /// Polls at the time that the last one gave.
+    /// The number of polls so far.
     pub(super) polls: usize,
-    /// The process is stopped: nothing of it runs.
+    /// Whether the process is suspended.
     pub(super) paused: bool,
     ping_ns: u64,
     wall_ns: u64,
 }
 
 impl TestNode {
-    pub(super) fn new(config: Config, limits: Vec<Limit>, life: u64, now_ns: u64) -> Self {
+    pub(super) fn new(
+        config: NodeSettings,
+        limits: Vec<Limit>,
+        incarnation: u64,
+        now_ns: u64,
+    ) -> Self {
         let plan = Plan::compile(limits, Unmatched::Allow).unwrap();
         let store = StoreConfig {
             memory_bytes: 1 << 28,
@@ -91,7 +96,7 @@ impl TestNode {
             view: Cluster::<Ticket>::initial_view(&config),
         };
         let limiter = Arc::new(Limiter::new_member(plan, store, share));
-        let cluster = Cluster::new(config, Arc::clone(&limiter), life, now_ns);
+        let cluster = Cluster::new(config, Arc::clone(&limiter), incarnation, now_ns);
         Self {
             cluster,
             limiter,
@@ -108,7 +113,7 @@ impl TestNode {
         }
     }
 
-    /// Reads a wall clock that is `off_ms` ahead of one that is right.
+    /// Reads a wall clock that is `off_ms` ahead.
     fn read_wall(&mut self, now_ns: u64, off_ms: i64) {
         self.wall_ns = now_ns + WALL_NS;
         let right_ns = START_UNIX_MS * MS + (now_ns - START_NS);
@@ -126,15 +131,15 @@ enum Item {
     Close,
 }
 
-/// What one side of a connection sent, by the time at which it arrives.
+/// The items in transit, with their arrival times.
 type Queue = VecDeque<(u64, Item)>;
 
 struct Connection {
-    /// Who dialled, and who was dialled.
+    /// The dialler and its peer.
     ends: [&'static str; 2],
-    /// Towards each end: ordered, bulk.
+    /// The ordered and the bulk queue towards each end.
     queues: [[Queue; 2]; 2],
-    /// An end closed it and takes nothing more.
+    /// Whether each end has closed the connection.
     closed: [bool; 2],
 }
 
@@ -143,16 +148,16 @@ pub(super) struct Network {
     pub(super) nodes: BTreeMap<&'static str, TestNode>,
     connections: BTreeMap<u64, Connection>,
     next_link: u64,
-    lives: u64,
+    incarnations: u64,
     /// Pairs between which nothing arrives.
-    cuts: BTreeSet<(&'static str, &'static str)>,
+    partitions: BTreeSet<(&'static str, &'static str)>,
     pub(super) dials: bool,
     dial_ns: u64,
-    /// Wall clocks of nodes, by how many milliseconds each is ahead. Who is not in it has none.
+    /// How many milliseconds each wall clock is ahead. An unlisted node has no wall clock.
     pub(super) walls: BTreeMap<&'static str, i64>,
-    /// What a certificate proves of a node; its name when nothing is said.
+    /// The identity in each certificate. The default is the node's name.
     pub(super) identities: BTreeMap<&'static str, Identity>,
-    /// Who signed the certificate of a node, and whom it accepts; the same authority when nothing is said.
+    /// The authority that signed and is trusted by each node. Unlisted nodes share one.
     pub(super) authorities: BTreeMap<&'static str, &'static str>,
     /// Frames that never arrive: the receiver and the frame's type.
     pub(super) lost: Vec<(&'static str, u8)>,
@@ -167,8 +172,8 @@ impl Network {
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
             next_link: 1,
-            lives: 100,
-            cuts: BTreeSet::new(),
+            incarnations: 100,
+            partitions: BTreeSet::new(),
             dials: true,
             dial_ns: START_NS,
             walls: BTreeMap::new(),
@@ -179,7 +184,7 @@ impl Network {
         }
     }
 
-    /// Nodes of these names that start together with one limit and 100 units an hour.
+    /// Starts the nodes together, with one limit of 100 units per hour.
     pub(super) fn of(names: &[&'static str]) -> Self {
         let mut net = Self::new();
         for name in names {
@@ -188,7 +193,7 @@ impl Network {
         net
     }
 
-    /// The same, a second and a half later: all are counted.
+    /// Like [`Network::of`], but runs until all nodes reach each other.
     pub(super) fn formed(names: &[&'static str]) -> Self {
         let mut net = Self::of(names);
         net.run(1_500 * MS);
@@ -200,16 +205,16 @@ impl Network {
         net
     }
 
-    pub(super) fn start(&mut self, name: &'static str, config: Config, limits: Vec<Limit>) {
-        self.lives += 1;
-        let mut node = TestNode::new(config, limits, self.lives, self.now_ns);
+    pub(super) fn start(&mut self, name: &'static str, config: NodeSettings, limits: Vec<Limit>) {
+        self.incarnations += 1;
+        let mut node = TestNode::new(config, limits, self.incarnations, self.now_ns);
         if let Some(off_ms) = self.walls.get(name) {
             node.read_wall(self.now_ns, *off_ms);
         }
         self.nodes.insert(name, node);
     }
 
-    /// The process is gone, and says nothing more.
+    /// Kills a node without notice to its peers.
     pub(super) fn crash(&mut self, name: &'static str) {
         self.nodes.remove(name);
         for connection in self.connections.values_mut() {
@@ -221,12 +226,12 @@ impl Network {
         }
     }
 
-    pub(super) fn cut(&mut self, a: &'static str, b: &'static str) {
-        self.cuts.extend([(a, b), (b, a)]);
+    pub(super) fn partition(&mut self, a: &'static str, b: &'static str) {
+        self.partitions.extend([(a, b), (b, a)]);
     }
 
-    pub(super) fn mend(&mut self) {
-        self.cuts.clear();
+    pub(super) fn reconnect(&mut self) {
+        self.partitions.clear();
     }
 
     pub(super) fn node(&mut self, name: &str) -> &mut TestNode {
@@ -255,7 +260,7 @@ impl Network {
         (status.reached, status.members)
     }
 
-    /// How many of `calls` checks of one key pass at once, without waiting.
+    /// Sends `calls` checks that cannot be deferred, and returns how many were admitted.
     pub(super) fn spend(&mut self, name: &str, calls: usize) -> usize {
         self.spend_key(name, b"alice", calls)
     }
@@ -267,20 +272,20 @@ impl Network {
         (0..calls).filter(|_| limiter.decide(now_ns, &request).unwrap().verdict.allowed).count()
     }
 
-    /// Gives back a unit that was spent at `name`.
-    pub(super) fn give_back(&mut self, name: &str, key: &[u8]) {
+    /// Refunds one unit at `name`.
+    pub(super) fn refund(&mut self, name: &str, key: &[u8]) {
         let now_ns = self.now_ns;
         let request = Request::check(b"", key).with_op(Op::Refund);
         self.node(name).limiter.decide(now_ns, &request).unwrap();
     }
 
-    /// An operator at `name` resets the key, and is told how many units that gave back.
+    /// Resets the key at `name`, and returns the number of restored units.
     pub(super) fn reset(&mut self, name: &'static str, key: &[u8]) -> u64 {
         let request = Request::check(b"", key);
         self.operate(name, &Operation::Reset { request, limit: None }).unwrap().units
     }
 
-    /// An operator at `name` acts.
+    /// Runs an operator command at `name`.
     pub(super) fn operate(
         &mut self,
         name: &'static str,
@@ -293,15 +298,15 @@ impl Network {
         operated
     }
 
-    /// Asks as a door does: a check that is held waits for the cluster.
-    pub(super) fn ask(&mut self, name: &str, calls: usize) {
+    /// Sends checks that may be deferred, as a listener does.
+    pub(super) fn check_deferring(&mut self, name: &str, calls: usize) {
         let now_ns = self.now_ns;
         let node = self.node(name);
         for _ in 0..calls {
             let request = Request::check(b"", b"alice");
             match node.limiter.check(now_ns, &request, true).unwrap() {
                 Answer::Decided(decision) => node.decided.push(decision.verdict.allowed),
-                Answer::Held(ticket) => node.cluster.hold(ticket.bucket(), ticket).unwrap(),
+                Answer::Held(ticket) => node.cluster.defer(ticket.bucket(), ticket).unwrap(),
             }
         }
         node.poll_ns = now_ns;
@@ -320,7 +325,7 @@ impl Network {
         panic!("{left} of {units} were refused");
     }
 
-    /// What the wall clock of `name` reads, in milliseconds of Unix time.
+    /// Returns the wall clock of `name`, in Unix milliseconds.
     pub(super) fn unix_ms(&self, name: &str) -> u64 {
         let off_ms = self.walls.get(name).copied().unwrap_or(0);
         let right_ms = START_UNIX_MS + (self.now_ns - START_NS) / MS;
@@ -337,7 +342,7 @@ impl Network {
         decision.verdict.remaining.unwrap()
     }
 
-    /// The level of the key's bucket at `name`, in the whole units nearest to it.
+    /// Returns the key's level at `name`, rounded to whole units.
     pub(super) fn level_key(&self, name: &str, key: &[u8]) -> u64 {
         let why = self.nodes[name].limiter.why(self.now_ns, &Request::check(b"", key)).unwrap();
         match why.limits[0].applied.as_ref().unwrap().counted {
@@ -349,7 +354,7 @@ impl Network {
         }
     }
 
-    /// `from` dials `to`. The connection is there at once.
+    /// Connects `from` to `to` without delay.
     pub(super) fn dial(&mut self, from: &'static str, to: &'static str) -> LinkId {
         let id = LinkId(self.next_link);
         self.next_link += 1;
@@ -365,7 +370,7 @@ impl Network {
         id
     }
 
-    /// Has `link` carry these bytes to `to`.
+    /// Delivers `bytes` to `to` on `link`.
     pub(super) fn inject(&mut self, to: &'static str, link: LinkId, bytes: &[u8]) {
         let now_ns = self.now_ns;
         self.node(to).cluster.received(now_ns, link, bytes);
@@ -383,14 +388,14 @@ impl Network {
         }
     }
 
-    /// Something happens on the node, whatever it is.
+    /// Gives the node an input that only advances its time.
     pub(super) fn touch(&mut self, name: &'static str) {
         let now_ns = self.now_ns;
         self.node(name).cluster.heard(now_ns, LinkId(u64::MAX));
         self.drain(name);
     }
 
-    /// Whether both say that they are linked, by the same connection.
+    /// Returns whether both nodes are linked through the same connection.
     pub(super) fn is_linked(&self, a: &str, b: &str) -> bool {
         let to = |from: &str, to: &str| self.nodes[from].cluster.link_to(to);
         to(a, b).is_some() && to(a, b) == to(b, a)
@@ -438,7 +443,7 @@ impl Network {
                     node.read_wall(now_ns, off_ms);
                 }
             }
-            // As a door does after a decision.
+            // A listener checks for an early flush after each decision.
             let node = self.node(name);
             if node.limiter.flush_wanted() || now_ns >= node.poll_ns {
                 node.polls += 1;
@@ -458,7 +463,7 @@ impl Network {
                         && connection.ends.contains(to)
                         && connection.closed == [false; 2]
                 });
-                let can = from != to && !self.cuts.contains(&(from, to));
+                let can = from != to && !self.partitions.contains(&(from, to));
                 let asleep = self.nodes[from].paused || self.nodes[to].paused;
                 if can && !is_open && !asleep && self.shake_hands(from, to) {
                     self.dial(from, to);
@@ -467,7 +472,7 @@ impl Network {
         }
     }
 
-    /// What comes before a connection: whether `to` takes one from there, and both accept the certificates.
+    /// Models the TLS handshake: `to` must accept the address, and both the certificates.
     fn shake_hands(&mut self, from: &'static str, to: &'static str) -> bool {
         let now_ns = self.now_ns;
         let is_shunned = self.nodes[to].cluster.shunned(now_ns).contains(&address_of(from));
@@ -495,14 +500,14 @@ impl Network {
         }
     }
 
-    /// Delivers what is due on one channel towards one end of a connection.
+    /// Delivers the due items of one channel towards one end of a connection.
     fn deliver(&mut self, id: u64, end: usize, channel: usize) {
         loop {
             let now_ns = self.now_ns;
             let Some(connection) = self.connections.get_mut(&id) else { return };
             let (to, from) = (connection.ends[end], connection.ends[1 - end]);
             let is_asleep = self.nodes.get(to).is_some_and(|node| node.paused);
-            if is_asleep || self.cuts.contains(&(from, to)) {
+            if is_asleep || self.partitions.contains(&(from, to)) {
                 return;
             }
             let queue = &mut connection.queues[end][channel];
@@ -553,7 +558,7 @@ impl Network {
                 }
                 Output::Wake(ticket) => match node.limiter.retry(self.now_ns, ticket, false) {
                     Answer::Decided(decision) => node.decided.push(decision.verdict.allowed),
-                    Answer::Held(ticket) => node.cluster.hold(ticket.bucket(), ticket).unwrap(),
+                    Answer::Held(ticket) => node.cluster.defer(ticket.bucket(), ticket).unwrap(),
                 },
                 Output::Ready => node.ready += 1,
                 Output::Left => node.left += 1,

@@ -1,8 +1,8 @@
-//! Nodes whose files do not fit those of the cluster, and which nodes they keep from starting.
+//! Strangers, and the nodes whose startup they block.
 
 use super::network::{Network, address_of, config, hourly};
 use crate::config::{MS, SECOND};
-use crate::{Config, Mismatch, Readiness};
+use crate::{Mismatch, NodeSettings, Readiness};
 
 /// Longer than any node waits for a peer, and shorter than it waits for a stranger.
 const LONG_NS: u64 = 6 * SECOND;
@@ -44,9 +44,9 @@ fn a_node_of_another_authority_stays_starting_beside_the_cluster() {
     assert_ready(&net, &["a", "b"], &["x"]);
     let strangers = ["a", "b"].map(|name| (address_of(name), Mismatch::Authority));
     let now_ns = net.now_ns;
-    assert_eq!(net.node("x").cluster.kept_out_by(now_ns), strangers);
-    assert_eq!(net.node("a").cluster.kept_out_by(now_ns), []);
-    // They have forgotten the third, and hold the whole limit.
+    assert_eq!(net.node("x").cluster.blocking_strangers(now_ns), strangers);
+    assert_eq!(net.node("a").cluster.blocking_strangers(now_ns), []);
+    // They have forgotten the third node, and use the whole limit.
     assert_eq!((net.members("a"), net.members("b")), ((2, 2), (2, 2)));
 }
 
@@ -66,7 +66,7 @@ fn two_clusters_may_have_one_list_of_peers() {
     }
     net.run(2 * SECOND);
     for name in ["x", "y"] {
-        let other = Config { cluster: "other".into(), ..config(name, 4) };
+        let other = NodeSettings { cluster: "other".into(), ..config(name, 4) };
         net.start(name, other, vec![hourly("l")]);
     }
     net.run(2 * SECOND);
@@ -79,7 +79,7 @@ fn a_stranger_keeps_no_node_from_starting_again() {
     net.run(5 * SECOND);
     net.spend_all("a", 30);
     net.run(SECOND);
-    // With another peer up, and with none.
+    // `a` restarts first with a running peer, and then without one.
     net.crash("a");
     start(&mut net, "a", 3);
     net.run(SECOND);
@@ -117,13 +117,13 @@ fn of_two_strangers_the_one_that_was_there_first_goes_on() {
     }
 }
 
-/// Neither can tell which is wrong, and the one that is right must get ready.
+/// Neither node knows which is misconfigured, and the correct one must become ready.
 #[test]
 fn one_stranger_keeps_one_node_from_starting_for_half_a_minute() {
     let wrong = [
         config("x", 2),
-        Config { cluster: "other".into(), ..config("x", 2) },
-        Config { secret: [8; 16], ..config("x", 2) },
+        NodeSettings { cluster: "other".into(), ..config("x", 2) },
+        NodeSettings { secret: [8; 16], ..config("x", 2) },
     ];
     for (at, config) in wrong.into_iter().enumerate() {
         let mut net = Network::new();
@@ -156,7 +156,7 @@ fn strangers_that_are_switched_off_keep_a_node_from_starting_for_half_a_minute()
 }
 
 #[test]
-fn a_stranger_with_two_addresses_is_one() {
+fn a_stranger_with_two_addresses_counts_once() {
     let mut net = Network::new();
     net.authorities.insert("x", "other");
     start(&mut net, "x", 4);
@@ -171,13 +171,13 @@ fn a_stranger_with_two_addresses_is_one() {
     assert_ready(&net, &["a", "b", "x"], &[]);
 }
 
-/// It keeps no other from starting either, whoever was there first.
+/// It blocks no other node either, whichever started first.
 #[test]
-fn a_node_whose_own_files_do_not_fit_each_other_begins_no_cluster() {
+fn a_node_with_inconsistent_files_forms_no_cluster() {
     let mut net = Network::new();
     net.authorities.insert("x", "other");
     start(&mut net, "x", 2);
-    net.node("x").cluster.doubt_own_files();
+    net.node("x").cluster.mark_files_inconsistent();
     net.run(70 * SECOND);
     assert_ready(&net, &[], &["x"]);
     start(&mut net, "a", 2);
@@ -186,16 +186,16 @@ fn a_node_whose_own_files_do_not_fit_each_other_begins_no_cluster() {
     net.run(70 * SECOND);
     assert_ready(&net, &["a"], &["x"]);
     let now_ns = net.now_ns;
-    assert!(net.node("x").cluster.is_kept_out_by_itself(now_ns));
-    assert!(!net.node("a").cluster.is_kept_out_by_itself(now_ns));
+    assert!(net.node("x").cluster.is_blocked_by_own_files(now_ns));
+    assert!(!net.node("a").cluster.is_blocked_by_own_files(now_ns));
 }
 
-/// Authorities may accept each other crosswise: a link proves that the files are of use.
+/// Authorities may trust each other, and a link proves that the files are usable.
 #[test]
-fn a_node_whose_own_files_do_not_fit_each_other_starts_with_a_peer() {
+fn a_node_with_inconsistent_files_starts_with_a_peer() {
     let mut net = started(&["a", "b"], &[]);
     for name in ["a", "b"] {
-        net.node(name).cluster.doubt_own_files();
+        net.node(name).cluster.mark_files_inconsistent();
     }
     net.run(2 * SECOND);
     assert_ready(&net, &["a", "b"], &[]);
@@ -229,7 +229,7 @@ fn an_address_that_is_dialled_no_more_keeps_no_node_from_starting() {
     start(&mut net, "a", 2);
     net.run(LONG_NS);
     assert_ready(&net, &["x"], &["a"]);
-    net.cut("a", "x");
+    net.partition("a", "x");
     let now_ns = net.now_ns;
     net.node("a").cluster.retain_strangers(now_ns, |_| false);
     net.touch("a");
@@ -240,7 +240,7 @@ fn an_address_that_is_dialled_no_more_keeps_no_node_from_starting() {
 }
 
 #[test]
-fn a_node_that_was_ready_goes_on_whatever_it_meets() {
+fn strangers_do_not_block_a_ready_node() {
     let mut net = Network::formed(&["a", "b"]);
     net.authorities.insert("x", "other");
     start(&mut net, "x", 3);
@@ -252,22 +252,21 @@ fn a_node_that_was_ready_goes_on_whatever_it_meets() {
 }
 
 #[test]
-fn an_early_node_answers_on_its_part_beside_strangers() {
+fn ready_early_serves_its_partition_quota_despite_strangers() {
     let mut net = Network::formed(&["a", "b"]);
     net.authorities.insert("x", "other");
-    net.start("x", Config { ready_early: true, ..config("x", 3) }, vec![hourly("l")]);
+    net.start("x", NodeSettings { ready_early: true, ..config("x", 3) }, vec![hourly("l")]);
     net.run(LONG_NS);
     assert!(is_ready(&net, "x"));
     assert!((33..=34).contains(&net.spend("x", 100)));
 }
 
-/// Another cluster, secret or protocol is the same fault with other words, also for the one that was there
-/// first and starts again.
+/// These mismatches act like another authority, also when the first node restarts.
 #[test]
 fn another_cluster_or_secret_is_a_stranger_too() {
     let wrong = [
-        (Config { cluster: "other".into(), ..config("x", 2) }, Mismatch::Cluster),
-        (Config { secret: [8; 16], ..config("x", 2) }, Mismatch::Secret),
+        (NodeSettings { cluster: "other".into(), ..config("x", 2) }, Mismatch::Cluster),
+        (NodeSettings { secret: [8; 16], ..config("x", 2) }, Mismatch::Secret),
     ];
     for (config, mismatch) in wrong {
         let mut net = Network::new();
@@ -277,7 +276,7 @@ fn another_cluster_or_secret_is_a_stranger_too() {
         run_dialing(&mut net, "x", "a");
         assert_ready(&net, &["a"], &["x"]);
         let now_ns = net.now_ns;
-        assert_eq!(net.node("x").cluster.kept_out_by(now_ns), [(address_of("a"), mismatch)]);
+        assert_eq!(net.node("x").cluster.blocking_strangers(now_ns), [(address_of("a"), mismatch)]);
         net.crash("a");
         net.run(LONG_NS);
         start(&mut net, "a", 2);
@@ -286,8 +285,8 @@ fn another_cluster_or_secret_is_a_stranger_too() {
     }
 }
 
-/// Ten seconds in which `from` dials `to` every second, whatever the other does: the network has only the first
-/// of two dial by itself.
+/// Lets `from` dial `to` every second for ten seconds. The network itself dials each pair in only
+/// one direction.
 fn run_dialing(net: &mut Network, from: &'static str, to: &'static str) {
     for _ in 0..10 {
         net.dial(from, to);

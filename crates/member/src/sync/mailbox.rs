@@ -16,7 +16,7 @@ use crate::status::Status;
 pub(crate) const COMMANDS_MAX: usize = 64;
 
 /// The capacity of the queue of deferred checks. The state machine keeps as many again
-/// (`cluster::HELD_MAX`).
+/// (`cluster::DEFERRED_CHECKS_MAX`).
 pub(crate) const WAITERS_MAX: usize = 1_024;
 
 /// A deferred check to wake when its bucket is acknowledged.

@@ -152,7 +152,7 @@ async fn begin(
     let mut machine =
         StateMachine::new(config, Arc::clone(&limiter), incarnation, (clock.now_ns)());
     if credentials.has_untrusted_issuer() {
-        machine.doubt_own_files();
+        machine.mark_files_inconsistent();
     }
     let sync = SyncLoop::new(run::SyncLoopParts {
         settings,
@@ -175,9 +175,9 @@ fn cluster_config(
     store: &StoreConfig,
     resolved: &PeerLookup,
     endpoint: &Endpoint,
-) -> cluster::Config {
+) -> cluster::NodeSettings {
     let ns = |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-    cluster::Config {
+    cluster::NodeSettings {
         node: settings.node.clone(),
         cluster: settings.cluster.clone(),
         region: settings.region.clone(),

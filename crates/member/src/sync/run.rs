@@ -245,7 +245,7 @@ impl SyncLoop {
         let AckWaiter { bucket, seen, waker } = waiter;
         if seen == self.shared.progress() {
             // If too many checks wait, the dropped waker makes this one stop waiting.
-            let _ = self.machine.hold(bucket, waker);
+            let _ = self.machine.defer(bucket, waker);
         } else {
             // The acknowledgement may have overtaken the waiter, so retry the check now.
             let _ = waker.send(());

@@ -53,10 +53,10 @@ impl SyncLoop {
 
     /// Explains what blocks this node's startup, if anything, and how to fix it.
     pub(super) fn kept_out(&self, now_ns: u64) -> Option<String> {
-        if self.machine.is_kept_out_by_itself(now_ns) {
+        if self.machine.is_blocked_by_own_files(now_ns) {
             return Some(describe_own_files(&self.settings.tls));
         }
-        describe_mismatch(&self.machine.kept_out_by(now_ns), &self.settings)
+        describe_mismatch(&self.machine.blocking_strangers(now_ns), &self.settings)
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use super::config;
 use super::counts::Counts;
-use super::event::{Event, Outbox};
+use super::event::{Event, EventSender};
 use super::failure::Failure;
 use super::link::{self, CloseCode, Link, canonical};
 use super::socket;
@@ -116,7 +116,7 @@ impl Endpoint {
         let context = ConnectionContext {
             client: config.credentials.client(),
             transport,
-            outbox: Outbox::new(events),
+            events: EventSender::new(events),
             counts: Arc::clone(&counts),
             next_link: Arc::new(AtomicU64::new(1)),
             connections_max: config.connections_max,
@@ -164,7 +164,7 @@ impl Endpoint {
 struct ConnectionContext {
     client: TlsDialer,
     transport: Arc<TransportConfig>,
-    outbox: Outbox,
+    events: EventSender,
     counts: Arc<Counts>,
     next_link: Arc<AtomicU64>,
     connections_max: usize,
@@ -201,10 +201,10 @@ async fn drive(
                     connections.spawn(dial(endpoint.clone(), address, context.clone()));
                 }
                 Some(EndpointCommand::Dial(address)) => {
-                    let outbox = context.outbox.clone();
+                    let events = context.events.clone();
                     connections.spawn(async move {
                         let why = Failure::Full;
-                        let _ = outbox.send(Event::NotDialed { address, node: None, why }).await;
+                        let _ = events.send(Event::NotDialed { address, node: None, why }).await;
                     });
                 }
                 Some(EndpointCommand::Shun(addresses)) => shunned = addresses,
@@ -253,7 +253,7 @@ async fn dial(endpoint: quinn::Endpoint, address: SocketAddr, context: Connectio
         }
         Err(why) => {
             context.counts.count_dial(&why);
-            let _ = context.outbox.send(Event::NotDialed { address, node, why }).await;
+            let _ = context.events.send(Event::NotDialed { address, node, why }).await;
         }
     }
 }
@@ -282,14 +282,14 @@ async fn serve(
 ) {
     let id = LinkId(context.next_link.fetch_add(1, Ordering::Relaxed));
     let (link, receivers) = Link::new(id, connection, dialed, (context.now)());
-    let sent = context.outbox.send(Event::Connected { link: link.clone(), identity }).await;
+    let sent = context.events.send(Event::Connected { link: link.clone(), identity }).await;
     if sent.is_err() {
         return;
     }
-    let (outbox, counts) = (context.outbox.clone(), Arc::clone(&context.counts));
-    let why = link::run(link, receivers, streams, outbox, counts, context.now).await;
+    let (events, counts) = (context.events.clone(), Arc::clone(&context.counts));
+    let why = link::run(link, receivers, streams, events, counts, context.now).await;
     context.counts.count_closed(&why);
-    let _ = context.outbox.send(Event::Closed { link: id, why }).await;
+    let _ = context.events.send(Event::Closed { link: id, why }).await;
 }
 
 /// Reads the peer's identity from the chain that the handshake verified.

@@ -69,7 +69,7 @@ pub enum Event {
 
 /// The sending end of the event queue. Each reader task has a clone.
 #[derive(Clone, Debug)]
-pub(super) struct Outbox {
+pub(super) struct EventSender {
     queue: mpsc::Sender<Event>,
     bytes: Arc<Semaphore>,
 }
@@ -78,7 +78,7 @@ pub(super) struct Outbox {
 #[derive(Debug)]
 pub(super) struct EventQueueClosed;
 
-impl Outbox {
+impl EventSender {
     pub(super) fn new(queue: mpsc::Sender<Event>) -> Self {
         // The bound fits: a semaphore holds far more than 2^26.
         Self { queue, bytes: Arc::new(Semaphore::new(EVENT_BYTES_MAX as usize)) }

@@ -15,7 +15,7 @@ use wire::peer::{PEER_HEADER_BYTES, PeerDecoded, PeerFrame, decode_peer, write_p
 
 use super::config::UNI_STREAMS_MAX;
 use super::counts::Counts;
-use super::event::Outbox;
+use super::event::EventSender;
 use super::failure::Failure;
 use super::frames::FrameReader;
 
@@ -238,7 +238,7 @@ pub(super) async fn run(
     link: Link,
     receivers: StreamReceivers,
     ordered: (SendStream, RecvStream),
-    outbox: Outbox,
+    events: EventSender,
     counts: Arc<Counts>,
     now: fn() -> u64,
 ) -> Failure {
@@ -246,13 +246,13 @@ pub(super) async fn run(
     let _ = send.set_priority(PRIORITY_ORDERED);
     let connection = link.0.connection.clone();
     let mut readers = JoinSet::new();
-    readers.spawn(read_frames(link.clone(), receive, outbox.clone(), now));
-    readers.spawn(read_uni_streams(link.clone(), outbox.clone(), now));
+    readers.spawn(read_frames(link.clone(), receive, events.clone(), now));
+    readers.spawn(read_uni_streams(link.clone(), events.clone(), now));
     let mut others = JoinSet::new();
     others.spawn(write_ordered(send, receivers.ordered, connection.clone()));
     others.spawn(write_bulk(connection.clone(), receivers.bulk));
     others.spawn(ping(link.clone(), now));
-    others.spawn(read_datagrams(link.clone(), outbox, counts, now));
+    others.spawn(read_datagrams(link.clone(), events, counts, now));
     let first = tokio::select! {
         ended = readers.join_next() => ended,
         ended = others.join_next() => ended,
@@ -379,13 +379,18 @@ fn is_ping(frame: &[u8]) -> bool {
         && matches!(decode_peer(frame), Ok(PeerDecoded::Frame(PeerFrame::Ping)))
 }
 
-async fn read_frames(link: Link, stream: RecvStream, outbox: Outbox, now: fn() -> u64) -> Failure {
+async fn read_frames(
+    link: Link,
+    stream: RecvStream,
+    events: EventSender,
+    now: fn() -> u64,
+) -> Failure {
     let mut reader = FrameReader::new(stream, &link.0.heard_ns, now);
     loop {
         match reader.next().await {
             Ok(Some(frame)) if is_ping(&frame) => answer_ping(&link),
             Ok(Some(frame)) => {
-                if outbox.frame(link.id(), frame).await.is_err() {
+                if events.frame(link.id(), frame).await.is_err() {
                     return Failure::ByUs;
                 }
             }
@@ -397,12 +402,12 @@ async fn read_frames(link: Link, stream: RecvStream, outbox: Outbox, now: fn() -
 }
 
 /// Reads the peer's unidirectional streams, which QUIC limits to [`UNI_STREAMS_MAX`].
-async fn read_uni_streams(link: Link, outbox: Outbox, now: fn() -> u64) -> Failure {
+async fn read_uni_streams(link: Link, events: EventSender, now: fn() -> u64) -> Failure {
     let mut readers = JoinSet::new();
     for _ in 0..UNI_STREAMS_MAX {
         match link.0.connection.accept_uni().await {
             Ok(stream) => {
-                readers.spawn(read_frames(link.clone(), stream, outbox.clone(), now));
+                readers.spawn(read_frames(link.clone(), stream, events.clone(), now));
             }
             Err(error) => {
                 // Finish reading the data that has arrived on the other streams.
@@ -419,7 +424,7 @@ async fn read_uni_streams(link: Link, outbox: Outbox, now: fn() -> u64) -> Failu
 
 async fn read_datagrams(
     link: Link,
-    outbox: Outbox,
+    events: EventSender,
     counts: Arc<Counts>,
     now: fn() -> u64,
 ) -> Failure {
@@ -427,7 +432,7 @@ async fn read_datagrams(
         match link.0.connection.read_datagram().await {
             Ok(bytes) => {
                 link.0.heard_ns.store(now(), Ordering::Relaxed);
-                if !outbox.datagram(link.id(), bytes) {
+                if !events.datagram(link.id(), bytes) {
                     Counts::add_one(&counts.datagrams_dropped);
                 }
             }

@@ -81,7 +81,7 @@ pub(super) struct HelloBytes<'b> {
     cluster: &'b str,
     region: &'b str,
     node: &'b str,
-    life: u64,
+    incarnation: u64,
     synced: bool,
     members: List<&'b str, MEMBERS_MAX>,
     members_version: u64,
@@ -100,7 +100,7 @@ impl<'b> HelloBytes<'b> {
             cluster: &hello.cluster,
             region: &hello.region,
             node: &hello.node,
-            life: hello.life,
+            incarnation: hello.incarnation,
             synced: hello.synced,
             members: List::of_names(&hello.members)?,
             members_version: hello.members_version,
@@ -118,7 +118,7 @@ impl<'b> HelloBytes<'b> {
         verify_text(self.cluster)?;
         verify_text(self.region)?;
         verify_name(self.node)?;
-        verify_number(self.life != 0)?;
+        verify_number(self.incarnation != 0)?;
         verify_number(self.protocol_min <= self.protocol_max)?;
         verify_size(self.size)
     }
@@ -132,7 +132,7 @@ impl<'b> HelloBytes<'b> {
             cluster: self.cluster.to_owned(),
             region: self.region.to_owned(),
             node: self.node.to_owned(),
-            life: self.life,
+            incarnation: self.incarnation,
             synced: self.synced,
             members: self.members.to_names()?,
             members_version: self.members_version,
@@ -164,17 +164,17 @@ impl<'b> AnswerBytes<'b> {
 /// Also the whole payload of a done frame.
 #[derive(Encode, BorrowDecode)]
 pub(super) struct CursorBytes {
-    life: u64,
+    incarnation: u64,
     next: u64,
 }
 
 impl CursorBytes {
     pub(super) fn of(cursor: Cursor) -> Self {
-        Self { life: cursor.life, next: cursor.next }
+        Self { incarnation: cursor.incarnation, next: cursor.next }
     }
 
     pub(super) fn to_cursor(&self) -> Cursor {
-        Cursor { life: self.life, next: self.next }
+        Cursor { incarnation: self.incarnation, next: self.next }
     }
 }
 
@@ -240,13 +240,13 @@ impl<'b> ForgetBytes<'b> {
 #[derive(Encode, BorrowDecode)]
 struct PositionBytes<'b> {
     name: &'b str,
-    life: u64,
+    incarnation: u64,
     next: u64,
 }
 
 impl<'b> PositionBytes<'b> {
     fn of(position: &'b Position) -> Self {
-        Self { name: &position.name, life: position.life, next: position.next }
+        Self { name: &position.name, incarnation: position.incarnation, next: position.next }
     }
 }
 
@@ -370,7 +370,7 @@ impl<'b, const MAX: usize> List<PositionBytes<'b>, MAX> {
         self.0.iter().try_for_each(|position| verify_name(position.name))?;
         let owned = |position: &PositionBytes<'_>| Position {
             name: position.name.to_owned(),
-            life: position.life,
+            incarnation: position.incarnation,
             next: position.next,
         };
         Ok(self.0.iter().map(owned).collect())

@@ -23,7 +23,7 @@ pub struct Hello {
     /// The node's name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
     pub node: String,
     /// The incarnation: a non-zero random number that the process draws at startup.
-    pub life: u64,
+    pub incarnation: u64,
     /// Whether the node has the cluster's usage. If not, it requests a snapshot.
     pub synced: bool,
     /// The members that the node counts and knows by name, at most [`limiter::MEMBERS_MAX`]. The
@@ -68,7 +68,7 @@ pub struct LimitNumbers {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     /// The peer's incarnation that `next` refers to. 0 means that nothing was ever received.
-    pub life: u64,
+    pub incarnation: u64,
     /// The next expected sequence number. The node has received all earlier frames.
     pub next: u64,
 }
@@ -188,7 +188,7 @@ pub struct Position {
     /// The member's name, 1 to [`PEER_NAME_BYTES_MAX`](super::PEER_NAME_BYTES_MAX) bytes.
     pub name: String,
     /// The member's incarnation.
-    pub life: u64,
+    pub incarnation: u64,
     /// The member's next sequence number. The sender has received all earlier frames.
     pub next: u64,
 }

@@ -97,7 +97,11 @@ fn read_of(cursor: &mut ByteReader<'_>) -> Option<CreditsOf> {
 fn read_position(cursor: &mut ByteReader<'_>) -> Option<Position> {
     let length = usize::from(cursor.u8()?);
     let name = std::str::from_utf8(cursor.bytes(length)?).ok().filter(|name| !name.is_empty())?;
-    Some(Position { name: name.to_owned(), life: cursor.u64()?, next: varint::read(cursor)? })
+    Some(Position {
+        name: name.to_owned(),
+        incarnation: cursor.u64()?,
+        next: varint::read(cursor)?,
+    })
 }
 
 fn read_credit(cursor: &mut ByteReader<'_>) -> Option<(Bucket, u64)> {
@@ -129,7 +133,7 @@ pub fn write_credits(
     for position in positions {
         out.push(u8::try_from(position.name.len()).expect("longer names were filtered out"));
         out.extend_from_slice(position.name.as_bytes());
-        out.extend_from_slice(&position.life.to_le_bytes());
+        out.extend_from_slice(&position.incarnation.to_le_bytes());
         varint::append(out, position.next);
     }
     let count = credits.len().min(CREDITS_MAX);

@@ -9,7 +9,7 @@ use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
 use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
-use super::resync::HealFrame;
+use super::resync::ResyncFrame;
 use super::signal;
 use super::snapshot::SnapshotChunk;
 use super::timed::{TimedStandings, TimedSums};
@@ -121,9 +121,9 @@ pub enum PeerFrame<'b> {
         next: u64,
     },
     /// A resync frame: the sender's backlog from the time when the nodes were not linked.
-    Heal(HealFrame<'b>),
+    Resync(ResyncFrame<'b>),
     /// Acknowledges that a resync frame was applied.
-    HealAck {
+    ResyncAck {
         /// The sequence number of the resync frame.
         seq: u64,
     },
@@ -260,10 +260,10 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
             PeerFrame::Forget { name: codec::read::<codec::ForgetBytes<'_>>(payload)?.check()? }
         }
         FrameType::Batch => PeerFrame::Batch(BatchFrame::read(payload)?),
-        FrameType::Resync => PeerFrame::Heal(HealFrame::read(payload)?),
+        FrameType::Resync => PeerFrame::Resync(ResyncFrame::read(payload)?),
         FrameType::SnapshotChunk => PeerFrame::SnapshotChunk(SnapshotChunk::read(payload)?),
         FrameType::Ack => PeerFrame::Ack { next: signal::read_number(payload)? },
-        FrameType::ResyncAck => PeerFrame::HealAck { seq: signal::read_number(payload)? },
+        FrameType::ResyncAck => PeerFrame::ResyncAck { seq: signal::read_number(payload)? },
         FrameType::Leave => signal::read_empty(payload).map(|()| PeerFrame::Leave)?,
         FrameType::Ping => signal::read_empty(payload).map(|()| PeerFrame::Ping)?,
         FrameType::TimedSums => PeerFrame::TimedSums(TimedSums::read(payload)?),

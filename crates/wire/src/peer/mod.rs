@@ -32,8 +32,8 @@ pub use credit::{CREDITS_MAX, CreditsFrame, CreditsOf, write_credits};
 pub use error::{PeerFrameError, PeerWriteError};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
-pub use resync::{HealFrame, ResyncSums, write_heal};
-pub use signal::{write_ack, write_clock, write_forget, write_heal_ack, write_leave, write_ping};
+pub use resync::{ResyncFrame, ResyncSums, write_resync};
+pub use signal::{write_ack, write_clock, write_forget, write_leave, write_ping, write_resync_ack};
 pub use snapshot::{SnapshotChunk, SnapshotHead, Standings, write_snapshot_chunk};
 pub use timed::{TimedStandings, TimedSums, write_timed_standings, write_timed_sums};
 
@@ -65,7 +65,7 @@ pub const LIMITS_MAX: usize = limiter::RULES_MAX;
 pub const REFUSED_TEXT_BYTES_MAX: usize = 256;
 /// The maximum number of sums per resync frame, including the timed sums before it. They take at
 /// most 240 kB of the frame.
-pub const HEAL_SUMS_MAX: usize = 12_288;
+pub const RESYNC_SUMS_MAX: usize = 12_288;
 /// The maximum number of bucket states per snapshot chunk or timed frame. This many fit in a chunk
 /// even with the largest head.
 pub const SNAPSHOT_STANDINGS_MAX: usize = 65_536;

@@ -2,7 +2,7 @@
 
 use limiter::{Bucket, Sum, When};
 
-use super::HEAL_SUMS_MAX;
+use super::RESYNC_SUMS_MAX;
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
 use super::varint;
@@ -17,7 +17,7 @@ const LAST: u8 = 1 << 0;
 ///
 /// A backlog may span several frames, each with its own sequence number.
 #[derive(Clone, Copy, Debug)]
-pub struct HealFrame<'b> {
+pub struct ResyncFrame<'b> {
     /// The sequence number. The sender's batches and resync frames share one sequence.
     pub seq: u64,
     /// The sequence number after the sender's last batch. A joining node follows the sender from
@@ -29,7 +29,7 @@ pub struct HealFrame<'b> {
     sums: ByteReader<'b>,
 }
 
-impl<'b> HealFrame<'b> {
+impl<'b> ResyncFrame<'b> {
     /// Validates the whole payload, so that iteration cannot fail.
     pub(super) fn read(payload: &'b [u8]) -> Result<Self, PayloadError> {
         let mut cursor = ByteReader::new(payload);
@@ -48,7 +48,7 @@ impl<'b> HealFrame<'b> {
     }
 }
 
-/// The sums of a resync frame; see [`HealFrame::sums`].
+/// The sums of a resync frame; see [`ResyncFrame::sums`].
 #[derive(Clone, Debug)]
 pub struct ResyncSums<'b> {
     left: usize,
@@ -81,14 +81,14 @@ fn read_sum(cursor: &mut ByteReader<'_>) -> Option<Sum> {
     Some(Sum { bucket, ticks: varint::read_signed(cursor)?, when: When::Untimed })
 }
 
-/// Appends the resync frame `seq` with up to [`HEAL_SUMS_MAX`] of `sums`, and returns their count.
+/// Appends the resync frame `seq` with up to [`RESYNC_SUMS_MAX`] of `sums`, and returns their count.
 /// The caller puts the rest in the next frame. The frame is marked as the last if `is_last` is set
 /// and all sums fit.
 ///
 /// `sums` must be untimed. Write those of windows and logs first, with [`super::write_timed_sums`].
 /// `upto` is the sequence number after this node's last batch. A frame without sums reports an
 /// empty backlog.
-pub fn write_heal(
+pub fn write_resync(
     out: &mut Vec<u8>,
     (seq, upto): (u64, u64),
     is_last: bool,
@@ -97,7 +97,7 @@ pub fn write_heal(
     let mut frame = PeerFrameWriter::new(out, FrameType::Resync);
     frame.out().extend_from_slice(&seq.to_le_bytes());
     frame.out().extend_from_slice(&upto.to_le_bytes());
-    let count = sums.len().min(HEAL_SUMS_MAX);
+    let count = sums.len().min(RESYNC_SUMS_MAX);
     let out = frame.out();
     out.push(if is_last && count == sums.len() { LAST } else { 0 });
     varint::append(out, count as u64);

@@ -11,7 +11,7 @@ pub fn write_ack(out: &mut Vec<u8>, next: u64) {
 }
 
 /// Appends an acknowledgement of the resync frame `seq`.
-pub fn write_heal_ack(out: &mut Vec<u8>, seq: u64) {
+pub fn write_resync_ack(out: &mut Vec<u8>, seq: u64) {
     write_number(out, FrameType::ResyncAck, seq);
 }
 

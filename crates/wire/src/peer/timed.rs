@@ -12,7 +12,7 @@ use limiter::{Bucket, Standing, Sum, When};
 use super::batch::{append_demand, demand_bytes, read_demand};
 use super::error::PayloadError;
 use super::frame::{FrameType, PeerFrameWriter, ensure_consumed, validate_list};
-use super::{HEAL_SUMS_MAX, SNAPSHOT_STANDINGS_MAX, varint};
+use super::{RESYNC_SUMS_MAX, SNAPSHOT_STANDINGS_MAX, varint};
 use crate::cursor::ByteReader;
 
 /// Nanoseconds per millisecond, the unit of ages.
@@ -53,7 +53,7 @@ impl<'b> TimedSums<'b> {
         let seq = cursor.u64().ok_or(PayloadError::Malformed)?;
         let mut reader = TimedEntryReader::new(0);
         let (sums_len, sums) =
-            read_list(&mut cursor, HEAL_SUMS_MAX, SUM_BYTES_MIN, |cursor| reader.sum(cursor))?;
+            read_list(&mut cursor, RESYNC_SUMS_MAX, SUM_BYTES_MIN, |cursor| reader.sum(cursor))?;
         Ok(Self { seq, sums_len, sums })
     }
 
@@ -237,7 +237,7 @@ fn when_flags(when: When) -> u8 {
 /// The caller puts the rest in further frames, and then sends the resync frame `seq` on the same
 /// stream.
 pub fn write_timed_sums(out: &mut Vec<u8>, seq: u64, now_ns: u64, sums: &[Sum]) -> usize {
-    let sums = &sums[..sums.len().min(HEAL_SUMS_MAX)];
+    let sums = &sums[..sums.len().min(RESYNC_SUMS_MAX)];
     let bytes = |sum: &Sum| when_bytes(sum.when, now_ns) + varint::signed_len(sum.ticks);
     let bucket = |sum: &Sum| sum.bucket;
     write_list(out, FrameType::TimedSums, seq, sums, (bucket, bytes), |out, sum, same| {

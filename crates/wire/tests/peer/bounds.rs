@@ -2,12 +2,12 @@
 
 use limiter::{Delta, MEMBERS_MAX, Standing, Sum, When};
 use wire::peer::{
-    BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, HEAL_SUMS_MAX, Hello, LIMITS_MAX, LimitNumbers,
+    BATCH_BYTES_MAX, BATCH_DELTAS_MAX, BatchWriter, Hello, LIMITS_MAX, LimitNumbers,
     PEER_FRAME_BYTES_MAX, PEER_NAME_BYTES_MAX, PeerFrame, PeerFrameError, PeerWriteError, Position,
-    REFUSED_TEXT_BYTES_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX,
+    REFUSED_TEXT_BYTES_MAX, RESYNC_SUMS_MAX, RefusalReason, SHIFT_MAX, SMALL_FRAME_BYTES_MAX,
     SNAPSHOT_REQUEST_BYTES_MAX, SNAPSHOT_STANDINGS_MAX, SnapshotHead, SnapshotRequest, decode_peer,
-    peer_frame_length, write_forget, write_heal, write_hello, write_refused, write_snapshot_chunk,
-    write_snapshot_request, write_timed_standings, write_timed_sums,
+    peer_frame_length, write_forget, write_hello, write_refused, write_resync,
+    write_snapshot_chunk, write_snapshot_request, write_timed_standings, write_timed_sums,
 };
 
 use crate::{
@@ -119,7 +119,7 @@ fn a_hello_out_of_bounds_is_not_written() {
             Hello { limits: vec![LimitNumbers::default(); LIMITS_MAX + 1], ..hello() },
             PeerWriteError::TooMany,
         ),
-        (Hello { life: 0, ..hello() }, PeerWriteError::Number),
+        (Hello { incarnation: 0, ..hello() }, PeerWriteError::Number),
         (Hello { size: 65, ..hello() }, PeerWriteError::Number),
         (Hello { protocol_min: 2, ..hello() }, PeerWriteError::Number),
     ];
@@ -290,8 +290,8 @@ fn timed_sums_take_as_many_frames_as_they_need() {
     let most = (BATCH_BYTES_MAX - 19) / 41;
     assert_eq!(taken, [most, most, most, 20_000 - 3 * most]);
 
-    let short = vec![Sum { when: ago(0), ..sum(1, 2, 3) }; HEAL_SUMS_MAX + 1];
-    assert_eq!(write_timed_sums(&mut Vec::new(), 9, NOW_NS, &short), HEAL_SUMS_MAX);
+    let short = vec![Sum { when: ago(0), ..sum(1, 2, 3) }; RESYNC_SUMS_MAX + 1];
+    assert_eq!(write_timed_sums(&mut Vec::new(), 9, NOW_NS, &short), RESYNC_SUMS_MAX);
     let count = [0x81, 0x60];
     let payload = [&[0; 8][..], &count, &[0; 12 * 12_289]].concat();
     assert_eq!(fault(&framed(0x02, &payload)), PeerFrameError::Bound(0x02));
@@ -339,8 +339,8 @@ fn timed_standings_take_as_many_frames_as_they_need() {
 #[test]
 fn a_resync_frame_is_marked_last_only_on_request() {
     let mut out = Vec::new();
-    assert_eq!(write_heal(&mut out, (1, 2), false, &[sum(1, 2, 3)]), 1);
-    let PeerFrame::Heal(read) = frame(&out) else { panic!("no resync frame") };
+    assert_eq!(write_resync(&mut out, (1, 2), false, &[sum(1, 2, 3)]), 1);
+    let PeerFrame::Resync(read) = frame(&out) else { panic!("no resync frame") };
     assert!(!read.last);
 }
 
@@ -365,22 +365,22 @@ fn a_large_backlog_spans_resync_frames_and_only_the_last_is_marked() {
     let mut lasts = Vec::new();
     loop {
         let mut out = Vec::new();
-        let taken = write_heal(&mut out, (1, 2), true, rest);
-        let PeerFrame::Heal(read) = frame(&out) else { panic!("no resync frame") };
+        let taken = write_resync(&mut out, (1, 2), true, rest);
+        let PeerFrame::Resync(read) = frame(&out) else { panic!("no resync frame") };
         assert!(read.sums().eq(rest[..taken].iter().copied()));
         lasts.push(read.last);
         rest = &rest[taken..];
         if rest.is_empty() {
             break;
         }
-        assert_eq!(taken, HEAL_SUMS_MAX);
+        assert_eq!(taken, RESYNC_SUMS_MAX);
         assert!(out.len() <= BATCH_BYTES_MAX, "{}", out.len());
     }
     assert_eq!(lasts, [false, false, true]);
 
     let mut nothing = Vec::new();
-    assert_eq!(write_heal(&mut nothing, (1, 2), true, &[]), 0);
-    let PeerFrame::Heal(read) = frame(&nothing) else { panic!("no resync frame") };
+    assert_eq!(write_resync(&mut nothing, (1, 2), true, &[]), 0);
+    let PeerFrame::Resync(read) = frame(&nothing) else { panic!("no resync frame") };
     assert_eq!((read.last, read.sums().len()), (true, 0));
 }
 

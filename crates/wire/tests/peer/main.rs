@@ -12,8 +12,8 @@ use limiter::{Bucket, Delta, Standing, Sum, When};
 use wire::peer::{
     BatchWriter, Hello, LimitNumbers, PeerDecoded, PeerFrame, PeerFrameError, Position,
     SnapshotHead, decode_peer, write_ack, write_acts, write_answer, write_clock, write_credits,
-    write_done, write_forget, write_heal, write_heal_ack, write_hello, write_leave, write_limits,
-    write_ping, write_refused, write_snapshot_chunk, write_snapshot_request, write_terms,
+    write_done, write_forget, write_hello, write_leave, write_limits, write_ping, write_refused,
+    write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_terms,
     write_timed_standings, write_timed_sums,
 };
 
@@ -54,12 +54,12 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             writer.finish();
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
-        PeerFrame::Heal(resync) => {
+        PeerFrame::Resync(resync) => {
             let sums: Vec<_> = resync.sums().collect();
-            let written = write_heal(&mut out, (resync.seq, resync.upto), resync.last, &sums);
+            let written = write_resync(&mut out, (resync.seq, resync.upto), resync.last, &sums);
             assert_eq!(written, sums.len());
         }
-        PeerFrame::HealAck { seq } => write_heal_ack(&mut out, *seq),
+        PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
         PeerFrame::SnapshotRequest(request) => write_snapshot_request(&mut out, request).unwrap(),
         PeerFrame::SnapshotChunk(chunk) => {
             let standings: Vec<_> = chunk.standings().collect();
@@ -97,7 +97,7 @@ fn exhaust(bytes: &[u8]) {
         Ok(PeerDecoded::Frame(PeerFrame::Batch(batch))) => {
             assert_eq!(batch.deltas(NOW_NS).count(), batch.deltas(NOW_NS).len());
         }
-        Ok(PeerDecoded::Frame(PeerFrame::Heal(resync))) => {
+        Ok(PeerDecoded::Frame(PeerFrame::Resync(resync))) => {
             assert_eq!(resync.sums().count(), resync.sums().len());
         }
         Ok(PeerDecoded::Frame(PeerFrame::SnapshotChunk(chunk))) => {
@@ -168,8 +168,8 @@ fn names(names: &[&str]) -> Vec<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-fn position(name: &str, life: u64, next: u64) -> Position {
-    Position { name: name.to_owned(), life, next }
+fn position(name: &str, incarnation: u64, next: u64) -> Position {
+    Position { name: name.to_owned(), incarnation, next }
 }
 
 /// Returns the message of `hello.hex`.
@@ -181,7 +181,7 @@ fn hello() -> Hello {
         cluster: "edge".to_owned(),
         region: "eu".to_owned(),
         node: "edge-1".to_owned(),
-        life: INCARNATION,
+        incarnation: INCARNATION,
         synced: true,
         members: names(&["edge-1", "edge-2", "edge-3"]),
         members_version: 300,

@@ -24,7 +24,7 @@ fn fields(hello: Hello) -> HelloFields {
             hello.cluster,
             hello.region,
             hello.node,
-            hello.life,
+            hello.incarnation,
             hello.synced,
         ),
         (hello.members, hello.members_version, limits, hello.digest, hello.unix_ms, hello.size),
@@ -47,7 +47,7 @@ fn another_codec_reads_and_writes_every_control_message() {
     let payload = |vector| bytes(vector).split_off(8);
     assert_eq!(read!(HelloFields, payload(vectors::HELLO)), fields(hello()));
     let (cursor, hello) = read!(((u64, u64), HelloFields), payload(vectors::ANSWER));
-    assert_eq!(cursor, (answer().cursor.life, answer().cursor.next));
+    assert_eq!(cursor, (answer().cursor.incarnation, answer().cursor.next));
     assert_eq!(hello, fields(answer().hello));
     assert_eq!(read!((u64, u64), payload(vectors::DONE)), (1_000, 5_000_000_000));
     let (refusal, text) = read!((u8, String), payload(vectors::REFUSED));

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use wire::peer::{
     BatchWriter, Cursor, Done, Hello, HelloAnswer, LimitNumbers, PeerFrame, Position,
     RefusalReason, SnapshotHead, SnapshotRequest, peer_frame_length, write_ack, write_answer,
-    write_done, write_forget, write_heal, write_heal_ack, write_hello, write_refused,
+    write_done, write_forget, write_hello, write_refused, write_resync, write_resync_ack,
     write_snapshot_chunk, write_snapshot_request, write_timed_standings, write_timed_sums,
 };
 
@@ -79,7 +79,11 @@ fn one_of_few() -> impl Strategy<Value = Bucket> {
 }
 
 fn position() -> impl Strategy<Value = Position> {
-    (name(), number(), number()).prop_map(|(name, life, next)| Position { name, life, next })
+    (name(), number(), number()).prop_map(|(name, incarnation, next)| Position {
+        name,
+        incarnation,
+        next,
+    })
 }
 
 fn members() -> impl Strategy<Value = Vec<String>> {
@@ -91,7 +95,7 @@ fn size() -> impl Strategy<Value = u32> {
 }
 
 fn cursor() -> impl Strategy<Value = Cursor> {
-    (number(), number()).prop_map(|(life, next)| Cursor { life, next })
+    (number(), number()).prop_map(|(incarnation, next)| Cursor { incarnation, next })
 }
 
 fn limit() -> impl Strategy<Value = LimitNumbers> {
@@ -104,7 +108,7 @@ fn hello() -> impl Strategy<Value = Hello> {
     let what = (any::<bool>(), members(), number(), vec(limit(), 0..20), any::<[u8; 16]>());
     ((any::<u16>(), any::<u16>()), number(), who, what, number(), size()).prop_map(
         |((one, other), capabilities, who, what, unix_ms, size)| {
-            let (cluster, region, node, life) = who;
+            let (cluster, region, node, incarnation) = who;
             let (synced, members, members_version, limits, digest) = what;
             Hello {
                 protocol_min: one.min(other),
@@ -113,7 +117,7 @@ fn hello() -> impl Strategy<Value = Hello> {
                 cluster,
                 region,
                 node,
-                life,
+                incarnation,
                 synced,
                 members,
                 members_version,
@@ -247,8 +251,8 @@ proptest! {
     #[test]
     fn resync_frames_round_trip(seq: u64, upto: u64, sums in vec(sum(), 0..300)) {
         let bytes =
-            written(|out| assert_eq!(write_heal(out, (seq, upto), true, &sums), sums.len()));
-        let PeerFrame::Heal(read) = frame(&bytes) else { panic!("no resync frame") };
+            written(|out| assert_eq!(write_resync(out, (seq, upto), true, &sums), sums.len()));
+        let PeerFrame::Resync(read) = frame(&bytes) else { panic!("no resync frame") };
         prop_assert_eq!((read.seq, read.upto, read.last), (seq, upto, true));
         prop_assert_eq!(read.sums().collect::<Vec<_>>(), sums);
     }
@@ -258,8 +262,8 @@ proptest! {
         let bytes = written(|out| write_ack(out, next));
         let PeerFrame::Ack { next: read } = frame(&bytes) else { panic!("no acknowledgement") };
         prop_assert_eq!(read, next);
-        let bytes = written(|out| write_heal_ack(out, seq));
-        let PeerFrame::HealAck { seq: read } = frame(&bytes) else { panic!("no acknowledgement") };
+        let bytes = written(|out| write_resync_ack(out, seq));
+        let PeerFrame::ResyncAck { seq: read } = frame(&bytes) else { panic!("no acknowledgement") };
         prop_assert_eq!(read, seq);
     }
 

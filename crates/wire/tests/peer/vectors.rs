@@ -4,8 +4,8 @@ use limiter::{About, Act, Bucket, Delta, Given, Holds, Rate, Standing, Subject, 
 use wire::peer::{
     BatchFrame, BatchWriter, CreditsOf, Cursor, Done, Hello, HelloAnswer, LimitNumbers, PeerFrame,
     Position, RefusalReason, SnapshotRequest, peer_frame_length, write_ack, write_acts,
-    write_answer, write_clock, write_credits, write_done, write_forget, write_heal, write_heal_ack,
-    write_hello, write_leave, write_limits, write_ping, write_refused, write_snapshot_chunk,
+    write_answer, write_clock, write_credits, write_done, write_forget, write_hello, write_leave,
+    write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
     write_snapshot_request, write_terms, write_timed_standings, write_timed_sums,
 };
 
@@ -86,7 +86,7 @@ pub(crate) fn answer() -> HelloAnswer {
         cluster: "edge".to_owned(),
         region: String::new(),
         node: "edge-2".to_owned(),
-        life: 1_000,
+        incarnation: 1_000,
         synced: false,
         members: Vec::new(),
         members_version: 0,
@@ -95,7 +95,7 @@ pub(crate) fn answer() -> HelloAnswer {
         unix_ms: 0,
         size: 3,
     };
-    HelloAnswer { hello, cursor: Cursor { life: INCARNATION, next: 42 } }
+    HelloAnswer { hello, cursor: Cursor { incarnation: INCARNATION, next: 42 } }
 }
 
 /// Returns the deltas of `batch.hex`.
@@ -126,7 +126,7 @@ fn an_answer_has_the_bytes_of_its_vector() {
 #[test]
 fn the_end_of_a_handshake_has_the_bytes_of_its_vector() {
     let vector = bytes(DONE);
-    let done = Done { cursor: Cursor { life: 1_000, next: 5_000_000_000 } };
+    let done = Done { cursor: Cursor { incarnation: 1_000, next: 5_000_000_000 } };
     assert_eq!(written(|out| write_done(out, done)), vector);
     let PeerFrame::Done(read) = frame(&vector) else { panic!("no done") };
     assert_eq!(read, done);
@@ -256,16 +256,16 @@ fn a_clock_has_the_bytes_of_its_vector() {
 fn acknowledgements_have_the_bytes_of_their_vectors() {
     assert_eq!(written(|out| write_ack(out, 42)), bytes(ACK));
     assert!(matches!(frame(&bytes(ACK)), PeerFrame::Ack { next: 42 }));
-    assert_eq!(written(|out| write_heal_ack(out, 43)), bytes(RESYNC_ACK));
-    assert!(matches!(frame(&bytes(RESYNC_ACK)), PeerFrame::HealAck { seq: 43 }));
+    assert_eq!(written(|out| write_resync_ack(out, 43)), bytes(RESYNC_ACK));
+    assert!(matches!(frame(&bytes(RESYNC_ACK)), PeerFrame::ResyncAck { seq: 43 }));
 }
 
 #[test]
 fn a_resync_frame_has_the_bytes_of_its_vector() {
     let vector = bytes(RESYNC);
     let sums = [sum(0, HASH, 300_000_000), sum(1, 2, -5)];
-    assert_eq!(written(|out| assert_eq!(write_heal(out, (43, 42), true, &sums), 2)), vector);
-    let PeerFrame::Heal(read) = frame(&vector) else { panic!("no resync frame") };
+    assert_eq!(written(|out| assert_eq!(write_resync(out, (43, 42), true, &sums), 2)), vector);
+    let PeerFrame::Resync(read) = frame(&vector) else { panic!("no resync frame") };
     assert_eq!((read.seq, read.upto, read.last, read.sums().len()), (43, 42, true, 2));
     assert_eq!(read.sums().collect::<Vec<_>>(), sums);
 }
@@ -433,7 +433,7 @@ fn changed_limits_and_parameters_are_written_and_read() {
 
 #[test]
 fn credits_are_written_and_read() {
-    let positions = [Position { name: "edge-2".to_owned(), life: 5, next: 7 }];
+    let positions = [Position { name: "edge-2".to_owned(), incarnation: 5, next: 7 }];
     let credits = [(Bucket { slot: 3, hash: 17 }, 0)];
     let of = CreditsOf::Spends(9);
     let vector = bytes(CREDITS);

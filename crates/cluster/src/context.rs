@@ -1,0 +1,28 @@
+//! The environment in which every component runs. It contains no protocol state.
+
+use std::sync::Arc;
+
+use limiter::Limiter;
+
+use crate::output::Outbox;
+use crate::{Counts, NodeSettings};
+
+#[derive(Debug)]
+pub(crate) struct NodeContext {
+    pub(crate) config: NodeSettings,
+    /// The random, nonzero id of this run of the node.
+    pub(crate) incarnation: u64,
+    pub(crate) limiter: Arc<Limiter>,
+    /// The time of the input that the node is handling.
+    pub(crate) now_ns: u64,
+    pub(crate) outbox: Outbox,
+    pub(crate) counts: Counts,
+}
+
+impl NodeContext {
+    /// Returns the time since `since_ns`. It saturates, because the caller reports link activity
+    /// with the time of arrival, which may precede an earlier input.
+    pub(crate) fn elapsed_ns(&self, since_ns: u64) -> u64 {
+        self.now_ns.saturating_sub(since_ns)
+    }
+}

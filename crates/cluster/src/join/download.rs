@@ -1,0 +1,272 @@
+//! Requests a snapshot from one synced peer, and loads its chunks into the limiter.
+//!
+//! Each peer's resync says where its batches begin for this node. The request demands a snapshot
+//! that includes all earlier batches.
+
+use std::collections::{BTreeMap, HashMap};
+
+use limiter::{Bucket, Members, Standing, Sum};
+use wire::peer::{Cursor, Position, SnapshotHead, SnapshotRequest, write_snapshot_request};
+
+use super::coverage::Coverage;
+use super::serve::{SERVER_TIMEOUT_NS, count_buckets};
+use crate::config::{MS, SECOND};
+use crate::context::NodeContext;
+use crate::greeting::Greeting;
+use crate::membership::Membership;
+use crate::preamble::CreditNotice;
+use crate::resync::Resyncs;
+
+const REQUEST_EVERY_NS: u64 = 20 * MS;
+/// How long the node waits for links to the members that its peers list. That allows three dials,
+/// and some members may be down.
+const GATHER_NS: u64 = 600 * MS;
+/// After this long the node accepts a snapshot that lacks some batches. Drift correction repairs
+/// the levels later.
+const INSIST_NS: u64 = SECOND;
+/// The maximum number of chunks. It allows for one chunk per shard of the server's store.
+const CHUNKS_MAX: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotDownload {
+    /// Since when a synced peer has been linked, if any is.
+    gather_since_ns: Option<u64>,
+    first_request_ns: Option<u64>,
+    /// If the node was synced before, the cursors of the peers that it reached then.
+    former_group: Option<BTreeMap<u8, Cursor>>,
+    transfer: Option<SnapshotTransfer>,
+}
+
+/// The attempt to get a snapshot from one peer.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotTransfer {
+    pub(super) server: u8,
+    pub(super) coverage: Coverage,
+    pub(super) buckets: u64,
+    /// The server's credits that wait for late usage.
+    pub(super) notices: Vec<CreditNotice>,
+    /// Whether the snapshot may already include a part of `own_usage`.
+    pub(super) may_double_count: bool,
+    /// The usage that a rejoining node adds to the snapshot, once the first chunk has arrived.
+    own_usage: Option<HashMap<Bucket, Vec<Sum>>>,
+    /// When the transfer began, or its last chunk arrived.
+    progress_ns: u64,
+    requested_ns: u64,
+}
+
+impl SnapshotDownload {
+    pub(super) fn new(former_group: Option<BTreeMap<u8, Cursor>>) -> Self {
+        Self { former_group, ..Self::default() }
+    }
+
+    pub(super) fn is_rejoin(&self) -> bool {
+        self.former_group.is_some()
+    }
+
+    pub(super) fn take_former_group(&mut self) -> Option<BTreeMap<u8, Cursor>> {
+        self.former_group.take()
+    }
+
+    /// Abandons the transfer, if any.
+    pub(super) fn restart(&mut self, now_ns: u64) {
+        self.gather_since_ns.get_or_insert(now_ns);
+        self.transfer = None;
+    }
+
+    pub(super) fn remove_links(&mut self, now_ns: u64, peers: Members) {
+        if self.transfer.as_ref().is_some_and(|transfer| peers.contains(transfer.server)) {
+            self.restart(now_ns);
+        }
+    }
+
+    /// Sends a request if one is due. Returns `false` if no linked peer could serve a snapshot.
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        resyncs: &Resyncs,
+    ) -> bool {
+        let synced = resyncs.synced();
+        if synced.is_empty() {
+            self.gather_since_ns = None;
+            return false;
+        }
+        let since_ns = *self.gather_since_ns.get_or_insert(cx.now_ns);
+        let has_gathered = cx.elapsed_ns(since_ns) >= GATHER_NS || has_all_links(members, synced);
+        if has_gathered
+            && synced.minus(resyncs.received()).is_empty()
+            && let Some(server) = self.next_request(cx, synced)
+        {
+            self.first_request_ns.get_or_insert(cx.now_ns);
+            let request = SnapshotRequest { positions: self.required(cx, members, resyncs) };
+            cx.outbox.send(members.link(server).id, |out| {
+                write_snapshot_request(out, &request).expect("the names come from valid hellos");
+            });
+        }
+        true
+    }
+
+    /// Returns `None` if no linked peer could serve a snapshot.
+    pub(super) fn due_ns(
+        &self,
+        now_ns: u64,
+        members: &Membership,
+        resyncs: &Resyncs,
+    ) -> Option<u64> {
+        let gathered_ns = self.gather_since_ns? + GATHER_NS;
+        let mut due_ns =
+            self.transfer.as_ref().map_or(now_ns, |it| it.requested_ns + REQUEST_EVERY_NS);
+        if !has_all_links(members, resyncs.synced()) {
+            due_ns = due_ns.max(gathered_ns);
+        }
+        // Past that time the node waits for a resync or a chunk, which may never arrive.
+        Some(if due_ns > now_ns { due_ns } else { now_ns + REQUEST_EVERY_NS })
+    }
+
+    /// Returns whether a chunk from `peer` continues the transfer. It may instead belong to an
+    /// earlier snapshot, which began before some peer was linked.
+    pub(crate) fn expects(
+        &self,
+        cx: &NodeContext,
+        members: &Membership,
+        resyncs: &Resyncs,
+        peer: u8,
+        head: &SnapshotHead,
+    ) -> bool {
+        let is_next = self.transfer.as_ref().is_some_and(|transfer| {
+            transfer.server == peer
+                && transfer.coverage.next_first() == Some(head.first)
+                && transfer.coverage.len() < CHUNKS_MAX
+        });
+        let server = &members.link(peer).greeting;
+        is_next && self.required(cx, members, resyncs).iter().all(|it| includes(head, server, it))
+    }
+
+    /// Loads an expected chunk. `next_seq` is the number of this node's next batch.
+    pub(crate) fn load(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        head: &SnapshotHead,
+        entries: &[Standing],
+        notices: Vec<CreditNotice>,
+        next_seq: u64,
+    ) {
+        let transfer = self.transfer.as_mut().expect("the chunk is expected");
+        transfer.progress_ns = cx.now_ns;
+        transfer.buckets += count_buckets(entries);
+        transfer.notices.extend(notices);
+        if let (Some(group), None) = (&self.former_group, &transfer.own_usage) {
+            let included = cursors(members, transfer.server, head);
+            transfer.may_double_count = !group.iter().all(|(peer, had)| {
+                included
+                    .get(peer)
+                    .is_some_and(|at| at.incarnation == had.incarnation && at.next >= had.next)
+            });
+            transfer.save_own_usage(cx, next_seq);
+        }
+        cx.limiter.restore(cx.now_ns, entries);
+        if let Some(own_usage) = &mut transfer.own_usage {
+            let sums = entries.iter().filter_map(|entry| own_usage.remove(&entry.bucket));
+            cx.limiter.charge_sums(cx.now_ns, &sums.flatten().collect::<Vec<_>>());
+        }
+    }
+
+    /// Records which batches a loaded chunk includes. Returns the transfer if it is complete.
+    pub(super) fn cover(
+        &mut self,
+        members: &Membership,
+        head: &SnapshotHead,
+    ) -> Option<SnapshotTransfer> {
+        self.transfer.take_if(|transfer| {
+            transfer.coverage.push(head.last, cursors(members, transfer.server, head));
+            transfer.coverage.next_first().is_none()
+        })
+    }
+
+    /// Returns the peer that gets a request now, if any. A silent server is replaced.
+    fn next_request(&mut self, cx: &NodeContext, synced: Members) -> Option<u8> {
+        if let Some(transfer) = &mut self.transfer {
+            if cx.elapsed_ns(transfer.requested_ns) < REQUEST_EVERY_NS {
+                return None;
+            }
+            if cx.elapsed_ns(transfer.progress_ns) < SERVER_TIMEOUT_NS {
+                if !transfer.coverage.is_empty() {
+                    return None;
+                }
+                transfer.requested_ns = cx.now_ns;
+                return Some(transfer.server);
+            }
+        }
+        // Prefer the former group, because this node knows exactly how much of its usage they have.
+        // Any other peer may have received a part of it through a third node.
+        let former = self.former_group.iter().flat_map(BTreeMap::keys).copied();
+        let preferred: Members = former.filter(|peer| synced.contains(*peer)).collect();
+        let candidates = if preferred.is_empty() { synced } else { preferred };
+        let previous = self.transfer.as_ref().map(|transfer| transfer.server);
+        let next = candidates.iter().find(|peer| Some(*peer) > previous);
+        let server = next.or(candidates.iter().next()).expect("a synced peer is linked");
+        self.transfer = Some(SnapshotTransfer {
+            server,
+            progress_ns: cx.now_ns,
+            requested_ns: cx.now_ns,
+            ..SnapshotTransfer::default()
+        });
+        Some(server)
+    }
+
+    /// Returns the usage that the snapshot must include: each synced peer's, up to its link.
+    fn required(&self, cx: &NodeContext, members: &Membership, resyncs: &Resyncs) -> Vec<Position> {
+        if self.first_request_ns.is_some_and(|at_ns| cx.elapsed_ns(at_ns) >= INSIST_NS) {
+            return Vec::new();
+        }
+        let position = |peer| Position {
+            name: members.name(peer),
+            incarnation: members.link(peer).greeting.incarnation,
+            // A transfer starts after all resyncs, and each new link to a synced peer ends it.
+            next: resyncs.batches_start(peer).expect("every synced peer has sent its resync"),
+        };
+        resyncs.synced().iter().map(position).collect()
+    }
+}
+
+impl SnapshotTransfer {
+    /// Saves the usage that the server lacks, before the snapshot overwrites the levels. That is
+    /// its backlog, or all unreplicated usage if it also lacks batches of the former group.
+    fn save_own_usage(&mut self, cx: &NodeContext, next_seq: u64) {
+        let mut sums = Vec::new();
+        if self.may_double_count {
+            cx.limiter.charged(cx.now_ns, &mut sums);
+        } else {
+            cx.limiter.heal_sums(cx.now_ns, self.server, next_seq, usize::MAX, &mut sums);
+        }
+        let own_usage = self.own_usage.insert(HashMap::new());
+        for sum in sums {
+            own_usage.entry(sum.bucket).or_default().push(sum);
+        }
+    }
+}
+
+/// Returns whether this node is linked to every member that the `synced` peers list.
+fn has_all_links(members: &Membership, synced: Members) -> bool {
+    let mut listed = synced.iter().flat_map(|peer| &members.link(peer).greeting.members);
+    listed.all(|name| members.is_me(name) || members.link_to(name).is_some())
+}
+
+/// Returns how much of each member's usage a chunk from `server` includes.
+fn cursors(members: &Membership, server: u8, head: &SnapshotHead) -> BTreeMap<u8, Cursor> {
+    let others = head.cursors.iter().filter_map(|at| {
+        Some((members.index_of(&at.name)?, Cursor { incarnation: at.incarnation, next: at.next }))
+    });
+    let incarnation = members.link(server).greeting.incarnation;
+    others.chain([(server, Cursor { incarnation, next: head.own_next })]).collect()
+}
+
+/// Returns whether a chunk from `server` includes every batch before `position`.
+fn includes(head: &SnapshotHead, server: &Greeting, position: &Position) -> bool {
+    if position.name == server.node {
+        return position.incarnation == server.incarnation && head.own_next >= position.next;
+    }
+    let mut cursors = head.cursors.iter().filter(|cursor| cursor.name == position.name);
+    cursors.any(|cursor| cursor.incarnation == position.incarnation && cursor.next >= position.next)
+}

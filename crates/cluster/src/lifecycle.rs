@@ -1,0 +1,162 @@
+//! The node's own state as its clients see it: readiness, freshness and leaving.
+
+use limiter::Freshness;
+use wire::peer::write_leave;
+
+use crate::Readiness;
+use crate::config::{FAILURE_TIMEOUT_NS, MS, SECOND};
+use crate::context::NodeContext;
+use crate::membership::Membership;
+use crate::output::{Effect, encode};
+use crate::replication::BatchSender;
+use crate::resync::Resyncs;
+
+/// How long a starting node waits for a linked peer to become reachable.
+const READY_WAIT_NS: u64 = 2 * SECOND;
+/// Decisions are stale if a reachable peer is silent for this long, and for two sync intervals.
+/// Pings arrive every 100 ms, and one may be late.
+const STALE_NS: u64 = 250 * MS;
+/// The time that a process on a busy machine may need to react to a frame.
+const SCHEDULING_DELAY_NS: u64 = 3 * MS;
+/// How long a leaving node tries to replicate its remaining usage.
+const LEAVE_TIMEOUT_NS: u64 = SECOND;
+const LEAVE_POLL_NS: u64 = 10 * MS;
+
+#[derive(Debug)]
+pub(crate) struct Lifecycle {
+    /// A node stays ready, even if it must load another snapshot.
+    is_ready: bool,
+    leaving_since_ns: Option<u64>,
+    has_left: bool,
+    /// When the node last handled an input.
+    ran_ns: u64,
+    /// The freshness and `stale_ms` that the limiter reports.
+    freshness: (Freshness, u64),
+}
+
+impl Lifecycle {
+    pub(crate) fn new(cx: &mut NodeContext) -> Self {
+        let mut lifecycle = Self {
+            is_ready: false,
+            leaving_since_ns: None,
+            has_left: false,
+            ran_ns: cx.now_ns,
+            freshness: (Freshness::Starting, 0),
+        };
+        cx.limiter.set_freshness(Freshness::Starting, 0);
+        lifecycle.renew_lease(cx);
+        if cx.config.ready_early {
+            lifecycle.become_ready(cx);
+        }
+        lifecycle
+    }
+
+    pub(crate) fn readiness(&self) -> Readiness {
+        if self.has_left {
+            Readiness::Left
+        } else if self.is_leaving() {
+            Readiness::Leaving
+        } else if self.is_ready {
+            Readiness::Ready
+        } else {
+            Readiness::Starting
+        }
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving_since_ns.is_some()
+    }
+
+    pub(crate) fn has_left(&self) -> bool {
+        self.has_left
+    }
+
+    pub(crate) fn freshness(&self) -> (Freshness, u64) {
+        self.freshness
+    }
+
+    /// Shows the limiter that the node is running. Returns whether the last lease had expired.
+    pub(crate) fn renew_lease(&mut self, cx: &NodeContext) -> bool {
+        let has_stalled = cx.elapsed_ns(self.ran_ns) > FAILURE_TIMEOUT_NS;
+        self.ran_ns = self.ran_ns.max(cx.now_ns);
+        cx.limiter.set_alive_until(cx.now_ns.saturating_add(FAILURE_TIMEOUT_NS));
+        has_stalled
+    }
+
+    /// Makes a synced node ready once every synced peer is reachable or has taken too long.
+    pub(crate) fn update_readiness(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        resyncs: &Resyncs,
+    ) {
+        let is_late = |peer| cx.elapsed_ns(members.link(peer).since_ns) > READY_WAIT_NS;
+        if !self.is_ready && resyncs.synced().minus(members.reachable()).iter().all(is_late) {
+            self.become_ready(cx);
+        }
+    }
+
+    /// Passes the condition of the links to the limiter, which reflects it in decisions.
+    pub(crate) fn update_freshness(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        sender: &BatchSender,
+        is_synced: bool,
+    ) {
+        let (mut silent_ns, mut rtt_ns, mut all_read_reservations) = (0, 0, true);
+        for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer))
+        {
+            silent_ns = silent_ns.max(cx.elapsed_ns(link.heard_ns));
+            rtt_ns = rtt_ns.max(sender.estimated_rtt_ns(peer));
+            all_read_reservations &= link.greeting.reads_reservations;
+        }
+        cx.limiter.set_keeps_units(all_read_reservations);
+        // The margin keeps a client that obeys `retry_after` from returning too early.
+        cx.limiter.set_round_trip(rtt_ns + rtt_ns / 2 + SCHEDULING_DELAY_NS);
+        let freshness = if !is_synced {
+            (Freshness::Starting, 0)
+        } else if !members.is_whole() {
+            (Freshness::Split, silent_ns / MS)
+        } else if silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(STALE_NS) {
+            (Freshness::Stale, silent_ns / MS)
+        } else {
+            (Freshness::Synced, 0)
+        };
+        if freshness != self.freshness {
+            self.freshness = freshness;
+            cx.limiter.set_freshness(freshness.0, freshness.1);
+        }
+    }
+
+    pub(crate) fn begin_leaving(&mut self, cx: &NodeContext) {
+        self.leaving_since_ns = Some(cx.now_ns);
+        cx.limiter.release_reserved(cx.now_ns);
+    }
+
+    /// Completes the departure once all usage is flushed, or after the timeout.
+    pub(crate) fn finish_leaving(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        is_flushed: bool,
+    ) {
+        let since_ns = self.leaving_since_ns.expect("the node is leaving");
+        if is_flushed || cx.elapsed_ns(since_ns) >= LEAVE_TIMEOUT_NS {
+            members.broadcast(cx, &encode(write_leave));
+            self.has_left = true;
+            cx.outbox.push(Effect::Left);
+        }
+    }
+
+    pub(crate) fn due_ns(&self, now_ns: u64, members: &Membership) -> Option<u64> {
+        let waits = members.links().map(|(_, link)| link.since_ns + READY_WAIT_NS + 1);
+        let leave_ns = self.is_leaving().then_some(now_ns + LEAVE_POLL_NS);
+        waits.filter(|end_ns| !self.is_ready && *end_ns > now_ns).chain(leave_ns).min()
+    }
+
+    fn become_ready(&mut self, cx: &mut NodeContext) {
+        self.is_ready = true;
+        cx.outbox.push(Effect::Ready);
+    }
+}

@@ -1,0 +1,240 @@
+//! Routes connection events and incoming frames to the components.
+
+use limiter::Members;
+use wire::peer::{
+    BatchFrame, CreditsOf, PeerDecoded, PeerFrame, RefusedFrame, ResyncFrame, SnapshotChunk,
+    decode_peer, write_refused,
+};
+
+use super::ClusterNode;
+use crate::context::NodeContext;
+use crate::flush::collect_urgent;
+use crate::handshake::{Handshakes, OwnState};
+use crate::membership::forget;
+use crate::output::LinkRefusal;
+use crate::{Cause, Identity, LinkId, Note, commands};
+
+impl ClusterNode {
+    pub(crate) fn handle_connected(&mut self, link: LinkId, dialed: bool, identity: Identity) {
+        self.handshake(|it, cx, own| it.begin(cx, own, link, dialed, identity));
+    }
+
+    pub(crate) fn handle_activity(&mut self, link: LinkId) {
+        self.members.record_activity(self.cx.now_ns, link);
+    }
+
+    pub(crate) fn handle_closed(&mut self, link: LinkId) {
+        self.handshakes.remove(link);
+        self.lose_link(link, Cause::Closed);
+    }
+
+    pub(crate) fn handle_frame(&mut self, link: LinkId, bytes: &[u8]) {
+        self.cx.counts.bytes_received += bytes.len() as u64;
+        self.handle_activity(link);
+        if let Err(refusal) = self.route(link, bytes) {
+            self.refuse(link, refusal);
+        }
+    }
+
+    fn route(&mut self, link: LinkId, bytes: &[u8]) -> Result<(), LinkRefusal> {
+        let decoded = decode_peer(bytes).map_err(|it| LinkRefusal::malformed(it.to_string()))?;
+        let PeerDecoded::Frame(frame) = decoded else {
+            self.cx.counts.frames_skipped += 1;
+            return Ok(());
+        };
+        match self.members.index_of_link(link) {
+            Some(peer) => self.route_linked(link, peer, frame),
+            None if self.handshakes.contains(link) => self.route_handshake(link, frame),
+            // This node has closed the connection already.
+            None => Ok(()),
+        }
+    }
+
+    fn route_linked(
+        &mut self,
+        link: LinkId,
+        peer: u8,
+        frame: PeerFrame<'_>,
+    ) -> Result<(), LinkRefusal> {
+        let Self { cx, members, limits, preambles, replication, .. } = self;
+        match frame {
+            PeerFrame::Ping => {}
+            PeerFrame::Batch(frame) => self.handle_batch(peer, frame)?,
+            PeerFrame::Ack { next } => replication.handle_ack(cx, members, peer, next),
+            PeerFrame::Resync(frame) => self.handle_resync(peer, frame)?,
+            PeerFrame::ResyncAck { seq } => {
+                if self.resyncs.handle_ack(peer, seq) {
+                    replication.clear_backlog(cx, peer);
+                    self.promote_resynced();
+                }
+            }
+            PeerFrame::SnapshotRequest(request) => {
+                let (is_synced, required) = (self.joining.is_synced(), request.positions);
+                self.snapshots.handle_request(cx, members, replication, is_synced, peer, required);
+            }
+            PeerFrame::SnapshotChunk(chunk) => self.handle_chunk(peer, chunk)?,
+            PeerFrame::TimedSums(frame) => preambles.add_sums(cx.now_ns, peer, frame)?,
+            PeerFrame::TimedStandings(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
+            PeerFrame::Credits(frame) => preambles.add_credits(peer, limits.slots(peer), frame)?,
+            PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
+            PeerFrame::Terms(frame) => cx.limiter.take_carried_terms(cx.now_ns, &frame.terms),
+            PeerFrame::Acts(commands) => commands::apply(cx, commands),
+            PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),
+            PeerFrame::Leave => self.remove_members(Members::only(peer), true),
+            PeerFrame::Forget { name } => {
+                // A node that is linked to the member knows better than the peer's operator.
+                if let Ok(missing) = forget::by_name(members, name) {
+                    self.remove_members(missing, false);
+                }
+            }
+            PeerFrame::Refused(frame) => self.handle_refused(link, frame),
+            PeerFrame::Hello(_) | PeerFrame::Answer(_) | PeerFrame::Done(_) => {
+                return Err(LinkRefusal::malformed("a handshake on a linked connection"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies usage from a peer.
+    fn handle_batch(&mut self, peer: u8, frame: BatchFrame<'_>) -> Result<(), LinkRefusal> {
+        let Self { cx, members, replication, .. } = self;
+        let notices = self.preambles.take_credits(peer, CreditsOf::Spends(frame.seq))?;
+        let slots = self.limits.slots(peer);
+        let batch = replication.accept_batch(cx, members, slots, peer, frame, notices);
+        let Some(mut batch) = batch else { return Ok(()) };
+        if !self.joining.is_synced() {
+            if !self.joining.buffer(batch) {
+                cx.counts.join_overflows += 1;
+                self.restart_join();
+            }
+            return Ok(());
+        }
+        self.joining.drop_covered(members, &mut batch);
+        let levels = self.comparison.extract_levels(cx.now_ns, &mut batch);
+        let urgent = replication.apply_batch(cx, members, batch);
+        self.lose_slow_peers();
+
+        // The acknowledgement follows the urgent usage on the same stream.
+        let Self { cx, members, replication, .. } = self;
+        if replication.publish(cx, members, collect_urgent(cx, members, &urgent)) {
+            cx.counts.forced += 1;
+        }
+        self.comparison.handle_levels(cx, members, replication, levels);
+        Ok(())
+    }
+
+    fn handle_resync(&mut self, peer: u8, frame: ResyncFrame<'_>) -> Result<(), LinkRefusal> {
+        let Self { cx, members, .. } = self;
+        let timed = self.preambles.take_sums(peer, frame.seq)?;
+        let notices = self.preambles.take_credits(peer, CreditsOf::Spends(frame.seq))?;
+        let is_synced = self.joining.is_synced();
+        if is_synced && self.resyncs.needs_snapshot(cx, members, peer, &frame, timed.len()) {
+            self.rejoin(self.members.name(peer));
+            return Ok(());
+        }
+        // A joining node skips the backlog, because its snapshot includes that usage.
+        if members.advance_cursor(peer, frame.seq) && is_synced {
+            let sums = self.limits.to_local_sums(cx, peer, frame.sums().chain(timed));
+            self.replication.apply_backlog(cx, members, peer, &sums, &notices);
+        }
+        self.resyncs.handle_frame(cx, members, peer, &frame);
+        self.promote_resynced();
+        Ok(())
+    }
+
+    fn handle_chunk(&mut self, peer: u8, chunk: SnapshotChunk<'_>) -> Result<(), LinkRefusal> {
+        let Self { cx, members, .. } = self;
+        let head = &chunk.head;
+        let timed = self.preambles.take_entries(peer, head.first)?;
+        let notices = self.preambles.take_credits(peer, CreditsOf::Chunk(head.first))?;
+        let Some(download) = self.joining.download() else { return Ok(()) };
+        if !download.expects(cx, members, &self.resyncs, peer, head) {
+            cx.counts.chunks_ignored += 1;
+            return Ok(());
+        }
+        let entries = self.limits.to_local_entries(cx, peer, chunk.standings().chain(timed));
+        download.load(cx, members, head, &entries, notices, self.replication.sender().next_seq());
+        // The chunk's cursors may name missing members, which this node must know first.
+        self.adopt_members(head);
+        if self.joining.finish_chunk(&mut self.cx, &mut self.members, &mut self.replication, head) {
+            self.resyncs.handle_snapshot(&self.members);
+            self.begin_resyncs();
+        }
+        Ok(())
+    }
+
+    fn route_handshake(&mut self, link: LinkId, frame: PeerFrame<'_>) -> Result<(), LinkRefusal> {
+        match frame {
+            PeerFrame::Ping => {}
+            PeerFrame::Hello(hello) => {
+                let (greeting, is_old_link_dead) =
+                    self.handshake(|it, cx, own| it.check_hello(cx, own, link, hello))?;
+                if is_old_link_dead {
+                    self.lose_old_link(&greeting.node);
+                }
+                self.rejoin_if_behind(&greeting);
+                self.handshake(|it, cx, own| it.answer(cx, own, link, greeting));
+            }
+            PeerFrame::Answer(answer) => {
+                let greeting =
+                    self.handshake(|it, cx, own| it.check_answer(cx, own, link, answer.hello))?;
+                self.rejoin_if_behind(&greeting);
+                let new = self.handshake(|it, cx, own| it.finish_outgoing(cx, own, link, greeting));
+                if let Some(new) = new? {
+                    self.add_link(new, answer.cursor);
+                }
+            }
+            PeerFrame::Done(done) => {
+                let new = self.handshake(|it, cx, own| it.finish_incoming(cx, own, link));
+                if let Some(new) = new? {
+                    self.add_link(new, done.cursor);
+                }
+            }
+            PeerFrame::Refused(frame) => self.handle_refused(link, frame),
+            _ => return Err(LinkRefusal::malformed("a frame before the handshake")),
+        }
+        Ok(())
+    }
+
+    /// Runs a step of a handshake with the current state of this node.
+    fn handshake<T>(
+        &mut self,
+        step: impl FnOnce(&mut Handshakes, &mut NodeContext, &OwnState<'_>) -> T,
+    ) -> T {
+        let own = OwnState {
+            members: &self.members,
+            limits: &self.limits,
+            is_synced: self.joining.is_synced(),
+            has_formed_alone: self.joining.has_formed_alone(),
+            is_leaving: self.lifecycle.is_leaving(),
+            unix_ms: self.clocks.unix_ms(self.cx.now_ns),
+        };
+        step(&mut self.handshakes, &mut self.cx, &own)
+    }
+
+    /// Sends the reason to the peer and closes the connection, unless it is closed already.
+    fn refuse(&mut self, link: LinkId, LinkRefusal { reason, text }: LinkRefusal) {
+        let Some(peer) = self.end_handshake(link) else { return };
+        self.cx.counts.refused.count(reason);
+        self.cx.outbox.send(link, |out| write_refused(out, reason, &text));
+        self.cx.outbox.close(link, Some(reason));
+        self.cx.outbox.note(Note::Refused { peer, refusal: reason, text, by_peer: false });
+        self.lose_link(link, Cause::Malformed);
+    }
+
+    fn handle_refused(&mut self, link: LinkId, RefusedFrame { refusal, text }: RefusedFrame) {
+        let peer = self.end_handshake(link).expect("only frames of open connections are routed");
+        let group = self.joining.starting_group(&self.cx, &self.members);
+        self.formation.record_refusal(self.cx.now_ns, refusal, group);
+        self.cx.counts.refused_by_peers.count(refusal);
+        self.cx.outbox.close(link, Some(refusal));
+        self.cx.outbox.note(Note::Refused { peer, refusal, text, by_peer: true });
+        self.lose_link(link, Cause::Closed);
+    }
+
+    /// Drops any handshake on `link`. Returns the peer's name if the connection is open.
+    fn end_handshake(&mut self, link: LinkId) -> Option<String> {
+        let linked = self.members.index_of_link(link).map(|peer| self.members.name(peer));
+        linked.or(self.handshakes.remove(link))
+    }
+}

@@ -1,0 +1,330 @@
+//! Connects the components. The node decides who handles an input and in which order, and has no
+//! protocol state of its own.
+//!
+//! This file has the timers, the operator's calls and the status. `frames.rs` routes incoming
+//! frames, and `transitions.rs` passes membership changes to every component that they affect.
+
+mod frames;
+mod transitions;
+
+use std::sync::Arc;
+
+use limiter::{Limiter, Operated, Operation, OperationError};
+use wire::peer::write_forget;
+
+use crate::clock::SkewMonitor;
+use crate::commands::CommandFeed;
+use crate::compare::LevelComparison;
+use crate::config::{FAILURE_TIMEOUT_NS, MS};
+use crate::context::NodeContext;
+use crate::detect::{FailureDetector, silent_peers};
+use crate::flush::{FlushSchedule, collect_urgent};
+use crate::handshake::Handshakes;
+use crate::join::{Formation, Joining, SnapshotServer, StartingGroup};
+use crate::lifecycle::Lifecycle;
+use crate::limits::LimitTables;
+use crate::membership::{Membership, Peer, forget};
+use crate::output::{Effect, Outbox};
+use crate::preamble::Preambles;
+use crate::replication::Replication;
+use crate::resync::Resyncs;
+use crate::{Cause, Counts, ForgetError, NodeSettings, PeerState, PeerStatus, Readiness, Status};
+
+/// A node without its deferred checks.
+#[derive(Debug)]
+pub(crate) struct ClusterNode {
+    cx: NodeContext,
+    members: Membership,
+    limits: LimitTables,
+    commands: CommandFeed,
+    clocks: SkewMonitor,
+    handshakes: Handshakes,
+    preambles: Preambles,
+    replication: Replication,
+    flushes: FlushSchedule,
+    comparison: LevelComparison,
+    resyncs: Resyncs,
+    formation: Formation,
+    joining: Joining,
+    snapshots: SnapshotServer,
+    lifecycle: Lifecycle,
+}
+
+impl ClusterNode {
+    pub(crate) fn new(
+        config: NodeSettings,
+        limiter: Arc<Limiter>,
+        incarnation: u64,
+        now_ns: u64,
+    ) -> Self {
+        let (outbox, counts) = (Outbox::default(), Counts::default());
+        let mut cx = NodeContext { config, incarnation, limiter, now_ns, outbox, counts };
+        Self {
+            members: Membership::new(&cx.config.node, cx.config.expect, now_ns),
+            limits: LimitTables::new(&cx.limiter),
+            commands: CommandFeed::default(),
+            clocks: SkewMonitor::default(),
+            handshakes: Handshakes::default(),
+            preambles: Preambles::default(),
+            replication: Replication::default(),
+            flushes: FlushSchedule::new(&cx),
+            comparison: LevelComparison::default(),
+            resyncs: Resyncs::default(),
+            formation: Formation::default(),
+            joining: Joining::new(now_ns),
+            snapshots: SnapshotServer::default(),
+            lifecycle: Lifecycle::new(&mut cx),
+            cx,
+        }
+    }
+
+    /// Sets the time, which must precede every input. Returns `false` if the node has left.
+    pub(crate) fn advance(&mut self, now_ns: u64) -> bool {
+        self.cx.now_ns = now_ns;
+        if self.lifecycle.has_left() {
+            return false;
+        }
+        let has_stalled = self.lifecycle.renew_lease(&self.cx);
+        self.limits.refresh(&mut self.cx, &self.members);
+        if has_stalled {
+            // The peers have probably given up on this node, whatever their queued frames say.
+            self.lose(silent_peers(&self.members, now_ns, FAILURE_TIMEOUT_NS), Cause::Stalled);
+        }
+        true
+    }
+
+    /// Runs the due work of every component, and returns the next deadline.
+    pub(crate) fn poll(&mut self) -> u64 {
+        self.poll_membership();
+        self.poll_replication();
+        let Self { cx, members, replication, .. } = self;
+        self.snapshots.poll(cx, members, replication);
+        self.clocks.poll(cx, members, |peer| replication.sender().rtt_ns(peer));
+        replication.expire_credits(cx.now_ns, members);
+        if self.lifecycle.is_leaving() {
+            self.poll_leaving();
+        }
+        let Self { cx, members, replication, .. } = self;
+        self.lifecycle.update_freshness(
+            cx,
+            members,
+            replication.sender(),
+            self.joining.is_synced(),
+        );
+        replication.send_acks(cx, members);
+        if self.lifecycle.has_left() { u64::MAX } else { self.due_ns() }
+    }
+
+    fn poll_membership(&mut self) {
+        self.handshakes.expire(&mut self.cx);
+        if let Some((peers, cause)) = self.detector().failed(self.cx.now_ns) {
+            self.lose(peers, cause);
+        }
+        let Self { cx, members, resyncs, formation, replication, .. } = self;
+        if self.joining.poll(cx, members, resyncs, formation, replication) {
+            self.begin_resyncs();
+        }
+        if self.joining.is_synced() {
+            self.remove_members(forget::overdue(&self.cx, &self.members), false);
+        }
+        self.promote_resynced();
+    }
+
+    fn poll_replication(&mut self) {
+        self.commands.send_changes(&mut self.cx, &self.members);
+        if self.flushes.advance(&self.cx, self.joining.is_synced()) {
+            self.replication.expire_received(self.cx.now_ns);
+        }
+        if self.joining.is_synced() {
+            self.lose_slow_peers();
+            let Self { cx, members, replication, .. } = self;
+            self.flushes.poll(cx, members, replication);
+            if !self.lifecycle.is_leaving() && self.comparison.poll(cx, members, replication) {
+                self.restart_join();
+            }
+        }
+    }
+
+    fn poll_leaving(&mut self) {
+        let Self { cx, members, replication, .. } = self;
+        let is_synced = self.joining.is_synced();
+        if is_synced && replication.sender().log().is_empty() {
+            // A bucket holds back new usage while it has a batch in flight.
+            self.flushes.flush_all(cx, members, replication);
+        }
+        let is_flushed = !is_synced || replication.sender().log().is_empty();
+        self.lifecycle.finish_leaving(cx, members, is_flushed);
+    }
+
+    fn due_ns(&self) -> u64 {
+        let Self { cx, members, .. } = self;
+        let is_synced = self.joining.is_synced();
+        let deadlines = [
+            self.handshakes.due_ns(),
+            self.detector().due_ns(),
+            self.joining.due_ns(cx, members, &self.resyncs, &self.formation),
+            forget::due_ns(cx, members).filter(|_| is_synced),
+            self.resyncs.due_ns(cx.now_ns, members),
+            self.snapshots.due_ns(),
+            self.clocks.due_ns(),
+            self.replication.credits().due_ns(),
+            self.lifecycle.due_ns(cx.now_ns, members),
+        ];
+        let due_ns = deadlines.into_iter().flatten().fold(self.flushes.due_ns(is_synced), u64::min);
+        // A deadline always lies ahead, so that a virtual clock advances.
+        due_ns.max(cx.now_ns + 1)
+    }
+
+    fn detector(&self) -> FailureDetector<'_> {
+        FailureDetector {
+            members: &self.members,
+            sender: self.replication.sender(),
+            resyncs: &self.resyncs,
+            synced_ns: self.joining.synced_ns(),
+        }
+    }
+
+    /// Returns the next effect. Acknowledgements come last, so that one covers several batches.
+    pub(crate) fn poll_effect(&mut self) -> Option<Effect> {
+        if self.cx.outbox.is_empty() {
+            self.replication.send_acks(&mut self.cx, &self.members);
+        }
+        self.cx.outbox.pop()
+    }
+
+    pub(crate) fn operate(
+        &mut self,
+        operation: &Operation<'_>,
+    ) -> Result<Operated, OperationError> {
+        let is_grant = matches!(operation, Operation::Reset { .. } | Operation::Grant { .. });
+        if is_grant && !self.joining.is_synced() {
+            return Err(OperationError::Starting);
+        }
+        let mut granted = Vec::new();
+        let operated = self.cx.limiter.operate_noting(self.cx.now_ns, operation, &mut granted)?;
+        if !granted.is_empty() {
+            self.replication.record_grant(&self.cx, &self.members, &granted);
+            let deltas = collect_urgent(&self.cx, &self.members, &granted);
+            self.lose_slow_peers();
+            self.replication.publish(&mut self.cx, &self.members, deltas);
+        }
+        Ok(operated)
+    }
+
+    pub(crate) fn forget(&mut self, name: &str) -> Result<(), ForgetError> {
+        self.remove_members(forget::by_name(&self.members, name)?, false);
+        let mut frame = Vec::new();
+        // An operator may select an unseen member by any name, even one that no frame can carry.
+        if write_forget(&mut frame, name).is_ok() {
+            self.members.broadcast(&mut self.cx, &frame.into());
+        }
+        Ok(())
+    }
+
+    pub(crate) fn leave(&mut self) {
+        if !self.lifecycle.is_leaving() {
+            self.lifecycle.begin_leaving(&self.cx);
+            if self.joining.is_synced() {
+                self.flushes.flush_all(&mut self.cx, &self.members, &mut self.replication);
+            }
+            self.poll_leaving();
+        }
+    }
+
+    pub(crate) fn set_wall_clock(&mut self, now_ns: u64, unix_ms: u64) {
+        self.clocks.set_wall_clock(now_ns, unix_ms);
+    }
+
+    pub(crate) fn count_refused_deferral(&mut self) {
+        self.cx.counts.holds_refused += 1;
+    }
+
+    pub(crate) fn members(&self) -> &Membership {
+        &self.members
+    }
+
+    pub(crate) fn formation_mut(&mut self) -> &mut Formation {
+        &mut self.formation
+    }
+
+    /// Returns the facts that may block the startup, unless the node is synced.
+    pub(crate) fn startup(&self) -> Option<(&Formation, StartingGroup)> {
+        Some((&self.formation, self.joining.starting_group(&self.cx, &self.members)?))
+    }
+
+    pub(crate) fn readiness(&self) -> Readiness {
+        self.lifecycle.readiness()
+    }
+
+    pub(crate) fn status(&self, now_ns: u64, deferred: usize) -> Status {
+        let Self { cx, members, replication, .. } = self;
+        let mut peers: Vec<_> =
+            members.peers().map(|(index, peer)| self.peer_status(now_ns, index, peer)).collect();
+        peers.sort_by(|a, b| (a.name.is_none(), &a.name).cmp(&(b.name.is_none(), &b.name)));
+        let (freshness, stale_ms) = self.lifecycle.freshness();
+        let (sent, credits) = (replication.sender().log(), replication.credits());
+        let bytes_sent = cx.outbox.bytes_sent();
+        Status {
+            node: cx.config.node.clone(),
+            cluster: cx.config.cluster.clone(),
+            region: cx.config.region.clone(),
+            life: cx.incarnation,
+            members: members.size(),
+            reached: members.reached(),
+            isolated: members.is_isolated(),
+            readiness: self.readiness(),
+            freshness,
+            stale_ms,
+            peers,
+            held: deferred,
+            log_batches: sent.len() as u64,
+            log_bytes: (sent.bytes() + replication.received().bytes()) as u64,
+            handshakes: self.handshakes.len(),
+            credits: credits.waiting_len(),
+            counts: Counts { bytes_sent, credits_dropped: credits.dropped(), ..cx.counts },
+            shares: cx.limiter.share_counts(),
+        }
+    }
+
+    fn peer_status(&self, now_ns: u64, index: u8, peer: &Peer) -> PeerStatus {
+        let age_ms = |at_ns: u64| now_ns.saturating_sub(at_ns) / MS;
+        let has_backlog = self.replication.has_backlog(index);
+        let unlinked =
+            PeerStatus::unlinked(peer.name.clone(), peer.cursor.incarnation, has_backlog);
+        let Some(link) = &peer.link else {
+            return PeerStatus { missing_ms: Some(age_ms(peer.missing_since_ns)), ..unlinked };
+        };
+        let (unacknowledged, oldest_ns) = self.replication.sender().unacknowledged(index);
+        let rtt_ns = self.replication.sender().rtt_ns(index);
+        let (skew, slots) = (self.clocks.skew(index), self.limits.slots(index));
+        let is_reachable = self.members.reachable().contains(index);
+        PeerStatus {
+            region: link.greeting.region.clone(),
+            state: if is_reachable { PeerState::Counted } else { PeerState::Linked },
+            synced: self.resyncs.synced_ns(index).is_some(),
+            heard_ms: Some(age_ms(link.heard_ns)),
+            unacknowledged: unacknowledged as u64,
+            lag_ms: oldest_ns.map_or(0, age_ms),
+            rtt_us: rtt_ns.map(|rtt_ns| rtt_ns / 1_000),
+            skew_ms: skew.ms(rtt_ns),
+            linked_skew_ms: link.greeting.skew_ms,
+            clock_off: skew.is_off(),
+            drift: slots.drift.clone(),
+            unknown_there: slots.unknown_there.clone(),
+            unknown_here: slots.unknown_here as u64,
+            flapping: link.probation_until_ns > now_ns,
+            ..unlinked
+        }
+    }
+}
+
+#[cfg(test)]
+impl ClusterNode {
+    pub(crate) fn members_mut(&mut self) -> &mut Membership {
+        &mut self.members
+    }
+
+    pub(crate) fn replication_mut(&mut self) -> &mut Replication {
+        &mut self.replication
+    }
+}

@@ -1,0 +1,157 @@
+//! Passes each membership change to the components that it affects.
+//!
+//! ```text
+//!          add_link          promote_resynced
+//! missing ----------> linked ----------------> reachable
+//!    ^                  |                          |
+//!    +------ lose ------+--------------------------+
+//! ```
+//!
+//! `remove_members` ends the membership of a peer in any state.
+
+use limiter::Members;
+use wire::peer::{Cursor, Done, SnapshotHead, write_done};
+
+use super::ClusterNode;
+use crate::greeting::Greeting;
+use crate::handshake::NewLink;
+use crate::{Cause, LinkId, Note};
+
+impl ClusterNode {
+    /// Links a peer that has received this node's usage up to `received`.
+    pub(super) fn add_link(&mut self, new: NewLink, received: Cursor) {
+        self.lose_old_link(&new.greeting.node);
+        let Self { cx, members, replication, .. } = self;
+        let is_synced = self.joining.is_synced();
+        let admitted = members.admit(&new.greeting.node, cx.now_ns);
+        let (peer, is_new_member) = admitted.expect("the handshake has checked the capacity");
+
+        members.add_link(cx, peer, new.id, new.greeting);
+        replication.add_link(members, peer, new.round_trip_ns);
+        replication.trim_backlog(cx, members, peer, received, is_synced);
+        self.limits.add_link(cx, members, peer);
+        self.commands.add_link(peer);
+        self.clocks.add_link(members, peer);
+        self.preambles.add_link(peer);
+        self.resyncs.add_link(members, peer);
+        self.joining.add_link(members, peer);
+        if is_new_member {
+            cx.limiter.grow(cx.now_ns, &members.view());
+        }
+
+        if new.dialed {
+            let cursor = members.peer(peer).cursor;
+            cx.outbox.send(new.id, |out| write_done(out, Done { cursor }));
+        }
+        self.commands.send_changes(cx, members);
+        if is_synced {
+            self.resyncs.begin(cx, members, replication, peer);
+        }
+    }
+
+    /// Sends every linked peer its backlog, once this node has become synced.
+    pub(super) fn begin_resyncs(&mut self) {
+        for (peer, _) in self.members.links() {
+            self.resyncs.begin(&mut self.cx, &self.members, &mut self.replication, peer);
+        }
+        self.promote_resynced();
+    }
+
+    /// Makes the resynced peers reachable, and this node ready, as soon as possible.
+    pub(super) fn promote_resynced(&mut self) {
+        let Self { cx, members, resyncs, .. } = self;
+        let is_synced = self.joining.is_synced();
+        let Some(peers) = resyncs.poll_reachable(cx, members, is_synced) else { return };
+        if !peers.is_empty() {
+            members.promote(cx, peers);
+            self.replication.handle_reachable(cx, members);
+            self.joining.handle_reachable(members);
+        }
+        self.lifecycle.update_readiness(cx, members, resyncs);
+    }
+
+    /// Ends the links of `peers` in one step. They must all be linked.
+    pub(super) fn lose(&mut self, peers: Members, cause: Cause) {
+        if !peers.is_empty() {
+            let Self { cx, members, .. } = self;
+            let lost = members.unlink(cx, peers, cause);
+            self.replication.handle_lost(cx, members, lost, self.resyncs.acknowledged());
+            self.drop_link_state(peers);
+        }
+    }
+
+    pub(super) fn lose_link(&mut self, link: LinkId, cause: Cause) {
+        if let Some(peer) = self.members.index_of_link(link) {
+            self.lose(Members::only(peer), cause);
+        }
+    }
+
+    /// Ends the link to `name`, if any, in favour of a new connection.
+    pub(super) fn lose_old_link(&mut self, name: &str) {
+        if let Some(old) = self.members.link_to(name) {
+            self.lose_link(old.id, Cause::Replaced);
+        }
+    }
+
+    /// Loses the slowest peers until the log of sent batches is within its bound. This precedes a
+    /// flush, because no peer can have acknowledged the newest batches.
+    pub(super) fn lose_slow_peers(&mut self) {
+        while let Some(peer) = self.replication.sender().overflowing_peer() {
+            self.cx.counts.log_overflows += 1;
+            self.lose(Members::only(peer), Cause::Slow);
+        }
+    }
+
+    /// Removes `peers` from the cluster. `left` means that they announced their own departure.
+    pub(super) fn remove_members(&mut self, peers: Members, left: bool) {
+        if !peers.is_empty() {
+            self.members.forget(&mut self.cx, peers, left);
+            self.drop_member_state(peers);
+            self.promote_resynced();
+        }
+    }
+
+    /// Adopts the membership of the peer that serves the snapshot.
+    pub(super) fn adopt_members(&mut self, head: &SnapshotHead) {
+        match self.members.adopt(self.cx.now_ns, head) {
+            None => {}
+            Some(Members::EMPTY) => self.cx.limiter.grow(self.cx.now_ns, &self.members.view()),
+            Some(removed) => self.drop_member_state(removed),
+        }
+    }
+
+    pub(super) fn rejoin_if_behind(&mut self, greeting: &Greeting) {
+        if self.joining.must_rejoin(&self.cx, &self.members, greeting) {
+            self.rejoin(greeting.node.clone());
+        }
+    }
+
+    /// Loads a new snapshot, because `peer` has usage that no resync can deliver.
+    pub(super) fn rejoin(&mut self, peer: String) {
+        self.cx.outbox.note(Note::Rejoins { peer });
+        self.restart_join();
+    }
+
+    /// Ends all links too, because only a handshake can show the peers that this node is joining.
+    pub(super) fn restart_join(&mut self) {
+        self.joining.restart(&mut self.cx, &self.members);
+        self.lose(self.members.linked(), Cause::Rejoined);
+        self.replication.prepare_for_snapshot();
+    }
+
+    fn drop_member_state(&mut self, removed: Members) {
+        self.replication.handle_removed(&mut self.cx, &self.members, removed);
+        self.resyncs.handle_removed(removed);
+        self.drop_link_state(removed);
+    }
+
+    fn drop_link_state(&mut self, peers: Members) {
+        self.limits.remove_links(peers);
+        self.commands.remove_links(peers);
+        self.clocks.remove_links(peers);
+        self.preambles.remove_links(peers);
+        self.resyncs.remove_links(peers);
+        self.joining.remove_links(self.cx.now_ns, peers);
+        self.snapshots.remove_links(peers);
+    }
+}

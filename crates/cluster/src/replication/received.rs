@@ -1,0 +1,218 @@
+//! The log of the usage that recently arrived from peers. A peer that is lost may lack it.
+
+use std::collections::{HashSet, VecDeque};
+
+use limiter::{Bucket, Delta, When};
+
+use crate::config::MS;
+
+/// How long a batch stays in the log. This exceeds the time to detect a failure.
+pub(super) const RETENTION_NS: u64 = 1_500 * MS;
+/// Above this many entries the oldest batches are dropped. They take 17 MB for token buckets, and
+/// about 64 MB for sliding logs.
+const ENTRIES_MAX: usize = 1_400_000;
+
+/// Identifies a batch of any member, including this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct BatchId {
+    pub(crate) index: u8,
+    pub(crate) incarnation: u64,
+    pub(crate) seq: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ReceivedLog {
+    batches: VecDeque<LoggedBatch>,
+    entries: usize,
+    bytes: usize,
+}
+
+impl ReceivedLog {
+    pub(super) fn push(
+        &mut self,
+        at_ns: u64,
+        id: BatchId,
+        deltas: &[Delta],
+        is_unreplicated: bool,
+    ) {
+        let usage = PackedUsage::new(deltas);
+        if !usage.entries.is_empty() {
+            let batch = LoggedBatch { id, at_ns, is_unreplicated, usage };
+            self.entries += batch.weight();
+            self.bytes += batch.bytes();
+            self.batches.push_back(batch);
+        }
+        self.expire(at_ns);
+    }
+
+    /// Drops the batches that are too old or exceed the bound.
+    pub(super) fn expire(&mut self, now_ns: u64) {
+        while let Some(old) = self.batches.pop_front_if(|batch| {
+            self.entries > ENTRIES_MAX || now_ns.saturating_sub(batch.at_ns) > RETENTION_NS
+        }) {
+            self.entries -= old.weight();
+            self.bytes -= old.bytes();
+        }
+    }
+
+    /// Returns those of `buckets` for which no usage has arrived since `since_ns`.
+    pub(crate) fn unused_since(
+        &self,
+        since_ns: u64,
+        buckets: impl Iterator<Item = Bucket>,
+    ) -> HashSet<Bucket> {
+        let mut unused: HashSet<_> = buckets.collect();
+        // The log may be a thousand times larger than the set. A filter on 16 bits of the bucket's
+        // hash saves most lookups.
+        let mut filter = vec![false; 1 << 16];
+        let cell = |bucket: &Bucket| (bucket.hash & 0xffff) as usize;
+        unused.iter().for_each(|bucket| filter[cell(bucket)] = true);
+        for batch in self.batches.iter().rev().take_while(|batch| batch.at_ns >= since_ns) {
+            let used = batch.usage.entries.iter().map(PackedEntry::bucket);
+            for bucket in used.filter(|bucket| filter[cell(bucket)]) {
+                unused.remove(&bucket);
+            }
+        }
+        unused
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LoggedBatch> {
+        self.batches.iter()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut LoggedBatch> {
+        self.batches.iter_mut()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct LoggedBatch {
+    pub(super) id: BatchId,
+    pub(super) at_ns: u64,
+    /// Whether the limiter counts the usage as unreplicated, outside the common level.
+    pub(super) is_unreplicated: bool,
+    pub(super) usage: PackedUsage,
+}
+
+impl LoggedBatch {
+    /// Returns the batch's part of [`ENTRIES_MAX`]. Its header counts as two entries.
+    fn weight(&self) -> usize {
+        self.usage.entries.len() + 2
+    }
+
+    fn bytes(&self) -> usize {
+        let PackedUsage { entries, large_units, times } = &self.usage;
+        size_of::<Self>()
+            + size_of_val(&**entries)
+            + size_of_val(&**large_units)
+            + size_of_val(&**times)
+    }
+}
+
+/// The nonzero usage of one batch, at 12 bytes per typical entry. A busy node keeps over a million
+/// entries and rarely reads them.
+#[derive(Debug)]
+pub(super) struct PackedUsage {
+    entries: Box<[PackedEntry]>,
+    /// The units that do not fit in their entries, in order.
+    large_units: Box<[i64]>,
+    /// The index of each entry whose time differs from that of the previous entry, with that time.
+    times: Box<[(usize, When)]>,
+}
+
+#[derive(Debug)]
+struct PackedEntry {
+    /// A `u64` would pad the entry to 16 bytes.
+    hash: [u8; 8],
+    slot: u16,
+    /// 0 stands for the next of [`PackedUsage::large_units`].
+    units: i16,
+}
+
+impl PackedEntry {
+    fn bucket(&self) -> Bucket {
+        Bucket { slot: self.slot, hash: u64::from_ne_bytes(self.hash) }
+    }
+}
+
+impl PackedUsage {
+    fn new(deltas: &[Delta]) -> Self {
+        let mut entries = Vec::with_capacity(deltas.len());
+        let (mut large_units, mut times) = (Vec::new(), Vec::new());
+        let mut when = When::Untimed;
+        for delta in deltas.iter().filter(|delta| delta.spent != 0) {
+            if delta.when != when {
+                when = delta.when;
+                times.push((entries.len(), when));
+            }
+            let units = i16::try_from(delta.spent).unwrap_or_else(|_| {
+                large_units.push(delta.spent);
+                0
+            });
+            let Bucket { slot, hash } = delta.bucket;
+            entries.push(PackedEntry { hash: hash.to_ne_bytes(), slot, units });
+        }
+        Self { entries: entries.into(), large_units: large_units.into(), times: times.into() }
+    }
+
+    /// Returns the bucket, time and units of each entry.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Bucket, When, i64)> {
+        let (mut large_units, mut times) = (self.large_units.iter(), self.times.iter().peekable());
+        let mut when = When::Untimed;
+        self.entries.iter().enumerate().map(move |(index, entry)| {
+            if let Some((_, next)) = times.next_if(|(start, _)| *start == index) {
+                when = *next;
+            }
+            let units = match entry.units {
+                0 => *large_units.next().expect("each marked entry has its units"),
+                units => i64::from(units),
+            };
+            (entry.bucket(), when, units)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: BatchId = BatchId { index: 1, incarnation: 7, seq: 0 };
+
+    fn delta(hash: u64, spent: i64, when: When) -> Delta {
+        let bucket = Bucket { slot: 3, hash };
+        Delta { bucket, spent, demand: 0, shift: 0, reserved: None, level: None, when }
+    }
+
+    #[test]
+    fn packing_keeps_all_nonzero_usage_in_order() {
+        let mut rng = rng::Rng::new(1);
+        let units = [0, 1, -1, 32_767, 32_768, -32_768, -32_769, i64::MAX, i64::MIN];
+        let times = [When::Untimed, When::At { ns: 1 }, When::Window { start_ms: 2, length_ms: 3 }];
+        let draw = |_| delta(rng.next_u64(), rng.one_of(&units), rng.one_of(&times));
+        let deltas: Vec<_> = (0..1_000).map(draw).collect();
+        let used = deltas.iter().filter(|delta| delta.spent != 0);
+        assert!(PackedUsage::new(&deltas).iter().eq(used.map(|it| (it.bucket, it.when, it.spent))));
+    }
+
+    #[test]
+    fn a_full_log_drops_its_oldest_batches_and_takes_12_bytes_per_entry() {
+        let (mut log, deltas) = (ReceivedLog::default(), vec![delta(1, 1, When::Untimed); 9_998]);
+        (0..150).for_each(|seq| log.push(0, BatchId { seq, ..ID }, &deltas, false));
+        assert_eq!((log.entries, log.batches[0].id.seq), (ENTRIES_MAX, 10));
+        assert_eq!(log.bytes() / ENTRIES_MAX, 12);
+    }
+
+    #[test]
+    fn only_recent_usage_of_the_same_bucket_counts_as_use() {
+        let [old, recent, lookalike] = [1, 2, 2 + (1 << 16)].map(|it| delta(it, 1, When::Untimed));
+        let mut log = ReceivedLog::default();
+        log.push(9, ID, &[old], false);
+        log.push(10, ID, &[recent], false);
+        let unused = log.unused_since(10, [old, recent, lookalike].iter().map(|it| it.bucket));
+        assert_eq!(unused, [old.bucket, lookalike.bucket].into());
+    }
+}
