@@ -249,6 +249,7 @@ impl<'b> BatchWriter<'b> {
         let length = u32::try_from(varint::len(body.count) + body.bytes)
             .expect("a section is shorter than `BATCH_BYTES_MAX`");
         let out = self.frame.out();
+        out.reserve(SECTION_HEADER_BYTES + length as usize);
         out.push(body.section as u8);
         out.extend_from_slice(&length.to_le_bytes());
         varint::append(out, body.count);
@@ -298,9 +299,11 @@ fn delta_bytes(delta: &Delta, now_ns: u64) -> usize {
 
 #[inline]
 fn append_delta(out: &mut Vec<u8>, delta: &Delta, now_ns: u64) {
-    out.extend_from_slice(&delta.bucket.slot.to_le_bytes());
-    out.extend_from_slice(&delta.bucket.hash.to_le_bytes());
-    out.push(flags(delta));
+    let mut head = [0; 11];
+    head[..2].copy_from_slice(&delta.bucket.slot.to_le_bytes());
+    head[2..10].copy_from_slice(&delta.bucket.hash.to_le_bytes());
+    head[10] = flags(delta);
+    out.extend_from_slice(&head);
     varint::append_signed(out, delta.spent);
     if delta.demand != 0 {
         append_demand(out, delta.demand, delta.shift);
