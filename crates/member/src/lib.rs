@@ -13,7 +13,9 @@
 //! | `tls/` | credentials: certificates, keys and the cluster secret |
 //! | `transport/` | connections between peers, without cluster logic |
 //! | `sync/` | the thread that owns the state machine, dials, gossips and runs timers |
+//! | `alarm.rs` | a precise timer |
 
+mod alarm;
 mod member;
 mod settings;
 mod settle;

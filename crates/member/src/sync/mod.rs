@@ -3,7 +3,6 @@
 //! It has its own runtime, so that busy listeners cannot delay a ping or an acknowledgement. Member
 //! handles reach it through two bounded queues and one wake-up signal.
 
-mod alarm;
 mod dialer;
 mod gossip;
 mod grant;
@@ -25,11 +24,11 @@ use cluster::Cluster;
 use limiter::{Limiter, Plan, ShareConfig, StoreConfig, Witness};
 use tokio::sync::{mpsc, oneshot};
 
-use self::alarm::Alarm;
 pub(crate) use self::grant::OwnedGrant;
 pub(crate) use self::mailbox::{AckWaiter, COMMANDS_MAX, MemberShared, SyncCommand, WAITERS_MAX};
 use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;
+use crate::alarm::Alarm;
 use crate::settings::{Clock, Settings, StartError};
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig};

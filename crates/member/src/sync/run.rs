@@ -8,20 +8,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::{Note, Output};
 use limiter::Limiter;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use wire::peer::RefusalReason;
 
-use super::alarm::Alarm;
 use super::dialer::Dialer;
 use super::gossip::Gossip;
 use super::journal::Journal;
 use super::links::OpenLink;
 use super::mailbox::{AckWaiter, MemberShared, SyncCommand};
 use super::resolve::{AddressCache, PeerLookup};
-use super::upkeep::{RESOLVE_MISSING_NS, UPKEEP_EVERY_NS};
+use super::upkeep::RESOLVE_MISSING_NS;
 use super::{StateMachine, SyncInbox};
+use crate::alarm::Alarm;
 use crate::settings::{Clock, Settings};
 use crate::status::Status;
 use crate::tls::Expiry;
@@ -29,6 +29,10 @@ use crate::transport::{CloseCode, Endpoint, Event, LinkId};
 
 /// The maximum number of queued items handled between two polls of the state machine.
 const DRAIN_MAX: usize = 256;
+
+/// How long the steps of a sync round may follow each other before the transport runs. Batches that
+/// leave together share their system calls, acknowledgements and wake-ups.
+const POLL_SLICE_NS: u64 = 1_000_000;
 
 /// How long shutdown waits for the final frames to arrive before it closes the port.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -69,6 +73,7 @@ pub(super) struct SyncLoop {
     pub(super) gossip: Option<Gossip>,
     pub(super) journal: Journal,
     pub(super) alarm: Alarm,
+    beats: watch::Receiver<u64>,
     pub(super) resolving: Option<JoinHandle<PeerLookup>>,
     pub(super) resolve_at_ns: u64,
     pub(super) found: AddressCache,
@@ -86,6 +91,7 @@ enum SyncWakeup {
     Waiter(Option<AckWaiter>),
     Event(Option<Event>),
     Resolved(PeerLookup),
+    Heartbeat,
     Time,
 }
 
@@ -116,6 +122,7 @@ impl SyncLoop {
             certificate_expiry,
             machine,
             incarnation: parts.incarnation,
+            beats: parts.endpoint.beats(),
             endpoint: parts.endpoint,
             events: parts.events,
             inbox: parts.inbox,
@@ -173,24 +180,45 @@ impl SyncLoop {
             }
         }
         let now_ns = self.now_ns();
-        let mut next_ns = self.machine.poll(now_ns);
-        self.deliver(now_ns);
+        let next_ns = self.expire_commands(now_ns).min(self.poll_machine(now_ns));
         self.shared.set_readiness(self.machine.readiness());
         if now_ns >= self.upkeep_at_ns {
-            self.upkeep_at_ns = now_ns + UPKEEP_EVERY_NS;
             self.upkeep(now_ns);
         }
-        next_ns = next_ns.min(self.upkeep_at_ns);
+        let mut upkeep_ns = self.upkeep_at_ns;
         if let Some(gossip) = &mut self.gossip {
             gossip.handle_timers(now_ns);
-            next_ns = next_ns.min(gossip.next_ns());
+            upkeep_ns = upkeep_ns.min(gossip.next_ns());
             self.send_gossip();
         }
-        next_ns
+        // In a steady cluster, upkeep and gossip can wait for the next heartbeat.
+        if self.is_steady(now_ns) { next_ns } else { next_ns.min(upkeep_ns) }
+    }
+
+    /// Ends the expired bans and key overrides, and returns when the next one expires.
+    fn expire_commands(&self, now_ns: u64) -> u64 {
+        let limiter = &self.shared.limiter;
+        if limiter.next_expiry_ns().is_some_and(|expiry_ns| expiry_ns <= now_ns) {
+            limiter.sweep(now_ns, 0);
+        }
+        limiter.next_expiry_ns().unwrap_or(u64::MAX)
+    }
+
+    /// Polls the state machine until no work is due or the time slice ends. Returns its deadline.
+    fn poll_machine(&mut self, mut now_ns: u64) -> u64 {
+        let end_ns = now_ns + POLL_SLICE_NS;
+        loop {
+            let next_ns = self.machine.poll(now_ns);
+            self.deliver(now_ns);
+            now_ns = self.now_ns();
+            if now_ns < next_ns || now_ns >= end_ns {
+                return next_ns;
+            }
+        }
     }
 
     async fn wait(&mut self, next_ns: u64) -> SyncWakeup {
-        let pause = Duration::from_nanos(next_ns.saturating_sub(self.now_ns()));
+        let now_ns = self.now_ns();
         let resolved = async {
             match &mut self.resolving {
                 Some(lookup) => lookup.await.unwrap_or_default(),
@@ -204,7 +232,8 @@ impl SyncLoop {
             event = self.events.recv() => SyncWakeup::Event(event),
             () = self.shared.flush.notified() => SyncWakeup::Time,
             resolved = resolved => SyncWakeup::Resolved(resolved),
-            () = self.alarm.wait(pause) => SyncWakeup::Time,
+            Ok(()) = self.beats.changed() => SyncWakeup::Heartbeat,
+            () = self.alarm.wait(now_ns, next_ns) => SyncWakeup::Time,
         }
     }
 
@@ -215,6 +244,7 @@ impl SyncLoop {
             SyncWakeup::Command(Some(command)) => self.handle_command(command),
             SyncWakeup::Event(Some(event)) => self.handle_event(event),
             SyncWakeup::Resolved(resolved) => self.handle_resolved(resolved),
+            SyncWakeup::Heartbeat => self.upkeep_at_ns = 0,
             SyncWakeup::Time => {}
             // Every handle of this member is dropped.
             SyncWakeup::Waiter(None) | SyncWakeup::Command(None) => return false,

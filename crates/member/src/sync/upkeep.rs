@@ -1,6 +1,11 @@
 //! Periodic work that needs no precise timing: dials, name lookups and the status.
+//!
+//! It runs at each heartbeat of the transport, when the thread is awake anyway. Only a cluster in
+//! flux needs a timer for it.
 
 use std::sync::Arc;
+
+use cluster::Readiness;
 
 use super::dialer::DIAL_EVERY_NS;
 use super::gossip::Gossip;
@@ -8,8 +13,12 @@ use super::resolve::{PeerLookup, resolve};
 use super::run::SyncLoop;
 use crate::status::Status;
 
-pub(super) const UPKEEP_EVERY_NS: u64 = DIAL_EVERY_NS / 4;
-const STATUS_EVERY_NS: u64 = 200_000_000;
+/// The interval while the cluster is not steady.
+const UPKEEP_EVERY_NS: u64 = DIAL_EVERY_NS / 4;
+/// A link that is silent for this long has missed a ping, and may soon make decisions stale.
+const PING_OVERDUE_NS: u64 = 150_000_000;
+/// Just under two heartbeats, so that every second one refreshes the status.
+const STATUS_EVERY_NS: u64 = 190_000_000;
 /// The interval for values that are only displayed or rarely change.
 const SLOW_UPKEEP_EVERY_NS: u64 = 1_000_000_000;
 
@@ -18,7 +27,16 @@ pub(super) const RESOLVE_MISSING_NS: u64 = 5_000_000_000;
 const RESOLVE_EVERY_NS: u64 = 60_000_000_000;
 
 impl SyncLoop {
+    /// Returns whether this node is ready, reaches every member and misses no ping.
+    pub(super) fn is_steady(&self, now_ns: u64) -> bool {
+        let (members, reached) = self.machine.members_and_reached();
+        self.machine.readiness() == Readiness::Ready
+            && reached == members
+            && self.links.values().all(|open| now_ns < open.reported_ns + PING_OVERDUE_NS)
+    }
+
     pub(super) fn upkeep(&mut self, now_ns: u64) {
+        self.upkeep_at_ns = now_ns + UPKEEP_EVERY_NS;
         self.dial(now_ns);
         self.update_strangers(now_ns);
         if now_ns >= self.status_at_ns {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quinn::{AckFrequencyConfig, IdleTimeout, TransportConfig, VarInt};
+use quinn::{
+    AckFrequencyConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt,
+};
 
 /// The cluster declares a silent peer lost after half a second. This timeout cleans up the
 /// remaining connection, and also bounds a handshake.
@@ -34,10 +36,26 @@ const INITIAL_RTT: Duration = Duration::from_millis(33);
 /// Datagrams carry only gossip, a few hundred bytes at a time.
 const DATAGRAM_BUFFER: usize = 64 << 10;
 
+/// The upper bound of path MTU discovery. Replication costs CPU per packet, so it gains from
+/// networks with jumbo frames. Quinn passes up to ten packets to the kernel as one UDP datagram
+/// (GSO), and a larger bound would exceed that datagram's 65,507 bytes.
+const PACKET_BYTES_MAX: u16 = 6_500;
+
+/// Returns the parameters of the endpoint.
+pub(super) fn endpoint() -> EndpointConfig {
+    let mut config = EndpointConfig::default();
+    // Without greasing, a datagram that lacks the fixed bit is known not to be QUIC.
+    config.grease_quic_bit(false);
+    config.max_udp_payload_size(PACKET_BYTES_MAX).expect("QUIC allows 1,200 to 65,527 bytes");
+    config
+}
+
 /// Returns the parameters for both incoming and outgoing connections.
 pub(super) fn transport() -> Arc<TransportConfig> {
     let mut ack_frequency = AckFrequencyConfig::default();
     ack_frequency.max_ack_delay(Some(ACK_DELAY_MAX));
+    let mut mtu_discovery = MtuDiscoveryConfig::default();
+    mtu_discovery.upper_bound(PACKET_BYTES_MAX);
 
     let mut config = TransportConfig::default();
     config
@@ -50,6 +68,7 @@ pub(super) fn transport() -> Arc<TransportConfig> {
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
         .send_window(u64::from(CONNECTION_WINDOW))
         .ack_frequency_config(Some(ack_frequency))
+        .mtu_discovery_config(Some(mtu_discovery))
         .initial_rtt(INITIAL_RTT)
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
         .datagram_send_buffer_size(DATAGRAM_BUFFER);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use quinn::{
     VarInt,
 };
 use rustls::pki_types::CertificateDer;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
@@ -22,8 +23,11 @@ use super::config;
 use super::counts::Counts;
 use super::event::{Event, EventSender};
 use super::failure::Failure;
+use super::heartbeat::Heartbeat;
 use super::link::{self, CloseCode, Link, canonical};
+use super::runtime::QuicRuntime;
 use super::socket;
+use crate::alarm::Alarm;
 use crate::tls::{Credentials, Identity, TlsDialer, certificate_identity};
 
 /// A member's connection limit. A mesh of 64 members needs one connection per peer, and briefly two
@@ -83,6 +87,7 @@ enum EndpointCommand {
 pub struct Endpoint {
     local: SocketAddr,
     counts: Arc<Counts>,
+    heartbeat: Heartbeat,
     commands: mpsc::Sender<EndpointCommand>,
     task: JoinHandle<()>,
 }
@@ -99,32 +104,32 @@ impl Endpoint {
     ) -> Result<Self, BindError> {
         let fault = |error| BindError { address: config.listen, error };
         let counts = Arc::new(Counts::default());
-        let runtime = Arc::new(quinn::TokioRuntime);
+        let runtime = Arc::new(QuicRuntime);
         let socket = socket::bind(config.listen, runtime.as_ref(), &counts).map_err(fault)?;
         let local = socket.local_addr().map_err(fault)?;
         let transport = config::transport();
         let mut server = ServerConfig::with_crypto(config.credentials.server());
         server.transport_config(Arc::clone(&transport));
         server.migration(false);
-        let mut quic = quinn::EndpointConfig::default();
-        // Without greasing, a datagram that lacks the fixed bit is known not to be QUIC.
-        quic.grease_quic_bit(false);
+        let quic = config::endpoint();
         let endpoint =
             quinn::Endpoint::new_with_abstract_socket(quic, Some(server), socket, runtime)
                 .map_err(fault)?;
 
+        let (heartbeat, alarm) = (Heartbeat::new((config.now)()), Alarm::new().map_err(fault)?);
         let context = ConnectionContext {
             client: config.credentials.client(),
             transport,
             events: EventSender::new(events),
             counts: Arc::clone(&counts),
+            heartbeat: heartbeat.clone(),
             next_link: Arc::new(AtomicU64::new(1)),
             connections_max: config.connections_max,
             now: config.now,
         };
         let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
-        let task = tokio::spawn(drive(endpoint, receiver, context));
-        Ok(Self { local, counts, commands, task })
+        let task = tokio::spawn(drive(endpoint, receiver, alarm, context));
+        Ok(Self { local, counts, heartbeat, commands, task })
     }
 
     /// The address that was bound.
@@ -137,6 +142,11 @@ impl Endpoint {
     #[must_use]
     pub fn counts(&self) -> &Arc<Counts> {
         &self.counts
+    }
+
+    /// Returns a receiver that changes whenever the links send their pings, at least every 100 ms.
+    pub(crate) fn beats(&self) -> watch::Receiver<u64> {
+        self.heartbeat.subscribe()
     }
 
     /// Dials an address and reports the result as [`Event::Connected`] or [`Event::NotDialed`].
@@ -166,21 +176,25 @@ struct ConnectionContext {
     transport: Arc<TransportConfig>,
     events: EventSender,
     counts: Arc<Counts>,
+    heartbeat: Heartbeat,
     next_link: Arc<AtomicU64>,
     connections_max: usize,
     now: fn() -> u64,
 }
 
-/// Accepts, dials, and owns the task of every connection.
+/// Accepts, dials, runs the heartbeat, and owns the task of every connection.
 async fn drive(
     endpoint: quinn::Endpoint,
     mut commands: mpsc::Receiver<EndpointCommand>,
+    alarm: Alarm,
     context: ConnectionContext,
 ) {
     let mut connections = JoinSet::new();
     let mut shunned = BTreeSet::new();
+    let mut heartbeat = pin!(context.heartbeat.run(alarm, context.now));
     loop {
         tokio::select! {
+            never = &mut heartbeat => match never {},
             incoming = endpoint.accept() => match incoming {
                 Some(incoming) if shunned.contains(&canonical(incoming.remote_address())) => {
                     incoming.refuse();
@@ -281,7 +295,7 @@ async fn serve(
     context: ConnectionContext,
 ) {
     let id = LinkId(context.next_link.fetch_add(1, Ordering::Relaxed));
-    let (link, receivers) = Link::new(id, connection, dialed, (context.now)());
+    let (link, receivers) = Link::new(id, connection, dialed, context.heartbeat, (context.now)());
     let sent = context.events.send(Event::Connected { link: link.clone(), identity }).await;
     if sent.is_err() {
         return;

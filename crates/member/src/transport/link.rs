@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::{Channel, LinkId};
 use quinn::{Connection, RecvStream, SendStream, VarInt, WriteError};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 use wire::peer::{PEER_HEADER_BYTES, PeerDecoded, PeerFrame, decode_peer, write_ping};
 
 use super::config::UNI_STREAMS_MAX;
@@ -18,6 +18,7 @@ use super::counts::Counts;
 use super::event::EventSender;
 use super::failure::Failure;
 use super::frames::FrameReader;
+use super::heartbeat::Heartbeat;
 
 /// The maximum number of frames queued on one stream. A healthy peer keeps up, so an overflow
 /// closes the link and the peer counts as lost.
@@ -25,14 +26,6 @@ pub const OUTGOING_FRAMES_MAX: usize = 4_096;
 
 /// The maximum number of bytes queued on one stream. An overflow closes the link.
 pub const OUTGOING_BYTES_MAX: usize = 64 << 20;
-
-/// The longest interval between pings.
-const PING_EVERY: Duration = Duration::from_millis(100);
-
-/// If the last outgoing ping is this old, an incoming ping triggers the next one. One packet then
-/// carries both the ping and the QUIC acknowledgement. That saves one of four packets per interval,
-/// and these packets are the main cost of a large idle cluster.
-const ANSWER_AFTER_NS: u64 = 50_000_000;
 
 /// The maximum number of frames per write call.
 const WRITE_FRAMES_MAX: usize = 64;
@@ -105,10 +98,7 @@ struct LinkInner {
     dialed: Option<SocketAddr>,
     connection: Connection,
     heard_ns: AtomicU64,
-    /// When the last ping went out.
-    pinged_ns: AtomicU64,
-    /// Triggers the next ping immediately.
-    ping_now: Notify,
+    heartbeat: Heartbeat,
     is_full: std::sync::atomic::AtomicBool,
     ordered: StreamQueue,
     bulk: StreamQueue,
@@ -119,6 +109,7 @@ impl Link {
         id: LinkId,
         connection: Connection,
         dialed: Option<SocketAddr>,
+        heartbeat: Heartbeat,
         now_ns: u64,
     ) -> (Self, StreamReceivers) {
         let (ordered, ordered_end) = stream_queue();
@@ -128,8 +119,7 @@ impl Link {
             dialed,
             connection,
             heard_ns: AtomicU64::new(now_ns),
-            pinged_ns: AtomicU64::new(now_ns),
-            ping_now: Notify::new(),
+            heartbeat,
             is_full: false.into(),
             ordered,
             bulk,
@@ -251,7 +241,7 @@ pub(super) async fn run(
     let mut others = JoinSet::new();
     others.spawn(write_ordered(send, receivers.ordered, connection.clone()));
     others.spawn(write_bulk(connection.clone(), receivers.bulk));
-    others.spawn(ping(link.clone(), now));
+    others.spawn(ping(link.clone()));
     others.spawn(read_datagrams(link.clone(), events, counts, now));
     let first = tokio::select! {
         ended = readers.join_next() => ended,
@@ -345,7 +335,7 @@ async fn write(
     }
 }
 
-async fn ping(link: Link, now: fn() -> u64) -> Failure {
+async fn ping(link: Link) -> Failure {
     let mut stream = match link.0.connection.open_uni().await {
         Ok(stream) => stream,
         Err(error) => return error.into(),
@@ -353,24 +343,13 @@ async fn ping(link: Link, now: fn() -> u64) -> Failure {
     let _ = stream.set_priority(PRIORITY_LIVENESS);
     let mut frame = Vec::with_capacity(PEER_HEADER_BYTES);
     write_ping(&mut frame);
-    let mut ticks = interval(PING_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let frame = Bytes::from(frame);
+    let mut beats = link.0.heartbeat.subscribe();
     loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = link.0.ping_now.notified() => ticks.reset(),
-        }
-        link.0.pinged_ns.store(now(), Ordering::Relaxed);
-        if let Err(error) = stream.write_all(&frame).await {
+        if let Err(error) = stream.write_chunk(frame.clone()).await {
             return failure_of(error);
         }
-    }
-}
-
-fn answer_ping(link: &Link) {
-    let (heard_ns, pinged_ns) = (link.heard_ns(), link.0.pinged_ns.load(Ordering::Relaxed));
-    if heard_ns.saturating_sub(pinged_ns) >= ANSWER_AFTER_NS {
-        link.0.ping_now.notify_one();
+        beats.changed().await.expect("the link owns a sender");
     }
 }
 
@@ -388,7 +367,9 @@ async fn read_frames(
     let mut reader = FrameReader::new(stream, &link.0.heard_ns, now);
     loop {
         match reader.next().await {
-            Ok(Some(frame)) if is_ping(&frame) => answer_ping(&link),
+            Ok(Some(frame)) if is_ping(&frame) => {
+                link.0.heartbeat.handle_ping(link.heard_ns(), link.rtt());
+            }
             Ok(Some(frame)) => {
                 if events.frame(link.id(), frame).await.is_err() {
                     return Failure::ByUs;

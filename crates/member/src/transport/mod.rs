@@ -15,7 +15,9 @@ mod endpoint;
 mod event;
 mod failure;
 mod frames;
+mod heartbeat;
 mod link;
+mod runtime;
 mod socket;
 
 pub use cluster::{Channel, LinkId};

@@ -199,7 +199,7 @@ async fn datagrams_arrive_until_the_event_queue_is_full() {
         from_a.send_datagram(Bytes::from_static(b"news"));
         tokio::task::yield_now().await;
     }
-    assert!(!from_a.send_datagram(Bytes::from(vec![0; 2_000])), "too long for a datagram");
+    assert!(!from_a.send_datagram(Bytes::from(vec![0; 6_500])), "too long for a datagram");
 }
 
 #[tokio::test]
