@@ -12,7 +12,7 @@ const MAY_IMPORT: [(&str, &[&str]); 16] = [
     ("rlnode-limiter", &[]),
     ("rlnode-wire", &["rlnode-limiter"]),
     ("rlnode-client", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
-    ("rlnode-cluster", &["rlnode-limiter", "rlnode-wire"]),
+    ("rlnode-cluster", &["rlnode-rng", "rlnode-limiter", "rlnode-wire"]),
     ("rlnode-member", &["rlnode-limiter", "rlnode-wire", "rlnode-cluster"]),
     // The server never imports the simulator, the relay or the laboratory.
     (

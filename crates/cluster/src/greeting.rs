@@ -120,12 +120,12 @@ pub(crate) fn digest(config: &NodeSettings, node: &str, incarnation: u64) -> [u8
 
 /// Returns whether a node name may contain `byte`. Names appear in logs and status output, so only
 /// letters, digits, `.`, `_` and `-` are allowed.
-pub fn is_of_name(byte: u8) -> bool {
+pub fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"._-".contains(&byte)
 }
 
 fn is_name(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(is_of_name)
+    !name.is_empty() && name.bytes().all(is_name_byte)
 }
 
 /// Returns `theirs_ms - ours_ms`. It saturates, because a peer may report any time.

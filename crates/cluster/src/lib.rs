@@ -59,7 +59,7 @@ pub use clock::SKEW_MAX_MS;
 pub use cluster::Cluster;
 pub use config::{Identity, LinkId, NodeSettings};
 pub use deferred::DEFERRED_CHECKS_MAX;
-pub use greeting::is_of_name;
+pub use greeting::is_name_byte;
 pub use join::Mismatch;
 pub use membership::ForgetError;
 pub use notes::{Cause, Note};

@@ -298,8 +298,10 @@ impl Member {
         operation: &Operation<'_>,
     ) -> Result<Operated, OperationError> {
         let Some(grant) = OwnedGrant::from_operation(operation) else {
-            // The sync thread notices changed bans and overrides, and replicates them.
-            return self.limiter().operate(now_ns, operation);
+            // The sync thread replicates bans and overrides, and schedules their expiry.
+            let result = self.limiter().operate(now_ns, operation);
+            self.0.shared.flush.notify_one();
+            return result;
         };
         let (reply, response) = oneshot::channel();
         if self.send(SyncCommand::Grant { grant, reply }).await

@@ -56,7 +56,7 @@ pub(crate) enum SyncCommand {
 pub(crate) struct MemberShared {
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) clock: Clock,
-    /// Wakes the sync thread for an early flush.
+    /// Wakes the sync thread for an early flush or an operator command.
     pub(crate) flush: Notify,
     readiness: watch::Sender<Readiness>,
     has_started: AtomicBool,

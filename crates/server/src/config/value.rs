@@ -186,7 +186,7 @@ pub(super) fn check_name(name: &str, what: &str) -> Result<(), String> {
 /// `-`, the first a letter or digit.
 pub fn is_node_name(name: &str) -> bool {
     let has_valid_start = name.bytes().next().is_some_and(|b| b.is_ascii_alphanumeric());
-    has_valid_start && name.len() <= NODE_NAME_BYTES_MAX && name.bytes().all(cluster::is_of_name)
+    has_valid_start && name.len() <= NODE_NAME_BYTES_MAX && name.bytes().all(cluster::is_name_byte)
 }
 
 /// Parses socket permissions from three or four octal digits, such as `0660`.

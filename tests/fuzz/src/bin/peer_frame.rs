@@ -8,7 +8,7 @@ use limiter::{Delta, Standing, Sum, When};
 use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, decode_peer, peer_frame_length, write_ack, write_acts,
-    write_answer, write_clock, write_credits, write_done, write_forget, write_heal, write_heal_ack,
+    write_answer, write_clock, write_credits, write_done, write_forget, write_resync, write_resync_ack,
     write_hello, write_leave, write_limits, write_ping, write_refused, write_snapshot_chunk,
     write_snapshot_request, write_terms, write_timed_standings, write_timed_sums,
 };
@@ -58,12 +58,12 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
             writer.finish();
         }
         PeerFrame::Ack { next } => write_ack(&mut out, *next),
-        PeerFrame::Heal(heal) => {
-            let sums: Vec<Sum> = heal.sums().collect();
-            let count = write_heal(&mut out, (heal.seq, heal.upto), heal.last, &sums);
+        PeerFrame::Resync(resync) => {
+            let sums: Vec<Sum> = resync.sums().collect();
+            let count = write_resync(&mut out, (resync.seq, resync.upto), resync.last, &sums);
             assert_eq!(count, sums.len());
         }
-        PeerFrame::HealAck { seq } => write_heal_ack(&mut out, *seq),
+        PeerFrame::ResyncAck { seq } => write_resync_ack(&mut out, *seq),
         PeerFrame::SnapshotRequest(request) => written = write_snapshot_request(&mut out, request),
         PeerFrame::SnapshotChunk(chunk) => {
             let standings: Vec<Standing> = chunk.standings().collect();
@@ -108,10 +108,10 @@ fn describe(frame: &PeerFrame<'_>) -> String {
             });
             format!("batch {} {deltas:?}", batch.seq)
         }
-        PeerFrame::Heal(heal) => {
-            let sums: Vec<Sum> = heal.sums().collect();
-            assert_eq!(sums.len(), heal.sums().len());
-            format!("resync {} {} {} {sums:?}", heal.seq, heal.upto, heal.last)
+        PeerFrame::Resync(resync) => {
+            let sums: Vec<Sum> = resync.sums().collect();
+            assert_eq!(sums.len(), resync.sums().len());
+            format!("resync {} {} {} {sums:?}", resync.seq, resync.upto, resync.last)
         }
         PeerFrame::TimedSums(timed) => {
             let sums: Vec<Sum> = timed.sums(NOW_NS).collect();
