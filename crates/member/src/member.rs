@@ -1,6 +1,7 @@
 //! The public handle of a member.
 
 use std::fmt;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -156,6 +157,21 @@ impl Member {
         Ok(decision)
     }
 
+    /// Decides `requests` in order and without waiting, and passes each result to `answer`. This
+    /// is faster than one call of [`Member::decide`] per request, and gives the same results.
+    pub fn decide_batch<'m>(
+        &'m self,
+        requests: &[Request<'_>],
+        mut answer: impl FnMut(Result<Decision<'m>, CheckError>),
+    ) {
+        if let Err(error) = self.started() {
+            return requests.iter().for_each(|_| answer(Err(error.clone())));
+        }
+        let now_ns = (self.0.shared.clock.now_ns)();
+        self.limiter().decide_batch(now_ns, requests, |it| answer(it.map_err(CheckError::Request)));
+        self.0.shared.wake_if_wanted();
+    }
+
     /// Decides a request, waiting for the peers' acknowledgement if necessary. A check that still
     /// cannot pass after `max_wait` is denied.
     ///
@@ -194,6 +210,19 @@ impl Member {
         let reply = self.limiter().check(now_ns, request, may_hold);
         self.0.shared.wake_if_wanted();
         reply
+    }
+
+    /// Like [`Member::check`], for each of `requests` in order. [`Limiter::check_batch`] describes
+    /// the callbacks. An early flush that the checks call for starts after the last of them.
+    pub fn check_batch<'m>(
+        &'m self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        may_defer: impl Fn(usize) -> bool,
+        answer: impl FnMut(usize, Result<Answer<'m>, RequestError>) -> ControlFlow<()>,
+    ) {
+        self.limiter().check_batch(now_ns, requests, may_defer, answer);
+        self.0.shared.wake_if_wanted();
     }
 
     /// Decides several checks atomically at `now_ns`. See [`Limiter::decide_together`].

@@ -55,6 +55,10 @@ impl BootClock {
         }
         let offset_ns = i128::from(self.wall_offset_ns.load(Ordering::Relaxed));
         let at_ns = i128::from(now_ns) + i128::from(wait.to_ns()) + offset_ns;
+        // Every reply needs this division, which is a library call in 128 bits.
+        if let Ok(at_ns) = u64::try_from(at_ns) {
+            return Some(at_ns.div_ceil(NS_PER_MS));
+        }
         let at_ms = u128::try_from(at_ns).unwrap_or(0).div_ceil(u128::from(NS_PER_MS));
         Some(u64::try_from(at_ms).expect("66 bits of nanoseconds fit 64 bits of milliseconds"))
     }

@@ -56,6 +56,14 @@ impl ListenerCounters {
         self.shard().checks[listener as usize][outcome as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts the checks of a batch. `checks` has their number for each outcome.
+    pub fn count_checks(&self, listener: ListenerKind, checks: [u64; CheckOutcome::ALL.len()]) {
+        let counters = self.shard().checks[listener as usize].iter();
+        for (counter, count) in counters.zip(checks).filter(|(_, count)| *count > 0) {
+            counter.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+
     /// Counts one fault.
     pub fn count_fault(&self, listener: ListenerKind, fault: ListenerFault) {
         self.shard().faults[listener as usize][fault as usize].fetch_add(1, Ordering::Relaxed);

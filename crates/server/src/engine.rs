@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -252,6 +253,23 @@ impl Engine {
             Self::Member { member, .. } => member.check(now_ns, request, may_defer),
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.limiter().check(now_ns, request, may_defer),
+        }
+    }
+
+    /// Like [`Engine::check`], for each of `requests` in order. [`Limiter::check_batch`] describes
+    /// the callbacks.
+    pub fn check_batch<'e>(
+        &'e self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        may_defer: impl Fn(usize) -> bool,
+        answer: impl FnMut(usize, Result<Answer<'e>, RequestError>) -> ControlFlow<()>,
+    ) {
+        match self {
+            Self::Standalone(limiter) => limiter.check_batch(now_ns, requests, |_| false, answer),
+            Self::Member { member, .. } => member.check_batch(now_ns, requests, may_defer, answer),
+            #[cfg(test)]
+            Self::Scripted(it) => it.limiter().check_batch(now_ns, requests, may_defer, answer),
         }
     }
 

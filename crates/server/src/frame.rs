@@ -1,27 +1,43 @@
-//! Turns a request frame into decisions and a reply, for the UDP and unix listeners.
+//! Turns request frames into decisions and replies, for the UDP and unix listeners.
 //!
-//! The reply is ready at once, unless the frame has deferred checks.
+//! The checks are decoded into batches, which may span frames. Each answer is encoded as soon as
+//! the limiter gives it. A reply is thus ready at once, unless its frame has deferred checks.
 
+use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::time::Duration;
 
+use arrayvec::ArrayVec;
 use futures_util::future::join_all;
-use limiter::{Decision, Op, Reason};
+use limiter::{BATCH_MAX, Decision, Op, Reason, Request};
 use wire::{
-    DecodedCheck, ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyWriter,
-    RequestFrame, Status,
+    ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyWriter, RequestFrame,
+    Status,
 };
 
+use crate::batch::SubmissionRef;
 use crate::engine::DeferredDecision;
-use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{FrameOrigin, Node, Submission};
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::node::{FrameOrigin, Node};
 
 /// Maximum number of deferred frames per connection. At this bound the listener stops reading. A
 /// client that reads no replies thus costs the node at most this many, of 64 KiB each.
 pub const DEFERRED_FRAMES_MAX: usize = 64;
+/// A connection flushes once this many bytes of replies are pending, before it decides more
+/// frames. This size plus one reply bounds the memory for a client that does not read.
+pub const WRITE_BYTES: usize = 64 * 1024;
 
 /// The future reply to a frame with deferred checks. Dropping it cancels the undecided ones.
 pub type DeferredReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
+
+/// The result of [`Node::answer_frames`].
+#[derive(Default)]
+pub struct AnsweredFrames<'n> {
+    /// The number of frames that were answered or deferred.
+    pub count: usize,
+    /// The replies to the deferred frames.
+    pub deferred: Vec<DeferredReply<'n>>,
+}
 
 impl Node {
     /// Decides a frame received at `now_ns`, and appends the reply or an error frame to `out`. Some
@@ -38,11 +54,13 @@ impl Node {
         out: &mut Vec<u8>,
         origin: FrameOrigin,
     ) -> Result<Option<DeferredReply<'_>>, FrameError> {
-        let is_sampled = self.counters().count_frame(origin.listener);
-        let request = RequestFrame::decode(frame)
-            .inspect_err(|error| self.refuse_frame(*error, frame, out, origin))?;
+        let request = RequestFrame::decode(frame).inspect_err(|error| {
+            self.counters().count_frame(origin.listener);
+            self.refuse_frame(*error, frame, out, origin);
+        })?;
         // A reply longer than its request would let a spoofed sender amplify traffic.
         if origin.is_forgeable && !request.covers_reply() {
+            self.counters().count_frame(origin.listener);
             self.refuse(
                 ErrorCode::ReplyTooLong,
                 ListenerFault::TooShortForReply,
@@ -52,33 +70,32 @@ impl Node {
             );
             return Ok(None);
         }
-        let bytes_max = if origin.is_forgeable { request.bytes_len() } else { FRAME_BYTES_MAX };
-        let mut reply = ReplyWriter::bounded(out, request.id, request.len(), bytes_max);
-        let mut checks = request.checks();
-        while let Some(check) = checks.next() {
-            match self.submit_check(now_ns, check, origin) {
-                Ok(Submission::Decided(decision)) => self.write(&mut reply, now_ns, &decision),
-                Err(status) => reply.status(status),
-                Ok(Submission::Deferred(deferred)) => {
-                    // Submit the remaining checks now, so that they wait concurrently and their
-                    // waits do not add up.
-                    let mut rest = Vec::with_capacity(checks.len() + 1);
-                    rest.push(CheckSlot::Deferred(deferred));
-                    rest.extend(
-                        checks.map(|check| self.submit_check(now_ns, check, origin).into()),
-                    );
-                    let started_ns = is_sampled.then_some(now_ns);
-                    let pending =
-                        self.answer_deferred(reply.pause(), rest, started_ns, origin.listener);
-                    return Ok(Some(Box::pin(pending)));
-                }
-            }
+        Ok(self.answer_frames(now_ns, &[request], out, origin).deferred.pop())
+    }
+
+    /// Like [`Node::answer_frame`], for valid frames that arrived together. It stops after the
+    /// frame that brings `out` to [`WRITE_BYTES`], and neither decides nor counts the others.
+    pub fn answer_frames(
+        &self,
+        now_ns: u64,
+        frames: &[RequestFrame<'_>],
+        out: &mut Vec<u8>,
+        origin: FrameOrigin,
+    ) -> AnsweredFrames<'_> {
+        let mut responder = FrameResponder {
+            node: self,
+            now_ns,
+            origin,
+            frames,
+            reply: None,
+            answered: AnsweredFrames::default(),
+        };
+        responder.begin_reply(out);
+        match frames {
+            [frame] if frame.len() == 1 => responder.answer_all::<1>(),
+            _ => responder.answer_all::<BATCH_MAX>(),
         }
-        reply.finish();
-        if is_sampled {
-            self.record_duration(origin.listener, now_ns);
-        }
-        Ok(None)
+        responder.answered
     }
 
     /// Waits for the decisions in `rest`, then completes the paused reply.
@@ -145,36 +162,6 @@ impl Node {
         }
     }
 
-    fn submit_check(
-        &self,
-        now_ns: u64,
-        check: Result<DecodedCheck<'_>, Status>,
-        origin: FrameOrigin,
-    ) -> Result<Submission<'_>, Status> {
-        let check = check
-            .inspect_err(|_| self.count_undecided(origin.listener, ListenerFault::BadCheck))?;
-        let request = check.request;
-        if origin.is_forgeable && request.op == Op::Refund {
-            self.count_undecided(origin.listener, ListenerFault::Forbidden);
-            return Err(Status::Forbidden);
-        }
-        let max_wait = check.max_wait_us.map(|us| Duration::from_micros(us.into()));
-        if origin.may_defer || max_wait == Some(Duration::ZERO) {
-            return self.submit(now_ns, &request, origin.listener, max_wait).map_err(Status::from);
-        }
-        // The socket cannot defer more frames. Decide at once, and count a denial that waiting
-        // might have avoided.
-        let submitted = self.submit(now_ns, &request, origin.listener, Some(Duration::ZERO))?;
-        let is_check = request.op == Op::Check && !request.is_peek();
-        if let Submission::Decided(decision) = &submitted
-            && is_check
-            && decision.verdict.reason == Reason::Share
-        {
-            self.counters().count_fault(origin.listener, ListenerFault::DeferralLimit);
-        }
-        Ok(submitted)
-    }
-
     /// Counts the fault and appends an error frame, unless that is longer than the UDP request.
     fn refuse(
         &self,
@@ -187,6 +174,139 @@ impl Node {
         self.counters().count_fault(origin.listener, fault);
         if origin.listener != ListenerKind::Udp || bytes.len() >= ERROR_BYTES {
             wire::write_error(out, wire::frame_id(bytes), code);
+        }
+    }
+}
+
+/// Answers the checks of consecutive frames, and divides the answers into replies.
+struct FrameResponder<'n, 'f> {
+    node: &'n Node,
+    now_ns: u64,
+    origin: FrameOrigin,
+    frames: &'f [RequestFrame<'f>],
+    /// The reply that takes the next answer. `None` means that the responder has stopped.
+    reply: Option<OpenReply<'n, 'f>>,
+    answered: AnsweredFrames<'n>,
+}
+
+/// A reply that lacks answers.
+struct OpenReply<'n, 'f> {
+    writer: ReplyWriter<'f>,
+    checks_left: usize,
+    /// The first deferred check and all checks after it. They are submitted without waiting, so
+    /// that their waits do not add up.
+    unwritten: Vec<CheckSlot<'n>>,
+}
+
+impl<'n, 'f> FrameResponder<'n, 'f> {
+    /// Decodes and submits the checks in batches of `N`.
+    ///
+    /// A full batch takes a dozen pages of stack, which the function touches on entry. It stays out
+    /// of line so that a single check does not pay for that.
+    #[inline(never)]
+    fn answer_all<const N: usize>(&mut self) {
+        let mut requests = ArrayVec::<_, N>::new();
+        let mut max_waits_us = [None; N];
+        for record in self.frames.iter().flat_map(RequestFrame::records) {
+            let index = requests.len();
+            requests.push(Request::check(b"", b""));
+            max_waits_us[index] = record.max_wait_us();
+            let refusal = match record.decode_into(&mut requests[index]) {
+                Err(status) => Some((status, ListenerFault::BadCheck)),
+                Ok(()) if self.origin.is_forgeable && requests[index].op == Op::Refund => {
+                    Some((Status::Forbidden, ListenerFault::Forbidden))
+                }
+                Ok(()) => None,
+            };
+            if let Some((status, fault)) = refusal {
+                // Answers are written in order, so a refused check ends the batch.
+                self.submit(&requests[..index], &max_waits_us);
+                self.refuse(status, fault);
+                requests.clear();
+            } else if requests.is_full() {
+                self.submit(&requests, &max_waits_us);
+                requests.clear();
+            }
+            if self.reply.is_none() {
+                return;
+            }
+        }
+        self.submit(&requests, &max_waits_us);
+    }
+
+    fn submit(&mut self, requests: &[Request<'_>], max_waits_us: &[Option<u32>]) {
+        let (node, FrameOrigin { listener, may_defer, .. }) = (self.node, self.origin);
+        let max_wait = |index: usize| {
+            let max_wait_us = if may_defer { max_waits_us[index] } else { Some(0) };
+            max_wait_us.map(|us| Duration::from_micros(us.into()))
+        };
+        node.submit_batch(self.now_ns, requests, listener, max_wait, |index, submitted| {
+            // If the socket cannot defer more frames, count the denials that a wait might avoid.
+            if !may_defer
+                && max_waits_us[index] != Some(0)
+                && let Ok(SubmissionRef::Decided(decision)) = &submitted
+                && decision.verdict.reason == Reason::Share
+                && CheckOutcome::new(&requests[index], decision) == CheckOutcome::Denied
+            {
+                node.counters().count_fault(listener, ListenerFault::DeferralLimit);
+            }
+            self.push(submitted);
+            if self.reply.is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+    }
+
+    /// Answers the next check with `status`, unless the responder has stopped before it.
+    fn refuse(&mut self, status: Status, fault: ListenerFault) {
+        if self.reply.is_some() {
+            self.node.count_undecided(self.origin.listener, fault);
+            self.push(Err(status));
+        }
+    }
+
+    /// Adds the answer to the next check.
+    #[inline]
+    fn push(&mut self, answer: Result<SubmissionRef<'n, '_>, impl Into<Status>>) {
+        let reply = self.reply.as_mut().expect("checks are submitted only while a reply is open");
+        match answer {
+            Ok(SubmissionRef::Decided(decision)) if reply.unwritten.is_empty() => {
+                self.node.write(&mut reply.writer, self.now_ns, decision);
+            }
+            Err(status) if reply.unwritten.is_empty() => reply.writer.status(status.into()),
+            answer => reply.unwritten.push(answer.map_err(Into::into).into()),
+        }
+        reply.checks_left -= 1;
+        if let Some(reply) = self.reply.take_if(|reply| reply.checks_left == 0) {
+            self.end_reply(reply);
+        }
+    }
+
+    /// Opens the reply to the next frame, if there is one.
+    fn begin_reply(&mut self, out: &'f mut Vec<u8>) {
+        let Some(frame) = self.frames.get(self.answered.count) else { return };
+        let bytes_max = if self.origin.is_forgeable { frame.bytes_len() } else { FRAME_BYTES_MAX };
+        let writer = ReplyWriter::bounded(out, frame.id, frame.len(), bytes_max);
+        self.reply = Some(OpenReply { writer, checks_left: frame.len(), unwritten: Vec::new() });
+    }
+
+    /// Completes or defers a reply, and opens the next if the buffer has room.
+    fn end_reply(&mut self, OpenReply { writer, unwritten, .. }: OpenReply<'n, 'f>) {
+        let (node, listener) = (self.node, self.origin.listener);
+        let is_sampled = node.counters().count_frame(listener);
+        let out = if unwritten.is_empty() {
+            if is_sampled {
+                node.record_duration(listener, self.now_ns);
+            }
+            writer.finish()
+        } else {
+            let (paused, out) = writer.pause();
+            let started_ns = is_sampled.then_some(self.now_ns);
+            let reply = node.answer_deferred(paused, unwritten, started_ns, listener);
+            self.answered.deferred.push(Box::pin(reply));
+            out
+        };
+        self.answered.count += 1;
+        if out.len() < WRITE_BYTES {
+            self.begin_reply(out);
         }
     }
 }
@@ -206,11 +326,11 @@ impl<'n> CheckSlot<'n> {
     }
 }
 
-impl<'n> From<Result<Submission<'n>, Status>> for CheckSlot<'n> {
-    fn from(submitted: Result<Submission<'n>, Status>) -> Self {
+impl<'n> From<Result<SubmissionRef<'n, '_>, Status>> for CheckSlot<'n> {
+    fn from(submitted: Result<SubmissionRef<'n, '_>, Status>) -> Self {
         match submitted {
-            Ok(Submission::Decided(decision)) => Self::Known(Ok(decision)),
-            Ok(Submission::Deferred(deferred)) => Self::Deferred(deferred),
+            Ok(SubmissionRef::Decided(decision)) => Self::Known(Ok(decision.clone())),
+            Ok(SubmissionRef::Deferred(deferred)) => Self::Deferred(deferred),
             Err(status) => Self::Known(Err(status)),
         }
     }
@@ -218,11 +338,9 @@ impl<'n> From<Result<Submission<'n>, Status>> for CheckSlot<'n> {
 
 #[cfg(test)]
 mod tests {
-    use limiter::Request;
     use wire::{HEADER_BYTES, RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
-    use crate::labels::CheckOutcome;
     use crate::scripted::{NOW_NS, Scripted};
 
     const LOCAL: FrameOrigin = FrameOrigin::known(ListenerKind::Udp);
@@ -465,5 +583,88 @@ mod tests {
         peer.set_ready(false);
         let frame = frame_of(&[check(), check()], false);
         assert_eq!(outcomes(&answer(&node, &frame, LOCAL)), [Err(Status::Starting); 2]);
+    }
+
+    /// Frames of many sizes. Some have invalid checks, and some begin with an unknown operation.
+    fn mixed_frames() -> Vec<Vec<u8>> {
+        let kinds = [
+            check(),
+            Request::check(b"/", b"bob").with_cost(2).with_attribute(b"plan", b"pro"),
+            Request { details: true, ..check().with_op(Op::Peek) },
+            Request::check(b"/", b""),
+            Request::check(b"/", b"bob").with_op(Op::Refund),
+        ];
+        let mut requests = kinds.into_iter().cycle();
+        let frames = [1, 1, 62, 3, 64, 65, 1, 3, 256, 1, 2].map(|count| {
+            let mut frame = frame_of(&requests.by_ref().take(count).collect::<Vec<_>>(), true);
+            if count == 3 {
+                frame[HEADER_BYTES + 2] = 99;
+            }
+            frame
+        });
+        frames.into()
+    }
+
+    fn decoded(frames: &[Vec<u8>]) -> Vec<RequestFrame<'_>> {
+        frames.iter().map(|frame| RequestFrame::decode(frame).expect("a valid frame")).collect()
+    }
+
+    /// Returns the outcomes of each reply: first those in `out`, then the deferred ones.
+    async fn all_outcomes(
+        mut out: Vec<u8>,
+        deferred: Vec<DeferredReply<'_>>,
+    ) -> Vec<Vec<Result<(bool, Option<u64>), Status>>> {
+        for reply in deferred {
+            out.extend(reply.await);
+        }
+        let mut all = Vec::new();
+        while let Some(length) = wire::frame_length(&out).expect("a reply") {
+            all.push(outcomes(out.drain(..length).as_slice()));
+        }
+        all
+    }
+
+    #[tokio::test]
+    async fn batches_that_span_frames_give_the_answers_of_single_checks() {
+        let (single, batched) = (Node::with_burst(60), Node::with_burst(60));
+        let decide = |check: Result<wire::DecodedCheck<'_>, Status>| {
+            let verdict = single.decide(NOW_NS, &check?.request, ListenerKind::Udp)?.verdict;
+            Ok((verdict.allowed, verdict.remaining))
+        };
+        let (frames, mut out) = (mixed_frames(), Vec::new());
+        let frames = decoded(&frames);
+        let want: Vec<Vec<_>> = frames.iter().map(|it| it.checks().map(decide).collect()).collect();
+        let answered = batched.answer_frames(NOW_NS, &frames, &mut out, LOCAL);
+        assert_eq!(all_outcomes(out, answered.deferred).await, want);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn frames_together_are_deferred_and_counted_like_single_frames() {
+        for origin in [LOCAL, EXPOSED, CROWDED] {
+            let (single, batched) = (Scripted::node(60).0, Scripted::node(60).0);
+            let (frames, mut want, mut got) = (mixed_frames(), Vec::new(), Vec::new());
+            let answer = |it: &Vec<u8>| single.answer_frame(NOW_NS, it, &mut want, origin).unwrap();
+            let deferred: Vec<_> = frames.iter().filter_map(answer).collect();
+            assert_eq!(deferred.is_empty(), origin == CROWDED);
+            let answered = batched.answer_frames(NOW_NS, &decoded(&frames), &mut got, origin);
+            assert_eq!((answered.count, answered.deferred.len()), (frames.len(), deferred.len()));
+            let want = all_outcomes(want, deferred).await;
+            assert_eq!(all_outcomes(got, answered.deferred).await, want);
+            assert_eq!(batched.counted(origin.listener), single.counted(origin.listener));
+        }
+    }
+
+    #[test]
+    fn frames_behind_a_full_buffer_are_neither_decided_nor_counted() {
+        let frames = mixed_frames();
+        for first in 0..frames.len() {
+            let (single, batched) = (Node::with_burst(60), Node::with_burst(60));
+            answer(&single, &frames[first], LOCAL);
+            let mut out = vec![0; WRITE_BYTES - 1];
+            let answered =
+                batched.answer_frames(NOW_NS, &decoded(&frames[first..]), &mut out, LOCAL);
+            assert_eq!(answered.count, 1);
+            assert_eq!(batched.counted(LOCAL.listener), single.counted(LOCAL.listener));
+        }
     }
 }

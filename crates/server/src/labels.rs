@@ -2,6 +2,8 @@
 //!
 //! Metrics use these enums as label values, which bounds their cardinality.
 
+use limiter::{Decision, Op, Request};
+
 /// The protocol that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
@@ -67,6 +69,26 @@ impl CheckOutcome {
     /// All outcomes, in the order of their discriminants.
     pub const ALL: [Self; 6] =
         [Self::Allowed, Self::Denied, Self::Peek, Self::Debit, Self::Refund, Self::Error];
+
+    /// The outcome of a decided request.
+    #[inline]
+    pub fn new(request: &Request<'_>, decision: &Decision<'_>) -> Self {
+        match request.op {
+            // Most checks name no cost, which spares them the comparison of units.
+            Op::Check if request.costs.is_empty() || !request.is_peek() => {
+                Self::from_check(decision)
+            }
+            Op::Check | Op::Peek => Self::Peek,
+            Op::Debit => Self::Debit,
+            // No listener submits a reset. Like a refund, it would return units.
+            Op::Refund | Op::Reset => Self::Refund,
+        }
+    }
+
+    /// The outcome of a check that has a cost.
+    pub fn from_check(decision: &Decision<'_>) -> Self {
+        if decision.verdict.allowed { Self::Allowed } else { Self::Denied }
+    }
 
     /// The name used in metrics and status.
     pub fn as_str(self) -> &'static str {

@@ -8,7 +8,7 @@
 //! | start and stop | [`server`], [`shutdown`] |
 //! | settings | [`config`] declares and validates them, [`reload`] applies changes |
 //! | sockets | [`bind`], [`socket_file`], [`holder`] |
-//! | checks | [`listener`], [`frame`], [`path`], [`node`], [`engine`], [`waiting`] |
+//! | checks | [`listener`], [`frame`], [`path`], [`node`], [`batch`], [`engine`], [`waiting`] |
 //! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
 //! | cluster | [`certificate`], [`ceiling`], [`refusals`] |
 //! | metrics | [`metrics`], [`counters`], [`histogram`], [`labels`] |
@@ -17,6 +17,7 @@
 
 pub mod admin;
 pub mod audit;
+pub mod batch;
 pub mod bind;
 pub mod ceiling;
 pub mod certificate;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use limiter::{Answer, Decision, Freshness, Limiter, Op, Request, RequestError, Wait};
+use limiter::{Answer, Decision, Freshness, Limiter, Request, RequestError, Ticket, Wait};
 use wire::Status;
 
 use crate::admin::Admin;
@@ -304,30 +304,41 @@ impl Node {
             self.count_undecided(listener, ListenerFault::Starting);
             return Err(Undecided::Starting);
         }
-        let max_wait = max_wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
-        let answer = self.engine.check(now_ns, request, !max_wait.is_zero());
+        let answer = self.engine.check(now_ns, request, max_wait != Some(Duration::ZERO));
         match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
             Answer::Decided(decision) => {
-                self.count(listener, request.op, request.is_peek(), &decision, request.key);
+                self.count(listener, CheckOutcome::new(request, &decision), &decision, request.key);
                 Ok(Submission::Decided(decision))
             }
             Answer::Held(ticket) => {
-                let waiter = self.waiting.enter(ticket.bucket());
-                let settling = self.engine.settle(now_ns, ticket, max_wait);
-                // Create the guard outside the future, which may be dropped before its first poll.
-                let mut guard =
-                    DeferredGuard { node: self, listener, is_settled: false, _waiter: waiter };
-                // Only the debug log needs the key, so avoid the copy otherwise.
-                let is_logged = tracing::enabled!(tracing::Level::DEBUG);
-                let key = if is_logged { request.key.to_vec() } else { Vec::new() };
-                Ok(Submission::Deferred(Box::pin(async move {
-                    let decision = settling.await;
-                    guard.settle();
-                    self.count(listener, Op::Check, false, &decision, &key);
-                    decision
-                })))
+                let deferred = self.defer(now_ns, ticket, request.key, listener, max_wait);
+                Ok(Submission::Deferred(deferred))
             }
         }
+    }
+
+    /// Starts the wait of a deferred check of `key`.
+    pub(crate) fn defer(
+        &self,
+        now_ns: u64,
+        ticket: Ticket,
+        key: &[u8],
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> DeferredDecision<'_> {
+        let max_wait = max_wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
+        let waiter = self.waiting.enter(ticket.bucket());
+        let settling = self.engine.settle(now_ns, ticket, max_wait);
+        // Create the guard outside the future, which may be dropped before its first poll.
+        let mut guard = DeferredGuard { node: self, listener, is_settled: false, _waiter: waiter };
+        // Only the debug log needs the key, so avoid the copy otherwise.
+        let key = if tracing::enabled!(tracing::Level::DEBUG) { key.to_vec() } else { Vec::new() };
+        Box::pin(async move {
+            let decision = settling.await;
+            guard.settle();
+            self.count(listener, CheckOutcome::from_check(&decision), &decision, &key);
+            decision
+        })
     }
 
     /// Decides several checks atomically: it spends all of their costs or none. It counts each
@@ -349,7 +360,7 @@ impl Node {
         let decisions = self.engine.check_together(now_ns, requests);
         let decisions = decisions.inspect_err(|_| refuse(ListenerFault::BadCheck))?;
         for (request, decision) in requests.iter().zip(&decisions) {
-            self.count(listener, Op::Check, request.is_peek(), decision, request.key);
+            self.count(listener, CheckOutcome::new(request, decision), decision, request.key);
         }
         Ok(decisions)
     }
@@ -371,29 +382,24 @@ impl Node {
     fn count(
         &self,
         listener: ListenerKind,
-        op: Op,
-        is_peek: bool,
+        outcome: CheckOutcome,
         decision: &Decision<'_>,
         key: &[u8],
     ) {
-        let outcome = match op {
-            _ if is_peek => CheckOutcome::Peek,
-            Op::Check if decision.verdict.allowed => CheckOutcome::Allowed,
-            Op::Check | Op::Peek => CheckOutcome::Denied,
-            Op::Debit => CheckOutcome::Debit,
-            // No listener submits a reset here. Like a refund, it would return units.
-            Op::Refund | Op::Reset => CheckOutcome::Refund,
-        };
         self.counters.count_check(listener, outcome);
         if outcome == CheckOutcome::Denied {
-            tracing::debug!(
-                door = listener.as_str(),
-                limit = decision.verdict.limit_name,
-                reason = decision.verdict.reason.as_str(),
-                key = %self.shown_key(key),
-                "denied"
-            );
+            self.log_denial(listener, decision, key);
         }
+    }
+
+    pub(crate) fn log_denial(&self, listener: ListenerKind, decision: &Decision<'_>, key: &[u8]) {
+        tracing::debug!(
+            door = listener.as_str(),
+            limit = decision.verdict.limit_name,
+            reason = decision.verdict.reason.as_str(),
+            key = %self.shown_key(key),
+            "denied"
+        );
     }
 
     /// Counts a check that was not decided.
@@ -492,6 +498,13 @@ mod tests {
         pub(crate) fn with_burst(burst: u64) -> Arc<Self> {
             let rate = limiter::Rate { count: 1, period_ns: 3_600 * 1_000_000_000 };
             Self::with_quota(limiter::Quota::TokenBucket { rate, burst })
+        }
+
+        /// All counters of `listener` and of the limiter, for comparisons between nodes.
+        pub(crate) fn counted(&self, listener: ListenerKind) -> impl fmt::Debug + PartialEq {
+            let checks = CheckOutcome::ALL.map(|it| self.counters.checks(listener, it));
+            let faults = ListenerFault::ALL.map(|it| self.counters.faults(listener, it));
+            (self.counters.frames(listener), checks, faults, self.limiter().counts())
         }
 
         /// A node with one limit, `per-key`.

@@ -16,7 +16,7 @@ pub mod resp;
 pub use frame::{
     Answers, CHECKS_MAX, Checks, DecodedAnswer, DecodedCheck, DecodedDetail, Details, ERROR_BYTES,
     ErrorCode, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, LIMIT_NAME_BYTES_MAX, PausedReply,
-    REPLY_RECORD_BYTES_MAX, ReplyFrame, ReplyWriter, RequestFrame, RequestWriter, ServerFrame,
-    Status, VERSION, WriteError, decode_reply, frame_id, frame_length, reply_bytes_max,
-    write_error,
+    REPLY_RECORD_BYTES_MAX, ReplyFrame, ReplyWriter, RequestFrame, RequestRecord, RequestRecords,
+    RequestWriter, ServerFrame, Status, VERSION, WriteError, decode_reply, frame_id, frame_length,
+    reply_bytes_max, write_error,
 };

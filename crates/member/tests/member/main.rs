@@ -1,6 +1,7 @@
 //! Members in one process, over real QUIC on loopback.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod batches;
 mod clocks;
 mod commands;
 mod deferred;

@@ -5,7 +5,7 @@
 //! | [`udp`], [`stream`], [`seqpacket`] | binary frames | [`Node::answer_frame`] in `../frame.rs` |
 //! | [`http`] | HTTP/1.1 | `http/routes.rs` |
 //! | [`envoy`] | Envoy's rate limit service | `envoy/service.rs` |
-//! | [`redis`] | RESP2 and RESP3 | `redis/command/mod.rs` |
+//! | [`redis`] | RESP2 and RESP3 | `redis/pipeline.rs` |
 //!
 //! `http/response_headers.rs` builds the rate limit headers of HTTP responses, and
 //! `envoy/response.rs` builds the headers for Envoy.

@@ -1,28 +1,28 @@
-//! Frames over a unix stream socket. [`Node::answer_frame`] decides each frame.
+//! Frames over a unix stream socket. [`Node::answer_frames`] decides them.
 //!
-//! One read may bring many frames, and their replies go out in one write.
+//! One read may bring many frames. Their checks form batches, and their replies go out in one write.
 
 use std::io;
 use std::sync::Arc;
 
+use arrayvec::ArrayVec;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use limiter::BATCH_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
+use wire::RequestFrame;
 
 use super::accept::serve_connections;
 use super::has_disconnected;
 use super::timeouts::ConnectionTimeouts;
-use crate::frame::{DEFERRED_FRAMES_MAX, DeferredReply};
+use crate::frame::{DEFERRED_FRAMES_MAX, DeferredReply, WRITE_BYTES};
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{FrameOrigin, Node};
 use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 
 /// The buffer space reserved for each read.
 const READ_BYTES: usize = 16 * 1024;
-/// The connection flushes once this many bytes of replies are pending, before it decides more
-/// frames. This size plus one reply bounds the memory for a client that does not read.
-const WRITE_BYTES: usize = 64 * 1024;
 
 const ORIGIN: FrameOrigin = FrameOrigin::known(ListenerKind::Stream);
 
@@ -215,14 +215,22 @@ impl<'n> StreamConnection<'n> {
                     continue;
                 }
             };
-            let frame = &rest[..length];
             let now_ns = self.node.clock().now_ns();
-            match self.node.answer_frame(now_ns, frame, &mut self.output, ORIGIN) {
-                Ok(deferred) => self.deferred.extend(deferred),
-                Err(error) => self.is_closing = error.closes_stream(),
+            let mut frames = ArrayVec::<_, DEFERRED_FRAMES_MAX>::new();
+            // Each of the frames may be deferred.
+            frames.extend(batch_of_frames(rest).take(DEFERRED_FRAMES_MAX - self.deferred.len()));
+            if frames.is_empty() {
+                // The next frame is complete but invalid, and gets its error.
+                let refused =
+                    self.node.answer_frame(now_ns, &rest[..length], &mut self.output, ORIGIN);
+                self.is_closing = refused.is_err_and(|error| error.closes_stream());
+                taken += length;
+            } else {
+                let answered = self.node.answer_frames(now_ns, &frames, &mut self.output, ORIGIN);
+                self.deferred.extend(answered.deferred);
+                taken += frames[..answered.count].iter().map(|it| it.bytes_len()).sum::<usize>();
             }
             self.timeouts.record_frame_end();
-            taken += length;
         };
         self.input.drain(..taken);
         answered
@@ -256,6 +264,20 @@ impl<'n> StreamConnection<'n> {
         self.output.shrink_to(2 * WRITE_BYTES);
         Ok(())
     }
+}
+
+/// Decodes the complete and valid frames at the start of `input`, until their checks fill a batch.
+fn batch_of_frames(mut input: &[u8]) -> impl Iterator<Item = RequestFrame<'_>> {
+    let mut checks = 0;
+    std::iter::from_fn(move || {
+        if checks >= BATCH_MAX {
+            return None;
+        }
+        let length = wire::frame_length(input).ok()??;
+        let frame = RequestFrame::decode(input.split_off(..length)?).ok()?;
+        checks += frame.len();
+        Some(frame)
+    })
 }
 
 /// Why the connection stopped answering frames from its input.

@@ -161,9 +161,9 @@ impl<'b> FrameWriter<'b> {
         }
     }
 
-    /// Removes the partial frame from the buffer and returns it with its record count.
-    pub(super) fn pause(self) -> (Vec<u8>, u16) {
-        (self.out.split_off(self.start), self.count)
+    /// Removes the partial frame from the buffer. Returns it with its record count, and the buffer.
+    pub(super) fn pause(self) -> ((Vec<u8>, u16), &'b mut Vec<u8>) {
+        ((self.out.split_off(self.start), self.count), self.out)
     }
 
     /// Continues a paused frame at the end of `out`.
@@ -174,14 +174,15 @@ impl<'b> FrameWriter<'b> {
     }
 
     /// Completes the header. A frame without records is invalid, so it is removed instead.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(self) -> &'b mut Vec<u8> {
         if self.count == 0 {
             self.out.truncate(self.start);
-            return;
+            return self.out;
         }
         let length = length_bytes(self.len());
         self.out[self.start + 4..][..4].copy_from_slice(&length);
         self.out[self.start + 18..][..2].copy_from_slice(&self.count.to_le_bytes());
+        self.out
     }
 }
 

@@ -18,7 +18,7 @@ pub use reply::{
     Answers, DecodedAnswer, DecodedDetail, Details, ReplyFrame, ServerFrame, decode_reply,
 };
 pub use reply_writer::{PausedReply, ReplyWriter};
-pub use request::{Checks, DecodedCheck, RequestFrame};
+pub use request::{Checks, DecodedCheck, RequestFrame, RequestRecord, RequestRecords};
 pub use request_writer::RequestWriter;
 
 /// The version that this crate reads and writes.
@@ -61,7 +61,7 @@ const MAX_WAIT_DEFAULT: u32 = u32::MAX;
 const NO_NUMBER: u64 = u64::MAX;
 
 const _: () = assert!(reply_bytes_max(CHECKS_MAX) <= FRAME_BYTES_MAX);
-const _: () = assert!(LIMIT_NAME_BYTES_MAX <= u8::MAX as usize);
+const _: () = assert!(REPLY_RECORD_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(
     REPLY_RECORD_BYTES_MAX + DETAILS_MAX * (DETAIL_BYTES + LIMIT_NAME_BYTES_MAX)
         <= u16::MAX as usize

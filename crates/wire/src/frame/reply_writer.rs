@@ -46,33 +46,41 @@ impl<'b> ReplyWriter<'b> {
     pub fn decision(&mut self, decision: &Decision<'_>, reset_at_ms: Option<u64>) {
         let verdict = &decision.verdict;
         let name = bounded_name(verdict.limit_name);
-        let mut record = [0; REPLY_RECORD_BYTES];
+        let out = self.frame.out();
+        let start = out.len();
+        out.extend_from_slice(&[0; REPLY_RECORD_BYTES]);
+        let record = &mut out[start..][..REPLY_RECORD_BYTES];
+        record[0] = byte(REPLY_RECORD_BYTES + name.len());
         record[3] = if verdict.allowed { ANSWER_ALLOWED } else { 0 };
         record[4] = verdict.reason as u8;
         record[5] = decision.freshness as u8;
         record[6] = byte(name.len());
-        put(&mut record, 8, verdict.limit.unwrap_or(NO_NUMBER));
-        put(&mut record, 16, verdict.remaining.unwrap_or(NO_NUMBER));
-        put(&mut record, 24, verdict.reset_after.to_ns());
-        put(&mut record, 32, reset_at_ms.unwrap_or(NO_NUMBER));
-        put(&mut record, 40, verdict.retry_after.to_ns());
-        put(&mut record, 48, verdict.delay.to_ns());
+        put(record, 8, verdict.limit.unwrap_or(NO_NUMBER));
+        put(record, 16, verdict.remaining.unwrap_or(NO_NUMBER));
+        put(record, 24, verdict.reset_after.to_ns());
+        put(record, 32, reset_at_ms.unwrap_or(NO_NUMBER));
+        put(record, 40, verdict.retry_after.to_ns());
+        put(record, 48, verdict.delay.to_ns());
         record[56..60].copy_from_slice(&decision.stale_ms.to_le_bytes());
+        out.extend_from_slice(name.as_bytes());
+        if !decision.details.is_empty() {
+            self.details(start, &decision.details);
+        }
+        self.frame.count_record();
+    }
 
+    /// Extends the last record, which begins at the offset `start`, by the details that fit.
+    fn details(&mut self, start: usize, details: &[Verdict<'_>]) {
         let details_end = self.details_end();
         let out = self.frame.out();
-        let start = out.len();
-        out.extend_from_slice(&record);
-        out.extend_from_slice(name.as_bytes());
-        let written = append_details(out, &decision.details, details_end);
-        if written < decision.details.len() {
+        let written = append_details(out, details, details_end);
+        if written < details.len() {
             out[start + 3] |= ANSWER_DETAILS_TRUNCATED;
         }
         out[start + 7] = byte(written);
         // The parent module asserts at compile time that the longest record fits.
         let length = u16::try_from(out.len() - start).expect("a record's length fits in 16 bits");
         out[start..start + 2].copy_from_slice(&length.to_le_bytes());
-        self.frame.count_record();
     }
 
     /// Appends a status for the next check, in place of a decision.
@@ -84,15 +92,16 @@ impl<'b> ReplyWriter<'b> {
         self.frame.count_record();
     }
 
-    /// Moves the partial frame out of the buffer while a check is deferred. The buffer is left as
-    /// it was before the frame.
-    pub fn pause(self) -> PausedReply {
-        PausedReply { frame: self.frame.pause(), checks: self.checks, bytes_max: self.bytes_max }
+    /// Moves the partial frame out of the buffer while a check is deferred. Also returns the
+    /// buffer, as it was before the frame.
+    pub fn pause(self) -> (PausedReply, &'b mut Vec<u8>) {
+        let (frame, out) = self.frame.pause();
+        (PausedReply { frame, checks: self.checks, bytes_max: self.bytes_max }, out)
     }
 
-    /// Completes the frame. A frame without answers is removed from the buffer.
-    pub fn finish(self) {
-        self.frame.finish();
+    /// Completes the frame and returns the buffer. A frame without answers is removed from it.
+    pub fn finish(self) -> &'b mut Vec<u8> {
+        self.frame.finish()
     }
 
     /// Returns the buffer offset by which the next record's details must end, so that all later

@@ -1,6 +1,6 @@
 //! Decodes request frames. All records are validated up front, which keeps iteration cheap.
 
-use limiter::{Attributes, Costs, Op, Request};
+use limiter::{Op, Request};
 
 use super::header::{FrameHeader, FrameKind};
 use super::{CHECK_DETAILS, FrameError, MAX_WAIT_DEFAULT, Status, reply_bytes_max};
@@ -64,7 +64,12 @@ impl<'a> RequestFrame<'a> {
     /// Keys, endpoints, attributes and costs are not validated here. The limiter validates them,
     /// and its errors convert into a [`Status`].
     pub fn checks(&self) -> Checks<'a> {
-        Checks { left: self.len(), cursor: ByteReader::new(self.records) }
+        Checks(self.records())
+    }
+
+    /// Returns the checks in order, for a caller that decodes each into a request of its own.
+    pub fn records(&self) -> RequestRecords<'a> {
+        RequestRecords { left: self.len(), cursor: ByteReader::new(self.records) }
     }
 }
 
@@ -79,30 +84,46 @@ pub struct DecodedCheck<'a> {
 
 /// The checks of a frame; see [`RequestFrame::checks`].
 #[derive(Clone, Debug)]
-pub struct Checks<'a> {
-    left: usize,
-    cursor: ByteReader<'a>,
-}
+pub struct Checks<'a>(RequestRecords<'a>);
 
 impl<'a> Iterator for Checks<'a> {
     type Item = Result<DecodedCheck<'a>, Status>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.left = self.left.checked_sub(1)?;
-        let record = RequestRecord::read(&mut self.cursor)?;
-        Some(record.to_check())
+        let record = self.0.next()?;
+        let mut request = Request::check(b"", b"");
+        let decoded = record.decode_into(&mut request);
+        Some(decoded.map(|()| DecodedCheck { request, max_wait_us: record.max_wait_us() }))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
+        (self.0.left, Some(self.0.left))
     }
 }
 
 impl ExactSizeIterator for Checks<'_> {}
 
-/// A request record whose attributes and costs are still encoded.
-struct RequestRecord<'a> {
+/// The records of a frame; see [`RequestFrame::records`].
+#[derive(Clone, Debug)]
+pub struct RequestRecords<'a> {
+    left: usize,
+    cursor: ByteReader<'a>,
+}
+
+impl<'a> Iterator for RequestRecords<'a> {
+    type Item = RequestRecord<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.left = self.left.checked_sub(1)?;
+        RequestRecord::read(&mut self.cursor)
+    }
+}
+
+/// A check whose attributes and costs are still encoded.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestRecord<'a> {
     op: u8,
     flags: u8,
     max_wait_us: u32,
@@ -148,8 +169,19 @@ impl<'a> RequestRecord<'a> {
         Some(())
     }
 
+    /// How long the node may defer the check, in microseconds. `None` means the node's default.
     #[inline]
-    fn to_check(&self) -> Result<DecodedCheck<'a>, Status> {
+    pub fn max_wait_us(&self) -> Option<u32> {
+        (self.max_wait_us != MAX_WAIT_DEFAULT).then_some(self.max_wait_us)
+    }
+
+    /// Overwrites `request` with this check. A request takes about 700 bytes, so returning one
+    /// would cost more than decoding it.
+    ///
+    /// # Errors
+    /// The operation or a flag is unknown. `request` is unchanged.
+    #[inline]
+    pub fn decode_into(&self, request: &mut Request<'a>) -> Result<(), Status> {
         let op = match self.op {
             1 => Op::Check,
             2 => Op::Peek,
@@ -160,27 +192,22 @@ impl<'a> RequestRecord<'a> {
         if self.flags & !CHECK_DETAILS != 0 {
             return Err(Status::UnknownFlags);
         }
+        request.op = op;
+        request.endpoint = self.endpoint;
+        request.key = self.key;
+        request.details = self.flags & CHECK_DETAILS != 0;
+        request.terms = None;
+        request.attributes.clear();
+        request.costs.clear();
         let mut lists = self.lists;
-        let mut attributes = Attributes::new();
         // `check_lists` has run, so every read succeeds and the arrays cannot overflow.
         for _ in 0..self.attribute_count {
-            attributes.extend(read_attribute(&mut lists));
+            request.attributes.extend(read_attribute(&mut lists));
         }
-        let mut costs = Costs::new();
         for _ in 0..self.cost_count {
-            costs.extend(read_cost(&mut lists));
+            request.costs.extend(read_cost(&mut lists));
         }
-        let request = Request {
-            op,
-            endpoint: self.endpoint,
-            key: self.key,
-            attributes,
-            costs,
-            details: self.flags & CHECK_DETAILS != 0,
-            terms: None,
-        };
-        let is_explicit = self.max_wait_us != MAX_WAIT_DEFAULT;
-        Ok(DecodedCheck { request, max_wait_us: is_explicit.then_some(self.max_wait_us) })
+        Ok(())
     }
 }
 

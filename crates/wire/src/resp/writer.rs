@@ -31,7 +31,23 @@ impl<'o> RespWriter<'o> {
     }
 
     fn length_line(&mut self, kind: u8, length: usize) {
-        self.line(kind, length.to_string().as_bytes());
+        self.out.push(kind);
+        self.digits(length as u64);
+    }
+
+    /// Ends the line with `number` in decimal. One decision has over twenty numbers, so this avoids
+    /// the allocation of `to_string`.
+    fn digits(&mut self, mut number: u64) {
+        let start = self.out.len();
+        loop {
+            self.out.push(b'0' + (number % 10) as u8);
+            number /= 10;
+            if number == 0 {
+                break;
+            }
+        }
+        self.out[start..].reverse();
+        self.out.extend_from_slice(b"\r\n");
     }
 
     /// Writes a simple string, such as `OK`.
@@ -46,7 +62,11 @@ impl<'o> RespWriter<'o> {
 
     /// Writes an integer.
     pub fn integer(&mut self, number: i64) {
-        self.line(b':', number.to_string().as_bytes());
+        self.out.push(b':');
+        if number < 0 {
+            self.out.push(b'-');
+        }
+        self.digits(number.unsigned_abs());
     }
 
     /// Writes an integer, saturating at `i64::MAX`.
@@ -116,5 +136,14 @@ mod tests {
         let both = "+OK\r\n-ERR a  b\r\n:-1\r\n:9223372036854775807\r\n$3\r\na\r\n\r\n";
         assert_eq!(written(RespVersion::V2), format!("{both}$-1\r\n:1\r\n*2\r\n*4\r\n"));
         assert_eq!(written(RespVersion::V3), format!("{both}_\r\n#t\r\n*2\r\n%2\r\n"));
+    }
+
+    #[test]
+    fn integers_are_written_in_decimal() {
+        for number in [i64::MIN, -10, -1, 0, 9, 10, 1_234, i64::MAX] {
+            let mut out = Vec::new();
+            RespWriter::new(&mut out, RespVersion::V2).integer(number);
+            assert_eq!(out, format!(":{number}\r\n").as_bytes());
+        }
     }
 }

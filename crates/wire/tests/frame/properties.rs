@@ -137,7 +137,7 @@ proptest! {
         let (mut here, mut elsewhere) = (b"here".to_vec(), b"there".to_vec());
         let mut writer = ReplyWriter::new(&mut here, id);
         writer.status(status);
-        let mut writer = writer.pause().resume(&mut elsewhere);
+        let mut writer = writer.pause().0.resume(&mut elsewhere);
         writer.decision(&decision, reset_at_ms);
         writer.finish();
         prop_assert_eq!((&here[..], &elsewhere[..5]), (&b"here"[..], &b"there"[..]));

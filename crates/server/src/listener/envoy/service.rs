@@ -1,9 +1,10 @@
 //! `ShouldRateLimit`: turns the descriptors of a call into requests and decides them.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Op, Request};
+use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Decision, Op, Request};
 use tonic::Status;
 
 use super::mapping::MappedRequest;
@@ -97,9 +98,8 @@ async fn decide_all<'n>(
     descriptors: &[DescriptorRequest],
     max_wait: Duration,
 ) -> Result<Vec<DescriptorDecision<'n>>, Undecided> {
-    let requests: Vec<Request<'_>> = descriptors.iter().map(DescriptorRequest::request).collect();
-    let is_check = |request: &&Request<'_>| request.op == Op::Check;
-    let checks: Vec<Request<'_>> = requests.iter().filter(is_check).cloned().collect();
+    let (checks, others): (Vec<_>, Vec<_>) =
+        descriptors.iter().map(DescriptorRequest::request).partition(|it| it.op == Op::Check);
     let now_ns = node.clock().now_ns();
     let mut decided = match checks.as_slice() {
         // Only a single check can be deferred.
@@ -110,22 +110,32 @@ async fn decide_all<'n>(
         checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy)?,
     }
     .into_iter();
-    let mut decisions = Vec::with_capacity(requests.len());
-    for request in &requests {
-        let decision = match request.op {
-            Op::Check => decided.next(),
-            _ => match node.submit(now_ns, request, ListenerKind::Envoy, Some(Duration::ZERO))? {
-                Submission::Decided(decision) => Some(decision),
-                Submission::Deferred(deferred) => Some(deferred.await),
-            },
-        };
-        decisions.extend(
-            decision
-                .map(|decision| DescriptorDecision { decision, may_deny: request.op == Op::Check }),
-        );
-    }
-    debug_assert_eq!(decisions.len(), requests.len(), "every descriptor gets a decision");
-    Ok(decisions)
+    let mut applied = apply_all(node, now_ns, &others)?.into_iter();
+    let decisions = descriptors.iter().map(|descriptor| {
+        let may_deny = descriptor.op == Op::Check;
+        let decision = if may_deny { decided.next() } else { applied.next() };
+        DescriptorDecision { decision: decision.expect("every request has a decision"), may_deny }
+    });
+    Ok(decisions.collect())
+}
+
+/// Applies debits and refunds in order, up to the first that fails.
+fn apply_all<'n>(
+    node: &'n Node,
+    now_ns: u64,
+    requests: &[Request<'_>],
+) -> Result<Vec<Decision<'n>>, Undecided> {
+    let (mut decisions, mut failure) = (Vec::with_capacity(requests.len()), None);
+    let no_wait = |_| Some(Duration::ZERO);
+    node.submit_batch(now_ns, requests, ListenerKind::Envoy, no_wait, |_, submitted| {
+        match submitted.map(Submission::from) {
+            Ok(Submission::Decided(decision)) => decisions.push(decision),
+            Ok(Submission::Deferred(_)) => unreachable!("a `max_wait` of 0 defers nothing"),
+            Err(undecided) => failure = Some(undecided),
+        }
+        if failure.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    failure.map_or(Ok(decisions), Err)
 }
 
 /// A starting node reports `UNAVAILABLE`, so Envoy applies the same failure mode as for a node that

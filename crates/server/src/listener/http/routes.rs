@@ -1,6 +1,7 @@
 //! The HTTP routes and their handlers.
 
 use std::fmt::Display;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,7 +144,7 @@ async fn answer_many(node: &Node, now_ns: u64, checks: &[ParsedCheck]) -> Respon
     }
 
     // Submit all checks before awaiting any, so that their waits overlap.
-    let submitted: Vec<_> = checks.iter().map(|check| submit(node, now_ns, check)).collect();
+    let submitted = submit_all(node, now_ns, checks);
     let decided =
         join_all(submitted.into_iter().map(|submitted| await_decision(node, submitted))).await;
     if let [(_, Err(Undecided::Starting)), ..] = decided[..] {
@@ -209,6 +210,17 @@ pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n>, Undecided>);
 pub(super) fn submit<'n>(node: &'n Node, now_ns: u64, check: &ParsedCheck) -> SubmittedAt<'n> {
     let max_wait = check.max_wait_ms.map(Duration::from_millis);
     (now_ns, node.submit(now_ns, &check.to_request(), ListenerKind::Http, max_wait))
+}
+
+fn submit_all<'n>(node: &'n Node, now_ns: u64, checks: &[ParsedCheck]) -> Vec<SubmittedAt<'n>> {
+    let requests: Vec<_> = checks.iter().map(ParsedCheck::to_request).collect();
+    let max_wait = |index: usize| checks[index].max_wait_ms.map(Duration::from_millis);
+    let mut all = Vec::with_capacity(checks.len());
+    node.submit_batch(now_ns, &requests, ListenerKind::Http, max_wait, |_, submitted| {
+        all.push((now_ns, submitted.map(Submission::from)));
+        ControlFlow::Continue(())
+    });
+    all
 }
 
 /// Waits for the decision if it is deferred, and returns it with the time at which it was made.

@@ -1,10 +1,11 @@
 //! The Redis listener, on TCP or a unix socket.
 //!
 //! This file handles connections: one read may bring many commands, and their replies go out in
-//! order in one write. `command/` implements the commands.
+//! order in one write. `command/` implements the commands, and `pipeline.rs` submits the checks.
 
 mod command;
 mod cross_protocol;
+mod pipeline;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -199,11 +200,11 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
             if self.is_closing {
                 break true;
             }
-            if self.ready_bytes() >= WRITE_BYTES || self.pending.len() >= PENDING_REPLIES_MAX {
+            if self.must_write() {
                 break false;
             }
             let rest = &input[taken..];
-            let (arguments, length) = match parse(rest) {
+            let (arguments, mut length) = match parse(rest) {
                 Ok(Parsed::Command(arguments, length)) => (arguments, length),
                 Ok(Parsed::Incomplete) => break true,
                 Err(error) => {
@@ -211,23 +212,23 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                     continue;
                 }
             };
-            if rest.first() != Some(&b'*')
-                && let Some(protocol) = cross_protocol::protocol_of(&arguments)
-            {
+            if let Some(protocol) = other_protocol(rest, &arguments) {
                 self.refuse_protocol(protocol);
                 continue;
             }
             let bytes = &rest[..length];
             let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
             let reply = command::execute(self.node, &mut self.session, &arguments, bytes, out);
+            if let Execution::Check(parser) = reply {
+                length = self.execute_checks(parser, &arguments, length, rest);
+            }
             drop(arguments);
             taken += length;
             self.released = self.released.saturating_sub(length);
             self.timeouts.record_frame_end();
             match reply {
-                Execution::Done(AfterReply::Continue) => {}
+                Execution::Done(AfterReply::Continue) | Execution::Check(_) => {}
                 Execution::Done(AfterReply::Close) => self.is_closing = true,
-                Execution::Pending(reply) => self.push_pending(reply),
                 Execution::Barrier(reply) => {
                     self.push_pending(reply);
                     break false;
@@ -249,9 +250,16 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         self.after_pending.push_back(Vec::new());
     }
 
-    /// The total size of the finished replies.
-    fn ready_bytes(&self) -> usize {
-        self.output.len() + self.after_pending.iter().map(Vec::len).sum::<usize>()
+    /// Returns a writer for the next reply, which follows all pending ones.
+    fn reply(&mut self) -> RespWriter<'_> {
+        let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
+        RespWriter::new(out, self.session.version)
+    }
+
+    /// Whether the replies must be awaited and written before another command runs.
+    fn must_write(&self) -> bool {
+        let bytes = self.output.len() + self.after_pending.iter().map(Vec::len).sum::<usize>();
+        bytes >= WRITE_BYTES || self.pending.len() >= PENDING_REPLIES_MAX
     }
 
     /// Closes the connection after a parse error, because the next command cannot be found.
@@ -279,8 +287,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     /// Queues a protocol error after the outstanding replies, and marks the connection as closing.
     fn close(&mut self, fault: ListenerFault, why: &str) {
         self.node.counters().count_fault(ListenerKind::Redis, fault);
-        let out = self.after_pending.back_mut().unwrap_or(&mut self.output);
-        RespWriter::new(out, self.session.version).error(&format!("ERR Protocol error: {why}"));
+        self.reply().error(&format!("ERR Protocol error: {why}"));
         self.is_closing = true;
     }
 
@@ -325,4 +332,9 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         self.io.flush().await?;
         Ok(())
     }
+}
+
+/// Names the protocol of the command at the start of `input`, if it is a line of another one.
+fn other_protocol(input: &[u8], arguments: &[&[u8]]) -> Option<&'static str> {
+    if input.starts_with(b"*") { None } else { cross_protocol::protocol_of(arguments) }
 }

@@ -114,3 +114,57 @@ async fn an_operator_command_refuses_too_many_attributes() {
     served.client.shutdown().await.expect("a socket");
     assert_eq!(served.rest().await, "-ERR there are more than 16 attributes\r\n");
 }
+
+/// Feeds each of `reads` to one connection, and returns the lines of its replies without the times.
+async fn replies_to(node: &Node, reads: &[&str]) -> Vec<String> {
+    let (mut written, warnings) = (Vec::new(), Throttle::default());
+    let io = tokio::io::join(tokio::io::empty(), &mut written);
+    let mut connection = RedisConnection::new(io, node, true, &warnings);
+    for read in reads {
+        connection.input.extend_from_slice(read.as_bytes());
+        if connection.answer().await.is_err() {
+            break;
+        }
+    }
+    let text = String::from_utf8(written).expect("text");
+    let pairs = [""].into_iter().chain(text.lines()).zip(text.lines());
+    pairs.filter(|(name, _)| !name.ends_with("_ms")).map(|(_, line)| line.to_owned()).collect()
+}
+
+#[tokio::test]
+async fn a_pipeline_is_answered_and_counted_like_single_commands() {
+    // These replies overflow the output buffer in the middle of a batch.
+    let mut commands = vec!["RL.CHECK alice /\r\n"; 400];
+    for other in [
+        "RL.PEEK bob /\r\n",
+        "RL.DEBIT bob / COST 3 ATTR plan pro\r\n",
+        "RL.REFUND bob /\r\n",
+        "RL.CHECK bob / COST 2 NONSENSE\r\n",
+        "RL.CHECK bob / COST 2 COST 2\r\n",
+        "RL.CHECK bob\r\n",
+        "CL.THROTTLE bob 1\r\n",
+        "THROTTLE bob 0 1 1\r\n",
+        "RL.RESET bob /\r\n",
+        "MULTI\r\n",
+        "PING\r\n",
+        "EXEC\r\n",
+        "RL.CHECK bob HTTP/1.1\r\n",
+    ] {
+        commands.extend([other, CHECK, CHECK]);
+    }
+    let (single, batched) = (Node::with_burst(300), Node::with_burst(300));
+    let want = replies_to(&single, &commands).await;
+    assert!(want.last().expect("replies").contains("this is HTTP"));
+    assert_eq!(replies_to(&batched, &[&commands.concat()]).await, want);
+    assert_eq!(batched.counted(ListenerKind::Redis), single.counted(ListenerKind::Redis));
+}
+
+#[tokio::test]
+async fn a_batch_stops_at_the_bound_of_pending_replies() {
+    let (node, warnings) = (Scripted::node(10).0, Throttle::default());
+    let mut connection = RedisConnection::new(tokio::io::empty(), &node, true, &warnings);
+    connection.input = CHECK.repeat(5 + PENDING_REPLIES_MAX + 3).into_bytes();
+    assert!(!connection.execute());
+    assert_eq!(connection.pending.len(), PENDING_REPLIES_MAX);
+    assert_eq!(connection.input, CHECK.repeat(3).as_bytes());
+}

@@ -5,104 +5,97 @@ use std::time::Duration;
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Decision, Op, Request};
 use wire::resp::RespWriter;
 
-use super::{CommandContext, Execution, RedisErrorText, is_word, unsigned};
+use super::{RedisCheck, RedisErrorText, is_word, unsigned};
 use crate::node::Node;
 
 /// The arguments of all four commands.
 pub(super) const USAGE: &str = "<key> <endpoint> [COST <n>] [UNIT <name> <n>]... [ATTR <name> \
                                 <value>]... [MAXWAIT <ms>]";
 
-struct RedisCheck<'c> {
-    request: Request<'c>,
-    max_wait: Option<Duration>,
+/// `RL.CHECK`: charges the cost if the limits allow it.
+pub(super) fn check<'i>(
+    arguments: &[&'i [u8]],
+    request: &mut Request<'i>,
+) -> Result<RedisCheck, RedisErrorText> {
+    parse(arguments, request, Op::Check)
 }
 
-impl<'c> RedisCheck<'c> {
-    /// Reads `[COST n] [UNIT name n]... [ATTR name value]... [MAXWAIT ms]`.
-    fn parse(
-        key: &'c [u8],
-        endpoint: &'c [u8],
-        mut options: &'c [&'c [u8]],
-        op: Op,
-    ) -> Result<Self, RedisErrorText> {
-        let request = Request::check(endpoint, key).with_op(op);
-        let mut parsed = Self { request, max_wait: None };
-        while let [option, rest @ ..] = options {
-            options = parsed.take_option(option, rest)?;
-        }
-        Ok(parsed)
-    }
+/// `RL.PEEK`: changes nothing.
+pub(super) fn peek<'i>(
+    arguments: &[&'i [u8]],
+    request: &mut Request<'i>,
+) -> Result<RedisCheck, RedisErrorText> {
+    parse(arguments, request, Op::Peek)
+}
 
-    /// Consumes one option and returns the remaining arguments.
-    fn take_option(
-        &mut self,
-        option: &[u8],
-        rest: &'c [&'c [u8]],
-    ) -> Result<&'c [&'c [u8]], RedisErrorText> {
-        match rest {
+/// `RL.DEBIT`: charges the cost unconditionally.
+pub(super) fn debit<'i>(
+    arguments: &[&'i [u8]],
+    request: &mut Request<'i>,
+) -> Result<RedisCheck, RedisErrorText> {
+    parse(arguments, request, Op::Debit)
+}
+
+/// `RL.REFUND`: gives the cost back.
+pub(super) fn refund<'i>(
+    arguments: &[&'i [u8]],
+    request: &mut Request<'i>,
+) -> Result<RedisCheck, RedisErrorText> {
+    parse(arguments, request, Op::Refund)
+}
+
+/// Parses the arguments that [`USAGE`] lists.
+fn parse<'i>(
+    arguments: &[&'i [u8]],
+    request: &mut Request<'i>,
+    op: Op,
+) -> Result<RedisCheck, RedisErrorText> {
+    let (&[key, endpoint], mut options) =
+        arguments.split_first_chunk().expect("the table requires two arguments");
+    (request.op, request.key, request.endpoint) = (op, key, endpoint);
+    let mut max_wait = None;
+    while let [option, rest @ ..] = options {
+        options = match rest {
             [cost, rest @ ..] if is_word(option, "COST") => {
-                self.add_cost(DEFAULT_UNIT.as_bytes(), cost)?;
-                Ok(rest)
+                add_cost(request, DEFAULT_UNIT.as_bytes(), cost)?;
+                rest
             }
             [unit, cost, rest @ ..] if is_word(option, "UNIT") => {
-                self.add_cost(unit, cost)?;
-                Ok(rest)
+                add_cost(request, unit, cost)?;
+                rest
             }
             [name, value, rest @ ..] if is_word(option, "ATTR") => {
-                if self.request.attributes.try_push((name, value)).is_err() {
+                if request.attributes.try_push((name, value)).is_err() {
                     return Err(format!("ERR there are more than {ATTRIBUTES_MAX} attributes"));
                 }
-                Ok(rest)
+                rest
             }
             [wait, rest @ ..] if is_word(option, "MAXWAIT") => {
                 let ms =
                     unsigned(wait).ok_or("ERR MAXWAIT must be a whole number of milliseconds")?;
-                self.max_wait = Some(Duration::from_millis(ms));
-                Ok(rest)
+                max_wait = Some(Duration::from_millis(ms));
+                rest
             }
             _ => {
                 let shown: String = option.escape_ascii().to_string().chars().take(32).collect();
-                Err(format!("ERR syntax error near '{shown}'"))
+                return Err(format!("ERR syntax error near '{shown}'"));
             }
-        }
+        };
     }
-
-    fn add_cost(&mut self, unit: &'c [u8], cost: &[u8]) -> Result<(), RedisErrorText> {
-        let cost = unsigned(cost).ok_or("ERR a cost must be a whole number from 0 to 2^64 - 1")?;
-        let added = self.request.costs.try_push((unit, cost));
-        added.map_err(|_| format!("ERR there are more than {COSTS_MAX} costs"))
-    }
+    Ok(RedisCheck { max_wait, write: write_decision })
 }
 
-/// `RL.CHECK`: charges the cost if the limits allow it.
-pub(super) fn check<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
-    run(call, Op::Check)
+fn add_cost<'i>(
+    request: &mut Request<'i>,
+    unit: &'i [u8],
+    cost: &[u8],
+) -> Result<(), RedisErrorText> {
+    let cost = unsigned(cost).ok_or("ERR a cost must be a whole number from 0 to 2^64 - 1")?;
+    let added = request.costs.try_push((unit, cost));
+    added.map_err(|_| format!("ERR there are more than {COSTS_MAX} costs"))
 }
 
-/// `RL.PEEK`: changes nothing.
-pub(super) fn peek<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
-    run(call, Op::Peek)
-}
-
-/// `RL.DEBIT`: charges the cost unconditionally.
-pub(super) fn debit<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
-    run(call, Op::Debit)
-}
-
-/// `RL.REFUND`: gives the cost back.
-pub(super) fn refund<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
-    run(call, Op::Refund)
-}
-
-/// Decides the request, and replies with a map that has the same field names as the HTTP response.
-fn run<'n>(call: &mut CommandContext<'_, 'n>, op: Op) -> Execution<'n> {
-    let [key, endpoint, options @ ..] = call.arguments else { return call.wrong_arity() };
-    match RedisCheck::parse(key, endpoint, options, op) {
-        Ok(parsed) => call.submit(&parsed.request, parsed.max_wait, write_decision),
-        Err(refusal) => call.refuse(&refusal),
-    }
-}
-
+/// Writes a map that has the same field names as the HTTP response.
 fn write_decision(reply: &mut RespWriter<'_>, node: &Node, now_ns: u64, decision: &Decision<'_>) {
     let verdict = &decision.verdict;
     let number = |reply: &mut RespWriter<'_>, name: &str, number: Option<u64>| {

@@ -1,4 +1,4 @@
-//! Dispatches Redis commands and passes their checks to the node.
+//! Dispatches Redis commands. Checks are only parsed here, and `../pipeline.rs` submits them.
 //!
 //! `table.rs` lists all commands. Each of the other files implements one family of them.
 
@@ -11,14 +11,15 @@ mod throttle;
 mod transaction;
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use limiter::{Decision, Request};
 use wire::resp::{Arguments, RespVersion, RespWriter};
 
 use super::session::RedisSession;
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::{Node, Submission, Undecided};
-use table::{RedisCommand, RedisCommandKind};
+use crate::node::Node;
+use table::{RedisCommand, RedisCommandKind, RedisHandler};
 
 /// A reply that is not ready yet. Dropping it cancels a deferred check, which then costs nothing.
 pub(super) type PendingRespReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Send + 'n>>;
@@ -26,8 +27,8 @@ pub(super) type PendingRespReply<'n> = Pin<Box<dyn Future<Output = Vec<u8>> + Se
 pub(super) enum Execution<'n> {
     /// The reply is in the output buffer.
     Done(AfterReply),
-    /// The reply is pending. Later commands may run in the meantime.
-    Pending(PendingRespReply<'n>),
+    /// The command is a check, which the caller must parse and submit.
+    Check(CheckParser),
     /// The reply is pending, and later commands must wait for it.
     Barrier(PendingRespReply<'n>),
     /// `EXEC` released these queued commands, which run next. The header of their reply array is in
@@ -42,6 +43,19 @@ pub(super) enum AfterReply {
     Close,
 }
 
+/// Parses the arguments after the command name into a request that has no costs or attributes yet.
+/// The caller has tested the number of arguments.
+pub(super) type CheckParser =
+    for<'i> fn(&[&'i [u8]], &mut Request<'i>) -> Result<RedisCheck, RedisErrorText>;
+
+/// The parts of a check command that are not in its request.
+#[derive(Clone, Copy)]
+pub(super) struct RedisCheck {
+    pub(super) max_wait: Option<Duration>,
+    /// Encodes a decision that the node made at the given time.
+    pub(super) write: fn(&mut RespWriter<'_>, &Node, u64, &Decision<'_>),
+}
+
 /// The context of one command.
 struct CommandContext<'c, 'n> {
     node: &'n Node,
@@ -53,7 +67,7 @@ struct CommandContext<'c, 'n> {
 }
 
 /// The text of an error reply, including its prefix such as `ERR`.
-type RedisErrorText = String;
+pub(super) type RedisErrorText = String;
 
 impl<'n> CommandContext<'_, 'n> {
     fn reply(&mut self) -> RespWriter<'_> {
@@ -108,47 +122,6 @@ impl<'n> CommandContext<'_, 'n> {
             }
         }
     }
-
-    /// Decides `request`, and encodes the decision with `write`.
-    fn submit(
-        &mut self,
-        request: &Request<'_>,
-        max_wait: Option<std::time::Duration>,
-        write: impl FnOnce(&mut RespWriter<'_>, &Node, u64, &Decision<'_>) + Send + 'n,
-    ) -> Execution<'n> {
-        let (node, version) = (self.node, self.session.version);
-        let is_sampled = node.counters().count_frame(ListenerKind::Redis);
-        let now_ns = node.clock().now_ns();
-        match node.submit(now_ns, request, ListenerKind::Redis, max_wait) {
-            Ok(Submission::Decided(decision)) => {
-                write(&mut self.reply(), node, now_ns, &decision);
-                if is_sampled {
-                    let took_ns = node.clock().now_ns().saturating_sub(now_ns);
-                    node.counters().record_duration(ListenerKind::Redis, took_ns);
-                }
-                Execution::Done(AfterReply::Continue)
-            }
-            Ok(Submission::Deferred(held)) => Execution::Pending(Box::pin(async move {
-                let decision = held.await;
-                let mut out = Vec::new();
-                let at_ns = node.clock().now_ns();
-                write(&mut RespWriter::new(&mut out, version), node, at_ns, &decision);
-                out
-            })),
-            Err(undecided) => {
-                self.reply().error(&undecided_text(undecided));
-                Execution::Done(AfterReply::Continue)
-            }
-        }
-    }
-}
-
-/// Redis clients treat `LOADING` as a temporary error.
-fn undecided_text(undecided: Undecided) -> String {
-    match undecided {
-        Undecided::Request(_) => format!("ERR {undecided}"),
-        Undecided::Starting => format!("LOADING {undecided}"),
-    }
 }
 
 /// Replies with an error and counts it.
@@ -189,7 +162,20 @@ pub(super) fn execute<'n>(
     if call.session.transaction.is_open() && command.kind != RedisCommandKind::Control {
         return call.queue(bytes);
     }
-    (command.run)(&mut call)
+    match command.handler {
+        RedisHandler::Run(run) => run(&mut call),
+        RedisHandler::Check(parser) => Execution::Check(parser),
+    }
+}
+
+/// Returns the parser of the command, if it is a check with a valid number of arguments.
+pub(super) fn check_parser(arguments: &Arguments<'_>) -> Option<CheckParser> {
+    let (name, arguments) = arguments.split_first()?;
+    let command = RedisCommand::from_name(name)?;
+    match command.handler {
+        RedisHandler::Check(parser) => command.takes(arguments.len()).then_some(parser),
+        RedisHandler::Run(_) => None,
+    }
 }
 
 pub(super) fn is_known(name: &[u8]) -> bool {

@@ -2,7 +2,11 @@
 
 use wire::resp::ARGUMENTS_MAX;
 
-use super::{CommandContext, Execution, check, connection, operate, server, throttle, transaction};
+use self::RedisHandler::{Check, Run};
+use super::{
+    CheckParser, CommandContext, Execution, check, connection, operate, server, throttle,
+    transaction,
+};
 
 /// A command that clients may send.
 pub(super) struct RedisCommand {
@@ -13,7 +17,15 @@ pub(super) struct RedisCommand {
     /// The synopsis for arity errors. It is empty for standard Redis commands.
     usage: &'static str,
     pub(super) kind: RedisCommandKind,
-    pub(super) run: for<'c, 'n> fn(&mut CommandContext<'c, 'n>) -> Execution<'n>,
+    pub(super) handler: RedisHandler,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum RedisHandler {
+    /// The function executes the command.
+    Run(for<'c, 'n> fn(&mut CommandContext<'c, 'n>) -> Execution<'n>),
+    /// The function only parses the command, so that consecutive checks can form a batch.
+    Check(CheckParser),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,33 +45,33 @@ pub(super) enum RedisCommandKind {
 /// All commands, sorted by name.
 #[rustfmt::skip]
 pub(super) static COMMANDS: [RedisCommand; 27] = [
-    RedisCommand { name: "auth", arguments: (1, 2), usage: "", kind: RedisCommandKind::Connection, run: connection::auth },
-    RedisCommand { name: "cl.throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, run: throttle::cl_throttle },
-    RedisCommand { name: "client", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Connection, run: connection::client },
-    RedisCommand { name: "command", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, run: server::command },
-    RedisCommand { name: "discard", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, run: transaction::discard },
-    RedisCommand { name: "echo", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, run: connection::echo },
-    RedisCommand { name: "exec", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, run: transaction::exec },
-    RedisCommand { name: "hello", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, run: connection::hello },
-    RedisCommand { name: "info", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, run: server::info },
-    RedisCommand { name: "multi", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, run: transaction::multi },
-    RedisCommand { name: "ping", arguments: (0, 1), usage: "", kind: RedisCommandKind::Connection, run: connection::ping },
-    RedisCommand { name: "quit", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, run: connection::quit },
-    RedisCommand { name: "reset", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, run: connection::reset },
-    RedisCommand { name: "RL.BAN", arguments: (2, ANY), usage: operate::BAN_USAGE, kind: RedisCommandKind::Ban, run: operate::ban },
-    RedisCommand { name: "RL.CHECK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::check },
-    RedisCommand { name: "RL.DEBIT", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::debit },
-    RedisCommand { name: "RL.ENDOVERRIDE", arguments: (3, ANY), usage: operate::END_OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::end_override },
-    RedisCommand { name: "RL.GRANT", arguments: (3, ANY), usage: operate::GRANT_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::grant },
-    RedisCommand { name: "RL.OVERRIDE", arguments: (3, ANY), usage: operate::OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::override_key },
-    RedisCommand { name: "RL.PEEK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::peek },
-    RedisCommand { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, run: check::refund },
-    RedisCommand { name: "RL.RESET", arguments: (2, ANY), usage: operate::RESET_USAGE, kind: RedisCommandKind::KeyOperation, run: operate::reset },
-    RedisCommand { name: "RL.UNBAN", arguments: (2, 2), usage: operate::UNBAN_USAGE, kind: RedisCommandKind::Ban, run: operate::unban },
-    RedisCommand { name: "select", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, run: connection::select },
-    RedisCommand { name: "throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, run: throttle::throttle },
-    RedisCommand { name: "unwatch", arguments: (0, 0), usage: "", kind: RedisCommandKind::Connection, run: transaction::unwatch },
-    RedisCommand { name: "watch", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Control, run: transaction::watch },
+    RedisCommand { name: "auth", arguments: (1, 2), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::auth) },
+    RedisCommand { name: "cl.throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, handler: Check(throttle::cl_throttle) },
+    RedisCommand { name: "client", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::client) },
+    RedisCommand { name: "command", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, handler: Run(server::command) },
+    RedisCommand { name: "discard", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, handler: Run(transaction::discard) },
+    RedisCommand { name: "echo", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::echo) },
+    RedisCommand { name: "exec", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, handler: Run(transaction::exec) },
+    RedisCommand { name: "hello", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::hello) },
+    RedisCommand { name: "info", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Connection, handler: Run(server::info) },
+    RedisCommand { name: "multi", arguments: (0, 0), usage: "", kind: RedisCommandKind::Control, handler: Run(transaction::multi) },
+    RedisCommand { name: "ping", arguments: (0, 1), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::ping) },
+    RedisCommand { name: "quit", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, handler: Run(connection::quit) },
+    RedisCommand { name: "reset", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, handler: Run(connection::reset) },
+    RedisCommand { name: "RL.BAN", arguments: (2, ANY), usage: operate::BAN_USAGE, kind: RedisCommandKind::Ban, handler: Run(operate::ban) },
+    RedisCommand { name: "RL.CHECK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::check) },
+    RedisCommand { name: "RL.DEBIT", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::debit) },
+    RedisCommand { name: "RL.ENDOVERRIDE", arguments: (3, ANY), usage: operate::END_OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::end_override) },
+    RedisCommand { name: "RL.GRANT", arguments: (3, ANY), usage: operate::GRANT_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::grant) },
+    RedisCommand { name: "RL.OVERRIDE", arguments: (3, ANY), usage: operate::OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::override_key) },
+    RedisCommand { name: "RL.PEEK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::peek) },
+    RedisCommand { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::refund) },
+    RedisCommand { name: "RL.RESET", arguments: (2, ANY), usage: operate::RESET_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::reset) },
+    RedisCommand { name: "RL.UNBAN", arguments: (2, 2), usage: operate::UNBAN_USAGE, kind: RedisCommandKind::Ban, handler: Run(operate::unban) },
+    RedisCommand { name: "select", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::select) },
+    RedisCommand { name: "throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, handler: Check(throttle::throttle) },
+    RedisCommand { name: "unwatch", arguments: (0, 0), usage: "", kind: RedisCommandKind::Connection, handler: Run(transaction::unwatch) },
+    RedisCommand { name: "watch", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Control, handler: Run(transaction::watch) },
 ];
 
 /// No bound other than that of the parser.

@@ -1,0 +1,112 @@
+//! Submits the consecutive checks of a pipeline or a transaction as one batch.
+//!
+//! Any other command ends the batch, so all commands take effect in the order of their arrival.
+
+use std::ops::ControlFlow;
+
+use arrayvec::ArrayVec;
+use limiter::{BATCH_MAX, Request};
+use tokio::io::{AsyncRead, AsyncWrite};
+use wire::resp::{Arguments, Parsed, RespWriter, parse};
+
+use super::command::{CheckParser, RedisCheck, RedisErrorText, check_parser};
+use super::{RedisConnection, other_protocol};
+use crate::batch::SubmissionRef;
+use crate::labels::{ListenerFault, ListenerKind};
+use crate::node::Undecided;
+
+impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
+    /// Answers the check that takes the first `length` bytes of `input`, and the checks that follow
+    /// it directly. Returns the size of the answered commands.
+    pub(super) fn execute_checks<'i>(
+        &mut self,
+        parser: CheckParser,
+        arguments: &Arguments<'i>,
+        length: usize,
+        input: &'i [u8],
+    ) -> usize {
+        let (mut requests, mut checks) = (ArrayVec::new(), ArrayVec::<_, BATCH_MAX>::new());
+        match push_request(&mut requests, parser, arguments) {
+            Ok(check) => checks.push((check, length)),
+            Err(text) => {
+                self.node.counters().count_fault(ListenerKind::Redis, ListenerFault::Malformed);
+                self.reply().error(&text);
+                return length;
+            }
+        }
+        // An invalid command ends the batch too. It gets its error when it is first in the input.
+        let mut rest = &input[length..];
+        while !requests.is_full()
+            && let Ok(Parsed::Command(arguments, length)) = &parse(rest)
+            && other_protocol(rest, arguments).is_none()
+            && let Some(parser) = check_parser(arguments)
+            && let Ok(check) = push_request(&mut requests, parser, arguments)
+        {
+            checks.push((check, *length));
+            rest = &rest[*length..];
+        }
+
+        let (now_ns, mut taken) = (self.node.clock().now_ns(), 0);
+        let max_wait = |index: usize| checks[index].0.max_wait;
+        self.node.submit_batch(
+            now_ns,
+            &requests,
+            ListenerKind::Redis,
+            max_wait,
+            |index, answer| {
+                let (check, length) = checks[index];
+                self.answer_check(now_ns, check, answer);
+                taken += length;
+                if self.must_write() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            },
+        );
+        taken
+    }
+
+    /// Writes the reply to a check, or reserves its place if the check is deferred.
+    fn answer_check(
+        &mut self,
+        now_ns: u64,
+        check: RedisCheck,
+        answer: Result<SubmissionRef<'n, '_>, Undecided>,
+    ) {
+        let (node, version) = (self.node, self.session.version);
+        let is_sampled = node.counters().count_frame(ListenerKind::Redis);
+        match answer {
+            Ok(SubmissionRef::Decided(decision)) => {
+                (check.write)(&mut self.reply(), node, now_ns, decision);
+                if is_sampled {
+                    let took_ns = node.clock().now_ns().saturating_sub(now_ns);
+                    node.counters().record_duration(ListenerKind::Redis, took_ns);
+                }
+            }
+            Ok(SubmissionRef::Deferred(deferred)) => self.push_pending(Box::pin(async move {
+                let decision = deferred.await;
+                let mut out = Vec::new();
+                let at_ns = node.clock().now_ns();
+                (check.write)(&mut RespWriter::new(&mut out, version), node, at_ns, &decision);
+                out
+            })),
+            Err(undecided) => self.reply().error(&undecided_text(undecided)),
+        }
+    }
+}
+
+/// Parses a command in place at the end of `requests`. An invalid command adds no request.
+fn push_request<'i>(
+    requests: &mut ArrayVec<Request<'i>, BATCH_MAX>,
+    parser: CheckParser,
+    arguments: &Arguments<'i>,
+) -> Result<RedisCheck, RedisErrorText> {
+    let index = requests.len();
+    requests.push(Request::check(b"", b""));
+    parser(&arguments[1..], &mut requests[index]).inspect_err(|_| requests.truncate(index))
+}
+
+/// Redis clients treat `LOADING` as a temporary error.
+fn undecided_text(undecided: Undecided) -> String {
+    match undecided {
+        Undecided::Request(_) => format!("ERR {undecided}"),
+        Undecided::Starting => format!("LOADING {undecided}"),
+    }
+}
