@@ -10,6 +10,7 @@
 //! | sockets | [`bind`], [`socket_file`], [`holder`] |
 //! | checks | [`listener`], [`frame`], [`path`], [`node`], [`batch`], [`engine`], [`waiting`] |
 //! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
+//! | expiry | [`sweep`] |
 //! | cluster | [`certificate`], [`ceiling`], [`refusals`] |
 //! | metrics | [`metrics`], [`counters`], [`histogram`], [`labels`] |
 //! | other output | [`log`], [`audit`], [`display`] |
@@ -45,6 +46,7 @@ mod scripted;
 pub mod server;
 pub mod shutdown;
 pub mod socket_file;
+pub mod sweep;
 pub mod waiting;
 
 pub use server::{ConfigSource, run};

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use limiter::{Answer, Decision, Freshness, Limiter, Request, RequestError, Ticket, Wait};
+use tokio::sync::Notify;
 use wire::Status;
 
 use crate::admin::Admin;
@@ -69,6 +70,7 @@ pub struct Node {
     /// `None` means that remote operator commands are disabled.
     admin: Option<Admin>,
     operations: OperationCounters,
+    operated: Notify,
     mappings: ArcSwap<DescriptorMappings>,
     headers: ActiveDialects,
     /// Disables the normalisation of paths from gateways.
@@ -103,6 +105,7 @@ impl Node {
             audit: None,
             admin: None,
             operations: OperationCounters::default(),
+            operated: Notify::new(),
             mappings: ArcSwap::default(),
             headers: ActiveDialects::default(),
             paths_as_sent: AtomicBool::new(false),
@@ -202,6 +205,11 @@ impl Node {
     /// The counters of operator commands.
     pub fn operations(&self) -> &OperationCounters {
         &self.operations
+    }
+
+    /// Tells the sweep about an operator command, which may have changed the next expiry.
+    pub(crate) fn operated(&self) -> &Notify {
+        &self.operated
     }
 
     /// The node's name.

@@ -27,18 +27,12 @@ use crate::node::{Node, NodeReadiness};
 use crate::reload::Reloader;
 use crate::reload::watch::{POLL_INTERVAL, Watcher};
 use crate::shutdown::{DRAIN, FINISH, Shutdown, ShutdownPhase, Stop};
+use crate::sweep;
 
-/// How often a part of the tables is swept.
-const SWEEP_INTERVAL: Duration = Duration::from_millis(20);
-/// Buckets to sweep before yielding to the listeners on the same thread: about ten microseconds.
-const SWEEP_STEP: usize = 8 * 1024;
 /// How often the node checks whether its tables are full.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the node checks the round trips to its peers.
 const ROUND_TRIP_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Sweeps per full pass over the tables. Idle entries go within ten seconds, and each sweep is too
-/// short to delay a check.
-const SWEEPS_PER_ROUND: usize = 500;
 /// Leaving the cluster takes a second at most. With this margin, a whole shutdown still takes less
 /// than five seconds.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(1_300);
@@ -191,7 +185,7 @@ async fn serve(
     let (stop, shutdown) = Stop::new();
     let mut background = JoinSet::new();
     background.spawn(refresh_clock(Arc::clone(&node), shutdown.clone()));
-    background.spawn(sweep(Arc::clone(&node), shutdown.clone()));
+    background.spawn(sweep::run(Arc::clone(&node), shutdown.clone()));
     background.spawn(warn_when_full(Arc::clone(&node), shutdown.clone()));
     background.spawn(warn_when_far(Arc::clone(&node), shutdown.clone()));
     background.spawn(watch_config(Arc::clone(&node), watcher, hang_up, shutdown.clone()));
@@ -380,28 +374,6 @@ async fn watch_config(
         watcher = back;
         if let Some(settled) = settled {
             reloader.reload_settled(&node, settled).await;
-        }
-    }
-}
-
-/// Drops idle entries, a part of the tables at a time.
-async fn sweep(node: Arc<Node>, mut shutdown: Shutdown) {
-    let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
-    // Catching up after a stall would only delay checks.
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {
-                let limiter = node.limiter();
-                let mut left = limiter.sweep_round().div_ceil(SWEEPS_PER_ROUND);
-                while left > 0 {
-                    let buckets = left.min(SWEEP_STEP);
-                    limiter.sweep(node.clock().now_ns(), buckets);
-                    left -= buckets;
-                    tokio::task::yield_now().await;
-                }
-            }
-            () = shutdown.reached(ShutdownPhase::Closing) => return,
         }
     }
 }
