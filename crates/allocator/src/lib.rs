@@ -28,6 +28,8 @@ pub fn configure() -> Result<()> {
     for name in ["arenas.muzzy_decay_ms\0", "arena.0.muzzy_decay_ms\0"] {
         name.name().write(0_isize)?;
     }
+    // By default, jemalloc starts up to four threads, one with each new arena.
+    "max_background_threads\0".name().write(1_usize)?;
     "background_thread\0".name().write(true)
 }
 
@@ -46,6 +48,8 @@ mod tests {
                 assert_eq!(is, want, "{name}");
             }
         }
+        let threads: usize = "max_background_threads\0".name().read().expect("a setting");
+        assert_eq!(threads, 1);
         assert!(Access::<bool>::read("background_thread\0".name()).expect("a setting"));
     }
 }

@@ -39,6 +39,13 @@ pub(crate) struct CommandLine {
     run: Option<RunArgs>,
 }
 
+/// The command line without its subcommands, whose definitions take a tenth of a node's start.
+#[derive(Debug, Parser)]
+struct NodeCommandLine {
+    #[command(flatten)]
+    run: RunArgs,
+}
+
 /// The subcommands. Each has its own file in `command`.
 #[derive(Debug, Subcommand)]
 enum RootCommand {
@@ -90,7 +97,11 @@ impl CommandLine {
 /// Parses and runs the command line. On a usage error, clap prints a message and exits with the
 /// code of [`Exit::Error`].
 pub(crate) fn main() -> Exit {
-    let cli = CommandLine::parse();
+    let cli = match NodeCommandLine::try_parse() {
+        Ok(NodeCommandLine { run }) => CommandLine { command: None, run: Some(run) },
+        // Help and error messages come from the full definition too.
+        Err(_) => CommandLine::parse(),
+    };
     cli.run(&mut Console { out: &mut stdout(), err: &mut stderr() })
 }
 
@@ -113,6 +124,23 @@ mod tests {
         assert!(cli.command.is_none() && cli.run.is_some());
         let error = parse("rlnode").expect_err("no file").to_string();
         assert!(error.contains("--config"), "{error}");
+    }
+
+    #[test]
+    fn the_short_definition_accepts_exactly_the_lines_that_run_a_node() {
+        for line in [
+            "rlnode --config a.toml --node n --log warn --log-format json",
+            "rlnode --config status",
+            "rlnode --config a.toml status",
+            "rlnode --config a.toml --help",
+            "rlnode --config a.toml --version",
+            "rlnode explain per-key --config a.toml",
+            "rlnode",
+        ] {
+            let short = NodeCommandLine::try_parse_from(line.split(' ')).ok().map(|it| it.run);
+            let full = parse(line).ok().and_then(|it| it.run);
+            assert_eq!(format!("{short:?}"), format!("{full:?}"), "{line}");
+        }
     }
 
     #[test]

@@ -60,10 +60,8 @@ pub async fn run(config: Config, source: ConfigSource) -> Result<(), ServerError
     let ConfigSource { file, host, watcher } = source;
     let reloader = Reloader::new(file, host, &config, watcher.last());
     let addresses = bound.addresses.clone();
-    // This reads certificates and tokens. A hung disk must not keep the process from stopping.
-    let building = tokio::task::spawn_blocking(move || build_node(config, addresses));
     let node = tokio::select! {
-        built = building => built.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))?,
+        built = build_node_interruptibly(config, addresses) => built?,
         name = signals.next() => {
             tracing::info!(signal = name, "stopped before the node had started");
             return Ok(());
@@ -118,6 +116,19 @@ impl fmt::Display for ServerError {
 }
 
 impl std::error::Error for ServerError {}
+
+/// Builds the node on another thread if that needs certificates, tokens or audit files. A hung disk
+/// must not keep the process from stopping.
+async fn build_node_interruptibly(
+    config: Config,
+    addresses: Vec<ListenerAddress>,
+) -> Result<Node, ServerError> {
+    if config.cluster.is_none() && config.admin.is_none() && config.audit.is_none() {
+        return build_node(config, addresses);
+    }
+    let built = tokio::task::spawn_blocking(move || build_node(config, addresses)).await;
+    built.unwrap_or_else(|failed| resume_unwind(failed.into_panic()))
+}
 
 /// Builds the node. A member resolves its peers first, which can block for a few seconds.
 fn build_node(config: Config, addresses: Vec<ListenerAddress>) -> Result<Node, ServerError> {

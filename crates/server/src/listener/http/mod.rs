@@ -16,7 +16,7 @@ mod routes;
 pub mod status;
 pub mod why;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::middleware::from_fn_with_state;
@@ -50,16 +50,18 @@ where
     L::Connection: AsyncRead + AsyncWrite + Unpin,
 {
     // A client's role is known when it connects, so one router per role saves work on each request.
-    let [for_operators, for_others] =
-        [ClientRole::Operator, ClientRole::Unprivileged].map(|role| {
-            let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
-            routes::router(Arc::clone(&node), role).layer(require_host)
-        });
+    // The first client of a role builds its router, which keeps that work out of the node's start.
+    let (for_operators, for_others) = (OnceLock::new(), OnceLock::new());
     serve_connections(socket, ListenerKind::Http, node, shutdown, |io, node, shutdown| {
-        let router = match role_of::<L>(&io) {
+        let role = role_of::<L>(&io);
+        let router = match role {
             ClientRole::Operator => &for_operators,
             ClientRole::Unprivileged => &for_others,
         };
+        let router = router.get_or_init(|| {
+            let require_host = from_fn_with_state(Arc::clone(&node), routes::require_host);
+            routes::router(Arc::clone(&node), role).layer(require_host)
+        });
         serve_connection(io, TowerToHyperService::new(router.clone()), node, shutdown)
     })
     .await;
