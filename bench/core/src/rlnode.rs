@@ -100,15 +100,15 @@ impl RlnodeLimiter {
     /// Runs a sync round in which the peers acknowledge every batch at once. Returns the number of
     /// deltas, which is 0 on a standalone limiter.
     pub(crate) fn sync(&self, now_ns: u64) -> usize {
-        let (mut deltas, mut woken, mut published) = (Vec::new(), Vec::new(), 0);
+        let (mut deltas, mut published) = (Vec::new(), 0);
         let mut next = self.variant.is_member().then_some(StorePart::START);
         while let Some(from) = next {
             let part = (from, DELTAS_PER_BATCH);
-            next = self.limiter.collect_due(now_ns, Members::EMPTY, true, part, &mut deltas);
-            self.limiter.acknowledged(now_ns, &deltas, &mut woken);
+            next =
+                self.limiter.replica().collect_due(now_ns, Members::EMPTY, true, part, &mut deltas);
+            self.limiter.replica().acknowledged(now_ns, &deltas);
             published += deltas.len();
             deltas.clear();
-            woken.clear();
         }
         published
     }

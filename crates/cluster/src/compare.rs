@@ -104,7 +104,11 @@ impl LevelComparison {
         }
         self.retain_quiet(cx, replication, &mut levels, |_, _| ());
         let mut unresolved = Vec::new();
-        cx.limiter.compare(cx.now_ns, &levels.iter().collect::<Vec<_>>(), &mut unresolved);
+        cx.limiter.replica().compare(
+            cx.now_ns,
+            &levels.iter().collect::<Vec<_>>(),
+            &mut unresolved,
+        );
         unresolved.into_iter().for_each(|bucket| self.retry_later(bucket));
     }
 
@@ -116,19 +120,24 @@ impl LevelComparison {
         }
         let (mut levels, mut later) = (Vec::new(), Vec::new());
         if let Some(from) = self.scan_from {
-            self.scan_from =
-                cx.limiter.levels(cx.now_ns, from, STEP_LEVELS_MAX, &mut levels, &mut later);
+            self.scan_from = cx.limiter.replica().levels(
+                cx.now_ns,
+                from,
+                STEP_LEVELS_MAX,
+                &mut levels,
+                &mut later,
+            );
             later.into_iter().for_each(|bucket| self.retry_later(bucket));
         } else if cx.now_ns >= self.retry_at_ns {
             self.retry_at_ns = cx.now_ns + RETRY_EVERY_NS;
-            cx.limiter.take_differing(&mut later);
+            cx.limiter.replica().take_differing(&mut later);
             later.into_iter().for_each(|bucket| self.retry_later(bucket));
             self.waiting.retain(|_, retries| {
                 *retries += 1;
                 *retries <= RETRIES_MAX
             });
             let waiting: Vec<_> = self.waiting.keys().copied().collect();
-            cx.limiter.levels_of(cx.now_ns, &waiting, &mut levels);
+            cx.limiter.replica().levels_of(cx.now_ns, &waiting, &mut levels);
         }
         levels
     }

@@ -37,7 +37,7 @@ pub(crate) struct FlushSchedule {
 impl FlushSchedule {
     pub(crate) fn new(cx: &NodeContext) -> Self {
         let pace = FlushPace::new(cx.config.sync_interval_ns, cx.incarnation, cx.now_ns);
-        cx.limiter.set_exchange(pace.next_round_ns);
+        cx.limiter.sync_state().set_exchange(pace.next_round_ns);
         Self { pace, round_from: None, last_step_len: 0 }
     }
 
@@ -46,7 +46,7 @@ impl FlushSchedule {
     pub(crate) fn advance(&mut self, cx: &NodeContext, is_synced: bool) -> bool {
         let is_due = self.pace.take_round(cx.now_ns);
         if is_due {
-            cx.limiter.set_exchange(self.pace.next_round_ns);
+            cx.limiter.sync_state().set_exchange(self.pace.next_round_ns);
             if is_synced {
                 // An unfinished round continues as the new one.
                 self.round_from.get_or_insert(StorePart::START);
@@ -70,22 +70,22 @@ impl FlushSchedule {
             && from == StorePart::START
         {
             self.pace.spend(now_ns, gap_ns);
-            cx.limiter.set_early_from(self.pace.early_from_ns(gap_ns, false));
+            cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(gap_ns, false));
         }
-        let is_awaited = cx.limiter.is_early_awaited();
-        if cx.limiter.has_early() {
+        let is_awaited = cx.limiter.sync_state().is_early_awaited();
+        if cx.limiter.sync_state().has_early() {
             self.pace.request_early(now_ns, gap_ns, is_awaited);
         }
         if self.pace.take_early(now_ns, gap_ns, is_awaited) {
             let mut deltas = Vec::new();
-            cx.limiter.collect_early(now_ns, members.unlinked(), &mut deltas);
+            cx.limiter.replica().collect_early(now_ns, members.unlinked(), &mut deltas);
             if replication.publish(cx, members, deltas) {
                 self.pace.spend_early(now_ns, gap_ns);
-                cx.limiter.set_early_from(self.pace.early_from_ns(gap_ns, false));
+                cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(gap_ns, false));
             }
             // Some buckets could not go yet, or requested a flush in the meantime.
-            if cx.limiter.has_early() {
-                self.pace.request_early(now_ns, gap_ns, cx.limiter.is_early_awaited());
+            if cx.limiter.sync_state().has_early() {
+                self.pace.request_early(now_ns, gap_ns, cx.limiter.sync_state().is_early_awaited());
             }
         }
     }
@@ -118,7 +118,8 @@ impl FlushSchedule {
     ) -> bool {
         let (unlinked, is_stable) = (members.unlinked(), replication.is_stable(cx, members));
         let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
-        self.round_from = cx.limiter.collect_due(cx.now_ns, unlinked, is_stable, step, &mut deltas);
+        self.round_from =
+            cx.limiter.replica().collect_due(cx.now_ns, unlinked, is_stable, step, &mut deltas);
         self.last_step_len = deltas.len();
         replication.publish(cx, members, deltas)
     }
@@ -131,7 +132,7 @@ pub(crate) fn collect_urgent(
     buckets: &[Bucket],
 ) -> Vec<Delta> {
     let mut deltas = Vec::new();
-    cx.limiter.collect_forced(cx.now_ns, members.unlinked(), buckets, &mut deltas);
+    cx.limiter.replica().collect_forced(cx.now_ns, members.unlinked(), buckets, &mut deltas);
     deltas
 }
 

@@ -43,7 +43,7 @@ impl Lifecycle {
             ran_ns: cx.now_ns,
             freshness: (Freshness::Starting, 0),
         };
-        cx.limiter.set_freshness(Freshness::Starting, 0);
+        cx.limiter.sync_state().set_freshness(Freshness::Starting, 0);
         lifecycle.renew_lease(cx);
         if cx.config.ready_early {
             lifecycle.become_ready(cx);
@@ -79,7 +79,7 @@ impl Lifecycle {
     pub(crate) fn renew_lease(&mut self, cx: &NodeContext) -> bool {
         let has_stalled = cx.elapsed_ns(self.ran_ns) > FAILURE_TIMEOUT_NS;
         self.ran_ns = self.ran_ns.max(cx.now_ns);
-        cx.limiter.set_alive_until(cx.now_ns.saturating_add(FAILURE_TIMEOUT_NS));
+        cx.limiter.sync_state().set_alive_until(cx.now_ns.saturating_add(FAILURE_TIMEOUT_NS));
         has_stalled
     }
 
@@ -111,9 +111,9 @@ impl Lifecycle {
             rtt_ns = rtt_ns.max(sender.estimated_rtt_ns(peer));
             all_read_reservations &= link.greeting.reads_reservations;
         }
-        cx.limiter.set_keeps_units(all_read_reservations);
+        cx.limiter.sync_state().set_keeps_units(all_read_reservations);
         // The margin keeps a client that obeys `retry_after` from returning too early.
-        cx.limiter.set_round_trip(rtt_ns + rtt_ns / 2 + SCHEDULING_DELAY_NS);
+        cx.limiter.sync_state().set_round_trip(rtt_ns + rtt_ns / 2 + SCHEDULING_DELAY_NS);
         let freshness = if !is_synced {
             (Freshness::Starting, 0)
         } else if !members.is_whole() {
@@ -125,13 +125,13 @@ impl Lifecycle {
         };
         if freshness != self.freshness {
             self.freshness = freshness;
-            cx.limiter.set_freshness(freshness.0, freshness.1);
+            cx.limiter.sync_state().set_freshness(freshness.0, freshness.1);
         }
     }
 
     pub(crate) fn begin_leaving(&mut self, cx: &NodeContext) {
         self.leaving_since_ns = Some(cx.now_ns);
-        cx.limiter.release_reserved(cx.now_ns);
+        cx.limiter.replica().release_reserved(cx.now_ns);
     }
 
     /// Completes the departure once all usage is flushed, or after the timeout.

@@ -126,7 +126,7 @@ impl Resyncs {
         cx.counts.heals_received += 1;
         let (progress, link) = (&mut self.peers[peer], members.link(peer));
         if frame.last {
-            cx.limiter.free_stranded(cx.now_ns, peer);
+            cx.limiter.replica().free_stranded(cx.now_ns, peer);
             progress.batches_start = Some(frame.upto);
             progress.synced_ns.get_or_insert(cx.now_ns);
         }

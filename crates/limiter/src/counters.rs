@@ -1,13 +1,11 @@
-//! What was decided, counted by limit and outcome.
+//! Counts decisions by rule and outcome. Each thread counts in its own cache lines, and a reader
+//! adds them up.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
 
-use crate::rule::Rule;
-
-/// Sets of counters. Threads that decide different keys mostly count in different sets, so that they
-/// do not pass one cache line back and forth; a reader adds the sets up.
+/// Threads take these sets of counters in turn. More threads than this share sets.
 const STRIPES: usize = 8;
 
 /// One rule's counters since startup.
@@ -58,20 +56,61 @@ pub struct Counts {
     pub opaque_addresses: u64,
 }
 
-/// What can happen to one rule in one request.
+/// What a request did at one rule.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum RuleEvent {
+    /// An admitted check of one unit. It counts as `Allowed` and `Units` with one atomic addition.
+    AllowedOne,
     Allowed,
     Denied,
     ShadowDenied,
     Peek,
     Debit,
     Refund,
+    Units,
+    ShareDenied,
 }
 
-/// What can happen to the limiter as a whole.
+/// One rule's counters. A reload hands them to the rule's successor.
+#[derive(Debug, Default)]
+pub(crate) struct RuleCounters(Striped<{ RuleEvent::ShareDenied as usize + 1 }>);
+
+impl RuleCounters {
+    #[inline]
+    pub(crate) fn add(&self, event: RuleEvent, n: u64) {
+        self.0.add(event as usize, n);
+    }
+
+    /// Counts an admitted check that spent `units`.
+    #[inline]
+    pub(crate) fn add_allowed(&self, units: u64) {
+        if units == 1 {
+            self.add(RuleEvent::AllowedOne, 1);
+        } else {
+            self.add(RuleEvent::Allowed, 1);
+            self.add(RuleEvent::Units, units);
+        }
+    }
+
+    pub(crate) fn read(&self) -> RuleCounts {
+        let sum = |event: RuleEvent| self.0.sum(event as usize);
+        let ones = sum(RuleEvent::AllowedOne);
+        RuleCounts {
+            allowed: sum(RuleEvent::Allowed).wrapping_add(ones),
+            denied: sum(RuleEvent::Denied),
+            shadow_denied: sum(RuleEvent::ShadowDenied),
+            peeks: sum(RuleEvent::Peek),
+            debits: sum(RuleEvent::Debit),
+            refunds: sum(RuleEvent::Refund),
+            units: sum(RuleEvent::Units).wrapping_add(ones),
+            share_denied: sum(RuleEvent::ShareDenied),
+        }
+    }
+}
+
+/// An event that belongs to no rule. [`Counts`] describes each.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Event {
+pub(crate) enum LimiterEvent {
     Unmatched,
     Missing,
     Full,
@@ -83,93 +122,58 @@ pub(crate) enum Event {
     OpaqueAddress,
 }
 
-/// Outcomes of a rule, then its units and its denials for want of a share.
-const RULE_COUNTERS: usize = 8;
-const UNITS: usize = RULE_COUNTERS - 2;
-const SHARE_DENIED: usize = RULE_COUNTERS - 1;
-const EVENTS: usize = 9;
-
-/// What one rule decided. It outlives the plan: the rule of the next one goes on with it.
 #[derive(Debug, Default)]
-pub(crate) struct Tally([CachePadded<[AtomicU64; RULE_COUNTERS]>; STRIPES]);
+pub(crate) struct EventCounters(Striped<{ LimiterEvent::OpaqueAddress as usize + 1 }>);
 
-impl Tally {
-    /// Counts `outcome` and `units` spent. `spread` picks the set.
-    pub(crate) fn add(&self, spread: u64, outcome: Outcome, units: u64) {
-        let counters = self.stripe(spread);
-        counters[outcome as usize].fetch_add(1, Ordering::Relaxed);
-        if units > 0 {
-            counters[UNITS].fetch_add(units, Ordering::Relaxed);
-        }
+impl EventCounters {
+    #[inline]
+    pub(crate) fn add(&self, event: LimiterEvent, n: u64) {
+        self.0.add(event as usize, n);
     }
 
-    /// Counts a check that was denied for want of a share.
-    pub(crate) fn share_denied(&self, spread: u64) {
-        self.stripe(spread)[SHARE_DENIED].fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn stripe(&self, spread: u64) -> &[AtomicU64; RULE_COUNTERS] {
-        &self.0[stripe_of(spread)]
-    }
-
-    fn read(&self) -> RuleCounts {
-        let counter = |at: usize| {
-            let of = |stripe: &CachePadded<[AtomicU64; RULE_COUNTERS]>| {
-                stripe[at].load(Ordering::Relaxed)
-            };
-            self.0.iter().map(of).fold(0, u64::wrapping_add)
-        };
-        RuleCounts {
-            allowed: counter(Outcome::Allowed as usize),
-            denied: counter(Outcome::Denied as usize),
-            shadow_denied: counter(Outcome::ShadowDenied as usize),
-            peeks: counter(Outcome::Peek as usize),
-            debits: counter(Outcome::Debit as usize),
-            refunds: counter(Outcome::Refund as usize),
-            units: counter(UNITS),
-            share_denied: counter(SHARE_DENIED),
-        }
-    }
-}
-
-/// What happened to the limiter as a whole.
-#[derive(Debug, Default)]
-pub(crate) struct Counters([CachePadded<[AtomicU64; EVENTS]>; STRIPES]);
-
-impl Counters {
-    /// Counts `n` times `event`. `spread` picks the set.
-    pub(crate) fn event(&self, spread: u64, event: Event, n: u64) {
-        if n > 0 {
-            self.0[stripe_of(spread)][event as usize].fetch_add(n, Ordering::Relaxed);
-        }
-    }
-
-    /// Adds everything up, with what `rules` decided.
-    pub(crate) fn read(&self, rules: &[Rule]) -> Counts {
-        let event = |event: Event| {
-            let of = |stripe: &CachePadded<[AtomicU64; EVENTS]>| {
-                stripe[event as usize].load(Ordering::Relaxed)
-            };
-            self.0.iter().map(of).fold(0, u64::wrapping_add)
-        };
-        let tally =
-            |rule: &Rule| rule.tally.as_deref().map_or_else(RuleCounts::default, Tally::read);
+    pub(crate) fn read(&self, rules: Vec<RuleCounts>) -> Counts {
+        let sum = |event: LimiterEvent| self.0.sum(event as usize);
         Counts {
-            rules: rules.iter().map(tally).collect(),
-            unmatched: event(Event::Unmatched),
-            missing: event(Event::Missing),
-            full: event(Event::Full),
-            evicted: event(Event::Evicted),
-            expired: event(Event::Expired),
-            debits_clipped: event(Event::DebitClipped),
-            banned: event(Event::Banned),
-            listed: event(Event::Listed),
-            opaque_addresses: event(Event::OpaqueAddress),
+            rules,
+            unmatched: sum(LimiterEvent::Unmatched),
+            missing: sum(LimiterEvent::Missing),
+            full: sum(LimiterEvent::Full),
+            evicted: sum(LimiterEvent::Evicted),
+            expired: sum(LimiterEvent::Expired),
+            debits_clipped: sum(LimiterEvent::DebitClipped),
+            banned: sum(LimiterEvent::Banned),
+            listed: sum(LimiterEvent::Listed),
+            opaque_addresses: sum(LimiterEvent::OpaqueAddress),
         }
     }
 }
 
-fn stripe_of(spread: u64) -> usize {
-    // The low bits of a hash; those that choose the shard are others.
-    usize::try_from(spread % STRIPES as u64).unwrap_or(0)
+/// `N` counters, once per stripe.
+#[derive(Debug)]
+struct Striped<const N: usize>([CachePadded<[AtomicU64; N]>; STRIPES]);
+
+impl<const N: usize> Default for Striped<N> {
+    fn default() -> Self {
+        Self([const { CachePadded::new([const { AtomicU64::new(0) }; N]) }; STRIPES])
+    }
+}
+
+impl<const N: usize> Striped<N> {
+    #[inline]
+    fn add(&self, counter: usize, n: u64) {
+        if n > 0 {
+            self.0[THREAD.with(|it| it % STRIPES)][counter].fetch_add(n, Ordering::Relaxed);
+        }
+    }
+
+    fn sum(&self, counter: usize) -> u64 {
+        self.0.iter().map(|it| it[counter].load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
+    }
+}
+
+static THREADS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// Numbers the threads in the order in which they first count something.
+    static THREAD: usize = THREADS.fetch_add(1, Ordering::Relaxed);
 }

@@ -50,7 +50,7 @@ impl Scripted {
         };
         let share = ShareConfig { sync_interval_ns: 200_000_000, view };
         let limiter = Limiter::new_member(plan, store, share);
-        limiter.set_alive_until(u64::MAX);
+        limiter.sync_state().set_alive_until(u64::MAX);
         let scripted =
             Arc::new(Self { limiter, is_ready: AtomicBool::new(true), woken: Notify::new() });
         let engine = Engine::Scripted(Arc::clone(&scripted));
@@ -73,9 +73,9 @@ impl Scripted {
 
     /// Makes the peer acknowledge all usage in flight.
     pub(crate) fn acknowledge(&self) {
-        let (mut deltas, mut woken) = (Vec::new(), Vec::new());
-        self.limiter.collect_early(NOW_NS, Members::EMPTY, &mut deltas);
-        self.limiter.acknowledged(NOW_NS, &deltas, &mut woken);
+        let mut deltas = Vec::new();
+        self.limiter.replica().collect_early(NOW_NS, Members::EMPTY, &mut deltas);
+        self.limiter.replica().acknowledged(NOW_NS, &deltas);
         self.woken.notify_waiters();
     }
 

@@ -143,7 +143,7 @@ impl KeyRequest {
         let mut deltas = Vec::new();
         limiter.check(1, &self.costing(1), false).ok()?;
         let all = (limiter::StorePart::START, usize::MAX);
-        limiter.collect_due(2, limiter::Members::EMPTY, false, all, &mut deltas);
+        limiter.replica().collect_due(2, limiter::Members::EMPTY, false, all, &mut deltas);
         deltas.first().map(|delta| delta.bucket)
     }
 }

@@ -165,10 +165,10 @@ impl SnapshotDownload {
             });
             transfer.save_own_usage(cx, next_seq);
         }
-        cx.limiter.restore(cx.now_ns, entries);
+        cx.limiter.replica().restore(cx.now_ns, entries);
         if let Some(own_usage) = &mut transfer.own_usage {
             let sums = entries.iter().filter_map(|entry| own_usage.remove(&entry.bucket));
-            cx.limiter.charge_sums(cx.now_ns, &sums.flatten().collect::<Vec<_>>());
+            cx.limiter.replica().receive_backlog(cx.now_ns, &sums.flatten().collect::<Vec<_>>());
         }
     }
 
@@ -236,9 +236,15 @@ impl SnapshotTransfer {
     fn save_own_usage(&mut self, cx: &NodeContext, next_seq: u64) {
         let mut sums = Vec::new();
         if self.may_double_count {
-            cx.limiter.charged(cx.now_ns, &mut sums);
+            cx.limiter.replica().collect_unreplicated(cx.now_ns, &mut sums);
         } else {
-            cx.limiter.heal_sums(cx.now_ns, self.server, next_seq, usize::MAX, &mut sums);
+            cx.limiter.replica().collect_backlog(
+                cx.now_ns,
+                self.server,
+                next_seq,
+                usize::MAX,
+                &mut sums,
+            );
         }
         let own_usage = self.own_usage.insert(HashMap::new());
         for sum in sums {

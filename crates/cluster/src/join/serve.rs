@@ -91,11 +91,12 @@ impl SnapshotServer {
         for upload in &mut self.uploads {
             let Some(from) = upload.from.filter(|_| cx.now_ns >= upload.due_ns) else { continue };
             let mut entries = Vec::new();
-            upload.from = cx.limiter.snapshot(cx.now_ns, from, CHUNK_ENTRIES, &mut entries);
+            upload.from =
+                cx.limiter.replica().snapshot(cx.now_ns, from, CHUNK_ENTRIES, &mut entries);
             upload.due_ns = cx.now_ns + CHUNK_EVERY_NS;
             cx.counts.buckets_given += count_buckets(&entries);
             let link = members.link(upload.peer).id;
-            let range = cx.limiter.snapshot_range(from, upload.from);
+            let range = cx.limiter.replica().snapshot_range(from, upload.from);
             for_each_chunk(range, &mut entries, |range, entries| {
                 send_chunk(cx, members, replication, link, range, entries);
             });

@@ -62,7 +62,7 @@ impl LimitTables {
     /// Sends this node's limits to every linked peer if they were reloaded. This must precede all
     /// other frames, because those use the new slots.
     pub(crate) fn refresh(&mut self, cx: &mut NodeContext, members: &Membership) {
-        cx.limiter.forget_larger_numbers(cx.now_ns);
+        cx.limiter.replica().expire_larger_parameters(cx.now_ns);
         let plan_number = cx.limiter.plan_number();
         if plan_number == self.plan_number {
             return;
@@ -105,7 +105,7 @@ impl LimitTables {
         sums: impl Iterator<Item = Sum>,
     ) -> Vec<Sum> {
         let slots = self.slots(peer);
-        let has_own = |bucket| cx.limiter.has_own_numbers(cx.now_ns, bucket);
+        let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
         collect_known(sums.map(|sum| slots.sum(sum, has_own)), &mut cx.counts.unknown_limits)
     }
 
@@ -117,7 +117,7 @@ impl LimitTables {
         entries: impl Iterator<Item = Standing>,
     ) -> Vec<Standing> {
         let slots = self.slots(peer);
-        let has_own = |bucket| cx.limiter.has_own_numbers(cx.now_ns, bucket);
+        let has_own = |bucket| cx.limiter.replica().has_own_parameters(cx.now_ns, bucket);
         let entries = entries.map(|entry| slots.snapshot_entry(entry, has_own));
         collect_known(entries, &mut cx.counts.unknown_limits)
     }
@@ -133,7 +133,9 @@ impl LimitTables {
     /// Passes the peers' differing parameters to the limiter, because they bound the peers' usage.
     fn update_limiter(&self, cx: &NodeContext) {
         let differing = self.peers.iter().flat_map(|(_, limits)| &limits.slots.differing);
-        cx.limiter.set_peer_numbers(cx.now_ns, &differing.copied().collect::<Vec<_>>());
+        cx.limiter
+            .replica()
+            .set_peer_parameters(cx.now_ns, &differing.copied().collect::<Vec<_>>());
     }
 }
 
@@ -145,7 +147,7 @@ pub(crate) fn send_parameters(
     channel: Channel,
     buckets: impl Iterator<Item = Bucket>,
 ) {
-    let mut parameters = cx.limiter.carried_terms(cx.now_ns, buckets);
+    let mut parameters = cx.limiter.replica().request_parameters(cx.now_ns, buckets);
     // The entries of one bucket are adjacent.
     parameters.dedup();
     for link in links {

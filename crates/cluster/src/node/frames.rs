@@ -77,7 +77,9 @@ impl ClusterNode {
             PeerFrame::TimedStandings(frame) => preambles.add_entries(cx.now_ns, peer, frame)?,
             PeerFrame::Credits(frame) => preambles.add_credits(peer, limits.slots(peer), frame)?,
             PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
-            PeerFrame::Terms(frame) => cx.limiter.take_carried_terms(cx.now_ns, &frame.terms),
+            PeerFrame::Terms(frame) => {
+                cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms)
+            }
             PeerFrame::Acts(commands) => commands::apply(cx, commands),
             PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),
             PeerFrame::Leave => self.remove_members(Members::only(peer), true),

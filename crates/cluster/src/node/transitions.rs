@@ -36,7 +36,7 @@ impl ClusterNode {
         self.resyncs.add_link(members, peer);
         self.joining.add_link(members, peer);
         if is_new_member {
-            cx.limiter.grow(cx.now_ns, &members.view());
+            cx.limiter.replica().grow(cx.now_ns, &members.view());
         }
 
         if new.dialed {
@@ -115,7 +115,9 @@ impl ClusterNode {
     pub(super) fn adopt_members(&mut self, head: &SnapshotHead) {
         match self.members.adopt(self.cx.now_ns, head) {
             None => {}
-            Some(Members::EMPTY) => self.cx.limiter.grow(self.cx.now_ns, &self.members.view()),
+            Some(Members::EMPTY) => {
+                self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view())
+            }
             Some(removed) => self.drop_member_state(removed),
         }
     }

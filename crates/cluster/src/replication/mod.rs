@@ -137,7 +137,8 @@ impl Replication {
         cx.counts.unknown_limits += (len - deltas.len()) as u64;
         // A grant needs no bound, because it can at most fill its bucket.
         for usage in deltas.split_mut(|it| grant_notice(&notices, it.bucket, it.spent).is_some()) {
-            usage.iter_mut().for_each(|delta| *delta = cx.limiter.bounded(*delta));
+            let replica = cx.limiter.replica();
+            usage.iter_mut().for_each(|delta| *delta = replica.bounded(*delta));
         }
         let incarnation = members.peer(peer).cursor.incarnation;
         let id = BatchId { index: peer, incarnation, seq: frame.seq };
@@ -162,13 +163,19 @@ impl Replication {
                 && let Some(notice) = notice_of(grant)
             {
                 self.apply_grant(cx, members, grant.bucket, notice, |newer_units| {
-                    cx.limiter.receive_given(cx.now_ns, grant, sender, newer_units, &mut urgent)
+                    cx.limiter.replica().receive_grant(
+                        cx.now_ns,
+                        grant,
+                        sender,
+                        newer_units,
+                        &mut urgent,
+                    )
                 });
                 // The log omits the grant, so that a partition leaves it in the common level.
                 grant.spent = 0;
             } else {
                 self.credits.absorb(cx.now_ns, id, run);
-                cx.limiter.receive(cx.now_ns, run, sender, &mut urgent);
+                cx.limiter.replica().receive(cx.now_ns, run, sender, &mut urgent);
             }
         }
         // A deferred check may be waiting for the end of a peer's reservation.
@@ -212,13 +219,13 @@ impl Replication {
             // The peer will load a snapshot, which includes the usage of every synced node.
             self.clear_backlog(cx, peer);
         } else if received.incarnation == cx.incarnation {
-            cx.limiter.owed_received(cx.now_ns, peer, received.next);
+            cx.limiter.replica().trim_backlog(cx.now_ns, peer, received.next);
         }
     }
 
     pub(crate) fn clear_backlog(&mut self, cx: &NodeContext, peer: u8) {
         self.backlogged = self.backlogged.without(peer);
-        cx.limiter.owed_cleared(peer);
+        cx.limiter.replica().discard_backlog(peer);
     }
 
     /// Applies the backlog that `peer` kept for this node.
@@ -232,18 +239,19 @@ impl Replication {
     ) {
         cx.counts.sums_received += sums.len() as u64;
         if notices.is_empty() && self.credits.is_empty() {
-            return cx.limiter.charge_sums(cx.now_ns, sums);
+            return cx.limiter.replica().receive_backlog(cx.now_ns, sums);
         }
         let origin = (peer, members.peer(peer).cursor.incarnation);
         for sum in sums {
             if let Some(notice) = grant_notice(notices, sum.bucket, sum.ticks) {
                 self.apply_grant(cx, members, sum.bucket, notice, |newer_units| {
-                    cx.limiter.charge_given(cx.now_ns, sum, newer_units)
+                    cx.limiter.replica().receive_backlog_grant(cx.now_ns, sum, newer_units)
                 });
             } else {
                 let credit = self.credits.credit_for(sum.bucket, origin, None);
-                let sum = credit.map_or(*sum, |credit| cx.limiter.absorbed(*sum, credit));
-                cx.limiter.charge_sums(cx.now_ns, &[sum]);
+                let sum =
+                    credit.map_or(*sum, |credit| cx.limiter.replica().apply_credit(*sum, credit));
+                cx.limiter.replica().receive_backlog(cx.now_ns, &[sum]);
             }
         }
     }
@@ -315,7 +323,7 @@ impl Replication {
 
     /// Switches to the larger group after peers have become reachable.
     pub(crate) fn handle_reachable(&mut self, cx: &mut NodeContext, members: &Membership) {
-        cx.limiter.count(cx.now_ns, &members.view());
+        cx.limiter.replica().regain(cx.now_ns, &members.view());
         self.settle(cx, members);
     }
 
@@ -328,7 +336,7 @@ impl Replication {
         lost: LostPeers,
         resynced: Members,
     ) {
-        cx.limiter.strand_reservations(cx.now_ns, lost.peers);
+        cx.limiter.replica().strand_reservations(cx.now_ns, lost.peers);
         // A peer that closes the link may have timed out on this whole group, and missed its
         // batches for that long. If it did receive them, the doubt only costs a little refill.
         let doubt_ns = if lost.cause == Cause::Closed { FAILURE_TIMEOUT_NS } else { 0 };
@@ -355,7 +363,7 @@ impl Replication {
             doubtful: &missed.doubtful,
             unknown: if lost.was_whole { &[] } else { &missed.all },
         };
-        cx.limiter.lose(cx.now_ns, &loss);
+        cx.limiter.replica().lose(cx.now_ns, &loss);
         self.remove_links(lost.peers);
         self.settle(cx, members);
     }
@@ -370,8 +378,8 @@ impl Replication {
         self.remove_links(removed);
         self.backlogged = self.backlogged.minus(removed);
         self.credits.forget(removed);
-        cx.limiter.spend_stranded(cx.now_ns, removed);
-        cx.limiter.forget(cx.now_ns, &members.view(), removed);
+        cx.limiter.replica().spend_stranded(cx.now_ns, removed);
+        cx.limiter.replica().forget(cx.now_ns, &members.view(), removed);
         self.settle(cx, members);
     }
 

@@ -139,7 +139,13 @@ impl BatchSender {
     ) -> u64 {
         let (now_ns, link) = (cx.now_ns, members.link(peer).id);
         let mut sums = Vec::new();
-        cx.limiter.heal_sums(now_ns, peer, self.next_seq, RESYNC_SUMS_MAX, &mut sums);
+        cx.limiter.replica().collect_backlog(
+            now_ns,
+            peer,
+            self.next_seq,
+            RESYNC_SUMS_MAX,
+            &mut sums,
+        );
         cx.counts.sums_sent += sums.len() as u64;
         // The limiter has assigned the sums to frames in the same way: untimed first, never mixed.
         let (untimed, timed) = sums.split_at(sums.partition_point(|sum| sum.when == When::Untimed));
@@ -198,9 +204,8 @@ impl BatchSender {
         let lowest = |peers| self.acked_by(peers).map(|(_, acked)| acked).fold(u64::MAX, u64::min);
         let (by_reachable, by_linked) = (lowest(members.reachable()), lowest(members.linked()));
         self.log.settle(by_reachable, |deltas| {
-            let mut woken = Vec::with_capacity(deltas.len());
-            cx.limiter.acknowledged(cx.now_ns, deltas, &mut woken);
-            cx.outbox.wake(woken);
+            cx.limiter.replica().acknowledged(cx.now_ns, deltas);
+            cx.outbox.wake(deltas.iter().map(|delta| delta.bucket).collect());
         });
         self.log.drop_below(by_linked);
     }

@@ -27,7 +27,7 @@ fn lower_level(net: &mut Network, name: &str, units: i64) {
         panic!("not counted in a bucket");
     };
     let ticks = units * i64::try_from(state.per_unit).unwrap();
-    limiter.charge_sums(now_ns, &[Sum { bucket, ticks, when: When::Untimed }]);
+    limiter.replica().receive_backlog(now_ns, &[Sum { bucket, ticks, when: When::Untimed }]);
 }
 
 fn levels(net: &Network) -> [u64; 3] {

@@ -173,7 +173,7 @@ fn forgetting_one_name_on_two_nodes_removes_one_member() {
 fn bucket_of_alice(net: &mut Network) -> limiter::Bucket {
     let (now_ns, mut entries) = (net.now_ns, Vec::new());
     let from = limiter::StorePart::default();
-    net.node("a").limiter.snapshot(now_ns, from, usize::MAX, &mut entries);
+    net.node("a").limiter.replica().snapshot(now_ns, from, usize::MAX, &mut entries);
     entries[0].bucket
 }
 

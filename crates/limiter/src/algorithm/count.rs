@@ -5,8 +5,10 @@
 
 use smallvec::SmallVec;
 
-use super::{Log, Now, Part, SlidingLog, WindowCount, WindowCounter};
-use crate::{Rate, Wait, When};
+use super::log::{Log, SlidingLog};
+use super::now::Now;
+use super::window::{Part, WindowCount, WindowCounter};
+use crate::model::{Rate, Wait, When};
 
 /// Own spends in a log that no peer knows yet are merged when they lie in one such part of the period.
 const GRAINS: u64 = 1_024;
@@ -155,10 +157,10 @@ impl Counter {
     }
 
     /// Whether a bucket with `count` is as if untouched.
-    pub(crate) fn is_at_rest(&self, count: &Count, now_ns: u64) -> bool {
+    pub(crate) fn is_idle(&self, count: &Count, now_ns: u64) -> bool {
         match (self, count) {
-            (Self::Window(window), Count::Window(count)) => window.is_at_rest(count, now_ns),
-            (Self::Log(algorithm), Count::Log(log)) => algorithm.is_at_rest(log, now_ns),
+            (Self::Window(window), Count::Window(count)) => window.is_idle(count, now_ns),
+            (Self::Log(algorithm), Count::Log(log)) => algorithm.is_idle(log, now_ns),
             _ => true,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{LOG_MAX, Rate, Wait};
+use crate::model::{LOG_MAX, Rate, Wait};
 
 /// Bytes of one time.
 const TIME_BYTES: usize = size_of::<u64>();
@@ -123,7 +123,7 @@ impl SlidingLog {
     }
 
     /// Whether nothing counts any more.
-    pub(crate) fn is_at_rest(&self, log: &Log, now_ns: u64) -> bool {
+    pub(crate) fn is_idle(&self, log: &Log, now_ns: u64) -> bool {
         !log.times.back().is_some_and(|&at| self.counts(at, now_ns))
     }
 
@@ -251,9 +251,9 @@ mod tests {
         assert_eq!(five.until(&log, free_at, 4), Wait::ZERO);
         assert_eq!(five.until(&log, free_at, 2), Wait::from_ns(2 * MINUTE));
         assert_eq!(five.until(&log, free_at, 0), Wait::from_ns(4 * MINUTE));
-        assert!(!five.is_at_rest(&log, 19 * MINUTE - 1));
-        assert!(five.is_at_rest(&log, 19 * MINUTE));
-        assert!(five.is_at_rest(&Log::default(), 0));
+        assert!(!five.is_idle(&log, 19 * MINUTE - 1));
+        assert!(five.is_idle(&log, 19 * MINUTE));
+        assert!(five.is_idle(&Log::default(), 0));
     }
 
     #[test]

@@ -6,24 +6,17 @@
 
 mod count;
 mod log;
+mod now;
 mod token_bucket;
 mod window;
 
 pub(crate) use count::{Count, Counter, younger};
-pub(crate) use log::{Log, SlidingLog};
+use log::SlidingLog;
+pub(crate) use now::Now;
 pub(crate) use token_bucket::{Room, TokenBucket};
-pub(crate) use window::{Part, WindowCount, WindowCounter};
+use window::WindowCounter;
 
-use crate::{Quota, Rate};
-
-/// One moment on both clocks of a node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Now {
-    /// Nanoseconds of the monotonic clock.
-    pub(crate) ns: u64,
-    /// Nanoseconds of Unix time.
-    pub(crate) unix_ns: u64,
-}
+use crate::model::{Quota, Rate};
 
 /// The algorithm of a rule, with its numbers.
 #[derive(Clone, Debug)]
@@ -92,15 +85,6 @@ impl Algorithm {
                 let units = u128::from(count) * u128::from(elapsed_ns);
                 units.saturating_mul(counter.per_unit().into()) / u128::from(period_ns.max(1))
             }
-        }
-    }
-
-    /// Whole units left when `missing` ticks are missing; 0 in debt.
-    #[inline]
-    pub(crate) fn remaining(&self, missing: u64) -> u64 {
-        match self {
-            Self::Level(bucket) => bucket.remaining(missing),
-            Self::Count(counter) => counter.remaining(missing),
         }
     }
 }

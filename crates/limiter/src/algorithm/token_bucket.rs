@@ -5,7 +5,7 @@
 //! nanoseconds, a tick is 1/count ns, so a nanosecond is `count` ticks and a unit is `period` ticks,
 //! both whole. (This is GCRA: the theoretical arrival time is now + what is missing.)
 
-use crate::{Rate, Wait};
+use crate::model::{Rate, Wait};
 
 /// Ticks that an empty bucket may take to fill, so that a bucket at its greatest debt (one more
 /// burst) still lies less than 2^63 ticks ahead, where wrapping differences are unambiguous.
@@ -149,12 +149,6 @@ impl TokenBucket {
         if wanted <= self.full { Room::Fits } else { Room::After(self.wait(wanted - self.full)) }
     }
 
-    /// What is missing after `cost` units were taken, which must fit.
-    pub(crate) fn spend(&self, missing: u64, cost: u64) -> u64 {
-        debug_assert_eq!(self.room(missing, cost), Room::Fits, "a spend is tested first");
-        missing + cost * self.per_unit
-    }
-
     /// What is missing after `cost` units were taken whether or not they fit, and whether the debt
     /// was cut at its bound of one burst.
     pub(crate) fn debit(&self, missing: u64, cost: u64) -> (u64, bool) {
@@ -249,15 +243,15 @@ mod tests {
     fn waits_are_rounded_up_to_the_nanosecond() {
         let b = bucket(3, 2 * SECOND, 3);
         assert_eq!((b.per_ns, b.per_unit), (3, 2 * SECOND));
-        let missing = b.spend(0, 3);
+        let missing = b.debit(0, 3).0;
         assert_eq!(b.room(missing, 1), Room::After(Wait::from_ns(666_666_667)));
     }
 
     #[test]
     fn a_refund_never_fills_above_full() {
         let b = bucket(1, SECOND, 5);
-        assert_eq!(b.refund(b.spend(0, 2), 1), b.spend(0, 1));
-        assert_eq!(b.refund(b.spend(0, 2), u64::MAX), 0);
+        assert_eq!(b.refund(b.debit(0, 2).0, 1), b.debit(0, 1).0);
+        assert_eq!(b.refund(b.debit(0, 2).0, u64::MAX), 0);
     }
 
     #[test]

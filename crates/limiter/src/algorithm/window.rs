@@ -11,8 +11,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Now;
-use crate::{Calendar, CalendarSpan, Rate, Wait, When, Window};
+use super::now::Now;
+use crate::model::{Calendar, CalendarSpan, Rate, Wait, When, Window};
 
 const MS: u64 = 1_000_000;
 const HOUR_NS: u64 = 3_600_000 * MS;
@@ -334,7 +334,7 @@ impl WindowCounter {
 
     /// Whether nothing of a count, as it was written, counts from `now_ns` on, wherever the wall clock
     /// says that the node is.
-    pub(crate) fn is_at_rest(&self, count: &WindowCount, now_ns: u64) -> bool {
+    pub(crate) fn is_idle(&self, count: &WindowCount, now_ns: u64) -> bool {
         let Some(since_ns) = now_ns.checked_sub(count.ends_ns) else {
             return count.current == 0 && count.next == 0 && (count.previous == 0 || !self.sliding);
         };
@@ -839,7 +839,7 @@ mod tests {
                 current: u64::MAX,
                 next: u64::MAX,
             });
-            assert!(!counter.is_at_rest(&count.unwrap(), 0));
+            assert!(!counter.is_idle(&count.unwrap(), 0));
             counter.until(&count.unwrap(), 0, 0);
             counter.missing(&count.unwrap(), u64::MAX);
             counter.part_of(&count.unwrap(), u64::MAX, u64::MAX);
@@ -895,7 +895,7 @@ mod tests {
             let [previous, current, next] = parts;
             let start_ms = NOON / MS;
             let count = WindowCount { start_ms, ends_ns: MINUTE, previous, current, next };
-            if counter.is_at_rest(&count, now_ms * MS) {
+            if counter.is_idle(&count, now_ms * MS) {
                 let now = at_walls((now_ms + later_ms) * MS, wall_ms * MS);
                 let rolled = counter.count_at(Some(count), now);
                 prop_assert_eq!(counter.missing(&rolled, now.ns), 0);

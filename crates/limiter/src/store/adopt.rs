@@ -1,79 +1,69 @@
-//! Bringing a shard from the plan before to the one in force: what was used is kept, in units.
+//! Brings all buckets of a shard up to date at once: after a reload, or after a long pause.
 
-use hashbrown::HashSet;
+use super::own::horizon_ns;
+use super::shard::Shard;
+use crate::algorithm::{Now, TokenBucket};
+use crate::bucket::{Allowance, BucketUsage, Parameters, Spent};
+use crate::model::Slot;
+use crate::plan::{ActivePlan, RuleChange};
 
-use super::numbers::OwnNumbers;
-use super::shard::{Entry, Shard};
-use crate::Bucket;
-use crate::algorithm::TokenBucket;
-use crate::force::InForce;
-use crate::matching::Slot;
-use crate::share::Ledger;
-
-impl Shard {
-    /// Brings everything here to the rules of `force`, at `now_ns`. What has come to rest meanwhile goes.
-    #[cold]
-    pub(super) fn adopt(&mut self, now_ns: u64, force: &InForce) {
-        self.number = force.number;
-        self.space = force.space;
-        if force.changes_nothing() {
-            return;
-        }
-        self.settle(now_ns, &|slot| force.shared_before(slot));
-        self.entered_ns = now_ns;
-        let mut numbers = self.numbers.take();
-        // What has numbers of its own keeps them, whatever those of its rule are now.
-        let is_own = |hash| numbers.as_deref().is_some_and(|it| it.counted(hash).is_some());
-        let members = self.ledger().map(|ledger| ledger.view.size());
-        self.table.retain(|entry| {
-            let slot = entry.bucket().slot;
-            let Some(from) = force.renumbered(slot) else { return !force.is_removed(slot) };
-            let Some(to) = force.shared(slot) else { return false };
-            if is_own(entry.bucket().hash) {
-                return true;
-            }
-            let (Some(old), Some(new)) = (from.level(), to.level()) else { return false };
-            let missing = TokenBucket::missing(entry.full_at(), old.tick(now_ns));
-            let missing = to.missing_of(from, missing, members);
-            entry.fill_at(new.tick(now_ns).wrapping_add(missing));
-            missing > 0
-        });
-        let now = self.now(now_ns);
-        if let Some(counts) = &mut self.counts {
-            counts.adopt(force, is_own, now);
-        }
-        if let Some(ledger) = self.ledger_mut() {
-            Ledger::adopt(ledger, force, is_own, now);
-        }
-        if let Some(numbers) = &mut numbers {
-            numbers.adopt(force);
-        }
-        self.numbers = numbers.filter(|numbers| !numbers.is_empty());
+/// Moves the shard from the previous plan to `plan`. Buckets keep their usage in units.
+#[cold]
+pub(super) fn adopt(shard: &mut Shard, now: Now, plan: &ActivePlan) {
+    shard.generation = plan.generation;
+    if plan.changes.is_empty() {
+        return;
     }
-
-    /// Cuts the debts of the levels of `slots` to the deepest that their numbers allow: larger ones no longer count.
-    pub(crate) fn cut_debts(&mut self, slots: &HashSet<Slot>, now_ns: u64, force: &InForce) {
-        let members = self.ledger().map_or(1, |ledger| ledger.view.size());
-        let numbers = self.numbers.as_deref();
-        for (_, shared) in numbers
-            .into_iter()
-            .flat_map(OwnNumbers::all)
-            .filter(|(bucket, _)| slots.contains(&bucket.slot))
-        {
-            shared.larger.set(0);
-        }
-        let is_of = |entry: &&mut Entry| slots.contains(&entry.bucket().slot);
-        for entry in self.table.iter_mut().filter(is_of) {
-            let Bucket { slot, hash } = entry.bucket();
-            let own = numbers.and_then(|numbers| numbers.counted(hash));
-            let Some(shared) = own.or_else(|| force.shared(slot)) else { continue };
-            let Some(level) = shared.level() else { continue };
-            let tick = level.tick(now_ns);
-            let missing = TokenBucket::missing(entry.full_at(), tick);
-            let most = shared.missing_max(members);
-            if missing > most {
-                entry.fill_at(tick.wrapping_add(most));
-            }
+    catch_up(shard, now, |slot| plan.previous_parameters(slot));
+    if let Some(peers) = &mut shard.peers {
+        peers.retain(|id| !plan.is_removed(id.slot));
+    }
+    for position in 0..shard.table.positions() {
+        let Some((id, record)) = shard.table.peek(position) else { continue };
+        let follows_rule = record.own.and_then(Allowance::parameters).is_none();
+        match plan.changes.get(&id.slot) {
+            Some(RuleChange::Removed) => shard.update(id, |shard, record| {
+                record.usage = BucketUsage::default();
+                shard.replace_own(record, None);
+            }),
+            Some(RuleChange::From(from)) if follows_rule => shard.update(id, |shard, record| {
+                let to = plan.parameters(id.slot).expect("a changed rule still counts");
+                record.usage.convert(from, to, shard.group(), now);
+            }),
+            Some(RuleChange::From(_)) | None => {}
         }
     }
+}
+
+/// Drops every level that has filled since the shard was last locked, before its ticks can wrap.
+/// See [`Spent::skip`].
+#[cold]
+pub(super) fn catch_up<'p>(
+    shard: &mut Shard,
+    now: Now,
+    of_rule: impl Fn(Slot) -> Option<&'p Parameters>,
+) {
+    let pause_ns = now.ns - shard.now_ns;
+    let then = Now { ns: shard.now_ns, unix_ns: now.unix_ns.saturating_sub(pause_ns) };
+    let mut own_horizon_ns = u64::MAX;
+    for position in 0..shard.table.positions() {
+        let Some((id, record)) = shard.table.peek(position) else { continue };
+        own_horizon_ns = own_horizon_ns.min(record.own.map_or(u64::MAX, horizon_ns));
+        let parameters = record.own.and_then(Allowance::parameters).or_else(|| of_rule(id.slot));
+        let has_filled = |full_at| {
+            parameters.and_then(Parameters::level).is_none_or(|level| {
+                level.elapsed(pause_ns) >= TokenBucket::missing(full_at, level.tick(then.ns)).into()
+            })
+        };
+        if record.is_unreplicated || record.full_at.is_some_and(has_filled) {
+            shard.update(id, |shard, record| match record.split(of_rule(id.slot)) {
+                Some((parameters, usage)) => usage.skip(parameters, shard.group(), then, now.ns),
+                None => record.usage.spent = Spent::Nothing,
+            });
+        }
+    }
+    if let Some(own) = &mut shard.own {
+        own.horizon_ns = own_horizon_ns;
+    }
+    (shard.now_ns, shard.swept_ns, shard.sweep_at) = (now.ns, now.ns, 0);
 }

@@ -1,167 +1,112 @@
-//! How memory becomes shards: how many there are, and what fits in each.
+//! Divides the memory cap into shards: how many there are, and what fits in each.
 
 use crossbeam_utils::CachePadded;
-use parking_lot::Mutex;
 
-use super::numbers::CARRIED_CELLS;
-use super::shard::{
-    CELL_BYTES, COUNT_CELLS, Shard, TABLE_BUCKETS_MAX, TABLE_BYTES_PER_BUCKET, entries_of,
-};
-use crate::plan::Plan;
-use crate::rule::Rule;
-use crate::share::MEMBER_ROW_BYTES;
+use super::locked::ShardCell;
+use super::own::{OWN_CELLS, TERMS_CELLS};
+use super::table::{POSITION_BYTES, POSITIONS_MAX, entries_of};
+use crate::bucket::{CELL_BYTES, COUNT_CELLS, Space};
+use crate::plan::{Plan, Rule};
 
-/// Most entries of a shard.
-const SHARD_ENTRIES_MAX: usize = entries_of(TABLE_BUCKETS_MAX);
-/// Bytes of a shard beside its buckets: the padded lock, and the table's trailing control bytes.
-const SHARD_OVERHEAD_BYTES: usize = size_of::<CachePadded<Mutex<Shard>>>() + 16;
-/// Bytes of a shard that has grown as far as it may.
-const SHARD_BYTES_MAX: usize = TABLE_BUCKETS_MAX * TABLE_BYTES_PER_BUCKET + SHARD_OVERHEAD_BYTES;
-/// Bytes of the ledger of such a shard on a member of a cluster, when it is full.
-const LEDGER_BYTES_MAX: usize = rows_of(SHARD_ENTRIES_MAX) * MEMBER_ROW_BYTES;
-/// Part of the memory that is left to the allocator: it rounds tables up to sizes of its own and keeps
-/// outgrown ones for a moment. Floods of 20M keys were seen to take 2 to 10 % more than their tables.
-const ALLOCATOR_PART: u64 = 8;
-/// On a member of a cluster, entries of a shard for each bucket that may be in motion in it, and for
-/// each that may have a charge.
-const ENTRIES_PER_ROW: usize = 16;
-/// Rows of either kind that even the smallest shard may have.
-const ROWS_MIN: usize = 64;
-/// Entries of a shard at least, where their number is bounded and not the memory.
+const SHARD_ENTRIES_MAX: usize = entries_of(POSITIONS_MAX);
+/// Smaller shards would fill unevenly.
 const SHARD_ENTRIES_MIN: usize = 64;
+/// The shard itself, and the trailing control bytes of its table.
+const SHARD_OVERHEAD_BYTES: usize = size_of::<CachePadded<ShardCell>>() + 16;
+const SHARD_BYTES_MAX: usize = POSITIONS_MAX * POSITION_BYTES + SHARD_OVERHEAD_BYTES;
+/// This fraction of the memory is left to the allocator, which rounds tables up and keeps outgrown
+/// ones for a moment. Floods of 20M keys took 2 to 10 % more than their tables.
+const ALLOCATOR_PART: u64 = 8;
 
-/// What a shard may hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Space {
-    /// Entries, of whatever kind.
-    pub(crate) entries: u32,
-    /// Memory, in what the entry of a level takes.
-    pub(crate) cells: u32,
-}
+/// A member may have one hot bucket, and one with unreplicated usage, per this many entries.
+const ENTRIES_PER_ROW: usize = 16;
+const ROWS_MIN: usize = 64;
+/// The budget for one hot bucket with its place in the dirty list, and one bucket with
+/// unreplicated usage.
+const ROW_BYTES: usize = 329;
 
-impl Space {
-    /// So many entries, and so many cells.
-    pub(crate) fn new(entries: usize, cells: usize) -> Self {
-        Self { entries: saturated(entries), cells: saturated(cells) }
-    }
-
-    /// Entries of levels that fit.
-    pub(super) fn levels(self) -> usize {
-        self.entries.min(self.cells) as usize
-    }
-
-    /// Nothing.
-    pub(crate) const NONE: Self = Self { entries: 0, cells: 0 };
-    /// The entry of a count that takes nothing beside it.
-    pub(crate) const COUNT: Self = Self { entries: 1, cells: COUNT_CELLS };
-    /// The entry of a level.
-    pub(crate) const ONE: Self = Self { entries: 1, cells: 1 };
-
-    pub(crate) fn plus(self, more: Self) -> Self {
-        Self {
-            entries: self.entries.saturating_add(more.entries),
-            cells: self.cells.saturating_add(more.cells),
-        }
-    }
-}
-
-pub(super) fn saturated(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
-}
+const _: () = assert!(CELL_BYTES == POSITION_BYTES * 4 / 3);
+const _: () = assert!(size_of::<ShardCell>() <= 128, "a check should load only two cache lines");
 
 /// The bounds that the operator sets.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bounds {
+pub(super) struct StoreBounds {
     pub(super) memory_bytes: u64,
     pub(super) entries_max: Option<u64>,
-    /// On a member of a cluster each shard has a ledger beside.
     pub(super) is_member: bool,
 }
 
-impl Bounds {
-    /// How many shards hold the most entries whose tables take at most the memory when full.
+impl StoreBounds {
     pub(super) fn shards(self, plan: &Plan) -> usize {
-        let (cells, wanted) = self.cells(plan);
-        // Shards of few entries would fill unevenly; one of few and large entries is as quick.
-        cells.div_ceil(SHARD_ENTRIES_MAX).min((wanted / SHARD_ENTRIES_MIN).max(1))
+        self.cells(plan)
+            .div_ceil(SHARD_ENTRIES_MAX)
+            .min((self.entries() / SHARD_ENTRIES_MIN).max(1))
     }
 
-    /// What fits in each of so many `shards`. They may have been made for limits of other kinds: those of
-    /// this plan may need more memory for a shard, and none may grow larger than its table serves.
+    /// The capacity of each of `shards`, which may have been counted for an earlier plan. No shard
+    /// may outgrow the largest table.
     pub(super) fn space(self, plan: &Plan, shards: usize) -> Space {
-        let (cells, wanted) = self.cells(plan);
         let shards = shards.max(self.shards(plan));
-        let cells = cells / shards;
-        Space::new(cells.min((wanted / shards).max(1)), cells)
+        let cells = self.cells(plan) / shards;
+        let entries = cells.min((self.entries() / shards).max(1));
+        let [entries, cells] = [entries, cells].map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+        Space { entries, cells }
     }
 
-    /// Cells of all shards, and entries wanted at most. An entry may take as many as `weight` cells.
-    fn cells(self, plan: &Plan) -> (usize, usize) {
-        let Kinds { weight, is_mixed } = Kinds::of(plan);
-        let to_usize = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+    fn entries(self) -> usize {
+        self.entries_max.map_or(usize::MAX, to_usize).max(1)
+    }
+
+    /// The cells of all shards.
+    fn cells(self, plan: &Plan) -> usize {
         let memory = to_usize(self.memory_bytes - self.memory_bytes / ALLOCATOR_PART);
-        let wanted = self.entries_max.map_or(usize::MAX, to_usize).max(1);
-        let ledger_bytes = if self.is_member { LEDGER_BYTES_MAX } else { 0 };
-        let shard_bytes = if is_mixed { with_both(SHARD_BYTES_MAX) } else { SHARD_BYTES_MAX };
-        let by_memory = match memory / (shard_bytes + ledger_bytes) {
-            0 if is_mixed => entries_in_one_table(memory / 3 * 2),
-            0 => entries_in_one_table(memory),
+        let rows_bytes = if self.is_member { rows_of(SHARD_ENTRIES_MAX) * ROW_BYTES } else { 0 };
+        // A table reaches its largest size at half of the cells. In a mixed plan, pooled records
+        // may then take the other half.
+        let is_mixed = is_mixed(plan);
+        let shard_bytes = if is_mixed { SHARD_BYTES_MAX / 2 * 3 } else { SHARD_BYTES_MAX };
+        let by_memory = match memory / (shard_bytes + rows_bytes) {
+            0 => entries_in_one_table(if is_mixed { memory / 3 * 2 } else { memory }),
             shards => shards * SHARD_ENTRIES_MAX,
         };
-        (by_memory.min(wanted.saturating_mul(weight)).max(1), wanted)
+        by_memory.min(self.entries().saturating_mul(bucket_cells_max(plan))).max(1)
     }
 }
 
-/// What kinds of entries a plan needs.
-#[derive(Clone, Copy, Debug)]
-struct Kinds {
-    /// The most cells that an entry may take.
-    weight: usize,
-    /// There are levels and counts, or buckets with numbers of their own, and a shard has more than one table.
-    is_mixed: bool,
+fn to_usize(n: u64) -> usize {
+    usize::try_from(n).unwrap_or(usize::MAX)
 }
 
-impl Kinds {
-    fn of(plan: &Plan) -> Self {
-        let has = |is_count| {
-            let mut shared = plan.rules().iter().filter_map(Rule::shared);
-            shared.any(|shared| shared.counter().is_some() == is_count)
-        };
-        let is_mixed = plan.carried().is_some() || (has(true) && has(false));
-        Self { weight: weight(plan), is_mixed }
-    }
+/// Whether `plan` has buckets of different sizes.
+fn is_mixed(plan: &Plan) -> bool {
+    let parameters = || plan.rules().iter().filter_map(Rule::parameters);
+    plan.per_request().is_some()
+        || (parameters().any(|it| it.level().is_some())
+            && parameters().any(|it| it.level().is_none()))
 }
 
-/// The most cells that an entry of a bucket of `plan` may take.
-fn weight(plan: &Plan) -> usize {
-    let weights = plan.rules().iter().filter_map(Rule::shared).map(|shared| {
-        shared.counter().map_or(1, |counter| {
-            // A log grows by a part at a time, and holds as much again of debt.
-            let log_bytes = counter.bytes_to_grow(None, counter.limit()) * 5 / 4;
-            COUNT_CELLS as usize + log_bytes.div_ceil(CELL_BYTES)
-        })
+/// The most cells that one bucket of `plan` can take.
+fn bucket_cells_max(plan: &Plan) -> usize {
+    let counters = plan.rules().iter().filter_map(|rule| rule.parameters()?.counter());
+    let counts = counters.map(|counter| {
+        // A log grows by a quarter at a time.
+        let log_bytes = counter.bytes_to_grow(None, counter.limit()) * 5 / 4;
+        COUNT_CELLS as usize + log_bytes.div_ceil(CELL_BYTES)
     });
-    let carried = plan.carried().map(|_| 1 + CARRIED_CELLS);
-    weights.chain(carried).max().unwrap_or(1)
+    let per_request = plan.per_request().map(|_| (1 + OWN_CELLS + TERMS_CELLS) as usize);
+    counts.chain(per_request).fold(1, usize::max)
 }
 
-/// What tables take of which each could be as large as `bytes`, and which share its cells: one may be just
-/// too large for half the room that it has, and another for a quarter.
-pub(super) const fn with_both(bytes: usize) -> usize {
-    bytes / 2 * 3
+/// The most hot buckets in a shard of `entries`.
+pub(super) fn rows_of(entries: usize) -> usize {
+    (entries / ENTRIES_PER_ROW).max(ROWS_MIN)
 }
 
-/// Rows of either kind in the ledger of a shard of at most `entries_max` entries.
-pub(super) const fn rows_of(entries_max: usize) -> usize {
-    let rows = entries_max / ENTRIES_PER_ROW;
-    if rows < ROWS_MIN { ROWS_MIN } else { rows }
-}
-
-/// Entries of the largest table, less than a whole shard's, that takes at most `memory` bytes.
+/// The entries of the largest table that fits in `memory` bytes, or of the smallest table.
 fn entries_in_one_table(memory: usize) -> usize {
-    let mut buckets = TABLE_BUCKETS_MAX;
-    while buckets > 8 && buckets * TABLE_BYTES_PER_BUCKET + SHARD_OVERHEAD_BYTES > memory {
-        buckets /= 2;
+    let mut positions = POSITIONS_MAX;
+    while positions > 8 && positions * POSITION_BYTES + SHARD_OVERHEAD_BYTES > memory {
+        positions /= 2;
     }
-    entries_of(buckets)
+    entries_of(positions)
 }

@@ -320,9 +320,9 @@ fn a_member_keeps_what_was_used_until_it_would_have_come_back() {
         limiter.decide(now_ns, &peek).unwrap().verdict.retry_after.to_secs()
     };
     assert_eq!(retry(START), Some(891 * 6));
-    limiter.forget_larger_numbers(START + minute - 1);
+    limiter.replica().expire_larger_parameters(START + minute - 1);
     assert_eq!(retry(START + minute), Some(891 * 6 - 60));
-    limiter.forget_larger_numbers(START + minute);
+    limiter.replica().expire_larger_parameters(START + minute);
     // Twice what two nodes can have in flight, and what comes back in ten seconds.
     assert_eq!(retry(START + minute), Some((4 * 10 - 9) * 6 + 10));
 }

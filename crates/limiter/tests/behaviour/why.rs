@@ -200,7 +200,7 @@ fn member(accuracy: Accuracy) -> Limiter {
     let view = View { members, me: 0, reachable, isolated: false };
     let limiter =
         Limiter::new_member(plan, store, ShareConfig { sync_interval_ns: 200 * MS, view });
-    limiter.set_alive_until(u64::MAX);
+    limiter.sync_state().set_alive_until(u64::MAX);
     limiter
 }
 
@@ -226,7 +226,7 @@ fn a_member_tells_its_share_what_is_in_flight_and_whether_waiting_helps() {
         assert_eq!((state.allowance, state.unpublished, state.in_flight), (spent, spent, 0));
         assert_eq!((state.part, state.remaining), (30, 30 - u64::try_from(passed).unwrap()));
         let mut deltas = Vec::new();
-        limiter.collect_early(START, Members::EMPTY, &mut deltas);
+        limiter.replica().collect_early(START, Members::EMPTY, &mut deltas);
         let why = limiter.why(START, &request).unwrap();
         let counted = why.limits[0].applied.as_ref().unwrap().counted;
         let Counted::Bucket(_, state) = counted else { panic!("{counted:?}") };
@@ -241,15 +241,15 @@ fn asking_a_member_why_makes_no_row_and_fades_nothing_twice() {
     let (asked, left_alone) = (member(Accuracy::Balanced), member(Accuracy::Balanced));
     for limiter in [&asked, &left_alone] {
         passes(limiter, START, "alice", 5);
-        let (mut deltas, mut woken) = (Vec::new(), Vec::new());
-        limiter.collect_due(
+        let mut deltas = Vec::new();
+        limiter.replica().collect_due(
             START,
             Members::EMPTY,
             false,
             (limiter::StorePart::START, usize::MAX),
             &mut deltas,
         );
-        limiter.acknowledged(START, &deltas, &mut woken);
+        limiter.replica().acknowledged(START, &deltas);
     }
     for ms in 0..900 {
         let now = START + ms * MS;

@@ -131,9 +131,9 @@ fn a_member_that_is_the_only_one_is_as_if_there_were_no_cluster() {
 #[test]
 fn without_the_sync_side_a_node_keeps_to_its_part() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
-    group.nodes[0].set_alive_until(START);
+    group.nodes[0].sync_state().set_alive_until(START);
     assert_eq!(group.passes(0, START + 1, "alice", 200), 50);
-    group.nodes[0].set_alive_until(START + SECOND);
+    group.nodes[0].sync_state().set_alive_until(START + SECOND);
     group.exchange(START + 1);
     assert_eq!(group.left(START + 1, "alice"), [50, 50]);
 }
@@ -149,7 +149,7 @@ fn motion_is_forgotten_when_it_has_come_to_rest() {
     let later = START + 30 * SECOND;
     let mut nothing = Vec::new();
     for node in &group.nodes {
-        node.collect_due(later, Members::EMPTY, false, super::ALL, &mut nothing);
+        node.replica().collect_due(later, Members::EMPTY, false, super::ALL, &mut nothing);
         for _ in 0..3 {
             node.sweep(later, node.sweep_round());
         }
@@ -170,16 +170,16 @@ fn a_level_that_is_higher_for_long_is_lowered_a_little_and_none_is_raised() {
         let unit = Request::check(b"", b"alice").with_op(Op::Debit);
         group.nodes[0].decide(now_ns, &unit).unwrap();
         let mut deltas = Vec::new();
-        group.nodes[0].collect_due(now_ns, Members::EMPTY, true, super::ALL, &mut deltas);
+        group.nodes[0].replica().collect_due(now_ns, Members::EMPTY, true, super::ALL, &mut deltas);
         let level = deltas[0].level.unwrap();
         deltas[0].level = Some(level + apart * 36 * i64::try_from(SECOND).unwrap());
-        group.nodes[1].receive(
+        group.nodes[1].replica().receive(
             now_ns,
             &deltas,
             Sender { index: 0, is_calm: true },
             &mut Vec::new(),
         );
-        group.nodes[0].acknowledged(now_ns, &deltas, &mut Vec::new());
+        group.nodes[0].replica().acknowledged(now_ns, &deltas);
         check(&group.nodes[1], now_ns, "alice").retry_after.to_ns() - before
     };
     assert_eq!(hear_at(START, -10), one, "what is on its way makes levels differ for a moment");
@@ -203,14 +203,24 @@ fn no_window_is_lowered_for_what_was_spent_in_the_one_before() {
     assert_eq!(group.passes(0, late, "alice", 400), 400);
     // Told, and not acknowledged before the window ends.
     let on_its_way = group.due(0, late);
-    group.nodes[1].receive(late, &on_its_way, Sender { index: 0, is_calm: true }, &mut Vec::new());
+    group.nodes[1].replica().receive(
+        late,
+        &on_its_way,
+        Sender { index: 0, is_calm: true },
+        &mut Vec::new(),
+    );
     let next = START + SECOND;
     assert_eq!(group.passes(1, next, "alice", 10), 10);
     assert_eq!(group.passes(0, next, "alice", 10), 10);
     let mut deltas = Vec::new();
-    group.nodes[1].collect_due(next, Members::EMPTY, true, super::ALL, &mut deltas);
+    group.nodes[1].replica().collect_due(next, Members::EMPTY, true, super::ALL, &mut deltas);
     assert!(deltas[0].level.is_some());
-    group.nodes[0].receive(next, &deltas, Sender { index: 0, is_calm: true }, &mut Vec::new());
+    group.nodes[0].replica().receive(
+        next,
+        &deltas,
+        Sender { index: 0, is_calm: true },
+        &mut Vec::new(),
+    );
     assert_eq!(group.left(next, "alice")[0], 980);
     assert_eq!(group.nodes[0].share_counts().echoes, 0);
 }

@@ -55,7 +55,7 @@ impl Group {
     /// What node `at` has to tell at its tick.
     fn due(&self, at: usize, now_ns: u64) -> Vec<Delta> {
         let mut deltas = Vec::new();
-        self.nodes[at].collect_due(now_ns, Members::EMPTY, false, ALL, &mut deltas);
+        self.nodes[at].replica().collect_due(now_ns, Members::EMPTY, false, ALL, &mut deltas);
         deltas
     }
 
@@ -64,16 +64,16 @@ impl Group {
     fn deliver(&self, from: usize, now_ns: u64, deltas: &[Delta]) -> Vec<Bucket> {
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             let mut publish = Vec::new();
-            self.nodes[to].receive(now_ns, deltas, sender(from), &mut publish);
+            self.nodes[to].replica().receive(now_ns, deltas, sender(from), &mut publish);
             let mut forced = Vec::new();
-            self.nodes[to].collect_forced(now_ns, Members::EMPTY, &publish, &mut forced);
+            self.nodes[to].replica().collect_forced(now_ns, Members::EMPTY, &publish, &mut forced);
             if !forced.is_empty() {
                 self.deliver(to, now_ns, &forced);
             }
         }
-        let mut woken = Vec::new();
-        self.nodes[from].acknowledged(now_ns, deltas, &mut woken);
-        woken
+
+        self.nodes[from].replica().acknowledged(now_ns, deltas);
+        deltas.iter().map(|delta| delta.bucket).collect()
     }
 
     /// Every node tells what it has to tell.
@@ -104,7 +104,7 @@ impl Group {
             let view = view(n, me, group);
             let loss =
                 limiter::Loss { view: &view, tail: &[], fold: &[], doubtful: &[], unknown: &[] };
-            self.nodes[usize::from(me)].lose(now_ns, &loss);
+            self.nodes[usize::from(me)].replica().lose(now_ns, &loss);
         }
     }
 }

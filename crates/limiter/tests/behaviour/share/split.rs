@@ -21,11 +21,17 @@ fn exchange_within(group: &Group, now_ns: u64, groups: &[Members]) {
         let mine = *groups.iter().find(|members| members.contains(from)).unwrap();
         let mut deltas = Vec::new();
         let from = usize::from(from);
-        group.nodes[from].collect_due(now_ns, everyone.minus(mine), false, super::ALL, &mut deltas);
+        group.nodes[from].replica().collect_due(
+            now_ns,
+            everyone.minus(mine),
+            false,
+            super::ALL,
+            &mut deltas,
+        );
         for to in mine.iter().map(usize::from).filter(|to| *to != from) {
-            group.nodes[to].receive(now_ns, &deltas, sender(0), &mut Vec::new());
+            group.nodes[to].replica().receive(now_ns, &deltas, sender(0), &mut Vec::new());
         }
-        group.nodes[from].acknowledged(now_ns, &deltas, &mut Vec::new());
+        group.nodes[from].replica().acknowledged(now_ns, &deltas);
     }
 }
 
@@ -36,13 +42,13 @@ fn heal(group: &Group, now_ns: u64) {
     for from in everyone.iter() {
         for to in everyone.without(from).iter() {
             let mut sums: Vec<Sum> = Vec::new();
-            group.nodes[usize::from(from)].heal_sums(now_ns, to, 7, 100, &mut sums);
-            group.nodes[usize::from(to)].charge_sums(now_ns, &sums);
-            group.nodes[usize::from(from)].owed_cleared(to);
+            group.nodes[usize::from(from)].replica().collect_backlog(now_ns, to, 7, 100, &mut sums);
+            group.nodes[usize::from(to)].replica().receive_backlog(now_ns, &sums);
+            group.nodes[usize::from(from)].replica().discard_backlog(to);
         }
     }
     for me in everyone.iter() {
-        group.nodes[usize::from(me)].count(now_ns, &view(n, me, everyone));
+        group.nodes[usize::from(me)].replica().regain(now_ns, &view(n, me, everyone));
     }
 }
 
@@ -108,14 +114,14 @@ fn what_a_lost_peer_may_have_received_is_owed_until_it_says_so() {
         when: When::Untimed,
     };
     let fold = vec![(carried.bucket, When::Untimed, carried.spent)];
-    group.nodes[0].lose(
+    group.nodes[0].replica().lose(
         START,
         &Loss { view: &lost, tail: &[tail], fold: &fold, doubtful: &[], unknown: &[] },
     );
     let owed = |next: u64| {
-        group.nodes[0].owed_received(START, 1, next);
+        group.nodes[0].replica().trim_backlog(START, 1, next);
         let mut sums = Vec::new();
-        group.nodes[0].heal_sums(START, 1, 9, 100, &mut sums);
+        group.nodes[0].replica().collect_backlog(START, 1, 9, 100, &mut sums);
         sums.iter().map(|sum| sum.ticks).sum::<i64>() / 36_000_000_000
     };
     assert_eq!(owed(3), 10, "it has only what came before");
@@ -135,12 +141,12 @@ fn what_is_owed_does_not_shrink_for_what_the_lost_may_know() {
         [limiter::Tail { bucket, peers: Members::only(1), seq: 3, units, when: When::Untimed }];
     // As much again may be known to the peer: with it the level would have been full for long.
     let (fold, doubtful) = ([(bucket, When::Untimed, units)], [(bucket, When::Untimed, 50)]);
-    group.nodes[0].lose(
+    group.nodes[0].replica().lose(
         START,
         &Loss { view: &lost, tail: &tail, fold: &fold, doubtful: &doubtful, unknown: &[] },
     );
     let mut sums = Vec::new();
-    group.nodes[0].heal_sums(START, 1, 9, 100, &mut sums);
+    group.nodes[0].replica().collect_backlog(START, 1, 9, 100, &mut sums);
     assert_eq!(sums.iter().map(|sum| sum.ticks).sum::<i64>(), units * 36 * 1_000_000_000);
 }
 
@@ -166,7 +172,7 @@ fn a_delta_beyond_what_a_node_can_have_spent_is_cut() {
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
     for spent in [i64::MAX, i64::MIN] {
-        let bounded = group.nodes[1].bounded(limiter::Delta { spent, ..delta });
+        let bounded = group.nodes[1].replica().bounded(limiter::Delta { spent, ..delta });
         assert_eq!(bounded.spent.unsigned_abs(), 200);
     }
 }
@@ -178,7 +184,7 @@ fn what_every_member_had_in_flight_is_counted_to_the_unit() {
     let delta = group.due(0, START)[0];
     for _ in 0..4 {
         let all = limiter::Delta { spent: 100, ..delta };
-        group.nodes[4].receive(START, &[all], sender(0), &mut Vec::new());
+        group.nodes[4].replica().receive(START, &[all], sender(0), &mut Vec::new());
     }
     let state = group.nodes[4].bucket_state(START, delta.bucket).unwrap();
     assert_eq!(state.level, -300 * 36 * 1_000_000_000);
@@ -261,7 +267,7 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     for hash in 1..400_u64 {
         let bucket = bucket(hash.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let sum = Sum { bucket, ticks: i64::MAX, when: When::At { ns: START } };
-        node.charge_sums(START, &[sum]);
+        node.replica().receive_backlog(START, &[sum]);
         is_within();
     }
     assert!(node.share_counts().dropped > 0);

@@ -32,7 +32,7 @@ fn the_first_burst_of_an_idle_key_waits_for_its_peers_and_passes() {
     let bucket = ticket.bucket();
     let ticket = held(group.nodes[0].retry(START, ticket, false));
     let mut deltas = Vec::new();
-    group.nodes[0].collect_early(START, limiter::Members::EMPTY, &mut deltas);
+    group.nodes[0].replica().collect_early(START, limiter::Members::EMPTY, &mut deltas);
     let woken = group.deliver(0, START, &deltas);
     assert_eq!(woken, [bucket]);
     assert!(decided(group.nodes[0].retry(START, ticket, false)).verdict.allowed);
@@ -282,7 +282,7 @@ fn a_client_that_cannot_wait_and_goes_from_node_to_node_has_the_last_unit_within
 #[test]
 fn nothing_is_kept_beside_a_peer_that_counts_reservations_as_spent() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
-    group.nodes[0].set_keeps_units(false);
+    group.nodes[0].sync_state().set_keeps_units(false);
     let all = alice().with_cost(100);
     let ticket = held(group.nodes[0].check(START, &all, true).unwrap());
     assert!(!group.nodes[0].give_up(START, ticket).verdict.allowed);
@@ -332,6 +332,6 @@ fn the_reservation_of_a_lost_peer_ends_with_its_fixed_window() {
     let lost_ns = edge_ns - 10 * SECOND;
     assert!(!group.nodes[0].decide(lost_ns, &alice().with_cost(100)).unwrap().verdict.allowed);
     group.exchange(lost_ns);
-    group.nodes[1].strand_reservations(lost_ns, limiter::Members::only(0));
+    group.nodes[1].replica().strand_reservations(lost_ns, limiter::Members::only(0));
     assert_eq!([edge_ns - 1, edge_ns].map(|now_ns| group.passes(1, now_ns, "alice", 1)), [0, 1]);
 }

@@ -1,0 +1,35 @@
+//! Detects a peer whose level of a bucket stays lower than the local one.
+
+/// Usage in flight makes levels differ for a moment. A difference counts once it lasts this long.
+const LASTS_NS: u64 = 2_000_000_000;
+
+/// A peer whose level is lower than the one here.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LowerPeer {
+    peer: u8,
+    since_ns: u64,
+    /// Time at which it was last seen.
+    seen_ns: u64,
+}
+
+impl LowerPeer {
+    /// What is known after `peer` told a level at `now_ns` that is lower or not.
+    pub(super) fn after(
+        known: Option<Self>,
+        peer: u8,
+        is_lower: bool,
+        now_ns: u64,
+    ) -> Option<Self> {
+        // A peer that says nothing any more gives its place to another.
+        let known = known.filter(|it| now_ns.saturating_sub(it.seen_ns) < LASTS_NS);
+        match known {
+            Some(lower) if lower.peer != peer => Some(lower),
+            Some(lower) => is_lower.then_some(Self { seen_ns: now_ns, ..lower }),
+            None => is_lower.then_some(Self { peer, since_ns: now_ns, seen_ns: now_ns }),
+        }
+    }
+
+    pub(super) fn lasts(self, peer: u8, now_ns: u64) -> bool {
+        self.peer == peer && now_ns.saturating_sub(self.since_ns) >= LASTS_NS
+    }
+}

@@ -1,0 +1,96 @@
+//! Memory accounting: what a bucket takes, and what a shard may hold.
+
+use std::ops::{Add, Sub};
+
+/// Memory is measured in cells. A cell is what a level takes in a table at its maximum load.
+pub(crate) const CELL_BYTES: usize = 25;
+/// The cells of a window or log, without the times of a log.
+pub(crate) const COUNT_CELLS: u32 = 4;
+
+/// The capacity of one shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Space {
+    pub(crate) entries: u32,
+    pub(crate) cells: u32,
+}
+
+/// The resources that one bucket takes, or all buckets of a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// Buckets that store a level or a count.
+    pub(crate) entries: u32,
+    pub(crate) cells: u32,
+    /// Memory of variable size, which takes further cells.
+    pub(crate) heap_bytes: u32,
+    /// Hot buckets.
+    pub(crate) hot: u16,
+    /// Buckets with unreplicated usage.
+    pub(crate) unreplicated: u16,
+}
+
+impl Footprint {
+    pub(crate) const NONE: Self =
+        Self { entries: 0, cells: 0, heap_bytes: 0, hot: 0, unreplicated: 0 };
+    pub(crate) const LEVEL: Self = Self { entries: 1, cells: 1, ..Self::NONE };
+    pub(crate) const COUNT: Self = Self { entries: 1, cells: COUNT_CELLS, ..Self::NONE };
+    pub(crate) const HOT: Self = Self { hot: 1, ..Self::NONE };
+    pub(crate) const UNREPLICATED: Self = Self { unreplicated: 1, ..Self::NONE };
+
+    /// A peer can claim any size. Beyond a gibibyte it fits no shard, so the value stops there.
+    #[expect(clippy::cast_possible_truncation, reason = "the value is capped")]
+    pub(crate) fn heap(bytes: usize) -> Self {
+        Self { heap_bytes: bytes.min(1 << 30) as u32, ..Self::NONE }
+    }
+
+    pub(crate) fn fits(self, space: Space) -> bool {
+        let bytes = self.cells as usize * CELL_BYTES + self.heap_bytes as usize;
+        self.entries <= space.entries && bytes <= space.cells as usize * CELL_BYTES
+    }
+}
+
+impl Add for Footprint {
+    type Output = Self;
+
+    #[inline]
+    fn add(self, other: Self) -> Self {
+        Self {
+            entries: self.entries + other.entries,
+            cells: self.cells + other.cells,
+            heap_bytes: self.heap_bytes + other.heap_bytes,
+            hot: self.hot + other.hot,
+            unreplicated: self.unreplicated + other.unreplicated,
+        }
+    }
+}
+
+impl Sub for Footprint {
+    type Output = Self;
+
+    #[inline]
+    fn sub(self, other: Self) -> Self {
+        Self {
+            entries: self.entries - other.entries,
+            cells: self.cells - other.cells,
+            heap_bytes: self.heap_bytes - other.heap_bytes,
+            hot: self.hot - other.hot,
+            unreplicated: self.unreplicated - other.unreplicated,
+        }
+    }
+}
+
+/// What one bucket needs to know of its shard before it grows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Headroom<'a> {
+    pub(crate) space: &'a Space,
+    /// The footprint of the shard.
+    pub(crate) used: &'a Footprint,
+    /// The part of `used` that is booked for this bucket.
+    pub(crate) booked: &'a Footprint,
+}
+
+impl Headroom<'_> {
+    /// The footprint of the shard's other buckets.
+    pub(super) fn others(self) -> Footprint {
+        *self.used - *self.booked
+    }
+}

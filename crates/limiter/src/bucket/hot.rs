@@ -1,0 +1,351 @@
+//! The replication state of a hot bucket: local usage that peers lack, and the nodes' demand.
+//!
+//! Usage and demand take the same path. A check adds to `unpublished` and `attempted`. Publishing
+//! moves them to `in_flight` and `demand_in_flight`. The acknowledgement clears the usage, and moves
+//! the demand to `own_demand`, where it earns a share.
+
+use smallvec::SmallVec;
+
+use super::demand::{Fading, IDLE, ONE, step_at};
+use super::drift::LowerPeer;
+use super::parameters::Parameters;
+use super::reservation::Reservations;
+use crate::algorithm::{Counter, younger};
+use crate::model::When;
+
+/// A node publishes before it acknowledges a claim of this percentage of all demand.
+const CLAIM_PERCENT: u64 = 3;
+/// It also does so once smaller claims add up to this fraction of all demand.
+pub(super) const CLAIMS_PART: u64 = 16;
+/// The most distinct times of unpublished usage: twice as many as can still count.
+const TIMES_MAX: usize = 2_048;
+
+/// Usage is in units, and demand is in the fixed point of [`super::demand`].
+#[derive(Clone, Debug)]
+pub(crate) struct HotState {
+    /// Local usage that no delta has yet. It is negative only after a refund.
+    pub(crate) unpublished: i64,
+    /// Local usage in deltas that some reachable peer has not acknowledged.
+    pub(crate) in_flight: i64,
+    /// The units requested since the last delta, admitted or not.
+    pub(crate) attempted: u64,
+    pub(crate) demand_in_flight: u32,
+    /// Local demand that every reachable peer has acknowledged.
+    pub(crate) own_demand: u32,
+    pub(crate) peer_demand: u32,
+    /// The part of `peer_demand` that arrived while local usage was unpublished.
+    recent_claims: u32,
+    /// The step up to which demand has faded.
+    faded_at: u32,
+    /// Published deltas that some reachable peer has not acknowledged.
+    pub(crate) open_deltas: u16,
+    /// The next sync round visits the bucket.
+    pub(super) is_dirty: bool,
+    /// The next early flush visits the bucket.
+    pub(super) is_early: bool,
+    rare: Option<Box<RareState>>,
+}
+
+/// State that most hot token buckets never need.
+#[derive(Clone, Debug, Default)]
+struct RareState {
+    /// For windows and logs: `unpublished` by time, oldest first.
+    times: SmallVec<[(When, i64); 1]>,
+    /// Refunds in flight. Peers may spend them already, so they do not free this node's share.
+    returned: i64,
+    reservations: Option<Box<Reservations>>,
+    lower_peer: Option<LowerPeer>,
+    /// An early flush waits for the open deltas to be acknowledged.
+    is_flush_postponed: bool,
+}
+
+impl HotState {
+    pub(super) fn new(now_ns: u64) -> Self {
+        Self {
+            unpublished: 0,
+            in_flight: 0,
+            attempted: 0,
+            demand_in_flight: 0,
+            own_demand: 0,
+            peer_demand: 0,
+            recent_claims: 0,
+            faded_at: step_at(now_ns),
+            open_deltas: 0,
+            is_dirty: false,
+            is_early: false,
+            rare: None,
+        }
+    }
+
+    /// Fades demand and expires reservations up to `now_ns`. Call this before reading either.
+    #[inline]
+    pub(crate) fn fade(&mut self, now_ns: u64) {
+        if let Some(reservations) = self.reservations_mut() {
+            reservations.expire(now_ns);
+        }
+        let step = step_at(now_ns);
+        let passed = step.wrapping_sub(self.faded_at);
+        // An older reading of the clock counts as no time.
+        if passed == 0 || passed > u32::MAX / 2 {
+            return;
+        }
+        self.faded_at = step;
+        let fading = Fading::of(passed);
+        self.demand_in_flight = fading.apply(self.demand_in_flight);
+        self.own_demand = fading.apply(self.own_demand);
+        self.peer_demand = fading.apply(self.peer_demand);
+    }
+
+    /// Records local usage, or a refund if `units` is negative.
+    #[inline]
+    pub(super) fn spend(&mut self, counter: Option<&Counter>, when: When, units: i64) {
+        self.unpublished = self.unpublished.saturating_add(units);
+        if let Some(counter) = counter {
+            self.record_time(counter, when, units);
+        }
+    }
+
+    fn record_time(&mut self, counter: &Counter, when: When, units: i64) {
+        let times = &mut self.rare.get_or_insert_default().times;
+        // Equal times must merge, because a backlog has each time of a batch only once.
+        let merges = |(other, had): &&mut (When, i64)| {
+            *other == when || counter.is_one_grain(*other, when) && (*had < 0) == (units < 0)
+        };
+        // Usage can only merge with the last entry, but a refund may be older.
+        match times.iter_mut().rev().take(2).find(merges) {
+            Some((other, had)) => {
+                *other = younger(*other, when);
+                *had = had.saturating_add(units);
+            }
+            None => times.push((when, units)),
+        }
+        if times.len() > TIMES_MAX {
+            // The oldest usage then counts as slightly younger.
+            let (_, oldest) = times.remove(0);
+            times[0].1 = times[0].1.saturating_add(oldest);
+        }
+    }
+
+    /// Publishes the usage of all times but the last, and discards that of the first `expired`.
+    pub(super) fn publish_older(&mut self, expired: usize) -> Vec<(When, i64)> {
+        let Some(rare) = &mut self.rare else { return Vec::new() };
+        let count = rare.times.len().saturating_sub(1).max(expired);
+        let mut older: Vec<_> = rare.times.drain(..count).collect();
+        for (_, units) in &older {
+            self.unpublished = self.unpublished.saturating_sub(*units);
+        }
+        older.drain(..expired);
+        older.retain(|(_, units)| *units != 0);
+        for (_, units) in &older {
+            self.open(*units);
+        }
+        older
+    }
+
+    /// Publishes the remaining usage with a claim of `demand`, and returns the units.
+    pub(super) fn publish(&mut self, demand: u32) -> i64 {
+        let spent = std::mem::take(&mut self.unpublished);
+        if let Some(rare) = &mut self.rare {
+            rare.times = SmallVec::new();
+        }
+        self.open(spent);
+        self.demand_in_flight = self.demand_in_flight.saturating_add(demand);
+        self.recent_claims = 0;
+        self.attempted = 0;
+        spent
+    }
+
+    fn open(&mut self, spent: i64) {
+        self.in_flight = self.in_flight.saturating_add(spent);
+        self.open_deltas = self.open_deltas.saturating_add(1);
+        if spent < 0 {
+            self.rare.get_or_insert_default().returned = self.returned().saturating_sub(spent);
+        }
+    }
+
+    /// Handles the acknowledgement of the oldest open delta, which had `spent` and `demand`.
+    pub(super) fn acknowledge(&mut self, spent: i64, demand: u32) {
+        self.in_flight = self.in_flight.saturating_sub(spent);
+        self.open_deltas = self.open_deltas.saturating_sub(1);
+        if spent < 0 {
+            self.rare.get_or_insert_default().returned = self.returned().saturating_add(spent);
+        }
+        if let Some(reservations) = self.reservations_mut() {
+            reservations.acknowledged();
+        }
+        let known = match self.open_deltas {
+            0 => self.demand_in_flight,
+            _ => self.demand_in_flight.min(demand),
+        };
+        self.demand_in_flight -= known;
+        self.own_demand = self.own_demand.saturating_add(known);
+    }
+
+    /// Adds a peer's `claim` of demand, up to `total_max`. Returns whether this node must publish
+    /// first, because its unpublished usage relied on a share that the claims have reduced.
+    pub(super) fn receive_demand(&mut self, claim: u32, total_max: u32) -> bool {
+        self.peer_demand = self.peer_demand.saturating_add(claim).min(total_max);
+        if self.unpublished <= 0 {
+            self.recent_claims = 0;
+            return false;
+        }
+        self.recent_claims = self.recent_claims.saturating_add(claim);
+        let all = u64::from(self.own_demand) + u64::from(self.peer_demand) + ONE;
+        let is_large = u64::from(claim) * 100 >= CLAIM_PERCENT * all;
+        is_large || u64::from(self.recent_claims) * CLAIMS_PART >= all
+    }
+
+    /// Records whether the level of `peer` is lower. Returns whether it has been so for long.
+    pub(super) fn receive_level(&mut self, peer: u8, is_lower: bool, now_ns: u64) -> bool {
+        if !is_lower && self.rare.is_none() {
+            return false;
+        }
+        let lower = &mut self.rare.get_or_insert_default().lower_peer;
+        *lower = LowerPeer::after(*lower, peer, is_lower, now_ns);
+        lower.is_some_and(|lower| lower.lasts(peer, now_ns))
+    }
+
+    pub(super) fn postpone_flush(&mut self) {
+        self.rare.get_or_insert_default().is_flush_postponed = true;
+    }
+
+    pub(super) fn take_postponed_flush(&mut self) -> bool {
+        self.rare.as_mut().is_some_and(|rare| std::mem::take(&mut rare.is_flush_postponed))
+    }
+
+    /// Converts the demand, whose scale depends on the rate.
+    pub(super) fn convert(&mut self, from: &Parameters, to: &Parameters) {
+        let convert = |demand| to.scale.convert(demand, from.scale.shift);
+        self.demand_in_flight = convert(self.demand_in_flight).min(to.scale.fair(1));
+        self.own_demand = convert(self.own_demand).min(to.scale.fair(1));
+        self.peer_demand = convert(self.peer_demand);
+    }
+
+    /// The local usage that a peer may know neither as usage nor as a reservation. The share bounds
+    /// this value.
+    #[inline]
+    pub(super) fn unseen(&self) -> i64 {
+        let unacknowledged = self.unpublished.saturating_add(self.in_flight);
+        let Some(rare) = &self.rare else { return unacknowledged };
+        let reserved = self.reservations().map_or(0, Reservations::spent);
+        unacknowledged.saturating_add(rare.returned).saturating_sub_unsigned(reserved)
+    }
+
+    /// The unacknowledged usage of the time `when`. `None` means that usage in flight may belong to
+    /// another time.
+    pub(super) fn unacknowledged_at(&self, when: When) -> Option<i64> {
+        if when == When::Untimed {
+            return Some(self.unpublished.saturating_add(self.in_flight));
+        }
+        let times = self.unpublished_times().iter().filter(|(of, _)| *of == when);
+        (self.open_deltas == 0).then(|| times.map(|(_, units)| *units).fold(0, i64::saturating_add))
+    }
+
+    pub(crate) fn unpublished_times(&self) -> &[(When, i64)] {
+        self.rare.as_ref().map_or(&[], |rare| &rare.times)
+    }
+
+    pub(super) fn returned(&self) -> i64 {
+        self.rare.as_ref().map_or(0, |rare| rare.returned)
+    }
+
+    pub(crate) fn reservations(&self) -> Option<&Reservations> {
+        self.rare.as_ref()?.reservations.as_deref()
+    }
+
+    pub(crate) fn reservations_mut(&mut self) -> Option<&mut Reservations> {
+        self.rare.as_mut()?.reservations.as_deref_mut()
+    }
+
+    pub(super) fn reservations_or_default(&mut self) -> &mut Reservations {
+        self.rare.get_or_insert_default().reservations.get_or_insert_default()
+    }
+
+    /// The units that this node has reserved.
+    pub(crate) fn reserved(&self) -> u64 {
+        self.reservations().and_then(Reservations::own).map_or(0, |own| own.units())
+    }
+
+    /// Whether the next delta must announce a reservation or an objection.
+    pub(super) fn has_news(&self) -> bool {
+        self.reservations().is_some_and(Reservations::has_news)
+    }
+
+    /// Whether the bucket can cool, which drops this state.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.unpublished == 0
+            && self.in_flight == 0
+            && self.reservations().is_none_or(Reservations::is_empty)
+            && self.attempted == 0
+            && self.demand_in_flight == 0
+            && self.open_deltas == 0
+            && !self.is_dirty
+            && !self.is_early
+            && self.own_demand.saturating_add(self.peer_demand) < IDLE
+    }
+
+    #[inline]
+    pub(super) fn heap_bytes(&self) -> usize {
+        let Some(rare) = &self.rare else { return 0 };
+        let times = if rare.times.spilled() { rare.times.capacity() } else { 0 };
+        size_of::<RareState>()
+            + times * size_of::<(When, i64)>()
+            + self.reservations().map_or(0, Reservations::bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A bucket for which this node and the others together asked `all` units, a hundred at least.
+    fn moving(all: u32) -> HotState {
+        let mut hot = HotState::new(0);
+        hot.peer_demand = (all - 1) * 256;
+        hot
+    }
+
+    #[test]
+    fn a_claim_of_three_in_a_hundred_must_wait_for_what_was_spent() {
+        let mut hot = moving(1_000);
+        assert!(!hot.receive_demand(40 * 256, u32::MAX), "nothing was spent");
+        hot.unpublished = 1;
+        assert!(!hot.receive_demand(30 * 256, u32::MAX));
+        assert!(hot.receive_demand(34 * 256, u32::MAX));
+    }
+
+    #[test]
+    fn so_must_smaller_claims_once_they_are_a_sixteenth_of_all() {
+        let mut hot = moving(1_000);
+        hot.unpublished = 1;
+        let waits: Vec<bool> = (0..7).map(|_| hot.receive_demand(10 * 256, u32::MAX)).collect();
+        assert_eq!(waits, [false, false, false, false, false, false, true]);
+        // From the next batch on they are counted anew.
+        assert_eq!((hot.publish(256), hot.unpublished, hot.demand_in_flight), (1, 0, 256));
+        hot.unpublished = 1;
+        assert!(!hot.receive_demand(10 * 256, u32::MAX));
+    }
+
+    #[test]
+    fn what_was_given_back_is_the_nodes_own_until_it_is_told() {
+        let mut hot = moving(1_000);
+        hot.unpublished = -4;
+        assert_eq!(hot.unseen(), -4);
+        assert_eq!(hot.publish(0), -4);
+        assert_eq!((hot.in_flight, hot.unseen()), (-4, 0));
+        hot.unpublished = 3;
+        assert_eq!((hot.publish(0), hot.unseen()), (3, 3));
+        hot.acknowledge(-4, 0);
+        assert_eq!((hot.in_flight, hot.unseen()), (3, 3));
+        hot.acknowledge(3, 0);
+        assert_eq!((hot.in_flight, hot.unseen(), hot.open_deltas), (0, 0, 0));
+    }
+
+    #[test]
+    fn claims_that_were_heard_before_anything_was_spent_do_not_count() {
+        let mut hot = moving(1_000);
+        assert!((0..100).all(|_| !hot.receive_demand(10 * 256, u32::MAX)));
+        hot.unpublished = 1;
+        assert!(!hot.receive_demand(10 * 256, u32::MAX));
+    }
+}

@@ -1,0 +1,45 @@
+//! One bucket: its state, and the operations on it. Nothing here knows tables or locks.
+//!
+//! A [`BucketRecord`] owns everything that a node stores about a bucket. Two views operate on it:
+//!
+//! | view | used when | operations |
+//! |---|---|---|
+//! | [`LocalBucket`] | this node counts alone | `test`, `commit`, `read` |
+//! | [`ReplicatedBucket`] | peers count too | the same, and `publish`, `acknowledge`, `receive` |
+//!
+//! Amounts are in *units* where callers see them, and in *ticks* inside. A tick is the fraction of
+//! a unit in which an algorithm is exact.
+
+pub mod bound;
+mod demand;
+mod drift;
+mod footprint;
+mod group;
+mod hot;
+mod larger;
+mod local;
+mod parameters;
+mod peers;
+mod record;
+mod replicated;
+mod reservation;
+mod share;
+mod spent;
+mod sync_state;
+mod ticks;
+mod unreplicated;
+
+pub(crate) use footprint::{CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Space};
+pub(crate) use group::GroupView;
+pub(crate) use hot::HotState;
+pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
+pub(crate) use parameters::{Allowance, Parameters};
+pub(crate) use peers::ShardPeers;
+pub(crate) use record::{BucketRecord, BucketUsage};
+pub(crate) use replicated::{Flush, RefusedCheck, ReplicatedBucket};
+pub(crate) use share::Share;
+pub(crate) use spent::Spent;
+pub(crate) use sync_state::SyncEvent;
+pub use sync_state::SyncState;
+pub(crate) use ticks::saturated;
+pub(crate) use unreplicated::Unreplicated;

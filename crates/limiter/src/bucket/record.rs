@@ -1,0 +1,133 @@
+//! Everything that a node stores about one bucket.
+
+use std::sync::Arc;
+
+use super::footprint::Footprint;
+use super::group::GroupView;
+use super::hot::HotState;
+use super::parameters::{Allowance, Parameters};
+use super::spent::Spent;
+use super::unreplicated::Unreplicated;
+use crate::algorithm::{Algorithm, Now};
+
+/// The state of one bucket. The default is an idle bucket, which needs no memory.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BucketRecord {
+    /// The quota that an operator or a request gave this bucket instead of its rule's.
+    pub(crate) own: Option<Arc<Allowance>>,
+    pub(crate) usage: BucketUsage,
+}
+
+impl BucketRecord {
+    /// The parameters of the usage, given those of the bucket's rule. Under an operator's `deny` or
+    /// `unlimited`, the usage keeps ageing by the rule's.
+    #[inline]
+    pub(crate) fn parameters<'a>(
+        &'a self,
+        of_rule: Option<&'a Parameters>,
+    ) -> Option<&'a Parameters> {
+        self.own.as_deref().and_then(Allowance::parameters).or(of_rule)
+    }
+
+    /// Like [`Self::parameters`], together with the usage.
+    #[inline]
+    pub(crate) fn split<'a>(
+        &'a mut self,
+        of_rule: Option<&'a Parameters>,
+    ) -> Option<(&'a Parameters, &'a mut BucketUsage)> {
+        Some((self.own.as_deref().and_then(Allowance::parameters).or(of_rule)?, &mut self.usage))
+    }
+}
+
+/// The usage of one bucket. A standalone node has only `spent`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BucketUsage {
+    pub(crate) spent: Spent,
+    /// Present while some node has recent demand for the bucket.
+    pub(crate) hot: Option<HotState>,
+    /// Usage that missing members lack. It stays outside `spent` until they return.
+    pub(crate) unreplicated: Option<Box<Unreplicated>>,
+}
+
+impl BucketUsage {
+    /// Brings the replication state up to `now`. Call this before reading it.
+    #[inline]
+    pub(crate) fn advance(&mut self, parameters: &Parameters, group: &GroupView, now: Now) {
+        if let Some(hot) = &mut self.hot {
+            hot.fade(now.ns);
+        }
+        if self.unreplicated.is_some() {
+            self.drain(parameters, group, now);
+        }
+    }
+
+    /// Ages the unreplicated usage. For a level, the refill that it could not take repays it.
+    #[cold]
+    pub(crate) fn drain(&mut self, parameters: &Parameters, group: &GroupView, now: Now) {
+        let Some(unreplicated) = &mut self.unreplicated else { return };
+        match &parameters.algorithm {
+            Algorithm::Count(counter) => unreplicated.age(counter, now),
+            Algorithm::Level(level) => {
+                let since_drain = level.elapsed(now.ns.saturating_sub(unreplicated.drained_ns()));
+                let since_full = self.spent.full_at().map_or(u128::MAX, |full_at| {
+                    let passed = level.tick(now.ns).wrapping_sub(full_at).cast_signed();
+                    passed.max(0).unsigned_abs().into()
+                });
+                unreplicated.drain(now.ns, since_drain.min(since_full), group.reach, group.size);
+            }
+        }
+        self.drop_settled();
+    }
+
+    /// Moves the usage across a span of any length. See [`Spent::skip`].
+    pub(crate) fn skip(
+        &mut self,
+        parameters: &Parameters,
+        group: Option<&GroupView>,
+        from: Now,
+        to_ns: u64,
+    ) {
+        if let Some(group) = group {
+            self.drain(parameters, group, from);
+        }
+        let Some(level) = parameters.level() else { return };
+        let refill = self.spent.skip(level, from.ns, to_ns);
+        if let (Some(unreplicated), Some(group)) = (&mut self.unreplicated, group) {
+            unreplicated.drain(to_ns, refill, group.reach, group.size);
+        }
+    }
+
+    /// Converts all usage to as many units of the parameters `to`. It must be drained up to `now`.
+    pub(crate) fn convert(
+        &mut self,
+        from: &Parameters,
+        to: &Parameters,
+        group: Option<&GroupView>,
+        now: Now,
+    ) {
+        self.spent.convert(from, to, group.map(|group| group.size), now);
+        if let Some(hot) = &mut self.hot {
+            hot.convert(from, to);
+        }
+        if let Some(unreplicated) = &mut self.unreplicated {
+            unreplicated.convert(from, to, now);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn drop_settled(&mut self) {
+        self.unreplicated.take_if(|it| it.is_settled());
+    }
+
+    #[inline]
+    pub(crate) fn footprint(&self) -> Footprint {
+        let mut footprint = self.spent.footprint();
+        if let Some(hot) = &self.hot {
+            footprint = footprint + Footprint::HOT + Footprint::heap(hot.heap_bytes());
+        }
+        if let Some(it) = &self.unreplicated {
+            footprint = footprint + Footprint::UNREPLICATED + Footprint::heap(it.heap_bytes());
+        }
+        footprint
+    }
+}

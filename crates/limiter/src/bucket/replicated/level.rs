@@ -1,0 +1,346 @@
+//! Reads and changes the level of a replicated bucket, whichever node's usage it is.
+
+use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
+use crate::bucket::footprint::{Footprint, Headroom};
+use crate::bucket::group::GroupView;
+use crate::bucket::hot::HotState;
+use crate::bucket::parameters::Parameters;
+use crate::bucket::peers::ShardPeers;
+use crate::bucket::record::BucketUsage;
+use crate::bucket::share::Share;
+use crate::bucket::sync_state::SyncEvent;
+use crate::bucket::ticks::saturated;
+use crate::bucket::unreplicated::{Burden, Unreplicated};
+use crate::model::{BucketId, BucketState, Members, When};
+
+/// A member's bucket at one moment, under the lock of its shard.
+pub(crate) struct ReplicatedBucket<'a> {
+    pub(crate) id: BucketId,
+    pub(crate) parameters: &'a Parameters,
+    pub(crate) usage: &'a mut BucketUsage,
+    pub(crate) peers: &'a mut ShardPeers,
+    pub(crate) headroom: Headroom<'a>,
+    pub(crate) now: Now,
+}
+
+/// What became of some usage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Charged {
+    Whole,
+    /// The bucket reached its maximum debt.
+    Clipped,
+    /// The shard had no room for it.
+    Dropped,
+}
+
+impl ReplicatedBucket<'_> {
+    /// The ticks by which the common level is below full.
+    #[inline]
+    pub(crate) fn missing(&self) -> u64 {
+        self.usage.spent.missing(self.parameters, self.now)
+    }
+
+    /// The common level in ticks, which is negative in debt.
+    #[inline]
+    pub(crate) fn common_level(&self) -> i128 {
+        self.parameters.full() - i128::from(self.missing())
+    }
+
+    /// The level including unreplicated usage. All nodes of a group should agree on it.
+    #[inline]
+    pub(crate) fn level(&self) -> i128 {
+        self.common_level() - i128::from(self.unreplicated_ticks())
+    }
+
+    pub(crate) fn unreplicated_ticks(&self) -> i64 {
+        self.usage.unreplicated.as_ref().map_or(0, |it| it.ticks)
+    }
+
+    pub(crate) fn unreplicated_count(&self) -> Option<&Count> {
+        self.usage.unreplicated.as_ref()?.count()
+    }
+
+    /// The local units that no delta has yet.
+    pub(crate) fn unpublished(&self) -> i64 {
+        self.usage.hot.as_ref().map_or(0, |hot| hot.unpublished)
+    }
+
+    pub(crate) fn unpublished_ticks(&self) -> i128 {
+        self.parameters.signed_ticks(self.unpublished())
+    }
+
+    pub(crate) fn unpublished_times(&self) -> &[(When, i64)] {
+        self.usage.hot.as_ref().map_or(&[], HotState::unpublished_times)
+    }
+
+    /// The time to which usage of this moment belongs.
+    #[inline]
+    pub(crate) fn when(&self) -> When {
+        self.parameters
+            .counter()
+            .map_or(When::Untimed, |it| it.when(self.usage.spent.count(), self.now))
+    }
+
+    /// Whether usage of the time `when` can still count on some node.
+    pub(crate) fn still_counts(&self, when: When) -> bool {
+        self.parameters
+            .counter()
+            .is_none_or(|it| it.counts(self.usage.spent.count(), when, self.now))
+    }
+
+    /// This node's share for a request.
+    #[inline]
+    pub(crate) fn share(&self) -> Share {
+        if self.peers.sync.is_alive(self.now.ns) {
+            self.share_in_group()
+        } else {
+            self.share_alone()
+        }
+    }
+
+    pub(super) fn share_in_group(&self) -> Share {
+        self.share_of(&self.peers.group, self.common_level(), self.burden())
+    }
+
+    /// While the sync thread is stalled, the node decides as if a partition had isolated it.
+    #[cold]
+    fn share_alone(&self) -> Share {
+        let (unpublished, burden) = (self.unpublished_ticks(), self.burden());
+        let burden = Burden { ticks: burden.ticks + unpublished, ..burden };
+        let group = GroupView::new(self.peers.group.view.alone());
+        self.share_of(&group, self.common_level() + unpublished, burden)
+    }
+
+    #[inline(always)]
+    fn share_of(&self, group: &GroupView, level: i128, burden: Burden) -> Share {
+        let (hot, interval_ns) = (self.usage.hot.as_ref(), self.peers.sync.sync_interval_ns);
+        Share::new(self.parameters, self.id.hash, (level, burden), hot, group, interval_ns)
+    }
+
+    fn burden(&self) -> Burden {
+        self.usage.unreplicated.as_deref().map_or_else(Burden::default, Unreplicated::burden)
+    }
+
+    /// Describes the bucket for diagnostics.
+    pub(crate) fn state(&self) -> BucketState {
+        let (parameters, share, cold) = (self.parameters, self.share(), HotState::new(0));
+        let hot = self.usage.hot.as_ref().unwrap_or(&cold);
+        BucketState {
+            per_unit: parameters.per_unit(),
+            level: self.level(),
+            charge: self.unreplicated_ticks(),
+            unpublished: hot.unpublished,
+            in_flight: hot.in_flight,
+            returned: hot.returned(),
+            reserved: hot.reserved(),
+            flying: hot.unseen(),
+            open_batches: hot.open_deltas,
+            allowance: share.allowance_units(parameters),
+            part: share.capacity_units(parameters),
+            remaining: share.remaining(parameters),
+            demand: parameters.scale.units(hot.own_demand),
+            demand_of_peers: parameters.scale.units(hot.peer_demand),
+            has_entry: !self.usage.spent.is_nothing(),
+        }
+    }
+
+    /// Counts `ticks` of usage, or a refund if they are negative. They go into the common level, or
+    /// into the unreplicated usage while members are missing.
+    #[inline]
+    pub(crate) fn charge(&mut self, ticks: i128, when: When) -> Charged {
+        if self.peers.group.is_whole() {
+            self.lower(ticks, when)
+        } else {
+            self.charge_in_partition(ticks, when)
+        }
+    }
+
+    /// Like [`Self::charge`], and counts it if a peer's usage does not fit.
+    #[inline]
+    pub(crate) fn charge_remote(&mut self, ticks: i128, when: When) {
+        match self.charge(ticks, when) {
+            Charged::Whole => {}
+            Charged::Clipped => self.peers.sync.count(SyncEvent::Clipped),
+            Charged::Dropped => self.peers.sync.count(SyncEvent::Dropped),
+        }
+    }
+
+    #[cold]
+    fn charge_in_partition(&mut self, ticks: i128, when: When) -> Charged {
+        let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
+        let least = -saturated(self.missing().into());
+        let Some(unreplicated) = self.unreplicated_with_room(ticks) else {
+            // In the common level the usage weighs only n/N on this group, but it is not lost.
+            return self.lower(ticks, when);
+        };
+        let Some(counter) = parameters.counter() else {
+            // A refund fills the level and no more, as it does in a whole cluster.
+            unreplicated.ticks = unreplicated.ticks.max(least);
+            let is_clipped = unreplicated.add(ticks, missing_max);
+            unreplicated.ticks = unreplicated.ticks.max(least);
+            unreplicated.set_relief(unreplicated.relief());
+            return if is_clipped { Charged::Clipped } else { Charged::Whole };
+        };
+        let units = parameters.within(ticks, missing_max, unreplicated.ticks);
+        let added = unreplicated.change_count(counter, now, |it| counter.add(it, when, units, now));
+        match parameters.signed_ticks(units - added) {
+            0 if parameters.signed_ticks(units) < ticks => Charged::Clipped,
+            0 => Charged::Whole,
+            // The rest of a refund is for usage that all members have.
+            rest => self.lower(rest, when),
+        }
+    }
+
+    /// Lowers the common level by `ticks`, or raises it if they are negative. It stays between full
+    /// and the maximum debt.
+    #[inline]
+    pub(crate) fn lower(&mut self, ticks: i128, when: When) -> Charged {
+        let level = match &self.parameters.algorithm {
+            Algorithm::Level(level) => level,
+            Algorithm::Count(counter) => return self.lower_count(counter, ticks, when),
+        };
+        let missing = self.usage.spent.missing_of_level(level, self.now.ns);
+        self.set_missing(level, i128::from(missing) + ticks)
+    }
+
+    /// Sets a common level to `wanted` ticks below full, within the same bounds.
+    #[inline]
+    pub(crate) fn set_missing(&mut self, level: &TokenBucket, wanted: i128) -> Charged {
+        let is_debt = wanted > self.parameters.full();
+        let kept = if is_debt { wanted.min(self.missing_max().into()) } else { wanted.max(0) };
+        if self.usage.spent.is_nothing() {
+            if kept == 0 {
+                return Charged::Whole;
+            } else if !self.has_room(Footprint::LEVEL) {
+                return Charged::Dropped;
+            }
+        }
+        let missing = u64::try_from(kept).expect("the value is clamped");
+        self.usage.spent.set_missing(level, self.now.ns, missing);
+        if wanted > kept { Charged::Clipped } else { Charged::Whole }
+    }
+
+    fn lower_count(&mut self, counter: &Counter, ticks: i128, when: When) -> Charged {
+        let (parameters, now) = (self.parameters, self.now);
+        let units = parameters.within(ticks, self.missing_max(), saturated(self.missing().into()));
+        if units < 0 && self.usage.spent.count().is_none() {
+            return Charged::Whole;
+        }
+        if !self.has_room(self.usage.spent.growth(parameters, units.max(0).unsigned_abs())) {
+            return if units > 0 { Charged::Dropped } else { Charged::Whole };
+        }
+        counter.add(self.usage.spent.count_or_fresh(counter, now), when, units, now);
+        if parameters.signed_ticks(units) < ticks { Charged::Clipped } else { Charged::Whole }
+    }
+
+    /// Removes up to `units` of the time `when` from a common window or log. Returns how many.
+    pub(crate) fn take(&mut self, counter: &Counter, when: When, units: u64) -> u64 {
+        let Some(count) = self.usage.spent.count_mut() else { return 0 };
+        counter.add(count, when, -saturated(units.into()), self.now).unsigned_abs()
+    }
+
+    /// Adds `ticks` to the unreplicated usage, even in a whole cluster. Returns `false` if the shard
+    /// has no room.
+    pub(crate) fn add_unreplicated(&mut self, ticks: i128, when: When) -> bool {
+        let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
+        let Some(unreplicated) = self.unreplicated_with_room(ticks) else { return false };
+        if let Some(counter) = parameters.counter() {
+            let units = parameters.within(ticks, missing_max, unreplicated.ticks);
+            unreplicated.change_count(counter, now, |it| counter.add(it, when, units, now));
+        } else {
+            unreplicated.add(ticks, missing_max);
+        }
+        true
+    }
+
+    /// Records that `peers` may lack `units` of the batch `seq`.
+    pub(crate) fn add_backlog(&mut self, (peers, seq): (Members, u64), when: When, units: i64) {
+        let (counter, ticks) =
+            (self.parameters.counter(), saturated(self.parameters.signed_ticks(units)));
+        match self.unreplicated_with_room(0) {
+            Some(unreplicated) => unreplicated.add_backlog(counter, (peers, seq), when, ticks),
+            None => self.peers.sync.count(SyncEvent::RowsFull),
+        }
+    }
+
+    /// Prepares for `ticks` from a resync or snapshot. If they exceed the maximum debt, the peer had
+    /// larger parameters in the meantime, so the maximum rises until they have refilled.
+    pub(crate) fn allow_debt(&mut self, ticks: i128) {
+        let total = self.parameters.full() - self.level() + ticks;
+        if total > self.missing_max().into() {
+            let units = u64::try_from(self.parameters.units(total) + 1).unwrap_or(u64::MAX);
+            self.peers.sync.larger.handle_usage(self.now.ns, self.id.slot, self.parameters, units);
+        }
+    }
+
+    fn missing_max(&self) -> u64 {
+        self.parameters.missing_max(self.peers.group.size)
+    }
+
+    /// Makes the bucket hot. Returns `None` if the shard has too many hot buckets.
+    #[inline]
+    pub(crate) fn heat(&mut self) -> Option<&mut HotState> {
+        if self.usage.hot.is_none() && self.can_be_hot() {
+            self.usage.hot = Some(HotState::new(self.now.ns));
+        }
+        self.usage.hot.as_mut()
+    }
+
+    /// Whether the shard has room for the replication state that new local usage needs.
+    #[inline]
+    pub(crate) fn can_replicate(&self) -> bool {
+        self.can_be_hot() && (self.peers.group.is_whole() || self.can_be_unreplicated())
+    }
+
+    fn can_be_hot(&self) -> bool {
+        self.usage.hot.is_some() || self.headroom.others().hot < self.peers.rows_max
+    }
+
+    fn can_be_unreplicated(&self) -> bool {
+        self.usage.unreplicated.is_some()
+            || self.headroom.others().unreplicated < self.peers.rows_max
+    }
+
+    /// The additional memory that `units` more of unreplicated usage would take.
+    pub(crate) fn unreplicated_growth(&self, units: u64) -> Footprint {
+        let Some(counter) = self.parameters.counter() else { return Footprint::NONE };
+        let count = self.unreplicated_count();
+        let fixed = if count.is_none() { size_of::<Count>() } else { 0 };
+        Footprint::heap(counter.bytes_to_grow(count, units).saturating_add(fixed))
+    }
+
+    fn unreplicated_with_room(&mut self, ticks: i128) -> Option<&mut Unreplicated> {
+        let units = self.parameters.within(ticks, self.missing_max(), self.unreplicated_ticks());
+        let has_room = units <= 0 || self.has_room(self.unreplicated_growth(units.unsigned_abs()));
+        if !has_room || !self.can_be_unreplicated() {
+            return None;
+        }
+        Some(
+            self.usage.unreplicated.get_or_insert_with(|| Box::new(Unreplicated::new(self.now.ns))),
+        )
+    }
+
+    fn has_room(&self, growth: Footprint) -> bool {
+        growth == Footprint::NONE
+            || (self.headroom.others() + self.usage.footprint() + growth).fits(*self.headroom.space)
+    }
+
+    /// Makes the next sync round visit this hot bucket.
+    #[inline]
+    pub(crate) fn mark_dirty(&mut self) {
+        if self.usage.hot.as_mut().is_some_and(|hot| !std::mem::replace(&mut hot.is_dirty, true)) {
+            self.peers.push_dirty(self.id);
+        }
+    }
+
+    /// Requests an early flush of this hot bucket. While a delta is open, the request waits for the
+    /// acknowledgement, unless a reservation has changed.
+    pub(super) fn flush_early(&mut self) {
+        let Some(hot) = &mut self.usage.hot else { return };
+        if hot.open_deltas > 0 && !hot.has_news() {
+            hot.postpone_flush();
+        } else if !std::mem::replace(&mut hot.is_early, true) {
+            self.peers.sync.queue_early(self.id);
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! What a local request does to a replicated bucket. The caller computes the [`Share`] once, and
+//! passes it to each operation.
+
+use super::level::ReplicatedBucket;
+use crate::algorithm::{Algorithm, Counter, Now};
+use crate::bucket::local::{BucketDenial, BucketReading, Committed};
+use crate::bucket::share::Share;
+use crate::bucket::ticks::saturated;
+use crate::model::{Op, Reason, Wait};
+
+impl ReplicatedBucket<'_> {
+    /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
+    /// the whole group lacks them, and `Share` if only this node's share does.
+    #[inline]
+    pub(crate) fn test(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
+        if cost > self.parameters.capacity() {
+            return Some((Reason::Limit, Wait::NEVER));
+        }
+        let ticks = self.parameters.ticks(cost);
+        if !share.covers(ticks) {
+            return Some((Reason::Limit, self.until_covered(share, cost)));
+        }
+        if share.fits(ticks) || share.fits_reservation(self.parameters, cost) {
+            return None;
+        }
+        let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
+        Some((Reason::Share, acknowledged.max(share.until_unit_each(self.parameters))))
+    }
+
+    /// Records a check, admitted or not, so that the share can grow. `demand` is its cost, or 0 if
+    /// it was recorded before. `is_short` means that the share did not cover it.
+    #[inline]
+    pub(crate) fn record_demand(&mut self, share: &Share, demand: u64, is_short: bool) {
+        if let Some(hot) = &mut self.usage.hot {
+            hot.attempted = hot.attempted.saturating_add(demand);
+        }
+        self.schedule(share, is_short);
+    }
+
+    /// Applies `op` to the level, and queues the change for the peers.
+    #[inline]
+    pub(crate) fn commit(&mut self, share: &mut Share, op: Op, cost: u64) -> Committed {
+        let (parameters, wanted) = (self.parameters, saturated(cost.into()));
+        if op == Op::Check && share.has_reservation() {
+            self.use_reservation(share, cost);
+        }
+        let units = match (op, parameters.counter()) {
+            (Op::Peek, _) => 0,
+            (Op::Check, _) if share.covers(parameters.ticks(cost)) => self.spend(wanted),
+            // A check that `when_isolated = "allow"` admits is a debit, with one burst of debt.
+            (Op::Check | Op::Debit, _) => {
+                self.spend(wanted.min(self.whole_units(self.level() + parameters.full())))
+            }
+            (Op::Refund, None) => {
+                self.spend(-wanted.min(self.whole_units(parameters.full() - self.level())))
+            }
+            (Op::Reset, None) => self.spend(-self.units_used()),
+            (Op::Refund, Some(counter)) => -self.refund_count(counter, cost),
+            (Op::Reset, Some(counter)) => -self.refund_count(counter, u64::MAX),
+        };
+        if units != 0 {
+            self.schedule(share, false);
+            share.spend(parameters.signed_ticks(units));
+        }
+        let is_clipped = op == Op::Debit && units < wanted;
+        Committed { units: if op == Op::Check { cost } else { units.unsigned_abs() }, is_clipped }
+    }
+
+    /// Reads what the group has left, which is more than this node's share.
+    #[inline]
+    pub(crate) fn read(&self, share: &Share) -> BucketReading {
+        let (parameters, now) = (self.parameters, self.now);
+        let (reset_after, window) = match &parameters.algorithm {
+            Algorithm::Level(level) => (share.until_idle(parameters), level.window()),
+            Algorithm::Count(counter) => {
+                (self.until_empty(counter), counter.period_at(self.usage.spent.count(), now))
+            }
+        };
+        BucketReading {
+            limit: parameters.capacity(),
+            remaining: share.remaining(parameters),
+            reset_after,
+            window,
+        }
+    }
+
+    /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the
+    /// shard has too many hot buckets.
+    pub(crate) fn grant(&mut self, units: u64) -> Option<u64> {
+        let granted = if let Some(counter) = self.parameters.counter() {
+            self.heat()?;
+            self.refund_count(counter, units)
+        } else {
+            let units = self.units_used().min(saturated(units.into()));
+            if units > 0 {
+                self.heat()?;
+            }
+            -self.spend(-units)
+        };
+        if granted > 0 {
+            self.mark_dirty();
+            self.flush_early();
+        }
+        Some(granted.unsigned_abs())
+    }
+
+    /// Queues the bucket for the next sync round, and for an early flush if the share is tight.
+    #[inline]
+    fn schedule(&mut self, share: &Share, is_short: bool) {
+        self.mark_dirty();
+        let is_tight = is_short || share.is_running_out(self.parameters, self.unpublished());
+        if is_tight && share.is_worth_flushing(self.parameters) {
+            self.flush_early();
+        }
+    }
+
+    /// Charges `units` as unpublished local usage, and returns them.
+    fn spend(&mut self, units: i64) -> i64 {
+        if units != 0 {
+            let when = self.when();
+            self.charge(self.parameters.signed_ticks(units), when);
+            if let Some(hot) = &mut self.usage.hot {
+                hot.spend(self.parameters.counter(), when, units);
+            }
+        }
+        units
+    }
+
+    /// Removes the newest `units` from a window or log, or all for `u64::MAX`. Returns how many.
+    fn refund_count(&mut self, counter: &Counter, units: u64) -> i64 {
+        let (now, mut taken) = (self.now, Vec::new());
+        if let Some(unreplicated) = &mut self.usage.unreplicated {
+            taken.extend(
+                unreplicated.change_count(counter, now, |it| counter.give_back(it, units, now)),
+            );
+        }
+        let left = match units {
+            u64::MAX => u64::MAX,
+            units => units - taken.iter().map(|(_, units)| units).sum::<u64>(),
+        };
+        if let Some(count) = self.usage.spent.count_mut().filter(|_| left > 0) {
+            taken.extend(counter.give_back(count, left, now));
+        }
+        if let Some(hot) = &mut self.usage.hot {
+            for (when, units) in &taken {
+                hot.spend(Some(counter), *when, -saturated((*units).into()));
+            }
+        }
+        self.mark_dirty();
+        saturated(taken.iter().map(|(_, units)| i128::from(*units)).sum())
+    }
+
+    /// The units by which the level is below full, rounded up.
+    fn units_used(&self) -> i64 {
+        self.whole_units(self.parameters.full() - self.level() + self.parameters.ticks(1) - 1)
+    }
+
+    fn whole_units(&self, ticks: i128) -> i64 {
+        saturated(self.parameters.units(ticks.max(0)))
+    }
+
+    fn until_empty(&self, counter: &Counter) -> Wait {
+        let until = |count| counter.until(count, self.now, 0);
+        until(self.usage.spent.count()).max(until(self.unreplicated_count()))
+    }
+
+    /// The time until the group has `cost` units, if no node spends. It is [`Wait::NEVER`] if that
+    /// needs the missing members.
+    fn until_covered(&self, share: &Share, cost: u64) -> Wait {
+        let (parameters, group, hash, now) =
+            (self.parameters, &self.peers.group, self.id.hash, self.now);
+        let Some(counter) = parameters.counter() else {
+            return share.until_covered(parameters, cost, &group.view, hash);
+        };
+        let count = self.usage.spent.count();
+        if group.is_whole() {
+            return counter
+                .most_missing(cost)
+                .map_or(Wait::NEVER, |most| counter.until(count, now, most));
+        }
+        let (cost, full) = (parameters.ticks(cost), parameters.full());
+        if cost > group.quota(parameters, full, hash) {
+            return Wait::NEVER;
+        }
+        let fits = |after_ns: u64| {
+            let at = Now { ns: now.ns + after_ns, unix_ns: now.unix_ns + after_ns };
+            let level = full - i128::from(counter.missing(count, at));
+            let unreplicated = i128::from(counter.missing(self.unreplicated_count(), at));
+            let relief =
+                self.usage.unreplicated.as_ref().map_or(0, |it| it.relief_when(unreplicated));
+            group.quota(parameters, level, hash) - (unreplicated - relief) >= cost
+        };
+        // Both counts only age, so a binary search finds the first time that fits.
+        let (mut no, mut yes) =
+            (0, self.until_empty(counter).to_ns().min(u64::MAX - now.ns.max(now.unix_ns) - 1));
+        while yes - no > 1 {
+            let middle = no.midpoint(yes);
+            if fits(middle) { yes = middle } else { no = middle }
+        }
+        Wait::from_ns(yes)
+    }
+}

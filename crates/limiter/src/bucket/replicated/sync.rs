@@ -1,0 +1,170 @@
+//! What replication does to a bucket: it publishes deltas, and handles acknowledgements and the
+//! deltas of peers.
+
+use super::level::ReplicatedBucket;
+use crate::algorithm::Counter;
+use crate::bucket::sync_state::SyncEvent;
+use crate::bucket::unreplicated::UNSENT;
+use crate::model::{Delta, Members, Sender, When};
+
+/// A bucket publishes nothing more while this many of its deltas are unacknowledged.
+const OPEN_DELTAS_MAX: u16 = 32_768;
+/// Levels count as equal within this fraction of the capacity, plus two units.
+const DRIFT_BAND: i128 = 100;
+/// A correction removes this fraction of the difference beyond the band.
+const DRIFT_PART: i128 = 20;
+/// One correction is at most this fraction of the capacity.
+const DRIFT_MAX: i128 = 200;
+
+/// The occasion on which a bucket publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flush {
+    /// A sync round. In a calm group, its deltas include the level.
+    Round { is_calm: bool },
+    /// The bucket requested it.
+    Early,
+    /// An acknowledgement must follow it, so it does not wait for open deltas.
+    Forced,
+}
+
+impl ReplicatedBucket<'_> {
+    /// Appends the new local usage, demand and reservation to `out`, if there is any. The usage also
+    /// enters the backlog of the `unlinked` members, which receive no deltas.
+    #[inline]
+    pub(crate) fn publish(&mut self, flush: Flush, unlinked: Members, out: &mut Vec<Delta>) {
+        if !self.dequeue(flush) {
+            return;
+        }
+        let (scale, current) = (self.parameters.scale, self.when());
+        // Peers place a log's units slightly later, so the levels of logs are not comparable.
+        let is_log = matches!(self.parameters.counter(), Some(Counter::Log(_)));
+        let has_level = flush == Flush::Round { is_calm: true } && !is_log;
+        let level = has_level.then(|| i64::try_from(self.level()).ok()).flatten();
+        let expired = self
+            .unpublished_times()
+            .iter()
+            .take_while(|(when, _)| !self.still_counts(*when))
+            .count();
+
+        let hot = self.usage.hot.as_mut().expect("only a hot bucket is dequeued");
+        let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
+        let demand = scale
+            .demand(hot.attempted)
+            .min(scale.fair(self.peers.group.reach).saturating_sub(claimed));
+        let total = hot.unpublished;
+        let older = hot.publish_older(expired);
+        if hot.unpublished == 0 && demand == 0 && !hot.has_news() && older.is_empty() {
+            hot.attempted = 0;
+            return;
+        }
+        let when = hot.unpublished_times().last().map_or(current, |(when, _)| *when);
+        let (spent, open_deltas) = (hot.publish(demand), hot.open_deltas);
+        let reserved = hot.reservations_mut().and_then(|it| it.publish(total, open_deltas));
+        if flush == Flush::Forced {
+            hot.take_postponed_flush();
+        }
+
+        let (first, level) = (out.len(), level.filter(|_| when == current));
+        let last =
+            Delta { bucket: self.id, spent, demand, shift: scale.shift, reserved, level, when };
+        for (when, spent) in older {
+            out.push(Delta { spent, demand: 0, reserved: None, level: None, when, ..last });
+        }
+        out.push(last);
+        if !unlinked.is_empty() {
+            for delta in out[first..].iter().filter(|delta| delta.spent != 0) {
+                self.add_backlog((unlinked, UNSENT), delta.when, delta.spent);
+            }
+        }
+    }
+
+    /// Takes the bucket off the queue of `flush`, and returns whether it may publish now. It
+    /// normally has one open delta at a time.
+    #[inline]
+    fn dequeue(&mut self, flush: Flush) -> bool {
+        let Some(hot) = &mut self.usage.hot else { return false };
+        hot.is_dirty &= !matches!(flush, Flush::Round { .. });
+        let was_early = std::mem::take(&mut hot.is_early);
+        // Another flush may have served the request for an early one.
+        let is_wanted = flush != Flush::Early || was_early;
+        let is_urgent = flush == Flush::Forced || hot.has_news();
+        let must_wait = hot.open_deltas >= if is_urgent { OPEN_DELTAS_MAX } else { 1 };
+        if must_wait && was_early {
+            hot.postpone_flush();
+        }
+        // A reservation keeps the bucket dirty, so that a sync round announces its expiry.
+        if (is_wanted && must_wait) || hot.reserved() > 0 {
+            self.mark_dirty();
+        }
+        is_wanted && !must_wait
+    }
+
+    /// Handles the acknowledgement of a local `delta` by every reachable peer. Its usage no longer
+    /// occupies the share, and its demand enlarges the share.
+    #[inline]
+    pub(crate) fn acknowledge(&mut self, delta: &Delta) {
+        let Some(hot) = &mut self.usage.hot else { return };
+        hot.acknowledge(delta.spent, delta.demand);
+        if hot.open_deltas == 0 && hot.take_postponed_flush() {
+            self.flush_early();
+        }
+    }
+
+    /// Applies a peer's `delta`. Returns whether this node must publish before it acknowledges.
+    /// Otherwise both nodes could use the same share.
+    pub(crate) fn receive(&mut self, delta: &Delta, sender: Sender) -> bool {
+        let (parameters, reach) = (self.parameters, self.peers.group.reach);
+        self.charge_remote(parameters.signed_ticks(delta.spent), delta.when);
+        self.peers.sync.note_level(self.id.slot, self.common_level(), parameters);
+        if sender.is_calm
+            && let Some(level) = delta.level
+            && (parameters.counter().is_none() || delta.when == self.when())
+        {
+            self.correct_drift(sender.index, level.into());
+        }
+
+        let claim =
+            parameters.scale.convert(delta.demand, delta.shift).min(parameters.scale.fair(1));
+        if (claim > 0 || delta.reserved.is_some_and(|units| units > 0)) && self.heat().is_none() {
+            self.peers.sync.count(SyncEvent::RowsFull);
+        }
+        let Some(hot) = &mut self.usage.hot else { return false };
+        let peers = u32::try_from(reach - 1).expect("there are at most 64 members").max(1);
+        let shrinks_share =
+            hot.receive_demand(claim, parameters.scale.fair(reach).saturating_mul(peers));
+        let unpublished = hot.unpublished;
+        let has_reservations = delta.reserved.is_some() || hot.reservations().is_some();
+        if (has_reservations && self.receive_reservation(sender.index, delta)) || shrinks_share {
+            return true;
+        }
+        // Under overload the level is low, and more deltas would drain what quiet nodes need of it.
+        let hides_much = || {
+            unpublished >= parameters.hidden_max(reach)
+                && self.share_in_group().is_worth_flushing(parameters)
+        };
+        unpublished > 0 && (delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
+    }
+
+    /// Lowers the level slightly towards `theirs`, if that has been lower for long. The peer may
+    /// know usage that was lost here, or its clock may be slower. Raising a level would discard
+    /// usage that only this node knows.
+    fn correct_drift(&mut self, peer: u8, theirs: i128) {
+        let unacknowledged =
+            self.usage.hot.as_ref().map_or(Some(0), |hot| hot.unacknowledged_at(self.when()));
+        let Some(unacknowledged) = unacknowledged else { return };
+        let difference = self.level() + self.parameters.signed_ticks(unacknowledged) - theirs;
+        let full = self.parameters.full();
+        let band = self.parameters.ticks(2) + full / DRIFT_BAND;
+        if difference.abs() > band {
+            self.peers.push_differing(self.id);
+        }
+        let hot = self.usage.hot.as_mut();
+        if hot.is_some_and(|hot| hot.receive_level(peer, difference > band, self.now.ns)) {
+            let correction = ((difference - band) / DRIFT_PART).min(full / DRIFT_MAX);
+            if correction > 0 {
+                self.lower(correction, When::Untimed);
+                self.peers.sync.count(SyncEvent::Echo);
+            }
+        }
+    }
+}

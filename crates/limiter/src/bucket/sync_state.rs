@@ -1,0 +1,246 @@
+//! What a member of a cluster has once, not per shard: the buckets that ask for an early flush, what
+//! the sync side last said, and counts.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use hashbrown::HashMap;
+use parking_lot::Mutex;
+
+use super::larger::LargerParameters;
+use super::parameters::Parameters;
+use crate::model::{BucketId, Freshness, ShareCounts, Slot, Wait};
+
+/// Shared by all threads that decide, and by the one that exchanges with peers.
+#[derive(Debug)]
+pub struct SyncState {
+    pub(crate) sync_interval_ns: u64,
+    /// Each bucket at most once, as its motion says.
+    early: Mutex<Vec<BucketId>>,
+    is_flush_wanted: AtomicBool,
+    /// The number of shards with dirty buckets. An idle sync round visits no shard.
+    pub(crate) dirty_shards: AtomicUsize,
+    /// Some shard has buckets whose level differs from that of a peer.
+    pub(crate) has_differing: AtomicBool,
+    /// A held check waits for the early flush that tells its reservation.
+    is_awaited: AtomicBool,
+    /// A reservation may outlast its check.
+    keeps_units: AtomicBool,
+    /// Time of the next exchange.
+    exchange_ns: AtomicU64,
+    /// Time from which on an early flush may go.
+    early_from_ns: AtomicU64,
+    /// Time in which the slowest peer acknowledges.
+    round_trip_ns: AtomicU64,
+    /// Time until which the sync side is known to run.
+    alive_until_ns: AtomicU64,
+    /// Freshness in the upper half, age in milliseconds in the lower.
+    freshness: AtomicU64,
+    events: [AtomicU64; EVENTS],
+    debt_permille: AtomicU64,
+    /// Deepest debt seen, in units, by slot: only of rules that had any.
+    debts: Mutex<HashMap<Slot, u64>>,
+    pub(crate) larger: LargerParameters,
+}
+
+/// What can happen.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SyncEvent {
+    RowsFull,
+    Dropped,
+    Clipped,
+    ShareDenied,
+    Held,
+    Reserved,
+    Released,
+    Echo,
+}
+
+const EVENTS: usize = 8;
+
+impl SyncState {
+    pub(crate) fn new(sync_interval_ns: u64) -> Self {
+        Self {
+            sync_interval_ns,
+            early: Mutex::new(Vec::new()),
+            is_flush_wanted: AtomicBool::new(false),
+            dirty_shards: AtomicUsize::new(0),
+            has_differing: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
+            keeps_units: AtomicBool::new(true),
+            exchange_ns: AtomicU64::new(0),
+            early_from_ns: AtomicU64::new(0),
+            round_trip_ns: AtomicU64::new(0),
+            alive_until_ns: AtomicU64::new(u64::MAX),
+            freshness: AtomicU64::new((Freshness::Starting as u64) << 32),
+            events: Default::default(),
+            debt_permille: AtomicU64::new(0),
+            debts: Mutex::default(),
+            larger: LargerParameters::default(),
+        }
+    }
+
+    /// Puts `bucket` among those that ask for an early flush.
+    pub(crate) fn queue_early(&self, bucket: BucketId) {
+        self.early.lock().push(bucket);
+        self.is_flush_wanted.store(true, Ordering::Release);
+    }
+
+    /// The buckets that asked for an early flush since the last call.
+    pub(crate) fn take_early(&self) -> Vec<BucketId> {
+        self.is_awaited.store(false, Ordering::Relaxed);
+        std::mem::take(&mut *self.early.lock())
+    }
+
+    /// A held check waits for the next early flush.
+    pub(crate) fn await_early(&self) {
+        self.is_awaited.store(true, Ordering::Relaxed);
+        self.is_flush_wanted.store(true, Ordering::Release);
+    }
+
+    /// Returns whether a deferred check is waiting for the early flush to publish its reservation.
+    pub fn is_early_awaited(&self) -> bool {
+        self.is_awaited.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn keeps_units(&self) -> bool {
+        self.keeps_units.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether units may stay reserved for a client whose check was denied. The default is
+    /// `true`.
+    pub fn set_keeps_units(&self, keeps: bool) {
+        self.keeps_units.store(keeps, Ordering::Relaxed);
+    }
+
+    /// Returns whether any bucket has requested an early flush.
+    pub fn has_early(&self) -> bool {
+        !self.early.lock().is_empty()
+    }
+
+    /// Whether an early flush became wanted since the last call.
+    pub(crate) fn take_flush_wanted(&self) -> bool {
+        self.is_flush_wanted.load(Ordering::Relaxed)
+            && self.is_flush_wanted.swap(false, Ordering::AcqRel)
+    }
+
+    /// Time until every peer knows what this node has to tell: the next exchange, at most one interval away, and
+    /// the way there and back.
+    pub(crate) fn until_acknowledged(&self, now_ns: u64) -> Wait {
+        self.there_and_back(self.until_exchange(now_ns))
+    }
+
+    /// The same for a bucket that asks for an early flush.
+    pub(crate) fn until_acknowledged_early(&self, now_ns: u64) -> Wait {
+        let early_ns = self.early_from_ns.load(Ordering::Relaxed).saturating_sub(now_ns);
+        self.there_and_back(self.until_exchange(now_ns).min(early_ns))
+    }
+
+    fn until_exchange(&self, now_ns: u64) -> u64 {
+        let wait_ns = self.exchange_ns().saturating_sub(now_ns);
+        if wait_ns == 0 { self.sync_interval_ns } else { wait_ns.min(self.sync_interval_ns) }
+    }
+
+    fn there_and_back(&self, wait_ns: u64) -> Wait {
+        Wait::from_ns(wait_ns.saturating_add(self.round_trip_ns.load(Ordering::Relaxed)))
+    }
+
+    /// Sets the acknowledgement time of the slowest reachable peer. It extends `retry_after` for
+    /// clients that must wait for an acknowledgement.
+    pub fn set_round_trip(&self, ns: u64) {
+        self.round_trip_ns.store(ns, Ordering::Relaxed);
+    }
+
+    /// Returns the time set by [`Self::set_exchange`].
+    pub fn exchange_ns(&self) -> u64 {
+        self.exchange_ns.load(Ordering::Relaxed)
+    }
+
+    /// Sets the time of the next sync round, which determines `retry_after` for `share` denials.
+    pub fn set_exchange(&self, at_ns: u64) {
+        self.exchange_ns.store(at_ns, Ordering::Relaxed);
+    }
+
+    /// Sets the earliest time of the next early flush, which determines `retry_after` for a client
+    /// with reserved units.
+    pub fn set_early_from(&self, at_ns: u64) {
+        self.early_from_ns.store(at_ns, Ordering::Relaxed);
+    }
+
+    /// Whether the sync side ran lately enough for what it last said to hold.
+    pub(crate) fn is_alive(&self, now_ns: u64) -> bool {
+        now_ns <= self.alive_until_ns.load(Ordering::Acquire)
+    }
+
+    /// Renews the sync thread's lease until `ns`. While the lease is expired, the limiter
+    /// decides as if no peer were reachable.
+    pub fn set_alive_until(&self, ns: u64) {
+        self.alive_until_ns.store(ns, Ordering::Release);
+    }
+
+    /// Freshness, and the age of the oldest news in milliseconds.
+    pub(crate) fn freshness(&self) -> (Freshness, u32) {
+        let packed = self.freshness.load(Ordering::Relaxed);
+        let freshness = usize::try_from(packed >> 32).ok();
+        let freshness = freshness.and_then(|at| Freshness::ALL.get(at).copied());
+        let stale_ms = u32::try_from(packed & u64::from(u32::MAX)).unwrap_or(u32::MAX);
+        (freshness.unwrap_or(Freshness::Starting), stale_ms)
+    }
+
+    /// Sets the freshness that decisions report.
+    pub fn set_freshness(&self, freshness: Freshness, stale_ms: u64) {
+        let stale_ms = stale_ms.min(u64::from(u32::MAX));
+        self.freshness.store((freshness as u64) << 32 | stale_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count(&self, event: SyncEvent) {
+        self.events[event as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes that the level of a bucket of the rule at `slot` is `level` ticks.
+    pub(crate) fn note_level(&self, slot: Slot, level: i128, parameters: &Parameters) {
+        let full = parameters.full();
+        if level >= 0 || full <= 0 {
+            return;
+        }
+        let permille = u64::try_from(-level * 1_000 / full).unwrap_or(u64::MAX);
+        self.debt_permille.fetch_max(permille, Ordering::Relaxed);
+        // Rounded up: a debt is never told smaller than it was.
+        let units = (-level).unsigned_abs().div_ceil(u128::from(parameters.per_unit()));
+        let mut debts = self.debts.lock();
+        let deepest = debts.entry(slot).or_default();
+        *deepest = (*deepest).max(u64::try_from(units).unwrap_or(u64::MAX));
+    }
+
+    /// Deepest debt seen in any bucket of each of `rules`, in units rounded up.
+    pub(crate) fn deepest_debts(&self, slots: impl Iterator<Item = Slot>) -> Vec<u64> {
+        let debts = self.debts.lock();
+        slots.map(|slot| debts.get(&slot).copied().unwrap_or(0)).collect()
+    }
+
+    /// The rules that had `slots` are gone.
+    pub(crate) fn forget_debts(&self, slots: impl Iterator<Item = Slot>) {
+        let mut debts = self.debts.lock();
+        for slot in slots {
+            debts.remove(&slot);
+        }
+    }
+
+    /// The counts that are not of the store.
+    pub(crate) fn counts(&self) -> ShareCounts {
+        let read = |event: SyncEvent| self.events[event as usize].load(Ordering::Relaxed);
+        ShareCounts {
+            motions: 0,
+            charges: 0,
+            rows_max: 0,
+            rows_full: read(SyncEvent::RowsFull),
+            dropped: read(SyncEvent::Dropped),
+            clipped: read(SyncEvent::Clipped),
+            share_denied: read(SyncEvent::ShareDenied),
+            held: read(SyncEvent::Held),
+            reserved: read(SyncEvent::Reserved),
+            released: read(SyncEvent::Released),
+            echoes: read(SyncEvent::Echo),
+            debt_permille: self.debt_permille.load(Ordering::Relaxed),
+        }
+    }
+}

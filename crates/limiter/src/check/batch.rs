@@ -1,0 +1,61 @@
+//! Decides many independent requests, and overlaps their cache misses.
+//!
+//! A batch first matches and hashes all requests, which starts loading their buckets. It then takes
+//! each request through the remaining stages, so the results equal those of single checks.
+
+use std::ops::ControlFlow;
+
+use arrayvec::ArrayVec;
+use smallvec::SmallVec;
+
+use super::intent::RuleMatch;
+use super::stages::{self, Stages};
+use super::ticket::Answer;
+use crate::model::{Request, RequestError};
+use crate::state::LimiterState;
+use crate::store::StalePlan;
+
+/// The number of requests that a batch prepares at once. A longer batch proceeds in such steps.
+pub const BATCH_MAX: usize = 64;
+
+pub(crate) fn check<'l>(
+    state: &'l LimiterState,
+    now_ns: u64,
+    requests: &[Request<'_>],
+    may_defer: impl Fn(usize) -> bool,
+    mut answer: impl FnMut(usize, Result<Answer<'l>, RequestError>) -> ControlFlow<()>,
+) {
+    let plan = state.plan();
+    let stages = Stages { state, plan: &plan, now_ns };
+    let mut index = 0;
+    while index < requests.len() {
+        let mut matches = SmallVec::<[RuleMatch<'_>; BATCH_MAX + 16]>::new();
+        let mut prepared = ArrayVec::<_, BATCH_MAX>::new();
+        for request in requests[index..].iter().take(BATCH_MAX) {
+            let start = matches.len();
+            let faults = stages.match_rules(request, |matched| matches.push(matched));
+            prepared.push((start..matches.len(), faults));
+            // More prefetched buckets would push each other out of the first-level cache.
+            if matches.len() >= BATCH_MAX {
+                break;
+            }
+        }
+        if state.sync.is_some() {
+            matches
+                .iter()
+                .filter_map(|it| it.hash)
+                .for_each(|hash| state.store.prefetch_record(hash));
+        }
+        for (range, faults) in &prepared {
+            let (request, may_defer) = (&requests[index], may_defer(index));
+            let result = faults.and_then(|faults| {
+                let answer = stages.finish(request, may_defer, &matches[range.clone()], faults);
+                answer.or_else(|StalePlan| stages::check(state, now_ns, request, may_defer))
+            });
+            if answer(index, result).is_break() {
+                return;
+            }
+            index += 1;
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Retries or cancels a deferred check.
+
+use super::intent::{Intent, RuleMatch, RuleMatches};
+use super::stages::Stages;
+use super::ticket::{Answer, Ticket, TicketMatch};
+use crate::model::BucketId;
+use crate::plan::Plan;
+use crate::state::LimiterState;
+
+/// Takes the check through the stages again, from locking on.
+pub(crate) fn retry(
+    state: &LimiterState,
+    now_ns: u64,
+    ticket: Ticket,
+    may_defer: bool,
+) -> Answer<'_> {
+    let plan = state.pin();
+    let intent = Intent { may_defer, is_retry: true, is_peek: false, ..ticket.0.intent };
+    let matches: RuleMatches<'_> =
+        ticket.0.matches.iter().filter_map(|it| rematch(&plan, it)).collect();
+    Stages { state, plan: &plan, now_ns }.decide(&intent, &matches).expect("the plan is pinned")
+}
+
+/// Releases the check's reservations.
+pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: Ticket) {
+    let plan = state.pin();
+    for TicketMatch { slot, hash, cost, is_reserved, .. } in ticket.0.matches {
+        if let Some(hash) = hash.filter(|_| is_reserved) {
+            plan.lock(now_ns, hash).with_replicated(BucketId { slot, hash }, |it| it.release(cost));
+        }
+    }
+}
+
+/// Finds a ticket's rule in `plan`. A rule that a reload has removed no longer applies.
+fn rematch<'p>(plan: &'p Plan, matched: &TicketMatch) -> Option<RuleMatch<'p>> {
+    let TicketMatch { slot, rule_id, hash, cost, is_reserved } = *matched;
+    let rule = plan.rule(slot).filter(|rule| rule.id == rule_id)?;
+    let hash = hash.filter(|_| rule.parameters().is_some() || rule.is_carried());
+    Some(RuleMatch { rule, hash, cost, is_reserved })
+}

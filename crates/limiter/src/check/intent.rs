@@ -1,0 +1,65 @@
+//! What remains of a request after matching and hashing. It no longer refers to the request's bytes.
+
+use smallvec::SmallVec;
+
+use crate::model::{Op, Request, Terms};
+use crate::plan::Rule;
+
+/// What a request wants from all of its rules.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Intent {
+    pub(super) op: Op,
+    /// See [`Request::is_peek`].
+    pub(super) is_peek: bool,
+    pub(super) details: bool,
+    pub(super) may_defer: bool,
+    /// The check was deferred before, so its demand is already recorded.
+    pub(super) is_retry: bool,
+    pub(super) terms: Option<Terms>,
+}
+
+impl Intent {
+    pub(super) const CHECK: Self = Self {
+        op: Op::Check,
+        is_peek: false,
+        details: false,
+        may_defer: false,
+        is_retry: false,
+        terms: None,
+    };
+
+    #[inline]
+    pub(super) fn of(request: &Request<'_>, may_defer: bool) -> Self {
+        let Request { op, details, terms, .. } = *request;
+        Self { op, is_peek: request.is_peek(), details, may_defer, is_retry: false, terms }
+    }
+
+    /// Debits, refunds and resets always apply.
+    pub(super) fn can_be_denied(&self) -> bool {
+        matches!(self.op, Op::Check | Op::Peek)
+    }
+}
+
+/// One rule that applies to a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RuleMatch<'p> {
+    pub(super) rule: &'p Rule,
+    /// The hash of the bucket. `None` means that the rule decides without one.
+    pub(super) hash: Option<u64>,
+    /// The request's cost in the rule's unit.
+    pub(super) cost: u64,
+    /// The check has reserved its cost in the bucket.
+    pub(super) is_reserved: bool,
+}
+
+/// The rules that apply to a request, in configuration order.
+pub(super) type RuleMatches<'p> = SmallVec<[RuleMatch<'p>; 16]>;
+
+/// The problems with a request's keys. They count once the request is decided.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct KeyFaults {
+    /// Rules whose key needs an attribute that the request lacks.
+    pub(super) missing: u32,
+    /// Rules whose key has an attribute `ip` that is not an address.
+    pub(super) opaque_addresses: u32,
+}

@@ -1,0 +1,375 @@
+//! One rule's part in a request: it finds out what counts the request, and passes each stage on to
+//! that bucket.
+
+use parking_lot::MutexGuard;
+
+use super::intent::{Intent, RuleMatch};
+use crate::bucket::{
+    Allowance, BucketDenial, BucketReading, Committed, LocalBucket, Parameters, RefusedCheck,
+    Share, SyncEvent,
+};
+use crate::counters::LimiterEvent;
+use crate::model::{BucketId, Op, Reason, Terms, Wait, WhenFull, WhenIsolated};
+use crate::plan::ActivePlan;
+use crate::state::LimiterState;
+use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
+
+/// The wait for a denial whose end the node cannot know: a full store, or isolation.
+const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
+
+/// A request while it holds the locks of all its buckets.
+pub(super) struct LockedRequest<'a, 'p> {
+    pub(super) state: &'p LimiterState,
+    pub(super) plan: &'p ActivePlan,
+    pub(super) intent: &'a Intent,
+    pub(super) shards: &'a mut [LockedShard<'p>],
+    /// Locked on first use.
+    pub(super) overflow: Option<MutexGuard<'p, OverflowBuckets>>,
+}
+
+/// One matched rule on its way through the stages.
+pub(super) struct RuleLane<'p> {
+    pub(super) matched: RuleMatch<'p>,
+    /// The index of the bucket's shard in [`LockedRequest::shards`].
+    pub(super) shard: usize,
+    pub(super) bucket: OpenBucket<'p>,
+    /// The bucket's record must go back into the table.
+    is_open: bool,
+    pub(super) counting: Counting,
+    /// The result of the test.
+    pub(super) denial: Option<BucketDenial>,
+    /// The units that the commit took or returned.
+    pub(super) committed: u64,
+}
+
+/// What counts the request for one rule.
+pub(super) enum Counting {
+    /// The key's bucket, which this node counts alone.
+    Local,
+    /// The key's bucket, of which this node has a share.
+    Replicated(Share),
+    /// The rule's overflow bucket, because the store is full. Every member has its own, so a unit
+    /// weighs as much as there are members.
+    Overflow { weight: u64 },
+    /// Nothing: the store is full, and `when_full` admits the request.
+    Uncounted { limit: u64 },
+    /// Nothing: the rule or an operator admits every request.
+    Unlimited,
+    /// Nothing: the rule, an operator or `when_full` denies the request.
+    Blocked { limit: u64, denial: BucketDenial },
+}
+
+impl Counting {
+    fn denied(limit: u64) -> Self {
+        Self::Blocked { limit, denial: (Reason::Deny, Wait::NEVER) }
+    }
+}
+
+impl<'p> RuleLane<'p> {
+    #[inline(always)]
+    pub(super) fn new(matched: RuleMatch<'p>, shard: usize) -> Self {
+        let RuleMatch { rule, hash, .. } = matched;
+        let counting = match (hash, &rule.allowance) {
+            (Some(_), _) => Counting::Local,
+            (None, Allowance::Unlimited) => Counting::Unlimited,
+            (None, _) => Counting::denied(rule.parameters().map_or(0, Parameters::capacity)),
+        };
+        // A lane without a hash never opens its bucket.
+        let id = BucketId { slot: rule.slot, hash: hash.unwrap_or_default() };
+        let bucket = OpenBucket::new(id, rule.parameters());
+        Self { matched, shard, bucket, is_open: false, counting, denial: None, committed: 0 }
+    }
+
+    /// Looks the bucket up, and books the memory that a commit would need.
+    #[inline(always)]
+    pub(super) fn open(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        if self.matched.hash.is_none() {
+            return;
+        }
+        let (shard, intent) = (&mut request.shards[self.shard], request.intent);
+        shard.open(&mut self.bucket);
+        self.is_open = true;
+        if self.follow_operator() {
+            return;
+        }
+        if let Some(terms) = intent.terms.filter(|terms| self.bucket.terms() != Some(*terms)) {
+            if !self.could_change(intent.op, terms) {
+                // Such a request is answered by its own parameters, but leaves the bucket's alone.
+                self.detach(shard);
+                shard.assume_terms(&mut self.bucket, terms);
+                return self.find_share(shard);
+            }
+            shard.set_terms(&mut self.bucket, terms);
+        }
+        if !(self.book(shard, intent)
+            && (shard.group().is_none() || self.open_replicated(shard, intent)))
+        {
+            request.state.counters.add(LimiterEvent::Full, 1);
+            self.fall_back(request);
+        }
+    }
+
+    /// Finds whether this rule denies the request. It changes no bucket.
+    #[inline(always)]
+    pub(super) fn test(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let cost = self.matched.cost;
+        self.denial = match &self.counting {
+            Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(cost),
+            Counting::Replicated(share) => {
+                let bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                let rule = self.matched.rule;
+                // A peek or a shadow limit reserves nothing, so it answers as if it had.
+                let is_excused = |(reason, _): &BucketDenial| {
+                    *reason == Reason::Share
+                        && (request.intent.op == Op::Peek || rule.shadow)
+                        && share.is_obtainable(bucket.parameters, cost)
+                };
+                match (bucket.peers.group.view.isolated, rule.when_isolated) {
+                    (true, WhenIsolated::Allow) => None,
+                    (true, WhenIsolated::Deny) => Some((Reason::Isolated, UNKNOWN_WAIT)),
+                    _ => bucket.test(share, cost).filter(|denial| !is_excused(denial)),
+                }
+            }
+            Counting::Overflow { weight } => {
+                self.overflow(request).test(cost.saturating_mul(*weight))
+            }
+            Counting::Uncounted { .. } | Counting::Unlimited => None,
+            Counting::Blocked { denial, .. } => Some(*denial),
+        };
+    }
+
+    /// Records the demand of a check in a replicated bucket, unless the cost can never fit.
+    #[inline(always)]
+    pub(super) fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let Counting::Replicated(share) = &self.counting else { return };
+        let (cost, is_short) = (self.matched.cost, self.is_short());
+        let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
+        if (1..=bucket.parameters.capacity()).contains(&cost) {
+            bucket.record_demand(share, if request.intent.is_retry { 0 } else { cost }, is_short);
+        }
+    }
+
+    /// Makes, keeps or releases the reservation of a refused check. See [`RefusedCheck`].
+    pub(super) fn reserve(
+        &mut self,
+        request: &mut LockedRequest<'_, 'p>,
+        may_pass: bool,
+        is_deferred: bool,
+    ) {
+        let Counting::Replicated(share) = &self.counting else { return };
+        if self.matched.is_reserved || (may_pass && self.refuses()) {
+            let RuleMatch { cost, is_reserved, .. } = &mut self.matched;
+            let mut check = RefusedCheck { cost: *cost, may_pass, is_deferred, is_reserved };
+            if let Some(wait) =
+                request.shards[self.shard].replicated(&mut self.bucket).reserve(share, &mut check)
+            {
+                self.denial = self.denial.and(Some((Reason::Share, wait)));
+            }
+        }
+    }
+
+    /// Applies the request to the bucket.
+    #[inline(always)]
+    pub(super) fn commit(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let (op, cost) = (request.intent.op, self.matched.cost);
+        let Committed { units, is_clipped } = match &mut self.counting {
+            Counting::Local => request.shards[self.shard].local(&mut self.bucket).commit(op, cost),
+            Counting::Replicated(share) => {
+                request.shards[self.shard].replicated(&mut self.bucket).commit(share, op, cost)
+            }
+            &mut Counting::Overflow { weight } => {
+                let committed = self.overflow(request).commit(op, cost.saturating_mul(weight));
+                Committed { units: committed.units / weight, ..committed }
+            }
+            Counting::Uncounted { .. } | Counting::Unlimited | Counting::Blocked { .. } => return,
+        };
+        self.committed = units;
+        request.state.counters.add(LimiterEvent::DebitClipped, is_clipped.into());
+    }
+
+    /// Reads the values for the verdict. `None` means that there is no capacity to report.
+    #[inline(always)]
+    pub(super) fn read(&mut self, request: &mut LockedRequest<'_, 'p>) -> Option<BucketReading> {
+        let fixed = |limit, remaining, reset_after| BucketReading {
+            limit,
+            remaining,
+            reset_after,
+            window: Wait::ZERO,
+        };
+        Some(match &self.counting {
+            Counting::Local => request.shards[self.shard].local(&mut self.bucket).read(),
+            Counting::Replicated(share) => {
+                request.shards[self.shard].replicated(&mut self.bucket).read(share)
+            }
+            Counting::Overflow { weight } => {
+                let reading = self.overflow(request).read();
+                BucketReading { remaining: reading.remaining / weight, ..reading }
+            }
+            Counting::Uncounted { limit } => fixed(*limit, *limit, Wait::ZERO),
+            Counting::Blocked { limit, .. } => fixed(*limit, 0, Wait::NEVER),
+            Counting::Unlimited => return None,
+        })
+    }
+
+    /// The time until the calls ahead in a queue have drained. Call this before the commit.
+    #[inline(always)]
+    pub(super) fn queue_delay(&mut self, request: &mut LockedRequest<'_, 'p>) -> Wait {
+        let queues =
+            self.matched.rule.is_queue() && self.denial.is_none() && request.intent.can_be_denied();
+        if queues { self.until_idle(request) } else { Wait::ZERO }
+    }
+
+    #[inline(never)]
+    fn until_idle(&mut self, request: &mut LockedRequest<'_, 'p>) -> Wait {
+        self.read(request).map_or(Wait::ZERO, |reading| reading.reset_after)
+    }
+
+    #[inline(always)]
+    pub(super) fn close(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        if self.is_open {
+            request.shards[self.shard].close(&mut self.bucket);
+        }
+    }
+
+    /// Continues with a copy of the open bucket, so that nothing changes it.
+    pub(super) fn detach(&mut self, shard: &mut LockedShard<'p>) {
+        shard.detach(&mut self.bucket);
+        self.is_open = false;
+    }
+
+    /// Whether this rule stops the request. A shadow limit never does.
+    pub(super) fn refuses(&self) -> bool {
+        self.denial.is_some() && !self.matched.rule.shadow
+    }
+
+    /// Whether the group has the units, but this node's share does not cover them.
+    pub(super) fn is_short(&self) -> bool {
+        matches!(self.denial, Some((Reason::Share, _)))
+    }
+
+    /// Whether an acknowledgement may lift this rule's denial.
+    pub(super) fn is_worth_waiting(&self) -> bool {
+        let (Counting::Replicated(share), Some(parameters)) =
+            (&self.counting, self.bucket.parameters())
+        else {
+            return false;
+        };
+        self.is_short() && share.is_worth_waiting(parameters, self.matched.cost)
+    }
+
+    /// Applies an operator's `deny` or `unlimited` for this key. Returns whether there is one.
+    #[inline]
+    pub(super) fn follow_operator(&mut self) -> bool {
+        self.counting = match self.bucket.record.own.as_deref() {
+            Some(Allowance::Deny) => Counting::denied(0),
+            Some(Allowance::Unlimited) => Counting::Unlimited,
+            _ => return false,
+        };
+        true
+    }
+
+    /// Whether a request with the parameters `terms` could change the bucket.
+    fn could_change(&self, op: Op, terms: Terms) -> bool {
+        match op {
+            Op::Peek => false,
+            Op::Check => (1..=terms.burst).contains(&self.matched.cost),
+            Op::Debit => self.matched.cost > 0,
+            Op::Refund | Op::Reset => self.bucket.record.own.is_some(),
+        }
+    }
+
+    /// The most units that the request can add to the bucket.
+    fn units_added(&self, op: Op, parameters: &Parameters) -> u64 {
+        if matches!(op, Op::Check | Op::Debit) {
+            self.matched.cost.min(parameters.debit_max())
+        } else {
+            0
+        }
+    }
+
+    /// Books memory for the request's usage. Returns `false` if the key's bucket cannot count it.
+    #[inline(always)]
+    fn book(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+        let Some(parameters) = self.bucket.parameters() else { return false };
+        let growth = self
+            .bucket
+            .record
+            .usage
+            .spent
+            .growth(parameters, self.units_added(intent.op, parameters));
+        // An exhausted log needs no memory to deny. In the overflow bucket its key could pass.
+        shard.book(&mut self.bucket, growth)
+            || (intent.op == Op::Check
+                && !self.bucket.record.usage.spent.is_nothing()
+                && shard.local(&mut self.bucket).test(self.matched.cost).is_some())
+    }
+
+    /// Computes this node's share, and books the replication state. Returns `false` without room.
+    fn open_replicated(&mut self, shard: &mut LockedShard<'p>, intent: &Intent) -> bool {
+        self.find_share(shard);
+        let (Counting::Replicated(share), cost) = (&self.counting, self.matched.cost) else {
+            return true;
+        };
+        if intent.is_peek || cost == 0 {
+            return true;
+        }
+        if !shard.heat(&mut self.bucket) {
+            shard.peers().sync.count(SyncEvent::RowsFull);
+            return false;
+        }
+        let bucket = shard.replicated(&mut self.bucket);
+        let adds = || {
+            intent.op == Op::Debit
+                || (intent.op == Op::Check && share.covers(bucket.parameters.ticks(cost)))
+        };
+        if bucket.peers.group.is_whole() || !adds() {
+            return true;
+        }
+        let growth = bucket.unreplicated_growth(cost.min(bucket.parameters.debit_max()));
+        shard.book(&mut self.bucket, growth)
+    }
+
+    /// Computes this node's share, if the cluster has other members.
+    #[inline(always)]
+    pub(super) fn find_share(&mut self, shard: &mut LockedShard<'p>) {
+        if let Some(bucket) = shard.advance(&mut self.bucket)
+            && bucket.peers.group.size > 1
+        {
+            self.counting = Counting::Replicated(bucket.share());
+        }
+    }
+
+    /// Applies `when_full`.
+    #[cold]
+    pub(super) fn fall_back(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        let limit = request.intent.terms.map(|terms| terms.burst);
+        let limit = limit
+            .or(self.matched.rule.parameters().map(Parameters::capacity))
+            .expect("a rule with buckets counts");
+        let when_full = request.state.when_full;
+        self.counting = match when_full {
+            WhenFull::Allow => Counting::Uncounted { limit },
+            WhenFull::Overflow if self.find_overflow(request).is_some() => {
+                Counting::Overflow { weight: request.shards[self.shard].members() as u64 }
+            }
+            WhenFull::Overflow | WhenFull::Deny => {
+                Counting::Blocked { limit, denial: (Reason::Full, UNKNOWN_WAIT) }
+            }
+        };
+    }
+
+    #[cold]
+    fn overflow<'r>(&self, request: &'r mut LockedRequest<'_, 'p>) -> LocalBucket<'r> {
+        self.find_overflow(request).expect("`fall_back` found it under the same lock")
+    }
+
+    fn find_overflow<'r>(&self, request: &'r mut LockedRequest<'_, 'p>) -> Option<LocalBucket<'r>> {
+        let buckets = request.overflow.get_or_insert_with(|| request.state.store.lock_overflow());
+        buckets.bucket(
+            request.plan,
+            self.matched.rule,
+            request.intent.terms,
+            request.shards[self.shard].now,
+        )
+    }
+}

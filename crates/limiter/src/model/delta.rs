@@ -1,0 +1,217 @@
+//! What nodes tell each other about buckets.
+
+use super::members::Members;
+use super::view::View;
+
+/// The number of a rule in its limiter. A rule keeps its slot when other rules come and go.
+pub(crate) type Slot = u16;
+
+/// The released name of [`BucketId`].
+pub type Bucket = BucketId;
+
+/// Identifies the bucket of one rule and one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct BucketId {
+    /// The rule's slot on the node that refers to the bucket.
+    pub slot: Slot,
+    /// The hash that identifies the bucket.
+    pub hash: u64,
+}
+
+/// The time of some usage, at the precision that its algorithm needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum When {
+    /// No time, because the bucket stores only a level.
+    #[default]
+    Untimed,
+    /// A window on the wall clock of the node that admitted the usage.
+    Window {
+        /// Start, in milliseconds of Unix time: the window's identity.
+        start_ms: u64,
+        /// Length, in milliseconds.
+        length_ms: u64,
+    },
+    /// An instant on this node's monotonic clock. The wire format encodes it as an age.
+    At {
+        /// The time, in nanoseconds.
+        ns: u64,
+    },
+}
+
+/// One node's new usage of one bucket since its previous delta.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delta {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The units spent. The value is negative if refunds exceeded usage.
+    pub spent: i64,
+    /// The requested cost, admitted or not, capped at the sender's fair share. It is measured in
+    /// 1/256 of 2^`shift` units.
+    pub demand: u32,
+    /// See `demand`.
+    pub shift: u8,
+    /// The sender's new total of reserved units. `None` means unchanged.
+    pub reserved: Option<u64>,
+    /// The sender's level in ticks, if it is comparable between nodes.
+    pub level: Option<i64>,
+    /// The time of `spent`. Usage in two windows needs two deltas.
+    pub when: When,
+}
+
+/// The peer that sent some deltas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    /// The peer's index in the member table.
+    pub index: u8,
+    /// Whether the reachable set has been stable for long enough to compare levels.
+    pub is_calm: bool,
+}
+
+/// A backlog entry: the usage of one bucket that a peer has not received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sum {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The usage, in ticks.
+    pub ticks: i64,
+    /// The time of the usage.
+    pub when: When,
+}
+
+/// A snapshot entry: the state of one bucket, for a joining node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// Ticks by which the common level is below full.
+    pub missing: i64,
+    /// The usage outside the common level in ticks, minus the sender's unpublished usage.
+    pub charge: i64,
+    /// Demand of all nodes that the sender knows of, in 1/256 of 2^`shift` units.
+    pub others: u32,
+    /// See `others`.
+    pub shift: u8,
+    /// The time of `missing` and `charge`. A window or log bucket has one entry per time, and its
+    /// entries are adjacent.
+    pub when: When,
+}
+
+/// The bucket parameters that another node needs to convert ticks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Numbers {
+    /// Capacity, in units.
+    pub burst: u64,
+    /// Ticks per nanosecond. For windows and logs this is the length in milliseconds, or 0 for
+    /// calendar windows.
+    pub per_ns: u64,
+    /// Ticks in a unit.
+    pub per_unit: u64,
+}
+
+/// The loss of some peers in one step, with the usage that they may lack according to the logs.
+#[derive(Clone, Copy, Debug)]
+pub struct Loss<'a> {
+    /// The members after the loss.
+    pub view: &'a View,
+    /// Local usage in batches that the lost peers have not acknowledged.
+    pub tail: &'a [Tail],
+    /// The units per bucket that are in the common level but that the lost peers may lack. These
+    /// are local batches that one of them has not acknowledged, and batches received since they
+    /// fell silent. Unpublished usage must not be included.
+    pub fold: &'a [(BucketId, When, i64)],
+    /// Like `fold`, for usage that the lost peers probably have. It counts as unreplicated until
+    /// that is certain, but does not reduce their backlog.
+    pub doubtful: &'a [(BucketId, When, i64)],
+    /// Like `fold`, but including usage outside the common level. It is used only if members were
+    /// already missing.
+    pub unknown: &'a [(BucketId, i64)],
+}
+
+/// Local usage in a batch that some lost peer has not acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tail {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// The peers whose backlog includes this usage until they return and report what they received.
+    pub peers: Members,
+    /// The batch number, by which a returning peer reports whether it received the usage.
+    pub seq: u64,
+    /// The usage, in units.
+    pub units: i64,
+    /// The time of the usage.
+    pub when: When,
+}
+
+/// A cursor for scanning the store incrementally.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StorePart(pub(crate) usize);
+
+impl StorePart {
+    /// The start of the store.
+    pub const START: Self = Self(0);
+}
+
+/// The share counters since startup, and the current size of the replication state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareCounts {
+    /// Hot buckets.
+    pub motions: u64,
+    /// Buckets with unreplicated usage.
+    pub charges: u64,
+    /// The maximum number of hot buckets, and separately of buckets with unreplicated usage.
+    pub rows_max: u64,
+    /// Buckets that could not become hot because the table was full.
+    pub rows_full: u64,
+    /// Received deltas that were dropped because they could not be stored.
+    pub dropped: u64,
+    /// Received deltas that were clamped to a bucket's maximum debt.
+    pub clipped: u64,
+    /// Checks denied because this node's share was exhausted, although units were left.
+    pub share_denied: u64,
+    /// Deferred checks.
+    pub held: u64,
+    /// Reservations made.
+    pub reserved: u64,
+    /// Reservations released unused before they expired.
+    pub released: u64,
+    /// Drift corrections.
+    pub echoes: u64,
+    /// Deepest debt seen in any bucket, in thousandths of its capacity.
+    pub debt_permille: u64,
+}
+
+/// The state of a bucket at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BucketState {
+    /// Ticks per unit under the bucket's parameters, which may differ from its rule's.
+    pub per_unit: u64,
+    /// The level that all nodes should agree on, in ticks; negative in debt.
+    pub level: i128,
+    /// The unreplicated usage, in ticks.
+    pub charge: i64,
+    /// Units spent here and in no batch yet; negative after a refund.
+    pub unpublished: i64,
+    /// Units in batches that some reachable peer has not acknowledged.
+    pub in_flight: i64,
+    /// The refunded units in those batches. They count negatively in `in_flight`.
+    pub returned: i64,
+    /// Units that this node has reserved. They are still in the level.
+    pub reserved: u64,
+    /// Units spent here that peers may not know as either usage or a reservation. `allowance`
+    /// bounds this value.
+    pub flying: i64,
+    /// The number of this bucket's deltas in batches that some peer has not acknowledged.
+    pub open_batches: u16,
+    /// The units that this node may have in flight, excluding reservations and rounded down.
+    pub allowance: i64,
+    /// The group's partition quota, in units. It is the full capacity unless members are missing.
+    pub part: u64,
+    /// Units that the group may still spend, rounded down.
+    pub remaining: u64,
+    /// This node's acknowledged demand over about the last second, in units.
+    pub demand: u64,
+    /// The demand that the peers reported, in units.
+    pub demand_of_peers: u64,
+    /// Whether the store has an entry, which means that the bucket was not full at its last access.
+    pub has_entry: bool,
+}

@@ -1,0 +1,24 @@
+//! The plain data that callers and peers pass in and get back. It has no state and decides nothing.
+
+mod calendar;
+mod decision;
+mod delta;
+pub(crate) mod ip;
+mod limit;
+mod members;
+mod network;
+mod operation;
+mod request;
+mod view;
+mod witness;
+
+pub use calendar::*;
+pub use decision::*;
+pub use delta::*;
+pub use limit::*;
+pub use members::*;
+pub use network::*;
+pub use operation::*;
+pub use request::*;
+pub use view::*;
+pub use witness::*;

@@ -1,0 +1,137 @@
+//! Bans and key overrides, as nodes replicate and list them.
+
+use crate::model::{Quota, Rate, Subject, Window};
+
+/// The target of a replicated operator command.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum About {
+    /// A ban.
+    Ban(Subject),
+    /// The parameters of one bucket.
+    Override {
+        /// [`crate::Rule::id`] of its limit.
+        rule: u64,
+        /// [`crate::BucketId::hash`] of the bucket.
+        hash: u64,
+    },
+}
+
+/// The parameters that an operator set for one bucket. The limit's algorithm interprets them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Given {
+    /// Denies every request.
+    Deny,
+    /// Admits every request.
+    Unlimited,
+    /// The parameters of a token or leaky bucket.
+    Level {
+        /// Units per `period_ns`.
+        count: u64,
+        /// The refill period, in nanoseconds.
+        period_ns: u64,
+        /// The capacity, in units.
+        burst: u64,
+    },
+    /// The parameters of a window or log.
+    Count {
+        /// Units per window.
+        limit: u64,
+        /// The window length, in nanoseconds. `None` keeps the limit's own.
+        period_ns: Option<u64>,
+    },
+}
+
+impl Given {
+    pub(super) fn of(quota: &Quota) -> Option<Self> {
+        let level = |rate: &Rate, burst: u64| {
+            let Rate { count, period_ns } = *rate;
+            Self::Level { count, period_ns, burst }
+        };
+        let count = |limit, period_ns| Self::Count { limit, period_ns };
+        Some(match quota {
+            Quota::Deny => Self::Deny,
+            Quota::Unlimited => Self::Unlimited,
+            Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {
+                level(rate, *burst)
+            }
+            Quota::FixedWindow { limit, window } => match window {
+                Window::Period(period_ns) => count(*limit, Some(*period_ns)),
+                Window::Calendar(_) => count(*limit, None),
+            },
+            Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
+                count(*limit, Some(*period_ns))
+            }
+            Quota::Carried => return None,
+        })
+    }
+
+    /// The quota of a bucket of a limit with the quota `of`; none: it is of another kind.
+    pub(super) fn quota(self, of: &Quota) -> Option<Quota> {
+        Some(match (self, of) {
+            (Self::Deny, _) => Quota::Deny,
+            (Self::Unlimited, _) => Quota::Unlimited,
+            (Self::Level { count, period_ns, burst }, Quota::TokenBucket { .. }) => {
+                Quota::TokenBucket { rate: Rate { count, period_ns }, burst }
+            }
+            (Self::Level { count, period_ns, burst }, Quota::LeakyBucket { queue, .. }) => {
+                Quota::LeakyBucket { rate: Rate { count, period_ns }, burst, queue: *queue }
+            }
+            (Self::Count { limit, period_ns }, Quota::FixedWindow { window, .. }) => {
+                let window = period_ns.map_or_else(|| window.clone(), Window::Period);
+                Quota::FixedWindow { limit, window }
+            }
+            (Self::Count { limit, period_ns: Some(period_ns) }, Quota::SlidingWindow { .. }) => {
+                Quota::SlidingWindow { limit, period_ns }
+            }
+            (Self::Count { limit, period_ns: Some(period_ns) }, Quota::SlidingLog { .. }) => {
+                Quota::SlidingLog { limit, period_ns }
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// The effect of an active ban or key override.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Holds {
+    /// The remaining duration. `None` means until an operator ends it.
+    pub for_ns: Option<u64>,
+    /// The key and parameters, if this is an override. A key longer than
+    /// [`crate::OPERATION_KEY_BYTES_MAX`] is abbreviated.
+    pub given: Option<(Vec<u8>, Given)>,
+}
+
+/// A ban or key override in the form that nodes replicate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Act {
+    /// The command's target.
+    pub about: About,
+    /// Orders commands for the same target: the higher version wins. It combines Unix milliseconds
+    /// with a node tag in the low 16 bits, and exceeds every version that the issuing node had
+    /// seen.
+    pub version: u64,
+    /// The effect. `None` means that the ban or override has ended.
+    pub holds: Option<Holds>,
+}
+
+/// An active ban.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Banned {
+    /// The banned key or network.
+    pub subject: Subject,
+    /// The remaining duration. `None` means until an operator ends it.
+    pub for_ns: Option<u64>,
+}
+
+/// An active key override.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overridden {
+    /// The key, abbreviated if it is longer than [`crate::OPERATION_KEY_BYTES_MAX`].
+    pub key: Vec<u8>,
+    /// The name of the bucket's limit or override.
+    pub limit: String,
+    /// The parameters.
+    pub quota: Quota,
+    /// The remaining duration. `None` means until an operator ends it.
+    pub for_ns: Option<u64>,
+}

@@ -1,0 +1,72 @@
+//! Returns units to the buckets of a key.
+
+use crate::bucket::Spent;
+use crate::model::{BucketId, Op, Operated, OperationError, Request, Spend, SpendKind};
+use crate::plan::Matched;
+use crate::state::LimiterState;
+use crate::store::LockedShard;
+
+/// Returns up to `units` to each bucket of `request`, or only to that of `limit`. `u64::MAX` resets
+/// them. Appends to `granted` the buckets that had usage.
+pub(super) fn grant(
+    state: &LimiterState,
+    now_ns: u64,
+    request: &Request<'_>,
+    limit: Option<&str>,
+    units: u64,
+    granted: &mut Vec<BucketId>,
+) -> Result<Operated, OperationError> {
+    request.validate().map_err(OperationError::Request)?;
+    let (plan, mut buffer) = (state.pin(), Matched::new());
+    let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
+    let (mut operated, mut lacks_room) = (Operated::default(), false);
+    for rule in rules.filter(|rule| limit.is_none_or(|name| plan.is_of(rule, name))) {
+        let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
+        let (id, mut shard) = (BucketId { slot: rule.slot, hash }, plan.lock(now_ns, hash));
+        let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);
+        drop(shard);
+        lacks_room |= result == Err(OperationError::NoRoom);
+        let Ok(units) = result else { continue };
+        operated.changed += 1;
+        operated.units = operated.units.saturating_add(units);
+        if units > 0 {
+            granted.push(id);
+            if let Some(witness) = &state.witness {
+                witness.handle_spend(Spend {
+                    at_ns,
+                    slot: id.slot,
+                    hash,
+                    kind: SpendKind::Refund,
+                    units,
+                });
+            }
+        }
+    }
+    // A bucket without room does not undo the others.
+    match operated.changed {
+        0 if lacks_room => Err(OperationError::NoRoom),
+        0 if limit.is_some() => Err(OperationError::NoLimit),
+        _ => Ok(operated),
+    }
+}
+
+/// Returns the granted units, or `NoLimit` if the bucket counts nothing.
+fn grant_to(shard: &mut LockedShard<'_>, id: BucketId, units: u64) -> Result<u64, OperationError> {
+    if shard.members() > 1 {
+        let granted = shard.with_room(id, 0, |bucket| bucket.grant(units));
+        return granted.ok_or(OperationError::NoLimit)?.ok_or(OperationError::NoRoom);
+    }
+    shard.with(id, |shard, open| {
+        open.parameters().ok_or(OperationError::NoLimit)?;
+        let mut bucket = shard.local(open);
+        let granted = bucket.commit(Op::Refund, units).units;
+        if bucket
+            .parameters
+            .level()
+            .is_some_and(|it| bucket.spent.missing_of_level(it, bucket.now.ns) == 0)
+        {
+            *bucket.spent = Spent::Nothing;
+        }
+        Ok(granted)
+    })
+}

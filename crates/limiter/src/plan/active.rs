@@ -1,0 +1,153 @@
+//! The active plan, and how it takes over from its predecessor.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use super::compiled::Plan;
+use super::names::Names;
+use crate::bucket::{Parameters, Space};
+use crate::model::{RULES_MAX, Slot};
+
+/// A plan that a limiter has activated. A shard adopts it when it is first locked with it.
+#[derive(Debug)]
+pub(crate) struct ActivePlan {
+    pub(crate) plan: Arc<Plan>,
+    /// The number of plans that were active before.
+    pub(crate) generation: u64,
+    /// The longest time that a level may go unread before its ticks become ambiguous.
+    pub(crate) horizon_ns: u64,
+    /// The capacity of each shard, which depends on the algorithms in use.
+    pub(crate) space: Space,
+    /// The rules of the previous plan whose buckets must change.
+    pub(crate) changes: HashMap<Slot, RuleChange>,
+}
+
+#[derive(Debug)]
+pub(crate) enum RuleChange {
+    /// The rule is gone, or no longer counts.
+    Removed,
+    /// The rule had these parameters before.
+    From(Parameters),
+}
+
+impl ActivePlan {
+    pub(crate) fn first(mut plan: Plan, space: Space, names: &Names) -> Self {
+        for rule in plan.rules_mut() {
+            rule.name_at = names.place(&rule.name).expect("the names of one plan fit");
+            rule.counters = Some(Arc::default());
+        }
+        let horizon_ns = plan.horizon_ns();
+        Self { plan: Arc::new(plan), generation: 0, horizon_ns, space, changes: HashMap::new() }
+    }
+
+    /// Makes `plan` the successor of this one. A rule that stays keeps its slot and its counters.
+    pub(crate) fn next(
+        &self,
+        mut plan: Plan,
+        space: Space,
+        names: &Names,
+    ) -> Result<(Self, Replaced), ReplaceError> {
+        let previous = self.rules().iter().zip(self.said());
+        let mut previous: HashMap<_, _> =
+            previous.map(|(rule, digest)| (rule.id, (rule, digest))).collect();
+        // A new rule cannot take a slot that this reload frees. A shard that still has the old
+        // rule's buckets would mistake them for the new rule's.
+        let mut free = (0..=Slot::MAX).filter(|slot| self.rule(*slot).is_none());
+        let (mut slots, mut changes, mut replaced) =
+            (Vec::new(), HashMap::new(), Replaced::default());
+        let digests = plan.said();
+        for (rule, digest) in plan.rules_mut().iter_mut().zip(digests) {
+            rule.name_at = names.place(&rule.name).ok_or(ReplaceError::Names)?;
+            let Some((old, old_digest)) = previous.remove(&rule.id) else {
+                replaced.added += 1;
+                rule.counters = Some(Arc::default());
+                slots.push(free.next().ok_or(ReplaceError::Slots)?);
+                continue;
+            };
+            slots.push(old.slot);
+            rule.counters.clone_from(&old.counters);
+            *(if digest == old_digest { &mut replaced.kept } else { &mut replaced.changed }) += 1;
+            if let Some(from) = old.parameters()
+                && (rule.quota != old.quota || rule.accuracy != old.accuracy)
+            {
+                let change = match rule.parameters() {
+                    Some(_) => RuleChange::From(from.clone()),
+                    None => RuleChange::Removed,
+                };
+                changes.insert(old.slot, change);
+            }
+        }
+        replaced.removed = previous.len();
+        changes.extend(previous.values().map(|(rule, _)| (rule.slot, RuleChange::Removed)));
+        plan.assign_slots(&slots);
+        let (generation, horizon_ns) = (self.generation + 1, plan.horizon_ns());
+        Ok((Self { plan: Arc::new(plan), generation, horizon_ns, space, changes }, replaced))
+    }
+
+    /// The parameters that `slot` had in the previous plan, unless its buckets are gone.
+    pub(crate) fn previous_parameters(&self, slot: Slot) -> Option<&Parameters> {
+        match self.changes.get(&slot) {
+            None => self.parameters(slot),
+            Some(RuleChange::Removed) => None,
+            Some(RuleChange::From(parameters)) => Some(parameters),
+        }
+    }
+
+    pub(crate) fn is_removed(&self, slot: Slot) -> bool {
+        matches!(self.changes.get(&slot), Some(RuleChange::Removed))
+    }
+
+    /// The slots whose buckets are gone.
+    pub(crate) fn removed(&self) -> impl Iterator<Item = Slot> {
+        self.changes.keys().copied().filter(|slot| self.is_removed(*slot))
+    }
+}
+
+impl Deref for ActivePlan {
+    type Target = Plan;
+
+    fn deref(&self) -> &Plan {
+        &self.plan
+    }
+}
+
+/// The number of limits and overrides that a reload kept, changed, added and removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Replaced {
+    /// Unchanged rules.
+    pub kept: usize,
+    /// Rules whose parameters, matching or behaviour changed. They keep their usage.
+    pub changed: usize,
+    /// New rules, which start without usage.
+    pub added: usize,
+    /// Removed rules, whose usage is discarded.
+    pub removed: usize,
+}
+
+/// Why a running limiter cannot replace its limits. The previous limits stay active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplaceError {
+    /// The table of all limit names used since startup is full. A restart clears it.
+    Names,
+    /// The old and new rules together need more slots than exist.
+    Slots,
+}
+
+impl std::fmt::Display for ReplaceError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Names => f.write_str(
+                "too many different limit names were used since the node started; restart it",
+            ),
+            Self::Slots => write!(
+                f,
+                "the old and new limits and overrides together exceed {RULES_MAX}; remove the \
+                 old ones first, then add the new ones"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for ReplaceError {}

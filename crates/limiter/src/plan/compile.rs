@@ -1,0 +1,325 @@
+//! The limits in force: checked for what makes no sense, numbered, and compiled for matching.
+
+use hashbrown::{HashMap, HashSet};
+use smallvec::SmallVec;
+
+use super::identity::Identity;
+use super::matching::{Conditions, KeyList, Matcher, Pattern, PatternId, Rank};
+use super::naming::{check_name, override_name};
+use super::rule::{Rule, RuleAt};
+use super::template::KeyTemplate;
+use crate::bucket::Allowance;
+use crate::model::{
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, Limit, Quota,
+    RULES_MAX, Selector, Slot, UNIT_BYTES_MAX, VALUE_BYTES_MAX, ip,
+};
+
+/// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
+/// overrides.
+pub const OVERRIDES_MAX: usize = 4096;
+/// The algorithm in the identity of a limit that counts nothing.
+const ALGORITHM: &str = "token-bucket";
+
+/// A configuration error that prevents limits from compiling. None of them becomes active.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlanError {
+    /// The rule at fault.
+    pub at: RuleAt,
+    /// The conflicting rule, if any.
+    pub with: Option<RuleAt>,
+    /// What is wrong and what to do, in lower case.
+    pub message: String,
+}
+
+impl std::fmt::Display for PlanError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for PlanError {}
+
+/// Compiles `limits` to their rules, and a matcher for them.
+pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanError> {
+    let mut compiler = Compiler::default();
+    for (index, limit) in limits.iter().enumerate() {
+        compiler.add_limit(index, limit)?;
+    }
+    Ok((compiler.rules, Matcher::new(compiler.conditions, compiler.patterns)))
+}
+
+/// The rule of the per-request limit, which follows `limits` configured ones.
+pub(super) fn per_request_rule(limits: usize, slot: Slot) -> Rule {
+    let limit = Limit::new(CARRIED, Quota::Carried);
+    let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).expect("the default is valid");
+    let at = RuleAt { limit: limits, override_index: None };
+    let id = rule_id(&limit, "", &limit.quota);
+    Rule::new(at, slot, (limit.name.clone(), id), &limit, template, Allowance::PerRequest)
+}
+
+fn rule_id(limit: &Limit, override_name: &str, quota: &Quota) -> u64 {
+    let identity = Identity {
+        name: &limit.name,
+        override_name,
+        key_template: &limit.key,
+        unit: &limit.unit,
+        algorithm: quota.algorithm().unwrap_or(ALGORITHM),
+        exact: false,
+    };
+    identity.id()
+}
+
+/// Collects the rules of limits one after the other.
+#[derive(Default)]
+struct Compiler {
+    rules: Vec<Rule>,
+    conditions: Vec<Conditions>,
+    patterns: Vec<Pattern>,
+    pattern_ids: HashMap<Pattern, PatternId>,
+    names: HashMap<String, RuleAt>,
+}
+
+impl Compiler {
+    fn add_limit(&mut self, index: usize, limit: &Limit) -> Result<(), PlanError> {
+        let at = RuleAt { limit: index, override_index: None };
+        let refuse = |message| PlanError { at, with: None, message };
+        check_name(&limit.name).map_err(refuse)?;
+        if limit.unit.is_empty() || limit.unit.len() > UNIT_BYTES_MAX {
+            let message = format!("the unit `{}` is not 1 to {UNIT_BYTES_MAX} bytes", limit.unit);
+            return Err(refuse(message));
+        }
+        if limit.overrides.len() > OVERRIDES_MAX {
+            return Err(refuse(format!("the limit has more than {OVERRIDES_MAX} overrides")));
+        }
+        let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).map_err(refuse)?;
+        let mut base = self.conditions(index, &limit.selector, &template).map_err(refuse)?;
+        // Whatever the limit itself spells out, each of its overrides is more specific.
+        base.rank = Rank::default();
+        let allowance = Allowance::new(&limit.quota, limit.accuracy).map_err(refuse)?;
+        self.push(at, limit, &template, &limit.quota, allowance, None, base.clone())?;
+
+        let mut ties = Ties::default();
+        for (override_index, over) in limit.overrides.iter().enumerate() {
+            let at = RuleAt { limit: index, override_index: Some(override_index) };
+            let refuse = |message| PlanError { at, with: None, message };
+            let own = self.conditions(index, &over.selector, &template).map_err(refuse)?;
+            let name = override_name(over).map_err(refuse)?;
+            let merged = self.merge(&own, &base).map_err(refuse)?;
+            if let Some(other) = ties.find(self, &own) {
+                let with = Some(RuleAt { limit: index, override_index: Some(other) });
+                let message = "two overrides could decide the same request and neither is more \
+                               specific; change what one of them matches"
+                    .into();
+                return Err(PlanError { at, with, message });
+            }
+            ties.add(own);
+            let allowance = Allowance::new(&over.quota, limit.accuracy).map_err(refuse)?;
+            self.push(at, limit, &template, &over.quota, allowance, Some(name), merged)?;
+        }
+        Ok(())
+    }
+
+    #[expect(clippy::too_many_arguments, reason = "the one place where a rule's parts meet")]
+    fn push(
+        &mut self,
+        at: RuleAt,
+        limit: &Limit,
+        template: &KeyTemplate,
+        quota: &Quota,
+        allowance: Allowance,
+        override_name: Option<String>,
+        conditions: Conditions,
+    ) -> Result<(), PlanError> {
+        if self.rules.len() >= RULES_MAX {
+            let message = format!("there are more than {RULES_MAX} limits and overrides");
+            return Err(PlanError { at, with: None, message });
+        }
+        let id = rule_id(limit, override_name.as_deref().unwrap_or_default(), quota);
+        let name = match &override_name {
+            Some(override_name) => format!("{}/{override_name}", limit.name),
+            None => limit.name.clone(),
+        };
+        if let Some(other) = self.names.insert(name.clone(), at) {
+            let message = format!("the name `{name}` is given twice; give one another `name`");
+            return Err(PlanError { at, with: Some(other), message });
+        }
+        let slot = Slot::try_from(self.rules.len()).unwrap_or(Slot::MAX);
+        let rule = Rule::new(at, slot, (name, id), limit, template.clone(), allowance);
+        self.rules.push(rule.with_quota(quota));
+        self.conditions.push(conditions);
+        Ok(())
+    }
+
+    /// The conditions that one selector names.
+    fn conditions(
+        &mut self,
+        limit: usize,
+        selector: &Selector,
+        template: &KeyTemplate,
+    ) -> Result<Conditions, String> {
+        let mut rank = Rank::default();
+        let mut patterns = SmallVec::new();
+        if let Some(text) = &selector.endpoint {
+            let pattern = Pattern::parse(text)?;
+            rank.endpoint = pattern.rank();
+            patterns.push(self.pattern_id(pattern));
+        }
+        rank.attributes = selector.attributes.len();
+        rank.keys = !selector.keys.is_empty();
+        let keys = key_list(selector, template)?.into_iter().collect();
+        Ok(Conditions {
+            limit: u16::try_from(limit).unwrap_or(u16::MAX),
+            rank,
+            patterns,
+            attributes: attributes(selector)?,
+            keys,
+        })
+    }
+
+    fn pattern_id(&mut self, pattern: Pattern) -> PatternId {
+        let next = PatternId::try_from(self.patterns.len()).unwrap_or(PatternId::MAX);
+        let id = *self.pattern_ids.entry(pattern.clone()).or_insert(next);
+        if id == next {
+            self.patterns.push(pattern);
+        }
+        id
+    }
+
+    /// An override's conditions with its limit's added, or why it can never match.
+    fn merge(&self, own: &Conditions, base: &Conditions) -> Result<Conditions, String> {
+        if !self.could_meet(own, base) {
+            return Err(
+                "the override can never match: the limit itself does not apply to what it \
+                        selects; widen the limit or move the override"
+                    .into(),
+            );
+        }
+        let mut merged = own.clone();
+        merged.patterns.extend(base.patterns.iter().copied());
+        merged.keys.extend(base.keys.iter().cloned());
+        for (name, value) in &base.attributes {
+            if !merged.attributes.iter().any(|(n, _)| n == name) {
+                merged.attributes.push((name.clone(), value.clone()));
+            }
+        }
+        Ok(merged)
+    }
+
+    /// Whether some request could meet both.
+    fn could_meet(&self, a: &Conditions, b: &Conditions) -> bool {
+        let pattern = |id: &PatternId| &self.patterns[usize::from(*id)];
+        let endpoints =
+            a.patterns.iter().all(|x| b.patterns.iter().all(|y| pattern(x).overlaps(pattern(y))));
+        let attributes = a.attributes.iter().all(|(name, value)| {
+            b.attributes.iter().all(|(other, wanted)| name != other || value == wanted)
+        });
+        let keys = a.keys.iter().all(|x| {
+            b.keys
+                .iter()
+                .all(|y| x.values.iter().any(|value| y.values.binary_search(value).is_ok()))
+        });
+        endpoints && attributes && keys
+    }
+}
+
+/// The overrides of one limit, to find two that could tie.
+#[derive(Default)]
+struct Ties {
+    seen: Vec<Conditions>,
+    /// Overrides with listed keys, by key: only those that share one can tie.
+    by_key: HashMap<Vec<u8>, Vec<usize>>,
+    without_keys: Vec<usize>,
+}
+
+impl Ties {
+    fn find(&self, compiler: &Compiler, own: &Conditions) -> Option<usize> {
+        let tie = |other: &usize| {
+            let seen = &self.seen[*other];
+            seen.rank == own.rank && compiler.could_meet(seen, own)
+        };
+        if own.keys.is_empty() {
+            return self.without_keys.iter().copied().find(|other| tie(other));
+        }
+        let values = own.keys.iter().flat_map(|list| &list.values);
+        values
+            .filter_map(|value| self.by_key.get(value))
+            .flatten()
+            .copied()
+            .find(|other| tie(other))
+    }
+
+    fn add(&mut self, own: Conditions) {
+        let index = self.seen.len();
+        if own.keys.is_empty() {
+            self.without_keys.push(index);
+        }
+        for value in own.keys.iter().flat_map(|list| &list.values) {
+            self.by_key.entry(value.clone()).or_default().push(index);
+        }
+        self.seen.push(own);
+    }
+}
+
+fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
+    if selector.attributes.len() > ATTRIBUTES_MAX {
+        return Err(format!(
+            "more than {ATTRIBUTES_MAX} attributes are named; no request can have that many"
+        ));
+    }
+    let mut seen = HashSet::new();
+    for (name, value) in &selector.attributes {
+        if name.is_empty() || name.len() > ATTRIBUTE_NAME_BYTES_MAX {
+            return Err(format!(
+                "the attribute name `{name}` is not 1 to {ATTRIBUTE_NAME_BYTES_MAX} bytes"
+            ));
+        }
+        if value.len() > ATTRIBUTE_VALUE_BYTES_MAX {
+            return Err(format!(
+                "the value of the attribute `{name}` is longer than {ATTRIBUTE_VALUE_BYTES_MAX} bytes"
+            ));
+        }
+        if name == ip::ATTRIBUTE {
+            return Err(
+                "an address is normalised only as a key: list it as `keys` of a limit whose key \
+                 is `{ip}`"
+                    .into(),
+            );
+        }
+        if !seen.insert(name) {
+            return Err(format!("the attribute `{name}` is named twice"));
+        }
+    }
+    let pairs = selector.attributes.iter();
+    Ok(pairs.map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect())
+}
+
+fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<KeyList>, String> {
+    if selector.keys.is_empty() {
+        return Ok(None);
+    }
+    let Some(source) = template.single_source() else {
+        return Err("keys can be listed only where the limit's key is a single `{name}`; match \
+                    attributes instead"
+            .into());
+    };
+    let mut values = Vec::with_capacity(selector.keys.len());
+    for key in &selector.keys {
+        if key.is_empty() || key.len() > VALUE_BYTES_MAX {
+            return Err(format!("a listed key is not 1 to {VALUE_BYTES_MAX} bytes"));
+        }
+        values.push((template.normalise(source, key).as_slice().to_vec(), key));
+    }
+    values.sort();
+    // An address may stand there as proxies write it too: `::1` and `[::1]`.
+    let is_twice = |one: &[u8], other: &[u8]| {
+        one == other || (ip::parse_plain(one).is_some() && ip::parse_plain(other).is_some())
+    };
+    let twice = values.windows(2).find(|two| two[0].0 == two[1].0 && is_twice(two[0].1, two[1].1));
+    if let Some(pair) = twice {
+        let key = String::from_utf8_lossy(pair[0].1);
+        return Err(format!("the key `{}` is listed twice", key.escape_debug()));
+    }
+    let mut values: Vec<_> = values.into_iter().map(|(value, _)| value).collect();
+    values.dedup();
+    Ok(Some(KeyList { template: template.clone(), values }))
+}

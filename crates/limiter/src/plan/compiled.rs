@@ -1,0 +1,184 @@
+//! The plan: an immutable set of compiled limits.
+
+use std::sync::OnceLock;
+
+use super::compile::{PlanError, compile, per_request_rule};
+use super::lists::Listed;
+use super::matching::{Consideration, Matched, Matcher, RuleIndex};
+use super::rule::Rule;
+use crate::algorithm::TokenBucket;
+use crate::bucket::Parameters;
+use crate::model::{Limit, Lists, RULES_MAX, Request, RequestError, Slot, Unmatched};
+
+/// An immutable set of compiled limits.
+#[derive(Debug)]
+pub struct Plan {
+    limits: Vec<Limit>,
+    /// In the order of the file, each limit before its overrides; then the carried one.
+    rules: Vec<Rule>,
+    /// By slot: the rule that has it.
+    by_slot: Vec<Option<RuleIndex>>,
+    matcher: Matcher,
+    unmatched: Unmatched,
+    /// The carried limit, which comes behind those of the file.
+    per_request: Option<RuleIndex>,
+    /// Who comes ahead of every limit; none: nobody.
+    pub(crate) listed: Option<Box<Listed>>,
+    /// Set when it is first asked for.
+    pub(crate) fingerprint: OnceLock<u64>,
+}
+
+impl Plan {
+    /// Compiles `limits`, given in configuration order.
+    ///
+    /// # Errors
+    /// Reports the first rejected rule: an invalid name, pattern, template or rate, two overrides
+    /// that could tie, an override that can never match, or too many rules.
+    pub fn compile(limits: Vec<Limit>, unmatched: Unmatched) -> Result<Self, PlanError> {
+        let (rules, matcher) = compile(&limits)?;
+        let by_slot = (0..rules.len()).map(|at| RuleIndex::try_from(at).ok()).collect();
+        Ok(Self {
+            limits,
+            rules,
+            by_slot,
+            matcher,
+            unmatched,
+            per_request: None,
+            listed: None,
+            fingerprint: OnceLock::new(),
+        })
+    }
+
+    /// Adds the per-request limit ([`crate::CARRIED`]), which decides only requests that supply [`Terms`].
+    ///
+    /// The caller should reject a configured limit of the same name, because decisions could not
+    /// distinguish the two. A plan that already has [`crate::RULES_MAX`] rules stays unchanged and
+    /// rejects requests with terms.
+    #[must_use]
+    pub fn with_carried(mut self) -> Self {
+        if self.per_request.is_none() && self.rules.len() < RULES_MAX {
+            let index = RuleIndex::try_from(self.rules.len()).expect("`RULES_MAX` fits");
+            self.rules.push(per_request_rule(self.limits.len(), index));
+            self.by_slot.push(Some(index));
+            self.per_request = Some(index);
+        }
+        self
+    }
+
+    /// Adds allow and ban lists, which take precedence over all limits. A key wins over a network,
+    /// and a smaller network over a larger one.
+    ///
+    /// # Errors
+    /// Fails if a key or network is on both lists. The message names it.
+    pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
+        let listed = Listed::new(lists)?;
+        self.listed = (!listed.is_empty()).then(|| Box::new(listed));
+        self.fingerprint = OnceLock::new();
+        Ok(self)
+    }
+
+    /// The carried limit, if there is one.
+    pub(crate) fn per_request(&self) -> Option<&Rule> {
+        self.per_request.map(|index| self.rule_at(index))
+    }
+
+    /// The place of the carried limit among the rules.
+    pub(crate) fn per_request_index(&self) -> Option<RuleIndex> {
+        self.per_request
+    }
+
+    /// Returns all rules in configuration order, each limit before its overrides. The per-request
+    /// limit, if any, comes last.
+    pub fn rules(&self) -> &[Rule] {
+        &self.rules
+    }
+
+    /// The limits as they were given.
+    pub fn limits(&self) -> &[Limit] {
+        &self.limits
+    }
+
+    /// What happens to a request that no limit matches.
+    pub fn unmatched(&self) -> Unmatched {
+        self.unmatched
+    }
+
+    /// Whether `rule` is the limit `name`, or an override of it; an override may be named alone.
+    pub(crate) fn is_of(&self, rule: &Rule, name: &str) -> bool {
+        let limit = self.limits.get(rule.at().limit);
+        rule.name() == name || limit.is_some_and(|limit| limit.name == name)
+    }
+
+    /// The rules that apply to `request`: one per limit, in configuration order.
+    #[inline]
+    pub(crate) fn matched<'p: 'b, 'b>(
+        &'p self,
+        request: &Request<'_>,
+        buffer: &'b mut Matched,
+    ) -> impl Iterator<Item = &'p Rule> + use<'p, 'b> {
+        self.matcher.matched(request, buffer).iter().map(|index| self.rule_at(*index))
+    }
+
+    /// Like [`Self::matched`], but only the per-request limit decides a request with parameters.
+    #[inline]
+    pub(crate) fn deciding<'p: 'b, 'b>(
+        &'p self,
+        request: &Request<'_>,
+        buffer: &'b mut Matched,
+    ) -> Result<impl Iterator<Item = &'p Rule> + use<'p, 'b>, RequestError> {
+        let indices = match request.terms {
+            None => self.matcher.matched(request, buffer),
+            Some(terms) if self.per_request.is_some() && terms.make_a_bucket() => {
+                self.per_request.as_slice()
+            }
+            Some(_) => return Err(RequestError::Terms),
+        };
+        Ok(indices.iter().map(|index| self.rule_at(*index)))
+    }
+
+    /// Returns the limits that apply to `request` or name its endpoint or key, in configuration
+    /// order, and the number of other limits. This evaluates every rule, so use it only for
+    /// diagnostics.
+    pub fn consider(&self, request: &Request<'_>) -> (Vec<Consideration>, usize) {
+        self.matcher.consider_all(&self.limits, request)
+    }
+
+    /// The rule at `index` in the order of the file.
+    pub(crate) fn rule_at(&self, index: RuleIndex) -> &Rule {
+        &self.rules[usize::from(index)]
+    }
+
+    /// Returns the rule at `slot`, if it still exists.
+    pub fn rule(&self, slot: u16) -> Option<&Rule> {
+        let index = self.by_slot.get(usize::from(slot)).copied().flatten()?;
+        self.rules.get(usize::from(index))
+    }
+
+    pub(crate) fn rules_mut(&mut self) -> &mut [Rule] {
+        &mut self.rules
+    }
+
+    /// Gives each rule the slot that `slots` has for it, in the order of the file.
+    pub(crate) fn assign_slots(&mut self, slots: &[Slot]) {
+        let most = slots.iter().map(|slot| usize::from(*slot) + 1).max().unwrap_or(0);
+        self.by_slot = vec![None; most];
+        for (index, (rule, slot)) in self.rules.iter_mut().zip(slots).enumerate() {
+            rule.slot = *slot;
+            if let Some(place) = self.by_slot.get_mut(usize::from(*slot)) {
+                *place = RuleIndex::try_from(index).ok();
+            }
+        }
+    }
+
+    /// What the buckets of the rule at `slot` share between nodes; none where there is no such rule, or
+    /// it counts nothing.
+    pub(crate) fn parameters(&self, slot: Slot) -> Option<&Parameters> {
+        self.rule(slot)?.parameters()
+    }
+
+    /// Longest time for which a shard may go unswept: see [`TokenBucket::horizon_ns`].
+    pub(crate) fn horizon_ns(&self) -> u64 {
+        let levels = self.rules.iter().filter_map(|rule| rule.parameters()?.level());
+        levels.map(TokenBucket::horizon_ns).min().unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,175 @@
+//! Who is banned and who is always allowed, ahead of every limit.
+
+use std::net::IpAddr;
+
+use hashbrown::HashMap;
+use smallvec::SmallVec;
+
+use super::long::Digester;
+use crate::model::{Lists, Network, Reason, Request, Subject, Verdict, Wait, ip};
+
+/// Subjects, with what is known of each.
+#[derive(Clone, Debug)]
+pub(crate) struct Subjects<T> {
+    keys: HashMap<Vec<u8>, T>,
+    networks: HashMap<Network, T>,
+    /// How many bits the networks have, the longest first: of IPv4, and of IPv6.
+    prefixes: [SmallVec<[u8; 8]>; 2],
+}
+
+impl<T> Default for Subjects<T> {
+    fn default() -> Self {
+        Self { keys: HashMap::new(), networks: HashMap::new(), prefixes: Default::default() }
+    }
+}
+
+impl<T> Subjects<T> {
+    /// Adds `subject`; what was known of it before is given back.
+    pub(crate) fn insert(&mut self, subject: Subject, known: T) -> Option<T> {
+        match subject {
+            Subject::Key(key) => self.keys.insert(key, known),
+            Subject::Network(network) => {
+                let prefixes = &mut self.prefixes[family(network.address)];
+                let at = prefixes.partition_point(|longer| *longer > network.prefix);
+                if prefixes.get(at) != Some(&network.prefix) {
+                    prefixes.insert(at, network.prefix);
+                }
+                self.networks.insert(network, known)
+            }
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.networks.is_empty()
+    }
+
+    fn has_networks(&self) -> bool {
+        !self.networks.is_empty()
+    }
+
+    fn of_key(&self, key: &[u8]) -> Option<&T> {
+        self.keys.get(key)
+    }
+
+    /// What is known of the smallest network that `address` lies in, and how many bits that has.
+    fn of_address(&self, address: IpAddr) -> Option<(u8, &T)> {
+        self.prefixes[family(address)].iter().find_map(|prefix| {
+            let known = self.networks.get(&Network::new(address, *prefix)?)?;
+            Some((*prefix, known))
+        })
+    }
+}
+
+fn family(address: IpAddr) -> usize {
+    usize::from(address.is_ipv6())
+}
+
+/// What the lists say of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Listing {
+    /// It passes, and is charged nowhere.
+    Allowed,
+    /// It does not pass, for so long.
+    Banned(Wait),
+}
+
+/// The attribute `ip` of a request is no address, so that no network has it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpaqueAddress;
+
+/// The lists of a plan.
+#[derive(Debug, Default)]
+pub(crate) struct Listed {
+    subjects: Subjects<bool>,
+}
+
+impl Listed {
+    pub(super) fn new(lists: Lists) -> Result<Self, String> {
+        let mut subjects = Subjects::default();
+        for subject in lists.allow {
+            subjects.insert(subject, false);
+        }
+        for subject in lists.ban {
+            let shown = subject.to_string();
+            if subjects.insert(subject, true) == Some(false) {
+                return Err(format!(
+                    "{shown} is both allowed and banned; take it out of one of the lists"
+                ));
+            }
+        }
+        Ok(Self { subjects })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.subjects.is_empty()
+    }
+
+    /// Everybody, with whether they are banned, in one order whatever the order of the file was.
+    pub(crate) fn in_order(&self) -> Vec<(Subject, bool)> {
+        let Subjects { keys, networks, .. } = &self.subjects;
+        let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
+        let networks = networks.iter().map(|(network, is)| (Subject::Network(*network), *is));
+        let mut all: Vec<_> = keys.chain(networks).collect();
+        all.sort_unstable();
+        all
+    }
+}
+
+/// The subjects that operators have banned, each with the end of its ban, if it has one.
+pub(crate) type Bans = Subjects<Option<u64>>;
+
+impl Listing {
+    /// Looks `request` up in the bans and lists. `None` means that the limits decide. Of two
+    /// equally narrow entries, an operator's ban wins over a list.
+    ///
+    /// # Errors
+    /// There are entries for networks, and the request's address cannot be read.
+    pub(crate) fn find(
+        now_ns: u64,
+        request: &Request<'_>,
+        bans: &Bans,
+        listed: Option<&Listed>,
+        digester: &Digester,
+    ) -> Result<Option<Self>, OpaqueAddress> {
+        let by_ban = |until: &Option<u64>| match until {
+            None => Some(Self::Banned(Wait::NEVER)),
+            Some(until) if *until > now_ns => Some(Self::Banned(Wait::from_ns(until - now_ns))),
+            Some(_) => None,
+        };
+        let by_list = |is_banned: &bool| match is_banned {
+            true => Self::Banned(Wait::NEVER),
+            false => Self::Allowed,
+        };
+        let of_key = bans
+            .of_key(&digester.name(request.key))
+            .and_then(by_ban)
+            .or_else(|| listed.and_then(|listed| listed.subjects.of_key(request.key)).map(by_list));
+        if of_key.is_some() {
+            return Ok(of_key);
+        }
+        let has_networks =
+            bans.has_networks() || listed.is_some_and(|listed| listed.subjects.has_networks());
+        let Some(text) = request.attribute(ip::ATTRIBUTE).filter(|_| has_networks) else {
+            return Ok(None);
+        };
+        let address = ip::parse(text).ok_or(OpaqueAddress)?;
+        let banned = bans.of_address(address);
+        let banned = banned.and_then(|(prefix, until)| Some((prefix, by_ban(until)?)));
+        let listed = listed.and_then(|listed| listed.subjects.of_address(address));
+        let listed = listed.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
+        Ok(match (banned, listed) {
+            (Some((ban, _)), Some((list, listing))) if list > ban => Some(listing),
+            (Some((_, listing)), _) | (None, Some((_, listing))) => Some(listing),
+            (None, None) => None,
+        })
+    }
+
+    pub(crate) fn verdict(self) -> Verdict<'static> {
+        match self {
+            Self::Allowed => Verdict::uncounted("", Reason::Ok),
+            Self::Banned(retry_after) => {
+                Verdict { retry_after, ..Verdict::uncounted("", Reason::Banned) }
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Long values: a keyed hash stands for what is too long to be taken whole.
+
+use std::borrow::Cow;
+
+use siphasher::sip128::SipHasher13;
+
+use crate::model::OPERATION_KEY_BYTES_MAX;
+
+/// What the key of the hashes is made of, with the secret.
+const PURPOSE: &[u8] = b"rlnode long value";
+/// How much of a long key its name shows, in bytes: enough to recognise a token.
+const SHOWN_BYTES: usize = 64;
+
+/// Bytes that stand for a value.
+pub(crate) type Digest = [u8; 16];
+
+/// Hashes long values with a key of its own, made of the cluster's secret: all members give the same value
+/// the same digest, and a caller cannot find two values that share one.
+#[derive(Debug)]
+pub(crate) struct Digester {
+    keyed: SipHasher13,
+}
+
+impl Digester {
+    pub(crate) fn new(secret: &[u8; 16]) -> Self {
+        let key = SipHasher13::new_with_key(secret).hash(PURPOSE).as_bytes();
+        Self { keyed: SipHasher13::new_with_key(&key) }
+    }
+
+    /// SipHash-1-3 of `value`, in 128 bits. Frozen: nodes of every version compute the same.
+    pub(crate) fn digest(&self, value: &[u8]) -> Digest {
+        self.keyed.hash(value).as_bytes()
+    }
+
+    /// `key` as operators and peers name it: itself, or its beginning and its digest where it is longer than
+    /// [`OPERATION_KEY_BYTES_MAX`].
+    pub(crate) fn name<'k>(&self, key: &'k [u8]) -> Cow<'k, [u8]> {
+        if key.len() <= OPERATION_KEY_BYTES_MAX {
+            return Cow::Borrowed(key);
+        }
+        let digest = u128::from_be_bytes(self.digest(key));
+        // Text stays text: no character is shown in part.
+        let starts = |at: &usize| key.get(*at).is_some_and(|byte| byte & 0xc0 != 0x80);
+        let end = (SHOWN_BYTES - 3..=SHOWN_BYTES).rev().find(starts).unwrap_or(SHOWN_BYTES);
+        let shown = key.get(..end).unwrap_or_default();
+        Cow::Owned([shown, format!("...{digest:032x}").as_bytes()].concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_digest_of_a_value_is_frozen() {
+        let digest = Digester::new(&[7; 16]).digest(&[b'k'; 1_100]);
+        assert_eq!(
+            format!("{:032x}", u128::from_be_bytes(digest)),
+            "f678eef6dfc7ce96c3a5dfdc9b759536"
+        );
+        assert_ne!(Digester::new(&[8; 16]).digest(&[b'k'; 1_100]), digest);
+    }
+
+    #[test]
+    fn a_long_key_is_named_by_its_beginning_and_its_digest() {
+        let digester = Digester::new(&[7; 16]);
+        let longest = [b'k'; OPERATION_KEY_BYTES_MAX];
+        assert_eq!(digester.name(&longest), &longest[..]);
+        let (one, other) = ("\u{e9}".repeat(600), format!("{}x", "\u{e9}".repeat(600)));
+        let name = |key: &str| String::from_utf8(digester.name(key.as_bytes()).into_owned());
+        let named = name(&one).expect("text stays text");
+        assert!(named.starts_with(&"\u{e9}".repeat(SHOWN_BYTES / 2)), "{named}");
+        assert_eq!(named.len(), SHOWN_BYTES + 3 + 32);
+        assert_ne!(Ok(named), name(&other));
+        let odd = format!("x{one}");
+        assert_eq!(name(&odd).map(|name| name.len()), Ok(SHOWN_BYTES - 1 + 3 + 32));
+        assert_eq!(digester.name(&[0x80; 2_000]).len(), SHOWN_BYTES + 3 + 32);
+    }
+}

@@ -1,0 +1,149 @@
+//! Why a limit applies to a request or does not, and which of its overrides decides: for people who ask
+//! what the file means. No check comes here.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use super::index::Matches;
+use super::matcher::{Conditions, Matcher, RuleIndex};
+use crate::model::{Limit, Request};
+
+/// The maximum number of overrides reported per limit. The rest are only counted.
+pub const CONSIDERED_MAX: usize = 16;
+
+/// Why a rule does not match a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Lack {
+    /// The endpoint differs.
+    Endpoint,
+    /// This attribute is missing or has another value.
+    Attribute(String),
+    /// The key is not listed.
+    Key,
+}
+
+/// Whether a rule matches a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fit {
+    /// The rule matches and decides for its limit.
+    Decides,
+    /// The rule matches, but a more specific one decides.
+    LessSpecific,
+    /// The rule does not match, for these reasons. There is at least one.
+    Lacks(Vec<Lack>),
+}
+
+/// The result of matching one limit or override.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Considered {
+    /// The rule's index in [`crate::Plan::rules`].
+    pub index: u16,
+    /// Whether the rule matches.
+    pub fit: Fit,
+}
+
+/// A limit that applies to a request, or that names its endpoint or key without applying.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Consideration {
+    /// The limit's rules, from the most specific override to the limit itself. If the limit does
+    /// not apply, its overrides are not evaluated or listed.
+    pub rules: Vec<Considered>,
+    /// The number of non-matching overrides omitted from `rules`. Beyond [`CONSIDERED_MAX`], those
+    /// with the most mismatches are omitted.
+    pub left_out: usize,
+}
+
+impl Consideration {
+    /// Returns the index of the deciding rule, or `None` if the limit does not apply.
+    pub fn decides(&self) -> Option<u16> {
+        self.rules.iter().find(|rule| rule.fit == Fit::Decides).map(|rule| rule.index)
+    }
+}
+
+impl Matcher {
+    pub(crate) fn consider_all(
+        &self,
+        limits: &[Limit],
+        request: &Request<'_>,
+    ) -> (Vec<Consideration>, usize) {
+        let endpoint = self.index.matches(request.endpoint);
+        let (mut found, mut others, mut from) = (Vec::new(), 0, 0);
+        for limit in limits {
+            let end = from + 1 + limit.overrides.len();
+            match self.consider(from..end, request, &endpoint) {
+                Some(consideration) => found.push(consideration),
+                None => others += 1,
+            }
+            from = end;
+        }
+        (found, others)
+    }
+
+    /// The limit that has these `indices`, its own first; none if it does not apply and names neither the
+    /// endpoint nor the key of `request`.
+    fn consider(
+        &self,
+        indices: Range<usize>,
+        request: &Request<'_>,
+        endpoint: &Matches,
+    ) -> Option<Consideration> {
+        let mut indices = indices.filter_map(|index| RuleIndex::try_from(index).ok());
+        let limit = indices.next()?;
+        let lacks = self.lacks(limit, request, endpoint);
+        if !lacks.is_empty() {
+            let rules = vec![Considered { index: limit, fit: Fit::Lacks(lacks) }];
+            return self
+                .is_named(limit, request, endpoint)
+                .then_some(Consideration { rules, left_out: 0 });
+        }
+        let mut considered: Vec<_> =
+            indices.map(|index| (index, self.lacks(index, request, endpoint))).collect();
+        // Those that lack the least are the ones that somebody may have meant.
+        considered.sort_by_key(|(_, lacks)| lacks.len());
+        let matching = considered.iter().filter(|(_, lacks)| lacks.is_empty()).count();
+        let left_out = considered.len().saturating_sub(CONSIDERED_MAX.max(matching));
+        considered.truncate(considered.len() - left_out);
+        considered.sort_by_key(|(index, _)| Reverse(self.rule(*index).rank));
+        considered.push((limit, Vec::new()));
+        let mut is_decided = false;
+        let rules = considered.into_iter().map(|(index, lacks)| {
+            let fit = match (lacks.is_empty(), is_decided) {
+                (false, _) => Fit::Lacks(lacks),
+                (true, false) => Fit::Decides,
+                (true, true) => Fit::LessSpecific,
+            };
+            is_decided |= fit == Fit::Decides;
+            Considered { index, fit }
+        });
+        Some(Consideration { rules: rules.collect(), left_out })
+    }
+
+    /// Everything that `request`, whose endpoint matches `endpoint`, lacks for the rule at `index`.
+    fn lacks(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> Vec<Lack> {
+        let rule = self.rule(index);
+        let mut lacks = Vec::new();
+        if !rule.patterns.iter().all(|pattern| endpoint.contains(pattern)) {
+            lacks.push(Lack::Endpoint);
+        }
+        let lacking = rule
+            .attributes
+            .iter()
+            .filter(|(name, value)| request.attribute(name) != Some(value.as_slice()));
+        lacks.extend(lacking.map(|(name, _)| Lack::Attribute(name.clone())));
+        if !rule.keys.iter().all(|list| list.contains(request)) {
+            lacks.push(Lack::Key);
+        }
+        lacks
+    }
+
+    /// Whether the rule at `index` says something about the endpoint or the key that holds.
+    fn is_named(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> bool {
+        let rule = self.rule(index);
+        rule.patterns.iter().any(|pattern| endpoint.contains(pattern))
+            || rule.keys.iter().any(|list| list.contains(request))
+    }
+
+    fn rule(&self, index: RuleIndex) -> &Conditions {
+        &self.rules[usize::from(index)]
+    }
+}

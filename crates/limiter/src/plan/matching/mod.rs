@@ -1,0 +1,13 @@
+//! Finds the rules that apply to a request. [`matcher`] explains how.
+
+mod considered;
+mod foreign;
+mod index;
+mod matcher;
+mod pattern;
+
+pub use considered::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack};
+pub(crate) use index::PatternId;
+pub(crate) use matcher::{Conditions, KeyList, Matched, Matcher, Rank, RuleIndex};
+pub(crate) use pattern::Pattern;
+pub use pattern::endpoint_elsewhere;

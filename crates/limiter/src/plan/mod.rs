@@ -1,0 +1,26 @@
+//! The compiled limits: which rules apply to a request, and which bucket each rule counts it in.
+
+mod active;
+mod compile;
+mod compiled;
+mod fingerprint;
+mod identity;
+mod lists;
+mod long;
+mod matching;
+mod names;
+mod naming;
+mod rule;
+mod template;
+
+pub(crate) use active::{ActivePlan, RuleChange};
+pub use active::{ReplaceError, Replaced};
+pub use compile::{OVERRIDES_MAX, PlanError};
+pub use compiled::Plan;
+pub(crate) use identity::BucketHasher;
+pub(crate) use lists::{Bans, Listing, OpaqueAddress};
+pub(crate) use matching::Matched;
+pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
+pub(crate) use names::Names;
+pub use rule::{Rule, RuleAt};
+pub(crate) use template::{HasOpaqueAddress, MissingAttribute};

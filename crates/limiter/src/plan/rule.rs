@@ -1,0 +1,139 @@
+//! One compiled limit or override.
+
+use std::sync::Arc;
+
+use super::template::KeyTemplate;
+use crate::bucket::{Allowance, Parameters};
+use crate::counters::RuleCounters;
+use crate::model::{
+    Accuracy, DEFAULT_UNIT, Limit, Missing, Numbers, Quota, Request, Slot, WhenIsolated,
+};
+
+/// A rule's position in the list passed to [`crate::Plan::compile`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuleAt {
+    /// Index of the limit.
+    pub limit: usize,
+    /// The index of the override within the limit. `None` means the limit itself.
+    pub override_index: Option<usize>,
+}
+
+/// One compiled limit or override.
+#[derive(Debug)]
+pub struct Rule {
+    pub(crate) name: String,
+    /// Where its limiter keeps the name.
+    pub(crate) name_at: usize,
+    /// Its number in the limiter, which it keeps when other limits come and go.
+    pub(crate) slot: Slot,
+    /// What it decided; none before it is in force.
+    pub(crate) counters: Option<Arc<RuleCounters>>,
+    pub(crate) at: RuleAt,
+    pub(crate) quota: Quota,
+    pub(crate) id: u64,
+    pub(crate) allowance: Allowance,
+    pub(crate) template: KeyTemplate,
+    pub(crate) unit: String,
+    pub(crate) missing: Missing,
+    pub(crate) shadow: bool,
+    pub(crate) when_isolated: WhenIsolated,
+    pub(crate) accuracy: Accuracy,
+    /// The cost of a request that names no costs.
+    default_cost: u64,
+}
+
+impl Rule {
+    /// The rule of `limit` itself that stands `at`.
+    pub(crate) fn new(
+        at: RuleAt,
+        slot: Slot,
+        (name, id): (String, u64),
+        limit: &Limit,
+        template: KeyTemplate,
+        allowance: Allowance,
+    ) -> Self {
+        Self {
+            name,
+            name_at: 0,
+            slot,
+            counters: None,
+            at,
+            quota: limit.quota.clone(),
+            id,
+            allowance,
+            template,
+            unit: limit.unit.clone(),
+            missing: limit.missing,
+            shadow: limit.shadow,
+            when_isolated: limit.when_isolated,
+            accuracy: limit.accuracy,
+            default_cost: u64::from(limit.unit == DEFAULT_UNIT),
+        }
+    }
+
+    /// The same, with the quota of an override.
+    pub(crate) fn with_quota(mut self, quota: &Quota) -> Self {
+        self.quota = quota.clone();
+        self
+    }
+
+    /// `name` of a limit, `name/override` of an override.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the number by which buckets, usage and peers refer to the rule. It is stable across
+    /// reloads that keep the rule.
+    pub fn slot(&self) -> u16 {
+        self.slot
+    }
+
+    /// Returns the rule's position in the compiled list.
+    pub fn at(&self) -> RuleAt {
+        self.at
+    }
+
+    /// Returns how much the rule admits.
+    pub fn quota(&self) -> &Quota {
+        &self.quota
+    }
+
+    /// Returns the rule's identity. It is equal on all nodes that configure the same name, key,
+    /// counting and matching, regardless of the rate.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Returns the bucket parameters, or `None` if the rule counts nothing or is the per-request
+    /// limit.
+    pub fn numbers(&self) -> Option<Numbers> {
+        self.parameters().map(Parameters::numbers)
+    }
+
+    /// Whether what it lets through waits its turn.
+    pub(crate) fn is_queue(&self) -> bool {
+        matches!(self.quota, Quota::LeakyBucket { queue: true, .. })
+    }
+
+    /// Returns whether this is the per-request limit ([`crate::CARRIED`]).
+    pub fn is_carried(&self) -> bool {
+        matches!(self.allowance, Allowance::PerRequest)
+    }
+
+    /// What its buckets share between nodes; none where nothing is counted, or each bucket has numbers of its
+    /// own.
+    pub(crate) fn parameters(&self) -> Option<&Parameters> {
+        self.allowance.parameters()
+    }
+
+    /// The cost of `request` in this rule's unit.
+    #[inline]
+    pub(crate) fn cost_of(&self, request: &Request<'_>) -> u64 {
+        if request.costs.is_empty() { self.default_cost } else { request.cost_in(&self.unit) }
+    }
+
+    #[inline]
+    pub(crate) fn counters(&self) -> &RuleCounters {
+        self.counters.as_ref().expect("an active rule has counters")
+    }
+}

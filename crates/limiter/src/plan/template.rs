@@ -1,0 +1,333 @@
+//! Key templates: what has a bucket of its own under a limit.
+
+use std::hash::Hasher;
+
+use super::long::Digester;
+use crate::model::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, Request, ip};
+
+/// Longest template, in bytes of its text.
+const TEXT_BYTES_MAX: usize = 1024;
+/// Most parts of a template: every attribute, the key and the endpoint once, with text between them.
+const PARTS_MAX: usize = 2 * (ATTRIBUTES_MAX + 2) + 1;
+/// Longest key or endpoint that stands in a key as it is, in bytes; for a longer one its digest does. Frozen,
+/// like the bytes of every key: nodes of every version compute the same.
+const CALL_WHOLE_BYTES_MAX: usize = 1024;
+/// The same of an attribute, with the tag that an address has.
+const ATTRIBUTE_WHOLE_BYTES_MAX: usize = 1 + 256;
+
+/// A compiled key template.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KeyTemplate {
+    /// Empty for `*`: one bucket for all.
+    parts: Vec<Part>,
+    ipv6_prefix: u8,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Part {
+    Source(Source),
+    Literal(Vec<u8>),
+}
+
+/// Where a part of a key comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Key,
+    Endpoint,
+    Attribute(String),
+}
+
+impl Source {
+    /// Longest value that stands in a key as it is, in bytes.
+    fn whole_bytes_max(&self) -> usize {
+        match self {
+            Self::Key | Self::Endpoint => CALL_WHOLE_BYTES_MAX,
+            Self::Attribute(_) => ATTRIBUTE_WHOLE_BYTES_MAX,
+        }
+    }
+}
+
+/// The request lacks an attribute of the template.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MissingAttribute;
+
+/// One part's value: as sent, or an address in its normal form.
+#[derive(Debug)]
+pub(crate) enum Value<'a> {
+    Bytes(&'a [u8]),
+    Address(ip::Normalised),
+}
+
+/// Whether a key has an attribute `ip` that is no address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HasOpaqueAddress(pub(crate) bool);
+
+impl Value<'_> {
+    pub(crate) fn as_slice(&self) -> &[u8] {
+        match self {
+            Self::Bytes(bytes) => bytes,
+            Self::Address(address) => address,
+        }
+    }
+
+    /// Whether it should be an address and is none.
+    fn is_opaque_address(&self) -> bool {
+        matches!(self, Self::Address(address) if ip::is_opaque(address))
+    }
+}
+
+impl KeyTemplate {
+    /// Compiles `text`: `*`, or text with at least one `{name}`.
+    pub(crate) fn parse(text: &str, ipv6_prefix: u8) -> Result<Self, String> {
+        if ipv6_prefix == 0 || ipv6_prefix > 128 {
+            return Err(format!("`ipv6_prefix` is `{ipv6_prefix}`; write 1 to 128"));
+        }
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(format!("the key is longer than {TEXT_BYTES_MAX} bytes"));
+        }
+        if text == "*" {
+            return Ok(Self { parts: Vec::new(), ipv6_prefix });
+        }
+        let mut parts = Vec::new();
+        let mut rest = text;
+        while !rest.is_empty() {
+            let Some(open) = rest.find('{') else {
+                parts.push(Part::Literal(rest.into()));
+                break;
+            };
+            let (literal, from_open) = rest.split_at(open);
+            if !literal.is_empty() {
+                parts.push(Part::Literal(literal.into()));
+            }
+            let Some(close) = from_open.find('}') else {
+                return Err(format!("the key `{text}` has a `{{` without its `}}`"));
+            };
+            let part = Part::Source(source(text, &from_open[1..close])?);
+            if parts.contains(&part) {
+                return Err(format!("the key `{text}` names `{}` twice", &from_open[..=close]));
+            }
+            parts.push(part);
+            rest = &from_open[close + 1..];
+        }
+        let literals_closed = parts.iter().all(|part| match part {
+            Part::Literal(literal) => !literal.contains(&b'}'),
+            Part::Source(_) => true,
+        });
+        if !literals_closed {
+            return Err(format!("the key `{text}` has a `}}` without its `{{`"));
+        }
+        if !parts.iter().any(|part| matches!(part, Part::Source(_))) {
+            return Err(format!(
+                "the key `{text}` is the same for every request; write `*` for one bucket, or a \
+                 name in braces such as `{{key}}`"
+            ));
+        }
+        if parts.len() > PARTS_MAX {
+            return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
+        }
+        Ok(Self { parts, ipv6_prefix })
+    }
+
+    /// The one source of a template that is a single `{name}`.
+    pub(crate) fn single_source(&self) -> Option<&Source> {
+        match self.parts.as_slice() {
+            [Part::Source(source)] => Some(source),
+            _ => None,
+        }
+    }
+
+    /// Appends the key of `request` to `out`, each part with its length before it, so that no two
+    /// lists of parts are the same bytes. The length also tells a digest from a value.
+    pub(crate) fn write(
+        &self,
+        request: &Request<'_>,
+        digester: &Digester,
+        out: &mut impl Hasher,
+    ) -> Result<HasOpaqueAddress, MissingAttribute> {
+        let mut has_opaque_address = false;
+        for part in &self.parts {
+            match part {
+                Part::Literal(literal) => {
+                    write_len(out, literal);
+                    out.write(literal);
+                }
+                Part::Source(source) => {
+                    let value = self.value(source, request).ok_or(MissingAttribute)?;
+                    let bytes = value.as_slice();
+                    write_len(out, bytes);
+                    if bytes.len() <= source.whole_bytes_max() {
+                        out.write(bytes);
+                    } else {
+                        out.write(&digester.digest(bytes));
+                    }
+                    has_opaque_address |= value.is_opaque_address();
+                }
+            }
+        }
+        Ok(HasOpaqueAddress(has_opaque_address))
+    }
+
+    /// The value that `source` has in `request`; none if the attribute is missing.
+    pub(crate) fn value<'a>(&self, source: &Source, request: &Request<'a>) -> Option<Value<'a>> {
+        match source {
+            Source::Key => Some(Value::Bytes(request.key)),
+            Source::Endpoint => Some(Value::Bytes(request.endpoint)),
+            Source::Attribute(name) => {
+                request.attribute(name).map(|value| self.normalise(source, value))
+            }
+        }
+    }
+
+    /// `value` as it is compared and hashed when it comes from `source`.
+    pub(crate) fn normalise<'a>(&self, source: &Source, value: &'a [u8]) -> Value<'a> {
+        match source {
+            Source::Attribute(name) if name == ip::ATTRIBUTE => {
+                Value::Address(ip::normalise(value, self.ipv6_prefix))
+            }
+            _ => Value::Bytes(value),
+        }
+    }
+
+    /// Bits of an IPv6 address that make a key.
+    pub(crate) fn ipv6_prefix(&self) -> u8 {
+        self.ipv6_prefix
+    }
+}
+
+/// Appends the length of `part`, as a little-endian u64.
+fn write_len(out: &mut impl Hasher, part: &[u8]) {
+    out.write(&(part.len() as u64).to_le_bytes());
+}
+
+fn source(text: &str, name: &str) -> Result<Source, String> {
+    match name {
+        "key" => Ok(Source::Key),
+        "endpoint" => Ok(Source::Endpoint),
+        "" => Err(format!("the key `{text}` has empty braces; name what goes there")),
+        _ if name.len() > ATTRIBUTE_NAME_BYTES_MAX || !name.bytes().all(is_of_name) => {
+            Err(format!(
+                "`{name}` in the key `{text}` cannot be the name of an attribute: it has a space or a \
+             brace, or is too long"
+            ))
+        }
+        _ => Ok(Source::Attribute(name.into())),
+    }
+}
+
+/// Whether names in braces may have `byte`: no space, control character or brace can be meant.
+fn is_of_name(byte: u8) -> bool {
+    byte >= 0x80 || (byte.is_ascii_graphic() && !matches!(byte, b'{' | b'}'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Records the bytes that a real hasher would get.
+    struct Recorder(Vec<u8>);
+
+    impl Hasher for Recorder {
+        fn write(&mut self, bytes: &[u8]) {
+            self.0.extend_from_slice(bytes);
+        }
+
+        fn finish(&self) -> u64 {
+            unreachable!("a template only writes")
+        }
+    }
+
+    fn key_bytes(template: &str, request: &Request<'_>) -> Result<Vec<u8>, MissingAttribute> {
+        let mut bytes = Recorder(Vec::new());
+        let digester = Digester::new(&[7; 16]);
+        KeyTemplate::parse(template, 64).unwrap().write(request, &digester, &mut bytes)?;
+        Ok(bytes.0)
+    }
+
+    #[test]
+    fn joined_parts_never_collide() {
+        let pairs: [(&[u8], &[u8]); 10] = [
+            (b"a:b", b"c"),
+            (b"a", b"b:c"),
+            (b"a", b"b|c"),
+            (b"a|b", b"c"),
+            (b"", b"a"),
+            (b"a", b"a"),
+            (b"1", b"12"),
+            (b"11", b"2"),
+            (b"a\0b", b"c"),
+            (b"a", b"b\0c"),
+        ];
+        let keys: std::collections::HashSet<_> = pairs
+            .iter()
+            .map(|(endpoint, key)| {
+                key_bytes("{endpoint}:{key}", &Request::check(endpoint, key)).unwrap()
+            })
+            .collect();
+        assert_eq!(keys.len(), pairs.len());
+    }
+
+    #[test]
+    fn a_star_is_one_bucket_for_all() {
+        let a = key_bytes("*", &Request::check(b"a", b"b"));
+        assert_eq!(a, key_bytes("*", &Request::check(b"c", b"d")));
+    }
+
+    #[test]
+    fn an_attribute_that_is_missing_is_reported() {
+        let request = Request::check(b"", b"k");
+        assert_eq!(key_bytes("{tenant}", &request), Err(MissingAttribute));
+        assert!(key_bytes("{tenant}", &request.with_attribute(b"tenant", b"")).is_ok());
+    }
+
+    #[test]
+    fn an_address_is_normalised_and_anything_else_is_opaque() {
+        let of = |ip: &'static [u8]| {
+            key_bytes("{ip}", &Request::check(b"", b"k").with_attribute(b"ip", ip))
+        };
+        assert_eq!(of(b"2001:db8::1"), of(b"2001:db8::2"));
+        assert_eq!(of(b"::ffff:192.0.2.1"), of(b"192.0.2.1"));
+        assert_ne!(of(b"localhost"), of(b"::1"));
+    }
+
+    #[test]
+    fn a_digest_stands_for_a_long_value_from_one_byte_above_the_longest_whole_one() {
+        let long = [b'k'; 3_000];
+        let of = |template: &str, bytes: usize| {
+            let value = &long[..bytes];
+            let request = Request::check(value, value).with_attribute(b"ip", value);
+            let key = key_bytes(template, &request.with_attribute(b"token", value)).unwrap();
+            let length = u64::from_le_bytes(*key.first_chunk().unwrap());
+            (length, key[8..].to_vec())
+        };
+        let digester = Digester::new(&[7; 16]);
+        for (template, whole) in [("{key}", 1_024), ("{endpoint}", 1_024), ("{token}", 257)] {
+            assert_eq!(of(template, whole), (whole as u64, long[..whole].to_vec()));
+            for bytes in [whole + 1, 3_000] {
+                let digest = digester.digest(&long[..bytes]).to_vec();
+                assert_eq!(of(template, bytes), (bytes as u64, digest), "{template}");
+            }
+        }
+        let text = [&[0], &long[..257]].concat();
+        assert_eq!(of("{ip}", 256), (257, text[..257].to_vec()));
+        assert_eq!(of("{ip}", 257), (258, digester.digest(&text).to_vec()));
+    }
+
+    #[test]
+    fn refuses_templates_that_cannot_be_meant() {
+        let refusal = |text: &str| KeyTemplate::parse(text, 64).unwrap_err();
+        assert!(refusal("").contains("same for every request"));
+        assert!(refusal("all").contains("write `*`"));
+        assert!(refusal("{key").contains("without its `}`"));
+        assert!(refusal("key}{key}").contains("without its `{`"));
+        assert!(refusal("{}").contains("empty braces"));
+        for text in ["{{key}}", "{ key }", "{tenant\t}", "{a b}"] {
+            assert!(refusal(text).contains("cannot be the name"), "{text}");
+        }
+        assert!(refusal("{key}{key}").contains("names `{key}` twice"));
+        assert!(refusal(&"a".repeat(TEXT_BYTES_MAX + 1)).contains("longer"));
+        let many: String = (0..PARTS_MAX + 1).map(|n| format!("{{{n}}}")).collect();
+        assert!(refusal(&many).contains("parts"));
+        assert!(KeyTemplate::parse("{key}", 0).unwrap_err().contains("1 to 128"));
+        assert!(KeyTemplate::parse("{key}", 129).unwrap_err().contains("1 to 128"));
+    }
+}

@@ -1,0 +1,130 @@
+//! Collects this node's deltas, applies those of peers, and handles acknowledgements.
+
+use std::sync::atomic::Ordering;
+
+use super::handle::Replica;
+use crate::bucket::{Flush, Parameters, saturated};
+use crate::model::{BucketId, Delta, Members, Sender, StorePart};
+
+impl Replica<'_> {
+    /// Collects the deltas of a sync round, starting at `from`, until `out` has at least `max`
+    /// entries. Returns where to resume, or `None` when the round is complete.
+    ///
+    /// The usage also enters the backlog of the `unlinked` members, which receive no batches.
+    /// `is_calm` means that the reachable set has been stable for long enough to compare levels.
+    pub fn collect_due(
+        &self,
+        now_ns: u64,
+        unlinked: Members,
+        is_calm: bool,
+        (from, max): (StorePart, usize),
+        out: &mut Vec<Delta>,
+    ) -> Option<StorePart> {
+        let is_idle = self.sync.dirty_shards.load(Ordering::Relaxed) == 0;
+        let (mut next, mut dirty) = ((!is_idle).then_some(from), Vec::new());
+        while let Some(from) = next.filter(|_| out.len() < max) {
+            dirty.clear();
+            next = self.scan(now_ns, (from, max - out.len()), &mut dirty, |shard, dirty| {
+                shard.peers().take_dirty(dirty);
+            });
+            self.collect(now_ns, &dirty, Flush::Round { is_calm }, unlinked, out);
+        }
+        if next.is_none() {
+            self.collect_early(now_ns, unlinked, out);
+        }
+        next
+    }
+
+    /// Collects the deltas of the buckets that requested an early flush.
+    pub fn collect_early(&self, now_ns: u64, unlinked: Members, out: &mut Vec<Delta>) {
+        self.collect(now_ns, &self.sync.take_early(), Flush::Early, unlinked, out);
+    }
+
+    /// Collects the deltas of `buckets`, which must be published before an acknowledgement.
+    pub fn collect_forced(
+        &self,
+        now_ns: u64,
+        unlinked: Members,
+        buckets: &[BucketId],
+        out: &mut Vec<Delta>,
+    ) {
+        self.collect(now_ns, buckets, Flush::Forced, unlinked, out);
+    }
+
+    fn collect(
+        &self,
+        now_ns: u64,
+        buckets: &[BucketId],
+        flush: Flush,
+        unlinked: Members,
+        out: &mut Vec<Delta>,
+    ) {
+        out.reserve(buckets.len());
+        self.visit(
+            now_ns,
+            buckets,
+            |id| *id,
+            |shard, id| {
+                shard.with_replicated(*id, |bucket| bucket.publish(flush, unlinked, out));
+            },
+        );
+    }
+
+    /// Records that every reachable peer has acknowledged the local batch with `deltas`. Call this
+    /// once per batch, in order. Then retry the deferred checks of those buckets.
+    pub fn acknowledged(&self, now_ns: u64, deltas: &[Delta]) {
+        self.visit(
+            now_ns,
+            deltas,
+            |delta| delta.bucket,
+            |shard, delta| {
+                shard.with_replicated(delta.bucket, |bucket| bucket.acknowledge(delta));
+            },
+        );
+    }
+
+    /// Applies usage from a peer.
+    ///
+    /// Appends to `publish` the buckets whose local usage must be sent before this batch is
+    /// acknowledged. Otherwise both nodes could use the same share.
+    pub fn receive(
+        &self,
+        now_ns: u64,
+        deltas: &[Delta],
+        sender: Sender,
+        publish: &mut Vec<BucketId>,
+    ) {
+        self.visit(
+            now_ns,
+            deltas,
+            |delta| delta.bucket,
+            |shard, delta| {
+                if shard
+                    .with_room(delta.bucket, delta.spent, |bucket| bucket.receive(delta, sender))
+                    == Some(true)
+                {
+                    publish.push(delta.bucket);
+                }
+            },
+        );
+    }
+
+    /// Clamps a peer's `delta` to the most that one node can admit between two deltas. Only a
+    /// faulty or malicious peer reports more.
+    #[inline]
+    pub fn bounded(&self, delta: Delta) -> Delta {
+        let (id, spent) = (delta.bucket, delta.spent.unsigned_abs());
+        let exceeded = self
+            .plan
+            .parameters(id.slot)
+            .filter(|it| spent > it.capacity() && spent > it.spent_max());
+        let Some(of_rule) = exceeded else { return delta };
+        // An operator may have given the key larger parameters.
+        let own = self
+            .plan
+            .lock(0, id.hash)
+            .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
+        let most = saturated(own.max(of_rule.spent_max()).into());
+        Delta { spent: delta.spent.clamp(-most, most), ..delta }
+    }
+}

@@ -1,0 +1,95 @@
+//! Handles parameters that differ between nodes or between the buckets of one rule.
+
+use hashbrown::HashSet;
+
+use super::handle::Replica;
+use crate::bucket::SyncEvent;
+use crate::model::{BucketId, Numbers, Slot, Terms};
+
+impl Replica<'_> {
+    /// Returns the hash and parameters of each of `buckets` that belongs to the per-request limit.
+    /// Peers need these before they can apply usage.
+    pub fn request_parameters(
+        &self,
+        now_ns: u64,
+        buckets: impl Iterator<Item = BucketId>,
+    ) -> Vec<(u64, Terms)> {
+        let Some(rule) = self.plan.per_request() else { return Vec::new() };
+        let terms = |id: BucketId| {
+            self.plan.lock(now_ns, id.hash).with(id, |_, bucket| Some((id.hash, bucket.terms()?)))
+        };
+        buckets.filter(|id| id.slot == rule.slot).filter_map(terms).collect()
+    }
+
+    /// Adopts a peer's parameters for buckets of the per-request limit, and keeps their usage in
+    /// units. If parameters are invalid or cannot be stored, the peer's usage of that bucket is
+    /// dropped.
+    pub fn receive_request_parameters(&self, now_ns: u64, terms: &[(u64, Terms)]) {
+        let Some(rule) = self.plan.per_request() else { return };
+        let id = |hash| BucketId { slot: rule.slot, hash };
+        self.visit(
+            now_ns,
+            terms,
+            |(hash, _)| id(*hash),
+            |shard, &(hash, terms)| {
+                shard.with(id(hash), |shard, bucket| {
+                    if bucket.terms() != Some(terms) && terms.make_a_bucket() {
+                        shard.set_terms(bucket, terms);
+                    }
+                    if bucket.terms() != Some(terms) {
+                        self.sync.count(SyncEvent::Dropped);
+                    }
+                });
+            },
+        );
+    }
+
+    /// Returns whether `bucket` has its own parameters instead of its rule's.
+    pub fn has_own_parameters(&self, now_ns: u64, bucket: BucketId) -> bool {
+        self.plan
+            .lock(now_ns, bucket.hash)
+            .with(bucket, |_, it| it.record.parameters(None).is_some())
+    }
+
+    /// Records the linked peers' parameters that differ from this node's, by local slot. Call this
+    /// when a peer links and whenever either side's limits change, before applying that peer's
+    /// usage.
+    pub fn set_peer_parameters(&self, now_ns: u64, others: &[(u16, Numbers)]) {
+        let rules = others
+            .iter()
+            .filter_map(|&(slot, theirs)| Some((slot, self.plan.parameters(slot)?, theirs)));
+        self.sync.larger.handle_peers(now_ns, rules);
+    }
+
+    /// Forgets expired larger parameters, of peers or of earlier limits, and clamps the debt that
+    /// only they allowed. It forgets nothing while members are missing, because they may return
+    /// with usage.
+    pub fn expire_larger_parameters(&self, now_ns: u64) {
+        if self.sync.larger.is_due(now_ns) {
+            let is_whole = self.plan.lock_at(now_ns, 0).peers().group.is_whole();
+            let slots = self.sync.larger.expire(now_ns, is_whole);
+            if !slots.is_empty() {
+                self.clamp_debts(now_ns, &slots);
+            }
+        }
+    }
+
+    fn clamp_debts(&self, now_ns: u64, slots: &HashSet<Slot>) {
+        slots.iter().filter_map(|slot| self.plan.parameters(*slot)).for_each(|it| it.larger.set(0));
+        for mut shard in self.plan.lock_each(now_ns) {
+            let (members, now_ns) = (shard.members(), shard.now.ns);
+            for id in shard.buckets().into_iter().filter(|id| slots.contains(&id.slot)) {
+                shard.with(id, |_, bucket| {
+                    let Some((parameters, usage)) = bucket.split() else { return };
+                    parameters.larger.set(0);
+                    let most = parameters.missing_max(members);
+                    if let Some(level) = parameters.level()
+                        && usage.spent.missing_of_level(level, now_ns) > most
+                    {
+                        usage.spent.set_missing(level, now_ns, most);
+                    }
+                });
+            }
+        }
+    }
+}

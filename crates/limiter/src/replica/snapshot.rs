@@ -1,0 +1,170 @@
+//! Copies the buckets to a node that joins.
+
+use super::handle::Replica;
+use crate::algorithm::{Algorithm, Count, Counter};
+use crate::bucket::{ReplicatedBucket, Spent, saturated};
+use crate::model::{Standing, StorePart, Sum, When};
+
+impl Replica<'_> {
+    /// Appends the state of each non-idle bucket, starting at `from`, until `out` has at least
+    /// `max` entries. Returns where to resume, or `None` at the end. Each part of the store is read
+    /// atomically.
+    pub fn snapshot(
+        &self,
+        now_ns: u64,
+        from: StorePart,
+        max: usize,
+        out: &mut Vec<Standing>,
+    ) -> Option<StorePart> {
+        self.scan(now_ns, (from, max), out, |shard, out| {
+            let mut ids = shard.buckets();
+            ids.sort_unstable();
+            for id in ids {
+                shard.with_replicated(id, |bucket| write_entries(bucket, out));
+            }
+        })
+    }
+
+    /// Returns the first and last bucket hash, rotated by 32 bits, of the parts `from..to`. If `to`
+    /// is `None`, the range extends to the end of the store.
+    pub fn snapshot_range(&self, from: StorePart, to: Option<StorePart>) -> (u64, u64) {
+        self.plan.store.range(from.0, to.map_or(self.plan.store.shards(), |part| part.0))
+    }
+
+    /// Loads snapshot entries, replacing the buckets' levels, unreplicated usage and demand. This
+    /// node's unpublished usage still counts.
+    ///
+    /// All entries of one window or log bucket must be adjacent and passed in one call.
+    pub fn restore(&self, now_ns: u64, entries: &[Standing]) {
+        for same in entries.chunk_by(|a, b| a.bucket == b.bucket) {
+            let (id, ticks) = (
+                same[0].bucket,
+                same.iter().flat_map(|it| [it.missing, it.charge]).fold(0, i64::saturating_add),
+            );
+            self.plan.lock(now_ns, id.hash).with_room(id, ticks, |bucket| {
+                bucket.allow_debt(ticks.into());
+                restore(bucket, same);
+            });
+        }
+    }
+
+    /// Appends each bucket's published but unreplicated usage. A node keeps this when it loads a
+    /// snapshot, because the snapshot may lack it.
+    pub fn collect_unreplicated(&self, now_ns: u64, out: &mut Vec<Sum>) {
+        let mut entries = Vec::new();
+        for mut shard in self.plan.lock_each(now_ns) {
+            for id in shard.unreplicated_buckets() {
+                shard.with_replicated(id, |bucket| write_entries(bucket, &mut entries));
+            }
+            let unreplicated = entries.drain(..).filter(|it| it.charge != 0);
+            out.extend(unreplicated.map(|it| Sum {
+                bucket: it.bucket,
+                ticks: it.charge,
+                when: it.when,
+            }));
+        }
+    }
+}
+
+/// Appends the entries of one bucket. They omit unpublished usage, which follows in a batch.
+fn write_entries(bucket: &ReplicatedBucket<'_>, out: &mut Vec<Standing>) {
+    let (parameters, first) = (bucket.parameters, out.len());
+    let empty = Standing {
+        bucket: bucket.id,
+        missing: 0,
+        charge: 0,
+        others: 0,
+        shift: parameters.scale.shift,
+        when: bucket.when(),
+    };
+    if let Some(counter) = parameters.counter() {
+        let [common, unreplicated] = published_counts(bucket, counter).map(|count| {
+            let parts = count.into_iter().flat_map(|count| counter.parts(&count, bucket.now));
+            parts.map(|(when, units)| (when, saturated(parameters.ticks(units))))
+        });
+        out.extend(common.map(|(when, missing)| Standing { missing, when, ..empty }));
+        out.extend(unreplicated.map(|(when, charge)| Standing { charge, when, ..empty }));
+    } else {
+        let charge =
+            saturated(i128::from(bucket.unreplicated_ticks()) - bucket.unpublished_ticks());
+        let entry = Standing { missing: saturated(bucket.missing().into()), charge, ..empty };
+        out.extend(Some(entry).filter(|entry| *entry != empty));
+    }
+    let hot = bucket.usage.hot.as_ref();
+    let demand = hot.map_or(0, |it| {
+        it.own_demand.saturating_add(it.demand_in_flight).saturating_add(it.peer_demand)
+    });
+    match out.get_mut(first) {
+        Some(entry) => entry.others = demand,
+        None if demand > 0 => out.push(Standing { others: demand, ..empty }),
+        None => {}
+    }
+}
+
+/// The common and the unreplicated count, without the unpublished usage. That usage may be in
+/// either, so it comes off the unreplicated count first. Their sum is then right.
+fn published_counts(bucket: &ReplicatedBucket<'_>, counter: &Counter) -> [Option<Count>; 2] {
+    let (mut common, mut unreplicated) =
+        (bucket.usage.spent.count().cloned(), bucket.unreplicated_count().cloned());
+    let (mut times, now) = (bucket.unpublished_times().to_vec(), bucket.now);
+    // Undo refunds first, because a count that they emptied has no usage to take off.
+    times.sort_by_key(|(_, units)| *units >= 0);
+    for (when, units) in times.into_iter().filter(|(when, _)| bucket.still_counts(*when)) {
+        let left =
+            -units - unreplicated.as_mut().map_or(0, |it| counter.add(it, when, -units, now));
+        if left != 0 {
+            counter.add(common.get_or_insert_with(|| counter.fresh(now)), when, left, now);
+        }
+    }
+    [common, unreplicated]
+}
+
+fn restore(bucket: &mut ReplicatedBucket<'_>, entries: &[Standing]) {
+    let (parameters, first) = (bucket.parameters, entries[0]);
+    match &parameters.algorithm {
+        Algorithm::Count(counter) => restore_count(bucket, counter, entries),
+        Algorithm::Level(level) => {
+            bucket.set_missing(level, first.missing.into());
+            let change = i128::from(first.charge) + bucket.unpublished_ticks()
+                - i128::from(bucket.unreplicated_ticks());
+            if change != 0 {
+                bucket.add_unreplicated(change, When::Untimed);
+            }
+        }
+    }
+    let demand = parameters.scale.convert(first.others, first.shift);
+    if demand > 0
+        && let Some(hot) = bucket.heat()
+    {
+        hot.peer_demand = demand;
+    }
+}
+
+fn restore_count(bucket: &mut ReplicatedBucket<'_>, counter: &Counter, entries: &[Standing]) {
+    let (now, unpublished) = (bucket.now, bucket.unpublished_times().to_vec());
+    bucket.usage.spent = Spent::Nothing;
+    for entry in entries {
+        bucket.lower(entry.missing.max(0).into(), entry.when);
+    }
+    if let Some(unreplicated) = &mut bucket.usage.unreplicated {
+        unreplicated.change_count(counter, now, |count| *count = counter.fresh(now));
+    }
+    for entry in entries {
+        keep_apart(bucket, entry.charge.into(), entry.when);
+    }
+    for (when, units) in unpublished {
+        let ticks = bucket.parameters.signed_ticks(units);
+        if units > 0 {
+            keep_apart(bucket, ticks, when);
+        } else {
+            bucket.charge(ticks, when);
+        }
+    }
+}
+
+/// Adds unreplicated usage. Without room for that, it lowers the common level.
+fn keep_apart(bucket: &mut ReplicatedBucket<'_>, ticks: i128, when: When) {
+    if !bucket.add_unreplicated(ticks, when) {
+        bucket.lower(ticks, when);
+    }
+}

@@ -1,0 +1,189 @@
+//! The state of a limiter, which checks, replication and operator commands all work on.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
+
+use crate::bucket::SyncState;
+use crate::counters::EventCounters;
+use crate::model::{Freshness, Request, View, WhenFull, Witness};
+use crate::plan::{
+    ActivePlan, Bans, BucketHasher, Listing, Names, OpaqueAddress, Plan, ReplaceError, Replaced,
+};
+use crate::store::{LockedShard, LockedShards, Store};
+
+/// Bounds and secret of the store.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreConfig {
+    /// The memory budget of the tables in bytes, including allocator overhead. The store always has
+    /// at least one table of eight entries.
+    pub memory_bytes: u64,
+    /// The maximum number of entries. `None` means as many as fit in the memory budget.
+    pub entries_max: Option<u64>,
+    /// What happens to a new key when the store is full and no entry is idle.
+    pub when_full: WhenFull,
+    /// The key of the hash that identifies buckets. It prevents clients from choosing colliding
+    /// keys. All nodes of a cluster must use the same secret.
+    pub secret: [u8; 16],
+}
+
+/// The initial cluster settings of a member's limiter.
+#[derive(Clone, Debug)]
+pub struct ShareConfig {
+    /// The time between sync rounds, in nanoseconds; at least 1.
+    pub sync_interval_ns: u64,
+    /// The initial membership.
+    pub view: View,
+}
+
+#[derive(Debug)]
+pub(crate) struct LimiterState {
+    plan: ArcSwap<ActivePlan>,
+    /// A reload locks this exclusively while it converts buckets. See [`PinnedPlan`].
+    pin: RecursiveRwLock<()>,
+    /// Only one reload runs at a time.
+    reloading: Mutex<()>,
+    bans: ArcSwap<Bans>,
+    has_bans: AtomicBool,
+    pub(crate) names: Names,
+    pub(crate) hasher: BucketHasher,
+    pub(crate) store: Store,
+    pub(crate) when_full: WhenFull,
+    pub(crate) counters: EventCounters,
+    /// `None` on a standalone node.
+    pub(crate) sync: Option<Arc<SyncState>>,
+    pub(crate) witness: Option<Arc<dyn Witness>>,
+}
+
+impl LimiterState {
+    pub(crate) fn new(plan: Plan, config: StoreConfig, share: Option<ShareConfig>) -> Self {
+        let sync = share.as_ref().map(|it| Arc::new(SyncState::new(it.sync_interval_ns.max(1))));
+        let cluster = share.map(|it| it.view).zip(sync.clone());
+        let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
+        let (space, names) = (store.space_for(&plan), Names::default());
+        Self {
+            plan: ArcSwap::from_pointee(ActivePlan::first(plan, space, &names)),
+            pin: RecursiveRwLock::new(()),
+            reloading: Mutex::new(()),
+            bans: ArcSwap::default(),
+            has_bans: AtomicBool::new(false),
+            names,
+            hasher: BucketHasher::new(&config.secret),
+            store,
+            when_full: config.when_full,
+            counters: EventCounters::default(),
+            sync,
+            witness: None,
+        }
+    }
+
+    /// The active plan. A reload may replace it at any time, so checks never wait for one.
+    #[inline(always)]
+    pub(crate) fn plan(&self) -> Guard<Arc<ActivePlan>> {
+        self.plan.load()
+    }
+
+    /// The active plan, which stays active until the result is dropped. Calls may nest.
+    pub(crate) fn pin(&self) -> PinnedPlan<'_> {
+        let pin = self.pin.read();
+        PinnedPlan { plan: self.plan(), store: &self.store, _pin: pin }
+    }
+
+    pub(crate) fn reload(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
+        let _reloading = self.reloading.lock();
+        // With tens of thousands of limits this takes long, so replication continues meanwhile.
+        let (old, space) = (self.plan(), self.store.space_for(&plan));
+        let (new, replaced) = old.next(plan, space, &self.names)?;
+        if let Some(sync) = &self.sync {
+            let kept = old.rules().iter().filter_map(|rule| {
+                Some((rule.slot, rule.parameters()?, new.parameters(rule.slot)?))
+            });
+            sync.larger.handle_reload(now_ns, kept);
+        }
+        let (new, _exclusive) = (Arc::new(new), self.pin.write());
+        self.plan.store(Arc::clone(&new));
+        self.store.adopt(now_ns, &new);
+        if let Some(sync) = &self.sync {
+            sync.forget_debts(new.removed());
+            sync.larger.forget(new.removed());
+        }
+        Ok(replaced)
+    }
+
+    pub(crate) fn set_bans(&self, bans: Bans) {
+        let has_bans = !bans.is_empty();
+        self.bans.store(Arc::new(bans));
+        self.has_bans.store(has_bans, Ordering::Relaxed);
+    }
+
+    /// Whether there are any bans or lists.
+    #[inline]
+    pub(crate) fn has_listings(&self, plan: &Plan) -> bool {
+        plan.listed.is_some() || self.has_bans.load(Ordering::Relaxed)
+    }
+
+    /// See [`Listing::find`].
+    pub(crate) fn listing(
+        &self,
+        now_ns: u64,
+        plan: &Plan,
+        request: &Request<'_>,
+    ) -> Result<Option<Listing>, OpaqueAddress> {
+        Listing::find(
+            now_ns,
+            request,
+            &self.bans.load(),
+            plan.listed.as_deref(),
+            self.hasher.digester(),
+        )
+    }
+
+    #[inline]
+    pub(crate) fn freshness(&self) -> (Freshness, u32) {
+        self.sync.as_deref().map_or((Freshness::Alone, 0), SyncState::freshness)
+    }
+}
+
+/// The active plan while reloads are locked out, so that locking a shard cannot fail.
+#[derive(Debug)]
+pub(crate) struct PinnedPlan<'l> {
+    plan: Guard<Arc<ActivePlan>>,
+    pub(crate) store: &'l Store,
+    _pin: RecursiveRwLockReadGuard<'l, ()>,
+}
+
+impl PinnedPlan<'_> {
+    /// Locks the shard of `hash`.
+    pub(crate) fn lock(&self, now_ns: u64, hash: u64) -> LockedShard<'_> {
+        self.lock_at(now_ns, self.store.shard_of(hash))
+    }
+
+    pub(crate) fn lock_at(&self, now_ns: u64, index: usize) -> LockedShard<'_> {
+        self.store.lock(index, now_ns, self).expect("the plan is pinned")
+    }
+
+    /// Locks the shards one after the other.
+    pub(crate) fn lock_each(&self, now_ns: u64) -> impl Iterator<Item = LockedShard<'_>> {
+        (0..self.store.shards()).map(move |index| self.lock_at(now_ns, index))
+    }
+
+    /// Locks all shards at once, which stops all checks.
+    pub(crate) fn lock_all(&self, now_ns: u64) -> LockedShards<'_> {
+        let mut shards = LockedShards::with_capacity(self.store.shards());
+        self.store
+            .lock_many(0..self.store.shards(), now_ns, self, &mut shards)
+            .expect("the plan is pinned");
+        shards
+    }
+}
+
+impl Deref for PinnedPlan<'_> {
+    type Target = ActivePlan;
+
+    fn deref(&self) -> &ActivePlan {
+        &self.plan
+    }
+}

@@ -1,0 +1,372 @@
+//! A locked shard, through which all other modules reach buckets.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::adopt::{adopt, catch_up};
+use super::own::{OWN_CELLS, TERMS_CELLS};
+use super::shard::{OpenBucket, Shard};
+use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
+use super::table::TableAddress;
+use crate::algorithm::Now;
+use crate::bucket::{
+    Allowance, CELL_BYTES, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
+    ReplicatedBucket, ShardPeers, saturated,
+};
+use crate::model::{BucketId, BucketState, Terms};
+use crate::plan::ActivePlan;
+
+/// The least time between two coolings of a shard that has reached its bound of hot buckets.
+const COOL_WHEN_FULL_NS: u64 = 50_000_000;
+
+/// A shard with its lock.
+#[derive(Debug)]
+pub(super) struct ShardCell {
+    pub(super) shard: Mutex<Shard>,
+    /// A [`TableAddress`], which is readable without the lock.
+    address: AtomicU64,
+}
+
+impl ShardCell {
+    pub(super) fn new(peers: Option<ShardPeers>) -> Self {
+        let shard = Shard { peers: peers.map(Box::new), ..Shard::default() };
+        Self { shard: Mutex::new(shard), address: AtomicU64::new(0) }
+    }
+
+    #[inline(always)]
+    pub(super) fn prefetch(&self, hash: u64) {
+        TableAddress(self.address.load(Ordering::Relaxed)).prefetch(hash);
+    }
+
+    /// Locks the shard. [`LockedShard::enter`] must follow before any bucket is read.
+    #[inline(always)]
+    pub(super) fn lock<'s>(&'s self, plan: &'s ActivePlan) -> LockedShard<'s> {
+        let shard = self.shard.lock();
+        LockedShard {
+            now: Now { ns: shard.now_ns, unix_ns: 0 },
+            shard,
+            address: &self.address,
+            plan,
+            evicted: 0,
+        }
+    }
+}
+
+/// A shard that is locked for one plan at one time.
+pub(crate) struct LockedShard<'s> {
+    shard: MutexGuard<'s, Shard>,
+    address: &'s AtomicU64,
+    plan: &'s ActivePlan,
+    /// The caller's time, or later if the shard has already seen a later one.
+    pub(crate) now: Now,
+    /// The idle buckets that made room for others under this lock.
+    pub(crate) evicted: u64,
+}
+
+impl<'s> LockedShard<'s> {
+    /// Whether the shard has already adopted a newer plan than the caller's.
+    #[inline]
+    pub(super) fn is_ahead(&self) -> bool {
+        self.shard.generation > self.plan.generation
+    }
+
+    /// Moves the shard to the caller's plan and to `now`.
+    #[inline(always)]
+    pub(super) fn enter(&mut self, now: Now) {
+        let (shard, plan) = (&mut *self.shard, self.plan);
+        if shard.generation != plan.generation {
+            adopt(shard, now, plan);
+        }
+        let horizon_ns =
+            shard.own.as_ref().map_or(plan.horizon_ns, |own| own.horizon_ns.min(plan.horizon_ns));
+        if now.ns - shard.swept_ns > horizon_ns {
+            catch_up(shard, now, |slot| plan.parameters(slot));
+        }
+        (shard.now_ns, self.now) = (now.ns, now);
+    }
+
+    /// Takes the bucket's record out of the table. [`Self::close`] must follow.
+    #[inline(always)]
+    pub(crate) fn open(&mut self, bucket: &mut OpenBucket<'_>) {
+        self.shard.open(bucket);
+    }
+
+    #[inline(always)]
+    pub(crate) fn close(&mut self, bucket: &mut OpenBucket<'_>) {
+        self.shard.close(bucket);
+    }
+
+    /// Closes the bucket, and leaves a copy of its record. Changes to the copy have no effect.
+    pub(crate) fn detach(&mut self, bucket: &mut OpenBucket<'_>) {
+        let copy = bucket.record.clone();
+        self.close(bucket);
+        (bucket.record, bucket.booked) = (copy, Footprint::NONE);
+    }
+
+    /// Runs `act` while the bucket `id` is open.
+    #[inline]
+    pub(crate) fn with<R>(
+        &mut self,
+        id: BucketId,
+        act: impl FnOnce(&mut Self, &mut OpenBucket<'s>) -> R,
+    ) -> R {
+        let mut bucket = OpenBucket::new(id, self.plan.parameters(id.slot));
+        self.open(&mut bucket);
+        let result = act(self, &mut bucket);
+        self.close(&mut bucket);
+        result
+    }
+
+    /// Runs `act` on the bucket `id` of a member, unless it has no parameters.
+    #[inline]
+    pub(crate) fn with_replicated<R>(
+        &mut self,
+        id: BucketId,
+        act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
+    ) -> Option<R> {
+        self.with(id, |shard, bucket| shard.advance(bucket).as_mut().map(act))
+    }
+
+    /// Like [`Self::with_replicated`], after trying to make room for `units` more from a peer.
+    #[inline]
+    pub(crate) fn with_room<R>(
+        &mut self,
+        id: BucketId,
+        units: i64,
+        act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
+    ) -> Option<R> {
+        self.with(id, |shard, bucket| {
+            shard.make_room(
+                bucket.record.usage.spent.growth(bucket.parameters()?, units.max(0).unsigned_abs()),
+            );
+            shard.make_hot_room(bucket);
+            shard.advance(bucket).as_mut().map(act)
+        })
+    }
+
+    /// Views a bucket that has parameters as one that this node counts alone.
+    #[inline(always)]
+    pub(crate) fn local<'b>(&self, bucket: &'b mut OpenBucket<'_>) -> LocalBucket<'b> {
+        let (parameters, usage) = bucket.record.split(bucket.of_rule).expect("the bucket counts");
+        LocalBucket { parameters, spent: &mut usage.spent, now: self.now }
+    }
+
+    /// Views a bucket that has parameters as a member's. [`Self::advance`] must come first.
+    #[inline(always)]
+    pub(crate) fn replicated<'b>(
+        &'b mut self,
+        bucket: &'b mut OpenBucket<'_>,
+    ) -> ReplicatedBucket<'b> {
+        let (parameters, usage) = bucket.record.split(bucket.of_rule).expect("the bucket counts");
+        let Shard { peers, used, .. } = &mut *self.shard;
+        let headroom = Headroom { space: &self.plan.space, used, booked: &bucket.booked };
+        let peers = peers.as_mut().expect("only a member replicates");
+        ReplicatedBucket { id: bucket.id, parameters, usage, peers, headroom, now: self.now }
+    }
+
+    /// Brings a bucket's replication state up to now, and returns its view. Returns `None` on a
+    /// standalone node, or if the bucket has no parameters.
+    #[inline(always)]
+    pub(crate) fn advance<'b>(
+        &'b mut self,
+        bucket: &'b mut OpenBucket<'_>,
+    ) -> Option<ReplicatedBucket<'b>> {
+        let (group, (parameters, usage)) = (self.group()?, bucket.record.split(bucket.of_rule)?);
+        usage.advance(parameters, group, self.now);
+        Some(self.replicated(bucket))
+    }
+
+    /// Describes a detached bucket for diagnostics, unless it has no parameters.
+    pub(crate) fn state(&mut self, bucket: &mut OpenBucket<'_>) -> Option<BucketState> {
+        if let Some(replicated) = self.advance(bucket) {
+            return Some(replicated.state());
+        }
+        let (parameters, spent) = (bucket.parameters()?, &bucket.record.usage.spent);
+        let level = parameters.full() - i128::from(spent.missing(parameters, self.now));
+        let allowance = saturated(level.div_euclid(parameters.ticks(1)));
+        Some(BucketState {
+            per_unit: parameters.per_unit(),
+            level,
+            allowance,
+            part: parameters.capacity(),
+            remaining: allowance.max(0).unsigned_abs(),
+            has_entry: !spent.is_nothing(),
+            ..BucketState::default()
+        })
+    }
+
+    /// Sets `growth` aside for an open bucket until it closes. Returns `false` if there is no room.
+    #[inline]
+    pub(crate) fn book(&mut self, bucket: &mut OpenBucket<'_>, growth: Footprint) -> bool {
+        if growth == Footprint::NONE {
+            return true;
+        }
+        let has_room = self.make_room(growth);
+        if has_room {
+            (self.shard.used, bucket.booked) = (self.shard.used + growth, bucket.booked + growth);
+        }
+        has_room
+    }
+
+    /// Makes an open bucket hot for new local usage. Returns `false` if there is no room.
+    #[inline]
+    pub(crate) fn heat(&mut self, bucket: &mut OpenBucket<'_>) -> bool {
+        self.make_hot_room(bucket);
+        let mut replicated = self.replicated(bucket);
+        let is_hot = replicated.can_replicate() && replicated.heat().is_some();
+        if is_hot && bucket.booked.hot == 0 {
+            bucket.booked.hot = 1;
+            self.shard.used.hot += 1;
+        }
+        is_hot
+    }
+
+    /// Returns whether `growth` fits, after evicting some idle buckets if necessary.
+    #[inline]
+    fn make_room(&mut self, growth: Footprint) -> bool {
+        growth == Footprint::NONE || {
+            if !self.has_room(growth) {
+                self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
+            }
+            self.limit_slack();
+            self.has_room(growth)
+        }
+    }
+
+    #[inline]
+    fn make_hot_room(&mut self, bucket: &OpenBucket<'_>) {
+        let is_full = |peers: &ShardPeers| self.shard.used.hot >= peers.rows_max;
+        if bucket.record.usage.hot.is_none() && self.shard.peers.as_deref().is_some_and(is_full) {
+            sweep::cool(&mut self.shard, self.now.ns, COOL_WHEN_FULL_NS);
+        }
+    }
+
+    fn has_room(&self, growth: Footprint) -> bool {
+        (self.shard.used + growth).fits(self.plan.space)
+    }
+
+    /// Whether [`Self::book`] would probably succeed. This changes nothing.
+    pub(crate) fn could_book(&self, growth: Footprint) -> bool {
+        self.has_room(growth) || sweep::could_evict(&self.shard, self.now.ns, self.plan)
+    }
+
+    /// Releases unused capacity once the shard has allocated a quarter more than its cells. That
+    /// happens when buckets of one kind replace those of another.
+    fn limit_slack(&mut self) {
+        if self.shard.bytes() > self.plan.space.cells as usize * CELL_BYTES / 4 * 5 {
+            self.shard.shrink(true);
+        }
+    }
+
+    /// Gives an open bucket its own quota, or its rule's for `None`. It keeps its usage in units.
+    pub(crate) fn set_own(&mut self, bucket: &mut OpenBucket<'_>, own: Option<Arc<Allowance>>) {
+        self.convert(bucket, own.as_deref());
+        self.shard.replace_own(&mut bucket.record, own);
+    }
+
+    /// Gives an open bucket of the per-request limit the valid parameters `terms`. Without room for
+    /// them and for a level, it keeps those that it has, if any.
+    pub(crate) fn set_terms(&mut self, bucket: &mut OpenBucket<'_>, terms: Terms) {
+        let known = self.shard.own.as_ref().and_then(|own| own.find(terms));
+        let mut growth =
+            if bucket.record.usage.spent.is_nothing() { Footprint::LEVEL } else { Footprint::NONE };
+        growth.cells += if bucket.record.own.is_none() { OWN_CELLS } else { 0 };
+        growth.cells += if known.is_none() { TERMS_CELLS } else { 0 };
+        if self.make_room(growth) {
+            self.set_own(bucket, Some(known.unwrap_or_else(|| quota_of(terms))));
+        }
+    }
+
+    /// Like [`Self::set_terms`], for a detached bucket.
+    pub(crate) fn assume_terms(&mut self, bucket: &mut OpenBucket<'_>, terms: Terms) {
+        let own = quota_of(terms);
+        self.convert(bucket, Some(&own));
+        bucket.record.own = Some(own);
+    }
+
+    fn convert(&mut self, bucket: &mut OpenBucket<'_>, own: Option<&Allowance>) {
+        self.advance(bucket);
+        let to = own.and_then(Allowance::parameters).or(bucket.of_rule);
+        if let Some(((from, usage), to)) = bucket.record.split(bucket.of_rule).zip(to) {
+            usage.convert(from, to, self.group(), self.now);
+        }
+    }
+
+    /// `None` on a standalone node.
+    #[inline]
+    pub(crate) fn group(&self) -> Option<&GroupView> {
+        self.shard.group()
+    }
+
+    /// The number of members, which is 1 on a standalone node.
+    #[inline]
+    pub(crate) fn members(&self) -> usize {
+        self.group().map_or(1, |group| group.size)
+    }
+
+    pub(crate) fn peers(&mut self) -> &mut ShardPeers {
+        self.shard.peers.as_mut().expect("only a member replicates")
+    }
+
+    /// Every bucket that has a record.
+    pub(crate) fn buckets(&self) -> Vec<BucketId> {
+        let table = &self.shard.table;
+        (0..table.positions()).filter_map(|position| Some(table.peek(position)?.0)).collect()
+    }
+
+    /// The hot buckets that `select` picks.
+    pub(crate) fn hot_buckets(&mut self, select: impl Fn(&HotState) -> bool) -> Vec<BucketId> {
+        self.shard.table.hot(|hot| select(hot))
+    }
+
+    /// The buckets with unreplicated usage.
+    pub(crate) fn unreplicated_buckets(&mut self) -> Vec<BucketId> {
+        self.shard.table.unreplicated()
+    }
+
+    /// Ages all unreplicated usage up to now.
+    pub(crate) fn drain(&mut self) {
+        sweep::drain(&mut self.shard, self.now, self.plan);
+    }
+
+    pub(super) fn sweep(&mut self, positions: usize) -> SweepStep {
+        sweep::sweep(&mut self.shard, positions, self.now, self.plan)
+    }
+
+    /// Fades the demand of all hot buckets up to now.
+    pub(crate) fn fade(&mut self) {
+        let now_ns = self.now.ns;
+        self.shard.table.hot(|hot| {
+            hot.fade(now_ns);
+            false
+        });
+    }
+
+    /// Starts loading a record that lies outside its entry.
+    #[inline]
+    pub(crate) fn prefetch_record(&self, hash: u64) {
+        self.shard.table.prefetch_record(hash);
+    }
+
+    #[cold]
+    fn handle_move(&mut self) {
+        self.limit_slack();
+        self.shard.has_moved = false;
+        self.address.store(self.shard.table.address().0, Ordering::Relaxed);
+    }
+}
+
+impl Drop for LockedShard<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if self.shard.has_moved {
+            self.handle_move();
+        }
+    }
+}
+
+fn quota_of(terms: Terms) -> Arc<Allowance> {
+    Arc::new(Allowance::Counted(Parameters::from_terms(terms)))
+}

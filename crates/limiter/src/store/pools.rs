@@ -1,0 +1,164 @@
+//! Stores the records that do not fit into a table entry. Each common shape of a record has its
+//! own pool, so that a bucket pays only for the parts that it has.
+
+use std::sync::Arc;
+
+use super::pool::{RowIndex, RowPool};
+use crate::algorithm::Count;
+use crate::bucket::{Allowance, BucketRecord, BucketUsage, HotState, Spent};
+
+/// Which pool has a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RecordShape {
+    HotLevel,
+    OwnLevel,
+    Count,
+    Other,
+}
+
+impl RecordShape {
+    pub(super) const ALL: [Self; 4] = [Self::HotLevel, Self::OwnLevel, Self::Count, Self::Other];
+}
+
+/// The pools of one shard.
+#[derive(Debug, Default)]
+pub(super) struct RecordPools {
+    hot_levels: RowPool<HotLevel>,
+    /// Levels with their own quota: mostly those of the per-request limit.
+    own_levels: RowPool<(u64, Arc<Allowance>)>,
+    counts: RowPool<Count>,
+    /// Any other record, with its hash.
+    others: RowPool<(u64, BucketRecord)>,
+}
+
+/// A token bucket that a member has used recently.
+#[derive(Debug)]
+struct HotLevel {
+    hash: u64,
+    full_at: u64,
+    hot: HotState,
+}
+
+/// A record as the sweep sees it, without taking it out.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RecordPeek<'a> {
+    pub(super) own: Option<&'a Allowance>,
+    pub(super) full_at: Option<u64>,
+    pub(super) count: Option<&'a Count>,
+    pub(super) is_hot: bool,
+    pub(super) is_unreplicated: bool,
+}
+
+impl RecordPools {
+    #[inline(always)]
+    pub(super) fn insert(&mut self, hash: u64, record: BucketRecord) -> (RecordShape, RowIndex) {
+        let BucketRecord { own, usage: BucketUsage { spent, hot, unreplicated } } = record;
+        match (spent, own, hot, unreplicated) {
+            (Spent::Level(full_at), None, Some(hot), None) => {
+                (RecordShape::HotLevel, self.hot_levels.insert(HotLevel { hash, full_at, hot }))
+            }
+            (Spent::Level(full_at), Some(own), None, None) => {
+                (RecordShape::OwnLevel, self.own_levels.insert((full_at, own)))
+            }
+            (Spent::Count(count), None, None, None) => {
+                (RecordShape::Count, self.counts.insert(count))
+            }
+            (spent, own, hot, unreplicated) => {
+                let record = BucketRecord { own, usage: BucketUsage { spent, hot, unreplicated } };
+                (RecordShape::Other, self.others.insert((hash, record)))
+            }
+        }
+    }
+
+    /// Moves a row into `record`, which must be empty.
+    #[inline(always)]
+    pub(super) fn remove(&mut self, shape: RecordShape, row: RowIndex, record: &mut BucketRecord) {
+        match shape {
+            RecordShape::HotLevel => {
+                let HotLevel { full_at, hot, .. } = self.hot_levels.remove(row);
+                (record.usage.spent, record.usage.hot) = (Spent::Level(full_at), Some(hot));
+            }
+            RecordShape::OwnLevel => {
+                let (full_at, own) = self.own_levels.remove(row);
+                (record.usage.spent, record.own) = (Spent::Level(full_at), Some(own));
+            }
+            RecordShape::Count => record.usage.spent = Spent::Count(self.counts.remove(row)),
+            RecordShape::Other => *record = self.others.remove(row).1,
+        }
+    }
+
+    pub(super) fn peek(&self, shape: RecordShape, row: RowIndex) -> RecordPeek<'_> {
+        let empty = RecordPeek::default();
+        match shape {
+            RecordShape::HotLevel => RecordPeek {
+                full_at: Some(self.hot_levels.get(row).full_at),
+                is_hot: true,
+                ..empty
+            },
+            RecordShape::OwnLevel => {
+                let (full_at, own) = self.own_levels.get(row);
+                RecordPeek { full_at: Some(*full_at), own: Some(own), ..empty }
+            }
+            RecordShape::Count => RecordPeek { count: Some(self.counts.get(row)), ..empty },
+            RecordShape::Other => {
+                let (_, BucketRecord { own, usage }) = self.others.get(row);
+                RecordPeek {
+                    own: own.as_deref(),
+                    full_at: usage.spent.full_at(),
+                    count: usage.spent.count(),
+                    is_hot: usage.hot.is_some(),
+                    is_unreplicated: usage.unreplicated.is_some(),
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn prefetch(&self, shape: RecordShape, row: RowIndex) {
+        match shape {
+            RecordShape::HotLevel => self.hot_levels.prefetch(row),
+            RecordShape::OwnLevel => self.own_levels.prefetch(row),
+            RecordShape::Count => self.counts.prefetch(row),
+            RecordShape::Other => self.others.prefetch(row),
+        }
+    }
+
+    /// The hash and state of every hot bucket.
+    pub(super) fn hot(&mut self) -> impl Iterator<Item = (u64, &mut HotState)> {
+        let others =
+            self.others.iter_mut().filter_map(|(hash, it)| Some((*hash, it.usage.hot.as_mut()?)));
+        self.hot_levels.iter_mut().map(|it| (it.hash, &mut it.hot)).chain(others)
+    }
+
+    /// The hash of every bucket with unreplicated usage.
+    pub(super) fn unreplicated(&mut self) -> impl Iterator<Item = u64> {
+        self.others
+            .iter_mut()
+            .filter(|(_, it)| it.usage.unreplicated.is_some())
+            .map(|(hash, _)| *hash)
+    }
+
+    /// Empty pools with room for exactly these records.
+    pub(super) fn fitted(&self) -> Self {
+        Self {
+            hot_levels: self.hot_levels.fitted(),
+            own_levels: self.own_levels.fitted(),
+            counts: self.counts.fitted(),
+            others: self.others.fitted(),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.hot_levels.bytes()
+            + self.own_levels.bytes()
+            + self.counts.bytes()
+            + self.others.bytes()
+    }
+
+    pub(super) fn used_bytes(&self) -> usize {
+        self.hot_levels.used_bytes()
+            + self.own_levels.used_bytes()
+            + self.counts.used_bytes()
+            + self.others.used_bytes()
+    }
+}

@@ -1,0 +1,328 @@
+//! The hash table of one shard. One lookup finds the whole record of a bucket.
+//!
+//! A token bucket without further state lives in its 18-byte entry. Any other record lives in a
+//! [pool](super::pools), and its entry links to it. No other module sees that difference.
+
+use hashbrown::HashTable;
+
+use super::pool::RowIndex;
+use super::pools::{RecordPeek, RecordPools, RecordShape};
+use super::prefetch::prefetch;
+use crate::bucket::{BucketRecord, BucketUsage, HotState, Spent};
+use crate::model::{BucketId, Slot};
+
+/// The positions of a table at its largest. Moving its entries to a new table is the longest work
+/// that one check can meet.
+pub(super) const POSITIONS_MAX: usize = 16_384;
+/// An entry and its control byte.
+pub(super) const POSITION_BYTES: usize = size_of::<TableEntry>() + 1;
+/// A smaller table is not worth shrinking.
+const SHRINK_CAPACITY_MIN: usize = 64;
+
+/// The most entries for a table of this size. hashbrown allows 7/8, but the difference leaves room
+/// for tombstones, so that a table with churn is rarely rebuilt.
+pub(super) const fn entries_of(positions: usize) -> usize {
+    positions / 4 * 3
+}
+
+/// The inverse of [`entries_of`], rounded up.
+pub(super) const fn positions_of(entries: usize) -> usize {
+    (entries.div_ceil(3) * 4).next_power_of_two()
+}
+
+#[derive(Debug, Default)]
+pub(super) struct BucketTable {
+    entries: HashTable<TableEntry>,
+    pools: Option<Box<RecordPools>>,
+}
+
+/// Where a record is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RecordPlace {
+    /// It is only this [`Spent::Level`].
+    Inline(u64),
+    Pooled(RecordShape, RowIndex),
+    /// The holder of the shard's lock has taken it out.
+    Taken,
+}
+
+/// A [`BucketId`] and a [`RecordPlace`] in 18 bytes.
+#[derive(Clone, Copy, Debug)]
+#[repr(C, packed(2))]
+struct TableEntry {
+    /// The level, or for a link the row (32 bits), the shape (16 bits) and the slot (16 bits).
+    word: u64,
+    hash: u64,
+    /// The slot, or [`LINK`].
+    tag: Slot,
+}
+
+/// Marks an entry as a link. Buckets of the rule with this slot are therefore always pooled.
+const LINK: Slot = Slot::MAX;
+
+impl TableEntry {
+    #[inline]
+    fn new(BucketId { slot, hash }: BucketId, place: RecordPlace) -> Self {
+        let (shape, row) = match place {
+            RecordPlace::Inline(word) => return Self { word, hash, tag: slot },
+            RecordPlace::Pooled(shape, row) => (shape as u64, u64::from(row)),
+            RecordPlace::Taken => (RecordShape::ALL.len() as u64, 0),
+        };
+        Self { word: row << 32 | shape << 16 | u64::from(slot), hash, tag: LINK }
+    }
+
+    #[inline]
+    fn id(&self) -> BucketId {
+        let slot = if self.tag == LINK { (self.word & 0xffff) as Slot } else { self.tag };
+        BucketId { slot, hash: self.hash }
+    }
+
+    #[inline]
+    fn place(&self) -> RecordPlace {
+        if self.tag != LINK {
+            return RecordPlace::Inline(self.word);
+        }
+        let shape = RecordShape::ALL.get((self.word >> 16 & 0xffff) as usize);
+        shape.map_or(RecordPlace::Taken, |shape| {
+            RecordPlace::Pooled(*shape, (self.word >> 32) as RowIndex)
+        })
+    }
+}
+
+impl BucketTable {
+    /// Moves the record of `id` into `record`, which must be empty. Returns the position of its
+    /// entry, if it has one. [`Self::put`] must follow.
+    #[inline(always)]
+    pub(super) fn take(&mut self, id: BucketId, record: &mut BucketRecord) -> Option<usize> {
+        let mut found = self.entries.find_entry(id.hash, |entry| entry.hash == id.hash).ok()?;
+        let (position, entry) = (found.bucket_index(), found.get_mut());
+        match std::mem::replace(entry, TableEntry::new(id, RecordPlace::Taken)).place() {
+            RecordPlace::Inline(full_at) => record.usage.spent = Spent::Level(full_at),
+            RecordPlace::Pooled(shape, row) => {
+                self.pools.as_mut().expect("a link has a pool").remove(shape, row, record);
+            }
+            // Two buckets of one request have the same 64-bit hash.
+            RecordPlace::Taken => {}
+        }
+        Some(position)
+    }
+
+    /// Stores `record`, or removes the bucket if it is empty. `position` comes from [`Self::take`]
+    /// and saves a second lookup. Returns whether the entries have moved.
+    #[inline(always)]
+    pub(super) fn put(
+        &mut self,
+        id: BucketId,
+        position: Option<usize>,
+        record: &mut BucketRecord,
+    ) -> bool {
+        let BucketUsage { spent, hot, unreplicated } = &record.usage;
+        let is_bare = record.own.is_none() && hot.is_none() && unreplicated.is_none();
+        let place = match spent {
+            Spent::Level(full_at) if is_bare && id.slot != LINK => RecordPlace::Inline(*full_at),
+            Spent::Nothing if is_bare => {
+                self.remove(id.hash);
+                return false;
+            }
+            _ => {
+                let (shape, row) =
+                    self.pools.get_or_insert_default().insert(id.hash, std::mem::take(record));
+                RecordPlace::Pooled(shape, row)
+            }
+        };
+        // Another bucket of the same request may have moved the entries.
+        match position.and_then(|position| self.entries.get_bucket_mut(position)) {
+            Some(entry) if entry.hash == id.hash => *entry = TableEntry::new(id, place),
+            _ => return self.insert(TableEntry::new(id, place)),
+        }
+        false
+    }
+
+    fn remove(&mut self, hash: u64) {
+        if let Ok(entry) = self.entries.find_entry(hash, |entry| entry.hash == hash) {
+            entry.remove();
+        }
+    }
+
+    fn insert(&mut self, new: TableEntry) -> bool {
+        let (hash, is_full) = (new.hash, self.entries.len() == self.entries.capacity());
+        if is_full {
+            self.grow();
+        }
+        self.entries.entry(hash, |entry| entry.hash == hash, |entry| entry.hash).insert(new);
+        is_full
+    }
+
+    /// Doubles the table, or rebuilds it at the same size if tombstones have filled it.
+    #[cold]
+    fn grow(&mut self) {
+        let positions = self.positions();
+        // The largest table also has room for a member's buckets that are only hot or unreplicated.
+        let len_max =
+            if positions < POSITIONS_MAX { entries_of(positions) } else { positions / 32 * 27 };
+        if self.entries.len() >= len_max {
+            return self.entries.reserve(1, |entry| entry.hash);
+        }
+        for entry in std::mem::replace(&mut self.entries, HashTable::with_capacity(len_max)) {
+            self.entries.insert_unique(entry.hash, entry, |entry| entry.hash);
+        }
+    }
+
+    pub(super) fn positions(&self) -> usize {
+        self.entries.num_buckets()
+    }
+
+    /// The bucket at `position`, unless there is none or its record is taken.
+    #[inline]
+    pub(super) fn peek(&self, position: usize) -> Option<(BucketId, RecordPeek<'_>)> {
+        let entry = self.entries.get_bucket(position)?;
+        let record = match entry.place() {
+            RecordPlace::Inline(full_at) => {
+                RecordPeek { full_at: Some(full_at), ..RecordPeek::default() }
+            }
+            RecordPlace::Pooled(shape, row) => self.pools.as_ref()?.peek(shape, row),
+            RecordPlace::Taken => return None,
+        };
+        Some((entry.id(), record))
+    }
+
+    /// The hot buckets that `select` picks. It may change their state, but not its size.
+    pub(super) fn hot(&mut self, mut select: impl FnMut(&mut HotState) -> bool) -> Vec<BucketId> {
+        let Some(pools) = &mut self.pools else { return Vec::new() };
+        ids(&self.entries, pools.hot().filter_map(|(hash, hot)| select(hot).then_some(hash)))
+    }
+
+    pub(super) fn unreplicated(&mut self) -> Vec<BucketId> {
+        self.pools.as_mut().map_or_else(Vec::new, |pools| ids(&self.entries, pools.unreplicated()))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.entries.allocation_size() + self.pools.as_deref().map_or(0, RecordPools::bytes)
+    }
+
+    /// Releases memory if most of it is unused. With `is_tight` it releases nearly all unused
+    /// memory. Returns whether the entries have moved.
+    pub(super) fn shrink(&mut self, is_tight: bool) -> bool {
+        let (len, positions) = (self.entries.len(), self.positions());
+        if len == 0 {
+            *self = Self::default();
+        } else if is_tight {
+            self.entries.shrink_to(len + len / 8 + 1, |entry| entry.hash);
+        } else if entries_of(positions) > SHRINK_CAPACITY_MIN && len < self.entries.capacity() / 4 {
+            self.entries.shrink_to(len * 2, |entry| entry.hash);
+        }
+        // The margin exceeds a pool's growth step, so that growing and compacting cannot alternate.
+        let is_sparse = |pools: &mut Box<RecordPools>| {
+            let used = pools.used_bytes();
+            used == 0 || pools.bytes() > used + if is_tight { used / 4 } else { used } + 1_024
+        };
+        if let Some(mut sparse) = self.pools.take_if(is_sparse).filter(|it| it.used_bytes() > 0) {
+            self.compact(&mut sparse);
+        }
+        self.positions() != positions
+    }
+
+    fn compact(&mut self, sparse: &mut RecordPools) {
+        let pools = self.pools.insert(Box::new(sparse.fitted()));
+        for entry in &mut self.entries {
+            if let RecordPlace::Pooled(shape, row) = entry.place() {
+                let mut record = BucketRecord::default();
+                sparse.remove(shape, row, &mut record);
+                let (shape, row) = pools.insert(entry.hash, record);
+                *entry = TableEntry::new(entry.id(), RecordPlace::Pooled(shape, row));
+            }
+        }
+    }
+
+    /// Starts loading the pooled record of `hash`, if it has one.
+    #[inline]
+    pub(super) fn prefetch_record(&self, hash: u64) {
+        if let Some(pools) = &self.pools
+            && let Some(entry) = self.entries.find(hash, |entry| entry.hash == hash)
+            && let RecordPlace::Pooled(shape, row) = entry.place()
+        {
+            pools.prefetch(shape, row);
+        }
+    }
+
+    pub(super) fn address(&self) -> TableAddress {
+        let first = (0..self.positions()).find_map(|at| Some((at, self.entries.get_bucket(at)?)));
+        let Some((position, entry)) = first else { return TableAddress(0) };
+        let control = std::ptr::from_ref(entry).addr() + (position + 1) * size_of::<TableEntry>();
+        TableAddress((control as u64) << 16 | (self.positions() as u64 - 1) & 0xffff)
+    }
+}
+
+fn ids(entries: &HashTable<TableEntry>, hashes: impl Iterator<Item = u64>) -> Vec<BucketId> {
+    hashes
+        .filter_map(|hash| entries.find(hash, |entry| entry.hash == hash))
+        .map(TableEntry::id)
+        .collect()
+}
+
+/// Where a table lies in memory, for prefetching without its lock: the address of its control bytes
+/// (48 bits) and its size minus one (16 bits).
+///
+/// hashbrown puts the control bytes after that address, and the entries in reverse before it. It
+/// does not promise this layout, so a test checks it. A wrong or outdated address costs only speed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TableAddress(pub(super) u64);
+
+impl TableAddress {
+    #[inline(always)]
+    pub(super) fn prefetch(self, hash: u64) {
+        let (control, entry_end) = self.of(hash);
+        prefetch(control);
+        prefetch(entry_end.wrapping_sub(1));
+        // An entry often lies a few positions after its first choice.
+        prefetch(entry_end.wrapping_sub(65));
+    }
+
+    /// The control byte and the end of the entry at which the search for `hash` starts.
+    #[inline(always)]
+    fn of(self, hash: u64) -> (usize, usize) {
+        let (control, position) = ((self.0 >> 16) as usize, (hash & self.0 & 0xffff) as usize);
+        (control.wrapping_add(position), control.wrapping_sub(position * size_of::<TableEntry>()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put_level(table: &mut BucketTable, id: BucketId, full_at: u64) {
+        let mut record = BucketRecord::default();
+        let position = table.take(id, &mut record);
+        record.usage.spent = Spent::Level(full_at);
+        table.put(id, position, &mut record);
+    }
+
+    #[test]
+    fn the_prefetched_address_is_that_of_the_entry() {
+        let mut table = BucketTable::default();
+        for hash in 0..1_000 {
+            put_level(&mut table, BucketId { slot: 0, hash }, 1);
+            let entry = table.entries.find(hash, |entry| entry.hash == hash).unwrap();
+            let end = std::ptr::from_ref(entry).addr() + size_of::<TableEntry>();
+            assert_eq!(table.address().of(hash).1, end, "hashbrown has changed its layout");
+        }
+    }
+
+    #[test]
+    fn every_slot_and_level_survives_packing_and_compaction() {
+        let mut table = BucketTable::default();
+        let id = |hash: u64| BucketId { slot: [0, LINK - 1, LINK][(hash % 3) as usize], hash };
+        (0..900).for_each(|hash| put_level(&mut table, id(hash), u64::MAX - hash));
+        for hash in 0..870 {
+            let position = table.take(id(hash), &mut BucketRecord::default());
+            table.put(id(hash), position, &mut BucketRecord::default());
+        }
+        let bytes = table.bytes();
+        assert!(table.shrink(false) && table.bytes() * 10 < bytes);
+        let records = (0..table.positions()).filter_map(|position| table.peek(position));
+        let mut left: Vec<_> = records.map(|(id, record)| (id, record.full_at)).collect();
+        left.sort_by_key(|(id, _)| id.hash);
+        let expected: Vec<_> = (870..900).map(|hash| (id(hash), Some(u64::MAX - hash))).collect();
+        assert_eq!(left, expected);
+    }
+}
