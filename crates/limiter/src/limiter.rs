@@ -89,9 +89,8 @@ impl Limiter {
     ///
     /// # Errors
     /// Fails without changing anything if the request violates a bound.
-    #[inline]
     pub fn decide(&self, now_ns: u64, request: &Request<'_>) -> Result<Decision<'_>, RequestError> {
-        self.check(now_ns, request, false).map(decided)
+        stages::check(&self.state, now_ns, request, false, decided)
     }
 
     /// Like [`Limiter::decide`], but if `may_defer` is set, defers a check that only lacks the
@@ -105,7 +104,7 @@ impl Limiter {
         request: &Request<'_>,
         may_defer: bool,
     ) -> Result<Answer<'_>, RequestError> {
-        stages::check(&self.state, now_ns, request, may_defer)
+        stages::check(&self.state, now_ns, request, may_defer, |answer| answer)
     }
 
     /// Decides `requests` in order, exactly as [`Limiter::decide`] would, and passes each result to
@@ -187,7 +186,7 @@ impl Limiter {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn decided(answer: Answer<'_>) -> Decision<'_> {
     match answer {
         Answer::Decided(decision) => decision,

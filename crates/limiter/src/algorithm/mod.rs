@@ -20,6 +20,8 @@ use crate::model::{Quota, Rate};
 
 /// The algorithm of a rule, with its numbers.
 #[derive(Clone, Debug)]
+// An explicit tag is cheaper to test than a niche.
+#[repr(u8)]
 pub(crate) enum Algorithm {
     /// Token and leaky bucket.
     Level(TokenBucket),

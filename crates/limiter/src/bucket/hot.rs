@@ -285,7 +285,7 @@ impl HotState {
     }
 
     #[inline]
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         let Some(rare) = &self.rare else { return 0 };
         let times = if rare.times.spilled() { rare.times.capacity() } else { 0 };
         size_of::<RareState>()

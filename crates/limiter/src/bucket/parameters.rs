@@ -21,6 +21,8 @@ const BRISK_INTERVALS: i128 = 30;
 
 /// A compiled quota.
 #[derive(Debug)]
+// An explicit tag is cheaper to test than a niche.
+#[repr(u8)]
 pub(crate) enum Allowance {
     Deny,
     Unlimited,

@@ -8,7 +8,8 @@ use std::ops::ControlFlow;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
-use super::intent::RuleMatch;
+use super::intent::{Intent, RuleMatch};
+use super::plain;
 use super::stages::{self, Stages};
 use super::ticket::Answer;
 use crate::model::{Request, RequestError};
@@ -47,15 +48,31 @@ pub(crate) fn check<'l>(
                 .for_each(|hash| state.store.prefetch_record(hash));
         }
         for (range, faults) in &prepared {
-            let (request, may_defer) = (&requests[index], may_defer(index));
-            let result = faults.and_then(|faults| {
-                let answer = stages.finish(request, may_defer, &matches[range.clone()], faults);
-                answer.or_else(|StalePlan| stages::check(state, now_ns, request, may_defer))
-            });
-            if answer(index, result).is_break() {
+            let (request, matches) = (&requests[index], &matches[range.clone()]);
+            let flow = match faults.map(|faults| stages.screen(request, faults)) {
+                Err(error) => answer(index, Err(error)),
+                Ok(Some(decision)) => answer(index, Ok(Answer::Decided(decision))),
+                Ok(None) => match plain::decide(state, &plan, now_ns, request, matches) {
+                    Some(verdict) => answer(index, Ok(Answer::Decided(stages.decision(verdict)))),
+                    None => answer(index, decide(stages, request, may_defer(index), matches)),
+                },
+            };
+            if flow.is_break() {
                 return;
             }
             index += 1;
         }
     }
+}
+
+fn decide<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    request: &Request<'_>,
+    may_defer: bool,
+    matches: &[RuleMatch<'p>],
+) -> Result<Answer<'l>, RequestError> {
+    let answer = stages.decide(&Intent::of(request, may_defer), matches);
+    answer.or_else(|StalePlan| {
+        stages::check(stages.state, stages.now_ns, request, may_defer, |it| it)
+    })
 }

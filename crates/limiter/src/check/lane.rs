@@ -43,6 +43,8 @@ pub(super) struct RuleLane<'p> {
 }
 
 /// What counts the request for one rule.
+// An explicit tag is cheaper to test than a niche.
+#[repr(u8)]
 pub(super) enum Counting {
     /// The key's bucket, which this node counts alone.
     Local,

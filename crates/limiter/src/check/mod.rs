@@ -6,9 +6,12 @@ pub(crate) mod batch;
 pub(crate) mod deferred;
 mod intent;
 mod lane;
+mod plain;
+mod refusal;
 pub(crate) mod stages;
 mod ticket;
 pub(crate) mod together;
+mod verdicts;
 pub(crate) mod why;
 
 pub use ticket::{Answer, Ticket};

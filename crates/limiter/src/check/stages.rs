@@ -6,46 +6,59 @@
 //! 4. **Test** every bucket. On a member, a check may be deferred here.
 //! 5. **Commit** to all buckets, or to none.
 //! 6. **Answer** with the verdict of the strictest rule.
+//!
+//! Most requests are plain checks of known token buckets. For them, [`plain`] runs stages 3 to 5
+//! without the provisions that the others need.
 
 use smallvec::SmallVec;
 
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::lane::{Counting, LockedRequest, RuleLane};
-use super::ticket::{Answer, Ticket, TicketMatch, TicketState};
-use crate::bucket::{Allowance, BucketDenial, BucketReading, SyncEvent, SyncState};
+use super::plain;
+use super::refusal::defer;
+use super::ticket::{Answer, Ticket};
+use super::verdicts::{Verdicts, verdict};
+use crate::bucket::Allowance;
 use crate::counters::{LimiterEvent, RuleEvent};
 use crate::model::{
     Decision, Missing, Op, Reason, Request, RequestError, Spend, SpendKind, Unmatched, Verdict,
-    Wait,
 };
 use crate::plan::{
     ActivePlan, HasOpaqueAddress, Listing, Matched, MissingAttribute, OpaqueAddress, Rule,
 };
 use crate::state::LimiterState;
-use crate::store::{LockedShards, StalePlan};
+use crate::store::{LockedShard, LockedShards, StalePlan};
 
-/// Takes one request through all stages.
-#[inline]
-pub(crate) fn check<'l>(
+/// Takes one request through all stages. `convert` makes the caller's type in place, which saves
+/// copies of the answer.
+#[inline(always)]
+pub(crate) fn check<'l, A>(
     state: &'l LimiterState,
     now_ns: u64,
     request: &Request<'_>,
     may_defer: bool,
-) -> Result<Answer<'l>, RequestError> {
+    convert: impl Fn(Answer<'l>) -> A,
+) -> Result<A, RequestError> {
     // One plan decides the whole request. If a reload overtakes it, the request starts again.
     loop {
         let plan = state.plan();
         let stages = Stages { state, plan: &plan, now_ns };
         let mut matches = RuleMatches::new();
         let faults = stages.match_rules(request, |matched| matches.push(matched))?;
-        if let Ok(answer) = stages.finish(request, may_defer, &matches, faults) {
-            return Ok(answer);
+        if let Some(decision) = stages.screen(request, faults) {
+            return Ok(convert(Answer::Decided(decision)));
+        }
+        if let Some(verdict) = plain::decide(state, &plan, now_ns, request, &matches) {
+            return Ok(convert(Answer::Decided(stages.decision(verdict))));
+        }
+        if let Ok(answer) = stages.decide(&Intent::of(request, may_defer), &matches) {
+            return Ok(convert(answer));
         }
     }
 }
 
 /// The lanes of a request with several rules.
-pub(super) type RuleLanes<'p> = SmallVec<[RuleLane<'p>; 10]>;
+pub(super) type RuleLanes<'p> = SmallVec<[RuleLane<'p>; 4]>;
 
 /// The stages for one plan and one time.
 #[derive(Clone, Copy)]
@@ -99,22 +112,16 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
     }
 
-    /// Answers a matched request: by a ban or list if one applies, otherwise by its rules.
+    /// Returns the decision of a ban or list, if one applies. Otherwise the rules decide.
     #[inline(always)]
-    pub(super) fn finish(
-        &self,
-        request: &Request<'_>,
-        may_defer: bool,
-        matches: &[RuleMatch<'p>],
-        faults: KeyFaults,
-    ) -> Result<Answer<'l>, StalePlan> {
+    pub(super) fn screen(&self, request: &Request<'_>, faults: KeyFaults) -> Option<Decision<'l>> {
         if self.state.has_listings(self.plan)
             && let Some(listing) = self.listing(request, request.op)
         {
-            return Ok(Answer::Decided(self.answer_listed(listing)));
+            return Some(self.answer_listed(listing));
         }
         self.count_faults(faults);
-        self.decide(&Intent::of(request, may_defer), matches)
+        None
     }
 
     /// Stages 3 to 6.
@@ -125,9 +132,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Answer<'l>, StalePlan> {
         let is_unmatched = matches.iter().all(|it| it.rule.shadow);
         let is_refused = is_unmatched && self.plan.unmatched() == Unmatched::Deny;
-        let mut verdicts = Verdicts::new(intent);
+        let mut verdicts = Verdicts::new(intent.details);
         if let Some(ticket) =
-            self.transact(intent, matches, is_refused, |verdict| verdicts.add(verdict))?
+            self.transact(intent, matches, is_refused, &mut |verdict| verdicts.add(verdict))?
         {
             return Ok(Answer::Held(ticket));
         }
@@ -137,41 +144,29 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
     /// Stages 3 to 5. Passes each rule's verdict to `report`, or returns the ticket of a deferred
     /// check. `is_refused` means that the request fails whatever its buckets say.
-    #[inline(always)]
     pub(super) fn transact(
         &self,
         intent: &Intent,
         matches: &[RuleMatch<'p>],
         is_refused: bool,
-        mut report: impl FnMut(Verdict<'l>),
+        report: &mut dyn FnMut(Verdict<'l>),
     ) -> Result<Option<Ticket>, StalePlan> {
+        if let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches {
+            let store = &self.state.store;
+            let mut lanes = [RuleLane::new(matched, 0)];
+            let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
+            let ticket = self.test_and_commit(intent, &mut lanes, &mut shards, is_refused, report);
+            self.unlock(intent.op, &lanes, shards);
+            return Ok(ticket);
+        }
         let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
         self.lock(matches, &mut lanes, &mut shards)?;
-        let mut request = LockedRequest {
-            state: self.state,
-            plan: self.plan,
-            intent,
-            shards: &mut shards,
-            overflow: None,
-        };
-        let is_refused = (test(&mut request, &mut lanes) || is_refused) && intent.op == Op::Check;
-        let ticket = match &self.state.sync {
-            Some(sync) if is_refused => defer(sync, &mut request, &mut lanes),
-            _ => None,
-        };
-        for lane in &mut lanes {
-            if ticket.is_none() {
-                report(self.commit(&mut request, lane, is_refused));
-            }
-            lane.close(&mut request);
-        }
-        drop(request);
-        self.unlock(intent.op, &lanes, &mut shards);
+        let ticket = self.test_and_commit(intent, &mut lanes, &mut shards, is_refused, report);
+        self.unlock(intent.op, &lanes, shards);
         Ok(ticket)
     }
 
     /// Stage 3: locks the shards in ascending order, and makes a lane for each rule.
-    #[inline(always)]
     pub(super) fn lock(
         &self,
         matches: &[RuleMatch<'p>],
@@ -194,31 +189,66 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         store.lock_many(distinct, self.now_ns, self.plan, shards)
     }
 
-    /// Stage 5: applies the request to one bucket unless it is refused, and reads the result.
-    #[inline(always)]
-    fn commit(
+    /// Stages 4 and 5.
+    fn test_and_commit(
         &self,
-        request: &mut LockedRequest<'_, 'p>,
-        lane: &mut RuleLane<'p>,
-        is_refused: bool,
-    ) -> Verdict<'l> {
-        let delay = lane.queue_delay(request);
-        // A shadow limit can deny a request that passes. It then spends nothing.
-        if !is_refused && lane.denial.is_none() {
-            lane.commit(request);
+        intent: &Intent,
+        lanes: &mut [RuleLane<'p>],
+        shards: &mut [LockedShard<'p>],
+        mut is_refused: bool,
+        report: &mut dyn FnMut(Verdict<'l>),
+    ) -> Option<Ticket> {
+        let request = &mut LockedRequest {
+            state: self.state,
+            plan: self.plan,
+            intent,
+            shards,
+            overflow: None,
+        };
+        for lane in &mut *lanes {
+            lane.open(request);
+            if intent.can_be_denied() {
+                lane.test(request);
+            }
+            if intent.op == Op::Check {
+                lane.record_demand(request);
+            }
+            is_refused |= lane.refuses();
         }
-        count(request.intent, lane, is_refused);
-        Verdict { delay, ..self.verdict(lane.matched.rule, lane.denial, lane.read(request)) }
+        // Only a check is all or nothing. A peek changes nothing, and the other operations apply.
+        is_refused &= intent.op == Op::Check;
+
+        if is_refused
+            && let Some(sync) = &self.state.sync
+            && let Some(ticket) = defer(sync, request, lanes)
+        {
+            lanes.iter_mut().for_each(|lane| lane.close(request));
+            return Some(ticket);
+        }
+
+        for lane in lanes {
+            let delay = lane.queue_delay(request);
+            // A shadow limit can deny a request that passes. It then spends nothing.
+            if !is_refused && lane.denial.is_none() {
+                lane.commit(request);
+            }
+            count(intent, lane, is_refused);
+            report(Verdict {
+                delay,
+                ..verdict(&self.state.names, lane.matched.rule, lane.denial, lane.read(request))
+            });
+            lane.close(request);
+        }
+        None
     }
 
     /// Releases the locks. Only then may the witness learn of the usage.
     #[inline(always)]
-    fn unlock(&self, op: Op, lanes: &[RuleLane<'p>], shards: &mut LockedShards<'p>) {
-        let at_ns = shards.first().map_or(self.now_ns, |shard| shard.now.ns);
-        self.state
-            .counters
-            .add(LimiterEvent::Evicted, shards.iter().map(|shard| shard.evicted).sum());
-        shards.clear();
+    fn unlock(&self, op: Op, lanes: &[RuleLane<'p>], shards: impl AsRef<[LockedShard<'p>]>) {
+        let at_ns = shards.as_ref().first().map_or(self.now_ns, |shard| shard.now.ns);
+        let evicted = shards.as_ref().iter().map(|shard| shard.evicted).sum();
+        drop(shards);
+        self.state.counters.add(LimiterEvent::Evicted, evicted);
         let Some(witness) = &self.state.witness else { return };
         let kind = match op {
             Op::Check | Op::Peek => SpendKind::Check,
@@ -228,28 +258,6 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         for lane in lanes.iter().filter(|lane| lane.committed > 0) {
             let (id, units) = (lane.bucket.id, lane.committed);
             witness.handle_spend(Spend { at_ns, slot: id.slot, hash: id.hash, kind, units });
-        }
-    }
-
-    #[inline(always)]
-    pub(super) fn verdict(
-        &self,
-        rule: &Rule,
-        denial: Option<BucketDenial>,
-        reading: Option<BucketReading>,
-    ) -> Verdict<'l> {
-        let (reason, retry_after) = denial.unwrap_or((Reason::Ok, Wait::ZERO));
-        Verdict {
-            limit_name: self.state.names.get(rule.name_at),
-            allowed: denial.is_none(),
-            reason,
-            shadow: rule.shadow,
-            limit: reading.map(|it| it.limit),
-            remaining: reading.map(|it| it.remaining),
-            reset_after: reading.map_or(Wait::ZERO, |it| it.reset_after),
-            retry_after,
-            delay: Wait::ZERO,
-            window: reading.map_or(Wait::ZERO, |it| it.window),
         }
     }
 
@@ -301,59 +309,6 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 }
 
-/// Stage 4: opens and tests every bucket. Returns whether a rule refuses the request.
-#[inline(always)]
-fn test<'p>(request: &mut LockedRequest<'_, 'p>, lanes: &mut [RuleLane<'p>]) -> bool {
-    let mut is_refused = false;
-    for lane in lanes {
-        lane.open(request);
-        if request.intent.can_be_denied() {
-            lane.test(request);
-        }
-        if request.intent.op == Op::Check {
-            lane.record_demand(request);
-        }
-        is_refused |= lane.refuses();
-    }
-    is_refused
-}
-
-/// Handles a refused check on a member. It reserves what the check needs, and defers the check if
-/// the client can wait and an acknowledgement may admit it.
-fn defer<'p>(
-    sync: &SyncState,
-    request: &mut LockedRequest<'_, 'p>,
-    lanes: &mut [RuleLane<'p>],
-) -> Option<Ticket> {
-    let intent = *request.intent;
-    let may_pass = lanes.iter().filter(|lane| lane.refuses()).all(RuleLane::is_short);
-    let is_deferred = intent.may_defer && is_worth_waiting(lanes);
-    lanes.iter_mut().for_each(|lane| lane.reserve(request, may_pass, is_deferred));
-    if !is_deferred {
-        let short = || lanes.iter().filter(|lane| lane.refuses() && lane.is_short());
-        short().for_each(|lane| lane.matched.rule.counters().add(RuleEvent::ShareDenied, 1));
-        if short().next().is_some() {
-            sync.count(SyncEvent::ShareDenied);
-        }
-        return None;
-    }
-    if !intent.is_retry && !lanes.iter().any(|lane| lane.matched.is_reserved) {
-        sync.count(SyncEvent::Held);
-    }
-    let waits_for = lanes.iter().find(|lane| lane.refuses()).expect("a rule refuses").bucket.id;
-    let matches = lanes.iter().map(|lane| {
-        let RuleMatch { rule, hash, cost, is_reserved } = lane.matched;
-        TicketMatch { slot: rule.slot, rule_id: rule.id, hash, cost, is_reserved }
-    });
-    Some(Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for })))
-}
-
-/// Whether rules refuse the check, and an acknowledgement may satisfy all of them.
-pub(super) fn is_worth_waiting(lanes: &[RuleLane<'_>]) -> bool {
-    let mut refusing = lanes.iter().filter(|lane| lane.refuses()).peekable();
-    refusing.peek().is_some() && refusing.all(RuleLane::is_worth_waiting)
-}
-
 /// Counts the outcome for one rule.
 #[inline(always)]
 fn count(intent: &Intent, lane: &RuleLane<'_>, is_refused: bool) {
@@ -373,32 +328,5 @@ fn count(intent: &Intent, lane: &RuleLane<'_>, is_refused: bool) {
         Op::Refund => counters.add(RuleEvent::Refund, 1),
         // A check that another rule refused counts only there.
         Op::Check | Op::Peek | Op::Reset => {}
-    }
-}
-
-/// Collects the verdicts of one request.
-pub(super) struct Verdicts<'l> {
-    strictest: Option<Verdict<'l>>,
-    /// A call waits in all of its queues at once, so the longest delay counts.
-    delay: Wait,
-    details: Option<Vec<Verdict<'l>>>,
-}
-
-impl<'l> Verdicts<'l> {
-    pub(super) fn new(intent: &Intent) -> Self {
-        Self { strictest: None, delay: Wait::ZERO, details: intent.details.then(Vec::new) }
-    }
-
-    #[inline(always)]
-    pub(super) fn add(&mut self, verdict: Verdict<'l>) {
-        if let Some(details) = &mut self.details {
-            details.push(verdict);
-        }
-        if !verdict.shadow {
-            self.delay = self.delay.max(verdict.delay);
-            if self.strictest.as_ref().is_none_or(|strictest| verdict.decides_over(strictest)) {
-                self.strictest = Some(verdict);
-            }
-        }
     }
 }

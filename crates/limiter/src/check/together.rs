@@ -3,7 +3,8 @@
 use smallvec::SmallVec;
 
 use super::intent::{Intent, KeyFaults, RuleMatches};
-use super::stages::{Stages, Verdicts};
+use super::stages::Stages;
+use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
 use crate::model::{Decision, Op, Request, RequestError, Unmatched, Verdict};
 use crate::plan::{Listing, Matched};
@@ -43,14 +44,15 @@ fn attempt<'l: 'p, 'p>(
 
     let intent = Intent { is_peek: matches.iter().all(|it| it.cost == 0), ..Intent::CHECK };
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
-    let ticket = stages.transact(&intent, &matches, is_refused, |verdict| all.push(verdict))?;
+    let ticket =
+        stages.transact(&intent, &matches, is_refused, &mut |verdict| all.push(verdict))?;
     debug_assert!(ticket.is_none(), "the checks may not be deferred");
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
 
     let decisions = checks.iter().map(|check| match check {
         DecidedBy::Listing(listing) => stages.answer_listed(*listing),
         DecidedBy::Rules(own) => {
-            let mut verdicts = Verdicts::new(&intent);
+            let mut verdicts = Verdicts::new(false);
             own.iter().for_each(|at| verdicts.add(all[*at]));
             stages.answer(&intent, verdicts)
         }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::intent::{Intent, RuleMatches};
 use super::lane::{Counting, LockedRequest, RuleLane};
-use super::stages::{RuleLanes, Stages, Verdicts, is_worth_waiting};
+use super::refusal::is_worth_waiting;
+use super::stages::{RuleLanes, Stages};
+use super::verdicts::{Verdicts, verdict};
 use crate::model::{Bucket, BucketState, Decision, Request, RequestError, Verdict};
 use crate::plan::{Consideration, Considered, Fit, Plan};
 use crate::state::LimiterState;
@@ -82,13 +84,13 @@ pub(crate) fn explain<'l>(
     stages.lock(&matches, &mut lanes, &mut shards).expect("the plan is pinned");
     let mut locked =
         LockedRequest { state, plan: &plan, intent: &intent, shards: &mut shards, overflow: None };
-    let (mut results, mut verdicts) = (Vec::new(), Verdicts::new(&intent));
+    let (mut results, mut verdicts) = (Vec::new(), Verdicts::new(false));
     for lane in &mut lanes {
         let (rule, counted) = (lane.matched.rule, open_copy(lane, &mut locked));
         lane.test(&mut locked);
         let delay = lane.queue_delay(&mut locked);
         let verdict =
-            Verdict { delay, ..stages.verdict(rule, lane.denial, lane.read(&mut locked)) };
+            Verdict { delay, ..verdict(&state.names, rule, lane.denial, lane.read(&mut locked)) };
         verdicts.add(verdict);
         results.push((rule.slot, counted, verdict));
     }

@@ -60,15 +60,38 @@ impl BucketHasher {
     }
 
     /// The identity of the bucket that `template` gives `request` under the limit `id`.
+    #[inline(always)]
     pub(crate) fn hash(
         &self,
         id: u64,
         template: &KeyTemplate,
         request: &Request<'_>,
     ) -> Result<(u64, HasOpaqueAddress), MissingAttribute> {
+        // A single part starts at a word boundary, where SipHash needs half the instructions.
+        if let Some(key) = template.whole_key(request) {
+            let mut hasher = self.start(id);
+            hasher.write_u64((key.len() as u64).to_le());
+            return Ok((hasher.hash(key), HasOpaqueAddress(false)));
+        }
+        self.hash_parts(id, template, request)
+    }
+
+    #[inline(always)]
+    fn start(&self, id: u64) -> SipHasher13 {
         let (key0, key1) = self.keyed.keys();
         let mut hasher = SipHasher13::new_with_keys(key0, key1);
-        hasher.write(&id.to_le_bytes());
+        hasher.write_u64(id.to_le());
+        hasher
+    }
+
+    #[inline(never)]
+    fn hash_parts(
+        &self,
+        id: u64,
+        template: &KeyTemplate,
+        request: &Request<'_>,
+    ) -> Result<(u64, HasOpaqueAddress), MissingAttribute> {
+        let mut hasher = self.start(id);
         let has_opaque_address = template.write(request, &self.digester, &mut hasher)?;
         Ok((hasher.finish(), has_opaque_address))
     }

@@ -136,6 +136,13 @@ impl KeyTemplate {
         }
     }
 
+    /// The request's key, if it is the only part and needs no digest.
+    #[inline(always)]
+    pub(crate) fn whole_key<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {
+        let is_key = matches!(self.parts.as_slice(), [Part::Source(Source::Key)]);
+        (is_key && request.key.len() <= CALL_WHOLE_BYTES_MAX).then_some(request.key)
+    }
+
     /// Appends the key of `request` to `out`, each part with its length before it, so that no two
     /// lists of parts are the same bytes. The length also tells a digest from a value.
     pub(crate) fn write(
@@ -196,7 +203,7 @@ impl KeyTemplate {
 
 /// Appends the length of `part`, as a little-endian u64.
 fn write_len(out: &mut impl Hasher, part: &[u8]) {
-    out.write(&(part.len() as u64).to_le_bytes());
+    out.write_u64((part.len() as u64).to_le());
 }
 
 fn source(text: &str, name: &str) -> Result<Source, String> {

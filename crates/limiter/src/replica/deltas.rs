@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use super::handle::Replica;
-use crate::bucket::{Flush, Parameters, saturated};
+use crate::bucket::{Flush, Parameters, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Delta, Members, Sender, StorePart};
+use crate::store::LockedShard;
 
 impl Replica<'_> {
     /// Collects the deltas of a sync round, starting at `from`, until `out` has at least `max`
@@ -65,7 +66,11 @@ impl Replica<'_> {
             buckets,
             |id| *id,
             |shard, id| {
-                shard.with_replicated(*id, |bucket| bucket.publish(flush, unlinked, out));
+                let mut publish =
+                    |bucket: &mut ReplicatedBucket<'_>| bucket.publish(flush, unlinked, out);
+                if !unlinked.is_empty() || self.in_place(shard, *id, &mut publish).is_none() {
+                    shard.with_replicated(*id, publish);
+                }
             },
         );
     }
@@ -78,7 +83,10 @@ impl Replica<'_> {
             deltas,
             |delta| delta.bucket,
             |shard, delta| {
-                shard.with_replicated(delta.bucket, |bucket| bucket.acknowledge(delta));
+                let acknowledge = |bucket: &mut ReplicatedBucket<'_>| bucket.acknowledge(delta);
+                if self.in_place(shard, delta.bucket, acknowledge).is_none() {
+                    shard.with_replicated(delta.bucket, acknowledge);
+                }
             },
         );
     }
@@ -99,10 +107,11 @@ impl Replica<'_> {
             deltas,
             |delta| delta.bucket,
             |shard, delta| {
-                if shard
-                    .with_room(delta.bucket, delta.spent, |bucket| bucket.receive(delta, sender))
-                    == Some(true)
-                {
+                let receive = |bucket: &mut ReplicatedBucket<'_>| bucket.receive(delta, sender);
+                let must_publish = self
+                    .in_place(shard, delta.bucket, receive)
+                    .or_else(|| shard.with_room(delta.bucket, delta.spent, receive));
+                if must_publish == Some(true) {
                     publish.push(delta.bucket);
                 }
             },
@@ -126,5 +135,16 @@ impl Replica<'_> {
             .with(id, |_, bucket| bucket.parameters().map_or(0, Parameters::spent_max));
         let most = saturated(own.max(of_rule.spent_max()).into());
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
+    }
+
+    /// See [`LockedShard::with_hot_level`], which serves nearly all deltas.
+    #[inline(always)]
+    fn in_place<R>(
+        &self,
+        shard: &mut LockedShard<'_>,
+        id: BucketId,
+        act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
+    ) -> Option<R> {
+        shard.with_hot_level(id, self.plan.parameters(id.slot)?, act)
     }
 }

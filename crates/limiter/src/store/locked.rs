@@ -12,8 +12,8 @@ use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
 use super::table::TableAddress;
 use crate::algorithm::Now;
 use crate::bucket::{
-    Allowance, CELL_BYTES, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
-    ReplicatedBucket, ShardPeers, saturated,
+    Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
+    ReplicatedBucket, ShardPeers, Spent, saturated,
 };
 use crate::model::{BucketId, BucketState, Terms};
 use crate::plan::ActivePlan;
@@ -43,7 +43,16 @@ impl ShardCell {
     /// Locks the shard. [`LockedShard::enter`] must follow before any bucket is read.
     #[inline(always)]
     pub(super) fn lock<'s>(&'s self, plan: &'s ActivePlan) -> LockedShard<'s> {
-        let shard = self.shard.lock();
+        self.locked(self.shard.lock(), plan)
+    }
+
+    #[inline(always)]
+    pub(super) fn try_lock<'s>(&'s self, plan: &'s ActivePlan) -> Option<LockedShard<'s>> {
+        Some(self.locked(self.shard.try_lock()?, plan))
+    }
+
+    #[inline(always)]
+    fn locked<'s>(&'s self, shard: MutexGuard<'s, Shard>, plan: &'s ActivePlan) -> LockedShard<'s> {
         LockedShard {
             now: Now { ns: shard.now_ns, unix_ns: 0 },
             shard,
@@ -146,6 +155,68 @@ impl<'s> LockedShard<'s> {
         })
     }
 
+    /// Runs `act` without opening the bucket, if its record is nothing but a level. `act` must not
+    /// reset it.
+    #[inline(always)]
+    pub(crate) fn with_plain_level<R>(
+        &mut self,
+        hash: u64,
+        parameters: &Parameters,
+        act: impl FnOnce(&mut LocalBucket<'_>) -> R,
+    ) -> Option<R> {
+        let (now, _) = (self.now, parameters.level()?);
+        self.shard.table.with_plain_level(
+            hash,
+            #[inline(always)]
+            |full_at| {
+                let mut spent = Spent::Level(full_at);
+                let result = act(&mut LocalBucket { parameters, spent: &mut spent, now });
+                (spent.full_at().expect("only a reset removes a level"), result)
+            },
+        )
+    }
+
+    /// Runs `act` without opening the bucket, if its record is nothing but a hot level and no member
+    /// is missing. `act` must not add unreplicated usage.
+    #[inline(always)]
+    pub(crate) fn with_hot_level<R>(
+        &mut self,
+        id: BucketId,
+        parameters: &Parameters,
+        act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
+    ) -> Option<R> {
+        let Shard { table, peers, used, .. } = &mut *self.shard;
+        let peers = peers
+            .as_mut()
+            .filter(|peers| peers.group.is_whole() && parameters.level().is_some())?;
+        let row = table.hot_level(id.hash)?;
+        let heap =
+            |hot: &Option<HotState>| Footprint::heap(hot.as_ref().map_or(0, HotState::heap_bytes));
+        let before = heap(&row.hot);
+        let booked = &(Footprint::LEVEL + Footprint::HOT + before);
+        let mut usage = BucketUsage {
+            spent: Spent::Level(row.full_at),
+            hot: row.hot.take(),
+            unreplicated: None,
+        };
+        usage.advance(parameters, &peers.group, self.now);
+        let headroom = Headroom { space: &self.plan.space, used, booked };
+        let result = act(&mut ReplicatedBucket {
+            id,
+            parameters,
+            usage: &mut usage,
+            peers,
+            headroom,
+            now: self.now,
+        });
+        let BucketUsage { spent: Spent::Level(full_at), hot, unreplicated: None } = usage else {
+            unreachable!("in a whole cluster, a hot level keeps its shape")
+        };
+        used.heap_bytes = used.heap_bytes - before.heap_bytes + heap(&hot).heap_bytes;
+        (row.full_at, row.hot) = (full_at, hot);
+        Some(result)
+    }
+
     /// Views a bucket that has parameters as one that this node counts alone.
     #[inline(always)]
     pub(crate) fn local<'b>(&self, bucket: &'b mut OpenBucket<'_>) -> LocalBucket<'b> {
@@ -224,13 +295,12 @@ impl<'s> LockedShard<'s> {
     }
 
     /// Returns whether `growth` fits, after evicting some idle buckets if necessary.
-    #[inline]
     fn make_room(&mut self, growth: Footprint) -> bool {
         growth == Footprint::NONE || {
             if !self.has_room(growth) {
                 self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
             }
-            self.limit_slack();
+            self.shard.limit_slack(self.plan.space);
             self.has_room(growth)
         }
     }
@@ -250,14 +320,6 @@ impl<'s> LockedShard<'s> {
     /// Whether [`Self::book`] would probably succeed. This changes nothing.
     pub(crate) fn could_book(&self, growth: Footprint) -> bool {
         self.has_room(growth) || sweep::could_evict(&self.shard, self.now.ns, self.plan)
-    }
-
-    /// Releases unused capacity once the shard has allocated a quarter more than its cells. That
-    /// happens when buckets of one kind replace those of another.
-    fn limit_slack(&mut self) {
-        if self.shard.bytes() > self.plan.space.cells as usize * CELL_BYTES / 4 * 5 {
-            self.shard.shrink(true);
-        }
     }
 
     /// Gives an open bucket its own quota, or its rule's for `None`. It keeps its usage in units.
@@ -349,22 +411,22 @@ impl<'s> LockedShard<'s> {
     pub(crate) fn prefetch_record(&self, hash: u64) {
         self.shard.table.prefetch_record(hash);
     }
-
-    #[cold]
-    fn handle_move(&mut self) {
-        self.limit_slack();
-        self.shard.has_moved = false;
-        self.address.store(self.shard.table.address().0, Ordering::Relaxed);
-    }
 }
 
 impl Drop for LockedShard<'_> {
     #[inline(always)]
     fn drop(&mut self) {
         if self.shard.has_moved {
-            self.handle_move();
+            publish_move(&mut self.shard, self.plan, self.address);
         }
     }
+}
+
+#[cold]
+fn publish_move(shard: &mut Shard, plan: &ActivePlan, address: &AtomicU64) {
+    shard.limit_slack(plan.space);
+    shard.has_moved = false;
+    address.store(shard.table.address().0, Ordering::Relaxed);
 }
 
 fn quota_of(terms: Terms) -> Arc<Allowance> {

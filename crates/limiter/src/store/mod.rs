@@ -132,6 +132,22 @@ impl Store {
         self.enter(shards, now_ns)
     }
 
+    /// Locks the shard of each of `hashes` into `shards`, in any order. That cannot deadlock, because
+    /// it gives up if a shard is busy or comes twice.
+    #[inline(always)]
+    pub(crate) fn try_lock_each<'s>(
+        &'s self,
+        hashes: impl Iterator<Item = u64>,
+        now_ns: u64,
+        plan: &'s ActivePlan,
+        shards: &mut LockedShards<'s>,
+    ) -> Option<()> {
+        for hash in hashes {
+            shards.push(self.shards[self.shard_of(hash)].try_lock(plan)?);
+        }
+        self.enter(shards, now_ns).ok()
+    }
+
     #[inline(always)]
     fn enter(&self, shards: &mut [LockedShard<'_>], now_ns: u64) -> Result<(), StalePlan> {
         if shards.iter().any(LockedShard::is_ahead) {

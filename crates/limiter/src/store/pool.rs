@@ -70,6 +70,14 @@ impl<T> RowPool<T> {
     }
 
     #[inline]
+    pub(super) fn get_mut(&mut self, index: RowIndex) -> &mut T {
+        match &mut self.rows[index as usize] {
+            PoolRow::Used(value) => value,
+            PoolRow::Free { .. } => unreachable!("an entry links to a used row"),
+        }
+    }
+
+    #[inline]
     pub(super) fn prefetch(&self, index: RowIndex) {
         prefetch_value(&self.rows[index as usize]);
     }

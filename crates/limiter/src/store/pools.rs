@@ -23,7 +23,7 @@ impl RecordShape {
 /// The pools of one shard.
 #[derive(Debug, Default)]
 pub(super) struct RecordPools {
-    hot_levels: RowPool<HotLevel>,
+    pub(super) hot_levels: RowPool<HotLevel>,
     /// Levels with their own quota: mostly those of the per-request limit.
     own_levels: RowPool<(u64, Arc<Allowance>)>,
     counts: RowPool<Count>,
@@ -33,10 +33,11 @@ pub(super) struct RecordPools {
 
 /// A token bucket that a member has used recently.
 #[derive(Debug)]
-struct HotLevel {
+pub(super) struct HotLevel {
     hash: u64,
-    full_at: u64,
-    hot: HotState,
+    pub(super) full_at: u64,
+    /// `None` only while the bucket is in use.
+    pub(super) hot: Option<HotState>,
 }
 
 /// A record as the sweep sees it, without taking it out.
@@ -54,7 +55,7 @@ impl RecordPools {
     pub(super) fn insert(&mut self, hash: u64, record: BucketRecord) -> (RecordShape, RowIndex) {
         let BucketRecord { own, usage: BucketUsage { spent, hot, unreplicated } } = record;
         match (spent, own, hot, unreplicated) {
-            (Spent::Level(full_at), None, Some(hot), None) => {
+            (Spent::Level(full_at), None, hot @ Some(_), None) => {
                 (RecordShape::HotLevel, self.hot_levels.insert(HotLevel { hash, full_at, hot }))
             }
             (Spent::Level(full_at), Some(own), None, None) => {
@@ -76,7 +77,7 @@ impl RecordPools {
         match shape {
             RecordShape::HotLevel => {
                 let HotLevel { full_at, hot, .. } = self.hot_levels.remove(row);
-                (record.usage.spent, record.usage.hot) = (Spent::Level(full_at), Some(hot));
+                (record.usage.spent, record.usage.hot) = (Spent::Level(full_at), hot);
             }
             RecordShape::OwnLevel => {
                 let (full_at, own) = self.own_levels.remove(row);
@@ -127,7 +128,7 @@ impl RecordPools {
     pub(super) fn hot(&mut self) -> impl Iterator<Item = (u64, &mut HotState)> {
         let others =
             self.others.iter_mut().filter_map(|(hash, it)| Some((*hash, it.usage.hot.as_mut()?)));
-        self.hot_levels.iter_mut().map(|it| (it.hash, &mut it.hot)).chain(others)
+        self.hot_levels.iter_mut().filter_map(|it| Some((it.hash, it.hot.as_mut()?))).chain(others)
     }
 
     /// The hash of every bucket with unreplicated usage.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::own::OwnQuotas;
 use super::table::BucketTable;
 use crate::bucket::{
-    Allowance, BucketRecord, BucketUsage, Footprint, GroupView, Parameters, ShardPeers,
-    Unreplicated,
+    Allowance, BucketRecord, BucketUsage, CELL_BYTES, Footprint, GroupView, Parameters, ShardPeers,
+    Space, Unreplicated,
 };
 use crate::model::{BucketId, Terms};
 
@@ -78,13 +78,11 @@ impl<'p> OpenBucket<'p> {
 }
 
 impl Shard {
-    #[inline(always)]
     pub(super) fn open(&mut self, bucket: &mut OpenBucket<'_>) {
         bucket.position = self.table.take(bucket.id, &mut bucket.record);
         bucket.booked = bucket.record.usage.footprint();
     }
 
-    #[inline(always)]
     pub(super) fn close(&mut self, bucket: &mut OpenBucket<'_>) {
         bucket.record.usage.drop_settled();
         self.used = self.used - bucket.booked + bucket.record.usage.footprint();
@@ -126,6 +124,14 @@ impl Shard {
     pub(super) fn shrink(&mut self, is_tight: bool) {
         if self.table.shrink(is_tight) {
             self.handle_move();
+        }
+    }
+
+    /// Releases unused capacity once the shard has allocated a quarter more than its cells. That
+    /// happens when buckets of one kind replace those of another.
+    pub(super) fn limit_slack(&mut self, space: Space) {
+        if self.bytes() > space.cells as usize * CELL_BYTES / 4 * 5 {
+            self.shrink(true);
         }
     }
 

@@ -1,12 +1,12 @@
 //! The hash table of one shard. One lookup finds the whole record of a bucket.
 //!
 //! A token bucket without further state lives in its 18-byte entry. Any other record lives in a
-//! [pool](super::pools), and its entry links to it. No other module sees that difference.
+//! [pool](super::pools), and its entry links to it.
 
 use hashbrown::HashTable;
 
 use super::pool::RowIndex;
-use super::pools::{RecordPeek, RecordPools, RecordShape};
+use super::pools::{HotLevel, RecordPeek, RecordPools, RecordShape};
 use super::prefetch::prefetch;
 use crate::bucket::{BucketRecord, BucketUsage, HotState, Spent};
 use crate::model::{BucketId, Slot};
@@ -136,6 +136,31 @@ impl BucketTable {
             _ => return self.insert(TableEntry::new(id, place)),
         }
         false
+    }
+
+    /// Changes a bucket in place, if its record is nothing but a level.
+    #[inline(always)]
+    pub(super) fn with_plain_level<R>(
+        &mut self,
+        hash: u64,
+        change: impl FnOnce(u64) -> (u64, R),
+    ) -> Option<R> {
+        let entry = self.entries.find_mut(hash, |entry| entry.hash == hash)?;
+        let RecordPlace::Inline(full_at) = entry.place() else { return None };
+        let (full_at, result) = change(full_at);
+        entry.word = full_at;
+        Some(result)
+    }
+
+    /// A bucket's record in place, if it is nothing but a hot level.
+    #[inline(always)]
+    pub(super) fn hot_level(&mut self, hash: u64) -> Option<&mut HotLevel> {
+        match self.entries.find(hash, |entry| entry.hash == hash)?.place() {
+            RecordPlace::Pooled(RecordShape::HotLevel, row) => {
+                Some(self.pools.as_mut()?.hot_levels.get_mut(row))
+            }
+            _ => None,
+        }
     }
 
     fn remove(&mut self, hash: u64) {

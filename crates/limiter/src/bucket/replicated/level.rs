@@ -193,7 +193,7 @@ impl ReplicatedBucket<'_> {
 
     /// Lowers the common level by `ticks`, or raises it if they are negative. It stays between full
     /// and the maximum debt.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn lower(&mut self, ticks: i128, when: When) -> Charged {
         let level = match &self.parameters.algorithm {
             Algorithm::Level(level) => level,
@@ -204,7 +204,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Sets a common level to `wanted` ticks below full, within the same bounds.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn set_missing(&mut self, level: &TokenBucket, wanted: i128) -> Charged {
         let is_debt = wanted > self.parameters.full();
         let kept = if is_debt { wanted.min(self.missing_max().into()) } else { wanted.max(0) };
@@ -220,6 +220,7 @@ impl ReplicatedBucket<'_> {
         if wanted > kept { Charged::Clipped } else { Charged::Whole }
     }
 
+    #[inline(never)]
     fn lower_count(&mut self, counter: &Counter, ticks: i128, when: When) -> Charged {
         let (parameters, now) = (self.parameters, self.now);
         let units = parameters.within(ticks, self.missing_max(), saturated(self.missing().into()));

@@ -11,7 +11,7 @@ use crate::model::{Op, Reason, Wait};
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
     /// the whole group lacks them, and `Share` if only this node's share does.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn test(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
         if cost > self.parameters.capacity() {
             return Some((Reason::Limit, Wait::NEVER));
@@ -29,7 +29,7 @@ impl ReplicatedBucket<'_> {
 
     /// Records a check, admitted or not, so that the share can grow. `demand` is its cost, or 0 if
     /// it was recorded before. `is_short` means that the share did not cover it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record_demand(&mut self, share: &Share, demand: u64, is_short: bool) {
         if let Some(hot) = &mut self.usage.hot {
             hot.attempted = hot.attempted.saturating_add(demand);
@@ -38,7 +38,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Applies `op` to the level, and queues the change for the peers.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn commit(&mut self, share: &mut Share, op: Op, cost: u64) -> Committed {
         let (parameters, wanted) = (self.parameters, saturated(cost.into()));
         if op == Op::Check && share.has_reservation() {
@@ -67,7 +67,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Reads what the group has left, which is more than this node's share.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn read(&self, share: &Share) -> BucketReading {
         let (parameters, now) = (self.parameters, self.now);
         let (reset_after, window) = match &parameters.algorithm {
@@ -105,7 +105,7 @@ impl ReplicatedBucket<'_> {
     }
 
     /// Queues the bucket for the next sync round, and for an early flush if the share is tight.
-    #[inline]
+    #[inline(always)]
     fn schedule(&mut self, share: &Share, is_short: bool) {
         self.mark_dirty();
         let is_tight = is_short || share.is_running_out(self.parameters, self.unpublished());

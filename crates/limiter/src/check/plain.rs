@@ -1,0 +1,118 @@
+//! The short path for plain checks of token buckets that already have a record.
+//!
+//! It calls the same bucket operations as [`super::stages`], but on the records in place. Anything
+//! else makes it return `None` before it has spent or counted, and the full stages take over.
+
+use super::intent::RuleMatch;
+use super::verdicts::{Verdicts, verdict};
+use crate::bucket::{BucketDenial, BucketReading, LocalBucket, Parameters, ReplicatedBucket};
+use crate::counters::RuleEvent;
+use crate::model::{BucketId, Op, Reason, Request, Verdict};
+use crate::plan::ActivePlan;
+use crate::state::LimiterState;
+use crate::store::LockedShards;
+
+#[inline(always)]
+pub(super) fn decide<'l>(
+    state: &'l LimiterState,
+    plan: &ActivePlan,
+    now_ns: u64,
+    request: &Request<'_>,
+    matches: &[RuleMatch<'_>],
+) -> Option<Verdict<'l>> {
+    if request.op != Op::Check || request.details || state.witness.is_some() {
+        return None;
+    }
+    let [matched] = matches else { return admit_all(state, plan, now_ns, matches) };
+    let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(matched)?, *matched);
+    let mut shard = state.store.lock(state.store.shard_of(id.hash), now_ns, plan).ok()?;
+    let (denial, reading) = if shard.members() == 1 {
+        shard.with_plain_level(
+            id.hash,
+            parameters,
+            #[inline(always)]
+            |bucket| check_local(bucket, cost),
+        )?
+    } else {
+        shard.with_hot_level(id, parameters, |bucket| check_replicated(bucket, cost))??
+    };
+    drop(shard);
+    match denial {
+        None => rule.counters().add_allowed(cost),
+        Some(_) => rule.counters().add(RuleEvent::Denied, 1),
+    }
+    Some(verdict(&state.names, rule, denial, Some(reading)))
+}
+
+#[inline(always)]
+fn check_local(bucket: &mut LocalBucket<'_>, cost: u64) -> (Option<BucketDenial>, BucketReading) {
+    let denial = bucket.test(cost);
+    if denial.is_none() {
+        bucket.commit(Op::Check, cost);
+    }
+    (denial, bucket.read())
+}
+
+#[inline(never)]
+fn check_replicated(
+    bucket: &mut ReplicatedBucket<'_>,
+    cost: u64,
+) -> Option<(Option<BucketDenial>, BucketReading)> {
+    let mut share = bucket.share();
+    let denial = bucket.test(&share, cost);
+    // Such a check may need a reservation or a deferral.
+    if matches!(denial, Some((Reason::Share, _))) || bucket.peers.group.view.isolated {
+        return None;
+    }
+    bucket.record_demand(&share, cost, false);
+    if denial.is_none() {
+        bucket.commit(&mut share, Op::Check, cost);
+    }
+    Some((denial, bucket.read(&share)))
+}
+
+/// Admits a check on a standalone node, if each of several buckets has room.
+#[inline(never)]
+fn admit_all<'l>(
+    state: &'l LimiterState,
+    plan: &ActivePlan,
+    now_ns: u64,
+    matches: &[RuleMatch<'_>],
+) -> Option<Verdict<'l>> {
+    if state.sync.is_some() || !matches.iter().all(|it| token_bucket(it).is_some()) {
+        return None;
+    }
+    let mut shards = LockedShards::new();
+    state.store.try_lock_each(
+        matches.iter().filter_map(|it| it.hash),
+        now_ns,
+        plan,
+        &mut shards,
+    )?;
+    for (RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
+        if shard.with_plain_level((*hash)?, rule.parameters()?, |it| it.test(*cost).is_some())? {
+            return None;
+        }
+    }
+    let mut verdicts = Verdicts::new(false);
+    for (&RuleMatch { rule, hash, cost, .. }, shard) in matches.iter().zip(&mut shards) {
+        let (hash, parameters) = hash.zip(rule.parameters()).expect("the bucket was tested");
+        let reading = shard.with_plain_level(hash, parameters, |bucket| {
+            bucket.commit(Op::Check, cost);
+            bucket.read()
+        });
+        rule.counters().add_allowed(cost);
+        verdicts.add(verdict(&state.names, rule, None, reading));
+    }
+    verdicts.strictest
+}
+
+/// The bucket of an enforced token bucket rule, if the cost is one that can pass.
+#[inline(always)]
+fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters)> {
+    let RuleMatch { rule, hash, cost, .. } = *matched;
+    let parameters = rule.parameters()?;
+    let is_plain =
+        !rule.shadow && !rule.is_queue() && (1..=parameters.level()?.burst()).contains(&cost);
+    is_plain.then_some((BucketId { slot: rule.slot, hash: hash? }, parameters))
+}

@@ -1,0 +1,43 @@
+//! What a member does with a refused check: it reserves units, and may defer the check.
+
+use super::intent::RuleMatch;
+use super::lane::{LockedRequest, RuleLane};
+use super::ticket::{Ticket, TicketMatch, TicketState};
+use crate::bucket::{SyncEvent, SyncState};
+use crate::counters::RuleEvent;
+
+/// Handles a refused check on a member. It reserves what the check needs, and defers the check if
+/// the client can wait and an acknowledgement may admit it.
+pub(super) fn defer<'p>(
+    sync: &SyncState,
+    request: &mut LockedRequest<'_, 'p>,
+    lanes: &mut [RuleLane<'p>],
+) -> Option<Ticket> {
+    let intent = *request.intent;
+    let may_pass = lanes.iter().filter(|lane| lane.refuses()).all(RuleLane::is_short);
+    let is_deferred = intent.may_defer && is_worth_waiting(lanes);
+    lanes.iter_mut().for_each(|lane| lane.reserve(request, may_pass, is_deferred));
+    if !is_deferred {
+        let short = || lanes.iter().filter(|lane| lane.refuses() && lane.is_short());
+        short().for_each(|lane| lane.matched.rule.counters().add(RuleEvent::ShareDenied, 1));
+        if short().next().is_some() {
+            sync.count(SyncEvent::ShareDenied);
+        }
+        return None;
+    }
+    if !intent.is_retry && !lanes.iter().any(|lane| lane.matched.is_reserved) {
+        sync.count(SyncEvent::Held);
+    }
+    let waits_for = lanes.iter().find(|lane| lane.refuses()).expect("a rule refuses").bucket.id;
+    let matches = lanes.iter().map(|lane| {
+        let RuleMatch { rule, hash, cost, is_reserved } = lane.matched;
+        TicketMatch { slot: rule.slot, rule_id: rule.id, hash, cost, is_reserved }
+    });
+    Some(Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for })))
+}
+
+/// Whether rules refuse the check, and an acknowledgement may satisfy all of them.
+pub(super) fn is_worth_waiting(lanes: &[RuleLane<'_>]) -> bool {
+    let mut refusing = lanes.iter().filter(|lane| lane.refuses()).peekable();
+    refusing.peek().is_some() && refusing.all(RuleLane::is_worth_waiting)
+}

@@ -1,0 +1,54 @@
+//! Builds the verdict of each rule, and finds the strictest.
+
+use crate::bucket::{BucketDenial, BucketReading};
+use crate::model::{Reason, Verdict, Wait};
+use crate::plan::{Names, Rule};
+
+#[inline(always)]
+pub(super) fn verdict<'l>(
+    names: &'l Names,
+    rule: &Rule,
+    denial: Option<BucketDenial>,
+    reading: Option<BucketReading>,
+) -> Verdict<'l> {
+    let (reason, retry_after) = denial.unwrap_or((Reason::Ok, Wait::ZERO));
+    Verdict {
+        limit_name: names.get(rule.name_at),
+        allowed: denial.is_none(),
+        reason,
+        shadow: rule.shadow,
+        limit: reading.map(|it| it.limit),
+        remaining: reading.map(|it| it.remaining),
+        reset_after: reading.map_or(Wait::ZERO, |it| it.reset_after),
+        retry_after,
+        delay: Wait::ZERO,
+        window: reading.map_or(Wait::ZERO, |it| it.window),
+    }
+}
+
+/// Collects the verdicts of one request.
+pub(super) struct Verdicts<'l> {
+    pub(super) strictest: Option<Verdict<'l>>,
+    /// A call waits in all of its queues at once, so the longest delay counts.
+    pub(super) delay: Wait,
+    pub(super) details: Option<Vec<Verdict<'l>>>,
+}
+
+impl<'l> Verdicts<'l> {
+    pub(super) fn new(has_details: bool) -> Self {
+        Self { strictest: None, delay: Wait::ZERO, details: has_details.then(Vec::new) }
+    }
+
+    #[inline(always)]
+    pub(super) fn add(&mut self, verdict: Verdict<'l>) {
+        if let Some(details) = &mut self.details {
+            details.push(verdict);
+        }
+        if !verdict.shadow {
+            self.delay = self.delay.max(verdict.delay);
+            if self.strictest.as_ref().is_none_or(|strictest| verdict.decides_over(strictest)) {
+                self.strictest = Some(verdict);
+            }
+        }
+    }
+}
