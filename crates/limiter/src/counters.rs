@@ -76,13 +76,13 @@ pub(crate) enum RuleEvent {
 pub(crate) struct RuleCounters(Striped<{ RuleEvent::ShareDenied as usize + 1 }>);
 
 impl RuleCounters {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add(&self, event: RuleEvent, n: u64) {
         self.0.add(event as usize, n);
     }
 
     /// Counts an admitted check that spent `units`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add_allowed(&self, units: u64) {
         if units == 1 {
             self.add(RuleEvent::AllowedOne, 1);
@@ -126,7 +126,7 @@ pub(crate) enum LimiterEvent {
 pub(crate) struct EventCounters(Striped<{ LimiterEvent::OpaqueAddress as usize + 1 }>);
 
 impl EventCounters {
-    #[inline]
+    #[inline(always)]
     pub(crate) fn add(&self, event: LimiterEvent, n: u64) {
         self.0.add(event as usize, n);
     }
@@ -159,7 +159,7 @@ impl<const N: usize> Default for Striped<N> {
 }
 
 impl<const N: usize> Striped<N> {
-    #[inline]
+    #[inline(always)]
     fn add(&self, counter: usize, n: u64) {
         if n > 0 {
             self.0[THREAD.with(|it| it % STRIPES)][counter].fetch_add(n, Ordering::Relaxed);

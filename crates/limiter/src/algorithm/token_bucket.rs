@@ -140,6 +140,7 @@ impl TokenBucket {
     }
 
     /// Whether `cost` units fit when `missing` ticks are missing.
+    #[inline]
     pub(crate) fn room(&self, missing: u64, cost: u64) -> Room {
         if cost > self.burst {
             return Room::After(Wait::NEVER);
@@ -151,6 +152,7 @@ impl TokenBucket {
 
     /// What is missing after `cost` units were taken whether or not they fit, and whether the debt
     /// was cut at its bound of one burst.
+    #[inline]
     pub(crate) fn debit(&self, missing: u64, cost: u64) -> (u64, bool) {
         let bound = self.full * 2;
         let wanted = u128::from(missing) + u128::from(cost) * u128::from(self.per_unit);
@@ -166,11 +168,13 @@ impl TokenBucket {
     }
 
     /// Whole units left when `missing` ticks are missing; 0 in debt.
+    #[inline]
     pub(crate) fn remaining(&self, missing: u64) -> u64 {
         self.full.saturating_sub(missing) / self.per_unit
     }
 
     /// Time in which `ticks` pass, rounded up to the nanosecond.
+    #[inline]
     pub(crate) fn wait(&self, ticks: u64) -> Wait {
         // A tick of most limits is a nanosecond, and a division costs as much as a look-up.
         Wait::from_ns(if self.per_ns == 1 { ticks } else { ticks.div_ceil(self.per_ns) })

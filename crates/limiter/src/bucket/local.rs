@@ -26,37 +26,83 @@ pub(crate) struct BucketReading {
     pub(crate) window: Wait,
 }
 
-/// A bucket at one moment.
+/// A token or leaky bucket at one moment.
+pub(crate) struct LocalLevel<'a> {
+    pub(crate) level: &'a TokenBucket,
+    /// The ticks by which the bucket is below full.
+    pub(crate) missing: u64,
+}
+
+impl LocalLevel<'_> {
+    /// Returns why `cost` units do not fit, if they do not.
+    #[inline(always)]
+    pub(crate) fn test(&self, cost: u64) -> Option<BucketDenial> {
+        match self.level.room(self.missing, cost) {
+            Room::Fits => None,
+            Room::After(wait) => Some((Reason::Limit, wait)),
+        }
+    }
+
+    /// Applies `op`. A check must have passed [`Self::test`].
+    #[inline(always)]
+    pub(crate) fn commit(&mut self, op: Op, cost: u64) -> Committed {
+        let (level, before) = (self.level, self.missing);
+        let (after, is_clipped) = match op {
+            Op::Peek => (before, false),
+            Op::Check | Op::Debit => level.debit(before, cost),
+            Op::Refund => (level.refund(before, cost), false),
+            Op::Reset => (0, false),
+        };
+        self.missing = after;
+        let units =
+            if op == Op::Check { cost } else { before.abs_diff(after).div_ceil(level.per_unit()) };
+        Committed { units, is_clipped }
+    }
+
+    #[inline(always)]
+    pub(crate) fn read(&self) -> BucketReading {
+        BucketReading {
+            limit: self.level.burst(),
+            remaining: self.level.remaining(self.missing),
+            reset_after: self.level.wait(self.missing),
+            window: self.level.window(),
+        }
+    }
+}
+
+/// A bucket of any algorithm at one moment. It has the same operations as [`LocalLevel`].
 pub(crate) struct LocalBucket<'a> {
     pub(crate) parameters: &'a Parameters,
     pub(crate) spent: &'a mut Spent,
     pub(crate) now: Now,
 }
 
-impl LocalBucket<'_> {
-    /// Returns why `cost` units do not fit, if they do not.
-    #[inline(always)]
+impl<'a> LocalBucket<'a> {
+    #[inline]
     pub(crate) fn test(&self, cost: u64) -> Option<BucketDenial> {
-        let missing = self.spent.missing(self.parameters, self.now);
-        let wait = match &self.parameters.algorithm {
-            Algorithm::Level(level) => match level.room(missing, cost) {
-                Room::Fits => return None,
-                Room::After(wait) => wait,
-            },
-            Algorithm::Count(counter) => match counter.most_missing(cost) {
-                Some(most) if missing <= most => return None,
-                Some(most) => counter.until(self.spent.count(), self.now, most),
-                None => Wait::NEVER,
-            },
+        let counter = match &self.parameters.algorithm {
+            Algorithm::Level(level) => return self.level(level).test(cost),
+            Algorithm::Count(counter) => counter,
+        };
+        let wait = match counter.most_missing(cost) {
+            Some(most) if counter.missing(self.spent.count(), self.now) <= most => return None,
+            Some(most) => counter.until(self.spent.count(), self.now, most),
+            None => Wait::NEVER,
         };
         Some((Reason::Limit, wait))
     }
 
-    /// Applies `op`. A check must have passed [`Self::test`].
-    #[inline(always)]
+    #[inline]
     pub(crate) fn commit(&mut self, op: Op, cost: u64) -> Committed {
         let committed = match &self.parameters.algorithm {
-            Algorithm::Level(level) => self.commit_level(level, op, cost),
+            Algorithm::Level(level) => {
+                let mut bucket = self.level(level);
+                let (before, committed) = (bucket.missing, bucket.commit(op, cost));
+                if bucket.missing != before {
+                    self.spent.set_missing(level, self.now.ns, bucket.missing);
+                }
+                committed
+            }
             Algorithm::Count(counter) => self.commit_count(counter, op, cost),
         };
         if op == Op::Reset {
@@ -65,21 +111,23 @@ impl LocalBucket<'_> {
         committed
     }
 
-    #[inline(always)]
-    fn commit_level(&mut self, level: &TokenBucket, op: Op, cost: u64) -> Committed {
-        let before = self.spent.missing_of_level(level, self.now.ns);
-        let (after, is_clipped) = match op {
-            Op::Peek => (before, false),
-            Op::Check | Op::Debit => level.debit(before, cost),
-            Op::Refund => (level.refund(before, cost), false),
-            Op::Reset => (0, false),
-        };
-        if after != before {
-            self.spent.set_missing(level, self.now.ns, after);
+    #[inline]
+    pub(crate) fn read(&self) -> BucketReading {
+        let (count, now) = (self.spent.count(), self.now);
+        match &self.parameters.algorithm {
+            Algorithm::Level(level) => self.level(level).read(),
+            Algorithm::Count(counter) => BucketReading {
+                limit: counter.limit(),
+                remaining: counter.remaining(counter.missing(count, now)),
+                reset_after: counter.until(count, now, 0),
+                window: counter.period_at(count, now),
+            },
         }
-        let units =
-            if op == Op::Check { cost } else { before.abs_diff(after).div_ceil(level.per_unit()) };
-        Committed { units, is_clipped }
+    }
+
+    #[inline]
+    fn level(&self, level: &'a TokenBucket) -> LocalLevel<'a> {
+        LocalLevel { level, missing: self.spent.missing_of_level(level, self.now.ns) }
     }
 
     fn commit_count(&mut self, counter: &Counter, op: Op, cost: u64) -> Committed {
@@ -98,25 +146,5 @@ impl LocalBucket<'_> {
         let count = self.spent.count_or_fresh(counter, now);
         counter.add(count, When::Untimed, units.cast_signed(), now);
         Committed { units, is_clipped: units < cost }
-    }
-
-    #[inline(always)]
-    pub(crate) fn read(&self) -> BucketReading {
-        let (limit, now) = (self.parameters.capacity(), self.now);
-        let missing = self.spent.missing(self.parameters, now);
-        match &self.parameters.algorithm {
-            Algorithm::Level(level) => BucketReading {
-                limit,
-                remaining: level.remaining(missing),
-                reset_after: level.wait(missing),
-                window: level.window(),
-            },
-            Algorithm::Count(counter) => BucketReading {
-                limit,
-                remaining: counter.remaining(missing),
-                reset_after: counter.until(self.spent.count(), now, 0),
-                window: counter.period_at(self.spent.count(), now),
-            },
-        }
     }
 }

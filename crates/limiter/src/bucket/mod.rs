@@ -32,7 +32,7 @@ mod unreplicated;
 pub(crate) use footprint::{CELL_BYTES, COUNT_CELLS, Footprint, Headroom, Space};
 pub(crate) use group::GroupView;
 pub(crate) use hot::HotState;
-pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket};
+pub(crate) use local::{BucketDenial, BucketReading, Committed, LocalBucket, LocalLevel};
 pub(crate) use parameters::{Allowance, Parameters};
 pub(crate) use peers::ShardPeers;
 pub(crate) use record::{BucketRecord, BucketUsage};

@@ -40,6 +40,11 @@ impl ShardPeers {
         self.dirty.push(id);
     }
 
+    /// The address at which the next dirty bucket will be stored, for prefetching.
+    pub(crate) fn dirty_end(&self) -> usize {
+        self.dirty.as_ptr_range().end.addr()
+    }
+
     /// Moves the dirty buckets to `out`.
     pub(crate) fn take_dirty(&mut self, out: &mut Vec<BucketId>) {
         if !self.dirty.is_empty() {

@@ -270,6 +270,18 @@ fn allowance(
     if free <= 0 {
         return free;
     }
+    let earned = DemandFraction::new(group.reach, own, peers).of(free);
+    let earned = match parameters.accuracy {
+        Accuracy::Fast => earned,
+        // In a small bucket, the single units are nearly all that there is.
+        Accuracy::Balanced if is_small(parameters, group.reach) => 0,
+        // A crash loses the usage in flight, and a partition hides it.
+        Accuracy::Balanced => earned.min(parameters.full() / 2),
+    };
+    // Only a share of a few units is topped up.
+    if earned >= parameters.ticks(TRUST_FAST) {
+        return earned;
+    }
     // With fewer units than nodes, those that rank first for the bucket get one each.
     let gets_a_unit = || {
         free >= parameters.ticks(group.reach as u64)
@@ -279,14 +291,6 @@ fn allowance(
         Accuracy::Fast => (SLACK, TRUST_FAST),
         Accuracy::Balanced if gets_a_unit() => (SLACK, TRUST),
         Accuracy::Balanced => (0, 0),
-    };
-    let earned = DemandFraction::new(group.reach, own, peers).of(free);
-    let earned = match parameters.accuracy {
-        Accuracy::Fast => earned,
-        // In a small bucket, the single units are nearly all that there is.
-        Accuracy::Balanced if is_small(parameters, group.reach) => 0,
-        // A crash loses the usage in flight, and a partition hides it.
-        Accuracy::Balanced => earned.min(parameters.full() / 2),
     };
     let trusted = if peers < IDLE { parameters.ticks(trust).min(free / 2) } else { 0 };
     earned.max(parameters.ticks(slack).min(free)).max(trusted)

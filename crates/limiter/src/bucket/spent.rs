@@ -20,7 +20,7 @@ pub(crate) enum Spent {
 
 impl Spent {
     /// The ticks by which the bucket is below full.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn missing(&self, parameters: &Parameters, now: Now) -> u64 {
         match &parameters.algorithm {
             Algorithm::Level(level) => self.missing_of_level(level, now.ns),
@@ -33,9 +33,13 @@ impl Spent {
         self.full_at().map_or(0, |full_at| TokenBucket::missing(full_at, level.tick(now_ns)))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn set_missing(&mut self, level: &TokenBucket, now_ns: u64, missing: u64) {
-        *self = Self::Level(level.tick(now_ns).wrapping_add(missing));
+        let tick = level.tick(now_ns).wrapping_add(missing);
+        match self {
+            Self::Level(full_at) => *full_at = tick,
+            _ => *self = Self::Level(tick),
+        }
     }
 
     pub(crate) fn is_nothing(&self) -> bool {

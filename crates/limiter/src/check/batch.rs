@@ -3,18 +3,17 @@
 //! A batch first matches and hashes all requests, which starts loading their buckets. It then takes
 //! each request through the remaining stages, so the results equal those of single checks.
 
+use std::hint::cold_path;
 use std::ops::ControlFlow;
 
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
-use super::intent::{Intent, RuleMatch};
-use super::plain;
-use super::stages::{self, Stages};
+use super::intent::RuleMatch;
+use super::stages::Stages;
 use super::ticket::Answer;
 use crate::model::{Request, RequestError};
 use crate::state::LimiterState;
-use crate::store::StalePlan;
 
 /// The number of requests that a batch prepares at once. A longer batch proceeds in such steps.
 pub const BATCH_MAX: usize = 64;
@@ -49,13 +48,18 @@ pub(crate) fn check<'l>(
         }
         for (range, faults) in &prepared {
             let (request, matches) = (&requests[index], &matches[range.clone()]);
-            let flow = match faults.map(|faults| stages.screen(request, faults)) {
-                Err(error) => answer(index, Err(error)),
-                Ok(Some(decision)) => answer(index, Ok(Answer::Decided(decision))),
-                Ok(None) => match plain::decide(state, &plan, now_ns, request, matches) {
-                    Some(verdict) => answer(index, Ok(Answer::Decided(stages.decision(verdict)))),
-                    None => answer(index, decide(stages, request, may_defer(index), matches)),
-                },
+            let flow = if let (&[matched], &Ok(faults)) = (matches, faults)
+                && let Some(verdict) = stages.try_plain(request, matched, faults)
+            {
+                answer(index, Ok(Answer::Decided(stages.decision(verdict))))
+            } else {
+                cold_path();
+                answer(
+                    index,
+                    faults.and_then(|faults| {
+                        stages.finish(request, may_defer(index), matches, faults)
+                    }),
+                )
             };
             if flow.is_break() {
                 return;
@@ -63,16 +67,4 @@ pub(crate) fn check<'l>(
             index += 1;
         }
     }
-}
-
-fn decide<'l: 'p, 'p>(
-    stages: Stages<'l, 'p>,
-    request: &Request<'_>,
-    may_defer: bool,
-    matches: &[RuleMatch<'p>],
-) -> Result<Answer<'l>, RequestError> {
-    let answer = stages.decide(&Intent::of(request, may_defer), matches);
-    answer.or_else(|StalePlan| {
-        stages::check(stages.state, stages.now_ns, request, may_defer, |it| it)
-    })
 }

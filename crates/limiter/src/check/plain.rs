@@ -5,27 +5,31 @@
 
 use super::intent::RuleMatch;
 use super::verdicts::{Verdicts, verdict};
-use crate::bucket::{BucketDenial, BucketReading, LocalBucket, Parameters, ReplicatedBucket};
+use crate::bucket::{BucketDenial, BucketReading, LocalLevel, Parameters, ReplicatedBucket};
 use crate::counters::RuleEvent;
 use crate::model::{BucketId, Op, Reason, Request, Verdict};
 use crate::plan::ActivePlan;
 use crate::state::LimiterState;
 use crate::store::LockedShards;
 
+/// Whether `request` is a check that needs nothing but one verdict.
 #[inline(always)]
-pub(super) fn decide<'l>(
+pub(super) fn is_plain(state: &LimiterState, request: &Request<'_>) -> bool {
+    request.op == Op::Check && !request.details && state.witness.is_none()
+}
+
+/// Decides a check of one bucket.
+#[inline(always)]
+pub(super) fn decide_one<'l>(
     state: &'l LimiterState,
     plan: &ActivePlan,
     now_ns: u64,
-    request: &Request<'_>,
-    matches: &[RuleMatch<'_>],
+    matched: RuleMatch<'_>,
 ) -> Option<Verdict<'l>> {
-    if request.op != Op::Check || request.details || state.witness.is_some() {
+    let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(&matched)?, matched);
+    let Ok(mut shard) = state.store.lock(state.store.shard_of(id.hash), now_ns, plan) else {
         return None;
-    }
-    let [matched] = matches else { return admit_all(state, plan, now_ns, matches) };
-    let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(matched)?, *matched);
-    let mut shard = state.store.lock(state.store.shard_of(id.hash), now_ns, plan).ok()?;
+    };
     let (denial, reading) = if shard.members() == 1 {
         shard.with_plain_level(
             id.hash,
@@ -45,7 +49,7 @@ pub(super) fn decide<'l>(
 }
 
 #[inline(always)]
-fn check_local(bucket: &mut LocalBucket<'_>, cost: u64) -> (Option<BucketDenial>, BucketReading) {
+fn check_local(bucket: &mut LocalLevel<'_>, cost: u64) -> (Option<BucketDenial>, BucketReading) {
     let denial = bucket.test(cost);
     if denial.is_none() {
         bucket.commit(Op::Check, cost);
@@ -73,7 +77,7 @@ fn check_replicated(
 
 /// Admits a check on a standalone node, if each of several buckets has room.
 #[inline(never)]
-fn admit_all<'l>(
+pub(super) fn admit_all<'l>(
     state: &'l LimiterState,
     plan: &ActivePlan,
     now_ns: u64,

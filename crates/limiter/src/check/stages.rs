@@ -10,6 +10,8 @@
 //! Most requests are plain checks of known token buckets. For them, [`plain`] runs stages 3 to 5
 //! without the provisions that the others need.
 
+use std::hint::cold_path;
+
 use smallvec::SmallVec;
 
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
@@ -25,6 +27,7 @@ use crate::model::{
 };
 use crate::plan::{
     ActivePlan, HasOpaqueAddress, Listing, Matched, MissingAttribute, OpaqueAddress, Rule,
+    RuleIndex,
 };
 use crate::state::LimiterState;
 use crate::store::{LockedShard, LockedShards, StalePlan};
@@ -39,22 +42,23 @@ pub(crate) fn check<'l, A>(
     may_defer: bool,
     convert: impl Fn(Answer<'l>) -> A,
 ) -> Result<A, RequestError> {
-    // One plan decides the whole request. If a reload overtakes it, the request starts again.
-    loop {
-        let plan = state.plan();
-        let stages = Stages { state, plan: &plan, now_ns };
-        let mut matches = RuleMatches::new();
-        let faults = stages.match_rules(request, |matched| matches.push(matched))?;
-        if let Some(decision) = stages.screen(request, faults) {
-            return Ok(convert(Answer::Decided(decision)));
-        }
-        if let Some(verdict) = plain::decide(state, &plan, now_ns, request, &matches) {
-            return Ok(convert(Answer::Decided(stages.decision(verdict))));
-        }
-        if let Ok(answer) = stages.decide(&Intent::of(request, may_defer), &matches) {
-            return Ok(convert(answer));
-        }
+    // Without the hints, the compiler takes the short path for rare and inlines nothing into it.
+    request.validate().inspect_err(|_| cold_path())?;
+    let (plan, mut buffer, mut faults) = (state.plan(), Matched::new(), KeyFaults::default());
+    let stages = || Stages { state, plan: &plan, now_ns };
+    let rules = plan.deciding(request, &mut buffer).inspect_err(|_| cold_path())?;
+    let &[rule] = rules else {
+        cold_path();
+        return stages().check_many(request, may_defer, rules).map(convert);
+    };
+    let matched = stages().hash(plan.rule_at(rule), request, &mut faults);
+    if let Some(matched) = matched
+        && let Some(verdict) = stages().try_plain(request, matched, faults)
+    {
+        return Ok(convert(Answer::Decided(stages().decision(verdict))));
     }
+    cold_path();
+    stages().finish(request, may_defer, matched.as_slice(), faults).map(convert)
 }
 
 /// The lanes of a request with several rules.
@@ -69,7 +73,7 @@ pub(super) struct Stages<'l, 'p> {
 }
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
-    /// Stage 1: passes each rule that applies to `found`, with its bucket. This changes nothing.
+    /// Stages 1 and 2: passes each rule that applies to `found`, with its bucket. This changes nothing.
     #[inline(always)]
     pub(super) fn match_rules(
         &self,
@@ -79,7 +83,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         request.validate()?;
         let (mut buffer, mut faults) = (Matched::new(), KeyFaults::default());
         for rule in self.plan.deciding(request, &mut buffer)? {
-            if let Some(matched) = self.hash(rule, request, &mut faults) {
+            if let Some(matched) = self.hash(self.plan.rule_at(*rule), request, &mut faults) {
                 found(matched);
             }
         }
@@ -112,16 +116,91 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         }
     }
 
-    /// Returns the decision of a ban or list, if one applies. Otherwise the rules decide.
+    /// Stages 2 to 6 for any number of `rules`.
+    #[inline(never)]
+    fn check_many(
+        &self,
+        request: &Request<'_>,
+        may_defer: bool,
+        rules: &[RuleIndex],
+    ) -> Result<Answer<'l>, RequestError> {
+        let (mut matches, mut faults) = (RuleMatches::new(), KeyFaults::default());
+        for rule in rules {
+            if let Some(matched) = self.hash(self.plan.rule_at(*rule), request, &mut faults) {
+                matches.push(matched);
+            }
+        }
+        self.finish(request, may_defer, &matches, faults)
+    }
+
+    /// Stages 3 to 5 on the short path, if the request with its one rule qualifies.
     #[inline(always)]
-    pub(super) fn screen(&self, request: &Request<'_>, faults: KeyFaults) -> Option<Decision<'l>> {
-        if self.state.has_listings(self.plan)
+    pub(super) fn try_plain(
+        &self,
+        request: &Request<'_>,
+        matched: RuleMatch<'p>,
+        faults: KeyFaults,
+    ) -> Option<Verdict<'l>> {
+        let Self { state, plan, now_ns } = *self;
+        if faults != KeyFaults::default()
+            || !plain::is_plain(state, request)
+            || (state.has_listings(plan)
+                && !matches!(state.listing(now_ns, plan, request), Ok(None)))
+        {
+            return None;
+        }
+        plain::decide_one(state, plan, now_ns, matched)
+    }
+
+    /// Answers a matched request. One plan decides all of it: if a reload overtakes the request, it
+    /// starts again.
+    #[inline(never)]
+    pub(super) fn finish(
+        &self,
+        request: &Request<'_>,
+        may_defer: bool,
+        matches: &[RuleMatch<'p>],
+        faults: KeyFaults,
+    ) -> Result<Answer<'l>, RequestError> {
+        self.attempt(request, may_defer, matches, faults)
+            .or_else(|StalePlan| self.restart(request, may_defer))
+    }
+
+    #[cold]
+    fn restart(&self, request: &Request<'_>, may_defer: bool) -> Result<Answer<'l>, RequestError> {
+        loop {
+            let plan = self.state.plan();
+            let (stages, mut matches) = (Stages { plan: &plan, ..*self }, RuleMatches::new());
+            let faults = stages.match_rules(request, |matched| matches.push(matched))?;
+            if let Ok(answer) = stages.attempt(request, may_defer, &matches, faults) {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// A ban or list decides if one applies. Otherwise the rules do.
+    #[inline(always)]
+    fn attempt(
+        &self,
+        request: &Request<'_>,
+        may_defer: bool,
+        matches: &[RuleMatch<'p>],
+        faults: KeyFaults,
+    ) -> Result<Answer<'l>, StalePlan> {
+        let Self { state, plan, now_ns } = *self;
+        if state.has_listings(plan)
             && let Some(listing) = self.listing(request, request.op)
         {
-            return Some(self.answer_listed(listing));
+            return Ok(Answer::Decided(self.answer_listed(listing)));
         }
         self.count_faults(faults);
-        None
+        if matches.len() > 1
+            && plain::is_plain(state, request)
+            && let Some(verdict) = plain::admit_all(state, plan, now_ns, matches)
+        {
+            return Ok(Answer::Decided(self.decision(verdict)));
+        }
+        self.decide(&Intent::of(request, may_defer), matches)
     }
 
     /// Stages 3 to 6.

@@ -120,12 +120,12 @@ impl Plan {
     }
 
     /// Like [`Self::matched`], but only the per-request limit decides a request with parameters.
-    #[inline]
-    pub(crate) fn deciding<'p: 'b, 'b>(
-        &'p self,
+    #[inline(always)]
+    pub(crate) fn deciding<'a>(
+        &'a self,
         request: &Request<'_>,
-        buffer: &'b mut Matched,
-    ) -> Result<impl Iterator<Item = &'p Rule> + use<'p, 'b>, RequestError> {
+        buffer: &'a mut Matched,
+    ) -> Result<&'a [RuleIndex], RequestError> {
         let indices = match request.terms {
             None => self.matcher.matched(request, buffer),
             Some(terms) if self.per_request.is_some() && terms.make_a_bucket() => {
@@ -133,7 +133,7 @@ impl Plan {
             }
             Some(_) => return Err(RequestError::Terms),
         };
-        Ok(indices.iter().map(|index| self.rule_at(*index)))
+        Ok(indices)
     }
 
     /// Returns the limits that apply to `request` or name its endpoint or key, in configuration

@@ -67,13 +67,18 @@ impl BucketHasher {
         template: &KeyTemplate,
         request: &Request<'_>,
     ) -> Result<(u64, HasOpaqueAddress), MissingAttribute> {
-        // A single part starts at a word boundary, where SipHash needs half the instructions.
-        if let Some(key) = template.whole_key(request) {
-            let mut hasher = self.start(id);
-            hasher.write_u64((key.len() as u64).to_le());
-            return Ok((hasher.hash(key), HasOpaqueAddress(false)));
+        match template.whole_key(request) {
+            Some(key) => Ok((self.hash_key(id, key), HasOpaqueAddress(false))),
+            None => self.hash_parts(id, template, request),
         }
-        self.hash_parts(id, template, request)
+    }
+
+    /// A single part starts at a word boundary, where SipHash needs half the instructions.
+    #[inline(never)]
+    fn hash_key(&self, id: u64, key: &[u8]) -> u64 {
+        let mut hasher = self.start(id);
+        hasher.write_u64((key.len() as u64).to_le());
+        hasher.hash(key)
     }
 
     #[inline(always)]

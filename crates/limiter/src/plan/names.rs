@@ -30,6 +30,7 @@ impl Names {
     }
 
     /// The name at `place`.
+    #[inline]
     pub(crate) fn get(&self, place: usize) -> &str {
         self.list.get(place).map_or("", |name| name)
     }

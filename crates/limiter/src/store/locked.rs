@@ -10,10 +10,10 @@ use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
 use super::table::TableAddress;
-use crate::algorithm::Now;
+use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{
-    Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, Parameters,
-    ReplicatedBucket, ShardPeers, Spent, saturated,
+    Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, LocalLevel,
+    Parameters, ReplicatedBucket, ShardPeers, Spent, saturated,
 };
 use crate::model::{BucketId, BucketState, Terms};
 use crate::plan::ActivePlan;
@@ -155,23 +155,23 @@ impl<'s> LockedShard<'s> {
         })
     }
 
-    /// Runs `act` without opening the bucket, if its record is nothing but a level. `act` must not
-    /// reset it.
+    /// Runs `act` without opening the bucket, if its record is nothing but a level.
     #[inline(always)]
     pub(crate) fn with_plain_level<R>(
         &mut self,
         hash: u64,
         parameters: &Parameters,
-        act: impl FnOnce(&mut LocalBucket<'_>) -> R,
+        act: impl FnOnce(&mut LocalLevel<'_>) -> R,
     ) -> Option<R> {
-        let (now, _) = (self.now, parameters.level()?);
+        let (level, now_ns) = (parameters.level()?, self.now.ns);
         self.shard.table.with_plain_level(
             hash,
             #[inline(always)]
             |full_at| {
-                let mut spent = Spent::Level(full_at);
-                let result = act(&mut LocalBucket { parameters, spent: &mut spent, now });
-                (spent.full_at().expect("only a reset removes a level"), result)
+                let tick = level.tick(now_ns);
+                let mut bucket = LocalLevel { level, missing: TokenBucket::missing(full_at, tick) };
+                let result = act(&mut bucket);
+                (tick.wrapping_add(bucket.missing), result)
             },
         )
     }

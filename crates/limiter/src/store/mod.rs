@@ -98,10 +98,14 @@ impl Store {
         cell.prefetch(hash);
     }
 
-    /// Starts loading a record that lies outside its entry, unless its shard is busy.
+    /// Starts loading what a check on a member touches beyond the entry, unless the shard is busy.
     #[inline]
     pub(crate) fn prefetch_record(&self, hash: u64) {
         if let Some(shard) = self.shards[self.shard_of(hash)].shard.try_lock() {
+            if let Some(peers) = &shard.peers {
+                prefetch::prefetch_value(&**peers);
+                prefetch::prefetch(peers.dirty_end());
+            }
             shard.table.prefetch_record(hash);
         }
     }

@@ -62,15 +62,15 @@ impl<T> RowPool<T> {
         }
     }
 
-    pub(super) fn get(&self, index: RowIndex) -> &T {
+    pub(super) fn row(&self, index: RowIndex) -> &T {
         match &self.rows[index as usize] {
             PoolRow::Used(value) => value,
             PoolRow::Free { .. } => unreachable!("an entry links to a used row"),
         }
     }
 
-    #[inline]
-    pub(super) fn get_mut(&mut self, index: RowIndex) -> &mut T {
+    #[inline(always)]
+    pub(super) fn row_mut(&mut self, index: RowIndex) -> &mut T {
         match &mut self.rows[index as usize] {
             PoolRow::Used(value) => value,
             PoolRow::Free { .. } => unreachable!("an entry links to a used row"),

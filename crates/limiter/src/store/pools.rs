@@ -92,17 +92,17 @@ impl RecordPools {
         let empty = RecordPeek::default();
         match shape {
             RecordShape::HotLevel => RecordPeek {
-                full_at: Some(self.hot_levels.get(row).full_at),
+                full_at: Some(self.hot_levels.row(row).full_at),
                 is_hot: true,
                 ..empty
             },
             RecordShape::OwnLevel => {
-                let (full_at, own) = self.own_levels.get(row);
+                let (full_at, own) = self.own_levels.row(row);
                 RecordPeek { full_at: Some(*full_at), own: Some(own), ..empty }
             }
-            RecordShape::Count => RecordPeek { count: Some(self.counts.get(row)), ..empty },
+            RecordShape::Count => RecordPeek { count: Some(self.counts.row(row)), ..empty },
             RecordShape::Other => {
-                let (_, BucketRecord { own, usage }) = self.others.get(row);
+                let (_, BucketRecord { own, usage }) = self.others.row(row);
                 RecordPeek {
                     own: own.as_deref(),
                     full_at: usage.spent.full_at(),

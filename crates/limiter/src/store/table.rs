@@ -157,7 +157,7 @@ impl BucketTable {
     pub(super) fn hot_level(&mut self, hash: u64) -> Option<&mut HotLevel> {
         match self.entries.find(hash, |entry| entry.hash == hash)?.place() {
             RecordPlace::Pooled(RecordShape::HotLevel, row) => {
-                Some(self.pools.as_mut()?.hot_levels.get_mut(row))
+                Some(self.pools.as_mut()?.hot_levels.row_mut(row))
             }
             _ => None,
         }
