@@ -1,26 +1,26 @@
-//! What windows and logs have in common: a count of spends that knows when they were spent.
+//! The common interface of windows and logs, which record the time of their usage.
 //!
-//! A spend belongs to a [`When`]: that is how nodes tell each other of it. A node counts what it hears in
-//! the window that the sender names, or at the time at which it was spent.
+//! Nodes replicate that time as a [`When`]. The receiver counts the usage in the sender's window,
+//! or at the time of its admission.
 
 use smallvec::SmallVec;
 
 use super::log::{Log, SlidingLog};
 use super::now::Now;
-use super::window::{Part, WindowCount, WindowCounter};
+use super::window::{WindowCount, WindowCounter, WindowPart};
 use crate::model::{Rate, Wait, When};
 
-/// Own spends in a log that no peer knows yet are merged when they lie in one such part of the period.
-const GRAINS: u64 = 1_024;
-/// What peers are owed of a log is kept in so many parts of the period.
-const CLASSES: u64 = 16;
-/// Least length of either, in nanoseconds: ages are told in whole milliseconds.
-const GRAIN_NS_MIN: u64 = 1_000_000;
+/// A log merges unpublished usage into this many time slices per period.
+const DELTA_SLICES: u64 = 1_024;
+/// A log merges its backlog into this many time slices per period.
+const BACKLOG_SLICES: u64 = 16;
+/// The shortest time slice. The wire format encodes ages in whole milliseconds.
+const SLICE_NS_MIN: u64 = 1_000_000;
 
-/// Units with the times that they belong to, oldest first.
-pub(crate) type Timed = SmallVec<[(When, u64); 3]>;
+/// Units, each with the time of its usage.
+pub(crate) type TimedUnits = SmallVec<[(When, u64); 3]>;
 
-/// An algorithm that counts.
+/// The parameters of a window or log.
 #[derive(Clone, Debug)]
 pub(crate) enum Counter {
     /// Fixed and sliding windows.
@@ -29,7 +29,7 @@ pub(crate) enum Counter {
     Log(SlidingLog),
 }
 
-/// What counts in one bucket.
+/// The usage of one window or log bucket.
 #[derive(Clone, Debug)]
 pub(crate) enum Count {
     /// Units by window.
@@ -39,7 +39,6 @@ pub(crate) enum Count {
 }
 
 impl Count {
-    /// Bytes that it takes beside itself.
     pub(crate) fn heap_bytes(&self) -> usize {
         match self {
             Self::Window(_) => 0,
@@ -49,7 +48,7 @@ impl Count {
 }
 
 impl Counter {
-    /// Units that may count at once.
+    /// The capacity, in units.
     pub(crate) fn limit(&self) -> u64 {
         match self {
             Self::Window(window) => window.limit(),
@@ -57,7 +56,7 @@ impl Counter {
         }
     }
 
-    /// Ticks in a unit that counts in full.
+    /// The ticks of one unit at full weight.
     pub(crate) fn per_unit(&self) -> u64 {
         match self {
             Self::Window(window) => window.per_unit(),
@@ -65,7 +64,7 @@ impl Counter {
         }
     }
 
-    /// Ticks of the whole limit.
+    /// The capacity, in ticks.
     fn full(&self) -> u64 {
         match self {
             Self::Window(window) => window.full(),
@@ -73,7 +72,7 @@ impl Counter {
         }
     }
 
-    /// Units that come back in a time, on the whole.
+    /// The average refill rate.
     pub(crate) fn rate(&self) -> Rate {
         match self {
             Self::Window(window) => window.rate(),
@@ -81,7 +80,7 @@ impl Counter {
         }
     }
 
-    /// Length of its windows or of its period in milliseconds; 0 where they differ.
+    /// The length of the window or period, or 0 for calendar windows.
     pub(crate) fn length_ms(&self) -> u64 {
         match self {
             Self::Window(window) => window.length_ms(),
@@ -89,7 +88,7 @@ impl Counter {
         }
     }
 
-    /// Time over which it counts; of a calendar's windows, the shortest.
+    /// The period. For calendar windows this is the shortest one.
     pub(crate) fn period(&self) -> Wait {
         Wait::from_ns(self.rate().period_ns)
     }
@@ -106,7 +105,7 @@ impl Counter {
         }
     }
 
-    /// Bytes that `count`, none: a fresh one, takes more for `units` more, beside itself.
+    /// The heap bytes that adding `units` would allocate. `None` means an empty count.
     pub(crate) fn bytes_to_grow(&self, count: Option<&Count>, units: u64) -> usize {
         let units = usize::try_from(units).unwrap_or(usize::MAX);
         match (self, count) {
@@ -116,7 +115,7 @@ impl Counter {
         }
     }
 
-    /// A count of nothing.
+    /// An empty count.
     pub(crate) fn fresh(&self, now: Now) -> Count {
         match self {
             Self::Window(window) => Count::Window(window.count_at(None, now)),
@@ -124,7 +123,7 @@ impl Counter {
         }
     }
 
-    /// Ticks by which `count` is below the limit; none: nothing counts.
+    /// The usage that counts at `now`, in ticks. `None` means an empty count.
     pub(crate) fn missing(&self, count: Option<&Count>, now: Now) -> u64 {
         match (self, count) {
             (Self::Window(window), Some(Count::Window(count))) => {
@@ -135,7 +134,7 @@ impl Counter {
         }
     }
 
-    /// The most ticks that may be missing for `cost` units to fit; none where they never do.
+    /// The most ticks that may be missing for `cost` to fit, or `None` if it exceeds the limit.
     pub(crate) fn most_missing(&self, cost: u64) -> Option<u64> {
         Some(self.limit().checked_sub(cost)? * self.per_unit())
     }
@@ -156,7 +155,6 @@ impl Counter {
         }
     }
 
-    /// Whether a bucket with `count` is as if untouched.
     pub(crate) fn is_idle(&self, count: &Count, now_ns: u64) -> bool {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => window.is_idle(count, now_ns),
@@ -165,19 +163,20 @@ impl Counter {
         }
     }
 
-    /// Where in time a spend of this moment belongs.
+    /// The time under which usage at `now` is recorded.
     pub(crate) fn when(&self, count: Option<&Count>, now: Now) -> When {
         match (self, count) {
             (Self::Window(window), Some(Count::Window(count))) => {
-                window.when(&window.count_at(Some(*count), now), Part::Current)
+                window.when(&window.count_at(Some(*count), now), WindowPart::Current)
             }
-            (Self::Window(window), _) => window.when(&window.count_at(None, now), Part::Current),
+            (Self::Window(window), _) => {
+                window.when(&window.count_at(None, now), WindowPart::Current)
+            }
             (Self::Log(_), _) => When::At { ns: now.ns },
         }
     }
 
-    /// Adds `units` that were spent at `when` to `count`, or takes them off where they are negative;
-    /// gives what was added.
+    /// Adds `units` at `when`, or removes them if they are negative. Returns the actual change.
     pub(crate) fn add(&self, count: &mut Count, when: When, units: i64, now: Now) -> i64 {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => {
@@ -186,7 +185,7 @@ impl Counter {
                     When::Window { start_ms, length_ms } => {
                         window.part_of(count, start_ms, length_ms)
                     }
-                    When::Untimed | When::At { .. } => Part::Current,
+                    When::Untimed | When::At { .. } => WindowPart::Current,
                 };
                 window.add(count, part, units)
             }
@@ -210,18 +209,19 @@ impl Counter {
         }
     }
 
-    /// Takes up to `units` off `count`, the newest first; `u64::MAX`: everything, also what peers have
-    /// spent in a window that has not begun here. Gives what was taken.
-    pub(crate) fn give_back(&self, count: &mut Count, units: u64, now: Now) -> Timed {
-        let mut taken = Timed::new();
+    /// Removes up to `units`, newest first, and returns them. `u64::MAX` also clears the peers'
+    /// usage in a window that has not begun here.
+    pub(crate) fn give_back(&self, count: &mut Count, units: u64, now: Now) -> TimedUnits {
+        let mut taken = TimedUnits::new();
         match (self, &mut *count) {
             (Self::Window(window), Count::Window(count)) => {
                 *count = window.count_at(Some(*count), now);
-                // What a fixed window no longer counts cannot be given back.
-                let is_dead = |part: &Part| *part == Part::Previous && !window.is_sliding();
-                let is_early = |part: &Part| *part == Part::Next && units < u64::MAX;
+                // A fixed window ignores the previous window, so a refund there has no effect.
+                let is_dead =
+                    |part: &WindowPart| *part == WindowPart::Previous && !window.is_sliding();
+                let is_early = |part: &WindowPart| *part == WindowPart::Next && units < u64::MAX;
                 let mut left = units;
-                let parts = [Part::Current, Part::Previous, Part::Next];
+                let parts = [WindowPart::Current, WindowPart::Previous, WindowPart::Next];
                 for part in parts.into_iter().filter(|part| !is_dead(part) && !is_early(part)) {
                     let wanted = i64::try_from(left).unwrap_or(i64::MAX);
                     let when = window.when(count, part);
@@ -243,8 +243,8 @@ impl Counter {
         taken
     }
 
-    /// What counts by these numbers of `count`, which was counted by those of `from`. Other windows carry
-    /// over what counts as spent in the one that now runs.
+    /// Converts `count` from the parameters `from`. If the windows differ, all usage that still
+    /// counts moves into the current window.
     pub(crate) fn count_of(&self, from: &Self, count: &Count, now: Now) -> Count {
         match (self, from, count) {
             (Self::Window(to), Self::Window(from), Count::Window(count)) => {
@@ -255,28 +255,28 @@ impl Counter {
         }
     }
 
-    /// What counts in `count`, by the times at which it was spent, to the millisecond.
+    /// The usage in `count`, grouped by window or by millisecond.
     pub(crate) fn parts(&self, count: &Count, now: Now) -> Vec<(When, u64)> {
         match (self, count) {
             (Self::Window(window), Count::Window(count)) => {
                 let count = window.count_at(Some(*count), now);
                 let parts = [
-                    (Part::Previous, count.previous),
-                    (Part::Current, count.current),
-                    (Part::Next, count.next),
+                    (WindowPart::Previous, count.previous),
+                    (WindowPart::Current, count.current),
+                    (WindowPart::Next, count.next),
                 ];
                 let parts = parts.into_iter().filter(|(_, units)| *units > 0);
                 parts.map(|(part, units)| (window.when(&count, part), units)).collect()
             }
             (Self::Log(algorithm), Count::Log(log)) => algorithm
-                .groups(log, now.ns, GRAIN_NS_MIN)
+                .groups(log, now.ns, SLICE_NS_MIN)
                 .map(|(ns, units)| (When::At { ns }, units))
                 .collect(),
             _ => Vec::new(),
         }
     }
 
-    /// Whether what was spent at `when` can still count somewhere.
+    /// Whether usage from `when` can still count on some node.
     pub(crate) fn counts(&self, count: Option<&Count>, when: When, now: Now) -> bool {
         match (self, when) {
             (Self::Window(window), When::Window { start_ms, length_ms }) => {
@@ -288,7 +288,7 @@ impl Counter {
                 if start_ms == count.start_ms {
                     return true;
                 }
-                match window.when(&count, Part::Previous) {
+                match window.when(&count, WindowPart::Previous) {
                     When::Window { start_ms: oldest_ms, .. } => {
                         start_ms.saturating_add(length_ms) > oldest_ms
                     }
@@ -300,28 +300,28 @@ impl Counter {
         }
     }
 
-    /// Whether own spends of the times `a` and `b` are told to peers as one.
+    /// Whether local usage at `a` and `b` may share a delta.
     pub(crate) fn is_one_grain(&self, a: When, b: When) -> bool {
-        self.is_one(a, b, GRAINS)
+        self.is_same_slice(a, b, DELTA_SLICES)
     }
 
-    /// Whether peers are owed spends of the times `a` and `b` as one.
+    /// Whether usage at `a` and `b` may share a backlog entry.
     pub(crate) fn is_one_class(&self, a: When, b: When) -> bool {
-        self.is_one(a, b, CLASSES)
+        self.is_same_slice(a, b, BACKLOG_SLICES)
     }
 
-    fn is_one(&self, a: When, b: When, parts: u64) -> bool {
+    fn is_same_slice(&self, a: When, b: When, parts: u64) -> bool {
         match (self, a, b) {
             (Self::Log(log), When::At { ns: a }, When::At { ns: b }) => {
-                let grain = (log.period_ns() / parts).max(GRAIN_NS_MIN);
-                a / grain == b / grain
+                let slice_ns = (log.period_ns() / parts).max(SLICE_NS_MIN);
+                a / slice_ns == b / slice_ns
             }
             _ => a == b,
         }
     }
 }
 
-/// The younger of two times that are told as one.
+/// The time of merged usage. It is the later one, so that no unit expires early.
 pub(crate) fn younger(a: When, b: When) -> When {
     a.max(b)
 }

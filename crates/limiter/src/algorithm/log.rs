@@ -1,32 +1,31 @@
-//! Sliding log: the time of every unit, so that at most `limit` fall into any period, exactly.
+//! The sliding log. It stores the time of every unit, so no period contains more than `limit`.
 //!
-//! A unit accepted at `s` counts at `t` if `s > t - period`: it is free again exactly at `s + period`.
-//! What is missing is the number of units that count, so a unit is one tick.
+//! A unit admitted at `s` counts at `t` if `s > t - period`, so it expires exactly at `s + period`.
+//! One unit is one tick.
 
 use std::collections::VecDeque;
 
 use crate::model::{LOG_MAX, Rate, Wait};
 
-/// Bytes of one time.
 const TIME_BYTES: usize = size_of::<u64>();
 
-/// A sliding log's numbers.
+/// The parameters of a sliding log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SlidingLog {
-    /// Units that may count at a time: 1 to [`LOG_MAX`].
+    /// The capacity: 1 to [`LOG_MAX`] units.
     limit: u64,
     /// How long a unit counts, in nanoseconds.
     period_ns: u64,
 }
 
-/// Times of the units that count in one bucket, oldest first, in nanoseconds.
+/// The admission times of one bucket's units, in nanoseconds and oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     times: VecDeque<u64>,
 }
 
 impl SlidingLog {
-    /// A log of `limit` units in any `period_ns`, or what is wrong with the numbers.
+    /// Validates the parameters. The error says how to fix them.
     pub(crate) fn new(limit: u64, period_ns: u64) -> Result<Self, String> {
         if limit == 0 {
             return Err("a limit of 0 lets nothing through; write `deny = true`".into());
@@ -46,52 +45,48 @@ impl SlidingLog {
         Ok(Self { limit, period_ns })
     }
 
-    /// Units that may count at a time.
     pub(crate) fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// The limit per period.
     pub(crate) fn rate(&self) -> Rate {
         Rate { count: self.limit, period_ns: self.period_ns }
     }
 
-    /// How long a unit counts, in nanoseconds.
     pub(crate) fn period_ns(&self) -> u64 {
         self.period_ns
     }
 
-    /// The same in milliseconds, rounded up.
+    /// The period, rounded up.
     pub(crate) fn length_ms(&self) -> u64 {
         self.period_ns.div_ceil(1_000_000)
     }
 
-    /// Units that count.
+    /// The number of unexpired units.
     pub(crate) fn missing(&self, log: &Log, now_ns: u64) -> u64 {
-        units(log.len() - self.first_that_counts(log, now_ns))
+        units(log.len() - self.first_unexpired(log, now_ns))
     }
 
     /// The smallest wait until at most `most` units count, if none is added.
     pub(crate) fn until(&self, log: &Log, now_ns: u64, most: u64) -> Wait {
-        let first = self.first_that_counts(log, now_ns);
+        let first = self.first_unexpired(log, now_ns);
         let too_many = units(log.len() - first).saturating_sub(most);
         let Some(before_last) = too_many.checked_sub(1) else {
             return Wait::ZERO;
         };
-        let last = usize::try_from(before_last).ok().and_then(|past| log.times.get(first + past));
-        Wait::from_ns(last.map_or(0, |&at| at.saturating_add(self.period_ns) - now_ns))
+        let last = first + usize::try_from(before_last).expect("an index of the log fits");
+        Wait::from_ns(log.times[last].saturating_add(self.period_ns) - now_ns)
     }
 
-    /// Adds `units` at `at_ns`, after what no longer counts is dropped. How many there may be is for the
-    /// caller to say.
+    /// Drops expired units and adds `units` at `at_ns`. The caller must bound `units`.
     pub(crate) fn add(&self, log: &mut Log, at_ns: u64, now_ns: u64, units: u64) {
-        log.times.drain(..self.first_that_counts(log, now_ns));
+        log.times.drain(..self.first_unexpired(log, now_ns));
         log.insert(at_ns, usize::try_from(units).unwrap_or(usize::MAX), self.limit);
         log.shrink();
     }
 
-    /// Takes back `units`, and says how many there were to take: the newest of those that are no younger
-    /// than `at_ns`, then the oldest of the younger.
+    /// Removes up to `units` and returns their number. It works backwards from `at_ns`, then
+    /// forwards.
     pub(crate) fn remove_near(&self, log: &mut Log, at_ns: u64, units: u64) -> u64 {
         let units = usize::try_from(units).unwrap_or(usize::MAX);
         let younger = log.times.partition_point(|&at| at <= at_ns);
@@ -100,36 +95,34 @@ impl SlidingLog {
         log.remove(first..end)
     }
 
-    /// The units that count, in groups of those whose times fall into the same `grain_ns`, oldest
-    /// first: the time of the group's youngest, and how many there are.
+    /// Groups the unexpired units into slices of `slice_ns`, oldest first. Yields each group's
+    /// latest time and size.
     pub(crate) fn groups<'l>(
         &self,
         log: &'l Log,
         now_ns: u64,
-        grain_ns: u64,
+        slice_ns: u64,
     ) -> impl Iterator<Item = (u64, u64)> + use<'l> {
-        let grain_ns = grain_ns.max(1);
-        let mut times = log.times.range(self.first_that_counts(log, now_ns)..).copied().peekable();
+        let slice_ns = slice_ns.max(1);
+        let mut times = log.times.range(self.first_unexpired(log, now_ns)..).copied().peekable();
         std::iter::from_fn(move || {
-            let mut youngest = times.next()?;
-            let class = youngest / grain_ns;
+            let mut latest = times.next()?;
+            let slice = latest / slice_ns;
             let mut units = 1;
-            while let Some(at) = times.next_if(|at| at / grain_ns == class) {
-                youngest = at;
+            while let Some(at) = times.next_if(|at| at / slice_ns == slice) {
+                latest = at;
                 units += 1;
             }
-            Some((youngest, units))
+            Some((latest, units))
         })
     }
 
-    /// Whether nothing counts any more.
     pub(crate) fn is_idle(&self, log: &Log, now_ns: u64) -> bool {
         !log.times.back().is_some_and(|&at| self.counts(at, now_ns))
     }
 
-    /// Where those that count begin.
-    fn first_that_counts(&self, log: &Log, now_ns: u64) -> usize {
-        // Most checks find nothing to drop, and the oldest alone says so.
+    fn first_unexpired(&self, log: &Log, now_ns: u64) -> usize {
+        // Most checks find nothing expired, and can skip the search.
         match log.times.front() {
             Some(&oldest) if self.counts(oldest, now_ns) => 0,
             _ => log.times.partition_point(|&at| !self.counts(at, now_ns)),
@@ -142,37 +135,36 @@ impl SlidingLog {
 }
 
 impl Log {
-    /// Times that are kept, those that no longer count included.
+    /// The number of stored times, including expired ones.
     pub(crate) fn len(&self) -> usize {
         self.times.len()
     }
 
-    /// Bytes that are allocated.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.times.capacity() * TIME_BYTES
     }
 
-    /// Bytes that adding `units` would allocate more, if nothing was dropped before.
+    /// The bytes that adding `units` would allocate if none had expired.
     pub(crate) fn bytes_to_grow(&self, units: usize, limit: u64) -> usize {
         self.capacity_with(units, limit)
             .saturating_sub(self.times.capacity())
             .saturating_mul(TIME_BYTES)
     }
 
-    /// Capacity after `units` were added: what is there if they fit, else by a quarter more than what
-    /// is kept, so that a log in use is at most a quarter empty.
+    /// The capacity after adding `units`. It grows by a quarter, so a growing log is at most a
+    /// quarter empty.
     fn capacity_with(&self, units: usize, limit: u64) -> usize {
         let wanted = self.len().saturating_add(units);
         if wanted <= self.times.capacity() {
             return self.times.capacity();
         }
-        // Beyond the limit there is only what was charged in spite of it.
+        // Only debt exceeds the limit, so reserve no spare capacity beyond it.
         let limit = usize::try_from(limit).unwrap_or(usize::MAX).max(self.len());
-        wanted.max(roomy(self.len()).min(limit))
+        wanted.max(padded_capacity(self.len()).min(limit))
     }
 
-    /// Inserts `units` times `at_ns` where they belong: at the end, unless a peer's clock or a slow
-    /// message puts them earlier.
+    /// Inserts `units` copies of `at_ns` in order. They go at the end, unless a peer's clock or a
+    /// slow message dates them earlier.
     fn insert(&mut self, at_ns: u64, units: usize, limit: u64) {
         let capacity = self.capacity_with(units, limit);
         self.times.reserve_exact(capacity - self.len());
@@ -186,7 +178,7 @@ impl Log {
         }
     }
 
-    /// Removes a range and says how many that were.
+    /// Returns the number of removed units.
     fn remove(&mut self, range: std::ops::Range<usize>) -> u64 {
         let removed = units(range.len());
         self.times.drain(range);
@@ -194,21 +186,21 @@ impl Log {
         removed
     }
 
-    /// Gives memory back once three quarters of it are unused.
+    /// Releases memory once three quarters of it are unused.
     fn shrink(&mut self) {
         if self.len() <= self.times.capacity() / 4 {
-            self.times.shrink_to(roomy(self.len()));
+            self.times.shrink_to(padded_capacity(self.len()));
         }
     }
 }
 
 /// Capacity for `len` times and a quarter more.
-fn roomy(len: usize) -> usize {
+fn padded_capacity(len: usize) -> usize {
     len + len / 4 + 4
 }
 
 fn units(count: usize) -> u64 {
-    u64::try_from(count).unwrap_or(u64::MAX)
+    count as u64
 }
 
 #[cfg(test)]
@@ -227,12 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn refuses_numbers_that_mean_nothing() {
+    fn rejects_invalid_parameters() {
         assert!(SlidingLog::new(0, SECOND).unwrap_err().contains("deny = true"));
         assert!(SlidingLog::new(1, 0).unwrap_err().contains("unlimited = true"));
         let refusal = SlidingLog::new(LOG_MAX + 1, SECOND).unwrap_err();
-        for said in ["`log_max` = 10000", "`10001`", "sliding-window"] {
-            assert!(refusal.contains(said), "{refusal}");
+        for expected in ["`log_max` = 10000", "`10001`", "sliding-window"] {
+            assert!(refusal.contains(expected), "{refusal}");
         }
         assert_eq!(SlidingLog::new(LOG_MAX, SECOND).unwrap().limit(), LOG_MAX);
     }
@@ -268,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn adding_drops_what_no_longer_counts() {
+    fn adding_drops_expired_units() {
         let log = SlidingLog::new(10, SECOND).unwrap();
         let mut kept = log_of(&[0, 1, 2]);
         log.add(&mut kept, SECOND + 1, SECOND + 1, 1);
@@ -276,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_heard_late_stands_where_it_belongs() {
+    fn late_usage_is_inserted_in_order() {
         let log = SlidingLog::new(10, SECOND).unwrap();
         let mut kept = log_of(&[10, 20, 30]);
         log.add(&mut kept, 20, 30, 2);
@@ -286,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_back_what_is_nearest_to_a_time() {
+    fn removes_the_units_nearest_to_a_time() {
         let log = SlidingLog::new(10, SECOND).unwrap();
         let mut kept = log_of(&[10, 20, 20, 30, 40]);
         assert_eq!(log.remove_near(&mut kept, 25, 2), 2);
@@ -299,10 +291,10 @@ mod tests {
     }
 
     #[test]
-    fn a_group_has_the_time_of_its_youngest() {
+    fn a_group_has_the_time_of_its_latest_unit() {
         let log = SlidingLog::new(10, 100).unwrap();
         let kept = log_of(&[0, 9, 10, 19, 19, 30, 105]);
-        let groups = |now_ns, grain_ns| log.groups(&kept, now_ns, grain_ns).collect::<Vec<_>>();
+        let groups = |now_ns, slice_ns| log.groups(&kept, now_ns, slice_ns).collect::<Vec<_>>();
         assert_eq!(groups(105, 10), [(9, 1), (19, 3), (30, 1), (105, 1)]);
         assert_eq!(groups(108, 1), [(9, 1), (10, 1), (19, 2), (30, 1), (105, 1)]);
         assert_eq!(groups(109, 0), [(10, 1), (19, 2), (30, 1), (105, 1)]);
@@ -310,15 +302,15 @@ mod tests {
     }
 
     #[test]
-    fn says_beforehand_what_it_will_allocate() {
+    fn predicts_its_allocations() {
         let log = SlidingLog::new(1_000, SECOND).unwrap();
         let mut kept = Log::default();
         assert_eq!(kept.heap_bytes(), 0);
         for cost in [1, 3, 1, 40, 0, 7, 100, 848] {
-            let told = kept.bytes_to_grow(cost, 1_000);
+            let predicted = kept.bytes_to_grow(cost, 1_000);
             let before = kept.heap_bytes();
             log.add(&mut kept, 1, 1, u64::try_from(cost).unwrap());
-            assert_eq!(kept.heap_bytes(), before + told, "{cost}");
+            assert_eq!(kept.heap_bytes(), before + predicted, "{cost}");
         }
         assert_eq!((kept.len(), kept.heap_bytes()), (1_000, 8_000));
     }

@@ -1,8 +1,8 @@
-//! The algorithms, one file each: pure arithmetic on the state of one bucket.
+//! The algorithms: pure arithmetic on the state of one bucket, without keys, locks or clocks.
 //!
-//! An algorithm knows no key, no lock and no clock. It is asked with the state and the time and answers
-//! with what is missing, a wait or a new state. There are two kinds of state: a *level*, which one number
-//! tells (token and leaky bucket), and a *count*, which knows when it was spent (windows and logs).
+//! An algorithm takes the state and the time. It returns a new state, a wait, or the *missing*
+//! ticks, by which the bucket is below full. Token and leaky buckets store a *level*, which is one
+//! integer. Windows and logs store a *count*, which also records the time of the usage.
 
 mod count;
 mod log;
@@ -18,7 +18,7 @@ use window::WindowCounter;
 
 use crate::model::{Quota, Rate};
 
-/// The algorithm of a rule, with its numbers.
+/// An algorithm with its parameters.
 #[derive(Clone, Debug)]
 // An explicit tag is cheaper to test than a niche.
 #[repr(u8)]
@@ -30,7 +30,7 @@ pub(crate) enum Algorithm {
 }
 
 impl Algorithm {
-    /// The algorithm of `quota`, none where nothing is counted; or what is wrong with its numbers.
+    /// Validates `quota`. Returns `None` for `Deny` and `Unlimited`, which count nothing.
     pub(crate) fn new(quota: &Quota) -> Result<Option<Self>, String> {
         Ok(Some(match quota {
             Quota::Deny | Quota::Unlimited => return Ok(None),
@@ -70,7 +70,7 @@ impl Algorithm {
         }
     }
 
-    /// Units that come back in a time, on the whole.
+    /// The average refill rate.
     pub(crate) fn rate(&self) -> Rate {
         match self {
             Self::Level(bucket) => Rate { count: bucket.per_ns(), period_ns: bucket.per_unit() },
@@ -78,7 +78,7 @@ impl Algorithm {
         }
     }
 
-    /// Ticks that come back in `elapsed_ns`, on the whole.
+    /// The ticks that refill in `elapsed_ns` on average.
     pub(crate) fn flow(&self, elapsed_ns: u64) -> u128 {
         match self {
             Self::Level(bucket) => bucket.elapsed(elapsed_ns),

@@ -1,21 +1,21 @@
-//! Token bucket: a bucket of `burst` units that refills continuously at `rate`.
+//! The token bucket, which holds `burst` units and refills continuously at `rate`.
 //!
-//! The state of a bucket is one number: what is missing until it is full. Counted in *ticks* of the
-//! limit it is exact at every whole rate: with the rate reduced to `count` units per `period`
-//! nanoseconds, a tick is 1/count ns, so a nanosecond is `count` ticks and a unit is `period` ticks,
-//! both whole. (This is GCRA: the theoretical arrival time is now + what is missing.)
+//! Its state is one integer: the *ticks* by which it is below full. Ticks make every rate exact.
+//! With the rate reduced to `count` units per `period` nanoseconds, a nanosecond has `count` ticks
+//! and a unit has `period` ticks. This is GCRA, whose theoretical arrival time is now plus the
+//! missing ticks.
 
 use crate::model::{Rate, Wait};
 
-/// Ticks that an empty bucket may take to fill, so that a bucket at its greatest debt (one more
-/// burst) still lies less than 2^63 ticks ahead, where wrapping differences are unambiguous.
+/// The maximum capacity in ticks. With a debt of one more burst, a bucket is still full within 2^63
+/// ticks, so wrapping differences stay unambiguous.
 const FULL_TICKS_MAX: u128 = (1 << 62) - 1;
 
-/// Most ticks of a nanosecond in a bucket whose numbers come from outside: ticks wrap after 2^64 of them,
-/// and long before that every entry must have been looked at.
+/// The finest tick for per-request parameters. Ticks wrap at 2^64, and the store must visit every
+/// entry long before that.
 const PER_NS_MAX: u64 = 1_000_000_000;
 
-/// A token bucket's numbers, in ticks.
+/// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TokenBucket {
     /// Capacity, in units.
@@ -24,23 +24,22 @@ pub(crate) struct TokenBucket {
     per_ns: u64,
     /// Ticks in a unit: the period of the reduced rate, in ns.
     per_unit: u64,
-    /// Ticks in which an empty bucket fills.
+    /// The capacity, in ticks.
     full: u64,
-    /// The same in nanoseconds, rounded up.
+    /// The time that an empty bucket takes to fill, rounded up.
     window: Wait,
 }
 
-/// Whether a cost fits into what a bucket holds.
+/// Whether a bucket covers a cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Room {
-    /// It fits.
     Fits,
-    /// It fits after a wait; never, if it is above the capacity.
+    /// The cost fits after this wait, which is [`Wait::NEVER`] if it exceeds the capacity.
     After(Wait),
 }
 
 impl TokenBucket {
-    /// A bucket of `burst` units refilled at `rate`, or what is wrong with the numbers.
+    /// Validates the parameters. The error says how to fix them.
     pub(crate) fn new(rate: Rate, burst: u64) -> Result<Self, String> {
         if rate.count == 0 || rate.period_ns == 0 {
             return Err(
@@ -71,13 +70,13 @@ impl TokenBucket {
                 FULL_TICKS_MAX / u128::from(per_unit)
             ));
         }
-        let full = u64::try_from(full).unwrap_or(u64::MAX);
+        let full = u64::try_from(full).expect("`FULL_TICKS_MAX` fits");
         let window = Wait::from_ns(full.div_ceil(per_ns));
         Ok(Self { burst, per_ns, per_unit, full, window })
     }
 
-    /// Whether [`TokenBucket::nearest`] makes a bucket of these numbers: nothing is 0, at most one unit comes
-    /// back per nanosecond, and the burst within 2^62 of them. Costs a division.
+    /// Whether [`TokenBucket::nearest`] accepts the parameters: none is 0, at most one unit refills
+    /// per nanosecond, and the burst refills within 2^62 ns. This costs one division.
     pub(crate) fn can_be(rate: Rate, burst: u64) -> bool {
         let Rate { count, period_ns } = rate;
         let is_rate = (1..=period_ns).contains(&count);
@@ -86,8 +85,8 @@ impl TokenBucket {
             && u128::from(burst) * u128::from(period_ns.div_ceil(count)) <= FULL_TICKS_MAX
     }
 
-    /// A bucket of `burst` units refilled at `rate`, or at the nearest lower rate that can be counted in ticks
-    /// of a length that goes on for some seconds before they wrap. None where there is none.
+    /// Like [`Self::new`], but rounds the rate down until the ticks fit and take several seconds to
+    /// wrap. Returns `None` if the parameters are invalid.
     pub(crate) fn nearest(rate: Rate, burst: u64) -> Option<Self> {
         if !Self::can_be(rate, burst) {
             return None;
@@ -96,7 +95,7 @@ impl TokenBucket {
         exact.or_else(|| {
             let (count, period) = (u128::from(rate.count), u128::from(rate.period_ns));
             let per_unit_max = FULL_TICKS_MAX / u128::from(burst);
-            // The more ticks a nanosecond has, the nearer is the rate.
+            // Finer ticks approximate the rate better.
             let per_ns = (per_unit_max * count / period).min(PER_NS_MAX.into()).max(1);
             let per_unit = u64::try_from((per_ns * period).div_ceil(count)).ok()?;
             Self::new(Rate { count: u64::try_from(per_ns).ok()?, period_ns: per_unit }, burst).ok()
@@ -123,8 +122,8 @@ impl TokenBucket {
         now_ns.wrapping_mul(self.per_ns)
     }
 
-    /// Longest time, in ns, for which a bucket may go unread before [`TokenBucket::missing`] could
-    /// take a full one for an empty one: a quarter of the range of the wrapping tick.
+    /// How long a bucket may go unread before [`TokenBucket::missing`] could mistake full for
+    /// empty. This is a quarter of the range of the wrapping tick.
     pub(crate) fn horizon_ns(&self) -> u64 {
         (1 << 62) / self.per_ns
     }
@@ -150,8 +149,8 @@ impl TokenBucket {
         if wanted <= self.full { Room::Fits } else { Room::After(self.wait(wanted - self.full)) }
     }
 
-    /// What is missing after `cost` units were taken whether or not they fit, and whether the debt
-    /// was cut at its bound of one burst.
+    /// Spends `cost` unconditionally. Returns the missing ticks, and whether the debt was clamped
+    /// to one burst.
     #[inline]
     pub(crate) fn debit(&self, missing: u64, cost: u64) -> (u64, bool) {
         let bound = self.full * 2;
@@ -162,7 +161,7 @@ impl TokenBucket {
         }
     }
 
-    /// What is missing after `cost` units were given back; never less than nothing.
+    /// The missing ticks after a refund of `cost`.
     pub(crate) fn refund(&self, missing: u64, cost: u64) -> u64 {
         missing.saturating_sub(cost.saturating_mul(self.per_unit))
     }
@@ -176,7 +175,7 @@ impl TokenBucket {
     /// Time in which `ticks` pass, rounded up to the nanosecond.
     #[inline]
     pub(crate) fn wait(&self, ticks: u64) -> Wait {
-        // A tick of most limits is a nanosecond, and a division costs as much as a look-up.
+        // For most limits a tick is a nanosecond, and a division costs as much as a lookup.
         Wait::from_ns(if self.per_ns == 1 { ticks } else { ticks.div_ceil(self.per_ns) })
     }
 
@@ -212,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_numbers_that_mean_nothing() {
+    fn rejects_invalid_parameters() {
         let new = |count, period_ns, burst| TokenBucket::new(Rate { count, period_ns }, burst);
         assert!(new(0, SECOND, 1).unwrap_err().contains("deny = true"));
         assert!(new(5, 0, 1).unwrap_err().contains("unlimited = true"));

@@ -1,13 +1,12 @@
-//! Windows: the fixed window, by the Unix epoch or by a calendar, and the sliding window counter.
+//! Fixed windows, aligned to the Unix epoch or a calendar, and the sliding window counter.
 //!
-//! A fixed window misses what counts in it; a unit is one tick. A sliding window misses what counts in
-//! it and, by the part of the window before that still lies within one period, what counted in that:
-//! with the period and what is left of the window in whole milliseconds, the latter rounded up, it lets
-//! a cost through if
-//! `previous * left + (current + cost) * period <= limit * period`, so a unit is `period` ticks.
+//! A fixed window counts only its own usage, and a unit is one tick. A sliding window adds the
+//! previous window, weighted by its overlap with the last period. It admits a cost if `previous *
+//! left + (current + cost) * period <= limit * period`. Here `left` is the rest of the window,
+//! rounded up. Both times are in milliseconds, so a unit is `period` ticks.
 //!
-//! A window that has begun ends on the monotonic clock when it would have ended; where the next one
-//! lies is read from the wall clock then. So a wall clock that is set takes nothing back from a count.
+//! A window's end is fixed on the monotonic clock when it begins. The wall clock only positions the
+//! next window, so a clock step never erases usage.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,32 +17,31 @@ const MS: u64 = 1_000_000;
 const HOUR_NS: u64 = 3_600_000 * MS;
 const DAY_NS: u64 = 24 * HOUR_NS;
 
-/// Most ticks that a limit may have, as for the other algorithms.
+/// The maximum capacity in ticks, as for the token bucket.
 const FULL_TICKS_MAX: u64 = (1 << 62) - 1;
 
-/// The numbers of a limit that counts in windows.
+/// The parameters of a fixed or sliding window.
 #[derive(Clone, Debug)]
 pub(crate) struct WindowCounter {
     /// Units in a window.
     limit: u64,
-    cut: Cut,
-    /// Whether the window before counts too.
+    grid: WindowGrid,
+    /// Whether the previous window counts too.
     sliding: bool,
     /// Ticks in a unit.
     per_unit: u64,
 }
 
-/// How time is cut into windows.
+/// How time is divided into windows.
 #[derive(Clone, Debug)]
-enum Cut {
-    /// Into periods of so many milliseconds from the Unix epoch.
+enum WindowGrid {
+    /// Periods of this many milliseconds since the Unix epoch.
     Period(u64),
-    /// By a calendar, whose current window is asked for at every check and remembered.
-    Calendar(Calendar, Remembered),
+    /// Calendar windows. Every check needs the current one, so it is cached.
+    Calendar(Calendar, CachedWindow),
 }
 
-impl Cut {
-    /// Whether both cut time into the same windows.
+impl WindowGrid {
     fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Period(a), Self::Period(b)) => a == b,
@@ -53,61 +51,60 @@ impl Cut {
     }
 }
 
-/// What counts in one bucket, in windows of this node.
+/// The usage of one bucket, by this node's windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WindowCount {
     /// Start of the current window, in milliseconds of Unix time: its identity.
     pub(crate) start_ms: u64,
-    /// When it ends, by the monotonic clock.
+    /// The end of the current window on the monotonic clock.
     pub(crate) ends_ns: u64,
-    /// Units that count in the window before.
+    /// The units in the previous window.
     pub(crate) previous: u64,
-    /// Units that count in the current window.
+    /// The units in the current window.
     pub(crate) current: u64,
-    /// Units that peers whose clocks are ahead have already counted in the next.
+    /// The units in the next window, from peers whose clocks are ahead.
     pub(crate) next: u64,
 }
 
 /// One of the three windows of a count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
-    /// The window before.
+pub(crate) enum WindowPart {
     Previous,
-    /// The window that the node is in.
     Current,
-    /// The window after.
     Next,
 }
 
-/// Where a window lies on the wall clock, in milliseconds of Unix time.
+/// The bounds of a window in Unix time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Span {
+struct WindowSpan {
     start_ms: u64,
     end_ms: u64,
 }
 
-/// A window, or none, in one word: its start in seconds in the upper 39 bits, its length in seconds in
-/// the lower 25. That is room for a year, and for the seventeen thousand after 1970.
+/// An optional window in one word: 39 bits of start and 25 bits of length, both in seconds. That
+/// covers windows of a year, for 17,000 years from 1970.
 #[derive(Debug, Default)]
-struct Remembered(AtomicU64);
+struct CachedWindow(AtomicU64);
 
 impl WindowCounter {
-    /// A counter of at most `limit` units in each window, or what is wrong with the numbers.
+    /// Validates the parameters of a fixed window. The error says how to fix them.
     pub(crate) fn fixed(limit: u64, window: &Window) -> Result<Self, String> {
-        let cut = match window {
-            Window::Period(ns) => Cut::Period(whole_ms(*ns)?),
-            Window::Calendar(calendar) => Cut::Calendar(calendar.clone(), Remembered::default()),
+        let grid = match window {
+            Window::Period(ns) => WindowGrid::Period(whole_ms(*ns)?),
+            Window::Calendar(calendar) => {
+                WindowGrid::Calendar(calendar.clone(), CachedWindow::default())
+            }
         };
-        Self::new(limit, cut, false, 1)
+        Self::new(limit, grid, false, 1)
     }
 
-    /// A counter of at most `limit` units in a window of `period_ns` and the weighted window before it.
+    /// Like [`Self::fixed`], for a sliding window.
     pub(crate) fn sliding(limit: u64, period_ns: u64) -> Result<Self, String> {
         let period_ms = whole_ms(period_ns)?;
-        Self::new(limit, Cut::Period(period_ms), true, period_ms)
+        Self::new(limit, WindowGrid::Period(period_ms), true, period_ms)
     }
 
-    fn new(limit: u64, cut: Cut, sliding: bool, per_unit: u64) -> Result<Self, String> {
+    fn new(limit: u64, grid: WindowGrid, sliding: bool, per_unit: u64) -> Result<Self, String> {
         if limit == 0 {
             return Err("a limit of 0 lets nothing through; write `deny = true`".into());
         }
@@ -118,10 +115,9 @@ impl WindowCounter {
                  lower it to {most} or less"
             ));
         }
-        Ok(Self { limit, cut, sliding, per_unit })
+        Ok(Self { limit, grid, sliding, per_unit })
     }
 
-    /// Whether the window before counts too.
     pub(crate) fn is_sliding(&self) -> bool {
         self.sliding
     }
@@ -136,16 +132,16 @@ impl WindowCounter {
         self.per_unit
     }
 
-    /// Ticks of the whole limit, less than 2^62.
+    /// The capacity in ticks, which is below 2^62.
     pub(crate) fn full(&self) -> u64 {
         self.limit * self.per_unit
     }
 
-    /// The limit per window; per the shortest that there is where they differ.
+    /// The limit per window. For a calendar this uses the shortest window.
     pub(crate) fn rate(&self) -> Rate {
-        let period_ns = match &self.cut {
-            Cut::Period(period_ms) => period_ms * MS,
-            Cut::Calendar(calendar, _) => match calendar.span() {
+        let period_ns = match &self.grid {
+            WindowGrid::Period(period_ms) => period_ms * MS,
+            WindowGrid::Calendar(calendar, _) => match calendar.span() {
                 CalendarSpan::Day => DAY_NS - HOUR_NS,
                 CalendarSpan::Week(_) => 7 * DAY_NS - HOUR_NS,
                 CalendarSpan::Month => 28 * DAY_NS,
@@ -155,15 +151,15 @@ impl WindowCounter {
         Rate { count: self.limit, period_ns }
     }
 
-    /// Length of every window, in milliseconds; 0 for those of a calendar, which vary.
+    /// The window length, or 0 for calendar windows, which vary.
     pub(crate) fn length_ms(&self) -> u64 {
-        match self.cut {
-            Cut::Period(period_ms) => period_ms,
-            Cut::Calendar(..) => 0,
+        match self.grid {
+            WindowGrid::Period(period_ms) => period_ms,
+            WindowGrid::Calendar(..) => 0,
         }
     }
 
-    /// What counts at `now`, of what counted when `count` was written; none where nothing did.
+    /// Advances `count` to `now`. `None` gives an empty count.
     pub(crate) fn count_at(&self, count: Option<WindowCount>, now: Now) -> WindowCount {
         match count {
             Some(count) if now.ns < count.ends_ns => count,
@@ -181,24 +177,23 @@ impl WindowCounter {
         }
     }
 
-    /// What counts at `now` of `count`, which was counted in the windows of `from`. Where those are others
-    /// than these, all that counts there counts in the current one here.
+    /// Converts `count` from the parameters `from`. If the windows differ, all usage that still
+    /// counts moves into the current window.
     pub(crate) fn count_of(&self, from: &Self, count: &WindowCount, now: Now) -> WindowCount {
         let count = from.count_at(Some(*count), now);
-        if self.cut.is_same(&from.cut) {
+        if self.grid.is_same(&from.grid) {
             return count;
         }
         let units = from.missing(&count, now.ns).div_ceil(from.per_unit);
         WindowCount { current: units.saturating_add(count.next), ..self.count_at(None, now) }
     }
 
-    /// The count of the window after the one that has ended, which need not be the one right after.
+    /// Advances a count whose window has ended, possibly several windows ago.
     fn roll(&self, ended: WindowCount, now: Now) -> WindowCount {
         let mut window = self.current_window(now.unix_ns / MS);
         let mut ends_ns = now.ns.saturating_add(until_end_ns(window, now));
-        // Of two windows that the clocks make overlap or leave a gap between, each takes its half: the
-        // wall clock may say that the ended window has some microseconds left, and a window of that
-        // length would be one more limit.
+        // The two clocks can disagree, so skip a window of which less than half is usable.
+        // Otherwise a few leftover microseconds on the wall clock would grant another full limit.
         let usable_ns = ends_ns.saturating_sub(ended.ends_ns);
         if usable_ns < window.length_ns() / 2 {
             window = self.window_at(window.end_ms);
@@ -208,8 +203,8 @@ impl WindowCounter {
         let begins_ns = i128::from(ends_ns) - i128::from(length_ns);
         let between_ns = begins_ns - i128::from(ended.ends_ns);
         let since_ns = now.ns - ended.ends_ns;
-        // By the second condition nothing counts longer than a window after its own, whatever the
-        // wall clock did: so an entry is seen to be at rest without it.
+        // The second condition expires usage one window after its own, whatever the wall clock
+        // does. `is_idle` therefore needs no wall clock.
         let is_near = |windows: u64| {
             between_ns < i128::from(length_ns / 2) + i128::from(length_ns) * i128::from(windows)
                 && since_ns < length_ns.saturating_mul(windows + 1)
@@ -224,12 +219,12 @@ impl WindowCounter {
         WindowCount { start_ms: window.start_ms, ends_ns, previous, current, next: 0 }
     }
 
-    /// What counts in the window right after `ended`, if that one `is` meant.
-    fn next_if(&self, ended: WindowCount, is: impl Fn(Span) -> bool) -> u64 {
+    /// The usage of the window after `ended`, or 0 if that window fails the predicate.
+    fn next_if(&self, ended: WindowCount, is: impl Fn(WindowSpan) -> bool) -> u64 {
         if ended.next > 0 && is(self.window_after(ended.start_ms)) { ended.next } else { 0 }
     }
 
-    /// Ticks missing by a count that was brought to `now_ns`.
+    /// The missing ticks. `count` must be advanced to `now_ns`.
     pub(crate) fn missing(&self, count: &WindowCount, now_ns: u64) -> u64 {
         let current = u128::from(count.current) * u128::from(self.per_unit);
         let previous = if self.sliding {
@@ -240,14 +235,14 @@ impl WindowCounter {
         u64::try_from(current + previous).unwrap_or(u64::MAX)
     }
 
-    /// Milliseconds that are left of a sliding window, rounded up. A window whose start was put off by
-    /// the wall clock weighs the one before in full until a period is left.
+    /// The rest of a sliding window, rounded up. If a clock step has extended the window, the
+    /// previous one keeps its full weight until one period is left.
     fn left_ms(&self, count: &WindowCount, now_ns: u64) -> u64 {
         count.ends_ns.saturating_sub(now_ns).div_ceil(MS).min(self.per_unit)
     }
 
-    /// The smallest wait until at most `most` ticks are missing if nothing is added, by a count that
-    /// was brought to `now_ns`.
+    /// The shortest wait until at most `most` ticks are missing, without further usage. `count`
+    /// must be advanced to `now_ns`.
     pub(crate) fn until(&self, count: &WindowCount, now_ns: u64, most: u64) -> Wait {
         if self.missing(count, now_ns) <= most {
             return Wait::ZERO;
@@ -262,8 +257,8 @@ impl WindowCounter {
         Wait::from_ns(at_ns.saturating_sub(now_ns))
     }
 
-    /// The first time at which at most `most` ticks are missing of a sliding window: in this one, in
-    /// the next, or in the one after, where nothing counts but what weighs on from the next.
+    /// The first time at which at most `most` ticks are missing. It searches three windows, because
+    /// usage in the next window still has weight in the one after.
     fn sliding_until(&self, count: &WindowCount, most: u64) -> u64 {
         let period_ns = self.per_unit * MS;
         let next_ns = count.ends_ns;
@@ -290,41 +285,39 @@ impl WindowCounter {
         (left_ms > 0).then(|| ends_ns.saturating_sub(left_ms.saturating_mul(MS)))
     }
 
-    /// Start and length of the window that is current at `now`, in milliseconds of Unix time: what a
-    /// delta names.
+    /// The start and length of the window at `now`, in Unix milliseconds.
     pub(crate) fn window(&self, count: &WindowCount, now: Now) -> (u64, u64) {
         let window = self.window_at(self.count_at(Some(*count), now).start_ms);
         (window.start_ms, window.length_ms())
     }
 
-    /// How a delta names one of the windows of a count.
-    pub(crate) fn when(&self, count: &WindowCount, part: Part) -> When {
+    /// Identifies one of the count's windows for a delta.
+    pub(crate) fn when(&self, count: &WindowCount, part: WindowPart) -> When {
         let window = self.part(count, part);
         When::Window { start_ms: window.start_ms, length_ms: window.length_ms() }
     }
 
-    /// In which of the windows of a count the units of a peer's window count: the same one, else the
-    /// first that it overlaps, and the current one if it overlaps none, since a clock that is far off
-    /// must not make units uncounted.
-    pub(crate) fn part_of(&self, count: &WindowCount, start_ms: u64, length_ms: u64) -> Part {
-        let theirs = Span { start_ms, end_ms: start_ms.saturating_add(length_ms) };
-        let order = [Part::Current, Part::Previous, Part::Next];
-        if self.part(count, Part::Current) == theirs {
-            return Part::Current;
+    /// Maps a peer's window to an equal local one, or else to the first that overlaps it. The
+    /// fallback is the current window, so a wrong clock loses no usage.
+    pub(crate) fn part_of(&self, count: &WindowCount, start_ms: u64, length_ms: u64) -> WindowPart {
+        let theirs = WindowSpan { start_ms, end_ms: start_ms.saturating_add(length_ms) };
+        let order = [WindowPart::Current, WindowPart::Previous, WindowPart::Next];
+        if self.part(count, WindowPart::Current) == theirs {
+            return WindowPart::Current;
         }
         let mine = order.map(|part| (part, self.part(count, part)));
         let same = mine.iter().find(|(_, window)| *window == theirs);
         let overlapping = || mine.iter().find(|(_, window)| window.overlaps(theirs));
-        same.or_else(overlapping).map_or(Part::Current, |(part, _)| *part)
+        same.or_else(overlapping).map_or(WindowPart::Current, |(part, _)| *part)
     }
 
-    /// Adds units to one of the windows of a count, or takes them back if negative, and says what was
-    /// really added: a count is no less than nothing and no more than 64 bits hold.
-    pub(crate) fn add(&self, count: &mut WindowCount, part: Part, units: i64) -> i64 {
+    /// Adds `units` to one window, or removes them if they are negative. The count saturates at 0
+    /// and `u64::MAX`. Returns the actual change.
+    pub(crate) fn add(&self, count: &mut WindowCount, part: WindowPart, units: i64) -> i64 {
         let units_there = match part {
-            Part::Previous => &mut count.previous,
-            Part::Current => &mut count.current,
-            Part::Next => &mut count.next,
+            WindowPart::Previous => &mut count.previous,
+            WindowPart::Current => &mut count.current,
+            WindowPart::Next => &mut count.next,
         };
         let before = *units_there;
         *units_there = before.saturating_add_signed(units);
@@ -332,8 +325,8 @@ impl WindowCounter {
         if units < 0 { -moved } else { moved }
     }
 
-    /// Whether nothing of a count, as it was written, counts from `now_ns` on, wherever the wall clock
-    /// says that the node is.
+    /// Whether all usage in the stored `count` has expired at `now_ns`, whatever the wall clock
+    /// says.
     pub(crate) fn is_idle(&self, count: &WindowCount, now_ns: u64) -> bool {
         let Some(since_ns) = now_ns.checked_sub(count.ends_ns) else {
             return count.current == 0 && count.next == 0 && (count.previous == 0 || !self.sliding);
@@ -346,9 +339,9 @@ impl WindowCounter {
     }
 
     fn length_max_ns(&self) -> u64 {
-        match &self.cut {
-            Cut::Period(period_ms) => period_ms * MS,
-            Cut::Calendar(calendar, _) => match calendar.span() {
+        match &self.grid {
+            WindowGrid::Period(period_ms) => period_ms * MS,
+            WindowGrid::Calendar(calendar, _) => match calendar.span() {
                 CalendarSpan::Day => 2 * DAY_NS,
                 CalendarSpan::Week(_) => 8 * DAY_NS,
                 CalendarSpan::Month => 32 * DAY_NS,
@@ -357,48 +350,47 @@ impl WindowCounter {
         }
     }
 
-    fn part(&self, count: &WindowCount, part: Part) -> Span {
+    fn part(&self, count: &WindowCount, part: WindowPart) -> WindowSpan {
         match part {
-            Part::Previous => match count.start_ms.checked_sub(1) {
+            WindowPart::Previous => match count.start_ms.checked_sub(1) {
                 Some(before_ms) => self.window_at(before_ms),
-                None => Span { start_ms: 0, end_ms: 0 },
+                None => WindowSpan { start_ms: 0, end_ms: 0 },
             },
-            Part::Current => self.window_at(count.start_ms),
-            Part::Next => self.window_after(count.start_ms),
+            WindowPart::Current => self.window_at(count.start_ms),
+            WindowPart::Next => self.window_after(count.start_ms),
         }
     }
 
-    fn window_after(&self, unix_ms: u64) -> Span {
+    fn window_after(&self, unix_ms: u64) -> WindowSpan {
         self.window_at(self.window_at(unix_ms).end_ms)
     }
 
-    /// The window in which `unix_ms` lies, which is now and will be asked for again.
-    fn current_window(&self, unix_ms: u64) -> Span {
+    /// Like [`Self::window_at`] for the present time, and caches the result.
+    fn current_window(&self, unix_ms: u64) -> WindowSpan {
         let window = self.window_at(unix_ms);
-        if let Cut::Calendar(_, remembered) = &self.cut {
-            remembered.set(window);
+        if let WindowGrid::Calendar(_, cache) = &self.grid {
+            cache.set(window);
         }
         window
     }
 
-    /// The window in which `unix_ms` lies.
-    fn window_at(&self, unix_ms: u64) -> Span {
-        match &self.cut {
-            Cut::Period(period_ms) => {
+    fn window_at(&self, unix_ms: u64) -> WindowSpan {
+        match &self.grid {
+            WindowGrid::Period(period_ms) => {
                 let start_ms = unix_ms - unix_ms % period_ms;
-                Span { start_ms, end_ms: start_ms.saturating_add(*period_ms) }
+                WindowSpan { start_ms, end_ms: start_ms.saturating_add(*period_ms) }
             }
-            Cut::Calendar(calendar, remembered) => {
-                remembered.get().filter(|window| window.contains(unix_ms)).unwrap_or_else(|| {
+            WindowGrid::Calendar(calendar, cache) => {
+                cache.get().filter(|window| window.contains(unix_ms)).unwrap_or_else(|| {
                     let (start_ms, end_ms) = calendar.window_at(unix_ms);
-                    Span { start_ms, end_ms }
+                    WindowSpan { start_ms, end_ms }
                 })
             }
         }
     }
 }
 
-impl Span {
+impl WindowSpan {
     fn length_ms(self) -> u64 {
         self.end_ms.saturating_sub(self.start_ms)
     }
@@ -416,42 +408,42 @@ impl Span {
     }
 }
 
-impl Remembered {
+impl CachedWindow {
     const LENGTH_BITS: u32 = 25;
 
-    fn get(&self) -> Option<Span> {
+    fn get(&self) -> Option<WindowSpan> {
         let packed = self.0.load(Ordering::Relaxed);
         let start_s = packed >> Self::LENGTH_BITS;
         let length_s = packed & ((1 << Self::LENGTH_BITS) - 1);
-        let window = Span { start_ms: start_s * 1_000, end_ms: (start_s + length_s) * 1_000 };
+        let window = WindowSpan { start_ms: start_s * 1_000, end_ms: (start_s + length_s) * 1_000 };
         (length_s > 0).then_some(window)
     }
 
-    /// Remembers a window, if it fits and begins and ends with a second.
-    fn set(&self, window: Span) {
+    /// Caches `window` if it fits and its bounds are whole seconds.
+    fn set(&self, window: WindowSpan) {
         let (start_s, length_s) = (window.start_ms / 1_000, window.length_ms() / 1_000);
         let packed = (start_s << Self::LENGTH_BITS) | length_s;
         let is_whole = window.start_ms.is_multiple_of(1_000) && window.end_ms.is_multiple_of(1_000);
         let fits = start_s >> (64 - Self::LENGTH_BITS) == 0 && length_s >> Self::LENGTH_BITS == 0;
-        // A store for each check would have the cores pass the line to each other.
+        // A store on every check would bounce the cache line between cores.
         if is_whole && fits && self.0.load(Ordering::Relaxed) != packed {
             self.0.store(packed, Ordering::Relaxed);
         }
     }
 }
 
-impl Clone for Remembered {
+impl Clone for CachedWindow {
     fn clone(&self) -> Self {
         Self(AtomicU64::new(self.0.load(Ordering::Relaxed)))
     }
 }
 
 /// Nanoseconds from `now` to the end of the window by the wall clock.
-fn until_end_ns(window: Span, now: Now) -> u64 {
+fn until_end_ns(window: WindowSpan, now: Now) -> u64 {
     window.end_ms.saturating_mul(MS).saturating_sub(now.unix_ns)
 }
 
-/// The milliseconds of a window, if they are whole.
+/// Converts a window length, which must be a positive whole number of milliseconds.
 fn whole_ms(ns: u64) -> Result<u64, String> {
     if ns == 0 || !ns.is_multiple_of(MS) {
         return Err(
@@ -487,12 +479,12 @@ mod tests {
         WindowCounter::fixed(limit, &Window::Calendar(calendar)).unwrap()
     }
 
-    /// So long after noon by both clocks; the monotonic one began at noon.
+    /// The time `ns` after noon on both clocks. The monotonic clock starts at noon.
     fn at(ns: u64) -> Now {
         at_walls(ns, ns)
     }
 
-    /// So long after noon by the monotonic clock, and so long by the wall clock.
+    /// Like `at`, with a separate offset for the wall clock.
     fn at_walls(ns: u64, wall_ns: u64) -> Now {
         Now { ns, unix_ns: NOON + wall_ns }
     }
@@ -502,7 +494,7 @@ mod tests {
         u64::try_from(time.as_nanosecond()).unwrap()
     }
 
-    /// What a call of `cost` units finds: nothing if it passes, which it then has, else its wait.
+    /// Spends `cost` if it fits, and otherwise returns the wait.
     fn call(
         counter: &WindowCounter,
         count: &mut Option<WindowCount>,
@@ -513,13 +505,13 @@ mod tests {
         let most = counter.full() - cost * counter.per_unit();
         let wait = counter.until(&rolled, now.ns, most);
         if wait == Wait::ZERO {
-            counter.add(&mut rolled, Part::Current, i64::try_from(cost).unwrap());
+            counter.add(&mut rolled, WindowPart::Current, i64::try_from(cost).unwrap());
         }
         *count = Some(rolled);
         (wait != Wait::ZERO).then_some(wait)
     }
 
-    /// How many of so many calls of one unit pass.
+    /// Makes `calls` checks of one unit, and returns how many pass.
     fn passed(
         counter: &WindowCounter,
         count: &mut Option<WindowCount>,
@@ -530,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_numbers_that_mean_nothing() {
+    fn rejects_invalid_parameters() {
         let fixed = |limit, ns| WindowCounter::fixed(limit, &Window::Period(ns)).unwrap_err();
         let sliding = |limit, ns| WindowCounter::sliding(limit, ns).unwrap_err();
         for refused in [fixed(0, SECOND), sliding(0, SECOND)] {
@@ -554,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_of_a_limit() {
+    fn reports_its_parameters() {
         let minute = fixed(100, MINUTE);
         assert_eq!((minute.limit(), minute.per_unit(), minute.full()), (100, 1, 100));
         assert_eq!((minute.length_ms(), minute.rate().period_ns), (60_000, MINUTE));
@@ -592,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sliding_window_estimates_by_what_is_left_of_it() {
+    fn a_sliding_window_weights_the_previous_one_by_its_overlap() {
         let (counter, mut count) = (sliding(100, MINUTE), None);
         assert_eq!(passed(&counter, &mut count, at(30 * SECOND), 80), 80);
         assert_eq!(passed(&counter, &mut count, at(75 * SECOND), 30), 30);
@@ -647,8 +639,8 @@ mod tests {
         assert_eq!(passed(&counter, &mut count, at(30 * SECOND), 5), 5);
         for second in 31..=120 {
             let now = Now { ns: second * SECOND, unix_ns: NOON + second * SECOND - HOUR_NS };
-            let mut asked = count;
-            match call(&counter, &mut asked, now, 1) {
+            let mut probe = count;
+            match call(&counter, &mut probe, now, 1) {
                 None => assert!([60, 120].contains(&second), "{second}"),
                 Some(wait) => assert!(wait <= Wait::from_ns(MINUTE), "{second} {wait:?}"),
             }
@@ -662,7 +654,7 @@ mod tests {
     fn a_wall_clock_set_back_half_a_window_cuts_the_next_to_a_half() {
         let (counter, mut count) = (fixed(5, MINUTE), None);
         assert_eq!(passed(&counter, &mut count, at(50 * SECOND), 5), 5);
-        // What had begun ends when it would have.
+        // The window in progress keeps its end.
         let now = at_walls(59 * SECOND, 29 * SECOND);
         assert_eq!(call(&counter, &mut count, now, 1), Some(Wait::from_ns(SECOND)));
         let now = at_walls(60 * SECOND, 30 * SECOND);
@@ -676,12 +668,12 @@ mod tests {
         for counter in [fixed(5, MINUTE), sliding(5, MINUTE)] {
             let mut count = None;
             assert_eq!(passed(&counter, &mut count, at(59 * SECOND), 5), 5);
-            // A microsecond is left by the wall clock: no window of its own.
+            // The microsecond that is left on the wall clock must not become a window.
             let now = at_walls(MINUTE, MINUTE - 1_000);
             let rolled = counter.count_at(count, now);
             assert_eq!(rolled.start_ms, NOON / MS + 60_000);
             assert_eq!((rolled.ends_ns, rolled.previous), (2 * MINUTE + 1_000, 5));
-            // The one before weighs its whole; not more than that.
+            // The weight of the previous window is capped at 1.
             let missing = if counter.sliding { 5 * 60_000 } else { 0 };
             assert_eq!(counter.missing(&rolled, now.ns), missing);
         }
@@ -693,7 +685,7 @@ mod tests {
         assert_eq!(passed(&counter, &mut count, at(50 * SECOND), 10), 10);
         let now = at_walls(55 * SECOND, 55 * SECOND + HOUR_NS);
         assert_eq!(call(&counter, &mut count, now, 1), Some(Wait::from_ns(11 * SECOND)));
-        // An hour on by the wall clock, but the window that ended just now is still the one before.
+        // The wall clock has jumped an hour, but the ended window still counts as the previous one.
         let now = at_walls(66 * SECOND, 66 * SECOND + HOUR_NS);
         assert_eq!(call(&counter, &mut count, now, 1), None);
         let rolled = count.unwrap();
@@ -705,7 +697,7 @@ mod tests {
     fn a_window_that_a_step_forward_would_make_short_is_joined_to_the_next() {
         let (counter, mut count) = (fixed(5, MINUTE), None);
         assert_eq!(passed(&counter, &mut count, at(50 * SECOND), 5), 5);
-        // By the wall clock a second is left of the window that begins.
+        // On the wall clock, the new window has only a second left.
         let now = at_walls(MINUTE, MINUTE + 59 * SECOND);
         assert_eq!(passed(&counter, &mut count, now, 6), 5);
         assert_eq!(count.unwrap().start_ms, NOON / MS + 120_000);
@@ -728,7 +720,9 @@ mod tests {
     fn a_window_becomes_the_one_before_and_then_counts_no_more() {
         let counter = sliding(10, MINUTE);
         let mut count = counter.count_at(None, at(0));
-        for (part, units) in [(Part::Previous, 1), (Part::Current, 2), (Part::Next, 3)] {
+        for (part, units) in
+            [(WindowPart::Previous, 1), (WindowPart::Current, 2), (WindowPart::Next, 3)]
+        {
             assert_eq!(counter.add(&mut count, part, units), units);
         }
         let parts = |ns| {
@@ -744,42 +738,42 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_not_less_than_nothing_and_says_what_moved() {
+    fn adding_saturates_and_returns_the_actual_change() {
         let counter = fixed(10, MINUTE);
         let mut count = counter.count_at(None, at(0));
-        assert_eq!(counter.add(&mut count, Part::Current, 5), 5);
-        assert_eq!(counter.add(&mut count, Part::Current, -3), -3);
-        assert_eq!(counter.add(&mut count, Part::Current, i64::MIN), -2);
-        assert_eq!(counter.add(&mut count, Part::Previous, -1), 0);
+        assert_eq!(counter.add(&mut count, WindowPart::Current, 5), 5);
+        assert_eq!(counter.add(&mut count, WindowPart::Current, -3), -3);
+        assert_eq!(counter.add(&mut count, WindowPart::Current, i64::MIN), -2);
+        assert_eq!(counter.add(&mut count, WindowPart::Previous, -1), 0);
         for _ in 0..3 {
-            counter.add(&mut count, Part::Next, i64::MAX);
+            counter.add(&mut count, WindowPart::Next, i64::MAX);
         }
         assert_eq!((count.current, count.previous, count.next), (0, 0, u64::MAX));
     }
 
     #[test]
-    fn a_peers_window_is_found_by_its_identity_or_by_where_it_lies() {
+    fn a_peers_window_is_matched_exactly_or_by_overlap() {
         let counter = fixed(10, MINUTE);
         let count = counter.count_at(None, at(MINUTE));
         let noon_ms = NOON / MS;
         let part = |from_noon_ms: u64, length_ms| {
             counter.part_of(&count, noon_ms + from_noon_ms, length_ms)
         };
-        assert_eq!(part(60_000, 60_000), Part::Current);
-        assert_eq!(part(0, 60_000), Part::Previous);
-        assert_eq!(part(120_000, 60_000), Part::Next);
-        // Windows of another length: the limit was changed, here or there.
-        assert_eq!(part(60_000, 3_600_000), Part::Current);
-        assert_eq!(part(119_000, 1_000), Part::Current);
-        assert_eq!(part(59_000, 1_000), Part::Previous);
-        assert_eq!(part(120_000, 1_000), Part::Next);
+        assert_eq!(part(60_000, 60_000), WindowPart::Current);
+        assert_eq!(part(0, 60_000), WindowPart::Previous);
+        assert_eq!(part(120_000, 60_000), WindowPart::Next);
+        // The lengths differ if only one node has reloaded the limit.
+        assert_eq!(part(60_000, 3_600_000), WindowPart::Current);
+        assert_eq!(part(119_000, 1_000), WindowPart::Current);
+        assert_eq!(part(59_000, 1_000), WindowPart::Previous);
+        assert_eq!(part(120_000, 1_000), WindowPart::Next);
         // A clock that is far off.
-        assert_eq!(part(180_000, 60_000), Part::Current);
-        assert_eq!(counter.part_of(&count, 0, 60_000), Part::Current);
-        assert_eq!(counter.part_of(&count, u64::MAX, u64::MAX), Part::Current);
-        for part in [Part::Previous, Part::Current, Part::Next] {
+        assert_eq!(part(180_000, 60_000), WindowPart::Current);
+        assert_eq!(counter.part_of(&count, 0, 60_000), WindowPart::Current);
+        assert_eq!(counter.part_of(&count, u64::MAX, u64::MAX), WindowPart::Current);
+        for part in [WindowPart::Previous, WindowPart::Current, WindowPart::Next] {
             let When::Window { start_ms, length_ms } = counter.when(&count, part) else {
-                panic!("a window is named by where it lies")
+                panic!("a window counter reports windows")
             };
             assert_eq!(counter.part_of(&count, start_ms, length_ms), part);
         }
@@ -794,39 +788,45 @@ mod tests {
             When::Window { length_ms, .. } => length_ms / 3_600_000,
             other => panic!("{other:?}"),
         };
-        assert_eq!([Part::Previous, Part::Current, Part::Next].map(hours), [24, 25, 24]);
+        assert_eq!(
+            [WindowPart::Previous, WindowPart::Current, WindowPart::Next].map(hours),
+            [24, 25, 24]
+        );
         assert_eq!(counter.window(&count, now).1, 25 * 3_600_000);
         let mut count = count;
-        counter.add(&mut count, Part::Current, 20);
-        counter.add(&mut count, Part::Next, 20);
+        counter.add(&mut count, WindowPart::Current, 20);
+        counter.add(&mut count, WindowPart::Next, 20);
         let wait = counter.until(&count, 0, 10);
         assert_eq!(wait, Wait::from_ns(11 * HOUR_NS + DAY_NS));
     }
 
     #[test]
-    fn remembers_the_window_of_a_calendar() {
+    fn caches_the_calendar_window() {
         let counter = by_calendar(10, CalendarSpan::Year, "Europe/Berlin");
-        let Cut::Calendar(calendar, remembered) = &counter.cut else { panic!("a calendar") };
-        assert_eq!(remembered.get(), None);
+        let WindowGrid::Calendar(calendar, cache) = &counter.grid else { panic!("a calendar") };
+        assert_eq!(cache.get(), None);
         counter.count_at(None, at(0));
         let (start_ms, end_ms) = calendar.window_at(NOON / MS);
-        let year = Span { start_ms, end_ms };
-        assert_eq!(remembered.get(), Some(year));
-        assert_eq!(remembered.clone().get(), Some(year));
-        // What does not fit is not remembered.
+        let year = WindowSpan { start_ms, end_ms };
+        assert_eq!(cache.get(), Some(year));
+        assert_eq!(cache.clone().get(), Some(year));
+        // The cache ignores windows that it cannot represent.
         for window in [
-            Span { start_ms: 500, end_ms: 1_000 },
-            Span { start_ms: 0, end_ms: 1_500 },
-            Span { start_ms: 0, end_ms: u64::MAX },
-            Span { start_ms: u64::MAX / 1_000 * 1_000 - 1_000, end_ms: u64::MAX / 1_000 * 1_000 },
+            WindowSpan { start_ms: 500, end_ms: 1_000 },
+            WindowSpan { start_ms: 0, end_ms: 1_500 },
+            WindowSpan { start_ms: 0, end_ms: u64::MAX },
+            WindowSpan {
+                start_ms: u64::MAX / 1_000 * 1_000 - 1_000,
+                end_ms: u64::MAX / 1_000 * 1_000,
+            },
         ] {
-            remembered.set(window);
-            assert_eq!(remembered.get(), Some(year));
+            cache.set(window);
+            assert_eq!(cache.get(), Some(year));
         }
     }
 
     #[test]
-    fn a_clock_at_the_end_of_time_is_no_fault() {
+    fn extreme_times_do_not_panic() {
         let last = Now { ns: u64::MAX, unix_ns: u64::MAX };
         let week = CalendarSpan::Week(jiff::civil::Weekday::Monday);
         for counter in
@@ -843,7 +843,7 @@ mod tests {
             counter.until(&count.unwrap(), 0, 0);
             counter.missing(&count.unwrap(), u64::MAX);
             counter.part_of(&count.unwrap(), u64::MAX, u64::MAX);
-            counter.when(&count.unwrap(), Part::Next);
+            counter.when(&count.unwrap(), WindowPart::Next);
             call(&counter, &mut count, last, 1);
             call(&counter, &mut None, last, 1);
             call(&counter, &mut count, Now { ns: 0, unix_ns: 0 }, 1);
@@ -851,7 +851,7 @@ mod tests {
     }
 
     proptest! {
-        /// Of a small period, by trying every nanosecond at which anything changes.
+        /// Compares the wait with an exhaustive search, for small periods.
         #[test]
         fn the_wait_is_the_smallest(
             period_ms in 1_u64..6,
@@ -870,7 +870,7 @@ mod tests {
                 let now = Now { ns: now.ns + ns, unix_ns: now.unix_ns + ns };
                 counter.missing(&counter.count_at(Some(count), now), now.ns)
             };
-            // What is missing changes where a whole number of milliseconds is left.
+            // The missing ticks change only at whole milliseconds.
             let changes = (1..=4 * period_ms).map(|ms| ms * MS).filter(|ns| *ns > now.ns);
             let first = std::iter::once(0)
                 .chain(changes.map(|ns| ns - now.ns))
@@ -882,9 +882,9 @@ mod tests {
             }
         }
 
-        /// Nothing of a count at rest is found again, whatever the wall clock says.
+        /// No wall clock reading revives the usage of an idle count.
         #[test]
-        fn what_is_at_rest_counts_no_more(
+        fn an_idle_count_stays_empty(
             is_sliding: bool,
             parts in prop::array::uniform3(0_u64..2),
             now_ms in 0_u64..300_000,
@@ -907,7 +907,7 @@ mod tests {
             }
         }
 
-        /// When a count is looked at changes nothing, as long as nobody sets the wall clock.
+        /// Intermediate reads change nothing unless the wall clock steps.
         #[test]
         fn a_count_may_be_rolled_at_any_time_between(
             parts in prop::array::uniform3(0_u64..3),

@@ -29,14 +29,16 @@ pub struct Circumstances {
 
 /// One, in the fixed point of this file.
 const ONE: u128 = 1_000_000_000;
-/// The most of one demand that a node no longer knows of what others reported: what it dropped with the
-/// bucket at rest, once a second at most, so that all of it weighs 1.6 times as much as the last; and what
-/// rounding took, less than 1/256 in each of the steps of the fading, of which 64.5 weigh as one whole
-/// second, and the step that clocks differ by.
-const UNREMEMBERED: u128 = ONE * IDLE as u128 / 256 * 8 / 5 + ONE * 26 / 100;
+/// The most reported demand that a node can have forgotten. It has two parts:
+///
+/// - An idle bucket drops its demand at most once a second. With decay, all drops sum to 1.6 times
+///   the last.
+/// - Rounding loses less than 1/256 per decay step. With decay, that sums to 64.5 steps, plus one
+///   step for the offset between clocks.
+const FORGOTTEN_MAX: u128 = ONE * IDLE as u128 / 256 * 8 / 5 + ONE * 26 / 100;
 /// Time over which demand fades to 1/e, in nanoseconds.
 const FADING_NS: u128 = 1_000_000_000;
-/// Beyond so many times the fading nothing is left that could bound a share.
+/// After this many time constants, too little demand remains to bound a share.
 const FADED: u128 = 20 * ONE;
 
 /// Returns the most units that a cluster admits above `burst + rate * t` in any window of length t.
@@ -74,9 +76,9 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
     let peers = members as u128 - 1;
     let extra = u128::from(extra_units(accuracy, burst));
     let by_each = peers * largest_share(members, burst).max(extra);
-    // What a peer spent last and this node does not know is at most so old.
+    // The maximum age of a peer's usage that this node has not received.
     let unknown_ns = interval + 2 * acknowledged;
-    // A reservation counts where it is made, and passes or is given back up to so much later.
+    // A reservation counts when it is made, but is spent or released up to this much later.
     let reserved_ns = match accuracy {
         Accuracy::Balanced => u128::from(circumstances.held_ns) + unknown_ns,
         Accuracy::Fast => 0,
@@ -90,22 +92,22 @@ pub fn ceiling(circumstances: &Circumstances) -> u64 {
     u64::try_from(unknown.saturating_add(reserved)).unwrap_or(u64::MAX)
 }
 
-/// The most of `burst` that one of `members` may have in flight: all demand is its own.
+/// The share of `burst` for a node that has all the demand.
 fn largest_share(members: usize, burst: u64) -> u128 {
     let members = members as u128;
     (u128::from(burst) * (4 * members + 1)).div_ceil(5 * members)
 }
 
-/// What the shares of all peers, each read when the peer spent last, sum to at most, in [`ONE`]; none
-/// where demand fades so much in `unknown_ns` that nothing can be said.
+/// An upper bound, in [`ONE`], on the sum of the peers' shares at the time of each one's last
+/// usage. Returns `None` if demand decays too much in `unknown_ns` to give a bound.
 fn sum_of_shares(members: usize, unknown_ns: u128, acknowledged_ns: u128) -> Option<u128> {
-    // Each node counts the steps of the fading on its own clock, one step at either end; and a claim of
-    // which only a part was acknowledged has not faded since it was sent.
+    // Each node counts decay steps on its own clock, which adds a step at either end. Also, a
+    // partly acknowledged claim has not decayed since it was sent.
     let steps_ns = (2 * FADING_NS).div_ceil(u128::from(STEPS_PER_SECOND));
     let kept = fading(steps_ns + acknowledged_ns)?;
-    // Most where all demand is what is no longer known of it.
-    let left = fading(unknown_ns)?.checked_sub(UNREMEMBERED / 5).filter(|left| *left > 0)?;
-    let demand = ((ONE + UNREMEMBERED) * 4 / 5 + 1) * ONE / left + 1;
+    // In the worst case, all demand is forgotten demand.
+    let left = fading(unknown_ns)?.checked_sub(FORGOTTEN_MAX / 5).filter(|left| *left > 0)?;
+    let demand = ((ONE + FORGOTTEN_MAX) * 4 / 5 + 1) * ONE / left + 1;
     let claims = u128::from(CLAIMS_PART);
     let by_demand = (demand * ONE * claims).div_ceil(kept * (claims - 1));
     let peers = members as u128 - 1;
@@ -113,13 +115,14 @@ fn sum_of_shares(members: usize, unknown_ns: u128, acknowledged_ns: u128) -> Opt
     Some(by_demand + equal)
 }
 
-/// What is left of a demand after `ns`, in [`ONE`], rounded down.
+/// The decay factor after `ns`, in [`ONE`] and rounded down.
 fn fading(ns: u128) -> Option<u128> {
     let exponent = ns * ONE / FADING_NS + 1;
     if exponent > FADED {
         return None;
     }
-    // The series of e^x, every term rounded up. At 20 the terms fall by a third each from the 60th on.
+    // The series of e^x, with every term rounded up. For x <= 20, each term from the 60th on is at
+    // most a third of its predecessor.
     let (mut sum, mut term) = (ONE, ONE);
     for k in 1..=100 {
         term = (term * exponent).div_ceil(k * ONE);
@@ -160,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_many_nodes_may_have_hardly_grows_with_their_number() {
+    fn the_ceiling_hardly_grows_with_the_cluster_size() {
         let of = |members| ceiling(&whole(members, 1_000_000, 1));
         let (five, fifty) = (of(5), of(50));
         assert!(fifty < five + five / 20, "{five} and {fifty}");
@@ -168,8 +171,8 @@ mod tests {
     }
 
     #[test]
-    fn small_buckets_are_bounded_by_what_each_may_have_in_flight() {
-        // Each of nine peers at most 41 of 50, and a quarter of a second of refill.
+    fn small_buckets_are_bounded_by_the_largest_share() {
+        // Nine peers have at most 41 of 50 each, plus a quarter of a second of refill.
         assert_eq!(ceiling(&whole(10, 50, 1_000)), 9 * 41 + 245);
         assert_eq!(ceiling(&whole(10, 1, 0)), 9);
     }
@@ -177,7 +180,7 @@ mod tests {
     #[test]
     fn fast_may_have_eight_units_on_every_node() {
         let fast = |burst| Circumstances { accuracy: Accuracy::Fast, ..whole(10, burst, 1) };
-        // Of five at most two each, and 21 for their shares.
+        // Each peer has at most two extra units of the five, and their shares add 21.
         assert_eq!(ceiling(&fast(5)), 9 * 2 + 21);
         let balanced = Circumstances { accuracy: Accuracy::Balanced, ..fast(10_000) };
         let more = ceiling(&fast(10_000)) - (ceiling(&balanced) - 1);
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_exchange_leaves_only_the_plain_ceiling() {
+    fn slow_sync_rounds_leave_only_the_simple_bound() {
         let slow = Circumstances { sync_interval_ns: 10_000 * MS, ..whole(5, 1_000, 1) };
         assert_eq!(ceiling(&slow), 4 * 840 + 11);
         let hour = Circumstances { acknowledged_within_ns: 3_600_000 * MS, ..whole(5, 1_000, 1) };

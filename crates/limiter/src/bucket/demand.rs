@@ -1,17 +1,17 @@
-//! Demand in fixed point: how it fades, and what share of a level it earns.
+//! Demand in fixed point: its exponential decay, and the share of a level that it earns.
 //!
-//! Demand is counted in 1/256 of 2^shift units; the shift depends on a rule's rate alone, so that the
-//! greatest demand of one node takes 16 bits of units, whatever the limit counts.
+//! Demand is measured in 1/256 of 2^shift units. The shift depends only on the rate. It makes the
+//! whole part of one node's maximum demand fit in 16 bits.
 
 use super::ticks::divide;
 
 /// One, in the fixed point of demand.
 pub(crate) const ONE: u64 = 256;
-/// Demand below which a bucket counts as not asked for elsewhere: a half.
+/// Demand below one half counts as idle.
 pub(crate) const IDLE: u32 = 128;
-/// Steps of the fading in a second.
+/// The decay advances in discrete steps.
 pub(super) const STEPS_PER_SECOND: u64 = 64;
-/// Whole seconds after which nothing is left of the greatest demand.
+/// Even the maximum demand decays to zero within this time.
 const GONE_SECONDS: u32 = 24;
 /// e^(-1/64) in 2^-64.
 const STEP: u64 = 18_160_753_814_917_686_419;
@@ -26,12 +26,12 @@ const STEPS: [u64; 64] = {
     steps
 };
 
-/// The step of the fading at `now_ns`, modulo 2^32: it wraps in two years.
+/// The decay step at `now_ns`, modulo 2^32. It wraps after two years.
 pub(crate) fn step_at(now_ns: u64) -> u32 {
     ((now_ns / (1_000_000_000 / STEPS_PER_SECOND)) & 0xffff_ffff) as u32
 }
 
-/// How much of a demand is left after `steps` steps, as a fraction of 2^64; all of it after none.
+/// A decay factor, as a fraction of 2^64. `None` means exactly 1.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fading(Option<u64>);
 
@@ -51,11 +51,13 @@ impl Fading {
         Self(Some(left))
     }
 
-    /// `demand` after the fading, rounded down.
+    /// The decayed `demand`, rounded down.
     pub(crate) fn apply(self, demand: u32) -> u32 {
         match self.0 {
             None => demand,
-            Some(left) => u32::try_from(mul(left, u64::from(demand))).unwrap_or(demand),
+            Some(left) => {
+                u32::try_from(mul(left, u64::from(demand))).expect("the factor is below 1")
+            }
         }
     }
 }
@@ -64,7 +66,7 @@ fn mul(a: u64, b: u64) -> u64 {
     ((u128::from(a) * u128::from(b)) >> 64) as u64
 }
 
-/// A rule's rate as demand is counted.
+/// Converts between units and demand for one rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Scale {
     /// Units that refill in a second, times 256.
@@ -80,10 +82,13 @@ impl Scale {
         let rate = u64::try_from(rate).unwrap_or(u64::MAX);
         let units = rate / ONE + 4;
         let bits = u64::BITS - units.leading_zeros();
-        Self { rate, shift: u8::try_from(bits.saturating_sub(16)).unwrap_or(0) }
+        Self {
+            rate,
+            shift: u8::try_from(bits.saturating_sub(16)).expect("the shift is at most 48"),
+        }
     }
 
-    /// The most demand that one of `n` nodes may claim: a second of its part of the rate, and 4 units.
+    /// The most demand that one of `n` nodes may claim: 1/n of a second's refill, plus 4 units.
     pub(crate) fn fair(self, n: usize) -> u32 {
         let fair = (self.rate / n as u64).saturating_add(4 * ONE) >> self.shift;
         u32::try_from(fair).unwrap_or(u32::MAX)
@@ -100,15 +105,15 @@ impl Scale {
         ((u64::from(demand) << self.shift) + ONE / 2) / ONE
     }
 
-    /// `demand` that was counted in 2^shift units, as it is counted here.
+    /// Converts `demand` from a scale with `shift` to this one.
     pub(crate) fn convert(self, demand: u32, shift: u8) -> u32 {
         let wide = u128::from(demand) << shift.min(64);
         u32::try_from(wide >> self.shift).unwrap_or(u32::MAX)
     }
 }
 
-/// A node's share of a level: phi/n + (1 - phi) (own + 1/n) / (own + others + 1) with phi = 1/5, as
-/// the exact fraction that it is.
+/// A node's share of a level, as an exact fraction: `phi/n + (1 - phi) (own + 1/n) / (own + others
+/// + 1)` with `phi = 1/5`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DemandFraction {
     part: u64,

@@ -3,24 +3,24 @@
 /// Usage in flight makes levels differ for a moment. A difference counts once it lasts this long.
 const LASTS_NS: u64 = 2_000_000_000;
 
-/// A peer whose level is lower than the one here.
+/// A peer whose level is below the local one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LowerPeer {
     peer: u8,
     since_ns: u64,
-    /// Time at which it was last seen.
+    /// When the peer last reported a lower level.
     seen_ns: u64,
 }
 
 impl LowerPeer {
-    /// What is known after `peer` told a level at `now_ns` that is lower or not.
+    /// Updates `known` after `peer` has reported its level.
     pub(super) fn after(
         known: Option<Self>,
         peer: u8,
         is_lower: bool,
         now_ns: u64,
     ) -> Option<Self> {
-        // A peer that says nothing any more gives its place to another.
+        // Forget a silent peer, so that another can be tracked.
         let known = known.filter(|it| now_ns.saturating_sub(it.seen_ns) < LASTS_NS);
         match known {
             Some(lower) if lower.peer != peer => Some(lower),

@@ -1,9 +1,10 @@
-//! Larger numbers than its own that still count for a limit: those of a peer, and those that it had lately.
+//! Tracks parameters that exceed a rule's own: those of a peer, and those that it had recently.
 //!
-//! A node cuts what it hears where no honest member can have spent more. Limits are changed node by node, so what
-//! a member can have spent follows the largest numbers that any of them has. What was used by numbers that are
-//! gone is kept for as long as it would have taken to come back by them: a limit that is raised again meanwhile
-//! finds it. After that the debt of a bucket is bounded by the numbers that it has.
+//! A node clamps received usage to the most that a member can have spent. Nodes reload one by one,
+//! so this bound must follow the largest parameters of any member.
+//!
+//! Old parameters count until a bucket would have refilled under them. A limit that is raised again
+//! within that time thus keeps its usage. Afterwards, the current parameters bound the debt.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,16 +17,16 @@ use crate::model::{Numbers, Slot};
 
 const MS_NS: u128 = 1_000_000;
 
-/// What one member can spend by some numbers.
+/// The most that one member can spend under some parameters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Extent {
-    /// Units, until the others hear of it.
+pub(crate) struct UsageBound {
+    /// The units that it can spend before its peers learn of them.
     units: u64,
-    /// Time after which all of them have come back.
+    /// The time until the bucket has refilled.
     lasts_ns: u64,
 }
 
-impl Extent {
+impl UsageBound {
     fn max(self, other: Self) -> Self {
         let lasts_ns = self.lasts_ns.max(other.lasts_ns);
         Self { units: self.units.max(other.units), lasts_ns }
@@ -33,17 +34,17 @@ impl Extent {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Larger {
-    extent: Extent,
-    /// When it no longer counts; none: a peer has such numbers.
+struct LargerEntry {
+    bound: UsageBound,
+    /// The expiry. `None` means that a peer still has these parameters.
     ends_ns: Option<u64>,
 }
 
-/// The larger numbers that count, by slot.
+/// The larger parameters of all rules that have any.
 #[derive(Debug)]
 pub(crate) struct LargerParameters {
-    rows: Mutex<HashMap<Slot, Larger>>,
-    /// When the first of them ends.
+    rows: Mutex<HashMap<Slot, LargerEntry>>,
+    /// The earliest expiry.
     due_ns: AtomicU64,
 }
 
@@ -54,8 +55,8 @@ impl Default for LargerParameters {
 }
 
 impl LargerParameters {
-    /// Changes the rows, and finds when the next of them ends.
-    fn change<R>(&self, act: impl FnOnce(&mut HashMap<Slot, Larger>) -> R) -> R {
+    /// Changes the rows, and updates the earliest expiry.
+    fn change<R>(&self, act: impl FnOnce(&mut HashMap<Slot, LargerEntry>) -> R) -> R {
         let mut rows = self.rows.lock();
         let result = act(&mut rows);
         let due_ns = rows.values().filter_map(|row| row.ends_ns).min();
@@ -71,10 +72,10 @@ impl LargerParameters {
     ) {
         self.change(|rows| {
             for (slot, old, new) in rules {
-                let extent = old.extent();
-                let is_lowered = extent.units > new.extent().units;
+                let bound = old.bound();
+                let is_lowered = bound.units > new.bound().units;
                 new.larger.set(if is_lowered {
-                    note(rows, now_ns, slot, extent)
+                    raise(rows, now_ns, slot, bound)
                 } else {
                     old.larger.get()
                 });
@@ -89,15 +90,15 @@ impl LargerParameters {
         slot: Slot,
         [rule, old, new]: [&Parameters; 3],
     ) {
-        if old.extent() != new.extent() {
-            let extent = old.extent().max(new.extent()).max(rule.extent());
-            let units = self.change(|rows| note(rows, now_ns, slot, extent));
+        if old.bound() != new.bound() {
+            let bound = old.bound().max(new.bound()).max(rule.bound());
+            let units = self.change(|rows| raise(rows, now_ns, slot, bound));
             rule.larger.set(units);
             new.larger.set(units);
         }
     }
 
-    /// Replaces what is known of the peers, given the local and the peer's parameters of each rule.
+    /// Replaces the peers' parameters, given each rule's local and remote ones.
     pub(crate) fn handle_peers<'p>(
         &self,
         now_ns: u64,
@@ -105,14 +106,14 @@ impl LargerParameters {
     ) {
         self.change(|rows| {
             for row in rows.values_mut() {
-                row.ends_ns.get_or_insert(now_ns.saturating_add(row.extent.lasts_ns));
+                row.ends_ns.get_or_insert(now_ns.saturating_add(row.bound.lasts_ns));
             }
             for (slot, local, theirs) in rules {
-                let extent = local.extent_of(theirs);
-                if extent.units > local.extent().units {
-                    let row = rows.entry(slot).or_insert(Larger { extent, ends_ns: None });
-                    *row = Larger { extent: row.extent.max(extent), ends_ns: None };
-                    local.larger.set(row.extent.units);
+                let bound = local.bound_of(theirs);
+                if bound.units > local.bound().units {
+                    let row = rows.entry(slot).or_insert(LargerEntry { bound, ends_ns: None });
+                    *row = LargerEntry { bound: row.bound.max(bound), ends_ns: None };
+                    local.larger.set(row.bound.units);
                 }
             }
         });
@@ -126,8 +127,8 @@ impl LargerParameters {
         parameters: &Parameters,
         units: u64,
     ) {
-        let extent = Extent { units, ..parameters.extent() };
-        parameters.larger.set(self.change(|rows| note(rows, now_ns, slot, extent)));
+        let bound = UsageBound { units, ..parameters.bound() };
+        parameters.larger.set(self.change(|rows| raise(rows, now_ns, slot, bound)));
     }
 
     pub(crate) fn is_due(&self, now_ns: u64) -> bool {
@@ -138,15 +139,16 @@ impl LargerParameters {
     /// them instead.
     pub(crate) fn expire(&self, now_ns: u64, is_whole: bool) -> HashSet<Slot> {
         self.change(|rows| {
-            let is_over = |row: &Larger| row.ends_ns.is_some_and(|ends_ns| ends_ns <= now_ns);
-            for row in rows.values_mut().filter(|row| !is_whole && is_over(row)) {
-                row.ends_ns = Some(now_ns.saturating_add(row.extent.lasts_ns.max(1)));
+            let is_expired =
+                |row: &LargerEntry| row.ends_ns.is_some_and(|ends_ns| ends_ns <= now_ns);
+            for row in rows.values_mut().filter(|row| !is_whole && is_expired(row)) {
+                row.ends_ns = Some(now_ns.saturating_add(row.bound.lasts_ns.max(1)));
             }
-            rows.extract_if(|_, row| is_over(row)).map(|(slot, _)| slot).collect()
+            rows.extract_if(|_, row| is_expired(row)).map(|(slot, _)| slot).collect()
         })
     }
 
-    /// The rules that had `slots` are gone.
+    /// Forgets removed rules.
     pub(crate) fn forget(&self, slots: impl Iterator<Item = Slot>) {
         self.change(|rows| {
             for slot in slots {
@@ -156,22 +158,22 @@ impl LargerParameters {
     }
 }
 
-/// From now on other numbers than those of `extent` hold for the limit at `slot`, or for a bucket of it. Gives the
-/// units that count.
-fn note(rows: &mut HashMap<Slot, Larger>, now_ns: u64, slot: Slot, extent: Extent) -> u64 {
-    let row = rows.entry(slot).or_insert(Larger { extent, ends_ns: Some(now_ns) });
-    row.extent = row.extent.max(extent);
-    row.ends_ns = row.ends_ns.map(|_| now_ns.saturating_add(row.extent.lasts_ns));
-    row.extent.units
+/// Raises the bound of `slot` to at least `bound`, and restarts its expiry. Returns the bound in
+/// units.
+fn raise(rows: &mut HashMap<Slot, LargerEntry>, now_ns: u64, slot: Slot, bound: UsageBound) -> u64 {
+    let row = rows.entry(slot).or_insert(LargerEntry { bound, ends_ns: Some(now_ns) });
+    row.bound = row.bound.max(bound);
+    row.ends_ns = row.ends_ns.map(|_| now_ns.saturating_add(row.bound.lasts_ns));
+    row.bound.units
 }
 
 impl Parameters {
-    fn extent(&self) -> Extent {
-        self.extent_of(self.numbers())
+    fn bound(&self) -> UsageBound {
+        self.bound_of(self.numbers())
     }
 
-    /// What a member can spend that has other numbers for the same limit.
-    fn extent_of(&self, numbers: Numbers) -> Extent {
+    /// The bound for a member that configures this rule with `numbers`.
+    fn bound_of(&self, numbers: Numbers) -> UsageBound {
         let Numbers { burst, per_ns, per_unit } = numbers;
         let [burst_wide, per_ns, per_unit] = [burst, per_ns, per_unit].map(u128::from);
         let (refilled, lasts_ns) = match &self.algorithm {
@@ -189,6 +191,6 @@ impl Parameters {
             }
         };
         let narrow = |wide: u128| u64::try_from(wide).unwrap_or(u64::MAX);
-        Extent { units: burst.saturating_add(narrow(refilled)), lasts_ns: narrow(lasts_ns) }
+        UsageBound { units: burst.saturating_add(narrow(refilled)), lasts_ns: narrow(lasts_ns) }
     }
 }

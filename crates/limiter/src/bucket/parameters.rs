@@ -1,4 +1,4 @@
-//! The numbers of a bucket that nodes share, and the bounds that follow from them.
+//! The parameters of a bucket, and the bounds on replication that follow from them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,11 +7,11 @@ use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::model::{Accuracy, MEMBERS_MAX, Numbers, Quota, Rate, Terms};
 
-/// Units that the first in the bucket's order may have in flight however small its share is.
+/// The units that a bucket's first-ranked node may have in flight, however small its share is.
 pub(super) const SLACK: u64 = 1;
-/// Units that it may have in flight of a bucket that nobody else asks for.
+/// The units that the first-ranked node may have in flight if no peer has demand.
 pub(super) const TRUST: u64 = 1;
-/// The same on every node, for a limit whose accuracy is `fast`.
+/// Like [`TRUST`], but for every node, if the accuracy is `fast`.
 pub(super) const TRUST_FAST: u64 = 8;
 /// See [`Parameters::hidden_max`].
 const HIDDEN_PART: u64 = 8;
@@ -64,9 +64,9 @@ pub(crate) struct Parameters {
     capacity: u64,
     /// Ticks in a unit.
     per_unit: u64,
-    /// What a member can spend by larger numbers than these.
+    /// The most that a member can spend under larger parameters of the same rule.
     pub(crate) larger: LargerUnits,
-    /// What the request supplied, if the parameters come from one.
+    /// The request's values, if these parameters come from a request.
     pub(crate) terms: Option<Terms>,
 }
 
@@ -87,7 +87,7 @@ impl Parameters {
         Self { terms: Some(terms), ..Self::new(algorithm, Accuracy::Balanced) }
     }
 
-    /// Its numbers, as nodes tell each other.
+    /// The parameters in the form that nodes exchange.
     pub(crate) fn numbers(&self) -> Numbers {
         let per_ns = match &self.algorithm {
             Algorithm::Level(bucket) => bucket.per_ns(),
@@ -96,7 +96,7 @@ impl Parameters {
         Numbers { burst: self.capacity(), per_ns, per_unit: self.per_unit() }
     }
 
-    /// The bucket that it is, if its algorithm keeps a level.
+    /// The algorithm, if it is a token or leaky bucket.
     pub(crate) fn level(&self) -> Option<&TokenBucket> {
         match &self.algorithm {
             Algorithm::Level(bucket) => Some(bucket),
@@ -104,7 +104,7 @@ impl Parameters {
         }
     }
 
-    /// How it counts, if its algorithm does.
+    /// The algorithm, if it is a window or log.
     pub(crate) fn counter(&self) -> Option<&Counter> {
         match &self.algorithm {
             Algorithm::Level(_) => None,
@@ -117,7 +117,7 @@ impl Parameters {
         self.capacity
     }
 
-    /// The most units that one debit can charge: to the deepest debt that debits may make.
+    /// The most units that one debit can take: a full bucket and the maximum debt.
     pub(crate) fn debit_max(&self) -> u64 {
         self.capacity.saturating_mul(2)
     }
@@ -127,26 +127,26 @@ impl Parameters {
         self.per_unit
     }
 
-    /// Ticks that come back in `ns` on average; far more than any bucket holds, at most.
+    /// The ticks that refill in `ns` on average, capped far above any capacity.
     pub(crate) fn flow(&self, ns: u64) -> i128 {
         self.algorithm.flow(ns).min(u128::MAX >> 32).cast_signed()
     }
 
-    /// Time in which `units` come back on average, in nanoseconds.
+    /// The average time in which `units` refill.
     pub(crate) fn refill_ns(&self, units: u64) -> u64 {
         let Rate { count, period_ns } = self.algorithm.rate();
         let ns = u128::from(units) * u128::from(period_ns) / u128::from(count.max(1));
         u64::try_from(ns).unwrap_or(u64::MAX)
     }
 
-    /// Whether nothing comes back before all does.
+    /// Whether this is a fixed window, which refills all at once.
     pub(crate) fn is_fixed(&self) -> bool {
         matches!(&self.algorithm, Algorithm::Count(Counter::Window(window)) if !window.is_sliding())
     }
 
-    /// A bucket whose units come back within so many intervals is worth its messages however low it is.
-    /// What a level keeps because it lies with a node that does not need it is there later; in a window or
-    /// a log it is lost when its time is over, so that more of them are.
+    /// A bucket that refills within this many sync intervals justifies early flushes at any level.
+    /// Windows and logs get a higher bound, because their unused shares expire. A level keeps them
+    /// for later.
     pub(super) fn brisk_intervals(&self) -> i128 {
         match &self.algorithm {
             Algorithm::Level(_) => 3,
@@ -154,17 +154,15 @@ impl Parameters {
         }
     }
 
-    /// Ticks of all units.
+    /// The capacity, in ticks.
     pub(crate) fn full(&self) -> i128 {
         self.ticks(self.capacity)
     }
 
-    /// Ticks of `units`.
     pub(crate) fn ticks(&self, units: u64) -> i128 {
         i128::from(units) * i128::from(self.per_unit)
     }
 
-    /// Ticks of `units`, which may be negative.
     pub(crate) fn signed_ticks(&self, units: i64) -> i128 {
         i128::from(units) * i128::from(self.per_unit)
     }
@@ -180,9 +178,10 @@ impl Parameters {
         self.accuracy == Accuracy::Balanced
     }
 
-    /// The most that may be missing in one bucket on `size` members, in ticks: twice what all of them
-    /// can have in flight at once, and what they spend of the refill until they hear of each other, so
-    /// that nothing is cut that honest members spend, by the largest numbers that any of them has.
+    /// The most ticks that a bucket may be missing in a cluster of `size` members.
+    ///
+    /// This is twice the usage that all can have in flight, plus the refill between sync rounds. It
+    /// uses the largest parameters of any member, so it never clamps legitimate usage.
     pub(crate) fn missing_max(&self, size: usize) -> u64 {
         let each = self.capacity.max(extra_units(self.accuracy, self.capacity));
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
@@ -194,21 +193,22 @@ impl Parameters {
         u64::try_from(ticks).map_or(MISSING_TICKS_MAX, |ticks| ticks.min(MISSING_TICKS_MAX))
     }
 
-    /// The units of `ticks` that may be added where `missing` ticks are missing of at most `missing_max`.
+    /// The whole units of `ticks` that fit between `missing` and `missing_max`.
     pub(super) fn within(&self, ticks: i128, missing_max: u64, missing: i64) -> i64 {
         let room = (i128::from(missing_max) - i128::from(missing)).max(0);
         saturated(self.units(ticks.min(room)))
     }
 
-    /// The most units of one bucket that a batch of an honest member names: twice what it can have in
-    /// flight, for debits and a reservation, by the largest numbers that any member has.
+    /// The most units in a legitimate delta, under the largest parameters of any member. It is
+    /// twice the usage that can be in flight, to allow for debits and a reservation.
     pub(crate) fn spent_max(&self) -> u64 {
         let units = self.capacity.max(extra_units(self.accuracy, u64::MAX) * MEMBERS_MAX as u64);
         let units = units.max(self.larger.get());
         units.saturating_mul(2).min(MISSING_TICKS_MAX / self.per_unit)
     }
 
-    /// Units that one of `n` nodes may spend and not tell while it acknowledges what others spend.
+    /// With this many unpublished units, one of `n` nodes must publish before it acknowledges a
+    /// peer's usage.
     pub(super) fn hidden_max(&self, n: usize) -> i64 {
         let refilled = self.algorithm.flow(HIDDEN_NS) / u128::from(self.per_unit.max(1));
         let part = (self.capacity / HIDDEN_PART).max(u64::try_from(refilled).unwrap_or(u64::MAX));
@@ -251,7 +251,8 @@ impl Terms {
     }
 }
 
-/// The units of the largest extent (see [`super::larger`]) that counts for a bucket; 0: its own numbers are the largest.
+/// The units that a member can spend under [larger parameters](super::larger), or 0 if there are
+/// none.
 #[derive(Debug, Default)]
 pub(crate) struct LargerUnits(AtomicU64);
 
@@ -280,7 +281,7 @@ pub(super) fn extra_units(accuracy: Accuracy, burst: u64) -> u64 {
     SLACK.max(trust.min(burst / 2))
 }
 
-/// Longest time between two exchanges that a cluster may be set to, in nanoseconds.
+/// The longest sync interval that the configuration allows.
 pub(super) const UNHEARD_NS: u64 = 10_000_000_000;
-/// So that a debt lies less than 2^63 ticks ahead, where wrapping differences are unambiguous.
+/// A debt must end within 2^63 ticks, so that wrapping differences stay unambiguous.
 const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;

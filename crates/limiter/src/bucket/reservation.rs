@@ -1,32 +1,35 @@
-//! Units of one bucket that nodes have set aside for checks which their shares do not cover.
+//! Reservations: units that nodes set aside for checks that their shares do not cover.
 //!
-//! A reservation changes no level. Every node that knows of it leaves its units alone, and each peer tells its
-//! own spends and reservations before it acknowledges it. So the units belong to one node once all peers have
-//! acknowledged. A node tells the spend and the end of the reservation in one delta.
+//! A reservation changes no level, but every node that knows of it leaves its units alone. Each
+//! peer publishes its own usage and reservations before it acknowledges one. The units thus belong
+//! to one node once all peers have acknowledged. One delta then carries both the usage and the end
+//! of the reservation.
 
 use crate::model::{Delta, Members, When};
 
-/// A client may come so much later than it was told, and still find its units although peers need them.
+/// A client may retry this long after `retry_after` and still get its units, even if peers need
+/// them.
 pub(super) const LATE_NS: u64 = 50_000_000;
-/// A node ends its reservation after so long: time for a client that rounds its wait up to a second.
-const LIFE_NS: u64 = 2_000_000_000;
-/// A node forgets a peer's reservation after so long. The peer has told what it spent by then, or is lost.
-const PEER_LIFE_NS: u64 = LIFE_NS + 1_000_000_000;
+/// The lifetime of a local reservation. It allows for a client that rounds its wait up to a second.
+const LIFETIME_NS: u64 = 2_000_000_000;
+/// The lifetime of a peer's reservation. By then the peer has published its usage or is
+/// unreachable.
+const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 1_000_000_000;
 
-/// What this node and its peers have reserved of one bucket.
+/// The local and remote reservations of one bucket.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reservations {
     own: Option<Reservation>,
-    /// The next batch tells the own reservation: it changed, or this node objects to those of peers.
+    /// The next delta must carry the local reservation, because it changed or as an objection.
     has_news: bool,
-    /// Units spent of own reservations. They are not in flight: a peer knows them as reserved until it knows
-    /// them as spent.
+    /// Units spent from local reservations. They are not in flight, because peers treat them as
+    /// reserved until the usage arrives.
     spent: Vec<(u64, Progress)>,
-    /// One for each peer at most.
+    /// At most one per peer.
     of_peers: Vec<PeerReservation>,
     /// A reservation ended unspent: its client may have gone on to another node.
     has_seen_unspent: bool,
-    /// This node denied a check, and no peer was asked since.
+    /// This node denied a check, and no peer has reported demand since.
     has_denied_last: bool,
 }
 
@@ -34,11 +37,12 @@ pub(crate) struct Reservations {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reservation {
     pub(super) cost: u64,
-    /// One at least.
+    /// At least 1.
     checks: u64,
     progress: Progress,
     until_ns: u64,
-    /// It ends at this time if a peer objects. None while a check waits for it.
+    /// When the reservation ends if a peer objects. `None` means that a deferred check waits for
+    /// it.
     yields_ns: Option<u64>,
     /// A peer has objected.
     is_contested: bool,
@@ -51,25 +55,25 @@ struct PeerReservation {
     until_ns: u64,
     /// This node has objected to it.
     is_contested: bool,
-    /// The peer was lost then.
+    /// When the peer became unreachable, if it did.
     stranded: Option<When>,
 }
 
-/// How far news has come.
+/// The replication progress of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     /// No batch carries it yet.
-    Untold,
-    /// Every peer knows it when so many more deltas of the bucket are acknowledged.
-    Told(u16),
-    /// Every peer knows it.
-    Known,
+    Unpublished,
+    /// Every peer has it once this many more deltas of the bucket are acknowledged.
+    InFlight(u16),
+    /// Every peer has acknowledged it.
+    Acknowledged,
 }
 
 impl Progress {
     fn acknowledged(&mut self) {
-        if let Self::Told(deltas) = *self {
-            *self = if deltas > 1 { Self::Told(deltas - 1) } else { Self::Known };
+        if let Self::InFlight(deltas) = *self {
+            *self = if deltas > 1 { Self::InFlight(deltas - 1) } else { Self::Acknowledged };
         }
     }
 }
@@ -81,15 +85,15 @@ impl Reservation {
 
     /// Whether every peer has acknowledged it.
     pub(super) fn is_granted(&self) -> bool {
-        self.progress == Progress::Known
+        self.progress == Progress::Acknowledged
     }
 
-    /// Whether its check was denied, so that it is kept for a client that may ask again.
+    /// Whether the check was denied, and the units wait for the client's retry.
     pub(super) fn is_kept(&self) -> bool {
         self.yields_ns.is_some()
     }
 
-    fn is_over(&self, now_ns: u64) -> bool {
+    fn is_expired(&self, now_ns: u64) -> bool {
         let yields = self.is_contested && self.yields_ns.is_some_and(|ns| now_ns >= ns);
         yields || now_ns >= self.until_ns
     }
@@ -105,13 +109,13 @@ impl Reservations {
         self.of_peers(|_| true).saturating_add(self.own.map_or(0, |own| own.units()))
     }
 
-    /// Units that the peers have reserved for which `counts` holds.
+    /// The units reserved by the peers that `counts` selects.
     pub(super) fn of_peers(&self, counts: impl Fn(u8) -> bool) -> u64 {
         let counted = self.of_peers.iter().filter(|it| counts(it.peer));
         counted.fold(0, |sum, it| sum.saturating_add(it.units))
     }
 
-    /// Units spent here that some peer still knows as reserved.
+    /// The units spent here that some peer still treats as reserved.
     pub(super) fn spent(&self) -> u64 {
         self.spent.iter().map(|(units, _)| units).sum()
     }
@@ -130,14 +134,15 @@ impl Reservations {
             + self.of_peers.capacity() * size_of::<PeerReservation>()
     }
 
-    /// Reserves `cost` for one check, in place of a reservation of another cost. False: a reservation of this
-    /// cost is told already, and cannot grow.
+    /// Reserves `cost` for one check, and replaces any reservation of another cost. Returns `false`
+    /// if one of this cost is already published, because it can then no longer grow.
     pub(super) fn reserve(&mut self, cost: u64, now_ns: u64) -> bool {
         match self.own.as_mut().filter(|own| own.cost == cost) {
-            Some(own) if own.progress == Progress::Untold => own.checks += 1,
+            Some(own) if own.progress == Progress::Unpublished => own.checks += 1,
             Some(_) => return false,
             None => {
-                let (progress, until_ns) = (Progress::Untold, now_ns.saturating_add(LIFE_NS));
+                let (progress, until_ns) =
+                    (Progress::Unpublished, now_ns.saturating_add(LIFETIME_NS));
                 self.own = Some(Reservation {
                     cost,
                     checks: 1,
@@ -152,29 +157,29 @@ impl Reservations {
         true
     }
 
-    /// Keeps the reservation for a client that was denied, against the objections of peers until `yields_ns`.
+    /// Keeps the reservation for a denied client. Objections take effect only at `yields_ns`.
     pub(super) fn keep(&mut self, yields_ns: u64) {
         if let Some(own) = &mut self.own {
             own.yields_ns = Some(yields_ns);
         }
     }
 
-    /// A check spends `units` of what is reserved for one check.
+    /// Spends `units`, and ends the reservation of one check.
     pub(super) fn spend(&mut self, units: u64) {
         match self.spent.last_mut() {
-            Some((spent, Progress::Untold)) => *spent += units,
-            _ => self.spent.push((units, Progress::Untold)),
+            Some((spent, Progress::Unpublished)) => *spent += units,
+            _ => self.spent.push((units, Progress::Unpublished)),
         }
         self.has_seen_unspent = false;
         self.shrink_to(self.own.map_or(0, |own| own.units() - own.cost));
     }
 
-    /// Ends the reservation of one check of `cost`; whether there was one.
+    /// Ends the reservation of one check of `cost`. Returns whether there was one.
     pub(super) fn release(&mut self, cost: u64) -> bool {
         self.own.is_some_and(|own| own.cost == cost && self.shrink_to(own.units() - cost))
     }
 
-    /// Keeps the reservation for as many checks as `units` cover; whether that ends any.
+    /// Keeps only as many checks as `units` cover. Returns whether it dropped any.
     pub(super) fn shrink_to(&mut self, units: u64) -> bool {
         let Some(own) = self.own.filter(|own| own.units() > units) else { return false };
         let checks = units / own.cost;
@@ -183,8 +188,8 @@ impl Reservations {
         true
     }
 
-    /// A check needs units that peers have reserved. The node objects once to each reservation, by telling that
-    /// it has none itself. Returns whether there is something to tell.
+    /// Objects to the peers' reservations, once each, because a check needs their units. An
+    /// objection is a delta that reserves 0. Returns whether a delta is due.
     pub(super) fn object(&mut self) -> bool {
         for reservation in self.of_peers.iter_mut().filter(|_| self.own.is_none()) {
             self.has_news |= !std::mem::replace(&mut reservation.is_contested, true);
@@ -192,30 +197,29 @@ impl Reservations {
         self.has_news
     }
 
-    /// Notes a denial; whether its client is likely to ask this node again.
+    /// Records a denial. Returns whether the client is likely to retry at this node.
     pub(super) fn expects_return(&mut self) -> bool {
         std::mem::replace(&mut self.has_denied_last, true) || !self.has_seen_unspent
     }
 
-    /// Ends the reservations whose time is over.
     pub(super) fn expire(&mut self, now_ns: u64) {
-        if self.own.is_some_and(|own| own.is_over(now_ns)) {
+        if self.own.is_some_and(|own| own.is_expired(now_ns)) {
             self.shrink_to(0);
             self.has_seen_unspent = true;
         }
         self.of_peers.retain(|it| now_ns < it.until_ns);
     }
 
-    /// A batch tells that `spent` units were spent, and makes `opens` deltas of the bucket open. Gives the units
-    /// that are reserved, if that is news.
-    pub(super) fn publish(&mut self, spent: i64, opens: u16) -> Option<u64> {
-        if let Some((units, progress @ Progress::Untold)) = self.spent.last_mut() {
+    /// Handles a new delta of `spent` units, with which the bucket has `open_deltas` unacknowledged
+    /// deltas. Returns the reserved units if the delta must carry them.
+    pub(super) fn publish(&mut self, spent: i64, open_deltas: u16) -> Option<u64> {
+        if let Some((units, progress @ Progress::Unpublished)) = self.spent.last_mut() {
             // A refund may have undone a part of it.
             *units = spent.max(0).unsigned_abs().min(*units);
-            *progress = Progress::Told(opens);
+            *progress = Progress::InFlight(open_deltas);
         }
-        if let Some(own) = self.own.as_mut().filter(|own| own.progress == Progress::Untold) {
-            own.progress = Progress::Told(opens);
+        if let Some(own) = self.own.as_mut().filter(|own| own.progress == Progress::Unpublished) {
+            own.progress = Progress::InFlight(open_deltas);
         }
         std::mem::take(&mut self.has_news).then(|| self.own.map_or(0, |own| own.units()))
     }
@@ -227,17 +231,17 @@ impl Reservations {
         }
         self.spent.retain_mut(|(_, progress)| {
             progress.acknowledged();
-            *progress != Progress::Known
+            *progress != Progress::Acknowledged
         });
     }
 
-    /// Takes over what a `delta` of `peer` says.
+    /// Applies the reservation, release or objection in a peer's delta.
     pub(super) fn hear(&mut self, peer: u8, delta: &Delta, now_ns: u64) {
         self.has_denied_last &= delta.demand == 0;
         let Some(units) = delta.reserved else { return };
         let before = self.of_peers.extract_if(.., |it| it.peer == peer).next();
         if units > 0 {
-            let until_ns = now_ns.saturating_add(PEER_LIFE_NS);
+            let until_ns = now_ns.saturating_add(PEER_LIFETIME_NS);
             self.of_peers.push(PeerReservation {
                 peer,
                 units,
@@ -246,8 +250,9 @@ impl Reservations {
                 stranded: None,
             });
         } else if let Some(before) = before {
-            // One that ended sooner lost its units to another node, and says nothing of its client.
-            let has_waited = before.until_ns.saturating_sub(now_ns) <= PEER_LIFE_NS - LATE_NS;
+            // A reservation that ended sooner lost to another node, so its client may still be
+            // there.
+            let has_waited = before.until_ns.saturating_sub(now_ns) <= PEER_LIFETIME_NS - LATE_NS;
             self.has_seen_unspent = delta.spent <= 0 && has_waited;
         } else if let Some(own) = &mut self.own {
             own.is_contested = true;
@@ -255,7 +260,8 @@ impl Reservations {
         }
     }
 
-    /// `peers` were lost at `when`. A reservation of theirs lasts until the time that `until_ns` gives for its units.
+    /// Marks the reservations of `peers`, which became unreachable at `when`. `until_ns` maps the
+    /// units of each to its new expiry.
     pub(crate) fn strand(&mut self, peers: Members, when: When, until_ns: impl Fn(u64) -> u64) {
         for it in &mut self.of_peers {
             if peers.contains(it.peer) && it.stranded.is_none() {
@@ -264,14 +270,16 @@ impl Reservations {
         }
     }
 
-    /// Ends what `peer` had reserved when it was lost. Gives its units, when that was, and until when it would last.
+    /// Removes the stranded reservation of `peer`. Returns its units, the time of the loss, and its
+    /// expiry.
     pub(crate) fn take_stranded(&mut self, peer: u8) -> Option<(u64, When, u64)> {
         let it =
             self.of_peers.extract_if(.., |it| it.peer == peer && it.stranded.is_some()).next()?;
         Some((it.units, it.stranded?, it.until_ns))
     }
 
-    /// The group changed: what the old one acknowledged binds nobody in the new one.
+    /// Ends the local reservation, because the old group's acknowledgements do not bind the new
+    /// group.
     pub(crate) fn regroup(&mut self) {
         self.shrink_to(0);
         self.spent.clear();

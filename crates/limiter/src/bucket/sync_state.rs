@@ -1,5 +1,5 @@
-//! What a member of a cluster has once, not per shard: the buckets that ask for an early flush, what
-//! the sync side last said, and counts.
+//! The replication state that all shards share: the early flush queue, the sync thread's timing,
+//! and counters.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -10,39 +10,39 @@ use super::larger::LargerParameters;
 use super::parameters::Parameters;
 use crate::model::{BucketId, Freshness, ShareCounts, Slot, Wait};
 
-/// Shared by all threads that decide, and by the one that exchanges with peers.
+/// The values that a member's checks and its sync thread exchange.
 #[derive(Debug)]
 pub struct SyncState {
     pub(crate) sync_interval_ns: u64,
-    /// Each bucket at most once, as its motion says.
+    /// The buckets for the next early flush. A flag in their hot state prevents duplicates.
     early: Mutex<Vec<BucketId>>,
     is_flush_wanted: AtomicBool,
     /// The number of shards with dirty buckets. An idle sync round visits no shard.
     pub(crate) dirty_shards: AtomicUsize,
     /// Some shard has buckets whose level differs from that of a peer.
     pub(crate) has_differing: AtomicBool,
-    /// A held check waits for the early flush that tells its reservation.
+    /// A deferred check waits for the early flush to publish its reservation.
     is_awaited: AtomicBool,
     /// A reservation may outlast its check.
     keeps_units: AtomicBool,
-    /// Time of the next exchange.
+    /// The time of the next sync round.
     exchange_ns: AtomicU64,
-    /// Time from which on an early flush may go.
+    /// The earliest time of the next early flush.
     early_from_ns: AtomicU64,
-    /// Time in which the slowest peer acknowledges.
+    /// The acknowledgement time of the slowest peer.
     round_trip_ns: AtomicU64,
-    /// Time until which the sync side is known to run.
+    /// The end of the sync thread's lease.
     alive_until_ns: AtomicU64,
     /// Freshness in the upper half, age in milliseconds in the lower.
     freshness: AtomicU64,
     events: [AtomicU64; EVENTS],
     debt_permille: AtomicU64,
-    /// Deepest debt seen, in units, by slot: only of rules that had any.
+    /// The deepest debt in units, for each rule that had any.
     debts: Mutex<HashMap<Slot, u64>>,
     pub(crate) larger: LargerParameters,
 }
 
-/// What can happen.
+/// The events that [`ShareCounts`] reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SyncEvent {
     RowsFull,
@@ -79,19 +79,19 @@ impl SyncState {
         }
     }
 
-    /// Puts `bucket` among those that ask for an early flush.
+    /// Requests an early flush of `bucket`.
     pub(crate) fn queue_early(&self, bucket: BucketId) {
         self.early.lock().push(bucket);
         self.is_flush_wanted.store(true, Ordering::Release);
     }
 
-    /// The buckets that asked for an early flush since the last call.
+    /// Takes the buckets that are queued for an early flush.
     pub(crate) fn take_early(&self) -> Vec<BucketId> {
         self.is_awaited.store(false, Ordering::Relaxed);
         std::mem::take(&mut *self.early.lock())
     }
 
-    /// A held check waits for the next early flush.
+    /// Records that a deferred check waits for the next early flush.
     pub(crate) fn await_early(&self) {
         self.is_awaited.store(true, Ordering::Relaxed);
         self.is_flush_wanted.store(true, Ordering::Release);
@@ -117,30 +117,30 @@ impl SyncState {
         !self.early.lock().is_empty()
     }
 
-    /// Whether an early flush became wanted since the last call.
+    /// Whether an early flush was requested since the last call.
     pub(crate) fn take_flush_wanted(&self) -> bool {
         self.is_flush_wanted.load(Ordering::Relaxed)
             && self.is_flush_wanted.swap(false, Ordering::AcqRel)
     }
 
-    /// Time until every peer knows what this node has to tell: the next exchange, at most one interval away, and
-    /// the way there and back.
+    /// The time until all peers have acknowledged the local usage: the wait for the next sync
+    /// round, at most one interval, plus a round trip.
     pub(crate) fn until_acknowledged(&self, now_ns: u64) -> Wait {
-        self.there_and_back(self.until_exchange(now_ns))
+        self.plus_round_trip(self.until_sync_round(now_ns))
     }
 
-    /// The same for a bucket that asks for an early flush.
+    /// Like [`Self::until_acknowledged`], for a bucket that is queued for an early flush.
     pub(crate) fn until_acknowledged_early(&self, now_ns: u64) -> Wait {
         let early_ns = self.early_from_ns.load(Ordering::Relaxed).saturating_sub(now_ns);
-        self.there_and_back(self.until_exchange(now_ns).min(early_ns))
+        self.plus_round_trip(self.until_sync_round(now_ns).min(early_ns))
     }
 
-    fn until_exchange(&self, now_ns: u64) -> u64 {
+    fn until_sync_round(&self, now_ns: u64) -> u64 {
         let wait_ns = self.exchange_ns().saturating_sub(now_ns);
         if wait_ns == 0 { self.sync_interval_ns } else { wait_ns.min(self.sync_interval_ns) }
     }
 
-    fn there_and_back(&self, wait_ns: u64) -> Wait {
+    fn plus_round_trip(&self, wait_ns: u64) -> Wait {
         Wait::from_ns(wait_ns.saturating_add(self.round_trip_ns.load(Ordering::Relaxed)))
     }
 
@@ -166,7 +166,7 @@ impl SyncState {
         self.early_from_ns.store(at_ns, Ordering::Relaxed);
     }
 
-    /// Whether the sync side ran lately enough for what it last said to hold.
+    /// Whether the sync thread's lease is valid.
     pub(crate) fn is_alive(&self, now_ns: u64) -> bool {
         now_ns <= self.alive_until_ns.load(Ordering::Acquire)
     }
@@ -177,13 +177,10 @@ impl SyncState {
         self.alive_until_ns.store(ns, Ordering::Release);
     }
 
-    /// Freshness, and the age of the oldest news in milliseconds.
+    /// The `freshness` and `stale_ms` that decisions report.
     pub(crate) fn freshness(&self) -> (Freshness, u32) {
         let packed = self.freshness.load(Ordering::Relaxed);
-        let freshness = usize::try_from(packed >> 32).ok();
-        let freshness = freshness.and_then(|at| Freshness::ALL.get(at).copied());
-        let stale_ms = u32::try_from(packed & u64::from(u32::MAX)).unwrap_or(u32::MAX);
-        (freshness.unwrap_or(Freshness::Starting), stale_ms)
+        (Freshness::ALL[(packed >> 32) as usize], (packed & 0xffff_ffff) as u32)
     }
 
     /// Sets the freshness that decisions report.
@@ -196,7 +193,7 @@ impl SyncState {
         self.events[event as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes that the level of a bucket of the rule at `slot` is `level` ticks.
+    /// Updates the deepest debts with a bucket's `level`, in ticks.
     pub(crate) fn note_level(&self, slot: Slot, level: i128, parameters: &Parameters) {
         let full = parameters.full();
         if level >= 0 || full <= 0 {
@@ -204,20 +201,20 @@ impl SyncState {
         }
         let permille = u64::try_from(-level * 1_000 / full).unwrap_or(u64::MAX);
         self.debt_permille.fetch_max(permille, Ordering::Relaxed);
-        // Rounded up: a debt is never told smaller than it was.
+        // Round up, so that the report never understates a debt.
         let units = (-level).unsigned_abs().div_ceil(u128::from(parameters.per_unit()));
         let mut debts = self.debts.lock();
         let deepest = debts.entry(slot).or_default();
         *deepest = (*deepest).max(u64::try_from(units).unwrap_or(u64::MAX));
     }
 
-    /// Deepest debt seen in any bucket of each of `rules`, in units rounded up.
+    /// The deepest debt of each of `slots`, in units rounded up.
     pub(crate) fn deepest_debts(&self, slots: impl Iterator<Item = Slot>) -> Vec<u64> {
         let debts = self.debts.lock();
         slots.map(|slot| debts.get(&slot).copied().unwrap_or(0)).collect()
     }
 
-    /// The rules that had `slots` are gone.
+    /// Forgets removed rules.
     pub(crate) fn forget_debts(&self, slots: impl Iterator<Item = Slot>) {
         let mut debts = self.debts.lock();
         for slot in slots {
@@ -225,7 +222,7 @@ impl SyncState {
         }
     }
 
-    /// The counts that are not of the store.
+    /// The counters. The store fills in the numbers of buckets.
     pub(crate) fn counts(&self) -> ShareCounts {
         let read = |event: SyncEvent| self.events[event as usize].load(Ordering::Relaxed);
         ShareCounts {

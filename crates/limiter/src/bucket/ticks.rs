@@ -9,7 +9,7 @@ pub(super) fn divide(ticks: i128, divisor: u64) -> i128 {
     }
 }
 
-/// `ticks`, or the nearest number of 64 bits.
+/// Clamps `ticks` to 64 bits.
 pub(crate) fn saturated(ticks: i128) -> i64 {
     i64::try_from(ticks).unwrap_or(if ticks < 0 { i64::MIN } else { i64::MAX })
 }

@@ -1,5 +1,5 @@
-//! What missing members do not know: spends kept apart from the common level while the cluster is
-//! split, and what is owed to each missing member.
+//! Usage that missing members lack. It stays outside the common level during a partition, and its
+//! local part forms a backlog for each missing member.
 
 use smallvec::SmallVec;
 
@@ -8,51 +8,51 @@ use super::ticks::saturated;
 use crate::algorithm::{Count, Counter, Now, younger};
 use crate::model::{Members, When};
 
-/// Number of what is owed beside any batch: no peer has received it.
+/// The sequence number of backlog that no batch has carried.
 pub(crate) const UNSENT: u64 = u64::MAX;
 
-/// One bucket's charge.
+/// The unreplicated usage of one bucket.
 #[derive(Clone, Debug)]
 pub(crate) struct Unreplicated {
-    /// Ticks spent, by this node and the peers it hears of, that not all members know. Negative when
-    /// more was given back.
+    /// The group's usage that some member lacks. It is negative if refunds exceed it.
     pub(crate) ticks: i64,
-    /// The same as a count, where the algorithm counts; `ticks` are what is missing by it.
+    /// The same usage with its times, for a window or log. `ticks` is derived from it.
     count: Option<Box<Count>>,
-    /// The part of `ticks` that members lost in a later step know and pay for out of their part; where the
-    /// algorithm counts, when `relief_of` ticks were charged. It ages with them, and is reckoned anew
-    /// from there each time, so that nothing is rounded away by looking.
+    /// The part of `ticks` that members lost in a later step know of, and deduct from their own
+    /// partition quota.
+    ///
+    /// In a window or log it expires in proportion to `ticks`. Each read scales the stored value,
+    /// so rounding errors do not accumulate.
     relief: i64,
-    /// See `relief`; 0 where the algorithm keeps a level.
+    /// The value of `ticks` when `relief` was set, or 0 for a level.
     relief_of: i64,
-    /// Time up to which refill of the full level has paid the charge back.
+    /// The time of the last drain.
     drained_ns: u64,
-    /// What the last drain left over, in 1/N of a tick.
+    /// The remainder of the last drain, in 1/N of a tick.
     remainder: u64,
-    /// What this node owes, by sets of members and batch.
+    /// The local usage that peers may lack, by set of peers and by batch.
     backlog: SmallVec<[BacklogEntry; 1]>,
 }
 
-/// What is charged to a bucket and not in its common level.
+/// The amount by which unreplicated usage reduces the group's partition quota.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Burden {
-    /// Ticks, less relief; negative when more was given back.
+    /// The usage minus the relief. It is negative if refunds exceed it.
     pub(crate) ticks: i128,
-    /// What the last drain left over, in 1/N of a tick.
+    /// The remainder of the last drain, in 1/N of a tick.
     pub(crate) remainder: u64,
 }
 
-/// Ticks with the times that they belong to.
+/// Ticks, grouped by the time of their usage.
 pub(crate) type Sums = SmallVec<[(When, i64); 2]>;
 
 /// Ticks that this node spent and `peers` may not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct BacklogEntry {
     peers: Members,
-    /// Batch, or sum sent at a heal, that carried it; [`UNSENT`] if none did.
+    /// The batch or resync frame that carried the usage, or [`UNSENT`].
     seq: u64,
     ticks: i64,
-    /// Where in time they belong.
     when: When,
 }
 
@@ -70,23 +70,23 @@ impl Unreplicated {
         }
     }
 
-    /// Adds `ticks`, within `missing_max` either way; whether that cut it.
+    /// Adds `ticks`, and clamps the total to ±`missing_max`. Returns whether it exceeded the upper
+    /// bound.
     pub(crate) fn add(&mut self, ticks: i128, missing_max: u64) -> bool {
         let missing_max = i128::from(missing_max);
         let before = i128::from(self.ticks);
         let wanted = before + ticks;
         self.ticks = saturated(wanted.clamp(-missing_max, missing_max));
         if ticks < 0 && before > 0 {
-            // Of what is given back, the others had paid for their part.
+            // A refund shrinks the relief in proportion.
             let left = i128::from(self.ticks.max(0));
             self.relief = saturated(i128::from(self.relief) * left / before);
         }
         wanted > missing_max
     }
 
-    /// Pays the charge back by what a full level would have lost since the last drain: of `refill`
-    /// ticks, the `n` of `size` that are this group's. `refill` is what flowed while the level was
-    /// full. All that is owed shrinks in proportion.
+    /// Repays the usage with the group's `n / size` of `refill`, the ticks that overflowed the full
+    /// level since the last drain. The backlog shrinks in proportion.
     pub(crate) fn drain(&mut self, now_ns: u64, refill: u128, n: usize, size: usize) {
         self.drained_ns = self.drained_ns.max(now_ns);
         let whole = i128::from(self.ticks.max(0)) + self.refunds();
@@ -95,33 +95,31 @@ impl Unreplicated {
         }
         let (n, size) = (n as u128, size as u128);
         let flow = refill.saturating_mul(n).saturating_add(u128::from(self.remainder));
-        self.remainder = u64::try_from(flow % size).unwrap_or(0);
+        self.remainder = u64::try_from(flow % size).expect("the remainder is below `size`");
         let drained = i64::try_from(flow / size).unwrap_or(i64::MAX);
         self.ticks -= drained.min(self.ticks.max(0));
         self.relief = self.relief.min(self.ticks.max(0));
         self.scale_backlog(|_| true, (whole - i128::from(drained)).max(0), whole);
     }
 
-    /// Ticks that were given back and that missing members may not know. They count in the whole by which
-    /// rows shrink: else the refill of a small charge would wipe out a large refund.
+    /// The refunded ticks in the backlog. They count in the total by which entries are scaled.
+    /// Otherwise, draining a little usage would wipe out a large refund.
     fn refunds(&self) -> i128 {
         self.backlog.iter().map(|backlog| -i128::from(backlog.ticks.min(0))).sum()
     }
 
-    /// Bytes that it takes beside itself.
     pub(crate) fn heap_bytes(&self) -> usize {
         let count = self.count().map_or(0, |count| size_of::<Count>() + count.heap_bytes());
         let spilled = if self.backlog.spilled() { self.backlog.capacity() } else { 0 };
         count + spilled * size_of::<BacklogEntry>()
     }
 
-    /// What is charged, by the times at which it was spent; none where nothing counts, or where the
-    /// algorithm keeps a level.
+    /// The usage of a window or log, if there is any.
     pub(crate) fn count(&self) -> Option<&Count> {
         self.count.as_deref()
     }
 
-    /// Changes what is charged where the algorithm counts.
+    /// Changes the usage of a window or log, and updates `ticks`.
     pub(crate) fn change_count<R>(
         &mut self,
         counter: &Counter,
@@ -135,8 +133,7 @@ impl Unreplicated {
         result
     }
 
-    /// Lets what is charged age up to `now`, where the algorithm counts: the relief ages with it, and what
-    /// can no longer count anywhere is no longer owed.
+    /// Advances a window or log to `now`, and drops backlog that has expired on every node.
     pub(crate) fn age(&mut self, counter: &Counter, now: Now) {
         self.drained_ns = self.drained_ns.max(now.ns);
         self.ticks = saturated(counter.missing(self.count(), now).into());
@@ -148,37 +145,35 @@ impl Unreplicated {
         self.count = count;
     }
 
-    /// The part of what is charged that members lost in a later step know.
+    /// The usage that members lost in a later step account for.
     pub(crate) fn relief(&self) -> i64 {
         saturated(self.relief_when(self.ticks.into()))
     }
 
-    /// The same when `ticks` are charged, if nothing is added.
+    /// The relief once the usage has aged to `ticks`.
     pub(crate) fn relief_when(&self, ticks: i128) -> i128 {
         let (relief, of) = (i128::from(self.relief), i128::from(self.relief_of));
         let aged = if of > 0 && ticks < of { relief * ticks / of } else { relief };
         aged.min(ticks.max(0))
     }
 
-    /// Makes the relief `ticks`, of what is charged now.
+    /// Sets the relief, relative to the current usage.
     pub(crate) fn set_relief(&mut self, ticks: i64) {
         self.relief = ticks.min(self.ticks.max(0));
         self.relief_of = if self.count.is_some() { self.ticks } else { 0 };
     }
 
-    /// What it takes from what the group may spend.
     pub(crate) fn burden(&self) -> Burden {
         let ticks = i128::from(self.ticks) - i128::from(self.relief());
         Burden { ticks, remainder: self.remainder }
     }
 
-    /// Time of the last drain.
     pub(crate) fn drained_ns(&self) -> u64 {
         self.drained_ns
     }
 
-    /// Notes that `peers` may not know `ticks` of the time `when` that the batch `seq` carried. Whoever is
-    /// owed that batch already is not owed it twice. `counter` says which times are told as one.
+    /// Adds `ticks` of the batch `seq` to the backlog of those `peers` that do not have it there
+    /// yet. `counter` decides which times share an entry.
     pub(crate) fn add_backlog(
         &mut self,
         counter: Option<&Counter>,
@@ -186,7 +181,7 @@ impl Unreplicated {
         when: When,
         ticks: i64,
     ) {
-        let is_one =
+        let may_merge =
             |backlog: &BacklogEntry| counter.is_none_or(|it| it.is_one_class(backlog.when, when));
         let is_same =
             |backlog: &&BacklogEntry| backlog.seq == seq && seq != UNSENT && backlog.when == when;
@@ -196,7 +191,9 @@ impl Unreplicated {
             return;
         }
         let mut rows = self.backlog.iter_mut();
-        match rows.find(|backlog| backlog.peers == peers && backlog.seq == seq && is_one(backlog)) {
+        match rows
+            .find(|backlog| backlog.peers == peers && backlog.seq == seq && may_merge(backlog))
+        {
             Some(backlog) if seq == UNSENT || counter.is_none() || backlog.when == when => {
                 backlog.ticks = backlog.ticks.saturating_add(ticks);
                 backlog.when = younger(backlog.when, when);
@@ -205,8 +202,8 @@ impl Unreplicated {
         }
     }
 
-    /// Shrinks what is owed to any of `peers` to `part`/`whole`, rounded away from zero: a peer may be
-    /// told of a fraction of a tick too much, never of too little.
+    /// Scales the entries that include any of `peers` by `part / whole`. It rounds up, so a peer
+    /// never receives too little usage.
     pub(crate) fn shrink_backlog(&mut self, peers: Members, part: i128, whole: i128) {
         let refunds = self.refunds();
         self.scale_backlog(
@@ -253,12 +250,12 @@ impl Unreplicated {
         self.backlog.retain(|backlog| !backlog.peers.is_empty());
     }
 
-    /// What is owed to `peer` in all, by the times at which it was spent.
+    /// The total backlog of `peer`.
     pub(crate) fn backlog_for(&self, counter: Option<&Counter>, peer: u8) -> Sums {
         let mut sums = Sums::new();
         for backlog in self.backlog.iter().filter(|backlog| backlog.peers.contains(peer)) {
-            let is_one = |when| counter.is_none_or(|it| it.is_one_class(when, backlog.when));
-            match sums.iter_mut().find(|(when, _)| is_one(*when)) {
+            let may_merge = |when| counter.is_none_or(|it| it.is_one_class(when, backlog.when));
+            match sums.iter_mut().find(|(when, _)| may_merge(*when)) {
                 Some((when, ticks)) => {
                     *when = younger(*when, backlog.when);
                     *ticks = ticks.saturating_add(backlog.ticks);
@@ -270,8 +267,8 @@ impl Unreplicated {
         sums
     }
 
-    /// From now on `seq` carries `ticks` of the time `when` to `peer`, and nothing else is owed to it that
-    /// was not tagged since `from`.
+    /// Replaces the backlog of `peer` by the sums just sent to it, each with its frame's sequence
+    /// number.
     pub(crate) fn tag(&mut self, peer: u8, tagged: &[(u64, When, i64)]) {
         for backlog in self.backlog.iter_mut().filter(|backlog| backlog.peers.contains(peer)) {
             backlog.peers = backlog.peers.without(peer);
@@ -287,7 +284,7 @@ impl Unreplicated {
         self.backlog.extend(rows);
     }
 
-    /// What is owed to `peers` no longer is.
+    /// Drops the backlog of `peers`.
     pub(crate) fn forget(&mut self, peers: Members) {
         for backlog in &mut self.backlog {
             backlog.peers = backlog.peers.minus(peers);
@@ -295,9 +292,9 @@ impl Unreplicated {
         self.backlog.retain(|backlog| !backlog.peers.is_empty());
     }
 
-    /// Whether nothing is left of it.
+    /// Whether no usage or backlog remains.
     pub(crate) fn is_settled(&self) -> bool {
-        // What peers spent in a window that has not begun here is charged and takes nothing yet.
+        // Usage in a window that has not begun here is in `count`, but not yet in `ticks`.
         self.ticks == 0 && self.backlog.is_empty() && self.count.is_none()
     }
 }
@@ -307,30 +304,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_refill_of_a_small_charge_leaves_a_large_refund() {
-        let mut charge = Unreplicated::new(0);
-        charge.add(4, 1_000);
-        charge.add_backlog(None, (Members::only(1), 5), When::Untimed, 744);
-        charge.add_backlog(None, (Members::only(1), 6), When::Untimed, -740);
-        charge.drain(1, 8, 1, 2);
-        charge.received(1, 6);
-        assert_eq!((charge.ticks, charge.backlog_for(None, 1)[0].1), (0, -736));
+    fn draining_a_little_usage_keeps_a_large_refund() {
+        let mut usage = Unreplicated::new(0);
+        usage.add(4, 1_000);
+        usage.add_backlog(None, (Members::only(1), 5), When::Untimed, 744);
+        usage.add_backlog(None, (Members::only(1), 6), When::Untimed, -740);
+        usage.drain(1, 8, 1, 2);
+        usage.received(1, 6);
+        assert_eq!((usage.ticks, usage.backlog_for(None, 1)[0].1), (0, -736));
     }
 
     #[test]
-    fn a_batch_is_owed_to_each_peer_once() {
-        let mut charge = Unreplicated::new(0);
+    fn a_batch_enters_each_backlog_once() {
+        let mut usage = Unreplicated::new(0);
         let mut add_backlog =
-            |peers, seq, ticks| charge.add_backlog(None, (peers, seq), When::Untimed, ticks);
+            |peers, seq, ticks| usage.add_backlog(None, (peers, seq), When::Untimed, ticks);
         add_backlog(Members::only(1).with(2), 5, 10);
         add_backlog(Members::only(2).with(3), 5, 10);
         add_backlog(Members::only(2), 6, 4);
         for _ in 0..2 {
-            // What no batch carried is another spend each time.
+            // Unsent usage is never a duplicate.
             add_backlog(Members::only(2), UNSENT, 100);
         }
         let backlog =
-            |peer| charge.backlog_for(None, peer).iter().map(|(_, ticks)| *ticks).sum::<i64>();
+            |peer| usage.backlog_for(None, peer).iter().map(|(_, ticks)| *ticks).sum::<i64>();
         assert_eq!([1, 2, 3].map(backlog), [10, 214, 10]);
     }
 }

@@ -49,16 +49,15 @@ impl Calendar {
         self.zone.iana_name().unwrap_or("UTC")
     }
 
-    /// The window in which `unix_ms` lies: its start and its end, in milliseconds of Unix time. Each
-    /// ends where the next begins. What lies before 1970 is cut off, and what lies beyond the last
-    /// year that has a number of four digits is one window.
+    /// The start and end of the window that contains `unix_ms`, in Unix milliseconds. Windows are
+    /// contiguous. The first is truncated at 1970, and the last of the year 9999 never ends.
     pub(crate) fn window_at(&self, unix_ms: u64) -> (u64, u64) {
         let unix_ms = unix_ms.min(Timestamp::MAX.as_millisecond().unsigned_abs());
         let Some((mut first, mut start)) = self.window_of_date(unix_ms) else {
             return (0, u64::MAX);
         };
-        // More than one round only where a clock that is set back over midnight shows a day again that
-        // has ended: that hour belongs to the new day, or its count would start twice.
+        // This repeats only if the zone sets its clocks back across midnight. The repeated hour
+        // belongs to the new day, whose count would otherwise start twice.
         loop {
             let next = self.next_first_day(first).and_then(|day| Some((day, self.begin_ms(day)?)));
             match next {
@@ -69,7 +68,7 @@ impl Calendar {
         }
     }
 
-    /// The first day of the window to which the local date at `unix_ms` belongs, and where it begins.
+    /// The first day and the start time of the window that contains the local date at `unix_ms`.
     fn window_of_date(&self, unix_ms: u64) -> Option<(Date, u64)> {
         let time = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?;
         let date = self.zone.to_datetime(time).date();
@@ -84,7 +83,6 @@ impl Calendar {
         Some((first, self.begin_ms(first)?))
     }
 
-    /// The first day of the window after the one whose first day is `first`.
     fn next_first_day(&self, first: Date) -> Option<Date> {
         let span = match self.span {
             CalendarSpan::Day => days(1),
@@ -95,14 +93,14 @@ impl Calendar {
         first.checked_add(span).ok()
     }
 
-    /// The first instant of a day, in milliseconds of Unix time: the earlier midnight where there are
-    /// two, the first time after the gap where there is none.
+    /// The first instant of `day`, in Unix milliseconds. If midnight occurs twice, the earlier one
+    /// counts. If the zone skips midnight, the day begins after the gap.
     fn begin_ms(&self, day: Date) -> Option<u64> {
         let midnight =
             self.zone.to_ambiguous_timestamp(day.to_datetime(jiff::civil::Time::midnight()));
         let in_gap = matches!(midnight.offset(), AmbiguousOffset::Gap { .. });
         let begin = if in_gap {
-            // The last change of the zone before a time that is surely after it.
+            // The gap ends at the last transition before `after`.
             let after = midnight.later().ok()?.checked_add(Span::new().nanoseconds(1)).ok()?;
             self.zone.preceding(after).next()?.timestamp()
         } else {
@@ -127,7 +125,7 @@ mod tests {
         u64::try_from(time.parse::<Timestamp>().unwrap().as_millisecond()).unwrap()
     }
 
-    /// The window at a time lies there, and those beside it meet it.
+    /// Asserts the bounds of the window at `at`, and that its neighbours adjoin it.
     #[track_caller]
     fn assert_window(span: CalendarSpan, zone: &str, at: &str, start: &str, end: &str) {
         let calendar = Calendar::new(span, zone).unwrap();
@@ -248,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_that_a_zone_left_out_is_no_window() {
+    fn a_skipped_day_has_no_window() {
         // Samoa went from the end of 2011-12-29 to the beginning of 2011-12-31.
         assert_window(
             CalendarSpan::Day,
@@ -267,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_before_midnight_that_is_shown_again_belongs_to_the_day_that_has_begun() {
+    fn a_repeated_hour_before_midnight_belongs_to_the_new_day() {
         // In Newfoundland at 2010-11-07 00:01 (02:31Z) it was 2010-11-06 23:01 again.
         assert_window(
             CalendarSpan::Day,
@@ -279,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_midnight_that_is_shown_twice_begins_one_day() {
+    fn a_repeated_midnight_begins_only_one_day() {
         // In Cuba at 2020-11-01 01:00 it was 00:00 again.
         assert_window(
             CalendarSpan::Day,

@@ -1,4 +1,4 @@
-//! The answer: what the limiter says to a request.
+//! Decisions, and the verdicts of single limits.
 
 /// A wait in nanoseconds, or [`Wait::NEVER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,8 +144,7 @@ pub struct Verdict<'p> {
 }
 
 impl<'p> Verdict<'p> {
-    /// The verdict of `limit_name`, for `reason`, where there is nothing to count: allowed if the
-    /// reason is [`Reason::Ok`], else denied for ever.
+    /// A verdict without a bucket. [`Reason::Ok`] admits, and any other reason denies permanently.
     #[inline]
     pub(crate) fn uncounted(limit_name: &'p str, reason: Reason) -> Self {
         let allowed = reason == Reason::Ok;
@@ -163,8 +162,8 @@ impl<'p> Verdict<'p> {
         }
     }
 
-    /// Whether this verdict, rather than `other`, is the one that the answer names: a denial over
-    /// none, a longer wait over a shorter, a smaller share left over a larger.
+    /// Whether this verdict is stricter than `other`. A denial beats an admission. Among denials
+    /// the longer wait wins, and among admissions the smaller remaining fraction.
     pub(crate) fn decides_over(&self, other: &Self) -> bool {
         match (self.allowed, other.allowed) {
             (false, false) => self.retry_after > other.retry_after,

@@ -1,4 +1,4 @@
-//! What nodes tell each other about buckets.
+//! The bucket data that nodes replicate and report.
 
 use super::members::Members;
 use super::view::View;

@@ -4,20 +4,22 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use smallvec::SmallVec;
 
-/// The name of the attribute whose value is read as an address.
+/// The attribute that contains the caller's address.
 pub(crate) const ATTRIBUTE: &str = "ip";
 
-/// A value in the form that is hashed and compared: a tag, then the bytes of the address, or the text
-/// as it is where it is no address. Only a longer text than names of hosts usually are allocates.
+/// The form in which an address is hashed and compared: a tag, then its octets or the unparsable
+/// text. Typical host names fit without an allocation.
 pub(crate) type Normalised = SmallVec<[u8; 64]>;
 
 const TAG_OPAQUE: u8 = 0;
 const TAG_V4: u8 = 4;
 const TAG_V6: u8 = 6;
 
-/// Normalises `text`: an IPv4-mapped IPv6 address is the IPv4 address, an IPv6 address is its network
-/// of `ipv6_prefix` bits, and other text stays as it is. The tag keeps the three apart. Of a list only the
-/// last element counts, whether it is an address or not: a client may write anything before it.
+/// Maps an IPv4-mapped address to IPv4, and an IPv6 address to its network of `ipv6_prefix` bits.
+/// Other text stays unchanged. The tag separates the three cases.
+///
+/// Only the last element of a list counts, even if it is not an address, because a client can forge
+/// the others.
 pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
     let mut out = Normalised::new();
     match parse(text) {
@@ -37,44 +39,44 @@ pub(crate) fn normalise(text: &[u8], ipv6_prefix: u8) -> Normalised {
     out
 }
 
-/// Whether `value`, which [`normalise`] gave, is no address.
+/// Whether [`normalise`] found no address in the text.
 pub(crate) fn is_opaque(value: &Normalised) -> bool {
     value.first() == Some(&TAG_OPAQUE)
 }
 
-/// The address that `text` says, in its canonical form: alone, or as proxies write it, with a port, in brackets
-/// or quotes, with a zone. Of a list it is the last one: the nearest proxy wrote that, and a client cannot
-/// forge it.
+/// Parses an address into canonical form. It accepts the ports, brackets, quotes and zones that
+/// proxies add. In a list it takes the last element, which the nearest proxy wrote and a client
+/// cannot forge.
 #[inline]
 pub(crate) fn parse(text: &[u8]) -> Option<IpAddr> {
     parse_plain(text).or_else(|| parse_forwarded(text)).map(|address| address.to_canonical())
 }
 
-/// The address that `text` is and nothing else.
+/// Parses a bare address.
 pub(crate) fn parse_plain(text: &[u8]) -> Option<IpAddr> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cold]
 fn parse_forwarded(text: &[u8]) -> Option<IpAddr> {
-    // What a client wrote before the last element may be no text at all.
-    let last = std::str::from_utf8(node_of(last_element(text))).ok()?;
+    // Earlier elements come from the client, and may be invalid UTF-8.
+    let last = std::str::from_utf8(forwarded_for(last_element(text))).ok()?;
     let unquoted = last.strip_prefix('"').and_then(|it| it.strip_suffix('"')).unwrap_or(last);
-    // Java writes the name of a host, which may be empty, before the slash.
+    // Java writes `host/address`, and the host may be empty.
     let address = unquoted.strip_prefix('/').unwrap_or(unquoted);
     if let Some(bracketed) = address.strip_prefix('[') {
         let (address, after) = bracketed.split_once(']')?;
-        let is_sound = after.is_empty() || after.strip_prefix(':').is_some_and(is_port);
-        return parse_zoned(address).filter(|_| is_sound);
+        let is_valid = after.is_empty() || after.strip_prefix(':').is_some_and(is_port);
+        return parse_zoned(address).filter(|_| is_valid);
     }
-    // Without brackets the end of an IPv6 address may look like a port: only what is no address has one.
+    // The end of an unbracketed IPv6 address can look like a port, so try the whole text first.
     parse_zoned(address).or_else(|| {
         let (address, port) = address.rsplit_once(':')?;
         parse_zoned(address).filter(|_| is_port(port))
     })
 }
 
-/// An address, an IPv6 one with its zone or without.
+/// Parses an address, and ignores the zone of an IPv6 address.
 fn parse_zoned(text: &str) -> Option<IpAddr> {
     match text.split_once('%') {
         None => text.parse().ok(),
@@ -83,9 +85,9 @@ fn parse_zoned(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// Who sent the request, by an element of `Forwarded` (RFC 7239): `for=192.0.2.7;proto=http`. Any other element is
-/// given back.
-fn node_of(element: &[u8]) -> &[u8] {
+/// The `for` value of a `Forwarded` element (RFC 7239), such as `for=192.0.2.7;proto=http`. Any
+/// other element is returned unchanged.
+fn forwarded_for(element: &[u8]) -> &[u8] {
     let sender = parts(element, b';').find_map(|pair| {
         let (name, value) = pair.split_at_checked(4)?;
         name.eq_ignore_ascii_case(b"for=").then_some(value)
@@ -93,13 +95,13 @@ fn node_of(element: &[u8]) -> &[u8] {
     sender.unwrap_or(element)
 }
 
-/// The last element of a list that is not empty, without the spaces around it.
+/// The last non-empty element of `list`, trimmed.
 fn last_element(list: &[u8]) -> &[u8] {
     parts(list, b',').find(|element| !element.is_empty()).unwrap_or_default()
 }
 
-/// What stands between the `separator`s of `text`, last first, without the spaces around it. In quotes nothing
-/// separates: a proxy quotes there what a client chose, such as the name of the host.
+/// Splits `text` from the right and trims the parts. It ignores separators in quotes, where a proxy
+/// puts client input such as the host name.
 fn parts(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_found_in_what_proxies_write() {
+    fn parses_the_address_formats_of_proxies() {
         for (text, address) in [
             ("192.0.2.7:1234", "192.0.2.7"),
             ("[192.0.2.7]", "192.0.2.7"),
@@ -193,14 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_before_the_last_element_of_a_list_gives_a_bucket_of_its_own() {
+    fn only_the_last_element_of_a_list_selects_the_bucket() {
         assert!(same("1, unknown", "2, unknown") && same("3,unknown", "unknown"));
         assert!(!same("1, unknown", "1, hidden"));
         assert!(same(" , ,", ","));
     }
 
     #[test]
-    fn a_client_forges_no_address_by_the_name_of_the_host() {
+    fn a_quoted_host_name_cannot_forge_an_address() {
         for host in ["a,for=198.51.100.1", "a;for=198.51.100.1", r#"a\",for=198.51.100.1;b=\""#] {
             for text in
                 [format!("for=192.0.2.7;host=\"{host}\""), format!("host=\"{host}\";for=192.0.2.7")]
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_a_value_of_its_own() {
+    fn other_text_stays_opaque() {
         for text in [
             "",
             " ",
@@ -241,7 +243,7 @@ mod tests {
             assert_eq!(&normalised[1..], text.as_bytes());
         }
         assert_eq!(normalise(&[0xff, 0xfe], 64)[..], [TAG_OPAQUE, 0xff, 0xfe]);
-        // The bytes of an address are not the address.
+        // Text that equals a normalised address must not collide with it.
         assert_ne!(normalise(&[TAG_V4, 192, 0, 2, 7], 64), normalise(b"192.0.2.7", 64));
     }
 }

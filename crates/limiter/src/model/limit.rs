@@ -1,4 +1,4 @@
-//! What an operator wrote, checked for meaning but not yet compiled: limits and their overrides.
+//! Limits and their overrides, as configured and before compilation.
 
 use super::calendar::Calendar;
 

@@ -1,4 +1,4 @@
-//! Sets of members, and the frozen order in which members come for a bucket.
+//! Sets of members, and their ranking for a bucket.
 
 use siphasher::sip::SipHasher13;
 

@@ -45,8 +45,8 @@ impl fmt::Display for Network {
     }
 }
 
-/// An address, or an address and how many of its bits count. Bits that do not count must be 0: somebody who
-/// writes `10.1.2.3/8` may mean either.
+/// Parses an address with an optional prefix length. Host bits must be 0, because `10.1.2.3/8`
+/// could mean the host or the network.
 impl FromStr for Network {
     type Err = String;
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_gives_the_network_that_it_shows() {
+    fn parses_and_prints_networks() {
         for (text, shown) in [
             ("192.0.2.7", "192.0.2.7"),
             ("192.0.2.7/32", "192.0.2.7"),
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_network_is_refused_with_a_way_out() {
+    fn rejects_invalid_networks_with_a_hint() {
         for (text, why) in [
             ("", "is not an address"),
             ("10.0.0", "is not an address"),

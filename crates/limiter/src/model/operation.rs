@@ -1,4 +1,4 @@
-//! What an operator does to a key: acts that every node of the cluster takes over.
+//! Operator commands, their results, and the allow and ban lists.
 
 use super::limit::Quota;
 use super::network::Network;

@@ -1,6 +1,6 @@
-//! The question: what a caller asks of the limiter.
+//! Requests to the limiter.
 //!
-//! A request borrows everything from the bytes it was read from, so that asking allocates nothing.
+//! A request borrows from the buffer that it was decoded from, so it needs no allocation.
 
 use arrayvec::ArrayVec;
 
@@ -139,7 +139,7 @@ impl<'a> Request<'a> {
         self.op == Op::Peek || (self.op == Op::Check && !self.costs.is_empty() && costs_nothing())
     }
 
-    /// Cost in `unit`: what the request names, else 1 for [`DEFAULT_UNIT`] and 0 for any other.
+    /// The cost in `unit`. It defaults to 1 for [`DEFAULT_UNIT`], and to 0 for other units.
     pub(crate) fn cost_in(&self, unit: &str) -> u64 {
         let is_default = unit == DEFAULT_UNIT;
         for (name, cost) in &self.costs {
@@ -150,7 +150,6 @@ impl<'a> Request<'a> {
         u64::from(is_default)
     }
 
-    /// Value of the attribute `name`, if the request has it.
     pub(crate) fn attribute(&self, name: &str) -> Option<&'a [u8]> {
         self.attributes.iter().find(|(n, _)| *n == name.as_bytes()).map(|(_, value)| *value)
     }

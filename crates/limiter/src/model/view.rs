@@ -1,4 +1,4 @@
-//! The members as one node sees them, and the whole units of a level that belong to its group.
+//! One node's view of the members, and the partition quota that follows from it.
 
 use smallvec::SmallVec;
 
@@ -44,7 +44,7 @@ impl View {
         self.reach() == self.size()
     }
 
-    /// The same members, of whom this node reaches only itself.
+    /// This view with no peer reachable.
     pub(crate) fn alone(&self) -> Self {
         Self { reachable: Members::only(self.me), ..self.clone() }
     }
@@ -59,23 +59,23 @@ impl View {
         }
         let (n, size) = (self.reach() as u64, self.size() as u64);
         let (each, rest) = (units / size, units % size);
-        each * n + self.places(hash).filter(|place| *place < rest).count() as u64
+        each * n + self.ranks(hash).filter(|rank| *rank < rest).count() as u64
     }
 
-    /// The smallest number of units of which the group's part is at least `wanted`.
+    /// The inverse of [`Self::part`]: the fewest units whose partition quota is at least `wanted`.
     pub(crate) fn whole_of(&self, wanted: u64, hash: u64) -> u128 {
         let Some(before) = wanted.checked_sub(1) else { return 0 };
         if self.is_whole() {
             return u128::from(wanted);
         }
-        let mut places: SmallVec<[u64; MEMBERS_MAX]> = self.places(hash).collect();
-        places.sort_unstable();
-        let rounds = before / places.len() as u64;
-        let last = usize::try_from(before % places.len() as u64).unwrap_or(0);
-        u128::from(rounds) * self.size() as u128 + u128::from(places[last]) + 1
+        let mut ranks: SmallVec<[u64; MEMBERS_MAX]> = self.ranks(hash).collect();
+        ranks.sort_unstable();
+        let rounds = before / ranks.len() as u64;
+        let last = usize::try_from(before % ranks.len() as u64).expect("an index fits");
+        u128::from(rounds) * self.size() as u128 + u128::from(ranks[last]) + 1
     }
 
-    /// How many of the reachable come before this node for the bucket `hash`.
+    /// This node's rank among the reachable members for the bucket `hash`, from 0.
     pub(crate) fn rank(&self, hash: u64) -> u64 {
         self.before(hash).len() as u64
     }
@@ -90,15 +90,16 @@ impl View {
         before.map(|member| member.index).collect()
     }
 
-    /// The places, among all members, of the reachable ones in the order for the bucket `hash`.
-    fn places(&self, hash: u64) -> impl Iterator<Item = u64> {
-        // `None`, a member never met, must come first: the key is negated by sorting ascending.
-        let place =
+    /// The ranks that the reachable members have among all members for the bucket `hash`.
+    fn ranks(&self, hash: u64) -> impl Iterator<Item = u64> {
+        // The scores are inverted, so that an ascending sort puts unseen members (`None`) first and
+        // the highest score next.
+        let rank =
             |member: &ViewMember| (member.id.map(|id| (!rendezvous(id, hash), !id)), member.index);
-        let mut order: SmallVec<[_; MEMBERS_MAX]> = self.members.iter().map(place).collect();
+        let mut order: SmallVec<[_; MEMBERS_MAX]> = self.members.iter().map(rank).collect();
         order.sort_unstable();
         let reachable = self.reachable;
-        let places = order.into_iter().enumerate();
-        places.filter(move |(_, (_, i))| reachable.contains(*i)).map(|(place, _)| place as u64)
+        let ranks = order.into_iter().enumerate();
+        ranks.filter(move |(_, (_, i))| reachable.contains(*i)).map(|(rank, _)| rank as u64)
     }
 }

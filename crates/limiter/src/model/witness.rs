@@ -1,4 +1,4 @@
-//! What is let through, told to somebody who keeps a record of it.
+//! The hook through which the audit observes local usage.
 
 use std::fmt;
 

@@ -65,7 +65,7 @@ impl Given {
         })
     }
 
-    /// The quota of a bucket of a limit with the quota `of`; none: it is of another kind.
+    /// Combines these parameters with the algorithm of `of`. Returns `None` if they do not suit it.
     pub(super) fn quota(self, of: &Quota) -> Option<Quota> {
         Some(match (self, of) {
             (Self::Deny, _) => Quota::Deny,

@@ -42,7 +42,7 @@ pub(super) fn grant(
             }
         }
     }
-    // A bucket without room does not undo the others.
+    // The command succeeds if any bucket changed, even if another could not become hot.
     match operated.changed {
         0 if lacks_room => Err(OperationError::NoRoom),
         0 if limit.is_some() => Err(OperationError::NoLimit),

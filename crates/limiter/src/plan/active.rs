@@ -35,7 +35,7 @@ pub(crate) enum RuleChange {
 impl ActivePlan {
     pub(crate) fn first(mut plan: Plan, space: Space, names: &Names) -> Self {
         for rule in plan.rules_mut() {
-            rule.name_at = names.place(&rule.name).expect("the names of one plan fit");
+            rule.name_at = names.intern(&rule.name).expect("the names of one plan fit");
             rule.counters = Some(Arc::default());
         }
         let horizon_ns = plan.horizon_ns();
@@ -49,7 +49,7 @@ impl ActivePlan {
         space: Space,
         names: &Names,
     ) -> Result<(Self, Replaced), ReplaceError> {
-        let previous = self.rules().iter().zip(self.said());
+        let previous = self.rules().iter().zip(self.rule_digests());
         let mut previous: HashMap<_, _> =
             previous.map(|(rule, digest)| (rule.id, (rule, digest))).collect();
         // A new rule cannot take a slot that this reload frees. A shard that still has the old
@@ -57,9 +57,9 @@ impl ActivePlan {
         let mut free = (0..=Slot::MAX).filter(|slot| self.rule(*slot).is_none());
         let (mut slots, mut changes, mut replaced) =
             (Vec::new(), HashMap::new(), Replaced::default());
-        let digests = plan.said();
+        let digests = plan.rule_digests();
         for (rule, digest) in plan.rules_mut().iter_mut().zip(digests) {
-            rule.name_at = names.place(&rule.name).ok_or(ReplaceError::Names)?;
+            rule.name_at = names.intern(&rule.name).ok_or(ReplaceError::Names)?;
             let Some((old, old_digest)) = previous.remove(&rule.id) else {
                 replaced.added += 1;
                 rule.counters = Some(Arc::default());

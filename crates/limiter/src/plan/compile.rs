@@ -1,10 +1,10 @@
-//! The limits in force: checked for what makes no sense, numbered, and compiled for matching.
+//! Validates limits, and compiles them to rules and a matcher.
 
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
 use super::identity::Identity;
-use super::matching::{Conditions, KeyList, Matcher, Pattern, PatternId, Rank};
+use super::matching::{Conditions, ListedKeys, Matcher, Pattern, PatternId, Rank};
 use super::naming::{check_name, override_name};
 use super::rule::{Rule, RuleAt};
 use super::template::KeyTemplate;
@@ -39,7 +39,6 @@ impl std::fmt::Display for PlanError {
 
 impl std::error::Error for PlanError {}
 
-/// Compiles `limits` to their rules, and a matcher for them.
 pub(super) fn compile(limits: &[Limit]) -> Result<(Vec<Rule>, Matcher), PlanError> {
     let mut compiler = Compiler::default();
     for (index, limit) in limits.iter().enumerate() {
@@ -69,7 +68,7 @@ fn rule_id(limit: &Limit, override_name: &str, quota: &Quota) -> u64 {
     identity.id()
 }
 
-/// Collects the rules of limits one after the other.
+/// Accumulates the rules, one limit at a time.
 #[derive(Default)]
 struct Compiler {
     rules: Vec<Rule>,
@@ -93,12 +92,12 @@ impl Compiler {
         }
         let template = KeyTemplate::parse(&limit.key, limit.ipv6_prefix).map_err(refuse)?;
         let mut base = self.conditions(index, &limit.selector, &template).map_err(refuse)?;
-        // Whatever the limit itself spells out, each of its overrides is more specific.
+        // Every override outranks its limit, however specific the limit's selector is.
         base.rank = Rank::default();
         let allowance = Allowance::new(&limit.quota, limit.accuracy).map_err(refuse)?;
         self.push(at, limit, &template, &limit.quota, allowance, None, base.clone())?;
 
-        let mut ties = Ties::default();
+        let mut ties = TieDetector::default();
         for (override_index, over) in limit.overrides.iter().enumerate() {
             let at = RuleAt { limit: index, override_index: Some(override_index) };
             let refuse = |message| PlanError { at, with: None, message };
@@ -119,7 +118,7 @@ impl Compiler {
         Ok(())
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the one place where a rule's parts meet")]
+    #[expect(clippy::too_many_arguments, reason = "a rule is assembled from all of these")]
     fn push(
         &mut self,
         at: RuleAt,
@@ -143,14 +142,13 @@ impl Compiler {
             let message = format!("the name `{name}` is given twice; give one another `name`");
             return Err(PlanError { at, with: Some(other), message });
         }
-        let slot = Slot::try_from(self.rules.len()).unwrap_or(Slot::MAX);
+        let slot = Slot::try_from(self.rules.len()).expect("`RULES_MAX` fits");
         let rule = Rule::new(at, slot, (name, id), limit, template.clone(), allowance);
         self.rules.push(rule.with_quota(quota));
         self.conditions.push(conditions);
         Ok(())
     }
 
-    /// The conditions that one selector names.
     fn conditions(
         &mut self,
         limit: usize,
@@ -185,9 +183,9 @@ impl Compiler {
         id
     }
 
-    /// An override's conditions with its limit's added, or why it can never match.
+    /// Combines the conditions of an override and its limit. Fails if no request can satisfy both.
     fn merge(&self, own: &Conditions, base: &Conditions) -> Result<Conditions, String> {
-        if !self.could_meet(own, base) {
+        if !self.overlap(own, base) {
             return Err(
                 "the override can never match: the limit itself does not apply to what it \
                         selects; widen the limit or move the override"
@@ -205,8 +203,8 @@ impl Compiler {
         Ok(merged)
     }
 
-    /// Whether some request could meet both.
-    fn could_meet(&self, a: &Conditions, b: &Conditions) -> bool {
+    /// Whether some request could satisfy both.
+    fn overlap(&self, a: &Conditions, b: &Conditions) -> bool {
         let pattern = |id: &PatternId| &self.patterns[usize::from(*id)];
         let endpoints =
             a.patterns.iter().all(|x| b.patterns.iter().all(|y| pattern(x).overlaps(pattern(y))));
@@ -222,20 +220,20 @@ impl Compiler {
     }
 }
 
-/// The overrides of one limit, to find two that could tie.
+/// Detects two overrides of one limit that could tie.
 #[derive(Default)]
-struct Ties {
+struct TieDetector {
     seen: Vec<Conditions>,
-    /// Overrides with listed keys, by key: only those that share one can tie.
+    /// Overrides that list keys can tie only if they share one.
     by_key: HashMap<Vec<u8>, Vec<usize>>,
     without_keys: Vec<usize>,
 }
 
-impl Ties {
+impl TieDetector {
     fn find(&self, compiler: &Compiler, own: &Conditions) -> Option<usize> {
         let tie = |other: &usize| {
             let seen = &self.seen[*other];
-            seen.rank == own.rank && compiler.could_meet(seen, own)
+            seen.rank == own.rank && compiler.overlap(seen, own)
         };
         if own.keys.is_empty() {
             return self.without_keys.iter().copied().find(|other| tie(other));
@@ -293,7 +291,7 @@ fn attributes(selector: &Selector) -> Result<Vec<(String, Vec<u8>)>, String> {
     Ok(pairs.map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect())
 }
 
-fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<KeyList>, String> {
+fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<ListedKeys>, String> {
     if selector.keys.is_empty() {
         return Ok(None);
     }
@@ -310,16 +308,17 @@ fn key_list(selector: &Selector, template: &KeyTemplate) -> Result<Option<KeyLis
         values.push((template.normalise(source, key).as_slice().to_vec(), key));
     }
     values.sort();
-    // An address may stand there as proxies write it too: `::1` and `[::1]`.
-    let is_twice = |one: &[u8], other: &[u8]| {
+    // A list may also contain a proxy's spelling of an address, such as `[::1]` next to `::1`.
+    let is_duplicate = |one: &[u8], other: &[u8]| {
         one == other || (ip::parse_plain(one).is_some() && ip::parse_plain(other).is_some())
     };
-    let twice = values.windows(2).find(|two| two[0].0 == two[1].0 && is_twice(two[0].1, two[1].1));
+    let twice =
+        values.windows(2).find(|two| two[0].0 == two[1].0 && is_duplicate(two[0].1, two[1].1));
     if let Some(pair) = twice {
         let key = String::from_utf8_lossy(pair[0].1);
         return Err(format!("the key `{}` is listed twice", key.escape_debug()));
     }
     let mut values: Vec<_> = values.into_iter().map(|(value, _)| value).collect();
     values.dedup();
-    Ok(Some(KeyList { template: template.clone(), values }))
+    Ok(Some(ListedKeys { template: template.clone(), values }))
 }

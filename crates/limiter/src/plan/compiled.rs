@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use super::compile::{PlanError, compile, per_request_rule};
-use super::lists::Listed;
+use super::lists::CompiledLists;
 use super::matching::{Consideration, Matched, Matcher, RuleIndex};
 use super::rule::Rule;
 use crate::algorithm::TokenBucket;
@@ -14,17 +14,15 @@ use crate::model::{Limit, Lists, RULES_MAX, Request, RequestError, Slot, Unmatch
 #[derive(Debug)]
 pub struct Plan {
     limits: Vec<Limit>,
-    /// In the order of the file, each limit before its overrides; then the carried one.
+    /// See [`Self::rules`] for the order.
     rules: Vec<Rule>,
-    /// By slot: the rule that has it.
     by_slot: Vec<Option<RuleIndex>>,
     matcher: Matcher,
     unmatched: Unmatched,
-    /// The carried limit, which comes behind those of the file.
     per_request: Option<RuleIndex>,
-    /// Who comes ahead of every limit; none: nobody.
-    pub(crate) listed: Option<Box<Listed>>,
-    /// Set when it is first asked for.
+    /// The allow and ban lists, unless both are empty.
+    pub(crate) listed: Option<Box<CompiledLists>>,
+    /// Computed on first use.
     pub(crate) fingerprint: OnceLock<u64>,
 }
 
@@ -49,7 +47,8 @@ impl Plan {
         })
     }
 
-    /// Adds the per-request limit ([`crate::CARRIED`]), which decides only requests that supply [`Terms`].
+    /// Adds the per-request limit ([`crate::CARRIED`]), which decides only requests that supply
+    /// [`crate::Terms`].
     ///
     /// The caller should reject a configured limit of the same name, because decisions could not
     /// distinguish the two. A plan that already has [`crate::RULES_MAX`] rules stays unchanged and
@@ -71,18 +70,17 @@ impl Plan {
     /// # Errors
     /// Fails if a key or network is on both lists. The message names it.
     pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
-        let listed = Listed::new(lists)?;
+        let listed = CompiledLists::new(lists)?;
         self.listed = (!listed.is_empty()).then(|| Box::new(listed));
         self.fingerprint = OnceLock::new();
         Ok(self)
     }
 
-    /// The carried limit, if there is one.
+    /// The per-request limit, if any.
     pub(crate) fn per_request(&self) -> Option<&Rule> {
         self.per_request.map(|index| self.rule_at(index))
     }
 
-    /// The place of the carried limit among the rules.
     pub(crate) fn per_request_index(&self) -> Option<RuleIndex> {
         self.per_request
     }
@@ -103,7 +101,7 @@ impl Plan {
         self.unmatched
     }
 
-    /// Whether `rule` is the limit `name`, or an override of it; an override may be named alone.
+    /// Whether `name` is the name of `rule` or of its limit.
     pub(crate) fn is_of(&self, rule: &Rule, name: &str) -> bool {
         let limit = self.limits.get(rule.at().limit);
         rule.name() == name || limit.is_some_and(|limit| limit.name == name)
@@ -143,7 +141,6 @@ impl Plan {
         self.matcher.consider_all(&self.limits, request)
     }
 
-    /// The rule at `index` in the order of the file.
     pub(crate) fn rule_at(&self, index: RuleIndex) -> &Rule {
         &self.rules[usize::from(index)]
     }
@@ -158,20 +155,18 @@ impl Plan {
         &mut self.rules
     }
 
-    /// Gives each rule the slot that `slots` has for it, in the order of the file.
+    /// Assigns `slots` to the rules, in configuration order.
     pub(crate) fn assign_slots(&mut self, slots: &[Slot]) {
         let most = slots.iter().map(|slot| usize::from(*slot) + 1).max().unwrap_or(0);
         self.by_slot = vec![None; most];
         for (index, (rule, slot)) in self.rules.iter_mut().zip(slots).enumerate() {
             rule.slot = *slot;
-            if let Some(place) = self.by_slot.get_mut(usize::from(*slot)) {
-                *place = RuleIndex::try_from(index).ok();
-            }
+            let index = RuleIndex::try_from(index).expect("`RULES_MAX` fits");
+            self.by_slot[usize::from(*slot)] = Some(index);
         }
     }
 
-    /// What the buckets of the rule at `slot` share between nodes; none where there is no such rule, or
-    /// it counts nothing.
+    /// The parameters of the rule at `slot`, if it exists and has any.
     pub(crate) fn parameters(&self, slot: Slot) -> Option<&Parameters> {
         self.rule(slot)?.parameters()
     }

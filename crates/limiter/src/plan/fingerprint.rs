@@ -1,4 +1,4 @@
-//! What a plan says, as a number: whether two plans say the same, here or on two nodes.
+//! Hashes of plans and rules, which detect changes at a reload and differences between nodes.
 
 use super::compiled::Plan;
 use super::identity::unkeyed_hash;
@@ -14,67 +14,68 @@ impl Plan {
     /// depends on the listeners.
     pub fn fingerprint(&self) -> u64 {
         *self.fingerprint.get_or_init(|| {
-            let rules = self.rules().iter().zip(self.said());
+            let rules = self.rules().iter().zip(self.rule_digests());
             let rules = rules.filter(|(rule, _)| !rule.is_carried());
-            let mut rules: Vec<_> = rules.map(|(rule, said)| (rule.id(), said)).collect();
+            let mut rules: Vec<_> = rules.map(|(rule, digest)| (rule.id(), digest)).collect();
             rules.sort_unstable();
-            let mut said = Said::default();
-            said.number(u64::from(self.unmatched() == Unmatched::Deny));
+            let mut encoder = SettingsEncoder::default();
+            encoder.number(u64::from(self.unmatched() == Unmatched::Deny));
             for (id, of_rule) in rules {
-                said.number(id);
-                said.number(of_rule);
+                encoder.number(id);
+                encoder.number(of_rule);
             }
-            for (subject, is_banned) in self.listed.iter().flat_map(|listed| listed.in_order()) {
-                said.number(u64::from(is_banned));
-                said.subject(&subject);
+            for (subject, is_banned) in self.listed.iter().flat_map(|listed| listed.sorted()) {
+                encoder.number(u64::from(is_banned));
+                encoder.subject(&subject);
             }
-            said.hash()
+            encoder.hash()
         })
     }
 
-    /// What the plan says of each rule: of a limit without its overrides, of an override with what its limit
-    /// says for it.
-    pub(crate) fn said(&self) -> Vec<u64> {
+    /// A hash of each rule's settings. A limit's hash excludes its overrides. An override's hash
+    /// includes the settings that it inherits.
+    pub(crate) fn rule_digests(&self) -> Vec<u64> {
         let of_limit = |limit: &Limit| {
-            let mut said = Said::default();
-            said.limit(limit);
-            said.hash()
+            let mut encoder = SettingsEncoder::default();
+            encoder.limit(limit);
+            encoder.hash()
         };
-        // Each once: a limit may list many keys, and have many overrides.
+        // Hash each limit only once, because it may have many keys and many overrides.
         let of_limits: Vec<_> = self.limits().iter().map(of_limit).collect();
         let of_rule = |rule: &Rule| {
-            let mut said = Said::default();
+            let mut encoder = SettingsEncoder::default();
             let at = rule.at();
+            // The per-request limit is not among the configured limits.
             let limit = self.limits().get(at.limit);
-            said.number(of_limits.get(at.limit).copied().unwrap_or_default());
+            encoder.number(of_limits.get(at.limit).copied().unwrap_or_default());
             let exception =
                 at.override_index.and_then(|index| limit.and_then(|it| it.overrides.get(index)));
             match (exception, limit) {
                 (Some(Override { name, selector, quota }), _) => {
-                    said.bytes(name.as_deref().unwrap_or_default().as_bytes());
-                    said.selector(selector);
-                    said.quota(quota);
+                    encoder.bytes(name.as_deref().unwrap_or_default().as_bytes());
+                    encoder.selector(selector);
+                    encoder.quota(quota);
                 }
-                (None, Some(limit)) => said.quota(&limit.quota),
+                (None, Some(limit)) => encoder.quota(&limit.quota),
                 (None, None) => {}
             }
-            said.hash()
+            encoder.hash()
         };
         self.rules().iter().map(of_rule).collect()
     }
 }
 
-/// What is said, as bytes that say nothing else: numbers of eight bytes, and bytes after their length.
+/// An unambiguous encoding of settings: eight-byte integers and length-prefixed byte strings.
 #[derive(Default)]
-struct Said(Vec<u8>);
+struct SettingsEncoder(Vec<u8>);
 
-impl Said {
+impl SettingsEncoder {
     fn number(&mut self, number: u64) {
         self.0.extend_from_slice(&number.to_le_bytes());
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
-        self.number(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
+        self.number(bytes.len() as u64);
         self.0.extend_from_slice(bytes);
     }
 
@@ -101,14 +102,14 @@ impl Said {
         self.bytes(endpoint.as_deref().unwrap_or_default().as_bytes());
         let mut attributes: Vec<_> = attributes.iter().collect();
         attributes.sort_unstable();
-        self.number(u64::try_from(attributes.len()).unwrap_or(u64::MAX));
+        self.number(attributes.len() as u64);
         for (name, value) in attributes {
             self.bytes(name.as_bytes());
             self.bytes(value.as_bytes());
         }
         let mut keys: Vec<_> = keys.iter().collect();
         keys.sort_unstable();
-        self.number(u64::try_from(keys.len()).unwrap_or(u64::MAX));
+        self.number(keys.len() as u64);
         for key in keys {
             self.bytes(key);
         }
@@ -183,10 +184,10 @@ mod tests {
     }
 
     fn plan(limits: Vec<Limit>) -> Plan {
-        Plan::compile(limits, Unmatched::Allow).expect("sound limits")
+        Plan::compile(limits, Unmatched::Allow).expect("valid limits")
     }
 
-    /// Plans that each say something else than all others.
+    /// Plans that all differ from each other.
     fn different() -> Vec<Plan> {
         let change = |change: fn(&mut Limit)| {
             let mut limit = base();
@@ -199,12 +200,12 @@ mod tests {
             |span, zone| window(Window::Calendar(Calendar::new(span, zone).expect("a zone")));
         let network = |text: &str| Subject::Network(text.parse().expect("a network"));
         let listed = |allow: Vec<Subject>, ban: Vec<Subject>| {
-            plan(vec![base()]).with_lists(Lists { allow, ban }).expect("sound lists")
+            plan(vec![base()]).with_lists(Lists { allow, ban }).expect("valid lists")
         };
         vec![
             plan(vec![base()]),
             plan(vec![base(), Limit::new("b", bucket(10))]),
-            Plan::compile(vec![base()], Unmatched::Deny).expect("sound limits"),
+            Plan::compile(vec![base()], Unmatched::Deny).expect("valid limits"),
             change(|it| it.name = "b".to_owned()),
             change(|it| it.unit = "bytes".to_owned()),
             change(|it| it.selector.endpoint = Some("POST /b".to_owned())),
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_that_say_something_else_have_another() {
+    fn different_plans_have_different_fingerprints() {
         let plans = different();
         for (index, one) in plans.iter().enumerate() {
             for (other_index, other) in plans.iter().enumerate().skip(index + 1) {
@@ -269,23 +270,23 @@ mod tests {
     }
 
     #[test]
-    fn the_order_and_the_carried_limit_do_not_count() {
+    fn ignores_the_order_and_the_per_request_limit() {
         let two = || [base(), Limit::new("b", bucket(10))];
-        let mut turned = two();
-        turned.reverse();
-        turned[1].selector.keys.reverse();
-        assert_eq!(plan(two().to_vec()).fingerprint(), plan(turned.to_vec()).fingerprint());
-        let carried = plan(two().to_vec()).with_carried();
-        assert_eq!(plan(two().to_vec()).fingerprint(), carried.fingerprint());
+        let mut reversed = two();
+        reversed.reverse();
+        reversed[1].selector.keys.reverse();
+        assert_eq!(plan(two().to_vec()).fingerprint(), plan(reversed.to_vec()).fingerprint());
+        let per_request = plan(two().to_vec()).with_carried();
+        assert_eq!(plan(two().to_vec()).fingerprint(), per_request.fingerprint());
         let key = |key: &[u8]| Subject::Key(key.to_vec());
         let listed = |ban: Vec<Subject>| {
-            plan(vec![base()]).with_lists(Lists { allow: Vec::new(), ban }).expect("sound lists")
+            plan(vec![base()]).with_lists(Lists { allow: Vec::new(), ban }).expect("valid lists")
         };
         let (one, other) = (listed(vec![key(b"x"), key(b"y")]), listed(vec![key(b"y"), key(b"x")]));
         assert_eq!(one.fingerprint(), other.fingerprint());
     }
 
-    /// Nodes of every version show it, and are compared by it.
+    /// Nodes of different versions compare their fingerprints.
     #[test]
     fn the_fingerprint_is_frozen() {
         assert_eq!(format!("{:016x}", plan(vec![base()]).fingerprint()), "0d0006f7e0a85187");

@@ -1,4 +1,4 @@
-//! Who is who: the identity of a limit across nodes, and the hash that is a bucket's identity.
+//! The hashes that identify a rule and a bucket on every node.
 
 use std::hash::Hasher;
 
@@ -8,8 +8,8 @@ use super::long::Digester;
 use super::template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};
 use crate::model::Request;
 
-/// What a limit's identity is made of. Rate, burst, period and mode are not in it: spent units mean
-/// the same under any of them.
+/// The inputs of a rule's identity. They exclude rate, burst, period and mode, because those do not
+/// change the meaning of usage.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity<'a> {
     pub(crate) name: &'a str,
@@ -17,14 +17,14 @@ pub(crate) struct Identity<'a> {
     pub(crate) override_name: &'a str,
     pub(crate) key_template: &'a str,
     pub(crate) unit: &'a str,
-    /// As written in the file.
+    /// The algorithm's name in the configuration.
     pub(crate) algorithm: &'a str,
     pub(crate) exact: bool,
 }
 
 impl Identity<'_> {
-    /// The 64-bit identity: unkeyed SipHash-1-3 over the parts, each with its length before it as a
-    /// little-endian u64, then one byte for `exact`. Frozen: nodes of every version compute the same.
+    /// The unkeyed SipHash-1-3 of the parts, each prefixed with its length as a little-endian u64,
+    /// and one byte for `exact`. All versions must compute the same value.
     pub(crate) fn id(&self) -> u64 {
         let mut hasher = SipHasher13::new_with_keys(0, 0);
         for part in [self.name, self.override_name, self.key_template, self.unit, self.algorithm] {
@@ -36,13 +36,13 @@ impl Identity<'_> {
     }
 }
 
-/// Unkeyed SipHash-1-3 of `bytes`: for names that every node must give alike.
+/// The unkeyed SipHash-1-3 of `bytes`, which is equal on all nodes.
 pub(crate) fn unkeyed_hash(bytes: &[u8]) -> u64 {
     SipHasher13::new_with_keys(0, 0).hash(bytes)
 }
 
-/// Hashes buckets to their identities: SipHash-1-3 keyed with the cluster's secret over the limit's
-/// identity, as a little-endian u64, and the key.
+/// Computes bucket identities: the SipHash-1-3 of the rule's identity, as a little-endian u64, and
+/// the key. The cluster's secret keys the hash.
 #[derive(Debug)]
 pub(crate) struct BucketHasher {
     keyed: SipHasher13,
@@ -54,7 +54,6 @@ impl BucketHasher {
         Self { keyed: SipHasher13::new_with_key(secret), digester: Digester::new(secret) }
     }
 
-    /// What stands for values that are too long to be taken whole.
     pub(crate) fn digester(&self) -> &Digester {
         &self.digester
     }
@@ -101,8 +100,8 @@ impl BucketHasher {
         Ok((hasher.finish(), has_opaque_address))
     }
 
-    /// A number that names the secret. Keyed like every hash, over what no bucket has: a bucket's bytes
-    /// begin with a length of 8.
+    /// Identifies the secret. The input has 13 bytes, and that of a bucket has 8 or at least 16, so
+    /// the result reveals no bucket's hash.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.keyed.hash(b"rlnode secret")
     }
@@ -140,7 +139,7 @@ mod tests {
         };
         assert_eq!(hash("{key}", b"alice"), Ok(0x55f7_c450_4aa8_b2e9));
         assert_eq!(hash("{ip}:{key}", &[b'k'; 1_024]), Ok(0x2e56_9e71_aa51_1543));
-        // A digest stands for the key.
+        // This key is long enough to be replaced by its digest.
         assert_eq!(hash("{key}", &[b'k'; 1_025]), Ok(0x2dbc_542c_1647_663d));
     }
 

@@ -1,4 +1,4 @@
-//! Who is banned and who is always allowed, ahead of every limit.
+//! Looks callers up in the bans and lists, which take precedence over all limits.
 
 use std::net::IpAddr;
 
@@ -8,12 +8,12 @@ use smallvec::SmallVec;
 use super::long::Digester;
 use crate::model::{Lists, Network, Reason, Request, Subject, Verdict, Wait, ip};
 
-/// Subjects, with what is known of each.
+/// A map from keys and networks to values.
 #[derive(Clone, Debug)]
 pub(crate) struct Subjects<T> {
     keys: HashMap<Vec<u8>, T>,
     networks: HashMap<Network, T>,
-    /// How many bits the networks have, the longest first: of IPv4, and of IPv6.
+    /// The prefix lengths in use for IPv4 and IPv6, longest first.
     prefixes: [SmallVec<[u8; 8]>; 2],
 }
 
@@ -24,17 +24,17 @@ impl<T> Default for Subjects<T> {
 }
 
 impl<T> Subjects<T> {
-    /// Adds `subject`; what was known of it before is given back.
-    pub(crate) fn insert(&mut self, subject: Subject, known: T) -> Option<T> {
+    /// Returns the previous value of `subject`, if any.
+    pub(crate) fn insert(&mut self, subject: Subject, value: T) -> Option<T> {
         match subject {
-            Subject::Key(key) => self.keys.insert(key, known),
+            Subject::Key(key) => self.keys.insert(key, value),
             Subject::Network(network) => {
                 let prefixes = &mut self.prefixes[family(network.address)];
                 let at = prefixes.partition_point(|longer| *longer > network.prefix);
                 if prefixes.get(at) != Some(&network.prefix) {
                     prefixes.insert(at, network.prefix);
                 }
-                self.networks.insert(network, known)
+                self.networks.insert(network, value)
             }
         }
     }
@@ -51,11 +51,11 @@ impl<T> Subjects<T> {
         self.keys.get(key)
     }
 
-    /// What is known of the smallest network that `address` lies in, and how many bits that has.
+    /// The prefix length and value of the smallest network that contains `address`.
     fn of_address(&self, address: IpAddr) -> Option<(u8, &T)> {
         self.prefixes[family(address)].iter().find_map(|prefix| {
-            let known = self.networks.get(&Network::new(address, *prefix)?)?;
-            Some((*prefix, known))
+            let value = self.networks.get(&Network::new(address, *prefix)?)?;
+            Some((*prefix, value))
         })
     }
 }
@@ -64,26 +64,26 @@ fn family(address: IpAddr) -> usize {
     usize::from(address.is_ipv6())
 }
 
-/// What the lists say of a request.
+/// The effect of a ban or list entry on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Listing {
-    /// It passes, and is charged nowhere.
+    /// The request passes and uses no bucket.
     Allowed,
-    /// It does not pass, for so long.
+    /// The request is denied for this long.
     Banned(Wait),
 }
 
-/// The attribute `ip` of a request is no address, so that no network has it.
+/// The request's attribute `ip` is not an address, so it matches no network.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpaqueAddress;
 
-/// The lists of a plan.
+/// The allow and ban lists of a plan. The value `true` means banned.
 #[derive(Debug, Default)]
-pub(crate) struct Listed {
+pub(crate) struct CompiledLists {
     subjects: Subjects<bool>,
 }
 
-impl Listed {
+impl CompiledLists {
     pub(super) fn new(lists: Lists) -> Result<Self, String> {
         let mut subjects = Subjects::default();
         for subject in lists.allow {
@@ -104,8 +104,8 @@ impl Listed {
         self.subjects.is_empty()
     }
 
-    /// Everybody, with whether they are banned, in one order whatever the order of the file was.
-    pub(crate) fn in_order(&self) -> Vec<(Subject, bool)> {
+    /// All subjects in sorted order, each with whether it is banned.
+    pub(crate) fn sorted(&self) -> Vec<(Subject, bool)> {
         let Subjects { keys, networks, .. } = &self.subjects;
         let keys = keys.iter().map(|(key, is_banned)| (Subject::Key(key.clone()), *is_banned));
         let networks = networks.iter().map(|(network, is)| (Subject::Network(*network), *is));
@@ -128,7 +128,7 @@ impl Listing {
         now_ns: u64,
         request: &Request<'_>,
         bans: &Bans,
-        listed: Option<&Listed>,
+        listed: Option<&CompiledLists>,
         digester: &Digester,
     ) -> Result<Option<Self>, OpaqueAddress> {
         let by_ban = |until: &Option<u64>| match until {

@@ -1,4 +1,4 @@
-//! Long values: a keyed hash stands for what is too long to be taken whole.
+//! Replaces long request values by a keyed digest.
 
 use std::borrow::Cow;
 
@@ -6,16 +6,15 @@ use siphasher::sip128::SipHasher13;
 
 use crate::model::OPERATION_KEY_BYTES_MAX;
 
-/// What the key of the hashes is made of, with the secret.
+/// The label that derives the digest key from the secret.
 const PURPOSE: &[u8] = b"rlnode long value";
-/// How much of a long key its name shows, in bytes: enough to recognise a token.
+/// The prefix that an abbreviated key keeps. It is long enough to recognise a token.
 const SHOWN_BYTES: usize = 64;
 
-/// Bytes that stand for a value.
 pub(crate) type Digest = [u8; 16];
 
-/// Hashes long values with a key of its own, made of the cluster's secret: all members give the same value
-/// the same digest, and a caller cannot find two values that share one.
+/// Hashes long values with a key derived from the cluster's secret. All members get the same
+/// digest, and a caller cannot construct a collision.
 #[derive(Debug)]
 pub(crate) struct Digester {
     keyed: SipHasher13,
@@ -27,22 +26,22 @@ impl Digester {
         Self { keyed: SipHasher13::new_with_key(&key) }
     }
 
-    /// SipHash-1-3 of `value`, in 128 bits. Frozen: nodes of every version compute the same.
+    /// The 128-bit SipHash-1-3 of `value`. All versions must compute the same value.
     pub(crate) fn digest(&self, value: &[u8]) -> Digest {
         self.keyed.hash(value).as_bytes()
     }
 
-    /// `key` as operators and peers name it: itself, or its beginning and its digest where it is longer than
-    /// [`OPERATION_KEY_BYTES_MAX`].
+    /// The form of `key` that operators and peers see. A key longer than
+    /// [`OPERATION_KEY_BYTES_MAX`] becomes a prefix and a digest.
     pub(crate) fn name<'k>(&self, key: &'k [u8]) -> Cow<'k, [u8]> {
         if key.len() <= OPERATION_KEY_BYTES_MAX {
             return Cow::Borrowed(key);
         }
         let digest = u128::from_be_bytes(self.digest(key));
-        // Text stays text: no character is shown in part.
-        let starts = |at: &usize| key.get(*at).is_some_and(|byte| byte & 0xc0 != 0x80);
+        // Truncate at a character boundary, so that valid UTF-8 stays valid.
+        let starts = |at: &usize| key[*at] & 0xc0 != 0x80;
         let end = (SHOWN_BYTES - 3..=SHOWN_BYTES).rev().find(starts).unwrap_or(SHOWN_BYTES);
-        let shown = key.get(..end).unwrap_or_default();
+        let shown = &key[..end];
         Cow::Owned([shown, format!("...{digest:032x}").as_bytes()].concat())
     }
 }

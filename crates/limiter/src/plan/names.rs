@@ -1,37 +1,35 @@
-//! The names of limits, kept for as long as the limiter lives: an answer names a limit although that may no
-//! longer be in force when the answer is read.
+//! Interns rule names for the lifetime of the limiter. A decision can thus borrow the name of a
+//! rule that a reload removes.
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 
-/// Most names that are kept. Only a change of the limits brings new ones, at most some thousands at a time.
+/// Only a reload adds names, typically a few thousand at most.
 const NAMES_MAX: usize = 1_000_000;
 
-/// Names, each once.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     list: boxcar::Vec<Box<str>>,
-    places: Mutex<HashMap<Box<str>, usize>>,
+    indices: Mutex<HashMap<Box<str>, usize>>,
 }
 
 impl Names {
-    /// The place of `name`, which is kept from now on; none: there is no room for another.
-    pub(crate) fn place(&self, name: &str) -> Option<usize> {
-        let mut places = self.places.lock();
-        if let Some(place) = places.get(name) {
-            return Some(*place);
+    /// Interns `name` and returns its index, or `None` if the table is full.
+    pub(crate) fn intern(&self, name: &str) -> Option<usize> {
+        let mut indices = self.indices.lock();
+        if let Some(index) = indices.get(name) {
+            return Some(*index);
         }
-        if places.len() >= NAMES_MAX {
+        if indices.len() >= NAMES_MAX {
             return None;
         }
-        let place = self.list.push(name.into());
-        places.insert(name.into(), place);
-        Some(place)
+        let index = self.list.push(name.into());
+        indices.insert(name.into(), index);
+        Some(index)
     }
 
-    /// The name at `place`.
-    #[inline]
-    pub(crate) fn get(&self, place: usize) -> &str {
-        self.list.get(place).map_or("", |name| name)
+    #[inline(always)]
+    pub(crate) fn get(&self, index: usize) -> &str {
+        &self.list[index]
     }
 }

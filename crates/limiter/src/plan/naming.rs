@@ -1,4 +1,4 @@
-//! Names of limits and overrides: checked, or derived from what an override matches.
+//! Validates the names of limits and overrides, and derives those of unnamed overrides.
 
 use super::identity::unkeyed_hash;
 use crate::model::{NAME_BYTES_MAX, Override, Selector};
@@ -15,8 +15,8 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The given name, or one derived from what the override matches and from nothing else: the same on
-/// every node, wherever it stands in the file.
+/// The configured name, or one derived from the selector alone. It is thus equal on all nodes,
+/// regardless of the override's position.
 pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     if let Some(name) = &over.name {
         check_name(name)?;
@@ -45,7 +45,7 @@ pub(crate) fn override_name(over: &Override) -> Result<String, String> {
     Ok(shortened(parts.join(";")))
 }
 
-/// `bytes` with everything but printable ASCII, and what would be ambiguous, as `%XX`.
+/// Percent-encodes separators and all bytes outside printable ASCII.
 fn printable(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for byte in bytes {
@@ -58,7 +58,7 @@ fn printable(bytes: &[u8]) -> String {
     out
 }
 
-/// `name` itself if it is short enough, else its beginning and a hash of the whole.
+/// Abbreviates an overlong name to a prefix and a hash.
 fn shortened(name: String) -> String {
     if name.len() <= NAME_BYTES_MAX {
         return name;

@@ -22,11 +22,11 @@ pub struct RuleAt {
 #[derive(Debug)]
 pub struct Rule {
     pub(crate) name: String,
-    /// Where its limiter keeps the name.
+    /// The index of the name in [`super::Names`].
     pub(crate) name_at: usize,
-    /// Its number in the limiter, which it keeps when other limits come and go.
+    /// See [`Self::slot`].
     pub(crate) slot: Slot,
-    /// What it decided; none before it is in force.
+    /// `None` until the plan becomes active.
     pub(crate) counters: Option<Arc<RuleCounters>>,
     pub(crate) at: RuleAt,
     pub(crate) quota: Quota,
@@ -43,7 +43,7 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// The rule of `limit` itself that stands `at`.
+    /// Creates a rule with the settings and quota of `limit`.
     pub(crate) fn new(
         at: RuleAt,
         slot: Slot,
@@ -71,7 +71,7 @@ impl Rule {
         }
     }
 
-    /// The same, with the quota of an override.
+    /// Replaces the limit's quota by that of an override.
     pub(crate) fn with_quota(mut self, quota: &Quota) -> Self {
         self.quota = quota.clone();
         self
@@ -110,7 +110,7 @@ impl Rule {
         self.parameters().map(Parameters::numbers)
     }
 
-    /// Whether what it lets through waits its turn.
+    /// Whether admitted requests get a delay.
     pub(crate) fn is_queue(&self) -> bool {
         matches!(self.quota, Quota::LeakyBucket { queue: true, .. })
     }
@@ -120,8 +120,7 @@ impl Rule {
         matches!(self.allowance, Allowance::PerRequest)
     }
 
-    /// What its buckets share between nodes; none where nothing is counted, or each bucket has numbers of its
-    /// own.
+    /// `None` if the rule counts nothing or is the per-request limit.
     pub(crate) fn parameters(&self) -> Option<&Parameters> {
         self.allowance.parameters()
     }

@@ -1,18 +1,17 @@
-//! Key templates: what has a bucket of its own under a limit.
+//! Key templates, which select a request's bucket within a rule.
 
 use std::hash::Hasher;
 
 use super::long::Digester;
 use crate::model::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, Request, ip};
 
-/// Longest template, in bytes of its text.
 const TEXT_BYTES_MAX: usize = 1024;
-/// Most parts of a template: every attribute, the key and the endpoint once, with text between them.
+/// Enough for every attribute, the key and the endpoint, with literals around them.
 const PARTS_MAX: usize = 2 * (ATTRIBUTES_MAX + 2) + 1;
-/// Longest key or endpoint that stands in a key as it is, in bytes; for a longer one its digest does. Frozen,
-/// like the bytes of every key: nodes of every version compute the same.
+/// A longer key or endpoint is replaced by its digest. This affects bucket identities, so it must
+/// never change.
 const CALL_WHOLE_BYTES_MAX: usize = 1024;
-/// The same of an attribute, with the tag that an address has.
+/// The same bound for an attribute, including the tag of an address.
 const ATTRIBUTE_WHOLE_BYTES_MAX: usize = 1 + 256;
 
 /// A compiled key template.
@@ -38,7 +37,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Longest value that stands in a key as it is, in bytes.
+    /// The longest value that is hashed directly instead of through its digest.
     fn whole_bytes_max(&self) -> usize {
         match self {
             Self::Key | Self::Endpoint => CALL_WHOLE_BYTES_MAX,
@@ -58,7 +57,7 @@ pub(crate) enum Value<'a> {
     Address(ip::Normalised),
 }
 
-/// Whether a key has an attribute `ip` that is no address.
+/// Whether a key includes an attribute `ip` that is not an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HasOpaqueAddress(pub(crate) bool);
 
@@ -70,7 +69,6 @@ impl Value<'_> {
         }
     }
 
-    /// Whether it should be an address and is none.
     fn is_opaque_address(&self) -> bool {
         matches!(self, Self::Address(address) if ip::is_opaque(address))
     }
@@ -143,8 +141,8 @@ impl KeyTemplate {
         (is_key && request.key.len() <= CALL_WHOLE_BYTES_MAX).then_some(request.key)
     }
 
-    /// Appends the key of `request` to `out`, each part with its length before it, so that no two
-    /// lists of parts are the same bytes. The length also tells a digest from a value.
+    /// Writes the key of `request` to `out`. Each part has a length prefix, so different parts
+    /// never give the same bytes. The length also distinguishes a digest from a value.
     pub(crate) fn write(
         &self,
         request: &Request<'_>,
@@ -174,7 +172,7 @@ impl KeyTemplate {
         Ok(HasOpaqueAddress(has_opaque_address))
     }
 
-    /// The value that `source` has in `request`; none if the attribute is missing.
+    /// The value of `source` in `request`, or `None` if the attribute is missing.
     pub(crate) fn value<'a>(&self, source: &Source, request: &Request<'a>) -> Option<Value<'a>> {
         match source {
             Source::Key => Some(Value::Bytes(request.key)),
@@ -185,7 +183,7 @@ impl KeyTemplate {
         }
     }
 
-    /// `value` as it is compared and hashed when it comes from `source`.
+    /// Converts a value of `source` to the form that is compared and hashed.
     pub(crate) fn normalise<'a>(&self, source: &Source, value: &'a [u8]) -> Value<'a> {
         match source {
             Source::Attribute(name) if name == ip::ATTRIBUTE => {
@@ -195,7 +193,6 @@ impl KeyTemplate {
         }
     }
 
-    /// Bits of an IPv6 address that make a key.
     pub(crate) fn ipv6_prefix(&self) -> u8 {
         self.ipv6_prefix
     }
@@ -221,7 +218,7 @@ fn source(text: &str, name: &str) -> Result<Source, String> {
     }
 }
 
-/// Whether names in braces may have `byte`: no space, control character or brace can be meant.
+/// Rejects spaces, control characters and braces, which indicate a typo in a name.
 fn is_of_name(byte: u8) -> bool {
     byte >= 0x80 || (byte.is_ascii_graphic() && !matches!(byte, b'{' | b'}'))
 }
@@ -297,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_stands_for_a_long_value_from_one_byte_above_the_longest_whole_one() {
+    fn only_values_above_the_bound_become_digests() {
         let long = [b'k'; 3_000];
         let of = |template: &str, bytes: usize| {
             let value = &long[..bytes];
@@ -320,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_templates_that_cannot_be_meant() {
+    fn rejects_invalid_templates() {
         let refusal = |text: &str| KeyTemplate::parse(text, 64).unwrap_err();
         assert!(refusal("").contains("same for every request"));
         assert!(refusal("all").contains("write `*`"));

@@ -1,4 +1,4 @@
-//! The attribute `ip`: one caller is one bucket and stands in the same lists, however its address is written.
+//! The attribute `ip`: all spellings of an address share one bucket and match the same lists.
 
 use limiter::{
     Limit, Limiter, Lists, Operation, Plan, Quota, Reason, Request, StoreConfig, Subject,
@@ -37,7 +37,7 @@ fn an_address_is_one_bucket_however_a_proxy_writes_it() {
     assert_eq!(limiter.counts().opaque_addresses, 0);
 }
 
-/// The last address of a list is the nearest proxy's word; a client can write what it likes before it.
+/// The nearest proxy writes the last address of a list. The client controls the others.
 #[test]
 fn a_client_cannot_forge_another_address_into_a_list() {
     let limiter = limiter(vec![by_address()]);
@@ -56,7 +56,7 @@ fn text_that_is_no_address_has_a_bucket_of_its_own_and_is_counted() {
     assert_eq!(limiter.counts().opaque_addresses, 3);
     let request = Request::check(b"", b"k").with_attribute(b"ip", b"gateway-1");
     limiter.why(START, &request).unwrap();
-    assert_eq!(limiter.counts().opaque_addresses, 3, "a question changes nothing");
+    assert_eq!(limiter.counts().opaque_addresses, 3, "`why` counts nothing");
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn lists_and_bans_know_an_address_however_a_proxy_writes_it() {
     limiter.operate(START, &ban).unwrap();
     assert_eq!(call(&limiter, "10.0.0.7, 192.0.2.7"), (false, Reason::Banned));
     assert_eq!(limiter.counts().opaque_addresses, 0);
-    // The lists cannot tell whether they mean it, and the limit counts it: both are told.
+    // The lists and the limit each count the unreadable address.
     assert_eq!(call(&limiter, "gateway"), (true, Reason::Ok));
     assert_eq!(limiter.counts().opaque_addresses, 2);
 }

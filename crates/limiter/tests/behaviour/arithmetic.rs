@@ -1,5 +1,4 @@
-//! The numbers of a token bucket, exact, on virtual time: worked examples and the faults of others
-//! (the ids are those of the fault list in the manual).
+//! Exact results of the token bucket: worked examples, and the faults listed in docs/faults.md.
 
 use crate::support::{DAY, HOUR, MS, SECOND, START, ask, bucket, check, passes, per_key};
 use limiter::{Op, Request, Wait};
@@ -132,7 +131,7 @@ fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
 
 /// AR-09
 #[test]
-fn a_wait_is_rounded_up_to_the_unit_of_the_surface() {
+fn a_wait_is_rounded_up_to_milliseconds_and_seconds() {
     let limiter = per_key(bucket(1, 2, 3 * SECOND));
     assert!(check(&limiter, START, "k").allowed);
     let at_fifth = check(&limiter, START + 200 * MS, "k").retry_after;
@@ -172,7 +171,7 @@ fn a_cost_above_the_capacity_can_never_pass_and_spends_nothing() {
 
 /// CO-03
 #[test]
-fn a_refused_large_call_leaves_what_was_there() {
+fn a_denied_large_cost_spends_nothing() {
     let limiter = per_key(bucket(10, 10, DAY));
     let ask = |cost| {
         let verdict = ask(&limiter, START, &Request::check(b"", b"k").with_cost(cost));
@@ -186,7 +185,7 @@ fn a_refused_large_call_leaves_what_was_there() {
 
 /// CO-04
 #[test]
-fn a_cost_of_nothing_is_a_peek_and_makes_no_entry() {
+fn a_zero_cost_is_a_peek_and_creates_no_entry() {
     let limiter = per_key(bucket(5, 5, DAY));
     let peek = Request::check(b"", b"k").with_cost(0);
     let first = ask(&limiter, START, &peek);
@@ -215,7 +214,7 @@ fn the_reset_is_the_time_until_full_on_every_answer() {
 
 /// AR-07
 #[test]
-fn remaining_is_never_above_the_limit_nor_below_nothing() {
+fn remaining_stays_between_zero_and_the_limit() {
     let limiter = per_key(bucket(3, 3, DAY));
     let left: Vec<_> = (0..6).map(|_| check(&limiter, START, "k").remaining.unwrap()).collect();
     assert_eq!(left, [2, 1, 0, 0, 0, 0]);
@@ -241,7 +240,7 @@ fn a_debit_always_charges_into_bounded_debt_that_is_paid_back_first() {
     assert_eq!(first.reset_after.to_secs(), Some(7));
     let denied = check(&limiter, START, "k");
     assert_eq!((denied.allowed, denied.retry_after.to_secs()), (false, Some(3)));
-    // Even nothing does not fit into a bucket in debt.
+    // A bucket in debt denies even a cost of 0.
     let nothing = ask(&limiter, START, &Request::check(b"", b"k").with_cost(0));
     assert_eq!((nothing.allowed, nothing.retry_after.to_secs()), (false, Some(2)));
     assert_eq!(debit(1_000_000).reset_after.to_secs(), Some(10));

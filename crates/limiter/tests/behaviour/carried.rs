@@ -1,4 +1,4 @@
-//! The carried limit: calls that bring their numbers.
+//! The per-request limit, whose parameters come with each request.
 
 use limiter::{
     Attributes, CARRIED, Limit, Limiter, Op, Plan, Quota, Rate, Reason, Request, RequestError,
@@ -7,7 +7,7 @@ use limiter::{
 
 use crate::support::{DAY, HOUR, MS, SECOND, START, ask, bucket};
 
-/// What `CL.THROTTLE key max_burst count seconds` says.
+/// The parameters of `CL.THROTTLE key max_burst count seconds`.
 fn throttle(max_burst: u64, count: u64, seconds: u64) -> Terms {
     let rate = Rate { count, period_ns: seconds.saturating_mul(SECOND) };
     Terms { rate, burst: max_burst + 1 }
@@ -22,7 +22,7 @@ fn within(memory_bytes: u64, entries_max: Option<u64>, when_full: WhenFull) -> L
     Limiter::new(plan(Vec::new()), config)
 }
 
-fn carried() -> Limiter {
+fn per_request() -> Limiter {
     within(1 << 26, None, WhenFull::Overflow)
 }
 
@@ -30,8 +30,8 @@ fn call<'l>(limiter: &'l Limiter, now_ns: u64, key: &str, terms: Terms) -> Verdi
     ask(limiter, now_ns, &Request::check(b"", key.as_bytes()).with_terms(terms))
 }
 
-/// Limited, limit, remaining, retry and reset in seconds rounded up: as a door tells them.
-fn told(verdict: &Verdict<'_>) -> (bool, u64, u64, Option<u64>, Option<u64>) {
+/// The fields of a `CL.THROTTLE` reply: limited, limit, remaining, and retry and reset in seconds.
+fn reply(verdict: &Verdict<'_>) -> (bool, u64, u64, Option<u64>, Option<u64>) {
     assert_eq!(verdict.limit_name, CARRIED);
     let retry = (!verdict.allowed).then(|| verdict.retry_after.to_secs()).flatten();
     let (limit, remaining) = (verdict.limit.unwrap(), verdict.remaining.unwrap());
@@ -42,18 +42,18 @@ fn passes(limiter: &Limiter, now_ns: u64, key: &str, terms: Terms, calls: usize)
     (0..calls).filter(|_| call(limiter, now_ns, key, terms).allowed).count()
 }
 
-/// PR-08: the numbers behind the replies.
+/// PR-08: the values in the replies.
 #[test]
-fn a_call_is_decided_by_the_numbers_that_it_carries() {
-    let (limiter, terms) = (carried(), throttle(15, 30, 60));
-    assert_eq!(told(&call(&limiter, START, "k", terms)), (false, 16, 15, None, Some(2)));
+fn a_request_is_decided_by_its_own_parameters() {
+    let (limiter, terms) = (per_request(), throttle(15, 30, 60));
+    assert_eq!(reply(&call(&limiter, START, "k", terms)), (false, 16, 15, None, Some(2)));
     assert_eq!(passes(&limiter, START, "k", terms, 14), 14);
-    assert_eq!(told(&call(&limiter, START, "k", terms)), (false, 16, 0, None, Some(32)));
-    assert_eq!(told(&call(&limiter, START, "k", terms)), (true, 16, 0, Some(2), Some(32)));
+    assert_eq!(reply(&call(&limiter, START, "k", terms)), (false, 16, 0, None, Some(32)));
+    assert_eq!(reply(&call(&limiter, START, "k", terms)), (true, 16, 0, Some(2), Some(32)));
     let one = throttle(0, 1, 10);
-    assert_eq!(told(&call(&limiter, START, "one", one)), (false, 1, 0, None, Some(10)));
-    assert_eq!(told(&call(&limiter, START, "one", one)), (true, 1, 0, Some(10), Some(10)));
-    // To the nanosecond.
+    assert_eq!(reply(&call(&limiter, START, "one", one)), (false, 1, 0, None, Some(10)));
+    assert_eq!(reply(&call(&limiter, START, "one", one)), (true, 1, 0, Some(10), Some(10)));
+    // The wait is exact to the nanosecond.
     let denied = call(&limiter, START + MS, "one", one);
     let wait_ns = denied.retry_after.to_ns();
     assert!(!call(&limiter, START + MS + wait_ns - 1, "one", one).allowed);
@@ -63,7 +63,7 @@ fn a_call_is_decided_by_the_numbers_that_it_carries() {
 /// AR-03: a rate of several units in a millisecond.
 #[test]
 fn thousands_a_second_are_neither_free_nor_an_error() {
-    let (limiter, terms) = (carried(), throttle(5_999, 6_000, 1));
+    let (limiter, terms) = (per_request(), throttle(5_999, 6_000, 1));
     assert_eq!(passes(&limiter, START, "k", terms, 6_000), 6_000);
     let denied = call(&limiter, START, "k", terms);
     assert_eq!((denied.allowed, denied.retry_after.to_ns()), (false, 166_667));
@@ -82,7 +82,7 @@ fn thousands_a_second_are_neither_free_nor_an_error() {
 /// AR-06: no cost wraps.
 #[test]
 fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
-    let (limiter, terms) = (carried(), throttle(0, 1, 86_400));
+    let (limiter, terms) = (per_request(), throttle(0, 1, 86_400));
     for cost in [2, 200_000_000, 1 << 31, 1 << 32, u64::MAX >> 1, u64::MAX] {
         let request = Request::check(b"", b"k").with_cost(cost).with_terms(terms);
         let verdict = ask(&limiter, START, &request);
@@ -96,10 +96,10 @@ fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
     assert!(!call(&limiter, START, "k", terms).allowed);
 }
 
-/// LM-01: numbers of 0 are an error, and mean neither everything nor nothing.
+/// LM-01: a parameter of 0 is an error. It means neither unlimited nor deny.
 #[test]
-fn numbers_that_make_no_bucket_are_refused() {
-    let limiter = carried();
+fn invalid_parameters_are_rejected() {
+    let limiter = per_request();
     let minute = 60 * SECOND;
     let terms = |burst, count, period_ns| Terms { burst, rate: Rate { count, period_ns } };
     let wrong = [
@@ -127,7 +127,7 @@ fn numbers_that_make_no_bucket_are_refused() {
 }
 
 #[test]
-fn the_key_alone_is_the_bucket_and_no_other_limit_is_asked() {
+fn the_key_alone_selects_the_bucket_and_no_other_limit_applies() {
     let config = StoreConfig {
         memory_bytes: 1 << 26,
         entries_max: None,
@@ -144,7 +144,7 @@ fn the_key_alone_is_the_bucket_and_no_other_limit_is_asked() {
     let request = request.with_unit_cost(b"tokens", 500);
     let verdict = limiter.decide(START, &Request { details: true, ..request }).unwrap();
     assert_eq!((verdict.verdict.remaining, verdict.details.len()), (Some(0), 1));
-    // The limit of the file was not asked, and a call without terms does not meet the carried one.
+    // The configured limit is untouched, and it alone decides a request without parameters.
     let plain = Request::check(b"", b"k");
     assert_eq!(ask(&limiter, START, &plain).limit_name, "file");
     assert!(!ask(&limiter, START, &plain).allowed);
@@ -159,20 +159,21 @@ fn the_key_alone_is_the_bucket_and_no_other_limit_is_asked() {
 }
 
 #[test]
-fn a_bucket_has_the_numbers_of_the_last_call_and_keeps_what_was_used() {
-    let limiter = carried();
+fn a_bucket_takes_the_latest_parameters_and_keeps_its_usage() {
+    let limiter = per_request();
     let (small, large) = (throttle(9, 10, 3_600), throttle(99, 100, 3_600));
     assert_eq!(passes(&limiter, START, "k", small, 11), 10);
     assert_eq!(call(&limiter, START + SECOND, "k", large).remaining, Some(89));
     // Eleven are used of ten.
     let verdict = call(&limiter, START + SECOND, "k", small);
     assert_eq!((verdict.allowed, verdict.remaining, verdict.limit), (false, Some(0), Some(10)));
-    // The rate is that of the last call: 360 s for a unit, two units until one is left, less a second.
+    // The last request's rate applies: two units at 360 s each, minus the elapsed second.
     assert_eq!(verdict.retry_after.to_secs(), Some(719));
-    // What a denied call said holds too.
+    // The denied request's rate applied in the meantime.
     let verdict = call(&limiter, START + 361 * SECOND, "k", large);
     assert_eq!(verdict.remaining, Some(89));
-    // Down to a burst far below what is used, and up again: a debt is one burst at most.
+    // A much lower burst caps the debt at one burst, and raising it again does not restore the
+    // usage.
     assert_eq!(
         call(&limiter, START + 361 * SECOND, "k", throttle(0, 1, 1)).retry_after.to_secs(),
         Some(2)
@@ -181,8 +182,8 @@ fn a_bucket_has_the_numbers_of_the_last_call_and_keeps_what_was_used() {
 }
 
 #[test]
-fn a_peek_answers_by_its_own_numbers_and_changes_none() {
-    let limiter = carried();
+fn a_peek_uses_its_parameters_without_storing_them() {
+    let limiter = per_request();
     let (small, large) = (throttle(9, 10, 3_600), throttle(99, 100, 3_600));
     let peek = |key: &str, terms, op| {
         let request = Request::check(b"", key.as_bytes()).with_terms(terms).with_op(op);
@@ -198,15 +199,15 @@ fn a_peek_answers_by_its_own_numbers_and_changes_none() {
         assert_eq!(peek("k", small, op), (op == Op::Check, 10, 2));
     }
     assert_eq!(passes(&limiter, START, "k", small, 8), 2);
-    // Nor does a call that can never pass, of whatever numbers.
+    // A check that can never pass does not change the parameters either.
     let never = Request::check(b"", b"k").with_cost(101).with_terms(large);
     assert_eq!(ask(&limiter, START, &never).retry_after, Wait::NEVER);
     assert_eq!(call(&limiter, START, "k", small).retry_after.to_secs(), Some(360));
 }
 
 #[test]
-fn debits_refunds_and_resets_carry_their_numbers_too() {
-    let (limiter, terms) = (carried(), throttle(9, 10, 3_600));
+fn debits_refunds_and_resets_supply_parameters_too() {
+    let (limiter, terms) = (per_request(), throttle(9, 10, 3_600));
     let act = |op, cost| {
         let request = Request::check(b"", b"k").with_terms(terms).with_op(op).with_cost(cost);
         ask(&limiter, START, &request).remaining
@@ -219,9 +220,9 @@ fn debits_refunds_and_resets_carry_their_numbers_too() {
 }
 
 #[test]
-fn a_rate_that_is_too_odd_to_be_counted_is_a_little_lower() {
-    let limiter = carried();
-    // Nearly a million a day, all at once: exact in ticks of 1/999983 ns it would need 67 bits.
+fn a_rate_that_needs_more_than_64_bits_is_rounded_down() {
+    let limiter = per_request();
+    // An exact count of this burst, in ticks of 1/999983 ns, would need 67 bits.
     let odd = throttle(999_982, 999_983, 86_400);
     let drain = Request::check(b"", b"k").with_cost(999_983).with_terms(odd);
     assert!(ask(&limiter, START, &drain).allowed);
@@ -237,7 +238,7 @@ fn a_rate_that_is_too_odd_to_be_counted_is_a_little_lower() {
 /// The ticks of such a rate wrap within seconds.
 #[test]
 fn a_fine_rate_is_right_however_long_a_key_was_idle() {
-    let limiter = carried();
+    let limiter = per_request();
     let rate = Rate { count: 999_999_937, period_ns: SECOND };
     let fine = Terms { burst: 10, rate };
     let slow = throttle(4, 1, 1_000_000);
@@ -255,7 +256,7 @@ fn a_fine_rate_is_right_however_long_a_key_was_idle() {
 }
 
 #[test]
-fn a_flood_of_carried_keys_stays_within_the_memory_and_leaves_nothing_behind() {
+fn a_flood_of_keys_stays_within_the_memory_and_is_swept() {
     for (memory_bytes, kinds) in [(10_000, 1), (1 << 20, 1), (1 << 20, 3), (1 << 20, u64::MAX)] {
         let limiter = within(memory_bytes, None, WhenFull::Deny);
         let mut most = 0;
@@ -277,14 +278,14 @@ fn a_flood_of_carried_keys_stays_within_the_memory_and_leaves_nothing_behind() {
         }
         let left = limiter.usage();
         assert_eq!(left.entries, 0);
-        // No table is smaller than it has to be for the next keys.
+        // The tables keep some capacity for the next keys.
         assert!(left.table_bytes < memory_bytes / 4 + 5_000, "{left:?}");
         assert!(call(&limiter, now_ns, "new", throttle(0, 1, 60)).allowed);
     }
 }
 
 #[test]
-fn carried_keys_without_room_share_a_bucket_with_those_of_the_same_numbers() {
+fn keys_with_equal_parameters_share_an_overflow_bucket() {
     let limiter = within(1 << 30, Some(64), WhenFull::Overflow);
     let terms = throttle(1, 1, 3_600);
     for n in 0..1_000 {
@@ -298,20 +299,20 @@ fn carried_keys_without_room_share_a_bucket_with_those_of_the_same_numbers() {
     assert_eq!((new_keys(terms), new_keys(others), new_keys(others)), (0, 5, 0));
     let verdict = call(&limiter, START, "new", others);
     assert_eq!((verdict.limit, verdict.retry_after.to_secs()), (Some(5), Some(3_600)));
-    // A thousand sets of numbers have such a bucket, and no more.
+    // At most 1,024 sets of parameters get an overflow bucket.
     let passed =
         (0..2_000).filter(|n| call(&limiter, START, "new", throttle(10 + n, 1, 3_600)).allowed);
     assert_eq!(passed.count(), 1_022);
     let verdict = call(&limiter, START, "new", throttle(5_000, 1, 3_600));
     assert_eq!((verdict.reason, verdict.limit), (Reason::Full, Some(5_001)));
-    // They go when they are full again.
+    // Idle overflow buckets are dropped.
     let later = START + 6 * HOUR;
     assert!(call(&limiter, later, "new", throttle(6_000, 1, 3_600)).allowed);
 }
 
 #[test]
-fn carried_buckets_outlive_a_change_of_the_limits() {
-    let limiter = carried();
+fn per_request_buckets_survive_a_reload() {
+    let limiter = per_request();
     let terms = throttle(4, 1, 60);
     assert_eq!(passes(&limiter, START, "k", terms, 9), 5);
     let limits = vec![Limit::new("a", bucket(1, 1, HOUR)), Limit::new("b", bucket(1, 1, HOUR))];
@@ -321,7 +322,7 @@ fn carried_buckets_outlive_a_change_of_the_limits() {
     assert_eq!((verdict.allowed, verdict.retry_after.to_secs()), (false, Some(59)));
     let counts = limiter.counts();
     assert_eq!((counts.rules[2].allowed, counts.rules[2].denied), (5, 5));
-    // Gone with the door, and new when the door is there again.
+    // The limit loses its usage when a reload removes it.
     limiter.replace(START, Plan::compile(Vec::new(), Unmatched::Allow).unwrap()).unwrap();
     let request = Request::check(b"", b"k").with_terms(terms);
     assert_eq!(limiter.decide(START, &request).unwrap_err(), RequestError::Terms);
@@ -331,8 +332,8 @@ fn carried_buckets_outlive_a_change_of_the_limits() {
 }
 
 #[test]
-fn why_tells_how_the_bucket_of_a_carried_key_stands() {
-    let limiter = carried();
+fn why_reports_a_per_request_bucket() {
+    let limiter = per_request();
     let (terms, others) = (throttle(9, 10, 3_600), throttle(99, 100, 3_600));
     assert_eq!(passes(&limiter, START, "k", terms, 4), 4);
     for (terms, remaining) in [(terms, 6), (others, 96)] {

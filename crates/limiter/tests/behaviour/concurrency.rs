@@ -1,4 +1,4 @@
-//! Many threads at once: nothing is spent twice, nothing is lost, nothing waits for ever.
+//! Concurrent checks count every unit exactly once, and never deadlock.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -58,7 +58,7 @@ fn several_limits_are_spent_together_without_deadlock() {
     assert_eq!(counts.rules.iter().map(|rule| rule.units).collect::<Vec<_>>(), [1_000; 3]);
 }
 
-/// TM-01: threads that read the clock and are overtaken before they ask.
+/// TM-01: a thread can be overtaken between reading the clock and its check.
 #[test]
 fn readings_of_the_clock_that_arrive_late_create_nothing() {
     let limiter: Limiter = per_key(bucket(100, 1_000, SECOND));
@@ -79,7 +79,7 @@ fn readings_of_the_clock_that_arrive_late_create_nothing() {
             });
         }
     });
-    // Never above capacity and refill; below only by readings that threads held back at the end.
+    // The upper bound is burst plus refill. Stale timestamps at the end can lower the total.
     let passed = passed.into_inner();
     assert!((5_000..=5_100).contains(&passed), "{passed}");
 }

@@ -1,4 +1,4 @@
-//! Which limits apply, several at once, keys, overrides, costs by unit, shadows.
+//! Matching, several limits per request, keys, overrides, costs by unit and shadow limits.
 
 use crate::support::{
     DAY, HOUR, SECOND, START, ask, at, attributes, bucket, check, keys, limiter, over, passes,
@@ -8,7 +8,7 @@ use limiter::{
     RequestError, StoreConfig, Subject, Unmatched, VALUE_BYTES_MAX, Wait, WhenFull,
 };
 
-/// Every order of `items`.
+/// All permutations of `items`.
 fn orders<T: Clone>(items: &[T]) -> Vec<Vec<T>> {
     let Some((first, rest)) = items.split_first() else { return vec![Vec::new()] };
     let insert = |order: Vec<T>| {
@@ -70,7 +70,7 @@ fn an_endpoint_is_matched_exactly_then_by_template_then_by_the_longest_prefix() 
 }
 
 #[test]
-fn an_override_decides_over_a_limit_that_spells_out_as_much() {
+fn an_override_beats_an_equally_specific_limit() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
     limit.selector = at("/a");
     limit.overrides = vec![over(at("/a"), bucket(7, 1, HOUR))];
@@ -171,7 +171,7 @@ fn a_request_outside_the_bounds_is_an_error_and_changes_nothing() {
     assert_eq!(refusal(request().with_unit_cost(&long[..65], 1)), RequestError::Cost);
     assert_eq!(refusal(request().with_cost(1).with_unit_cost(b"", 1)), RequestError::Cost);
     assert_eq!(limiter.usage().entries, 0);
-    // The longest of everything is taken, and the last byte counts.
+    // Values of the maximum length are accepted, and their last byte matters.
     let longest = &long[1..];
     let mut other = longest.to_vec();
     other[VALUE_BYTES_MAX - 1] = b'x';
@@ -290,7 +290,7 @@ fn a_shadow_is_counted_and_reported_but_decides_nothing() {
 }
 
 #[test]
-fn deny_and_unlimited_are_said_in_words() {
+fn deny_and_unlimited_need_no_bucket() {
     let mut limit = Limit::new("l", bucket(1, 1, HOUR));
     limit.overrides =
         vec![over(keys(&["bad"]), Quota::Deny), over(keys(&["vip"]), Quota::Unlimited)];
@@ -302,15 +302,15 @@ fn deny_and_unlimited_are_said_in_words() {
     let vip = check(&limiter, START, "vip");
     assert_eq!((vip.limit_name, vip.limit, vip.remaining), ("l/key=vip", None, None));
     assert_eq!(limiter.usage().entries, 0);
-    // What is debited where nothing passes goes nowhere.
+    // A debit under `deny` counts no units.
     assert!(ask(&limiter, START, &Request::check(b"", b"bad").with_op(Op::Debit)).allowed);
     let bad = limiter.counts().rules[1];
     assert_eq!((bad.debits, bad.units), (1, 0));
 }
 
-/// What no call can be is nobody: it is refused, and peers are not told what they could not read.
+/// No request can have such a key, and peers could not decode its ban.
 #[test]
-fn a_ban_of_what_no_call_can_be_is_refused() {
+fn a_ban_of_an_invalid_key_is_rejected() {
     let limiter = limiter(vec![Limit::new("l", bucket(1, 1, HOUR))]);
     let subject = |length: usize| Subject::Key(vec![b'k'; length]);
     let refused = |length, error| {

@@ -1,4 +1,4 @@
-//! Keys, endpoints and attributes that are longer than a bucket's key takes whole: counted like others.
+//! Keys, endpoints and attributes that are replaced by a digest behave like short ones.
 
 use std::collections::HashSet;
 
@@ -75,7 +75,7 @@ fn long_keys_and_attributes_are_listed_in_overrides() {
 }
 
 #[test]
-fn long_keys_stand_in_the_lists_of_the_file() {
+fn long_keys_match_the_allow_and_ban_lists() {
     let (allowed, banned, other) = (token(1_100, 'a'), token(1_100, 'b'), token(1_100, 'c'));
     let subject = |key: &str| Subject::Key(key.as_bytes().to_vec());
     let lists = Lists { allow: vec![subject(&allowed)], ban: vec![subject(&banned)] };
@@ -90,7 +90,7 @@ fn long_keys_stand_in_the_lists_of_the_file() {
     }
 }
 
-/// What an operator does to a long key is done to that key alone, and told in fewer bytes than peers take.
+/// A command affects only its own long key, which is abbreviated to fit in a peer frame.
 #[test]
 fn long_keys_are_reset_banned_and_overridden() {
     let limiter = per_key(bucket(1, 1, HOUR));
@@ -117,13 +117,13 @@ fn long_keys_are_reset_banned_and_overridden() {
     let [banned] = &limiter.bans(START)[..] else { panic!("one ban") };
     assert_eq!(banned.subject, Subject::Key(named));
 
-    // A peer takes the acts over, and knows the caller by them.
+    // A peer recognises the caller by the abbreviated key.
     let peer = per_key(bucket(1, 1, HOUR));
     assert_eq!(peer.take_acts(START, acts), 0);
     assert!(!ask(&peer, START, &request).allowed);
     assert!(ask(&peer, START, &Request::check(b"", other.as_bytes())).allowed);
 
-    // The name that is listed ends the ban as well as the key does.
+    // The abbreviated key can end the ban too.
     assert_eq!(operate(&Operation::Unban { subject: banned.subject.clone() }), 1);
     assert_eq!(operate(&Operation::Unban { subject }), 0);
     assert_eq!(operate(&Operation::EndOverride { request, limit: "l" }), 1);

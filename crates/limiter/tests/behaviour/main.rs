@@ -1,6 +1,6 @@
-//! What the limiter promises, asked through its public face on virtual time.
+//! Tests the limiter through its public API, on virtual time.
 //!
-//! Ids such as AR-01 are those of the list of faults that other limiters shipped.
+//! Ids such as AR-01 refer to docs/faults.md.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,4 +1,4 @@
-//! The memory cap: who is forgotten, what a new key gets, what is given back.
+//! The memory cap: eviction, new keys in a full store, and releasing memory.
 
 use limiter::{Limit, Limiter, Plan, Reason, StoreConfig, Unmatched, WhenFull};
 
@@ -18,8 +18,8 @@ fn tables_stay_within_their_memory_while_keys_come_and_go() {
         let limiter = within(memory_bytes, 100 * MS);
         let most = limiter.usage().entries_max;
         assert!(most * 27 <= memory_bytes && most * 60 >= memory_bytes, "{most} in {memory_bytes}");
-        // Four times as many keys as fit, each at rest when a quarter of them have come after it:
-        // every entry is dropped and made again a dozen times over.
+        // Cycle through four times as many keys as fit. Each becomes idle before the store fills,
+        // so every entry is evicted a dozen times.
         for n in 0..most * 60 {
             let now = START + n * 400 * MS / most;
             check(&limiter, now, &format!("k{}", n % (4 * most)));
@@ -63,7 +63,7 @@ fn a_flood_of_new_keys_frees_no_drained_key() {
 
 /// ME-03
 #[test]
-fn new_keys_share_an_overflow_bucket_when_nothing_is_at_rest() {
+fn new_keys_share_an_overflow_bucket_when_no_entry_is_idle() {
     let full = |when_full| {
         let limiter = bounded(vec![Limit::new("l", bucket(2, 2, HOUR))], 1_000, when_full);
         for n in 0..1_000 {
@@ -77,7 +77,7 @@ fn new_keys_share_an_overflow_bucket_when_nothing_is_at_rest() {
     let limiter = full(WhenFull::Overflow);
     assert_eq!(new_keys(&limiter, START), 2);
     assert_eq!((limiter.usage().entries, limiter.counts().full), (1_000, 1_500));
-    // It recovers as entries come to rest.
+    // The store recovers as entries become idle.
     assert_eq!(new_keys(&limiter, START + HOUR), 1_000);
     assert!(limiter.usage().entries <= 1_000 && limiter.counts().evicted >= 500);
 
@@ -91,7 +91,7 @@ fn new_keys_share_an_overflow_bucket_when_nothing_is_at_rest() {
 
 /// ME-04, ME-01
 #[test]
-fn entries_at_rest_are_swept_whatever_is_called_and_their_memory_is_given_back() {
+fn the_sweep_drops_idle_entries_and_releases_memory() {
     let limiter = limiter(vec![Limit::new("l", bucket(1, 1, SECOND))]);
     for n in 0..100_000 {
         check(&limiter, START, &format!("k{n}"));

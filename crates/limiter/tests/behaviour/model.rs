@@ -1,18 +1,18 @@
-//! The obvious limiter that the real one is held against: no ticks, no shards, no index, nothing
-//! bounded. It scans every limit and keeps each bucket's level as an exact fraction.
+//! A reference limiter without ticks, shards, indexes or bounds. It scans every limit, and keeps
+//! each level as an exact fraction.
 
 use std::collections::HashMap;
 
 use limiter::{Limit, Op, Quota, Request};
 
-/// What the model says to a request.
+/// The model's decision.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) allowed: bool,
-    /// Of the limit that decides; none where no limit with a bucket applies.
+    /// The deciding limit. It is empty if none applies.
     pub(crate) limit_name: String,
     pub(crate) remaining: Option<u64>,
-    /// None for never.
+    /// `None` means never.
     pub(crate) retry_after_ns: Option<u64>,
     pub(crate) reset_after_ns: u64,
 }
@@ -23,7 +23,6 @@ struct Bucket {
     read_ns: u64,
 }
 
-/// The obvious limiter.
 pub(crate) struct Model {
     limits: Vec<Limit>,
     buckets: HashMap<(String, Vec<u8>), Bucket>,
@@ -31,7 +30,7 @@ pub(crate) struct Model {
 }
 
 /// One rule that applies: its name, quota and the bucket's key.
-struct Hit {
+struct MatchedRule {
     name: String,
     quota: Quota,
     key: Vec<u8>,
@@ -39,15 +38,15 @@ struct Hit {
 }
 
 impl Model {
-    /// Limits whose keys are `{key}`, `{endpoint}`, `{tenant}` or `*`, and whose overrides select by
-    /// one exact endpoint, by attributes or by keys.
+    /// Supports the keys `{key}`, `{endpoint}`, `{tenant}` and `*`. Overrides may select by exact
+    /// endpoint, attributes or keys.
     pub(crate) fn new(limits: Vec<Limit>) -> Self {
         Self { limits, buckets: HashMap::new(), last_ns: 0 }
     }
 
-    /// Decides as the real one must.
     pub(crate) fn decide(&mut self, now_ns: u64, request: &Request<'_>) -> Answer {
-        let hits: Vec<Hit> = self.limits.iter().filter_map(|limit| hit(limit, request)).collect();
+        let hits: Vec<MatchedRule> =
+            self.limits.iter().filter_map(|limit| hit(limit, request)).collect();
         if !hits.is_empty() {
             self.last_ns = self.last_ns.max(now_ns);
         }
@@ -61,7 +60,7 @@ impl Model {
         self.answer(&hits, &waits, denied)
     }
 
-    fn answer(&mut self, hits: &[Hit], waits: &[Option<u64>], denied: bool) -> Answer {
+    fn answer(&mut self, hits: &[MatchedRule], waits: &[Option<u64>], denied: bool) -> Answer {
         let longest = |wait: &Option<u64>| wait.unwrap_or(u64::MAX);
         let mut deciding: Option<(usize, (u64, u64))> = None;
         for (at, hit) in hits.iter().enumerate() {
@@ -96,8 +95,8 @@ impl Model {
         }
     }
 
-    fn level(&mut self, hit: &Hit) -> i128 {
-        let (count, _, full) = numbers(&hit.quota);
+    fn level(&mut self, hit: &MatchedRule) -> i128 {
+        let (count, _, full) = parameters(&hit.quota);
         let now = self.last_ns;
         let bucket = self
             .buckets
@@ -109,9 +108,9 @@ impl Model {
         bucket.level
     }
 
-    fn wait(&mut self, hit: &Hit) -> Option<u64> {
+    fn wait(&mut self, hit: &MatchedRule) -> Option<u64> {
         let level = self.level(hit);
-        let (count, period, full) = numbers(&hit.quota);
+        let (count, period, full) = parameters(&hit.quota);
         let wanted = i128::from(hit.cost) * period;
         if wanted > full {
             return None;
@@ -122,22 +121,22 @@ impl Model {
         )
     }
 
-    fn remaining(&mut self, hit: &Hit) -> (u64, u64) {
+    fn remaining(&mut self, hit: &MatchedRule) -> (u64, u64) {
         let level = self.level(hit);
-        let (_, period, full) = numbers(&hit.quota);
+        let (_, period, full) = parameters(&hit.quota);
         let units = |n: i128| u64::try_from(n.max(0) / period).unwrap();
         (units(level), units(full))
     }
 
-    fn reset(&mut self, hit: &Hit) -> u64 {
+    fn reset(&mut self, hit: &MatchedRule) -> u64 {
         let level = self.level(hit);
-        let (count, _, full) = numbers(&hit.quota);
+        let (count, _, full) = parameters(&hit.quota);
         u64::try_from((full - level).unsigned_abs().div_ceil(count.unsigned_abs())).unwrap()
     }
 
-    fn change(&mut self, op: Op, hit: &Hit) {
+    fn change(&mut self, op: Op, hit: &MatchedRule) {
         let level = self.level(hit);
-        let (_, period, full) = numbers(&hit.quota);
+        let (_, period, full) = parameters(&hit.quota);
         let cost = i128::from(hit.cost) * period;
         let after = match op {
             Op::Peek => level,
@@ -152,13 +151,13 @@ impl Model {
     }
 }
 
-fn numbers(quota: &Quota) -> (i128, i128, i128) {
+fn parameters(quota: &Quota) -> (i128, i128, i128) {
     let Quota::TokenBucket { rate, burst } = *quota else { panic!("the model has only buckets") };
     let (count, period) = (i128::from(rate.count), i128::from(rate.period_ns));
     (count, period, i128::from(burst) * period)
 }
 
-fn hit(limit: &Limit, request: &Request<'_>) -> Option<Hit> {
+fn hit(limit: &Limit, request: &Request<'_>) -> Option<MatchedRule> {
     let attribute = |name: &str| {
         request.attributes.iter().find(|(n, _)| *n == name.as_bytes()).map(|(_, value)| *value)
     };
@@ -196,5 +195,5 @@ fn hit(limit: &Limit, request: &Request<'_>) -> Option<Hit> {
         }
         None => (limit.name.clone(), limit.quota.clone()),
     };
-    Some(Hit { name, quota, key, cost })
+    Some(MatchedRule { name, quota, key, cost })
 }

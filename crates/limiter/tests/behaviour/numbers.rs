@@ -1,4 +1,4 @@
-//! Numbers that an operator gives a single bucket.
+//! Key overrides: parameters that an operator sets for one bucket.
 
 use limiter::{
     Bucket, Counted, Limit, Limiter, Quota, Rate, Reason, Request, Unmatched, Wait, WhenFull,
@@ -21,7 +21,7 @@ fn set(limiter: &Limiter, now_ns: u64, key: &str, quota: Option<&Quota>) {
 }
 
 #[test]
-fn one_key_has_other_numbers_and_keeps_what_it_used() {
+fn an_override_affects_one_key_and_keeps_its_usage() {
     let limiter = limiter(vec![Limit::new("l", bucket(10, 10, HOUR))]);
     for key in ["k", "other"] {
         assert_eq!(passes(&limiter, START, key, 20), 10);
@@ -30,7 +30,7 @@ fn one_key_has_other_numbers_and_keeps_what_it_used() {
     let verdict = check(&limiter, START, "k");
     assert_eq!((verdict.remaining, verdict.limit, verdict.limit_name), (Some(89), Some(100), "l"));
     assert_eq!(check(&limiter, START, "other").retry_after.to_secs(), Some(360));
-    // Other numbers in place of other numbers, and the limit's own again.
+    // Replace the override, then end it.
     set(&limiter, START, "k", Some(&bucket(20, 1, HOUR)));
     assert_eq!(check(&limiter, START, "k").remaining, Some(8));
     set(&limiter, START, "k", None);
@@ -75,7 +75,7 @@ fn every_algorithm_keeps_its_units() {
 }
 
 #[test]
-fn nothing_or_everything_passes_for_one_key() {
+fn an_override_can_deny_or_exempt_a_key() {
     let limiter = limiter(vec![Limit::new("l", bucket(10, 10, HOUR))]);
     let of_k = bucket_of(&limiter, "k");
     assert_eq!(passes(&limiter, START, "k", 4), 4);
@@ -88,13 +88,13 @@ fn nothing_or_everything_passes_for_one_key() {
     limiter.set_numbers(START, of_k, Some(&Quota::Unlimited)).unwrap();
     assert_eq!(passes(&limiter, START, "k", 1_000), 1_000);
     assert_eq!(check(&limiter, START, "k").limit, None);
-    // The bucket was left as it was: four were used, and 360 s give one back.
+    // The bucket kept its usage of four units, and one has refilled in 360 s.
     limiter.set_numbers(START + 360 * SECOND, of_k, None).unwrap();
     assert_eq!(check(&limiter, START + 360 * SECOND, "k").remaining, Some(6));
 }
 
 #[test]
-fn what_an_operator_gave_stays_while_the_bucket_is_at_rest_and_when_limits_change() {
+fn an_override_survives_idleness_and_reloads() {
     let limiter = limiter(vec![Limit::new("l", bucket(10, 10, SECOND))]);
     set(&limiter, START, "k", Some(&bucket(3, 3, SECOND)));
     for second in 1..100 {
@@ -106,7 +106,7 @@ fn what_an_operator_gave_stays_while_the_bucket_is_at_rest_and_when_limits_chang
     limiter.replace(now_ns, plan(vec![Limit::new("l", bucket(50, 1, SECOND))])).unwrap();
     assert_eq!(passes(&limiter, now_ns + SECOND, "k", 20), 3);
     assert_eq!(passes(&limiter, now_ns, "other", 60), 50);
-    // With the limit it goes.
+    // Removing the limit ends the override.
     limiter.replace(now_ns, plan(vec![Limit::new("m", bucket(1, 1, HOUR))])).unwrap();
     limiter.replace(now_ns, plan(vec![Limit::new("l", bucket(5, 1, SECOND))])).unwrap();
     assert_eq!(passes(&limiter, now_ns + SECOND, "k", 20), 5);
@@ -114,7 +114,7 @@ fn what_an_operator_gave_stays_while_the_bucket_is_at_rest_and_when_limits_chang
 }
 
 #[test]
-fn numbers_of_another_algorithm_are_refused_and_change_nothing() {
+fn invalid_overrides_are_rejected_and_change_nothing() {
     let limiter =
         limiter(vec![Limit::new("l", bucket(2, 1, HOUR)), Limit::new("free", Quota::Unlimited)]);
     let of_l = bucket_of(&limiter, "k");
@@ -131,7 +131,7 @@ fn numbers_of_another_algorithm_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_key_with_other_numbers_that_finds_no_room_meets_the_bucket_of_all_such_keys() {
+fn an_overridden_key_uses_the_overflow_bucket_of_a_full_store() {
     let limiter = bounded(vec![Limit::new("l", bucket(2, 2, HOUR))], 64, WhenFull::Overflow);
     for n in 0..64 {
         passes(&limiter, START, &format!("old-{n}"), 2);

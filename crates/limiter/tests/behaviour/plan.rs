@@ -1,4 +1,4 @@
-//! Which files are refused, and what a rule's name and identity are made of.
+//! The validation of limits, and the names and identities of rules.
 
 use limiter::{Limit, Plan, RuleAt, Selector, Unmatched, VALUE_BYTES_MAX};
 
@@ -69,7 +69,7 @@ fn an_override_that_can_never_match_is_refused() {
 }
 
 #[test]
-fn limits_that_cannot_be_meant_are_refused() {
+fn invalid_limits_are_rejected() {
     let named = |name: &str| Limit::new(name, bucket(1, 1, HOUR));
     let message = |limits| refusal(limits).2;
     for name in ["", "a/b", "a\"b", "a\\b", "a\nb", "\u{e9}", &"n".repeat(65)] {
@@ -95,7 +95,7 @@ fn limits_that_cannot_be_meant_are_refused() {
     assert!(message(vec![Limit::new("l", bucket(0, 1, HOUR))]).contains("burst of 0"));
 }
 
-/// AR-03: a rate that the clock cannot count is refused, with a reason, and not taken for none.
+/// AR-03: a rate above the clock's resolution is an error, and does not disable the limit.
 #[test]
 fn a_rate_above_one_unit_per_nanosecond_is_refused() {
     let at = |count| vec![Limit::new("l", bucket(5, count, SECOND))];
@@ -125,7 +125,7 @@ fn there_are_bounds_on_overrides_and_on_rules() {
 }
 
 #[test]
-fn a_listed_key_is_as_long_as_what_it_is_compared_with() {
+fn a_listed_key_may_be_as_long_as_a_request_value() {
     let listed = |template: &str, bytes: usize| {
         let mut limits = with_overrides(Selector::default(), &[keys(&[&"a".repeat(bytes)])]);
         limits[0].key = template.into();
@@ -138,7 +138,7 @@ fn a_listed_key_is_as_long_as_what_it_is_compared_with() {
     }
 }
 
-/// One who listed an address as its proxy writes it, too, has a sound file.
+/// A list may contain both the plain address and a proxy's spelling of it.
 #[test]
 fn an_address_is_listed_twice_only_in_two_plain_spellings() {
     let listed = |spellings: &[&str]| {
@@ -159,7 +159,7 @@ fn an_address_is_not_matched_as_text() {
     assert!(refusal(by_ip).2.contains("`{ip}`"));
 }
 
-/// Identity is what a rule is called, keyed by, counts and matches, wherever it stands.
+/// The identity depends on the name, key template, counting and matching.
 #[test]
 fn the_identity_of_a_rule_does_not_depend_on_its_place_or_rate() {
     let ids = |limits: Vec<Limit>| {

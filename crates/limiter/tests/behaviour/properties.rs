@@ -1,5 +1,4 @@
-//! The properties that hold for every sequence of calls (P1 to P6 of the fault list), and agreement
-//! with the obvious model, over random limits and random calls.
+//! Tests random limits and requests against the reference model, and for the properties P1 to P6.
 
 use crate::model::{Answer, Model};
 use crate::support::{DAY, SECOND};
@@ -103,7 +102,7 @@ struct Call {
     pro: bool,
     requests: Option<u64>,
     bytes: Option<u64>,
-    /// Time since the last call; negative is a clock that goes back.
+    /// The time since the last request. A negative step sets the clock back.
     step_ns: i64,
 }
 
@@ -154,7 +153,7 @@ fn call() -> impl Strategy<Value = Call> {
     )
 }
 
-/// The clock that a caller reads: it may go back, but not below where it started.
+/// Steps the clock, but never to before its start.
 fn clock(now_ns: u64, step_ns: i64) -> u64 {
     now_ns.saturating_add_signed(step_ns).max(DAY)
 }
@@ -163,10 +162,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn agrees_with_the_obvious_model(
+    fn agrees_with_the_reference_model(
         limits in limits(), calls in prop::collection::vec(call(), 1..80), one_shard in any::<bool>(),
     ) {
-        // Time that goes back is kept by each shard for itself; the model has one time for all.
+        // Each shard clamps a backward step separately, but the model has only one clock.
         let real = limiter_of(limits.clone(), one_shard.then_some(1000));
         let mut model = Model::new(limits);
         let mut now = DAY;
@@ -179,14 +178,14 @@ proptest! {
             // P2
             prop_assert!(verdict.remaining.unwrap_or(0) <= verdict.limit.unwrap_or(0));
             if at % 7 == 3 {
-                // P6: dropping entries at rest changes no later answer. The reading is an old one, so
-                // that the sweep does not move a shard's time, of which the model knows nothing.
+                // P6: dropping idle entries changes no later decision. The old timestamp keeps the
+                // sweep from advancing a shard's clock beyond the model's.
                 real.sweep(0, real.sweep_round());
             }
         }
     }
 
-    /// P1: what passes in any interval is at most the capacity and the refill of the interval.
+    /// P1: no interval admits more than the capacity plus its refill.
     #[test]
     fn no_interval_lets_through_more_than_capacity_and_refill(
         quota in quota(), steps in prop::collection::vec((0_u64..3 * SECOND, 1_u64..4), 1..200),
@@ -214,9 +213,9 @@ proptest! {
         }
     }
 
-    /// P3: waiting exactly as told passes, one nanosecond less fails.
+    /// P3: `retry_after` is exact.
     #[test]
-    fn waiting_as_told_passes_and_a_nanosecond_less_fails(
+    fn retry_after_is_exact_to_the_nanosecond(
         quota in quota(), spent in 1_u64..8, cost in 1_u64..8, debit in prop::option::of(1_u64..8), idle in 0_u64..SECOND,
     ) {
         let real = limiter(vec![Limit::new("l", quota)]);
@@ -228,9 +227,9 @@ proptest! {
         }
         let request = Request::check(b"", b"k").with_cost(cost);
         let now = DAY + idle;
-        let told = real.decide(now, &request).unwrap().verdict;
-        let wait = told.retry_after.to_ns();
-        if told.allowed {
+        let reported = real.decide(now, &request).unwrap().verdict;
+        let wait = reported.retry_after.to_ns();
+        if reported.allowed {
             prop_assert_eq!(wait, 0);
         } else if wait == u64::MAX {
             prop_assert!(!real.decide(now + 100 * 365 * DAY, &request).unwrap().verdict.allowed);
@@ -242,8 +241,7 @@ proptest! {
         }
     }
 
-    /// P4: denied calls and peeks change no later answer. P5: an older reading of the clock creates
-    /// nothing.
+    /// P4: denials and peeks change no later decision. P5: a stale timestamp creates no units.
     #[test]
     fn denied_calls_peeks_and_stale_readings_change_nothing(
         limits in limits(), calls in prop::collection::vec(call(), 1..60), extra in prop::collection::vec(call(), 60),
@@ -253,7 +251,8 @@ proptest! {
         for (call, extra) in calls.iter().zip(&extra) {
             now = clock(now, call.step_ns.max(0));
             let stale = now - u64::from(extra.pro) * (now - DAY).min(SECOND);
-            // The other limiter is asked first, at an older time or now, what changes nothing.
+            // One limiter first gets requests that must have no effect, some with a stale
+            // timestamp.
             disturbed.decide(now, &extra.request().with_op(Op::Peek)).unwrap();
             let would = disturbed.decide(stale, &extra.request().with_op(Op::Peek)).unwrap();
             if !would.verdict.allowed {

@@ -1,4 +1,4 @@
-//! Other limits for a limiter that runs: what was used is kept, and no request meets two plans.
+//! Reloads keep the usage, and one plan decides each request.
 
 use std::collections::BTreeSet;
 use std::sync::Barrier;
@@ -29,7 +29,7 @@ fn replace(limiter: &Limiter, now_ns: u64, plan: Plan) -> Replaced {
     limiter.replace(now_ns, plan).unwrap()
 }
 
-/// LM-02: the same limits again change nothing, however often they come.
+/// LM-02: reloading the same limits changes nothing.
 #[test]
 fn the_same_limits_again_change_nothing() {
     let quota = bucket(10, 1, 60 * SECOND);
@@ -45,9 +45,9 @@ fn the_same_limits_again_change_nothing() {
     }
 }
 
-/// Whatever the file says otherwise of a limit, it is told that it changed, and what was used is kept.
+/// Settings other than the parameters also count as a change.
 #[test]
-fn a_limit_that_matches_otherwise_is_changed_and_keeps_what_was_used() {
+fn a_limit_with_changed_matching_keeps_its_usage() {
     let limit = || Limit::new("l", bucket(10, 1, HOUR));
     let limiter = limiter(vec![limit()]);
     assert_eq!(passes(&limiter, START, "k", 4), 4);
@@ -63,7 +63,7 @@ fn a_limit_that_matches_otherwise_is_changed_and_keeps_what_was_used() {
     assert_eq!(passes(&limiter, START, "k", 10), 6);
 }
 
-/// LM-03: a raised limit reaches keys in use at once, less what they used.
+/// LM-03: a raised limit applies to active keys at once, and their usage still counts.
 #[test]
 fn a_raised_limit_reaches_keys_in_use() {
     let window = per_key(fixed(5, HOUR));
@@ -80,26 +80,26 @@ fn a_raised_limit_reaches_keys_in_use() {
     assert_eq!((verdict.allowed, verdict.limit, verdict.remaining), (true, Some(100), Some(89)));
 }
 
-/// A lowered limit counts what was used against the new one: it is debt, bounded as any.
+/// Usage above a lowered limit becomes debt, with the usual bound.
 #[test]
-fn a_lowered_limit_leaves_what_is_too_much_as_debt() {
+fn a_lowered_limit_turns_excess_usage_into_debt() {
     let limiter = per_key(bucket(100, 1, SECOND));
     assert_eq!(passes(&limiter, START, "a", 15), 15);
     assert_eq!(passes(&limiter, START, "b", 90), 90);
     replace(&limiter, START, one(bucket(10, 1, SECOND)));
-    // Five above the capacity, and one for the call; and a debt of one capacity at most.
+    // `a` waits for five units of debt and its cost. The debt of `b` is capped at one burst.
     assert_eq!(check(&limiter, START, "a").retry_after.to_ms(), Some(6_000));
     assert_eq!(check(&limiter, START, "b").retry_after.to_ms(), Some(11_000));
     let log = per_key(Quota::SlidingLog { limit: 9, period_ns: 60 * SECOND });
     (0..9).for_each(|n| assert!(check(&log, START + n * SECOND, "k").allowed));
     replace(&log, START + 9 * SECOND, one(Quota::SlidingLog { limit: 3, period_ns: 60 * SECOND }));
-    // Seven of the nine must go first.
+    // Seven of the nine units must expire first.
     assert_eq!(check(&log, START + 9 * SECOND, "k").retry_after.to_ms(), Some(57_000));
 }
 
-/// LM-06: another window begins with what counts, and a limit that comes back begins with nothing.
+/// LM-06: a changed window keeps the usage, but a re-added limit starts without any.
 #[test]
-fn another_window_carries_over_what_counts() {
+fn a_changed_window_keeps_the_usage() {
     let t = |seconds: u64| 24 * HOUR + seconds * SECOND;
     let limiter = per_key(fixed(5, HOUR));
     assert_eq!(passes(&limiter, t(100), "k", 5), 5);
@@ -116,7 +116,7 @@ fn another_window_carries_over_what_counts() {
     assert_eq!(check(&limiter, t(122), "k").remaining, Some(4));
 }
 
-/// What was used is as many units by every algorithm, whatever the rate.
+/// The usage is converted in units, whatever the rate.
 #[test]
 fn used_units_are_kept_by_every_algorithm() {
     let rate = |count, period_ns| Rate { count, period_ns };
@@ -142,8 +142,7 @@ fn used_units_are_kept_by_every_algorithm() {
     }
 }
 
-/// There and back a thousand times, at rates that do not divide each other, hands out nothing: what is
-/// rounded is rounded up, by less than a unit.
+/// A thousand conversions between coprime rates round the usage up by less than one unit.
 #[test]
 fn rounding_hands_nothing_out() {
     let limiter = per_key(bucket(100, 7, HOUR));
@@ -156,7 +155,7 @@ fn rounding_hands_nothing_out() {
     assert!((49..=50).contains(&left), "{left}");
 }
 
-/// The place of a limit in the file is nothing to its buckets and counts.
+/// Buckets and counters do not depend on a limit's position.
 #[test]
 fn limits_that_move_in_the_file_keep_everything() {
     let (a, b) = (bucket(10, 1, HOUR), bucket(20, 1, HOUR));
@@ -180,16 +179,16 @@ fn limits_that_move_in_the_file_keep_everything() {
     let left = limiter.decide(START, &request).unwrap().details;
     let left: Vec<_> = left.iter().map(|it| (it.limit_name, it.remaining)).collect();
     assert_eq!(left, [("c", Some(2)), ("b", Some(15)), ("a", Some(5))]);
-    // A slot that was given up is given to another, which begins with nothing.
+    // A new limit that reuses a slot starts without usage.
     replace(&limiter, START, plan(limits(&[("b", &b)])));
     replace(&limiter, START, plan(limits(&[("d", &a), ("b", &b), ("e", &a)])));
     assert_eq!(counts(), [named("d", (0, 0)), named("b", (5, 5)), named("e", (0, 0))]);
     assert_eq!(passes(&limiter, START, "k", 20), 10);
 }
 
-/// A limit that denies, or counts by another algorithm, takes nothing over and leaves nothing.
+/// A limit loses its usage when it stops counting or changes its algorithm.
 #[test]
-fn what_counts_no_longer_leaves_nothing() {
+fn a_limit_that_stops_counting_loses_its_usage() {
     let counted = bucket(5, 1, HOUR);
     let limiter = per_key(counted.clone());
     assert_eq!(passes(&limiter, START, "k", 5), 5);
@@ -204,7 +203,7 @@ fn what_counts_no_longer_leaves_nothing() {
     assert_eq!(passes(&limiter, START, "k", 9), 5);
 }
 
-/// Overrides come, go and change as limits do.
+/// A reload treats overrides like limits.
 #[test]
 fn overrides_keep_their_own_counts() {
     let limit = |burst| Limit {
@@ -224,7 +223,7 @@ fn overrides_keep_their_own_counts() {
     assert_eq!((ask(b"/x"), ask(b"/y")), (Some(5), Some(4)));
 }
 
-/// A store of levels makes room for counts, and stays within its memory.
+/// Adding a log to a plan of levels lowers the number of entries that fit.
 #[test]
 fn limits_of_another_kind_stay_within_the_memory() {
     let limiter = bounded(vec![Limit::new("l", bucket(9, 1, HOUR))], u64::MAX, WhenFull::Deny);
@@ -232,14 +231,13 @@ fn limits_of_another_kind_stay_within_the_memory() {
     let log = Quota::SlidingLog { limit: 100, period_ns: HOUR };
     let both = vec![Limit::new("l", bucket(9, 1, HOUR)), Limit::new("log", log)];
     replace(&limiter, START, plan(both));
-    assert!(limiter.usage().entries_max < most, "two tables take more than one");
+    assert!(limiter.usage().entries_max < most, "a mixed plan fits fewer entries");
     assert_eq!(passes(&limiter, START, "k", 20), 9);
     replace(&limiter, START, one(bucket(9, 1, HOUR)));
     assert_eq!(limiter.usage().entries_max, most);
 }
 
-/// Every level that a shard has not met for longer than its ticks are unambiguous comes to the new plan by the
-/// exact time.
+/// A reload converts a level exactly, even if its ticks have wrapped since the last access.
 #[test]
 fn a_long_idle_time_before_the_change_is_exact() {
     let limiter = per_key(bucket(1_000, 1_000_000_000, SECOND));
@@ -250,7 +248,7 @@ fn a_long_idle_time_before_the_change_is_exact() {
     assert_eq!(passes(&limiter, later, "k", 3_000), 2_000);
 }
 
-/// The keys that found no room share a bucket that keeps what it used.
+/// The overflow bucket keeps its usage too.
 #[test]
 fn the_overflow_bucket_is_kept_too() {
     let limiter = bounded(vec![Limit::new("l", bucket(10, 1, HOUR))], 64, WhenFull::Overflow);
@@ -266,9 +264,9 @@ fn the_overflow_bucket_is_kept_too() {
     assert_eq!(passes(&limiter, START, "late", 20), 10);
 }
 
-/// On a member what is charged while others are missing, and what is in motion, keeps its units.
+/// A reload converts unreplicated usage and hot state in units.
 #[test]
-fn a_member_in_a_split_keeps_what_was_spent() {
+fn a_partitioned_member_keeps_its_usage() {
     let member = |index, name| ViewMember { index, id: Some(member_id(name)) };
     let view = View {
         members: vec![member(0, "a"), member(1, "b")],
@@ -284,7 +282,7 @@ fn a_member_in_a_split_keeps_what_was_spent() {
     };
     let share = ShareConfig { sync_interval_ns: 200 * MS, view };
     let limiter = Limiter::new_member(one(bucket(100, 1, HOUR)), store, share);
-    assert_eq!(passes(&limiter, START, "k", 100), 50, "its part");
+    assert_eq!(passes(&limiter, START, "k", 100), 50, "its partition quota");
     replace(&limiter, START, one(bucket(200, 7, HOUR)));
     // 50 of its 100 are used.
     assert_eq!(passes(&limiter, START, "k", 100), 50);
@@ -292,10 +290,10 @@ fn a_member_in_a_split_keeps_what_was_spent() {
     assert_eq!(passes(&limiter, START, "k", 100), 0);
 }
 
-/// The members of a cluster keep what was used by larger numbers for as long as it would have taken to come back
-/// by them: a limit that is raised again finds it. Then the debt is bounded by the numbers that hold.
+/// A member keeps the usage of a lowered limit until the old bucket would have refilled, in case
+/// the limit is raised again. The new parameters then bound the debt.
 #[test]
-fn a_member_keeps_what_was_used_until_it_would_have_come_back() {
+fn a_member_keeps_excess_usage_until_it_would_have_refilled() {
     let member = |index, name| ViewMember { index, id: Some(member_id(name)) };
     let view = View {
         members: vec![member(0, "a"), member(1, "b")],
@@ -323,12 +321,11 @@ fn a_member_keeps_what_was_used_until_it_would_have_come_back() {
     limiter.replica().expire_larger_parameters(START + minute - 1);
     assert_eq!(retry(START + minute), Some(891 * 6 - 60));
     limiter.replica().expire_larger_parameters(START + minute);
-    // Twice what two nodes can have in flight, and what comes back in ten seconds.
+    // The bound is twice the usage that two nodes can have in flight, plus ten seconds of refill.
     assert_eq!(retry(START + minute), Some((4 * 10 - 9) * 6 + 10));
 }
 
-/// While plans take each other's place, each check is decided by one of them as a whole, none fails, and
-/// exactly what was let through is counted.
+/// During concurrent reloads, no check fails or mixes two plans, and all usage counts once.
 #[test]
 fn no_check_meets_two_plans() {
     const CALLS: usize = 20_000;
@@ -363,7 +360,7 @@ fn no_check_meets_two_plans() {
     };
     std::thread::scope(|scope| {
         let ask = &ask;
-        let askers: Vec<_> = (0..4).map(|thread| scope.spawn(move || ask(thread))).collect();
+        let clients: Vec<_> = (0..4).map(|thread| scope.spawn(move || ask(thread))).collect();
         let replacer = scope.spawn(|| {
             start.wait();
             let mut replaced = 0;
@@ -373,7 +370,7 @@ fn no_check_meets_two_plans() {
                 replaced += 1;
             }
         });
-        askers.into_iter().for_each(|asker| asker.join().unwrap());
+        clients.into_iter().for_each(|client| client.join().unwrap());
         is_over.store(true, Ordering::Relaxed);
         replacer.join().unwrap();
     });
@@ -391,5 +388,5 @@ fn no_check_meets_two_plans() {
             30_000 - usize::try_from(details[1].remaining.unwrap()).unwrap()
         })
         .sum();
-    assert_eq!(left, allowed, "the buckets of the limit that stayed know every call");
+    assert_eq!(left, allowed, "the unchanged limit counted every check");
 }

@@ -1,4 +1,4 @@
-//! Short ways to say what the tests say often.
+//! Builders and shorthands for the tests.
 
 use limiter::{
     Limit, Limiter, Override, Plan, Quota, Rate, Request, Selector, StoreConfig, Unmatched,
@@ -10,7 +10,7 @@ pub(crate) const SECOND: u64 = 1_000 * MS;
 pub(crate) const HOUR: u64 = 3_600 * SECOND;
 pub(crate) const DAY: u64 = 24 * HOUR;
 
-/// When the tests start: some time after the clock did.
+/// The tests start well after the clock's zero.
 pub(crate) const START: u64 = DAY;
 
 /// A token bucket of `burst` units that refills `count` per `period_ns`.
@@ -23,7 +23,7 @@ pub(crate) fn per_key(quota: Quota) -> Limiter {
     limiter(vec![Limit::new("l", quota)])
 }
 
-/// A limiter of `limits` with room for everything.
+/// A limiter whose store is large enough for any test.
 pub(crate) fn limiter(limits: Vec<Limit>) -> Limiter {
     bounded(limits, 1 << 20, WhenFull::Overflow)
 }
@@ -38,12 +38,10 @@ pub(crate) fn bounded(limits: Vec<Limit>, entries_max: u64, when_full: WhenFull)
     )
 }
 
-/// What a check of `key` says.
 pub(crate) fn check<'l>(limiter: &'l Limiter, now_ns: u64, key: &str) -> Verdict<'l> {
     ask(limiter, now_ns, &Request::check(b"", key.as_bytes()))
 }
 
-/// What `request` is answered.
 pub(crate) fn ask<'l>(limiter: &'l Limiter, now_ns: u64, request: &Request<'_>) -> Verdict<'l> {
     limiter.decide(now_ns, request).unwrap().verdict
 }

@@ -1,5 +1,4 @@
-//! Why a request is answered as it is: what matches and what does not, how its buckets stand, and that
-//! asking changes nothing.
+//! `Limiter::why` reports the matching and the buckets of a request, and changes nothing.
 
 use limiter::{
     Accuracy, CONSIDERED_MAX, Counted, Fit, Lack, Limit, Limiter, Members, Missing, Op, Reason,
@@ -26,19 +25,19 @@ fn limits() -> Vec<Limit> {
     vec![all, login]
 }
 
-/// Name and fit of what was looked at for the limit at `index`.
-fn looked_at<'w>(why: &'w Why<'_>, index: usize) -> Vec<(&'w str, Fit)> {
+/// The name and match result of each reported rule of the limit at `index`.
+fn reported_rules<'w>(why: &'w Why<'_>, index: usize) -> Vec<(&'w str, Fit)> {
     let rules = why.limits[index].rules.iter();
     rules.map(|it| (why.plan.rules()[usize::from(it.index)].name(), it.fit.clone())).collect()
 }
 
 #[test]
-fn overrides_are_told_from_the_most_specific_with_what_is_lacking() {
+fn overrides_are_listed_by_specificity_with_their_mismatches() {
     let limiter = limiter(limits());
     let request = Request::check(b"POST /search", b"alice").with_attribute(b"plan", b"pro");
     let why = limiter.why(START, &request).unwrap();
     assert_eq!(
-        looked_at(&why, 0),
+        reported_rules(&why, 0),
         [
             ("all/key=vip", Fit::Lacks(vec![Lack::Key])),
             ("all/plan=pro", Fit::Decides),
@@ -46,14 +45,14 @@ fn overrides_are_told_from_the_most_specific_with_what_is_lacking() {
             ("all", Fit::LessSpecific),
         ]
     );
-    // It names neither the endpoint nor the key.
+    // The limit `login` is omitted, because it names neither the endpoint nor the key.
     assert_eq!((why.limits.len(), why.others), (1, 1));
     assert_eq!(why.next.verdict.limit_name, "all/plan=pro");
     let request = Request::check(b"GET /", b"bob").with_attribute(b"plan", b"free");
     let why = limiter.why(START, &request).unwrap();
     let lacks = Fit::Lacks(vec![Lack::Attribute("plan".into())]);
-    assert_eq!(looked_at(&why, 0)[1], ("all/plan=pro", lacks));
-    assert_eq!(looked_at(&why, 0)[3], ("all", Fit::Decides));
+    assert_eq!(reported_rules(&why, 0)[1], ("all/plan=pro", lacks));
+    assert_eq!(reported_rules(&why, 0)[3], ("all", Fit::Decides));
 }
 
 #[test]
@@ -65,14 +64,14 @@ fn a_limit_that_names_the_endpoint_and_does_not_apply_says_why() {
     let limiter = limiter(vec![tenant, Limit::new("all", bucket(5, 5, HOUR))]);
     let why = limiter.why(START, &Request::check(b"/a", b"k")).unwrap();
     let lacks = Fit::Lacks(vec![Lack::Attribute("t".into())]);
-    assert_eq!(looked_at(&why, 0), [("tenant", lacks)]);
+    assert_eq!(reported_rules(&why, 0), [("tenant", lacks)]);
     assert!(why.limits[0].applied.is_none() && why.limits[1].applied.is_some());
     let elsewhere = limiter.why(START, &Request::check(b"/b", b"k")).unwrap();
     assert_eq!((elsewhere.limits.len(), elsewhere.others), (1, 1));
 }
 
 #[test]
-fn of_many_overrides_those_that_lack_the_least_are_told() {
+fn only_the_nearest_misses_of_many_overrides_are_listed() {
     let two = |n: usize| {
         let pairs = [("plan".to_owned(), n.to_string()), ("zone".to_owned(), n.to_string())];
         let selector = limiter::Selector { attributes: pairs.into(), ..Default::default() };
@@ -84,14 +83,14 @@ fn of_many_overrides_those_that_lack_the_least_are_told() {
     let limiter = limiter(vec![limit]);
     let why = limiter.why(START, &Request::check(b"", b"k")).unwrap();
     assert_eq!(why.limits[0].left_out, 41 - CONSIDERED_MAX);
-    let told = looked_at(&why, 0);
-    assert_eq!(told.len(), CONSIDERED_MAX + 1);
-    assert!(told.iter().any(|(name, _)| *name == "l/plan=pro"), "{told:?}");
-    assert_eq!(told.last(), Some(&("l", Fit::Decides)));
+    let reported = reported_rules(&why, 0);
+    assert_eq!(reported.len(), CONSIDERED_MAX + 1);
+    assert!(reported.iter().any(|(name, _)| *name == "l/plan=pro"), "{reported:?}");
+    assert_eq!(reported.last(), Some(&("l", Fit::Decides)));
 }
 
 #[test]
-fn what_decides_is_what_a_check_meets() {
+fn why_agrees_with_the_check() {
     let limiter = limiter(limits());
     let requests = [
         Request::check(b"POST /search", b"alice"),
@@ -105,9 +104,9 @@ fn what_decides_is_what_a_check_meets() {
             let peek = limiter.decide(START, &request.clone().with_op(Op::Peek)).unwrap();
             assert_eq!(why.next, peek, "{round}");
             assert!(!why.may_wait);
-            let mut asked = request.clone();
-            asked.details = true;
-            let decided = limiter.decide(START, &asked).unwrap();
+            let mut probed = request.clone();
+            probed.details = true;
+            let decided = limiter.decide(START, &probed).unwrap();
             let of_why: Vec<_> = why
                 .limits
                 .iter()
@@ -126,7 +125,7 @@ fn what_decides_is_what_a_check_meets() {
 }
 
 #[test]
-fn a_limit_that_is_skipped_or_denies_for_want_of_an_attribute_says_so() {
+fn a_missing_attribute_is_reported() {
     let by_ip =
         |missing| Limit { key: "{ip}".into(), missing, ..Limit::new("l", bucket(5, 5, HOUR)) };
     let skips = limiter(vec![by_ip(Missing::Skip)]);
@@ -158,7 +157,7 @@ fn asking_why_changes_nothing() {
 }
 
 #[test]
-fn a_key_without_room_is_told_where_it_is_counted_and_drives_nobody_out() {
+fn why_reports_a_full_store_and_evicts_nothing() {
     for (when_full, reason) in [
         (WhenFull::Overflow, Reason::Ok),
         (WhenFull::Allow, Reason::Ok),
@@ -174,7 +173,7 @@ fn a_key_without_room_is_told_where_it_is_counted_and_drives_nobody_out() {
         assert_eq!(matches!(counted, Counted::Overflow(_)), when_full == WhenFull::Overflow);
         assert_eq!(why.next.verdict.reason, reason);
         assert_eq!((limiter.usage().entries, limiter.counts().full), (2, 0));
-        // When one of them is at rest a check would take its place; asking does not.
+        // A check would evict an idle entry, but `why` must not.
         let later = START + HOUR;
         let why = limiter.why(later, &request).unwrap();
         let counted = why.limits[0].applied.as_ref().unwrap().counted;
@@ -205,7 +204,7 @@ fn member(accuracy: Accuracy) -> Limiter {
 }
 
 #[test]
-fn a_member_tells_its_share_what_is_in_flight_and_whether_waiting_helps() {
+fn a_member_reports_its_share_its_usage_in_flight_and_whether_waiting_helps() {
     for (accuracy, may_wait) in [(Accuracy::Balanced, true), (Accuracy::Fast, false)] {
         let limiter = member(accuracy);
         let passed = passes(&limiter, START, "alice", 100);
@@ -237,9 +236,9 @@ fn a_member_tells_its_share_what_is_in_flight_and_whether_waiting_helps() {
 }
 
 #[test]
-fn asking_a_member_why_makes_no_row_and_fades_nothing_twice() {
-    let (asked, left_alone) = (member(Accuracy::Balanced), member(Accuracy::Balanced));
-    for limiter in [&asked, &left_alone] {
+fn why_changes_no_hot_state() {
+    let (probed, left_alone) = (member(Accuracy::Balanced), member(Accuracy::Balanced));
+    for limiter in [&probed, &left_alone] {
         passes(limiter, START, "alice", 5);
         let mut deltas = Vec::new();
         limiter.replica().collect_due(
@@ -253,13 +252,13 @@ fn asking_a_member_why_makes_no_row_and_fades_nothing_twice() {
     }
     for ms in 0..900 {
         let now = START + ms * MS;
-        asked.why(now, &Request::check(b"", b"alice")).unwrap();
-        asked.why(now, &Request::check(b"", b"nobody")).unwrap();
+        probed.why(now, &Request::check(b"", b"alice")).unwrap();
+        probed.why(now, &Request::check(b"", b"unseen")).unwrap();
     }
-    let counts = asked.share_counts();
-    assert_eq!((counts, asked.usage().entries), (left_alone.share_counts(), 1));
+    let counts = probed.share_counts();
+    assert_eq!((counts, probed.usage().entries), (left_alone.share_counts(), 1));
     let later = START + 950 * MS;
-    let states = [&asked, &left_alone].map(|limiter| {
+    let states = [&probed, &left_alone].map(|limiter| {
         let why = limiter.why(later, &Request::check(b"", b"alice")).unwrap();
         why.limits[0].applied.as_ref().unwrap().counted
     });

@@ -1,5 +1,5 @@
-//! Why a limit applies to a request or does not, and which of its overrides decides: for people who ask
-//! what the file means. No check comes here.
+//! Explains why each limit and override does or does not match a request. Only diagnostics use this
+//! module.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -79,8 +79,8 @@ impl Matcher {
         (found, others)
     }
 
-    /// The limit that has these `indices`, its own first; none if it does not apply and names neither the
-    /// endpoint nor the key of `request`.
+    /// Evaluates one limit, whose rule is the first of `indices`. Returns `None` if it does not
+    /// apply and names neither the endpoint nor the key of `request`.
     fn consider(
         &self,
         indices: Range<usize>,
@@ -98,7 +98,7 @@ impl Matcher {
         }
         let mut considered: Vec<_> =
             indices.map(|index| (index, self.lacks(index, request, endpoint))).collect();
-        // Those that lack the least are the ones that somebody may have meant.
+        // Keep the nearest misses, which the user most likely expected to match.
         considered.sort_by_key(|(_, lacks)| lacks.len());
         let matching = considered.iter().filter(|(_, lacks)| lacks.is_empty()).count();
         let left_out = considered.len().saturating_sub(CONSIDERED_MAX.max(matching));
@@ -118,7 +118,8 @@ impl Matcher {
         Some(Consideration { rules: rules.collect(), left_out })
     }
 
-    /// Everything that `request`, whose endpoint matches `endpoint`, lacks for the rule at `index`.
+    /// The conditions of the rule that `request` fails. `endpoint` lists the patterns that it
+    /// matches.
     fn lacks(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> Vec<Lack> {
         let rule = self.rule(index);
         let mut lacks = Vec::new();
@@ -136,7 +137,7 @@ impl Matcher {
         lacks
     }
 
-    /// Whether the rule at `index` says something about the endpoint or the key that holds.
+    /// Whether an endpoint pattern or key list of the rule matches `request`.
     fn is_named(&self, index: RuleIndex, request: &Request<'_>, endpoint: &Matches) -> bool {
         let rule = self.rule(index);
         rule.patterns.iter().any(|pattern| endpoint.contains(pattern))

@@ -1,46 +1,46 @@
-//! Patterns as other routers and gateways write them: `/users/:id`, `~ ^/users/`, `GET,POST /users`.
+//! Translates the patterns of other routers and gateways for error messages and warnings.
 //!
-//! Here they match nothing, or something else. `/v1/models:predict`, `/$count` and `GET:/users` are endpoints, and
-//! no such patterns. Nothing is matched here.
+//! In rlnode, `/users/:id`, `~ ^/users/` and `GET,POST /users` would not match as intended. Real
+//! endpoints such as `/v1/models:predict`, `/$count` and `GET:/users` stay untranslated.
 
-/// What the endpoint of another tool is here.
+/// The translation of another tool's pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Foreign {
-    /// This pattern, or the nearest that there is: a prefix, which ends before the first `{name}`.
+pub(super) enum Translation {
+    /// The equivalent pattern. If there is none, this is the prefix before the first `{name}`.
     Pattern(String),
     /// This path, with several methods.
     Methods(String),
 }
 
-/// What a segment of a path means.
+/// The meaning of a path segment in other tools.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Segment<'a> {
-    /// What it says here.
-    Own,
-    /// This text.
+enum ForeignSegment<'a> {
+    /// The same as in rlnode.
+    Native,
+    /// A literal.
     Text(&'a str),
-    /// Any segment, by this name.
+    /// A named wildcard for one segment.
     Any(&'a str),
-    /// All that follows.
+    /// The rest of the path.
     Rest,
 }
 
-/// Marks of a regular expression that no path has.
+/// Fragments that occur in regular expressions, but not in real paths.
 const REGEX_MARKS: [&str; 11] =
     ["(.*)", "(.+)", "(?:", "(?<", "(?P<", "[0-9", "[a-z", "[A-Z", r"\d+", r"\d{", r"\w+"];
-/// The name of a segment that has none.
+/// The placeholder for an unnamed wildcard.
 const UNNAMED: &str = "name";
-/// What stands for every method in other tools, in any case.
+/// The case-insensitive method wildcards of other tools.
 const EVERY_METHOD: [&str; 2] = ["ANY", "ALL"];
 
-/// What `text` is here; none: it is no pattern of another tool.
-pub(super) fn translate(text: &str) -> Option<Foreign> {
+/// Returns `None` unless `text` is another tool's pattern.
+pub(super) fn translate(text: &str) -> Option<Translation> {
     let (head, path) = split(text)?;
     if path.contains(char::is_whitespace) {
         return None;
     }
     let head = head.trim();
-    let here = match head {
+    let native = match head {
         "^~" => prefix(&from_route(path)),
         "~" | "~*" => from_regex(path),
         _ if path.starts_with('^') => from_regex(path),
@@ -49,27 +49,29 @@ pub(super) fn translate(text: &str) -> Option<Foreign> {
     let is_method = |it: &str| it.bytes().all(|byte| byte.is_ascii_alphabetic());
     let is_every_method =
         |it: &str| EVERY_METHOD.iter().any(|every| it.eq_ignore_ascii_case(every));
-    let here = match head {
-        "" | "*" | "=" | "~" | "~*" | "^~" => here,
-        method if is_every_method(method) => here,
-        method if is_method(method) => format!("{} {here}", method.to_ascii_uppercase()),
+    let native = match head {
+        "" | "*" | "=" | "~" | "~*" | "^~" => native,
+        method if is_every_method(method) => native,
+        method if is_method(method) => format!("{} {native}", method.to_ascii_uppercase()),
         methods if methods.split([',', '|', ' ']).all(is_method) => {
-            return Some(Foreign::Methods(here));
+            return Some(Translation::Methods(native));
         }
         _ => return None,
     };
-    (here != text).then_some(Foreign::Pattern(here))
+    (native != text).then_some(Translation::Pattern(native))
 }
 
-/// Whether `text` matches only a client that sends the pattern itself: it has a variable such as `:id` or `<id>`, or
-/// a regular expression. Others match real requests: `{id:int}` any segment, `/app/[id]/*` the files of that folder.
+/// Whether `text` has a regular expression or a variable such as `:id` or `<id>`, and so matches no
+/// real request. Other foreign patterns can: `{id:int}` matches any segment, and `/app/[id]/*` the
+/// files of that folder.
 pub(super) fn is_unmistakable(text: &str) -> bool {
     split(text).is_some_and(|(_, path)| {
-        path.starts_with('^') || path.split('/').any(|segment| of_routers(segment, false).is_some())
+        path.starts_with('^')
+            || path.split('/').any(|segment| router_syntax(segment, false).is_some())
     })
 }
 
-/// What stands before the path, and the path; none: there is no path.
+/// Splits `text` at the start of its path, if it has one.
 fn split(text: &str) -> Option<(&str, &str)> {
     // Kong: `~/users/[0-9]+`. An application may have an endpoint `~/notes`.
     let is_regex = |path: &str| {
@@ -88,56 +90,56 @@ fn split(text: &str) -> Option<(&str, &str)> {
     Some(text.split_at(start))
 }
 
-/// The pattern of a path of segments. One that says nothing foreign is given back.
+/// Translates a route segment by segment. A route without foreign syntax stays unchanged.
 fn from_route(path: &str) -> String {
-    // The one slash that parts no segments: `{name:[^/]+}`.
+    // The slash in `{name:[^/]+}` does not separate segments.
     let plain = path.replace("[^/]", r"\w");
     let count = plain.split('/').count();
-    let mut here = String::new();
+    let mut native = String::new();
     let mut is_foreign = false;
     for (at, segment) in (1..).zip(plain.split('/')) {
         let meant = meaning(segment, at == count);
-        is_foreign |= meant != Segment::Own;
+        is_foreign |= meant != ForeignSegment::Native;
         match meant {
-            Segment::Own => here.push_str(segment),
-            Segment::Text(text) => here.push_str(text),
-            Segment::Any(name) => here.push_str(&format!("{{{name}}}")),
-            Segment::Rest => return prefix(&here),
+            ForeignSegment::Native => native.push_str(segment),
+            ForeignSegment::Text(text) => native.push_str(text),
+            ForeignSegment::Any(name) => native.push_str(&format!("{{{name}}}")),
+            ForeignSegment::Rest => return prefix(&native),
         }
         if at < count {
-            here.push('/');
+            native.push('/');
         }
     }
-    match (is_foreign, here.contains('*')) {
+    match (is_foreign, native.contains('*')) {
         (false, _) => path.to_owned(),
-        (true, true) => prefix(&here),
-        (true, false) => here,
+        (true, true) => prefix(&native),
+        (true, false) => native,
     }
 }
 
-/// The pattern of a regular expression that begins at the start of a path.
+/// Translates a regular expression that is anchored at the start of the path.
 fn from_regex(text: &str) -> String {
     let text = text.trim_start_matches('^').replace("[^/]", r"\w");
     let closed = text.strip_suffix('$').map(|text| text.strip_suffix("/?").unwrap_or(text));
-    let mut here = String::new();
+    let mut native = String::new();
     for (at, segment) in closed.unwrap_or(&text).split('/').enumerate() {
         if at > 0 {
-            here.push('/');
+            native.push('/');
         }
         let literal = segment.replace(r"\.", ".").replace(r"\-", "-");
         let is_literal = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%".contains(&byte);
         if matches!(segment, ".*" | ".+" | "(.*)" | "(.+)") {
-            return prefix(&here);
+            return prefix(&native);
         } else if literal.bytes().all(is_literal) {
-            here.push_str(&literal);
+            native.push_str(&literal);
         } else {
-            here.push_str(&format!("{{{UNNAMED}}}"));
+            native.push_str(&format!("{{{UNNAMED}}}"));
         }
     }
-    if closed.is_some() { here } else { prefix(&here) }
+    if closed.is_some() { native } else { prefix(&native) }
 }
 
-/// All that begins as `path` does, up to its first `{name}`: a prefix has none.
+/// The prefix pattern for `path` up to its first wildcard, which a prefix cannot contain.
 fn prefix(path: &str) -> String {
     let end = path.find(['{', '*']).unwrap_or(path.len());
     let start = path.split_at(end).0;
@@ -145,66 +147,75 @@ fn prefix(path: &str) -> String {
     start.strip_suffix("/.").map_or_else(|| format!("{start}*"), |folder| format!("{folder}/*"))
 }
 
-fn meaning(segment: &str, is_last: bool) -> Segment<'_> {
+fn meaning(segment: &str, is_last: bool) -> ForeignSegment<'_> {
     let within = |open, close| segment.strip_prefix(open)?.strip_suffix(close);
-    if let Some(meant) = of_routers(segment, is_last) {
+    if let Some(meant) = router_syntax(segment, is_last) {
         return meant;
     }
-    // Next.js: `[id]`, `[...rest]`, `[[...rest]]`. Files of its pages are in folders of these names.
+    // Next.js: `[id]`, `[...rest]`, `[[...rest]]`. It also serves files from folders of these
+    // names.
     if within("[...", "]").or(within("[[...", "]]")).is_some_and(is_name) {
-        return Segment::Rest;
+        return ForeignSegment::Rest;
     }
     if let Some(name) = within("[", "]").filter(|name| is_name(name)) {
-        return Segment::Any(name);
+        return ForeignSegment::Any(name);
     }
     match segment {
-        "*" if is_last => Segment::Own,
-        ".*" | ".+" if is_last => Segment::Rest,
-        "*" | ".*" | ".+" => Segment::Any(UNNAMED),
-        "{$}" if is_last => Segment::Text(""),
-        _ => within("{", "}").map_or(Segment::Own, in_braces),
+        "*" if is_last => ForeignSegment::Native,
+        ".*" | ".+" if is_last => ForeignSegment::Rest,
+        "*" | ".*" | ".+" => ForeignSegment::Any(UNNAMED),
+        "{$}" if is_last => ForeignSegment::Text(""),
+        _ => within("{", "}").map_or(ForeignSegment::Native, in_braces),
     }
 }
 
-/// What a segment means that only patterns have; none: a path may have it.
-fn of_routers(segment: &str, is_last: bool) -> Option<Segment<'_>> {
+/// Translates router syntax. Returns `None` if a real path could contain `segment`.
+fn router_syntax(segment: &str, is_last: bool) -> Option<ForeignSegment<'_>> {
     // Express, Rails, Sinatra: `:id`, `:id(\d+)`, `:rest*`.
     if let Some(named) = segment.strip_prefix(':').filter(|named| starts_with_name(named)) {
         let is_rest = named.ends_with(['*', '+']);
-        return Some(if is_rest { Segment::Rest } else { Segment::Any(name_of(named)) });
+        return Some(if is_rest {
+            ForeignSegment::Rest
+        } else {
+            ForeignSegment::Any(name_of(named))
+        });
     }
     if segment.strip_prefix('*').is_some_and(|rest| rest == "*" || is_name(rest)) {
-        return Some(Segment::Rest);
+        return Some(ForeignSegment::Rest);
     }
     // Flask and Django: `<id>`, `<int:id>`, `<path:rest>`.
     if let Some(inner) = segment.strip_prefix('<').and_then(|it| it.strip_suffix('>')) {
         let (kind, name) = inner.split_once(':').unwrap_or(("", inner));
-        return Some(if kind == "path" { Segment::Rest } else { Segment::Any(name_of(name)) });
+        return Some(if kind == "path" {
+            ForeignSegment::Rest
+        } else {
+            ForeignSegment::Any(name_of(name))
+        });
     }
-    // In braces a regular expression says which segments: `{id:[0-9]+}`.
+    // `in_braces` handles a regular expression that constrains a variable: `{id:[0-9]+}`.
     let is_regex =
         !segment.starts_with('{') && REGEX_MARKS.iter().any(|mark| segment.contains(mark));
     let is_rest = is_last && matches!(segment, "(.*)" | "(.+)");
-    is_regex.then_some(if is_rest { Segment::Rest } else { Segment::Any(UNNAMED) })
+    is_regex.then_some(if is_rest { ForeignSegment::Rest } else { ForeignSegment::Any(UNNAMED) })
 }
 
-/// What `{inner}` means: `{id:[0-9]+}`, `{id?}`, `{rest...}`, `{*rest}`, `{rest:path}`, `{proxy+}`.
-fn in_braces(inner: &str) -> Segment<'_> {
+/// Translates `{id:[0-9]+}`, `{id?}`, `{rest...}`, `{*rest}`, `{rest:path}` and `{proxy+}`.
+fn in_braces(inner: &str) -> ForeignSegment<'_> {
     let (name, kind) = inner.split_once(':').unwrap_or((inner, ""));
     let is_rest = name.starts_with('*')
         || ["...", "*", "+"].iter().any(|end| name.ends_with(end))
         || kind == "path"
         || [".*", ".+", "*"].iter().any(|start| kind.starts_with(start));
     if is_rest {
-        Segment::Rest
+        ForeignSegment::Rest
     } else if name.len() < inner.len() || name.ends_with('?') {
-        Segment::Any(name_of(name))
+        ForeignSegment::Any(name_of(name))
     } else {
-        Segment::Own
+        ForeignSegment::Native
     }
 }
 
-fn is_of_name(letter: char) -> bool {
+fn is_name_char(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | '-')
 }
 
@@ -213,12 +224,12 @@ fn starts_with_name(text: &str) -> bool {
 }
 
 fn is_name(text: &str) -> bool {
-    starts_with_name(text) && text.chars().all(is_of_name)
+    starts_with_name(text) && text.chars().all(is_name_char)
 }
 
 /// The name that `text` begins with.
 fn name_of(text: &str) -> &str {
-    let end = text.find(|letter| !is_of_name(letter)).unwrap_or(text.len());
+    let end = text.find(|letter| !is_name_char(letter)).unwrap_or(text.len());
     if end == 0 { UNNAMED } else { text.split_at(end).0 }
 }
 
@@ -230,8 +241,8 @@ mod tests {
     use crate::plan::matching::{Pattern, endpoint_elsewhere};
 
     #[test]
-    fn patterns_of_other_tools_are_told_with_the_one_to_write() {
-        for (text, here) in [
+    fn translates_the_patterns_of_other_tools() {
+        for (text, native) in [
             ("GET /users/:id", "GET /users/{id}"),
             ("/users/:user_id/posts/:id", "/users/{user_id}/posts/{id}"),
             (r"/users/:id(\d+)", "/users/{id}"),
@@ -294,16 +305,16 @@ mod tests {
             (r"~/users/\d+$", "/users/{name}"),
             ("~/users/.*", "/users/*"),
         ] {
-            assert_eq!(translate(text), Some(Foreign::Pattern(here.to_owned())), "{text}");
-            assert!(Pattern::parse(here).is_ok(), "{here}");
+            assert_eq!(translate(text), Some(Translation::Pattern(native.to_owned())), "{text}");
+            assert!(Pattern::parse(native).is_ok(), "{native}");
         }
         for text in ["GET,POST /users/:id", "GET, POST /users/:id", "GET|POST /users/:id"] {
-            assert_eq!(translate(text), Some(Foreign::Methods("/users/{id}".into())), "{text}");
+            assert_eq!(translate(text), Some(Translation::Methods("/users/{id}".into())), "{text}");
         }
     }
 
     #[test]
-    fn what_may_be_meant_as_it_stands_is_left_alone() {
+    fn plausible_endpoints_stay_untranslated() {
         for text in [
             "POST /v1/models:predict",
             "/v1/:",
@@ -337,7 +348,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_proposed_is_a_pattern(
+        fn every_suggestion_is_a_valid_pattern(
             head in "|~|(get|GET|any|ALL|=|~|\\^~|\\*|GET,PUT) ",
             segments in proptest::collection::vec(
                 "[a:]|:id|:a[*+?]|<(int|path):b>|\\[c\\]|\\[...d\\]|\\{e(:int|\\?|\\.\\.\\.)?\\}|\\*{0,2}|\\*f|\\(.\\*\\)|\\.[*+]|\\{\\$\\}|[0-9]\\+|\\^g\\$?",
@@ -346,15 +357,15 @@ mod tests {
             end in "\\$?|\\*",
         ) {
             let text = format!("{head}/{}{end}", segments.join("/"));
-            let told = Pattern::parse(&text).err().unwrap_or_default();
-            if let Some((_, proposal)) = told.split_once("another tool; write `") {
-                let here = proposal.trim_end_matches('`');
-                prop_assert!(Pattern::parse(here).is_ok(), "{} {}", text, here);
-                prop_assert_eq!(endpoint_elsewhere(here), None, "{} {}", text, here);
+            let message = Pattern::parse(&text).err().unwrap_or_default();
+            if let Some((_, proposal)) = message.split_once("another tool; write `") {
+                let native = proposal.trim_end_matches('`');
+                prop_assert!(Pattern::parse(native).is_ok(), "{} {}", text, native);
+                prop_assert_eq!(endpoint_elsewhere(native), None, "{} {}", text, native);
             }
-            if let Some(here) = endpoint_elsewhere(&text) {
-                prop_assert!(Pattern::parse(&here).is_ok(), "{} {}", text, here);
-                prop_assert_eq!(endpoint_elsewhere(&here), None, "{} {}", text, here);
+            if let Some(native) = endpoint_elsewhere(&text) {
+                prop_assert!(Pattern::parse(&native).is_ok(), "{} {}", text, native);
+                prop_assert_eq!(endpoint_elsewhere(&native), None, "{} {}", text, native);
             }
         }
     }

@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::pattern::{PathPattern, Pattern, Segment, split_method};
 
-/// Number of a pattern in its index.
+/// The position of a pattern in its index.
 pub(crate) type PatternId = u16;
 
 /// Patterns matched by one endpoint, in no order.
@@ -38,7 +38,6 @@ struct Prefix {
 }
 
 impl EndpointIndex {
-    /// An index of `patterns`; a pattern's id is its place in the list.
     pub(crate) fn new(patterns: Vec<Pattern>) -> Self {
         let mut index = Self::default();
         let mut prefixes: Vec<(Vec<u8>, PatternId)> = Vec::new();
@@ -62,7 +61,7 @@ impl EndpointIndex {
             last.ids.push(id);
             return;
         }
-        // In sorted order, whatever this one starts with is the last one or an ancestor of it.
+        // In sorted order, every prefix of `bytes` is the last entry or one of its ancestors.
         let mut parent = self.prefixes.len().checked_sub(1);
         while let Some(at) = parent.filter(|at| !bytes.starts_with(&self.prefixes[*at].bytes)) {
             parent = self.prefixes[at].parent;
@@ -101,7 +100,7 @@ impl EndpointIndex {
             return;
         }
         let mut halves = path.splitn(2, |b| *b == b'/');
-        let (segment, rest) = (halves.next().unwrap_or_default(), halves.next());
+        let (segment, rest) = (halves.next().expect("`splitn` yields a part"), halves.next());
         if let Some(next) = node.literals.get(segment) {
             self.match_templates(next, rest, method, found);
         }
@@ -111,7 +110,8 @@ impl EndpointIndex {
     }
 
     fn match_prefixes(&self, path: &[u8], method: Option<&[u8]>, found: &mut Matches) {
-        // Every prefix of the path is the greatest one not above it, or an ancestor of that one.
+        // Every prefix of `path` is the last entry that sorts at or before it, or one of its
+        // ancestors.
         let after = self.prefixes.partition_point(|prefix| prefix.bytes.as_slice() <= path);
         let mut at = after.checked_sub(1);
         while let Some(prefix) = at.map(|at| &self.prefixes[at]) {
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_stands_in_braces_is_any_one_segment() {
+    fn any_name_in_braces_matches_one_segment() {
         for name in ["id:int", "id:[0-9]+", "id?", "id...", "id:path", "id+", "$", "größe", "a|b"]
         {
             let pattern = format!("/users/{{{name}}}");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_and_methods_that_are_patterns_elsewhere_match_what_is_called_so() {
+    fn ambiguous_foreign_patterns_match_literally() {
         for (pattern, endpoint) in [
             ("/app/[id]/*", "GET /app/[id]/page.js"),
             ("/app/[...slug]/*", "/app/[...slug]/page.js"),

@@ -1,10 +1,9 @@
-//! Which limits apply to a request, and which override of each: compiled so that the time does not
-//! grow with the number of limits that do not apply.
+//! Finds the limits that apply to a request, and the deciding override of each. Unrelated limits
+//! cost no time.
 //!
-//! Every limit and override is filed under one *anchor*, a thing that a request must have for it to
-//! match: a listed key, else whichever of its attributes and endpoint patterns the fewest others
-//! name, else nothing. A request looks its own anchors up, and only what it finds there is tested in
-//! full.
+//! Each rule is indexed by one *anchor*, a condition that every matching request satisfies. The
+//! anchor is its key list, or else its rarest attribute or endpoint pattern. The matcher looks up
+//! the request's values, and tests only the rules that it finds.
 
 use hashbrown::HashMap;
 use smallvec::SmallVec;
@@ -14,13 +13,13 @@ use super::pattern::{Pattern, PatternRank};
 use crate::model::Request;
 use crate::plan::template::{KeyTemplate, Source};
 
-/// Place of a limit or override in the order of the file.
+/// A rule's position in configuration order.
 pub(crate) type RuleIndex = u16;
 
-/// The rules that apply to one request, one per limit, in the order of the file.
+/// The rules that apply to one request: one per limit, in configuration order.
 pub(crate) type Matched = SmallVec<[RuleIndex; 16]>;
 
-/// How specific a selector is: by listed keys, then attributes, then endpoint. Greater decides.
+/// The specificity of a selector: by listed keys, then attributes, then endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     pub(crate) keys: bool,
@@ -28,32 +27,30 @@ pub(crate) struct Rank {
     pub(crate) endpoint: PatternRank,
 }
 
-/// What a request must have for a rule to apply. A limit's own conditions are among those of each of
-/// its overrides.
+/// The conditions under which a rule applies. Those of an override include its limit's.
 #[derive(Clone, Debug)]
 pub(crate) struct Conditions {
     /// Index of the limit that the rule belongs to.
     pub(crate) limit: u16,
-    /// Greater decides among the rules of one limit.
+    /// Among the matching rules of one limit, the highest rank decides.
     pub(crate) rank: Rank,
     /// Patterns that the endpoint must match: the override's first, then the limit's.
     pub(crate) patterns: SmallVec<[PatternId; 2]>,
-    /// Attributes that it must have: the override's first, then the limit's.
+    /// Required attributes: the override's first, then the limit's.
     pub(crate) attributes: Vec<(String, Vec<u8>)>,
-    /// Values of the bucket's key that it must have, each list in its normal form.
-    pub(crate) keys: SmallVec<[KeyList; 1]>,
+    /// The bucket's key must be in each of these lists.
+    pub(crate) keys: SmallVec<[ListedKeys; 1]>,
 }
 
 /// The listed keys of a selector: the bucket's key must be one of them.
 #[derive(Clone, Debug)]
-pub(crate) struct KeyList {
+pub(crate) struct ListedKeys {
     pub(crate) template: KeyTemplate,
     /// Normalised and sorted.
     pub(crate) values: Vec<Vec<u8>>,
 }
 
-impl KeyList {
-    /// The one source of the limit's key; a list is only compiled where there is one.
+impl ListedKeys {
     fn source(&self) -> Option<&Source> {
         self.template.single_source()
     }
@@ -78,7 +75,7 @@ pub(crate) struct Matcher {
     by_key: Vec<KeyAnchors>,
 }
 
-/// Rules filed under the values of one source of keys.
+/// The rules whose anchor is a key list, for one key source.
 #[derive(Debug)]
 struct KeyAnchors {
     /// Any template with this source and normal form.
@@ -87,12 +84,12 @@ struct KeyAnchors {
 }
 
 impl Matcher {
-    /// A matcher of `rules`, which stand in the order of the file, over the endpoint `patterns`.
+    /// Indexes `rules`, which must be in configuration order.
     pub(crate) fn new(rules: Vec<Conditions>, patterns: Vec<Pattern>) -> Self {
         let mut matcher = Self { by_pattern: vec![Vec::new(); patterns.len()], ..Self::default() };
         let popularity = Popularity::of(&rules);
         for (index, rule) in (0..=RuleIndex::MAX).zip(&rules) {
-            matcher.file(index, rule, &popularity);
+            matcher.insert(index, rule, &popularity);
         }
         drop(popularity);
         matcher.index = EndpointIndex::new(patterns);
@@ -100,9 +97,9 @@ impl Matcher {
         matcher
     }
 
-    fn file(&mut self, index: RuleIndex, rule: &Conditions, popularity: &Popularity<'_>) {
+    fn insert(&mut self, index: RuleIndex, rule: &Conditions, popularity: &Popularity<'_>) {
         if let Some(list) = rule.keys.first() {
-            self.file_by_key(index, list);
+            self.insert_by_key(index, list);
             return;
         }
         let attribute = rule.attributes.iter().min_by_key(|pair| popularity.of_attribute(pair));
@@ -122,7 +119,7 @@ impl Matcher {
         }
     }
 
-    fn file_by_key(&mut self, index: RuleIndex, list: &KeyList) {
+    fn insert_by_key(&mut self, index: RuleIndex, list: &ListedKeys) {
         let template = &list.template;
         let at = self.by_key.iter().position(|anchors| {
             anchors.template.single_source() == template.single_source()
@@ -230,11 +227,11 @@ impl<'r> Popularity<'r> {
     }
 
     fn of_attribute(&self, pair: &(String, Vec<u8>)) -> usize {
-        self.attributes.get(pair).copied().unwrap_or(0)
+        self.attributes[&pair]
     }
 
     fn of_pattern(&self, id: PatternId) -> usize {
-        self.patterns.get(&id).copied().unwrap_or(0)
+        self.patterns[&id]
     }
 }
 

@@ -8,6 +8,6 @@ mod pattern;
 
 pub use considered::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack};
 pub(crate) use index::PatternId;
-pub(crate) use matcher::{Conditions, KeyList, Matched, Matcher, Rank, RuleIndex};
+pub(crate) use matcher::{Conditions, ListedKeys, Matched, Matcher, Rank, RuleIndex};
 pub(crate) use pattern::Pattern;
 pub use pattern::endpoint_elsewhere;

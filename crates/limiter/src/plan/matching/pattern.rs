@@ -1,22 +1,21 @@
 //! Endpoint patterns: exact, template and prefix, each with an optional method.
 //!
-//! An endpoint is a method and a path where it looks like one (`GET /users/7`), else all path. Bytes
-//! are compared as they are: nothing is decoded, folded or cleaned.
+//! An endpoint such as `GET /users/7` has a method and a path. Any other endpoint is only a path.
+//! Matching compares raw bytes, without decoding, case folding or normalisation.
 
-use super::foreign::{self, Foreign};
+use super::foreign::{self, Translation};
 
-/// Longest pattern, in bytes: templates are walked segment by segment.
+/// This bounds the recursion over the segments of a template.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// A compiled endpoint pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pattern {
-    /// None: any method, or none.
+    /// `None` matches any method, and endpoints without one.
     pub(crate) method: Option<Vec<u8>>,
     pub(crate) path: PathPattern,
 }
 
-/// What a path must look like.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum PathPattern {
     /// These bytes.
@@ -35,12 +34,12 @@ pub(crate) enum Segment {
     Any,
 }
 
-/// How specific a pattern is: greater is more. By kind, then by how much it spells out, then whether
-/// it names a method.
+/// The specificity of a pattern: by kind, then by the length of its literal part, then by whether
+/// it has a method. Greater is more specific.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PatternRank {
     kind: u8,
-    spelled_out: usize,
+    literal_len: usize,
     method: bool,
 }
 
@@ -53,25 +52,25 @@ impl Pattern {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!("the endpoint is longer than {TEXT_BYTES_MAX} bytes"));
         }
-        let own = Self::parse_own(text);
+        let own = Self::parse_native(text);
         if own.is_ok() && !foreign::is_unmistakable(text) {
             return own;
         }
-        // What is wrong here too has a better message of its own.
-        let is_sound = |here: &str| Self::parse_own(here).is_ok();
+        // If the translation is invalid too, the parser's own error is more useful.
+        let is_valid = |native: &str| Self::parse_native(native).is_ok();
         match foreign::translate(text) {
-            Some(Foreign::Pattern(here)) if is_sound(&here) => {
-                Err(format!("the endpoint `{text}` is a pattern of another tool; write `{here}`"))
+            Some(Translation::Pattern(native)) if is_valid(&native) => {
+                Err(format!("the endpoint `{text}` is a pattern of another tool; write `{native}`"))
             }
-            Some(Foreign::Methods(here)) if is_sound(&here) => Err(format!(
-                "the endpoint `{text}` has several methods; write `{here}` for every method, or a \
+            Some(Translation::Methods(native)) if is_valid(&native) => Err(format!(
+                "the endpoint `{text}` has several methods; write `{native}` for every method, or a \
                  limit for each"
             )),
             _ => own,
         }
     }
 
-    fn parse_own(text: &str) -> Result<Self, String> {
+    fn parse_native(text: &str) -> Result<Self, String> {
         let (method, path) = split_method(text.as_bytes());
         let path_text = &text[text.len() - path.len()..];
         if path_text.contains(char::is_whitespace) {
@@ -83,19 +82,17 @@ impl Pattern {
         Ok(Self { method: method.map(<[u8]>::to_vec), path: PathPattern::parse(text, path_text)? })
     }
 
-    /// How specific it is.
     pub(crate) fn rank(&self) -> PatternRank {
-        let (kind, spelled_out) = match &self.path {
+        let (kind, literal_len) = match &self.path {
             PathPattern::Exact(_) => (3, 0),
             PathPattern::Template(segments) => {
                 (2, segments.iter().filter(|s| matches!(s, Segment::Literal(_))).count())
             }
             PathPattern::Prefix(prefix) => (1, prefix.len()),
         };
-        PatternRank { kind, spelled_out, method: self.method.is_some() }
+        PatternRank { kind, literal_len, method: self.method.is_some() }
     }
 
-    /// Whether the method part lets a request with `method` through.
     pub(crate) fn takes_method(&self, method: Option<&[u8]>) -> bool {
         self.method.is_none() || self.method.as_deref() == method
     }
@@ -116,9 +113,9 @@ impl Pattern {
 /// For example, `/files/{path...}` matches one segment here but any suffix elsewhere, so the result
 /// is `/files/*`.
 pub fn endpoint_elsewhere(endpoint: &str) -> Option<String> {
-    let Some(Foreign::Pattern(there)) = foreign::translate(endpoint) else { return None };
-    let (here, meant) = (Pattern::parse(endpoint).ok()?, Pattern::parse(&there).ok()?);
-    (here != meant).then_some(there)
+    let Some(Translation::Pattern(translated)) = foreign::translate(endpoint) else { return None };
+    let (native, meant) = (Pattern::parse(endpoint).ok()?, Pattern::parse(&translated).ok()?);
+    (native != meant).then_some(translated)
 }
 
 impl PathPattern {
@@ -188,7 +185,6 @@ pub(crate) fn split_method(endpoint: &[u8]) -> (Option<&[u8]>, &[u8]) {
     }
 }
 
-/// Whether `path` is one of the paths that the template `segments` stands for.
 pub(crate) fn template_matches(segments: &[Segment], path: &[u8]) -> bool {
     let mut parts = path.split(|b| *b == b'/');
     segments.iter().all(|segment| parts.next().is_some_and(|part| segment_matches(segment, part)))
@@ -212,7 +208,7 @@ fn segments_meet(a: &Segment, b: &Segment) -> bool {
 
 fn template_meets_prefix(segments: &[Segment], prefix: &[u8]) -> bool {
     let parts: Vec<&[u8]> = prefix.split(|b| *b == b'/').collect();
-    let Some((last, whole)) = parts.split_last() else { return true };
+    let (last, whole) = parts.split_last().expect("`split` yields at least one part");
     if segments.len() < parts.len() {
         return false;
     }
@@ -299,8 +295,8 @@ mod tests {
     }
 
     #[test]
-    fn what_matches_more_or_less_in_other_tools_is_told_with_what_to_write() {
-        for (text, there) in [
+    fn suggests_a_pattern_if_the_meaning_differs_in_other_tools() {
+        for (text, translated) in [
             ("/files/{path...}", Some("/files/*")),
             ("/files/{path:path}", Some("/files/*")),
             ("/{proxy+}", Some("/*")),
@@ -317,21 +313,21 @@ mod tests {
             ("login", None),
             ("/users/:id", None),
         ] {
-            assert_eq!(endpoint_elsewhere(text).as_deref(), there, "{text}");
+            assert_eq!(endpoint_elsewhere(text).as_deref(), translated, "{text}");
         }
     }
 
     #[test]
-    fn refuses_patterns_that_cannot_be_meant() {
+    fn rejects_invalid_patterns() {
         let refusal = |text: &str| Pattern::parse(text).unwrap_err();
         assert!(refusal("").contains("leave it out"));
-        for (text, here) in [
+        for (text, native) in [
             ("post /login", "`POST /login`"),
             ("any /login", "`/login`"),
             ("/users/:id", "`/users/{id}`"),
             ("~/users/[0-9]+", "`/users/*`"),
         ] {
-            assert!(refusal(text).ends_with(here), "{text}");
+            assert!(refusal(text).ends_with(native), "{text}");
         }
         assert!(refusal("GET,PUT /a").contains("write `/a` for every method"));
         for text in ["POST login", "/a b", "post /a b", "/a\t"] {

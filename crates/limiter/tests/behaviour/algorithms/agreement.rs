@@ -1,4 +1,4 @@
-//! P1 to P6 of the fault list over random calls, for every algorithm, and agreement with the obvious models.
+//! Tests every algorithm on random requests, against its model and for the properties P1 to P6.
 
 use limiter::{CalendarSpan, Decision, Limit, Limiter, Op, Quota, Request, Verdict, WhenFull};
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ fn answer(verdict: &Verdict<'_>) -> Answer {
     }
 }
 
-/// A bucket of any of the three kinds: rates of every size, prime and round.
+/// A token bucket, meter or queue, with prime and round rates of every magnitude.
 fn level() -> impl Strategy<Value = Quota> {
     let count = prop_oneof![1_u64..12, Just(999_983), Just(1_000_000_000)];
     let period = prop_oneof![
@@ -73,7 +73,7 @@ struct Call {
     op: Op,
     key: &'static [u8],
     cost: u64,
-    /// Time since the last call; negative is a clock that goes back.
+    /// The time since the last request. A negative step sets the clock back.
     step_ns: i64,
 }
 
@@ -102,7 +102,7 @@ fn call() -> impl Strategy<Value = Call> {
     (op, key, cost, step_ns).prop_map(|(op, key, cost, step_ns)| Call { op, key, cost, step_ns })
 }
 
-/// How far the wall clock is set: not at all as a rule, by what two readings may differ, or by more.
+/// A step of the wall clock: usually none, sometimes jitter, sometimes a jump.
 fn wall_step() -> impl Strategy<Value = i64> {
     let whole = [SECOND, 30 * SECOND, 60 * SECOND, HOUR, DAY].map(u64::cast_signed);
     let whole = prop::sample::select(whole.to_vec());
@@ -123,23 +123,23 @@ impl Models {
         Self { keys: [(b"k1", all()), (b"k2", all())] }
     }
 
-    /// What each limit says.
+    /// Returns each limit's verdict.
     fn decide(&mut self, now: Moment, call: &Call) -> Vec<Answer> {
         let (_, models) = self.keys.iter_mut().find(|(key, _)| *key == call.key).unwrap();
         let tests = matches!(call.op, Op::Check | Op::Peek);
-        let asked: Vec<_> = models
+        let probed: Vec<_> = models
             .iter()
             .map(|it| (if tests { it.wait(now, call.cost) } else { Some(0) }, it.missing(now)))
             .collect();
-        if asked.iter().all(|(wait, _)| *wait == Some(0)) {
+        if probed.iter().all(|(wait, _)| *wait == Some(0)) {
             models.iter_mut().for_each(|model| model.change(now, call.op, call.cost));
         }
-        let models = models.iter().zip(asked);
+        let models = models.iter().zip(probed);
         models.map(|(it, (wait, missing))| it.answer(now, call.op, wait, missing)).collect()
     }
 }
 
-/// The real answer is that of the models, of which all must let a request pass.
+/// Asserts that `decision` matches the models, and admits only if all of them do.
 fn assert_agrees(
     decision: &Decision<'_>,
     models: &[Answer],
@@ -160,7 +160,7 @@ fn assert_agrees(
     Ok(())
 }
 
-/// The clock that a caller reads: it may go back, but not below where it started.
+/// Steps the clock, but never to before its start.
 fn clock(now_ns: u64, step_ns: i64) -> u64 {
     now_ns.saturating_add_signed(step_ns).max(START)
 }
@@ -174,7 +174,7 @@ fn limiter(quotas: &[Quota]) -> Limiter {
     bounded(limits_of(quotas), 50_000, WhenFull::Overflow)
 }
 
-/// A limiter of one shard, so that it has one time, as the models have.
+/// A limiter with one shard, and thus with one clock like the models.
 fn one_shard(quotas: &[Quota]) -> Limiter {
     bounded(limits_of(quotas), 60, WhenFull::Overflow)
 }
@@ -206,7 +206,7 @@ proptest! {
             let decision = real.decide(now_ns, &call.request()).unwrap();
             assert_agrees(&decision, &models.decide(now, call), at, call)?;
             if at % 7 == 3 {
-                // P6. The reading is an old one, so that the sweep does not move time.
+                // P6. The old timestamp keeps the sweep from advancing the shard's clock.
                 real.sweep(0, real.sweep_round());
             }
         }
@@ -294,8 +294,7 @@ proptest! {
         }
     }
 
-    /// P1 of a leaky bucket as a queue: calls leave in their order and at the rate, and no more wait than
-    /// it holds.
+    /// P1 of a queue: requests leave in order and at the rate, and at most `burst` units wait.
     #[test]
     fn a_queue_lets_calls_leave_at_its_rate(
         burst in 1_u64..9, count in 1_u64..9, steps in prop::collection::vec((0..SECOND / 2, 1_u64..4), 1..100),
@@ -315,9 +314,9 @@ proptest! {
         }
     }
 
-    /// P3: waiting exactly as told passes, one nanosecond less fails.
+    /// P3: `retry_after` is exact.
     #[test]
-    fn waiting_as_told_passes_and_a_nanosecond_less_fails(
+    fn retry_after_is_exact_to_the_nanosecond(
         quota in quota(), calls in prop::collection::vec(call(), 0..20), cost in 1_u64..6,
     ) {
         let real = one_shard(std::slice::from_ref(&quota));
@@ -329,12 +328,12 @@ proptest! {
             real.decide(now_ns, &call.request()).unwrap();
         }
         let request = Request::check(b"", b"k1").with_cost(cost);
-        let told = real.decide(now_ns, &request).unwrap().verdict;
-        let wait_ns = told.retry_after.to_ns();
-        if told.allowed {
+        let reported = real.decide(now_ns, &request).unwrap().verdict;
+        let wait_ns = reported.retry_after.to_ns();
+        if reported.allowed {
             prop_assert_eq!(wait_ns, 0);
         } else if wait_ns == u64::MAX {
-            prop_assert!(cost > told.limit.unwrap());
+            prop_assert!(cost > reported.limit.unwrap());
         } else {
             prop_assert!(wait_ns > 0);
             let early = real.decide(now_ns + wait_ns - 1, &request).unwrap().verdict;
@@ -343,9 +342,9 @@ proptest! {
         }
     }
 
-    /// The reset is exact: a nanosecond before it something is missing still.
+    /// `reset_after` is exact: a nanosecond earlier, the bucket is not yet full.
     #[test]
-    fn the_reset_is_when_nothing_is_missing(
+    fn reset_after_is_exact_to_the_nanosecond(
         quota in quota(), calls in prop::collection::vec(call(), 1..20),
     ) {
         let real = one_shard(std::slice::from_ref(&quota));
@@ -356,16 +355,15 @@ proptest! {
             real.decide(now_ns, &Call { key: b"k1", ..*call }.request()).unwrap();
         }
         let peek = |ns| real.decide(ns, &Request::check(b"", b"k1").with_op(Op::Peek)).unwrap().verdict;
-        let told_ns = peek(now_ns).reset_after.to_ns();
-        if told_ns > 0 {
-            prop_assert_eq!(peek(now_ns + told_ns - 1).reset_after.to_ns(), 1);
+        let reported_ns = peek(now_ns).reset_after.to_ns();
+        if reported_ns > 0 {
+            prop_assert_eq!(peek(now_ns + reported_ns - 1).reset_after.to_ns(), 1);
         }
-        let after = peek(now_ns + told_ns);
+        let after = peek(now_ns + reported_ns);
         prop_assert_eq!((after.reset_after.to_ns(), after.remaining), (0, after.limit));
     }
 
-    /// P4: denied calls and peeks change no later answer. P5: an older reading of the clock creates
-    /// nothing.
+    /// P4: denials and peeks change no later decision. P5: a stale timestamp creates no units.
     #[test]
     fn denied_calls_peeks_and_stale_readings_change_nothing(
         quotas in prop::collection::vec(quota(), 1..4),
@@ -376,7 +374,8 @@ proptest! {
         for (call, extra, back_ns) in &calls {
             now_ns = clock(now_ns, call.step_ns.max(0));
             let stale_ns = now_ns.saturating_sub(*back_ns).max(START);
-            // The other limiter is asked first, now or at an older time, what changes nothing.
+            // One limiter first gets requests that must have no effect, some with a stale
+            // timestamp.
             disturbed.decide(now_ns, &extra.request().with_op(Op::Peek)).unwrap();
             let would = disturbed.decide(stale_ns, &extra.request().with_op(Op::Peek)).unwrap();
             if !would.verdict.allowed {
@@ -390,9 +389,9 @@ proptest! {
         }
     }
 
-    /// P6: dropping entries at rest changes no later answer.
+    /// P6: dropping idle entries changes no later decision.
     #[test]
-    fn dropping_what_is_at_rest_changes_nothing(
+    fn dropping_idle_entries_changes_nothing(
         quotas in prop::collection::vec(quota(), 1..4),
         calls in prop::collection::vec(call(), 1..60),
     ) {
@@ -411,14 +410,13 @@ proptest! {
     }
 }
 
-/// A call that passed.
 #[derive(Clone, Copy, Debug)]
 struct Passed {
     cost: u64,
     delay_ns: u64,
 }
 
-/// Which of calls of such costs after such steps of time pass, and when.
+/// Runs a check for each time step and cost. Returns the admitted ones with their times.
 fn passed(quota: &Quota, steps: &[(u64, u64)]) -> Vec<(u64, Passed)> {
     let real = limiter(std::slice::from_ref(quota));
     let mut now_ns = START;

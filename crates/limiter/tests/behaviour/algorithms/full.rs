@@ -1,4 +1,4 @@
-//! Logs and windows in a store that has no room left.
+//! Logs and windows in a full store.
 
 use limiter::{Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
 
@@ -17,9 +17,9 @@ fn store(limits: Vec<Limit>, memory_bytes: u64) -> Limiter {
     Limiter::new(Plan::compile(limits, Unmatched::Allow).unwrap(), config)
 }
 
-/// One key with all of its units spent, whose log has no place left, in a store where no other log can grow.
+/// A full store, in which the key `victim` has used up its limit and its log's allocation.
 fn full() -> Limiter {
-    // After 96 times a log takes more memory for the next.
+    // A log of 96 units must reallocate for the next one.
     let limiter = store(vec![Limit::new("l", log(96, HOUR))], MEMORY);
     assert_eq!(passes(&limiter, START, "victim", 97), 96);
     let mut n = 0;
@@ -31,16 +31,16 @@ fn full() -> Limiter {
 }
 
 #[test]
-fn a_drained_log_is_denied_by_itself_when_no_log_can_grow() {
+fn a_drained_log_still_denies_in_a_full_store() {
     let limiter = full();
     let full_before = limiter.counts().full;
-    // More than one: the flood may have left something in the overflow bucket.
+    // Try many checks, because the flood may have left units in the overflow bucket.
     assert_eq!(passes(&limiter, START, "victim", 100), 0);
     assert_eq!(limiter.counts().full, full_before);
 }
 
 #[test]
-fn what_is_given_back_to_a_log_finds_it_when_no_log_can_grow() {
+fn refunds_and_resets_reach_a_log_that_cannot_grow() {
     for op in [Op::Refund, Op::Reset] {
         let limiter = full();
         let request = Request { op, ..Request::check(b"", b"victim") };
@@ -50,7 +50,7 @@ fn what_is_given_back_to_a_log_finds_it_when_no_log_can_grow() {
     }
 }
 
-/// Two kinds of tables share a shard: however full each is, and was before, both are within the memory.
+/// Levels and counts share a shard. The cap must hold for every mix and every order of filling.
 #[test]
 fn tables_of_levels_and_of_counts_are_within_the_memory() {
     for memory_bytes in [100_000, 1_080_000] {
@@ -77,7 +77,7 @@ fn tables_of_levels_and_of_counts_are_within_the_memory() {
             };
             fill(START, "/level", 0..most * part / 100, 1);
             fill(START, "/window", 0..most / 4, 1);
-            // Levels come to rest and make room a little at a time.
+            // The levels become idle, and free their memory gradually.
             fill(START + HOUR, "/window", most..most * 2, 1);
             fill(START + 2 * HOUR, "/log", 0..most / 10, 100);
             fill(START + 6 * HOUR, "/log", most..most * 2, 50);

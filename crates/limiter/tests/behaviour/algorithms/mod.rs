@@ -1,4 +1,4 @@
-//! All five algorithms through the limiter's public face, on one node.
+//! Tests all five algorithms through the public API of a standalone limiter.
 
 mod agreement;
 mod full;
@@ -19,7 +19,7 @@ pub(crate) fn meter(burst: u64, count: u64, period_ns: u64) -> Quota {
     Quota::LeakyBucket { rate: Rate { count, period_ns }, burst, queue: false }
 }
 
-/// The same as a queue.
+/// Like `meter`, but as a queue.
 pub(crate) fn queue(burst: u64, count: u64, period_ns: u64) -> Quota {
     Quota::LeakyBucket { rate: Rate { count, period_ns }, burst, queue: true }
 }
@@ -45,7 +45,7 @@ pub(crate) fn log(limit: u64, period_ns: u64) -> Quota {
     Quota::SlidingLog { limit, period_ns }
 }
 
-/// `limit` units per `period_ns` by each algorithm, with its name; the buckets hold as many.
+/// Each algorithm by name, with a capacity of `limit` and a rate of `limit` per `period_ns`.
 pub(crate) fn each(limit: u64, period_ns: u64) -> Vec<(&'static str, Quota)> {
     let rate = Rate { count: limit, period_ns };
     let mut all = vec![
@@ -61,7 +61,7 @@ pub(crate) fn each(limit: u64, period_ns: u64) -> Vec<(&'static str, Quota)> {
     all
 }
 
-/// At `now_ns` it is so long after noon by the wall clock.
+/// Sets the wall clock at `now_ns`, relative to noon.
 pub(crate) fn set_wall(limiter: &Limiter, now_ns: u64, after_noon_ns: u64) {
     limiter.set_wall(now_ns, NOON + after_noon_ns);
 }

@@ -1,5 +1,4 @@
-//! The obvious algorithms that the real ones are held against: fractions, lists, and waits that are found
-//! by trying.
+//! Reference models of the algorithms. They use fractions and lists, and find waits by search.
 
 use limiter::{Op, Quota, Window};
 
@@ -10,13 +9,13 @@ pub(crate) struct Moment {
     pub(crate) unix_ns: u64,
 }
 
-/// What one limit says to a request.
+/// One limit's verdict.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) allowed: bool,
     pub(crate) limit: u64,
     pub(crate) remaining: u64,
-    /// None for never.
+    /// `None` means never.
     pub(crate) retry_after_ns: Option<u64>,
     pub(crate) reset_after_ns: u64,
     pub(crate) delay_ns: u64,
@@ -28,23 +27,23 @@ pub(crate) struct Answer {
 pub(crate) struct Model {
     state: State,
     limit: i128,
-    /// What a unit weighs in what is missing.
+    /// Ticks per unit.
     unit: i128,
 }
 
 #[derive(Clone)]
 enum State {
-    /// What is in it, in units times the period of the rate, when it was last changed.
+    /// `content` is the fill at the last change, in units times the rate's period.
     Leaky { content: i128, read_ns: u64, count: i128, is_queue: bool },
     /// The window that was last written, if any.
-    Windows { cut: Cut, is_sliding: bool, window: Option<Counted> },
+    Windows { grid: Grid, is_sliding: bool, window: Option<Counted> },
     /// When each unit was accepted.
     Log { times: Vec<u64>, period_ns: u64 },
 }
 
-/// How time is cut.
+/// How time is divided into windows.
 #[derive(Clone)]
-enum Cut {
+enum Grid {
     Period(u64),
     /// The beginnings of all windows, in ns of Unix time.
     Beginnings(Vec<u64>),
@@ -62,7 +61,7 @@ struct Counted {
 impl Model {
     /// A full bucket of `quota`. The windows of a calendar begin at `beginnings`.
     pub(crate) fn new(quota: &Quota, beginnings: &[u64]) -> Self {
-        let windows = |cut, is_sliding| State::Windows { cut, is_sliding, window: None };
+        let windows = |grid, is_sliding| State::Windows { grid, is_sliding, window: None };
         let (state, limit, unit) = match quota {
             Quota::TokenBucket { rate, burst } => {
                 (leaky(rate.count, false), *burst, rate.period_ns)
@@ -71,13 +70,13 @@ impl Model {
                 (leaky(rate.count, *queue), *burst, rate.period_ns)
             }
             Quota::FixedWindow { limit, window: Window::Period(period_ns) } => {
-                (windows(Cut::Period(*period_ns), false), *limit, 1)
+                (windows(Grid::Period(*period_ns), false), *limit, 1)
             }
             Quota::FixedWindow { limit, window: Window::Calendar(_) } => {
-                (windows(Cut::Beginnings(beginnings.to_vec()), false), *limit, 1)
+                (windows(Grid::Beginnings(beginnings.to_vec()), false), *limit, 1)
             }
             Quota::SlidingWindow { limit, period_ns } => {
-                (windows(Cut::Period(*period_ns), true), *limit, period_ns / 1_000_000)
+                (windows(Grid::Period(*period_ns), true), *limit, period_ns / 1_000_000)
             }
             Quota::SlidingLog { limit, period_ns } => {
                 (State::Log { times: Vec::new(), period_ns: *period_ns }, *limit, 1)
@@ -87,17 +86,17 @@ impl Model {
         Self { state, limit: limit.into(), unit: unit.into() }
     }
 
-    /// The wait that a call of `cost` units is told: nothing if it fits, none if it never does.
+    /// The `retry_after` for `cost`: 0 if it fits, and `None` if it never can.
     pub(crate) fn wait(&self, now: Moment, cost: u64) -> Option<u64> {
         let room = self.limit - i128::from(cost);
         (room >= 0).then(|| self.until(now, room * self.unit))
     }
 
-    /// Does what `op` does, of a check that all limits let pass.
+    /// Applies `op`. A check must have passed all limits.
     pub(crate) fn change(&mut self, now: Moment, op: Op, cost: u64) {
         let missing = self.missing(now);
         let (cost, unit, full) = (i128::from(cost), self.unit, self.limit * self.unit);
-        // A debt is at most the limit once more.
+        // The debt is capped at one limit.
         let bounded = cost.min((2 * full - missing) / unit);
         match &mut self.state {
             State::Leaky { content, read_ns, .. } => {
@@ -109,8 +108,8 @@ impl Model {
                 };
                 *read_ns = now.ns;
             }
-            State::Windows { cut, is_sliding, window } => {
-                let mut counted = rolled(cut, *window, now);
+            State::Windows { grid, is_sliding, window } => {
+                let mut counted = rolled(grid, *window, now);
                 match op {
                     Op::Peek => return,
                     Op::Check | Op::Debit => counted.here += bounded,
@@ -123,7 +122,7 @@ impl Model {
                     }
                     Op::Reset => {}
                 }
-                // What changes nothing writes nothing.
+                // A cost of 0 starts no window.
                 if cost > 0 {
                     *window = (op != Op::Refund || window.is_some()).then_some(counted);
                 }
@@ -144,8 +143,7 @@ impl Model {
         }
     }
 
-    /// What the limit says, with the numbers of now, to a call that was told `wait` and before which so
-    /// much was missing.
+    /// The verdict after a request, given its `wait` and the ticks that were missing before it.
     pub(crate) fn answer(
         &self,
         now: Moment,
@@ -172,33 +170,32 @@ impl Model {
             delay_ns,
             window_ns: match &self.state {
                 State::Leaky { count, .. } => to_u64((full + count - 1) / count),
-                State::Windows { cut, window, .. } => rolled(cut, *window, now).length_ns,
+                State::Windows { grid, window, .. } => rolled(grid, *window, now).length_ns,
                 State::Log { period_ns, .. } => *period_ns,
             },
         }
     }
 
-    /// What is missing at `now`.
+    /// The ticks by which the bucket is below full.
     pub(crate) fn missing(&self, now: Moment) -> i128 {
         match &self.state {
-            State::Windows { cut, is_sliding, window } => {
-                missing_in(rolled(cut, *window, now), *is_sliding, now.ns)
+            State::Windows { grid, is_sliding, window } => {
+                missing_in(rolled(grid, *window, now), *is_sliding, now.ns)
             }
             State::Leaky { .. } | State::Log { .. } => self.missing_after(now, 0),
         }
     }
 
-    /// What will be missing after a wait, if nobody else calls and nobody sets the wall clock: windows
-    /// follow each other without a gap.
+    /// The missing ticks after `wait_ns`, assuming no other request and no step of the wall clock.
     fn missing_after(&self, now: Moment, wait_ns: u64) -> i128 {
         let then_ns = now.ns.saturating_add(wait_ns);
         match &self.state {
             State::Leaky { content, read_ns, count, .. } => {
                 (content - i128::from(then_ns - read_ns) * count).max(0)
             }
-            State::Windows { cut, is_sliding, window } => {
-                let mut counted = rolled(cut, *window, now);
-                // Two windows on nothing counts, so two rounds find what there is.
+            State::Windows { grid, is_sliding, window } => {
+                let mut counted = rolled(grid, *window, now);
+                // All usage expires within two windows.
                 for _ in 0..2 {
                     if then_ns >= counted.ends_ns {
                         let ends_ns = counted.ends_ns.saturating_add(counted.length_ns);
@@ -241,7 +238,7 @@ fn leaky(count: u64, is_queue: bool) -> State {
     State::Leaky { content: 0, read_ns: 0, count: count.into(), is_queue }
 }
 
-/// What is missing of windows at `now_ns`, which lies in the one that has begun.
+/// The missing ticks at `now_ns`, which must lie in the window `counted`.
 fn missing_in(counted: Counted, is_sliding: bool, now_ns: u64) -> i128 {
     if !is_sliding {
         return counted.here;
@@ -251,11 +248,13 @@ fn missing_in(counted: Counted, is_sliding: bool, now_ns: u64) -> i128 {
     counted.here * i128::from(period_ms) + counted.before * i128::from(left_ms)
 }
 
-/// The window at `now`: the one that has begun, as long as it lasts, then the one of the wall clock; or the
-/// one after that, if the one that has ended took more than half of it. The one that has ended is the one
-/// before if less than half a window lies between them and it ended less than a window ago.
-fn rolled(cut: &Cut, window: Option<Counted>, now: Moment) -> Counted {
-    let (begins, ends) = cut.window(now.unix_ns);
+/// The window at `now`. A window in progress keeps its end. The wall clock then gives the next one,
+/// which is skipped if the old window covered more than half of it.
+///
+/// The old window counts as the previous one if the gap is below half a window, and it ended less
+/// than a window ago.
+fn rolled(grid: &Grid, window: Option<Counted>, now: Moment) -> Counted {
+    let (begins, ends) = grid.window(now.unix_ns);
     let wall = |begins: u64, ends: u64| Counted {
         ends_ns: now.ns + (ends - now.unix_ns),
         length_ns: ends - begins,
@@ -269,7 +268,7 @@ fn rolled(cut: &Cut, window: Option<Counted>, now: Moment) -> Counted {
     }
     let half_is_gone = |window: Counted| (window.ends_ns - old.ends_ns) * 2 < window.length_ns;
     let next = if half_is_gone(fresh) {
-        let (begins, ends) = cut.window(ends);
+        let (begins, ends) = grid.window(ends);
         wall(begins, ends)
     } else {
         fresh
@@ -280,7 +279,7 @@ fn rolled(cut: &Cut, window: Option<Counted>, now: Moment) -> Counted {
     Counted { before: if follows { old.here } else { 0 }, ..next }
 }
 
-impl Cut {
+impl Grid {
     /// Where the window of a Unix time begins and ends.
     fn window(&self, unix_ns: u64) -> (u64, u64) {
         match self {

@@ -1,4 +1,4 @@
-//! The memory cap for every algorithm: who is forgotten, what a new key gets, what is given back.
+//! The memory cap for every algorithm: eviction, new keys in a full store, and releasing memory.
 
 use limiter::{LOG_MAX, Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
 
@@ -24,7 +24,7 @@ fn a_flood_of_new_keys_frees_no_drained_key() {
     }
 }
 
-/// ME-02: a log that would have to grow for the next unit is no new key, though nothing may grow.
+/// ME-02: a log that cannot grow must not be treated as a new key.
 #[test]
 fn a_flood_of_new_keys_frees_no_log_that_is_full_to_its_capacity() {
     for limit in 1..=24 {
@@ -40,9 +40,9 @@ fn a_flood_of_new_keys_frees_no_log_that_is_full_to_its_capacity() {
     }
 }
 
-/// ME-02: in a store that is full, units come back to the log that they were spent in.
+/// ME-02: in a full store, a refund goes to the key's own log.
 #[test]
-fn what_is_given_back_in_a_full_store_goes_where_it_was_spent() {
+fn a_refund_in_a_full_store_goes_to_its_own_bucket() {
     let limiter = bounded(vec![Limit::new("l", log(9, 600 * SECOND))], 100, WhenFull::Overflow);
     assert_eq!(passes(&limiter, START, "giver", 10), 9);
     for n in 0..1_000 {
@@ -53,15 +53,15 @@ fn what_is_given_back_in_a_full_store_goes_where_it_was_spent() {
         ask(&limiter, START, &request).remaining
     };
     assert_eq!(giver(Op::Refund, 9), Some(9));
-    // Those that have no log of their own still have none left.
+    // The overflow bucket is still empty.
     assert_eq!(passes(&limiter, START, "new", 1), 0);
     assert_eq!(passes(&limiter, START, "giver", 10), 9);
     assert_eq!(giver(Op::Reset, 1), Some(9));
 }
 
-/// ME-02: entries may be as many as they can be, and a log among them goes on growing.
+/// ME-02: the bound on entries does not stop an existing log from growing.
 #[test]
-fn a_log_grows_while_the_entries_are_at_their_most() {
+fn a_log_grows_at_the_entry_cap() {
     let limiter = bounded(vec![Limit::new("l", log(100, 600 * SECOND))], 100, WhenFull::Deny);
     for n in 0..100 {
         assert_eq!(passes(&limiter, START, &format!("k{n}"), 1), 1);
@@ -73,7 +73,7 @@ fn a_log_grows_while_the_entries_are_at_their_most() {
 
 /// ME-03
 #[test]
-fn new_keys_share_an_overflow_bucket_when_nothing_is_at_rest() {
+fn new_keys_share_an_overflow_bucket_when_no_entry_is_idle() {
     for (name, quota) in each(2, HOUR) {
         let limiter = bounded(vec![Limit::new("l", quota)], 1_000, WhenFull::Overflow);
         for n in 0..1_000 {
@@ -85,7 +85,7 @@ fn new_keys_share_an_overflow_bucket_when_nothing_is_at_rest() {
         assert_eq!(new_keys(START), 2, "{name}");
         let full = (limiter.usage().entries, limiter.counts().full);
         assert_eq!(full, (1_000, 1_500), "{name}");
-        // It recovers as entries come to rest; what passed in a window weighs on in the next.
+        // The store recovers as entries become idle. A sliding window needs two periods for that.
         assert_eq!(new_keys(START + 2 * HOUR), 1_000, "{name}");
         assert!(limiter.usage().entries <= 1_000, "{name}");
         assert!(limiter.counts().evicted >= 500, "{name}");
@@ -94,7 +94,7 @@ fn new_keys_share_an_overflow_bucket_when_nothing_is_at_rest() {
 
 /// ME-04, ME-01
 #[test]
-fn entries_at_rest_are_swept_whatever_is_called_and_their_memory_is_given_back() {
+fn the_sweep_drops_idle_entries_and_releases_memory() {
     for (name, quota) in each(1, SECOND) {
         let limiter = limiter(vec![Limit::new("l", quota)]);
         for n in 0..100_000 {
@@ -119,7 +119,7 @@ fn entries_at_rest_are_swept_whatever_is_called_and_their_memory_is_given_back()
 
 /// ME-08
 #[test]
-fn a_log_takes_memory_for_what_was_used_and_not_for_its_limit() {
+fn a_log_allocates_for_its_usage_and_not_for_its_limit() {
     let limiter = per_key(log(LOG_MAX, HOUR));
     for n in 0..10_000 {
         assert!(check(&limiter, START, &format!("k{n}")).allowed);
@@ -134,7 +134,7 @@ fn a_log_takes_memory_for_what_was_used_and_not_for_its_limit() {
     assert_eq!((limiter.usage().entries, limiter.usage().table_bytes), (0, 0));
 }
 
-/// ME-08: a key that goes on being used gives back what it no longer needs.
+/// ME-08: an active key releases the memory of its expired units.
 #[test]
 fn a_log_shrinks_while_it_is_in_use() {
     let limiter = per_key(log(LOG_MAX, HOUR));
@@ -145,7 +145,7 @@ fn a_log_shrinks_while_it_is_in_use() {
 
 /// ME-08
 #[test]
-fn logs_stay_within_the_memory_whatever_one_key_asks_for() {
+fn logs_stay_within_the_memory_at_any_cost() {
     let plan = Plan::compile(vec![Limit::new("l", log(LOG_MAX, HOUR))], Unmatched::Allow).unwrap();
     let memory_bytes = 1 << 20;
     let config = StoreConfig {
@@ -168,7 +168,7 @@ fn logs_stay_within_the_memory_whatever_one_key_asks_for() {
     assert!(limiter.counts().full > 0);
 }
 
-/// A key that found room keeps it, and one that finds none for more shares the overflow bucket.
+/// Each key needs one entry per limit, and the full store denies further keys.
 #[test]
 fn many_keys_of_two_algorithms_share_the_memory() {
     let limits =
@@ -177,7 +177,7 @@ fn many_keys_of_two_algorithms_share_the_memory() {
     let passed: usize = (0..1_000).map(|n| passes(&limiter, START, &format!("k{n}"), 1)).sum();
     assert_eq!(limiter.usage().entries, 500);
     assert_eq!(passed, 250);
-    // They come to rest, those of the windows a minute after those of the logs.
+    // The logs become idle after one minute, and the windows after two.
     let later: usize =
         (0..1_000).map(|n| passes(&limiter, START + 2 * MINUTE, &format!("n{n}"), 1)).sum();
     assert_eq!((later, limiter.usage().entries), (250, 500));

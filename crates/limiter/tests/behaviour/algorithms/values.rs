@@ -1,5 +1,4 @@
-//! The numbers of every algorithm, exact, on virtual time: worked examples, and the faults of others by the
-//! ids of the fault list.
+//! Exact results of every algorithm: worked examples, and the faults listed in docs/faults.md.
 
 use limiter::{
     CalendarSpan, Limit, Limiter, Op, Plan, Quota, Rate, Request, Unmatched, Wait, Window,
@@ -23,7 +22,7 @@ fn secs(n: u64) -> Wait {
     Wait::from_ns(n * SECOND)
 }
 
-/// The same traffic on both sides of an edge: what is called sliding is.
+/// The same traffic on both sides of a boundary distinguishes sliding from fixed windows.
 #[test]
 fn two_hundred_pass_around_the_edge_of_a_fixed_window_and_a_hundred_of_a_log() {
     let around = |quota| {
@@ -36,7 +35,7 @@ fn two_hundred_pass_around_the_edge_of_a_fixed_window_and_a_hundred_of_a_log() {
 }
 
 #[test]
-fn eighty_before_and_thirty_now_are_ninety_a_quarter_into_the_minute() {
+fn a_sliding_window_weights_the_previous_window() {
     let limiter = per_key(sliding(100, MINUTE));
     assert_eq!(passes(&limiter, START + 30 * SECOND, "k", 80), 80);
     let now = START + 75 * SECOND;
@@ -88,7 +87,7 @@ fn a_call_of_many_units_makes_those_behind_it_wait_for_all_of_them() {
 }
 
 #[test]
-fn who_waits_in_several_queues_waits_as_long_as_in_the_longest() {
+fn the_longest_delay_of_several_queues_applies() {
     let limits = vec![
         Limit::new("meter", meter(10, 1, MINUTE)),
         Limit::new("fast", queue(10, 10, SECOND)),
@@ -100,7 +99,7 @@ fn who_waits_in_several_queues_waits_as_long_as_in_the_longest() {
 }
 
 #[test]
-fn what_is_given_back_or_charged_later_waits_in_no_queue() {
+fn debits_refunds_and_resets_get_no_delay() {
     let limiter = per_key(queue(10, 1, SECOND));
     assert_eq!(passes(&limiter, START, "k", 5), 5);
     for op in [Op::Debit, Op::Refund, Op::Reset] {
@@ -122,7 +121,7 @@ fn a_meter_answers_as_a_token_bucket_does() {
 /// TM-11
 #[test]
 fn a_day_of_a_zone_ends_at_its_midnight() {
-    // Half past midnight in Berlin, before the clocks are changed; an hour more or less to wait.
+    // It is 00:30 in Berlin before a daylight saving change, so the wait differs by an hour.
     for (unix_secs, wait_secs, reset_secs) in
         [(1_792_881_000, 88_200, 1_792_969_200), (1_806_190_200, 81_000, 1_806_271_200)]
     {
@@ -167,7 +166,7 @@ fn polling_faster_than_it_drains_loses_nothing() {
 /// AR-03
 #[test]
 fn many_units_in_a_short_window_are_exact() {
-    // Six a millisecond; a window of one.
+    // Six units per window of one millisecond.
     for quota in [fixed(6, MS), sliding(6, MS), log(6, MS)] {
         let limiter = per_key(quota);
         assert_eq!(passes(&limiter, START, "k", 10), 6);
@@ -175,11 +174,11 @@ fn many_units_in_a_short_window_are_exact() {
     }
     assert_eq!(per_ms(fixed(6, MS)), 66);
     assert_eq!(per_ms(log(6, MS)), 66);
-    // What passed in the millisecond before weighs its whole until that ends: every other one.
+    // The previous window keeps its full weight throughout, so only every second window admits.
     assert_eq!(per_ms(sliding(6, MS)), 36);
 }
 
-/// What passes of ten calls each in eleven milliseconds.
+/// Makes ten checks in each of eleven milliseconds, and returns how many pass.
 fn per_ms(quota: Quota) -> usize {
     let limiter = per_key(quota);
     (0..=10).map(|ms| passes(&limiter, START + ms * MS, "k", 10)).sum()
@@ -229,7 +228,7 @@ fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
 
 /// AR-07
 #[test]
-fn remaining_is_never_above_the_limit_nor_below_nothing() {
+fn remaining_stays_between_zero_and_the_limit() {
     let limiter = per_key(meter(10, 10, 30 * SECOND));
     assert_eq!(passes(&limiter, START, "k", 5), 5);
     assert_eq!(op(&limiter, START + MINUTE, Op::Peek, 1), Some(10));
@@ -275,7 +274,7 @@ fn the_wait_of_a_sliding_window_follows_from_its_decay() {
 
 /// AR-13, LM-01
 #[test]
-fn nothing_that_means_nothing_compiles() {
+fn invalid_parameters_do_not_compile() {
     let refusal = |quota| {
         Plan::compile(vec![Limit::new("l", quota)], Unmatched::Allow).unwrap_err().to_string()
     };
@@ -285,19 +284,22 @@ fn nothing_that_means_nothing_compiles() {
     assert!(refusal(meter(0, 1, SECOND)).contains("`deny = true`"));
     assert!(refusal(queue(5, 0, SECOND)).contains("`deny = true`"));
     for quota in [meter(5, 5, 0), queue(5, 5, 0), log(5, 0)] {
-        let said = refusal(quota);
-        assert!(said.contains("`unlimited = true`"), "{said}");
+        let message = refusal(quota);
+        assert!(message.contains("`unlimited = true`"), "{message}");
     }
     for quota in [fixed(5, 0), sliding(5, 0), fixed(5, MS / 2), sliding(5, 3 * MS / 2)] {
-        let said = refusal(quota);
-        assert!(said.contains("whole number of milliseconds"), "{said}");
+        let message = refusal(quota);
+        assert!(message.contains("whole number of milliseconds"), "{message}");
     }
-    let said = refusal(log(10_001, SECOND));
-    assert!(said.contains("`log_max` = 10000") && said.contains("sliding-window"), "{said}");
-    let said = refusal(sliding(u64::MAX, MINUTE));
-    assert!(said.contains("lower it to 76861433640456 or less"), "{said}");
-    let said = refusal(Quota::FixedWindow { limit: 1 << 62, window: Window::Period(SECOND) });
-    assert!(said.contains("lower it to 4611686018427387903 or less"), "{said}");
+    let message = refusal(log(10_001, SECOND));
+    assert!(
+        message.contains("`log_max` = 10000") && message.contains("sliding-window"),
+        "{message}"
+    );
+    let message = refusal(sliding(u64::MAX, MINUTE));
+    assert!(message.contains("lower it to 76861433640456 or less"), "{message}");
+    let message = refusal(Quota::FixedWindow { limit: 1 << 62, window: Window::Period(SECOND) });
+    assert!(message.contains("lower it to 4611686018427387903 or less"), "{message}");
 }
 
 /// TM-01
@@ -380,7 +382,7 @@ fn a_cost_above_the_limit_can_never_pass_and_spends_nothing() {
 
 /// CO-03
 #[test]
-fn a_refused_large_call_leaves_what_was_there() {
+fn a_denied_large_cost_spends_nothing() {
     for (name, quota) in each(10, DAY) {
         let limiter = per_key(quota);
         let ask = |cost| {
@@ -396,7 +398,7 @@ fn a_refused_large_call_leaves_what_was_there() {
 
 /// CO-04
 #[test]
-fn a_cost_of_nothing_is_a_peek_and_makes_no_entry() {
+fn a_zero_cost_is_a_peek_and_creates_no_entry() {
     for (name, quota) in each(5, DAY) {
         let limiter = per_key(quota);
         assert_eq!(with_cost(&limiter, START, 0), (true, Some(5), Wait::ZERO), "{name}");
@@ -424,13 +426,13 @@ fn the_reset_is_on_every_answer() {
     assert_eq!(resets(bucket(5, 1, SECOND), START), [1, 2, 3, 4, 5, 5]);
     assert_eq!(resets(meter(5, 1, SECOND), START), [1, 2, 3, 4, 5, 5]);
     assert_eq!(resets(log(5, MINUTE), START + 10 * SECOND), [60; 6]);
-    // To the end of the next window, over which it decays.
+    // The usage decays until the end of the next window.
     assert_eq!(resets(sliding(5, MINUTE), START + 10 * SECOND), [110; 6]);
 }
 
 /// HD-06
 #[test]
-fn everybody_is_told_the_exact_wait() {
+fn every_key_gets_the_exact_wait() {
     let limiter = per_key(fixed(1, MINUTE));
     let now = START + 30 * SECOND;
     for n in 0..10_000 {
@@ -441,22 +443,22 @@ fn everybody_is_told_the_exact_wait() {
 }
 
 #[test]
-fn a_debit_charges_into_a_debt_of_at_most_the_limit_once_more() {
+fn the_debt_of_a_debit_is_capped_at_the_limit() {
     for (name, quota) in each(5, MINUTE) {
         let limiter = per_key(quota);
         assert_eq!(op(&limiter, START, Op::Debit, 7), Some(0), "{name}");
-        // Not even nothing fits.
+        // A bucket in debt denies even a cost of 0.
         assert!(!with_cost(&limiter, START, 0).0, "{name}");
         assert_eq!(limiter.counts().debits_clipped, 0, "{name}");
         assert_eq!(op(&limiter, START, Op::Debit, 1_000_000), Some(0), "{name}");
         assert_eq!(limiter.counts().debits_clipped, 1, "{name}");
-        // The debt is ten units and no more: six given back leave one.
+        // The usage is capped at ten units, so a refund of six leaves one.
         assert_eq!(op(&limiter, START, Op::Refund, 6), Some(1), "{name}");
     }
 }
 
 #[test]
-fn what_is_given_back_comes_off_the_newest() {
+fn a_refund_removes_the_newest_usage() {
     let limiter = per_key(log(3, MINUTE));
     for second in [0, 10, 20] {
         assert!(check(&limiter, START + second * SECOND, "k").allowed);
@@ -473,7 +475,7 @@ fn what_is_given_back_comes_off_the_newest() {
     // 60 * 0.75 + 20 = 65. Of thirty, twenty come off this window and ten off the one before.
     assert_eq!(op(&limiter, now, Op::Refund, 30), Some(62));
 
-    // What a fixed window no longer counts cannot be given back.
+    // A refund does not reach the previous fixed window.
     let limiter = per_key(fixed(10, MINUTE));
     assert_eq!(passes(&limiter, START, "k", 10), 10);
     assert_eq!(passes(&limiter, START + MINUTE, "k", 4), 4);

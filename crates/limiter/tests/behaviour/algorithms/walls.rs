@@ -1,4 +1,4 @@
-//! A wall clock that is set: windows that have begun end when they would have, and nothing else follows it.
+//! Steps of the wall clock affect only windows that have not begun.
 
 use limiter::{Limiter, Request};
 
@@ -7,7 +7,7 @@ use crate::support::{DAY, HOUR, MS, SECOND, START, check, passes, per_key};
 
 const MINUTE: u64 = 60 * SECOND;
 
-/// A check at so long after noon by the monotonic clock, when the wall clock says `wall`.
+/// Runs a check. Both the monotonic time and `wall` are relative to noon.
 fn at(limiter: &Limiter, after_noon: u64, wall: u64) -> bool {
     set_wall(limiter, START + after_noon, wall);
     check(limiter, START + after_noon, "k").allowed
@@ -47,14 +47,14 @@ fn buckets_and_logs_do_not_know_the_wall_clock() {
     }
 }
 
-/// A reading that is a moment too old makes no window of that moment.
+/// A slightly stale wall clock must not create a tiny extra window.
 #[test]
-fn a_moment_between_the_clocks_is_no_window() {
+fn a_small_clock_offset_creates_no_window() {
     for quota in [fixed(5, MINUTE), sliding(5, MINUTE)] {
         let limiter = per_key(quota);
         set_wall(&limiter, START, 0);
         assert_eq!(passes(&limiter, START + 59 * SECOND, "k", 6), 5);
-        // By the wall clock some of that window is left.
+        // On the wall clock, the old window has not quite ended.
         let passed: usize = [0, 1_000, 2_000, 3 * MS]
             .map(|late| {
                 set_wall(&limiter, START + MINUTE + late, MINUTE + late - 3 * MS);

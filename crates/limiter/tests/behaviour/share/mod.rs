@@ -1,4 +1,4 @@
-//! One limit on several nodes: limiters that exchange by hand, without a network between them.
+//! Tests replication by passing deltas between limiters, without a network.
 
 mod exchange;
 mod parts;
@@ -14,23 +14,22 @@ use crate::support::MS;
 
 /// Names of the members, in the order of their indices on every node.
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// All of the store at once.
+/// A cursor and bound that cover the whole store.
 const ALL: (limiter::StorePart, usize) = (limiter::StorePart::START, usize::MAX);
-/// Time between two exchanges.
+/// The sync interval.
 const INTERVAL: u64 = 200 * MS;
 
-/// Nodes that reach each other, and exchange when they are told to.
+/// Members whose sync rounds the test triggers.
 struct Group {
     nodes: Vec<Limiter>,
 }
 
 impl Group {
-    /// `n` nodes that hold `limit` together.
+    /// `n` members that enforce `limit` together.
     fn of(n: u8, limit: &Limit) -> Self {
         Self::of_all(n, std::slice::from_ref(limit))
     }
 
-    /// The same with several limits.
     fn of_all(n: u8, limits: &[Limit]) -> Self {
         let everyone: Members = (0..n).collect();
         let node = |me| {
@@ -47,20 +46,19 @@ impl Group {
         Self { nodes: (0..n).map(node).collect() }
     }
 
-    /// The same with one limit of `quota`.
     fn sharing(n: u8, quota: Quota) -> Self {
         Self::of(n, &Limit::new("l", quota))
     }
 
-    /// What node `at` has to tell at its tick.
+    /// Collects the deltas of node `at` for a sync round.
     fn due(&self, at: usize, now_ns: u64) -> Vec<Delta> {
         let mut deltas = Vec::new();
         self.nodes[at].replica().collect_due(now_ns, Members::EMPTY, false, ALL, &mut deltas);
         deltas
     }
 
-    /// Delivers `deltas` of node `from` to all others, and their acknowledgements back; returns what
-    /// was woken. What must be published before is published before.
+    /// Delivers `deltas` of node `from` to its peers and acknowledges them. Peers first publish
+    /// their own usage where required. Returns the acknowledged buckets.
     fn deliver(&self, from: usize, now_ns: u64, deltas: &[Delta]) -> Vec<Bucket> {
         for to in (0..self.nodes.len()).filter(|to| *to != from) {
             let mut publish = Vec::new();
@@ -76,15 +74,15 @@ impl Group {
         deltas.iter().map(|delta| delta.bucket).collect()
     }
 
-    /// Every node tells what it has to tell.
-    fn exchange(&self, now_ns: u64) {
+    /// Runs a sync round on every node.
+    fn sync_round(&self, now_ns: u64) {
         for at in 0..self.nodes.len() {
             let deltas = self.due(at, now_ns);
             self.deliver(at, now_ns, &deltas);
         }
     }
 
-    /// Units that each node says are left for `key`.
+    /// Each node's `remaining` for `key`.
     fn left(&self, now_ns: u64, key: &str) -> Vec<u64> {
         let peek = Request::check(b"", key.as_bytes()).with_cost(0);
         let left = |node: &Limiter| node.decide(now_ns, &peek).unwrap().verdict.remaining.unwrap();
@@ -96,7 +94,7 @@ impl Group {
         crate::support::passes(&self.nodes[at], now_ns, key, calls)
     }
 
-    /// Tells every node who reaches whom: `groups` share no member.
+    /// Partitions the members into the disjoint `groups`.
     fn regroup(&self, now_ns: u64, groups: &[Members]) {
         let n = u8::try_from(self.nodes.len()).unwrap();
         for me in 0..n {
@@ -121,11 +119,11 @@ fn view(n: u8, me: u8, reachable: Members) -> View {
 fn decided(answer: Answer<'_>) -> Decision<'_> {
     match answer {
         Answer::Decided(decision) => decision,
-        Answer::Held(ticket) => panic!("held: {ticket:?}"),
+        Answer::Held(ticket) => panic!("deferred: {ticket:?}"),
     }
 }
 
-fn held(answer: Answer<'_>) -> limiter::Ticket {
+fn deferred(answer: Answer<'_>) -> limiter::Ticket {
     match answer {
         Answer::Held(ticket) => ticket,
         Answer::Decided(decision) => panic!("decided: {decision:?}"),

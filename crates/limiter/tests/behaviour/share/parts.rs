@@ -1,4 +1,4 @@
-//! Whole units of a level that belong to a group.
+//! Partition quotas.
 
 use limiter::{Members, View, ViewMember, member_id, rendezvous};
 use proptest::prelude::*;
@@ -13,7 +13,7 @@ fn the_order_of_members_is_frozen() {
 }
 
 #[test]
-fn a_member_never_met_comes_before_all_others() {
+fn an_unseen_member_ranks_first() {
     let members =
         vec![ViewMember { index: 0, id: Some(member_id("a")) }, ViewMember { index: 1, id: None }];
     let view = View { members, me: 0, reachable: Members::only(0), isolated: false };
@@ -23,7 +23,7 @@ fn a_member_never_met_comes_before_all_others() {
 }
 
 #[test]
-fn each_member_comes_first_for_its_part_of_the_buckets() {
+fn each_member_ranks_first_equally_often() {
     let mut first = [0; 5];
     for hash in 0..10_000u64 {
         let hash = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -35,9 +35,9 @@ fn each_member_comes_first_for_its_part_of_the_buckets() {
     assert!(first.iter().all(|of_one| (1_800..2_200).contains(of_one)), "{first:?}");
 }
 
-/// PE-09: fewer units than nodes go to as many nodes, one each; what cannot be divided goes to some.
+/// PE-09: the remainder of the division goes to some nodes, one unit each.
 #[test]
-fn parts_of_nodes_that_are_all_alone_are_at_most_a_unit_apart() {
+fn quotas_of_single_nodes_differ_by_at_most_one_unit() {
     for (units, n, expected) in
         [(2, 3, vec![1, 1, 0]), (1, 5, vec![1, 0, 0, 0, 0]), (10, 3, vec![4, 3, 3])]
     {
@@ -52,7 +52,7 @@ fn parts_of_nodes_that_are_all_alone_are_at_most_a_unit_apart() {
 
 proptest! {
     #[test]
-    fn parts_of_any_partition_are_whole_units_that_sum_to_the_limit(
+    fn partition_quotas_are_whole_units_that_sum_to_the_limit(
         n in 1..=5u8,
         groups in prop::collection::vec(0..5usize, 5),
         units in prop_oneof![0..50u64, any::<u64>()],

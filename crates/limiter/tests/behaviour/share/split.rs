@@ -1,4 +1,4 @@
-//! Members that go missing and come back.
+//! Partitions and resyncs.
 
 use limiter::{Loss, Members, Op, Quota, Request, Sum, When};
 use proptest::prelude::*;
@@ -6,15 +6,15 @@ use proptest::prelude::*;
 use super::{Group, sender, view};
 use crate::support::{HOUR, MS, SECOND, START, bucket, check};
 
-/// Cuts the group into `first` and the rest, at `now_ns`.
-fn cut(group: &Group, now_ns: u64, first: Members) {
+/// Separates `first` from the other members.
+fn partition(group: &Group, now_ns: u64, first: Members) {
     let n = u8::try_from(group.nodes.len()).unwrap();
     let everyone: Members = (0..n).collect();
     group.regroup(now_ns, &[first, everyone.minus(first)]);
 }
 
-/// Exchange within the groups; what is spent is owed to the others.
-fn exchange_within(group: &Group, now_ns: u64, groups: &[Members]) {
+/// Runs a sync round within each group. The usage enters the backlog for the other groups.
+fn sync_within(group: &Group, now_ns: u64, groups: &[Members]) {
     let n = u8::try_from(group.nodes.len()).unwrap();
     let everyone: Members = (0..n).collect();
     for from in everyone.iter() {
@@ -35,8 +35,8 @@ fn exchange_within(group: &Group, now_ns: u64, groups: &[Members]) {
     }
 }
 
-/// Everybody tells everybody what is owed, then all are counted.
-fn heal(group: &Group, now_ns: u64) {
+/// Exchanges all backlogs, then makes all members reachable.
+fn resync(group: &Group, now_ns: u64) {
     let n = u8::try_from(group.nodes.len()).unwrap();
     let everyone: Members = (0..n).collect();
     for from in everyone.iter() {
@@ -53,93 +53,93 @@ fn heal(group: &Group, now_ns: u64) {
 }
 
 #[test]
-fn each_side_of_a_cut_spends_its_part_and_a_heal_adds_up_what_both_spent() {
+fn each_group_spends_its_quota_and_a_resync_adds_up_the_usage() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let sides = [Members::only(0), Members::EMPTY.with(1).with(2)];
-    cut(&group, START, sides[0]);
+    partition(&group, START, sides[0]);
     let alone = group.passes(0, START, "alice", 200);
     let mut pair = 0;
     for _ in 0..200 {
         pair += group.passes(1, START, "alice", 1) + group.passes(2, START, "alice", 1);
-        exchange_within(&group, START, &sides);
+        sync_within(&group, START, &sides);
     }
     assert_eq!(alone + pair, 100);
     assert!((33..=34).contains(&alone), "{alone}");
-    exchange_within(&group, START, &sides);
-    heal(&group, START);
+    sync_within(&group, START, &sides);
+    resync(&group, START);
     assert_eq!(group.left(START, "alice"), [0, 0, 0]);
     assert_eq!(group.nodes[0].share_counts().charges, 0);
 }
 
 #[test]
-fn twenty_short_cuts_forget_nothing_and_refill_nothing() {
+fn short_partitions_neither_lose_usage_nor_refill() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     for _ in 0..40 {
         group.passes(0, START, "alice", 1);
-        group.exchange(START);
+        group.sync_round(START);
     }
     let sides = [Members::only(2), Members::EMPTY.with(0).with(1)];
-    for blip in 0..20 {
-        let now = START + blip * MS;
-        cut(&group, now, sides[0]);
-        exchange_within(&group, now, &sides);
-        heal(&group, now);
+    for outage in 0..20 {
+        let now = START + outage * MS;
+        partition(&group, now, sides[0]);
+        sync_within(&group, now, &sides);
+        resync(&group, now);
     }
     assert_eq!(group.left(START + 20 * MS, "alice"), [60, 60, 60]);
 }
 
 #[test]
-fn a_full_bucket_pays_the_charge_back_at_the_rate_of_the_group() {
+fn a_full_level_drains_unreplicated_usage_at_the_groups_rate() {
     let group = Group::sharing(2, bucket(100, 1, SECOND));
-    cut(&group, START, Members::only(0));
+    partition(&group, START, Members::only(0));
     assert_eq!(group.passes(0, START, "alice", 200), 50);
-    // The level is full, as far as the common level goes: half the rate is this node's.
+    // The common level is full, so this node's quota refills at half the rate.
     assert_eq!(check(&group.nodes[0], START, "alice").retry_after.to_secs(), Some(2));
     assert_eq!(group.passes(0, START + 20 * SECOND, "alice", 200), 10);
     assert_eq!(group.passes(0, START + 1_000 * SECOND, "alice", 200), 50);
 }
 
 #[test]
-fn what_a_lost_peer_may_have_received_is_owed_until_it_says_so() {
+fn usage_stays_in_the_backlog_until_the_peer_confirms_it() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     assert!(group.passes(0, START, "alice", 10) == 10);
     let deltas = group.due(0, START);
-    let carried = deltas[0];
+    let delta = deltas[0];
     let lost = view(2, 0, Members::only(0));
     let tail = limiter::Tail {
-        bucket: carried.bucket,
+        bucket: delta.bucket,
         peers: Members::only(1),
         seq: 3,
-        units: carried.spent,
+        units: delta.spent,
         when: When::Untimed,
     };
-    let fold = vec![(carried.bucket, When::Untimed, carried.spent)];
+    let fold = vec![(delta.bucket, When::Untimed, delta.spent)];
     group.nodes[0].replica().lose(
         START,
         &Loss { view: &lost, tail: &[tail], fold: &fold, doubtful: &[], unknown: &[] },
     );
-    let owed = |next: u64| {
+    let backlog = |next: u64| {
         group.nodes[0].replica().trim_backlog(START, 1, next);
         let mut sums = Vec::new();
         group.nodes[0].replica().collect_backlog(START, 1, 9, 100, &mut sums);
         sums.iter().map(|sum| sum.ticks).sum::<i64>() / 36_000_000_000
     };
-    assert_eq!(owed(3), 10, "it has only what came before");
-    assert_eq!(owed(9), 10, "tagged with the sum that carries it");
-    assert_eq!(owed(10), 0, "it has the sum");
+    assert_eq!(backlog(3), 10, "the peer has only earlier batches");
+    assert_eq!(backlog(9), 10, "tagged with the sum that carries it");
+    assert_eq!(backlog(10), 0, "it has the sum");
 }
 
 #[test]
-fn what_is_owed_does_not_shrink_for_what_the_lost_may_know() {
+fn doubtful_usage_does_not_shrink_the_backlog() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     assert!(group.passes(0, START, "alice", 10) == 10);
-    let carried = group.due(0, START)[0];
+    let delta = group.due(0, START)[0];
     let lost = view(2, 0, Members::only(0));
-    let units = carried.spent;
-    let bucket = carried.bucket;
+    let units = delta.spent;
+    let bucket = delta.bucket;
     let tail =
         [limiter::Tail { bucket, peers: Members::only(1), seq: 3, units, when: When::Untimed }];
-    // As much again may be known to the peer: with it the level would have been full for long.
+    // The peer may have further usage. That must not shrink its backlog.
     let (fold, doubtful) = ([(bucket, When::Untimed, units)], [(bucket, When::Untimed, 50)]);
     group.nodes[0].replica().lose(
         START,
@@ -151,23 +151,23 @@ fn what_is_owed_does_not_shrink_for_what_the_lost_may_know() {
 }
 
 #[test]
-fn refunds_in_a_cut_fill_no_part_beyond_its_own() {
+fn refunds_do_not_overfill_partition_quotas() {
     let group = Group::sharing(4, bucket(100, 100, HOUR));
     let request = Request::check(b"", b"alice").with_cost(80);
     group.nodes[0].decide(START, &request.clone().with_op(Op::Debit)).unwrap();
-    group.exchange(START);
+    group.sync_round(START);
     let sides = [Members::EMPTY.with(0).with(1), Members::EMPTY.with(2).with(3)];
-    cut(&group, START, sides[0]);
+    partition(&group, START, sides[0]);
     for node in &group.nodes {
         node.decide(START, &request.clone().with_op(Op::Refund)).unwrap();
-        exchange_within(&group, START, &sides);
+        sync_within(&group, START, &sides);
     }
     let left = group.left(START, "alice");
     assert!(left[0] + left[2] <= 100, "{left:?}");
 }
 
 #[test]
-fn a_delta_beyond_what_a_node_can_have_spent_is_cut() {
+fn an_impossible_delta_is_clamped() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
@@ -178,7 +178,7 @@ fn a_delta_beyond_what_a_node_can_have_spent_is_cut() {
 }
 
 #[test]
-fn what_every_member_had_in_flight_is_counted_to_the_unit() {
+fn the_in_flight_usage_of_all_members_counts_exactly() {
     let group = Group::sharing(5, bucket(100, 100, HOUR));
     group.passes(0, START, "alice", 1);
     let delta = group.due(0, START)[0];
@@ -192,9 +192,9 @@ fn what_every_member_had_in_flight_is_counted_to_the_unit() {
 }
 
 #[test]
-fn charges_have_a_bound_and_keys_beyond_it_share_the_overflow_bucket() {
+fn keys_beyond_the_bound_on_unreplicated_usage_share_the_overflow_bucket() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
-    cut(&group, START, Members::only(0));
+    partition(&group, START, Members::only(0));
     let rows_max = group.nodes[0].share_counts().rows_max;
     for key in 0..rows_max * 2 {
         group.passes(0, START, &format!("key-{key}"), 1);
@@ -207,7 +207,7 @@ fn charges_have_a_bound_and_keys_beyond_it_share_the_overflow_bucket() {
 
 proptest! {
     #[test]
-    fn waiting_as_told_passes_and_a_nanosecond_less_fails_on_every_side_of_a_cut(
+    fn retry_after_is_exact_in_every_group_of_a_partition(
         burst in 1..40u64,
         count in 1..1_000u64,
         spends in prop::collection::vec((0..3usize, 0..30_000u64), 1..60),
@@ -220,12 +220,12 @@ proptest! {
         for (at, passed_ms) in spends {
             now += passed_ms * MS;
             group.passes(at, now, "alice", 1);
-            exchange_within(&group, now, &sides);
+            sync_within(&group, now, &sides);
             if now > START + 5 * SECOND && group.nodes[0].share_counts().charges == 0 {
-                cut(&group, now, first);
+                partition(&group, now, first);
             }
             let verdict = check(&group.nodes[at], now, "alice");
-            exchange_within(&group, now, &sides);
+            sync_within(&group, now, &sides);
             if verdict.reason == limiter::Reason::Limit && verdict.retry_after != limiter::Wait::NEVER {
                 let wait = verdict.retry_after.to_ns();
                 let early = check(&group.nodes[at], now + wait - 1, "alice");
@@ -233,13 +233,13 @@ proptest! {
                 now += wait;
                 let late = check(&group.nodes[at], now, "alice");
                 prop_assert!(late.reason != limiter::Reason::Limit, "{:?}", late);
-                exchange_within(&group, now, &sides);
+                sync_within(&group, now, &sides);
             }
         }
     }
 }
 
-/// What is counted apart while members are missing takes of the same memory, as does what peers owe.
+/// Unreplicated usage and received backlogs count against the memory cap.
 #[test]
 fn logs_stay_within_the_memory_while_members_are_missing() {
     let limit = 10_000;
@@ -273,7 +273,7 @@ fn logs_stay_within_the_memory_while_members_are_missing() {
     assert!(node.share_counts().dropped > 0);
 }
 
-/// A key that spent its group's part is asked itself, although what is counted apart cannot grow.
+/// A key that has spent its partition quota must not fall back to the overflow bucket.
 #[test]
 fn a_drained_log_has_no_more_while_members_are_missing_and_memory_is_full() {
     let group = Group::sharing(2, Quota::SlidingLog { limit: 1_000, period_ns: HOUR });
@@ -291,18 +291,18 @@ fn a_drained_log_has_no_more_while_members_are_missing_and_memory_is_full() {
     }
     let full = node.counts().full;
     assert!(!spend("victim", 1));
-    assert_eq!(node.counts().full, full, "the overflow bucket was not asked");
+    assert_eq!(node.counts().full, full, "the overflow bucket was not used");
 }
 
-/// The wait that was told stays true, however often somebody looks or is denied meanwhile.
+/// Repeated denials do not move the time at which a check passes.
 #[test]
-fn the_wait_of_a_log_is_exact_after_two_cuts_whoever_asks_before() {
+fn the_wait_of_a_log_is_exact_after_two_partitions_despite_polling() {
     let group = Group::sharing(5, Quota::SlidingLog { limit: 100, period_ns: HOUR });
     let three: Members = (0..3).collect();
     group.regroup(START, &[three, (3..5).collect()]);
     for n in 0..20 {
         assert_eq!(group.passes(0, START + n * SECOND, "k", 1), 1);
-        exchange_within(&group, START + n * SECOND, &[three, (3..5).collect()]);
+        sync_within(&group, START + n * SECOND, &[three, (3..5).collect()]);
     }
     let now = START + 20 * SECOND;
     group.regroup(now, &[(0..2).collect(), Members::only(2), (3..5).collect()]);
@@ -311,7 +311,7 @@ fn the_wait_of_a_log_is_exact_after_two_cuts_whoever_asks_before() {
     for n in 0..100 {
         let now = now + n * SECOND;
         spent += group.passes(0, now, "k", 1);
-        exchange_within(&group, now, &[pair, Members::only(2), (3..5).collect()]);
+        sync_within(&group, now, &[pair, Members::only(2), (3..5).collect()]);
     }
     let now = now + 100 * SECOND;
     let denied = check(&group.nodes[0], now, "k");

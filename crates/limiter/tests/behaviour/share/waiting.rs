@@ -1,19 +1,19 @@
-//! Checks that are held for an acknowledgement, and costs that are reserved meanwhile.
+//! Deferred checks and reservations.
 
 use std::sync::Arc;
 
 use limiter::{Answer, Limit, Reason, Request, SpendKind, Witness};
 
-use super::{Group, decided, held};
+use super::{Group, decided, deferred};
 use crate::support::{HOUR, MS, SECOND, START, bucket};
-use crate::witness::Told;
+use crate::witness::Recorder;
 
 fn alice<'a>() -> Request<'a> {
     Request::check(b"", b"alice")
 }
 
-/// Spends at node 0 until a check is held; how many passed before.
-fn until_held(group: &Group) -> (u64, limiter::Ticket) {
+/// Spends at node 0 until a check is deferred. Returns the number admitted, and the ticket.
+fn until_deferred(group: &Group) -> (u64, limiter::Ticket) {
     for passed in 0.. {
         match group.nodes[0].check(START, &alice(), true).unwrap() {
             Answer::Decided(decision) => assert!(decision.verdict.allowed, "{decision:?}"),
@@ -26,11 +26,11 @@ fn until_held(group: &Group) -> (u64, limiter::Ticket) {
 #[test]
 fn the_first_burst_of_an_idle_key_waits_for_its_peers_and_passes() {
     let group = Group::sharing(3, bucket(20, 1, SECOND));
-    let (passed, ticket) = until_held(&group);
+    let (passed, ticket) = until_deferred(&group);
     assert!(passed < 8);
     assert!(group.nodes[0].flush_wanted() && !group.nodes[0].flush_wanted());
     let bucket = ticket.bucket();
-    let ticket = held(group.nodes[0].retry(START, ticket, false));
+    let ticket = deferred(group.nodes[0].retry(START, ticket, false));
     let mut deltas = Vec::new();
     group.nodes[0].replica().collect_early(START, limiter::Members::EMPTY, &mut deltas);
     let woken = group.deliver(0, START, &deltas);
@@ -39,21 +39,21 @@ fn the_first_burst_of_an_idle_key_waits_for_its_peers_and_passes() {
 }
 
 #[test]
-fn at_the_deadline_it_is_denied_for_want_of_a_share_and_spends_nothing() {
+fn a_check_without_a_share_is_denied_at_the_deadline_and_spends_nothing() {
     let group = Group::sharing(3, bucket(20, 1, SECOND));
-    let (passed, ticket) = until_held(&group);
+    let (passed, ticket) = until_deferred(&group);
     let decision = decided(group.nodes[0].retry(START, ticket, true));
     assert_eq!((decision.verdict.allowed, decision.verdict.reason), (false, Reason::Share));
     assert!(decision.verdict.retry_after.to_ns() <= super::INTERVAL);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), vec![20 - passed; 3]);
     assert_eq!(group.nodes[0].share_counts().share_denied, 1);
 }
 
 #[test]
-fn who_may_not_wait_is_denied_at_once() {
+fn a_check_that_cannot_wait_is_denied_at_once() {
     let group = Group::sharing(3, bucket(20, 1, SECOND));
-    let (_, ticket) = until_held(&group);
+    let (_, ticket) = until_deferred(&group);
     group.nodes[0].abandon(START, ticket);
     let decision = group.nodes[0].decide(START, &alice()).unwrap();
     assert_eq!(decision.verdict.reason, Reason::Share);
@@ -63,75 +63,76 @@ fn who_may_not_wait_is_denied_at_once() {
 fn a_cost_above_the_share_is_reserved_and_kept_when_every_peer_knows() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
-    let ticket = held(group.nodes[0].check(START, &large, true).unwrap());
+    let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
     assert_eq!(group.left(START, "alice"), [100, 100, 100]);
-    let ticket = held(group.nodes[0].retry(START, ticket, false));
-    group.exchange(START);
+    let ticket = deferred(group.nodes[0].retry(START, ticket, false));
+    group.sync_round(START);
     assert!(decided(group.nodes[0].retry(START, ticket, false)).verdict.allowed);
     assert!(!group.nodes[1].decide(START, &alice().with_cost(21)).unwrap().verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [20, 20, 20]);
 }
 
 #[test]
-fn a_witness_hears_of_a_check_that_waited_when_it_passes_and_only_then() {
+fn the_witness_sees_a_deferred_check_only_when_it_passes() {
     for is_gone in [false, true] {
-        let told = Arc::new(Told::default());
+        let recorder = Arc::new(Recorder::default());
         let mut group = Group::sharing(2, bucket(20, 1, HOUR));
-        let first = group.nodes.remove(0).with_witness(Arc::clone(&told) as Arc<dyn Witness>);
+        let first = group.nodes.remove(0).with_witness(Arc::clone(&recorder) as Arc<dyn Witness>);
         group.nodes.insert(0, first);
-        // Above any share, so that it is reserved.
-        let ticket = held(group.nodes[0].check(START, &alice().with_cost(19), true).unwrap());
-        assert_eq!(told.take(), []);
-        group.exchange(START);
+        // The cost exceeds any share, so the node reserves it.
+        let ticket = deferred(group.nodes[0].check(START, &alice().with_cost(19), true).unwrap());
+        assert_eq!(recorder.take(), []);
+        group.sync_round(START);
         if is_gone {
             group.nodes[0].abandon(START, ticket);
-            assert_eq!(told.take(), []);
+            assert_eq!(recorder.take(), []);
         } else {
             assert!(decided(group.nodes[0].retry(START, ticket, false)).verdict.allowed);
-            assert_eq!(told.take(), [(SpendKind::Check, 0, 19)]);
+            assert_eq!(recorder.take(), [(SpendKind::Check, 0, 19)]);
         }
     }
 }
 
 #[test]
-fn a_reservation_is_given_back_when_its_caller_has_gone() {
+fn an_abandoned_check_releases_its_reservation() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
-    let ticket = held(group.nodes[0].check(START, &large, true).unwrap());
+    let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
     group.nodes[0].abandon(START, ticket);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [100, 100, 100]);
     assert_eq!(group.nodes[0].share_counts().released, 1);
 }
 
 #[test]
-fn what_is_reserved_at_the_deadline_is_kept_for_the_client_that_asks_again() {
+fn a_reservation_outlasts_the_deadline_for_a_client_that_retries() {
     let large = alice().with_cost(80);
-    for may_hold in [true, false] {
+    for may_defer in [true, false] {
         for comes_back in [true, false] {
             let group = Group::sharing(3, bucket(100, 100, HOUR));
-            let decision = match group.nodes[0].check(START, &large, may_hold).unwrap() {
+            let decision = match group.nodes[0].check(START, &large, may_defer).unwrap() {
                 Answer::Held(ticket) => decided(group.nodes[0].retry(START, ticket, true)),
                 Answer::Decided(decision) => decision,
             };
             let verdict = decision.verdict;
             assert_eq!(verdict.reason, Reason::Share);
-            group.exchange(START);
-            group.exchange(START);
+            group.sync_round(START);
+            group.sync_round(START);
             let back = START + verdict.retry_after.to_ns();
-            // Others may not have the units meanwhile, and are told to ask again.
+            // Meanwhile, other nodes deny checks that need these units.
             let other = group.nodes[1].decide(back, &large).unwrap().verdict;
             assert_eq!(other.reason, Reason::Share);
             if comes_back {
                 assert!(group.nodes[0].decide(back, &large).unwrap().verdict.allowed);
             }
             let late = back + 2 * SECOND;
-            group.exchange(late);
-            group.exchange(late);
+            group.sync_round(late);
+            group.sync_round(late);
             let left = if comes_back { 20 } else { 100 };
-            let ticket = held(group.nodes[2].check(late, &alice().with_cost(left), true).unwrap());
-            group.exchange(late);
+            let ticket =
+                deferred(group.nodes[2].check(late, &alice().with_cost(left), true).unwrap());
+            group.sync_round(late);
             assert_eq!(group.left(late, "alice"), [left; 3]);
             assert!(group.nodes[2].give_up(late, ticket).verdict.allowed, "nothing stays reserved");
         }
@@ -139,12 +140,12 @@ fn what_is_reserved_at_the_deadline_is_kept_for_the_client_that_asks_again() {
 }
 
 #[test]
-fn of_two_reservations_of_more_than_there_is_one_passes() {
+fn one_of_two_conflicting_reservations_passes() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
     let tickets: Vec<_> =
-        (0..2).map(|at| held(group.nodes[at].check(START, &large, true).unwrap())).collect();
-    group.exchange(START);
+        (0..2).map(|at| deferred(group.nodes[at].check(START, &large, true).unwrap())).collect();
+    group.sync_round(START);
     let allowed = tickets
         .into_iter()
         .enumerate()
@@ -152,33 +153,33 @@ fn of_two_reservations_of_more_than_there_is_one_passes() {
         .filter(|decision| decision.verdict.allowed)
         .count();
     assert_eq!(allowed, 1);
-    group.exchange(START);
-    group.exchange(START);
+    group.sync_round(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [20, 20]);
 }
 
 #[test]
-fn a_reservation_that_every_peer_knows_is_given_back_too_when_its_caller_has_gone() {
+fn an_abandoned_check_releases_an_acknowledged_reservation() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
-    let ticket = held(group.nodes[0].check(START, &large, true).unwrap());
-    group.exchange(START);
+    let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
+    group.sync_round(START);
     group.nodes[0].abandon(START, ticket);
-    group.exchange(START);
-    group.exchange(START);
+    group.sync_round(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [100, 100, 100]);
     let counts = group.nodes[0].counts().rules[0];
     assert_eq!((counts.units, counts.allowed, counts.denied), (0, 0, 0));
 }
 
 #[test]
-fn a_reservation_that_others_were_quicker_than_says_how_long_to_wait() {
+fn an_overtaken_reservation_reports_the_wait_for_the_refill() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let large = alice().with_cost(80);
-    let ticket = held(group.nodes[0].check(START, &large, true).unwrap());
+    let ticket = deferred(group.nodes[0].check(START, &large, true).unwrap());
     let debit = alice().with_op(limiter::Op::Debit).with_cost(60);
     group.nodes[1].decide(START, &debit).unwrap();
-    group.exchange(START);
+    group.sync_round(START);
     let verdict = decided(group.nodes[0].retry(START, ticket, true)).verdict;
     assert_eq!((verdict.reason, verdict.retry_after.to_secs()), (Reason::Limit, Some(40 * 36)));
 }
@@ -187,24 +188,24 @@ fn a_reservation_that_others_were_quicker_than_says_how_long_to_wait() {
 fn a_check_that_waits_reserves_when_the_one_before_has_gone() {
     let group = Group::sharing(3, bucket(100, 100, HOUR));
     let large = alice().with_cost(40);
-    let first = held(group.nodes[0].check(START, &large, true).unwrap());
+    let first = deferred(group.nodes[0].check(START, &large, true).unwrap());
     // The second finds a reservation of another cost there, and only waits.
-    let second = held(group.nodes[0].check(START, &alice().with_cost(45), true).unwrap());
+    let second = deferred(group.nodes[0].check(START, &alice().with_cost(45), true).unwrap());
     group.nodes[0].abandon(START, first);
-    let second = held(group.nodes[0].retry(START, second, false));
+    let second = deferred(group.nodes[0].retry(START, second, false));
     assert_eq!(group.nodes[0].share_counts().reserved, 2);
     group.nodes[0].abandon(START, second);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [100, 100, 100]);
 }
 
 #[test]
-fn checks_that_come_together_have_all_units_of_a_small_limit_after_one_exchange() {
+fn concurrent_checks_get_all_units_of_a_small_limit_in_one_sync_round() {
     for at in 0..5 {
         let group = Group::sharing(5, bucket(4, 4, HOUR));
         let node = &group.nodes[at];
         let answers: Vec<_> = (0..6).map(|_| node.check(START, &alice(), true).unwrap()).collect();
-        group.exchange(START);
+        group.sync_round(START);
         let decisions = answers.into_iter().map(|answer| match answer {
             Answer::Decided(decision) => decision,
             Answer::Held(ticket) => node.give_up(START, ticket),
@@ -218,10 +219,10 @@ fn a_large_cost_passes_under_two_limits() {
     let limits =
         [Limit::new("a", bucket(1000, 1000, HOUR)), Limit::new("b", bucket(1000, 500, HOUR))];
     let group = Group::of_all(3, &limits);
-    let ticket = held(group.nodes[0].check(START, &alice().with_cost(990), true).unwrap());
-    group.exchange(START);
+    let ticket = deferred(group.nodes[0].check(START, &alice().with_cost(990), true).unwrap());
+    group.sync_round(START);
     assert!(group.nodes[0].give_up(START, ticket).verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.left(START, "alice"), [10; 3]);
 }
 
@@ -234,30 +235,30 @@ fn requests_that_are_decided_together_have_their_units_when_they_come_again() {
         decisions.iter().map(|it| it.verdict.reason).collect::<Vec<_>>()
     };
     assert_eq!(reasons(), [Reason::Share; 2]);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(reasons(), [Reason::Ok; 2]);
 }
 
 #[test]
-fn a_bucket_does_not_refill_beside_what_is_reserved() {
+fn reserved_units_count_against_the_capacity() {
     let group = Group::sharing(2, bucket(100, 100, SECOND));
     let all = alice().with_cost(100);
     assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.passes(1, START + SECOND, "alice", 10), 0);
     assert!(group.nodes[0].decide(START + SECOND, &all).unwrap().verdict.allowed);
 }
 
 #[test]
-fn kept_units_go_to_a_peer_that_needs_them_by_the_time_that_it_tells() {
+fn kept_units_reach_an_objecting_peer_within_its_retry_after() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     assert!(!group.nodes[0].decide(START, &alice().with_cost(100)).unwrap().verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     let verdict = group.nodes[1].decide(START, &alice()).unwrap().verdict;
     assert_eq!((verdict.reason, verdict.retry_after.to_ns()), (Reason::Share, 250 * MS));
-    group.exchange(START + 49 * MS);
+    group.sync_round(START + 49 * MS);
     assert_eq!(group.passes(1, START + 49 * MS, "alice", 1), 0, "the first client has its time");
-    group.exchange(START + 249 * MS);
+    group.sync_round(START + 249 * MS);
     assert_eq!(group.passes(1, START + 250 * MS, "alice", 1), 1);
 }
 
@@ -270,8 +271,8 @@ fn a_client_that_cannot_wait_and_goes_from_node_to_node_has_the_last_unit_within
             let passed = turns.map(|(at, turn)| {
                 let now_ns = START + turn * pause;
                 let passed = group.passes(at, now_ns, "alice", 1);
-                group.exchange(now_ns);
-                group.exchange(now_ns + super::INTERVAL);
+                group.sync_round(now_ns);
+                group.sync_round(now_ns + super::INTERVAL);
                 passed
             });
             assert_eq!(passed.sum::<usize>(), 1, "{size} nodes, from {first} on");
@@ -284,10 +285,10 @@ fn nothing_is_kept_beside_a_peer_that_counts_reservations_as_spent() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     group.nodes[0].sync_state().set_keeps_units(false);
     let all = alice().with_cost(100);
-    let ticket = held(group.nodes[0].check(START, &all, true).unwrap());
+    let ticket = deferred(group.nodes[0].check(START, &all, true).unwrap());
     assert!(!group.nodes[0].give_up(START, ticket).verdict.allowed);
     assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     assert_eq!(group.passes(1, START, "alice", 1), 1);
 }
 
@@ -304,11 +305,11 @@ fn a_peek_and_a_shadow_limit_see_the_last_unit_on_every_node() {
 }
 
 #[test]
-fn a_reservation_whose_end_is_never_told_is_forgotten() {
+fn a_reservation_expires_if_its_end_is_never_published() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     let all = alice().with_cost(100);
     assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     assert!(!group.nodes[0].decide(START + 2 * SECOND, &all).unwrap().verdict.allowed);
     assert_eq!(group.passes(1, START + 3 * SECOND - 1, "alice", 1), 0);
     assert_eq!(group.passes(1, START + 3 * SECOND, "alice", 1), 1);
@@ -318,7 +319,7 @@ fn a_reservation_whose_end_is_never_told_is_forgotten() {
 fn a_peek_sees_units_that_a_peer_only_keeps() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     assert!(!group.nodes[0].decide(START, &alice().with_cost(90)).unwrap().verdict.allowed);
-    group.exchange(START);
+    group.sync_round(START);
     let peek = alice().with_cost(20).with_op(limiter::Op::Peek);
     assert!(group.nodes[1].decide(START, &peek).unwrap().verdict.allowed);
 }
@@ -331,7 +332,7 @@ fn the_reservation_of_a_lost_peer_ends_with_its_fixed_window() {
     let edge_ns = START + other.reset_after.to_ns();
     let lost_ns = edge_ns - 10 * SECOND;
     assert!(!group.nodes[0].decide(lost_ns, &alice().with_cost(100)).unwrap().verdict.allowed);
-    group.exchange(lost_ns);
+    group.sync_round(lost_ns);
     group.nodes[1].replica().strand_reservations(lost_ns, limiter::Members::only(0));
     assert_eq!([edge_ns - 1, edge_ns].map(|now_ns| group.passes(1, now_ns, "alice", 1)), [0, 1]);
 }
