@@ -6,6 +6,7 @@
 
 mod documents;
 mod faults;
+mod layers;
 mod manifests;
 mod sources;
 mod tree;

@@ -259,7 +259,7 @@ fn unbounded_version(path: &str, name: &str, spec: &Value) -> Option<String> {
     is_unbounded.then(|| format!("{path}: give `{name}` a version with an upper bound"))
 }
 
-/// Members inherit the lints of the root workspace, which forbids `unsafe`. Separate workspaces
+/// Members inherit the lints of the root workspace, which denies `unsafe`. Separate workspaces
 /// declare the same lints, except for the fuzz targets.
 fn lints_are_inherited(tree: &Tree) -> Findings {
     let manifests = manifests(tree);
@@ -277,8 +277,8 @@ fn lints_are_inherited(tree: &Tree) -> Findings {
         }
     }
     let unsafe_code = ["workspace", "lints", "rust", "unsafe_code"];
-    if root.and_then(|table| text_at(table, &unsafe_code)) != Some("forbid") {
-        findings.push("Cargo.toml: set `unsafe_code = \"forbid\"` for the workspace".into());
+    if root.and_then(|table| text_at(table, &unsafe_code)) != Some("deny") {
+        findings.push("Cargo.toml: set `unsafe_code = \"deny\"` for the workspace".into());
     }
     findings
 }

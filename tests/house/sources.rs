@@ -1,4 +1,4 @@
-//! Rules for Rust sources: module docs, file length, lint suppressions, I/O and names.
+//! Rules for Rust sources: module docs, file length, lint suppressions, `unsafe`, I/O and names.
 
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
@@ -32,6 +32,9 @@ const IO_ITEMS: [&str; 12] = [
     "UnixListener",
     "UnixStream",
 ];
+
+/// The only file that may contain `unsafe` code.
+const UNSAFE_FILE: &str = "crates/limiter/src/store/prefetch.rs";
 
 /// Names that do not describe the contents of a module.
 const VAGUE_NAMES: [&str; 8] =
@@ -97,6 +100,16 @@ fn suppressions_have_reasons(tree: &Tree) -> Findings {
         }
     }
     findings
+}
+
+/// Only [`UNSAFE_FILE`] lifts the workspace's lint. An attribute can span several lines, so the rule
+/// rejects any mention of the lint outside these rules.
+fn unsafe_is_confined(tree: &Tree) -> Findings {
+    sources(tree)
+        .filter(|(path, _)| *path != UNSAFE_FILE && !path.starts_with("tests/house/"))
+        .filter(|(_, text)| text.contains("unsafe_code"))
+        .map(|(path, _)| format!("{path}: only {UNSAFE_FILE} may lift `unsafe_code`"))
+        .collect()
 }
 
 /// The limiter, the codecs and the cluster state machine do no I/O.
@@ -188,6 +201,21 @@ fn finds_an_allow_and_a_bare_ignore() {
         suppressions_have_reasons,
         &[("bad.rs", bad), ("good.rs", good)],
         &["bad.rs:1", "bad.rs:2", "bad.rs:3"],
+    );
+}
+
+#[test]
+fn only_the_prefetch_is_unsafe() {
+    assert_holds(unsafe_is_confined);
+}
+
+#[test]
+fn finds_unsafe_in_another_file() {
+    let lifted = "#[cfg_attr(\n    unix,\n    expect(unsafe_code, reason = \"x\")\n)]\n";
+    assert_finds(
+        unsafe_is_confined,
+        &[("a.rs", lifted), ("b.rs", "// Not unsafe.\n"), (UNSAFE_FILE, lifted)],
+        &["a.rs"],
     );
 }
 

@@ -6,11 +6,11 @@ use crate::sources::{before_tests, is_test_file};
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
-/// The rule leaves out the inside of the decision core, and the adapter of another limiter.
-const EXEMPT: [&str; 3] = ["crates/limiter/", "crates/cluster/", "bench/rateguard/"];
+/// The rule leaves out the adapter of another limiter.
+const EXEMPT: [&str; 1] = ["bench/rateguard/"];
 
 /// Released names that more than one type has.
-const RELEASED: [&str; 4] = ["Client", "Counts", "Pacer", "Status"];
+const RELEASED: [&str; 5] = ["Answer", "Client", "Counts", "Pacer", "Status"];
 
 fn type_names_are_distinct(tree: &Tree) -> Findings {
     let mut paths = BTreeMap::<&str, Vec<&str>>::new();

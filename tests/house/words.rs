@@ -1,6 +1,5 @@
 //! Docs, comments and messages use the terms of docs/glossary.md.
 
-use crate::sources::{before_tests, is_test_file};
 use crate::tree::Tree;
 use crate::{Findings, assert_finds, assert_holds};
 
@@ -25,9 +24,6 @@ const PRIVATE: [(&[&str], &str); 15] = [
 
 /// The first release wrote these files, or they list the private words.
 const EXEMPT: [&str; 2] = ["tests/compatibility/", "tests/house/words.rs"];
-
-/// The inside of these crates has names of its own, so the rule covers only their messages.
-const MESSAGES_ONLY: [&str; 2] = ["crates/limiter/", "crates/cluster/"];
 
 /// Files that are checked whole, like the scripts.
 const PROSE: [&str; 6] = [".md", ".toml", ".lua", ".py", "openapi.json", ".ci/run"];
@@ -55,13 +51,10 @@ fn words_are_plain(tree: &Tree) -> Findings {
 /// The part of a file that the rule covers. Every word keeps its line.
 fn prose_of(path: &str, text: &str) -> String {
     let is_in = |roots: &[&str]| roots.iter().any(|root| path.starts_with(root));
-    let is_rust = path.ends_with(".rs");
-    if is_in(&EXEMPT) || (is_in(&MESSAGES_ONLY) && is_test_file(path)) {
+    if is_in(&EXEMPT) {
         String::new()
-    } else if is_rust && is_in(&MESSAGES_ONLY) {
-        tokens_of(before_tests(text), &[Token::String])
-    } else if is_rust {
-        tokens_of(text, &[Token::String, Token::Comment])
+    } else if path.ends_with(".rs") {
+        without_code(text)
     } else if is_in(&["scripts/"]) || PROSE.iter().any(|ending| path.ends_with(ending)) {
         text.to_owned()
     } else {
@@ -69,23 +62,22 @@ fn prose_of(path: &str, text: &str) -> String {
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum Token {
     Comment,
     String,
     Code,
 }
 
-/// Keeps the `wanted` tokens and the line breaks of Rust source.
-fn tokens_of(mut source: &str, wanted: &[Token]) -> String {
+/// Keeps the comments, strings and line breaks of Rust source.
+fn without_code(mut source: &str) -> String {
     let mut kept = String::new();
     while !source.is_empty() {
         let (token, len) = first_token(source);
         let (text, rest) = source.split_at(len);
-        if wanted.contains(&token) {
-            kept.extend([text, " "]);
-        } else {
-            kept.extend(text.matches('\n'));
+        match token {
+            Token::Comment | Token::String => kept.extend([text, " "]),
+            Token::Code => kept.extend(text.matches('\n')),
         }
         source = rest;
     }
@@ -143,7 +135,7 @@ fn finds_private_words_in_comments_and_messages_but_not_in_code() {
     let code = "let door = '\"'; // It is owed.\nf(door , \"door\", r\"\\\", \"\\\" try anew\");";
     assert_finds(
         words_are_plain,
-        &[("a.rs", code), ("crates/limiter/src/a.rs", code)],
-        &["a.rs:1: instead of `owed`", "a.rs:2: instead of `anew`", "limiter/src/a.rs:2"],
+        &[("a.rs", code)],
+        &["a.rs:1: instead of `owed`", "a.rs:2: instead of `anew`"],
     );
 }

@@ -1,0 +1,75 @@
+//! The limiter's top-level modules import one way, in the order of the table in its `lib.rs`.
+
+use std::collections::BTreeMap;
+
+use crate::sources::{before_tests, is_test_file};
+use crate::tree::Tree;
+use crate::{Findings, assert_finds, assert_holds};
+
+const ROOT: &str = "crates/limiter/src/";
+const LIB: &str = "crates/limiter/src/lib.rs";
+
+/// A module uses only itself and the modules in lower rows. It must name them as `crate::module`,
+/// because a re-export, `crate::{..}` or `super` would hide the direction.
+fn modules_import_downwards(tree: &Tree) -> Findings {
+    let rows = rows(tree.text(LIB).expect("the limiter has a lib.rs"));
+    let mut findings = Findings::new();
+    for (path, text) in tree.ending_in(&[".rs"]) {
+        let Some(file) = path.strip_prefix(ROOT).filter(|_| path != LIB && !is_test_file(path))
+        else {
+            continue;
+        };
+        let module = first_name(file);
+        let Some(row) = rows.get(module) else {
+            findings.push(format!("{path}: add `{module}` to the table in {LIB}"));
+            continue;
+        };
+        let to_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').count());
+        for (number, line) in (1..).zip(before_tests(text).lines()) {
+            let code = line.split_once("//").map_or(line, |(code, _)| code);
+            let is_allowed = |name| name == module || rows.get(name).is_some_and(|it| it > row);
+            let mut imported = code.split("crate::").skip(1).map(first_name);
+            if code.contains(&to_root) || !imported.all(is_allowed) {
+                findings.push(format!(
+                    "{path}:{number}: import only modules below `{module}`, as `crate::module`"
+                ));
+            }
+        }
+    }
+    findings
+}
+
+/// The row of each module in the table, counted from the top.
+fn rows(lib: &str) -> BTreeMap<&str, usize> {
+    let cells = lib.lines().filter_map(|line| line.strip_prefix("//! |")?.split('|').next());
+    cells
+        .enumerate()
+        .flat_map(|(row, cell)| cell.split('`').skip(1).step_by(2).map(move |name| (name, row)))
+        .collect()
+}
+
+/// The identifier at the start of `text`, which may be empty.
+fn first_name(text: &str) -> &str {
+    text.split_once(|c: char| !c.is_alphanumeric() && c != '_').map_or(text, |(name, _)| name)
+}
+
+#[test]
+fn the_limiters_modules_import_one_way() {
+    assert_holds(modules_import_downwards);
+}
+
+#[test]
+fn finds_upward_sideways_and_hidden_imports() {
+    let good = "use crate::a::X;\nuse crate::c::X;\nuse super::X;\n/// See [`crate::b`].\n";
+    assert_finds(
+        modules_import_downwards,
+        &[
+            (LIB, "//! | `a`, `b` | x |\n//! | `c` | not `d` |\n"),
+            ("crates/limiter/src/a/good.rs", good),
+            ("crates/limiter/src/b/mod.rs", "use crate::a::X;\nuse super::a::X;\n"),
+            ("crates/limiter/src/c.rs", "crate::b::f();\nuse crate::X;\nuse crate::{a, b};\n"),
+            ("crates/limiter/src/d.rs", ""),
+        ],
+        &["b/mod.rs:1", "b/mod.rs:2", "c.rs:1", "c.rs:2", "c.rs:3", "add `d`"],
+    );
+}
