@@ -7,6 +7,7 @@
 mod addresses;
 mod algorithms;
 mod arithmetic;
+mod batch;
 mod carried;
 mod concurrency;
 mod limits;
