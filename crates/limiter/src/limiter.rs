@@ -384,10 +384,10 @@ impl Limiter {
     pub fn bucket_state(&self, now_ns: u64, bucket: BucketId) -> Option<BucketState> {
         self.state.sync.as_ref()?;
         let plan = self.state.pin();
-        let mut shard = plan.lock(now_ns, bucket.hash);
-        let mut copy = OpenBucket::new(bucket, plan.parameters(bucket.slot));
-        shard.open(&mut copy);
-        shard.detach(&mut copy);
-        shard.state(&mut copy)
+        plan.lock(now_ns, bucket.hash).with(bucket, |shard, open| {
+            let mut copy = OpenBucket::new(bucket, plan.parameters(bucket.slot));
+            copy.record = open.record.clone();
+            shard.state(&mut copy)
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
@@ -42,6 +42,8 @@ pub struct ShareConfig {
 #[derive(Debug)]
 pub(crate) struct LimiterState {
     plan: ArcSwap<ActivePlan>,
+    /// The generation of `plan`, which is cheaper to read here.
+    generation: AtomicU64,
     /// A reload locks this exclusively while it converts buckets. See [`PinnedPlan`].
     pin: RecursiveRwLock<()>,
     /// Only one reload runs at a time.
@@ -66,6 +68,7 @@ impl LimiterState {
         let (space, names) = (store.space_for(&plan), Names::default());
         Self {
             plan: ArcSwap::from_pointee(ActivePlan::first(plan, space, &names)),
+            generation: AtomicU64::new(0),
             pin: RecursiveRwLock::new(()),
             reloading: Mutex::new(()),
             bans: ArcSwap::default(),
@@ -84,6 +87,12 @@ impl LimiterState {
     #[inline(always)]
     pub(crate) fn plan(&self) -> Guard<Arc<ActivePlan>> {
         self.plan.load()
+    }
+
+    /// Whether a reload has replaced `plan`.
+    #[inline(always)]
+    pub(crate) fn has_replaced(&self, plan: &ActivePlan) -> bool {
+        self.generation.load(Ordering::Relaxed) > plan.generation
     }
 
     /// The active plan, which stays active until the result is dropped. Calls may nest.
@@ -105,6 +114,7 @@ impl LimiterState {
         }
         let (new, _exclusive) = (Arc::new(new), self.pin.write());
         self.plan.store(Arc::clone(&new));
+        self.generation.store(new.generation, Ordering::Relaxed);
         self.store.adopt(now_ns, &new);
         if let Some(sync) = &self.sync {
             sync.forget_debts(new.removed());

@@ -210,7 +210,16 @@ impl HotState {
     }
 
     pub(super) fn take_postponed_flush(&mut self) -> bool {
-        self.rare.as_mut().is_some_and(|rare| std::mem::take(&mut rare.is_flush_postponed))
+        let Some(rare) = &mut self.rare else { return false };
+        let was_postponed = std::mem::take(&mut rare.is_flush_postponed);
+        // The box counts against the memory cap, where it displaces four token buckets.
+        self.rare.take_if(|it| {
+            it.times.is_empty()
+                && it.returned == 0
+                && it.reservations.is_none()
+                && it.lower_peer.is_none()
+        });
+        was_postponed
     }
 
     /// Converts the demand, whose scale depends on the rate.
@@ -298,16 +307,16 @@ impl HotState {
 mod tests {
     use super::*;
 
-    /// A bucket for which this node and the others together asked `all` units, a hundred at least.
-    fn moving(all: u32) -> HotState {
+    /// A bucket whose total demand is `all` units.
+    fn with_demand(all: u32) -> HotState {
         let mut hot = HotState::new(0);
         hot.peer_demand = (all - 1) * 256;
         hot
     }
 
     #[test]
-    fn a_claim_of_three_in_a_hundred_must_wait_for_what_was_spent() {
-        let mut hot = moving(1_000);
+    fn a_claim_of_three_percent_forces_a_flush() {
+        let mut hot = with_demand(1_000);
         assert!(!hot.receive_demand(40 * 256, u32::MAX), "nothing was spent");
         hot.unpublished = 1;
         assert!(!hot.receive_demand(30 * 256, u32::MAX));
@@ -315,8 +324,8 @@ mod tests {
     }
 
     #[test]
-    fn so_must_smaller_claims_once_they_are_a_sixteenth_of_all() {
-        let mut hot = moving(1_000);
+    fn smaller_claims_force_a_flush_once_they_sum_to_a_sixteenth() {
+        let mut hot = with_demand(1_000);
         hot.unpublished = 1;
         let waits: Vec<bool> = (0..7).map(|_| hot.receive_demand(10 * 256, u32::MAX)).collect();
         assert_eq!(waits, [false, false, false, false, false, false, true]);
@@ -327,8 +336,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_back_is_the_nodes_own_until_it_is_told() {
-        let mut hot = moving(1_000);
+    fn a_refund_frees_the_share_only_until_it_is_published() {
+        let mut hot = with_demand(1_000);
         hot.unpublished = -4;
         assert_eq!(hot.unseen(), -4);
         assert_eq!(hot.publish(0), -4);
@@ -342,8 +351,16 @@ mod tests {
     }
 
     #[test]
-    fn claims_that_were_heard_before_anything_was_spent_do_not_count() {
-        let mut hot = moving(1_000);
+    fn a_postponed_flush_leaves_no_memory_behind() {
+        let mut hot = HotState::new(0);
+        hot.postpone_flush();
+        assert!(hot.take_postponed_flush());
+        assert_eq!(hot.heap_bytes(), 0);
+    }
+
+    #[test]
+    fn claims_before_any_usage_force_no_flush() {
+        let mut hot = with_demand(1_000);
         assert!((0..100).all(|_| !hot.receive_demand(10 * 256, u32::MAX)));
         hot.unpublished = 1;
         assert!(!hot.receive_demand(10 * 256, u32::MAX));

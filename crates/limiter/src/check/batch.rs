@@ -25,10 +25,10 @@ pub(crate) fn check<'l>(
     may_defer: impl Fn(usize) -> bool,
     mut answer: impl FnMut(usize, Result<Answer<'l>, RequestError>) -> ControlFlow<()>,
 ) {
-    let plan = state.plan();
-    let stages = Stages { state, plan: &plan, now_ns };
     let mut index = 0;
     while index < requests.len() {
+        let plan = state.plan();
+        let stages = Stages { state, plan: &plan, now_ns };
         let mut matches = SmallVec::<[RuleMatch<'_>; BATCH_MAX + 16]>::new();
         let mut prepared = ArrayVec::<_, BATCH_MAX>::new();
         for request in requests[index..].iter().take(BATCH_MAX) {
@@ -65,6 +65,9 @@ pub(crate) fn check<'l>(
                 return;
             }
             index += 1;
+            if state.has_replaced(&plan) {
+                break;
+            }
         }
     }
 }

@@ -24,7 +24,8 @@ pub(crate) fn retry(
 /// Releases the check's reservations.
 pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: Ticket) {
     let plan = state.pin();
-    for TicketMatch { slot, hash, cost, is_reserved, .. } in ticket.0.matches {
+    for matched in ticket.0.matches.iter().filter(|it| rematch(&plan, it).is_some()) {
+        let TicketMatch { slot, hash, cost, is_reserved, .. } = *matched;
         if let Some(hash) = hash.filter(|_| is_reserved) {
             plan.lock(now_ns, hash).with_replicated(BucketId { slot, hash }, |it| it.release(cost));
         }

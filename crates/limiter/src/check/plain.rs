@@ -116,7 +116,8 @@ pub(super) fn admit_all<'l>(
 fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters)> {
     let RuleMatch { rule, hash, cost, .. } = *matched;
     let parameters = rule.parameters()?;
-    let is_plain =
-        !rule.shadow && !rule.is_queue() && (1..=parameters.level()?.burst()).contains(&cost);
-    is_plain.then_some((BucketId { slot: rule.slot, hash: hash? }, parameters))
+    if rule.shadow || rule.is_queue() || !(1..=parameters.level()?.burst()).contains(&cost) {
+        return None;
+    }
+    Some((BucketId { slot: rule.slot, hash: hash? }, parameters))
 }

@@ -20,6 +20,8 @@ pub(crate) struct KeyTemplate {
     /// Empty for `*`: one bucket for all.
     parts: Vec<Part>,
     ipv6_prefix: u8,
+    /// The template is `{key}`.
+    is_key: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +86,7 @@ impl KeyTemplate {
             return Err(format!("the key is longer than {TEXT_BYTES_MAX} bytes"));
         }
         if text == "*" {
-            return Ok(Self { parts: Vec::new(), ipv6_prefix });
+            return Ok(Self { parts: Vec::new(), ipv6_prefix, is_key: false });
         }
         let mut parts = Vec::new();
         let mut rest = text;
@@ -123,7 +125,7 @@ impl KeyTemplate {
         if parts.len() > PARTS_MAX {
             return Err(format!("the key `{text}` has more than {PARTS_MAX} parts"));
         }
-        Ok(Self { parts, ipv6_prefix })
+        Ok(Self { parts, ipv6_prefix, is_key: text == "{key}" })
     }
 
     /// The one source of a template that is a single `{name}`.
@@ -137,8 +139,7 @@ impl KeyTemplate {
     /// The request's key, if it is the only part and needs no digest.
     #[inline(always)]
     pub(crate) fn whole_key<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {
-        let is_key = matches!(self.parts.as_slice(), [Part::Source(Source::Key)]);
-        (is_key && request.key.len() <= CALL_WHOLE_BYTES_MAX).then_some(request.key)
+        (self.is_key && request.key.len() <= CALL_WHOLE_BYTES_MAX).then_some(request.key)
     }
 
     /// Writes the key of `request` to `out`. Each part has a length prefix, so different parts

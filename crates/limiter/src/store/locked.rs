@@ -23,6 +23,7 @@ const COOL_WHEN_FULL_NS: u64 = 50_000_000;
 
 /// A shard with its lock.
 #[derive(Debug)]
+#[repr(C)]
 pub(super) struct ShardCell {
     pub(super) shard: Mutex<Shard>,
     /// A [`TableAddress`], which is readable without the lock.
@@ -122,7 +123,10 @@ impl<'s> LockedShard<'s> {
         act: impl FnOnce(&mut Self, &mut OpenBucket<'s>) -> R,
     ) -> R {
         let mut bucket = OpenBucket::new(id, self.plan.parameters(id.slot));
-        self.open(&mut bucket);
+        if let Some(slot) = self.shard.open(&mut bucket).filter(|slot| *slot != id.slot) {
+            // The caller's rule was removed and added again. The bucket belongs to the new one.
+            (bucket.id.slot, bucket.of_rule) = (slot, None);
+        }
         let result = act(self, &mut bucket);
         self.close(&mut bucket);
         result
@@ -189,7 +193,7 @@ impl<'s> LockedShard<'s> {
         let peers = peers
             .as_mut()
             .filter(|peers| peers.group.is_whole() && parameters.level().is_some())?;
-        let row = table.hot_level(id.hash)?;
+        let row = table.hot_level(id)?;
         let heap =
             |hot: &Option<HotState>| Footprint::heap(hot.as_ref().map_or(0, HotState::heap_bytes));
         let before = heap(&row.hot);

@@ -94,7 +94,8 @@ impl Store {
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
         let cell = &self.shards[self.shard_of(hash)];
-        prefetch::prefetch_value(cell);
+        // Reading the address loads one of the two cache lines of the shard.
+        prefetch::prefetch(std::ptr::from_ref(cell).addr());
         cell.prefetch(hash);
     }
 

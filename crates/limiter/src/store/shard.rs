@@ -8,7 +8,7 @@ use crate::bucket::{
     Allowance, BucketRecord, BucketUsage, CELL_BYTES, Footprint, GroupView, Parameters, ShardPeers,
     Space, Unreplicated,
 };
-use crate::model::{BucketId, Terms};
+use crate::model::{BucketId, Slot, Terms};
 
 /// With its lock, a shard takes two cache lines.
 #[derive(Debug, Default)]
@@ -78,9 +78,11 @@ impl<'p> OpenBucket<'p> {
 }
 
 impl Shard {
-    pub(super) fn open(&mut self, bucket: &mut OpenBucket<'_>) {
-        bucket.position = self.table.take(bucket.id, &mut bucket.record);
-        bucket.booked = bucket.record.usage.footprint();
+    /// Returns the slot under which the bucket was stored, if it was.
+    pub(super) fn open(&mut self, bucket: &mut OpenBucket<'_>) -> Option<Slot> {
+        let (position, slot) = self.table.take(bucket.id, &mut bucket.record)?;
+        (bucket.position, bucket.booked) = (Some(position), bucket.record.usage.footprint());
+        Some(slot)
     }
 
     pub(super) fn close(&mut self, bucket: &mut OpenBucket<'_>) {

@@ -90,12 +90,17 @@ impl TableEntry {
 }
 
 impl BucketTable {
-    /// Moves the record of `id` into `record`, which must be empty. Returns the position of its
-    /// entry, if it has one. [`Self::put`] must follow.
+    /// Moves the record of `id` into `record`, which must be empty. Returns the position and slot
+    /// of its entry, if it has one. [`Self::put`] must follow.
     #[inline(always)]
-    pub(super) fn take(&mut self, id: BucketId, record: &mut BucketRecord) -> Option<usize> {
+    pub(super) fn take(
+        &mut self,
+        id: BucketId,
+        record: &mut BucketRecord,
+    ) -> Option<(usize, Slot)> {
         let mut found = self.entries.find_entry(id.hash, |entry| entry.hash == id.hash).ok()?;
         let (position, entry) = (found.bucket_index(), found.get_mut());
+        let slot = entry.id().slot;
         match std::mem::replace(entry, TableEntry::new(id, RecordPlace::Taken)).place() {
             RecordPlace::Inline(full_at) => record.usage.spent = Spent::Level(full_at),
             RecordPlace::Pooled(shape, row) => {
@@ -104,7 +109,7 @@ impl BucketTable {
             // Two buckets of one request have the same 64-bit hash.
             RecordPlace::Taken => {}
         }
-        Some(position)
+        Some((position, slot))
     }
 
     /// Stores `record`, or removes the bucket if it is empty. `position` comes from [`Self::take`]
@@ -154,8 +159,8 @@ impl BucketTable {
 
     /// A bucket's record in place, if it is nothing but a hot level.
     #[inline(always)]
-    pub(super) fn hot_level(&mut self, hash: u64) -> Option<&mut HotLevel> {
-        match self.entries.find(hash, |entry| entry.hash == hash)?.place() {
+    pub(super) fn hot_level(&mut self, id: BucketId) -> Option<&mut HotLevel> {
+        match self.entries.find(id.hash, |entry| entry.id() == id)?.place() {
             RecordPlace::Pooled(RecordShape::HotLevel, row) => {
                 Some(self.pools.as_mut()?.hot_levels.row_mut(row))
             }
@@ -317,7 +322,7 @@ mod tests {
 
     fn put_level(table: &mut BucketTable, id: BucketId, full_at: u64) {
         let mut record = BucketRecord::default();
-        let position = table.take(id, &mut record);
+        let position = table.take(id, &mut record).map(|(position, _)| position);
         record.usage.spent = Spent::Level(full_at);
         table.put(id, position, &mut record);
     }
@@ -339,7 +344,7 @@ mod tests {
         let id = |hash: u64| BucketId { slot: [0, LINK - 1, LINK][(hash % 3) as usize], hash };
         (0..900).for_each(|hash| put_level(&mut table, id(hash), u64::MAX - hash));
         for hash in 0..870 {
-            let position = table.take(id(hash), &mut BucketRecord::default());
+            let position = table.take(id(hash), &mut BucketRecord::default()).map(|it| it.0);
             table.put(id(hash), position, &mut BucketRecord::default());
         }
         let bytes = table.bytes();

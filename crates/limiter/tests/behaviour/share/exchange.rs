@@ -225,3 +225,20 @@ fn usage_of_the_previous_window_causes_no_drift_correction() {
     assert_eq!(group.left(next, "alice")[0], 980);
     assert_eq!(group.nodes[0].share_counts().echoes, 0);
 }
+
+/// An acknowledgement can arrive after its limit was removed and added again under another slot.
+#[test]
+fn a_delta_of_a_removed_rule_leaves_the_new_rules_bucket_alone() {
+    let limit = |name| limiter::Limit::new(name, bucket(100, 1, HOUR));
+    let plan = |name| limiter::Plan::compile(vec![limit(name)], limiter::Unmatched::Allow).unwrap();
+    let group = Group::of_all(2, &[limit("other"), limit("l")]);
+    let node = &group.nodes[0];
+    assert_eq!(group.passes(0, START, "k", 1), 1);
+    let deltas = group.due(0, START);
+    node.replace(START, plan("interim")).unwrap();
+    node.replace(START, plan("l")).unwrap();
+    assert_eq!(group.passes(0, START, "k", 5), 5);
+    node.replica().acknowledged(START, &deltas);
+    node.sweep(START, node.sweep_round());
+    assert_eq!(group.left(START, "k")[0], 95);
+}
