@@ -118,7 +118,7 @@ pub(crate) enum LimiterEvent {
     Expired,
     DebitClipped,
     Banned,
-    Listed,
+    AllowListed,
     OpaqueAddress,
 }
 
@@ -142,7 +142,7 @@ impl EventCounters {
             expired: sum(LimiterEvent::Expired),
             debits_clipped: sum(LimiterEvent::DebitClipped),
             banned: sum(LimiterEvent::Banned),
-            listed: sum(LimiterEvent::Listed),
+            listed: sum(LimiterEvent::AllowListed),
             opaque_addresses: sum(LimiterEvent::OpaqueAddress),
         }
     }

@@ -132,7 +132,7 @@ impl LimiterState {
     /// Whether there are any bans or lists.
     #[inline]
     pub(crate) fn has_listings(&self, plan: &Plan) -> bool {
-        plan.listed.is_some() || self.has_bans.load(Ordering::Relaxed)
+        plan.lists.is_some() || self.has_bans.load(Ordering::Relaxed)
     }
 
     /// See [`Listing::find`].
@@ -146,7 +146,7 @@ impl LimiterState {
             now_ns,
             request,
             &self.bans.load(),
-            plan.listed.as_deref(),
+            plan.lists.as_deref(),
             self.hasher.digester(),
         )
     }

@@ -10,7 +10,7 @@ use limiter::{Bucket, BucketState};
 use crate::clock::{MS, SECOND, Wall};
 use crate::exact::Exact;
 use crate::process::SimProcess;
-use crate::reading::BucketReading;
+use crate::reading::ObservedBucket;
 use crate::record::KeyOvershoot;
 use crate::scenario::Scenario;
 use crate::simulation::Simulation;
@@ -166,7 +166,7 @@ impl Inspector {
     /// The level of `key` on `process`, in ticks.
     pub(crate) fn level(&self, process: &SimProcess, key: usize, local_ns: u64) -> i128 {
         let KeyTruth { bucket, .. } = &self.keys[key];
-        BucketReading::of(process, *bucket, local_ns).level
+        ObservedBucket::of(process, *bucket, local_ns).level
     }
 
     pub(crate) fn state(&self, process: &SimProcess, key: usize, local_ns: u64) -> BucketState {
@@ -204,7 +204,7 @@ impl Inspector {
     /// Records the exit of `process`, which may lose its unreplicated usage.
     pub(crate) fn exited(&mut self, process: &SimProcess, now_ns: u64, local_ns: u64) {
         for key in &mut self.keys {
-            let reading = BucketReading::of(process, key.bucket, local_ns);
+            let reading = ObservedBucket::of(process, key.bucket, local_ns);
             let in_flight = u64::try_from(reading.unacknowledged).unwrap_or(0);
             key.lose(now_ns, key.truth.ticks(in_flight) + reading.unreplicated.max(0));
             key.presumed += key.truth.ticks(reading.reserved.unsigned_abs());
@@ -248,12 +248,12 @@ impl Simulation {
     }
 
     /// Reads `key` on every node that accepts checks.
-    fn readings(&self, key: usize) -> Vec<(usize, BucketReading)> {
+    fn readings(&self, key: usize) -> Vec<(usize, ObservedBucket)> {
         let KeyTruth { bucket, .. } = &self.inspector.keys[key];
         let running = self.nodes.iter().enumerate().filter_map(|(node, at)| {
             let process = at.process.as_ref().filter(|process| process.accepting)?;
             let local_ns = self.scenario.clocks[node].local(self.now_ns);
-            Some((node, BucketReading::of(process, *bucket, local_ns)))
+            Some((node, ObservedBucket::of(process, *bucket, local_ns)))
         });
         running.collect()
     }
@@ -294,7 +294,7 @@ impl Simulation {
     }
 
     /// Debt is bounded: twice what all nodes can have in flight, and ten seconds of refill.
-    fn check_debts(&mut self, key: usize, readings: &[(usize, BucketReading)]) {
+    fn check_debts(&mut self, key: usize, readings: &[(usize, ObservedBucket)]) {
         let truth = &self.inspector.keys[key].truth;
         let units = truth.capacity().max(FAST_UNITS) * self.nodes.len() as u64;
         let missing = 2 * truth.ticks(units) + truth.on_average(10 * SECOND);
@@ -313,14 +313,14 @@ impl Simulation {
 
     /// Checks that the cluster neither creates units nor loses usage. No level may exceed the truth
     /// plus the peers' usage in flight, and all levels must agree after a quiet second.
-    fn check_levels(&mut self, key: usize, readings: &[(usize, BucketReading)], is_healthy: bool) {
+    fn check_levels(&mut self, key: usize, readings: &[(usize, ObservedBucket)], is_healthy: bool) {
         let now_ns = self.now_ns;
         let inspector = &mut self.inspector;
         let (transit_ns, drift_ppm) = (inspector.transit_ns, inspector.drift_ppm);
         let (degraded_at_ns, all_degraded_ns) = (inspector.degraded_at_ns, inspector.degraded_ns);
         let all_overlapped_ns = inspector.overlapped_ns;
         let interval_ns = self.scenario.sync_interval_ns;
-        let is_at_edge = |(node, _): &&(usize, BucketReading)| {
+        let is_at_edge = |(node, _): &&(usize, ObservedBucket)| {
             let ahead_ns = self.scenario.walls[*node].ahead_ns(now_ns);
             inspector.keys[key].is_at_edge(now_ns, ahead_ns, inspector.slew_ppm)
         };
@@ -417,7 +417,7 @@ impl Simulation {
     pub(crate) fn inspect_admission(&mut self, node: usize, key: usize) {
         let process = self.nodes[node].process.as_ref().expect("only running nodes admit");
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
-        let reading = BucketReading::of(process, self.inspector.keys[key].bucket, local_ns);
+        let reading = ObservedBucket::of(process, self.inspector.keys[key].bucket, local_ns);
         if let Some(what) = reading.beyond_allowance() {
             self.inspector.violated(self.now_ns, format!("node {node}: key {key} {what}"));
         }
@@ -443,7 +443,7 @@ impl Simulation {
             }
             for (key, known) in self.inspector.keys.iter().enumerate() {
                 let local_ns = self.scenario.clocks[node].local(self.now_ns);
-                let reading = BucketReading::of(process, known.bucket, local_ns);
+                let reading = ObservedBucket::of(process, known.bucket, local_ns);
                 if reading.open_batches > 0 || reading.unknown != 0 {
                     stuck.push(format!("node {node} key {key}: {reading:?}"));
                 }

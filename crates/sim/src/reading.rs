@@ -5,7 +5,7 @@ use limiter::{Bucket, BucketState};
 use crate::process::SimProcess;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BucketReading {
+pub(crate) struct ObservedBucket {
     /// The level that all nodes should agree on, in ticks. It is negative in debt.
     pub(crate) level: i128,
     /// The unreplicated usage, in ticks.
@@ -27,7 +27,7 @@ pub(crate) struct BucketReading {
     has_spent_reserved: bool,
 }
 
-impl BucketReading {
+impl ObservedBucket {
     /// Reads `bucket` on `process` at its own time `local_ns`.
     pub(crate) fn of(process: &SimProcess, bucket: Bucket, local_ns: u64) -> Self {
         let state: BucketState = process.limiter.bucket_state(local_ns, bucket).unwrap_or_default();

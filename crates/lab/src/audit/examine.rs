@@ -336,7 +336,7 @@ struct ExaminePass<'a> {
     limits: &'a BTreeMap<u64, LimitRecord>,
     subset: HashSubset,
     buckets_max: usize,
-    buckets: HashMap<(u64, u64), BucketUsage>,
+    buckets: HashMap<(u64, u64), AuditedUsage>,
     /// The subsets that did not fit and need passes of their own.
     postponed: Vec<HashSubset>,
     /// Sums by limit and node.
@@ -344,7 +344,7 @@ struct ExaminePass<'a> {
 }
 
 #[derive(Clone, Debug, Default)]
-struct BucketUsage {
+struct AuditedUsage {
     all: WindowSearch,
     connected: WindowSearch,
     /// The number of partitions that had ended at this bucket's previous event.
@@ -435,7 +435,7 @@ impl LimitFindings {
         }
     }
 
-    fn add(&mut self, hash: u64, bucket: &BucketUsage, keys: usize) {
+    fn add(&mut self, hash: u64, bucket: &AuditedUsage, keys: usize) {
         self.keys += 1;
         let bound = self.bound();
         if let Some(window) = bucket.connected.worst() {

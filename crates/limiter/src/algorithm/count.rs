@@ -211,7 +211,7 @@ impl Counter {
 
     /// Removes up to `units`, newest first, and returns them. `u64::MAX` also clears the peers'
     /// usage in a window that has not begun here.
-    pub(crate) fn give_back(&self, count: &mut Count, units: u64, now: Now) -> TimedUnits {
+    pub(crate) fn refund(&self, count: &mut Count, units: u64, now: Now) -> TimedUnits {
         let mut taken = TimedUnits::new();
         match (self, &mut *count) {
             (Self::Window(window), Count::Window(count)) => {
@@ -301,12 +301,12 @@ impl Counter {
     }
 
     /// Whether local usage at `a` and `b` may share a delta.
-    pub(crate) fn is_one_grain(&self, a: When, b: When) -> bool {
+    pub(crate) fn shares_delta(&self, a: When, b: When) -> bool {
         self.is_same_slice(a, b, DELTA_SLICES)
     }
 
     /// Whether usage at `a` and `b` may share a backlog entry.
-    pub(crate) fn is_one_class(&self, a: When, b: When) -> bool {
+    pub(crate) fn shares_backlog_entry(&self, a: When, b: When) -> bool {
         self.is_same_slice(a, b, BACKLOG_SLICES)
     }
 
@@ -322,7 +322,7 @@ impl Counter {
 }
 
 /// The time of merged usage. It is the later one, so that no unit expires early.
-pub(crate) fn younger(a: When, b: When) -> When {
+pub(crate) fn later(a: When, b: When) -> When {
     a.max(b)
 }
 

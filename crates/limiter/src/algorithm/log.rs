@@ -89,8 +89,8 @@ impl SlidingLog {
     /// forwards.
     pub(crate) fn remove_near(&self, log: &mut Log, at_ns: u64, units: u64) -> u64 {
         let units = usize::try_from(units).unwrap_or(usize::MAX);
-        let younger = log.times.partition_point(|&at| at <= at_ns);
-        let first = younger.saturating_sub(units);
+        let later = log.times.partition_point(|&at| at <= at_ns);
+        let first = later.saturating_sub(units);
         let end = first.saturating_add(units).min(log.len());
         log.remove(first..end)
     }

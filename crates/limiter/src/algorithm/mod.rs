@@ -10,10 +10,10 @@ mod now;
 mod token_bucket;
 mod window;
 
-pub(crate) use count::{Count, Counter, younger};
+pub(crate) use count::{Count, Counter, later};
 use log::SlidingLog;
 pub(crate) use now::Now;
-pub(crate) use token_bucket::{Room, TokenBucket};
+pub(crate) use token_bucket::{CostFit, TokenBucket};
 use window::WindowCounter;
 
 use crate::model::{Quota, Rate};

@@ -32,7 +32,7 @@ pub(crate) struct TokenBucket {
 
 /// Whether a bucket covers a cost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum CostFit {
     Fits,
     /// The cost fits after this wait, which is [`Wait::NEVER`] if it exceeds the capacity.
     After(Wait),
@@ -77,7 +77,7 @@ impl TokenBucket {
 
     /// Whether [`TokenBucket::nearest`] accepts the parameters: none is 0, at most one unit refills
     /// per nanosecond, and the burst refills within 2^62 ns. This costs one division.
-    pub(crate) fn can_be(rate: Rate, burst: u64) -> bool {
+    pub(crate) fn is_valid(rate: Rate, burst: u64) -> bool {
         let Rate { count, period_ns } = rate;
         let is_rate = (1..=period_ns).contains(&count);
         is_rate
@@ -88,7 +88,7 @@ impl TokenBucket {
     /// Like [`Self::new`], but rounds the rate down until the ticks fit and take several seconds to
     /// wrap. Returns `None` if the parameters are invalid.
     pub(crate) fn nearest(rate: Rate, burst: u64) -> Option<Self> {
-        if !Self::can_be(rate, burst) {
+        if !Self::is_valid(rate, burst) {
             return None;
         }
         let exact = Self::new(rate, burst).ok().filter(|exact| exact.per_ns <= PER_NS_MAX);
@@ -140,13 +140,17 @@ impl TokenBucket {
 
     /// Whether `cost` units fit when `missing` ticks are missing.
     #[inline]
-    pub(crate) fn room(&self, missing: u64, cost: u64) -> Room {
+    pub(crate) fn fit(&self, missing: u64, cost: u64) -> CostFit {
         if cost > self.burst {
-            return Room::After(Wait::NEVER);
+            return CostFit::After(Wait::NEVER);
         }
         // At most 2^63 + 2^62: a debt is at most one burst, and the cost at most another.
         let wanted = missing + cost * self.per_unit;
-        if wanted <= self.full { Room::Fits } else { Room::After(self.wait(wanted - self.full)) }
+        if wanted <= self.full {
+            CostFit::Fits
+        } else {
+            CostFit::After(self.wait(wanted - self.full))
+        }
     }
 
     /// Spends `cost` unconditionally. Returns the missing ticks, and whether the debt was clamped
@@ -228,7 +232,7 @@ mod tests {
         let b = TokenBucket::new(rate, most).unwrap();
         assert_eq!(u128::from(b.full), FULL_TICKS_MAX);
         assert_eq!(b.debit(b.full, u64::MAX), (b.full * 2, true));
-        assert_eq!(b.room(b.full * 2, most), Room::After(b.wait(b.full * 2)));
+        assert_eq!(b.fit(b.full * 2, most), CostFit::After(b.wait(b.full * 2)));
         let refusal = TokenBucket::new(rate, most + 1).unwrap_err();
         assert!(refusal.contains(&format!("lower the burst to {most}")), "{refusal}");
     }
@@ -237,9 +241,9 @@ mod tests {
     fn never_has_room_for_more_than_the_capacity() {
         let b = bucket(1, 86_400 * SECOND, 1);
         for cost in [2, 1 << 31, 1 << 32, u64::MAX >> 1, u64::MAX] {
-            assert_eq!(b.room(0, cost), Room::After(Wait::NEVER));
+            assert_eq!(b.fit(0, cost), CostFit::After(Wait::NEVER));
         }
-        assert_eq!(b.room(0, 1), Room::Fits);
+        assert_eq!(b.fit(0, 1), CostFit::Fits);
     }
 
     #[test]
@@ -247,7 +251,7 @@ mod tests {
         let b = bucket(3, 2 * SECOND, 3);
         assert_eq!((b.per_ns, b.per_unit), (3, 2 * SECOND));
         let missing = b.debit(0, 3).0;
-        assert_eq!(b.room(missing, 1), Room::After(Wait::from_ns(666_666_667)));
+        assert_eq!(b.fit(missing, 1), CostFit::After(Wait::from_ns(666_666_667)));
     }
 
     #[test]
@@ -262,7 +266,7 @@ mod tests {
         let b = bucket(1, SECOND, 5);
         let (missing, clipped) = b.debit(0, 8);
         assert_eq!((b.remaining(missing), clipped), (0, false));
-        assert_eq!(b.room(missing, 0), Room::After(Wait::from_ns(3 * SECOND)));
+        assert_eq!(b.fit(missing, 0), CostFit::After(Wait::from_ns(3 * SECOND)));
         assert_eq!(b.debit(missing, 2), (b.full * 2, false));
         assert_eq!(b.debit(missing, 3), (b.full * 2, true));
     }

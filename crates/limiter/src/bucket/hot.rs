@@ -10,7 +10,7 @@ use super::demand::{Fading, IDLE, ONE, step_at};
 use super::drift::LowerPeer;
 use super::parameters::Parameters;
 use super::reservation::Reservations;
-use crate::algorithm::{Counter, younger};
+use crate::algorithm::{Counter, later};
 use crate::model::When;
 
 /// A node publishes before it acknowledges a claim of this percentage of all demand.
@@ -109,12 +109,12 @@ impl HotState {
         let times = &mut self.rare.get_or_insert_default().times;
         // Equal times must merge, because a backlog has each time of a batch only once.
         let merges = |(other, had): &&mut (When, i64)| {
-            *other == when || counter.is_one_grain(*other, when) && (*had < 0) == (units < 0)
+            *other == when || counter.shares_delta(*other, when) && (*had < 0) == (units < 0)
         };
         // Usage can only merge with the last entry, but a refund may be older.
         match times.iter_mut().rev().take(2).find(merges) {
             Some((other, had)) => {
-                *other = younger(*other, when);
+                *other = later(*other, when);
                 *had = had.saturating_add(units);
             }
             None => times.push((when, units)),
@@ -276,8 +276,8 @@ impl HotState {
     }
 
     /// Whether the next delta must announce a reservation or an objection.
-    pub(super) fn has_news(&self) -> bool {
-        self.reservations().is_some_and(Reservations::has_news)
+    pub(super) fn needs_publishing(&self) -> bool {
+        self.reservations().is_some_and(Reservations::needs_publishing)
     }
 
     /// Whether the bucket can cool, which drops this state.
@@ -329,7 +329,7 @@ mod tests {
         hot.unpublished = 1;
         let waits: Vec<bool> = (0..7).map(|_| hot.receive_demand(10 * 256, u32::MAX)).collect();
         assert_eq!(waits, [false, false, false, false, false, false, true]);
-        // From the next batch on they are counted anew.
+        // From the next batch on they are counted from zero.
         assert_eq!((hot.publish(256), hot.unpublished, hot.demand_in_flight), (1, 0, 256));
         hot.unpublished = 1;
         assert!(!hot.receive_demand(10 * 256, u32::MAX));

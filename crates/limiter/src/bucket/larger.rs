@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 
-use super::parameters::{Parameters, UNHEARD_NS};
+use super::parameters::{Parameters, SYNC_INTERVAL_NS_MAX};
 use crate::algorithm::Algorithm;
 use crate::model::{Numbers, Slot};
 
@@ -178,7 +178,7 @@ impl Parameters {
         let [burst_wide, per_ns, per_unit] = [burst, per_ns, per_unit].map(u128::from);
         let (refilled, lasts_ns) = match &self.algorithm {
             Algorithm::Level(_) => (
-                u128::from(UNHEARD_NS) * per_ns / per_unit.max(1),
+                u128::from(SYNC_INTERVAL_NS_MAX) * per_ns / per_unit.max(1),
                 (burst_wide * per_unit).div_ceil(per_ns.max(1)),
             ),
             Algorithm::Count(counter) => {
@@ -187,7 +187,7 @@ impl Parameters {
                     0 => counter.rate().period_ns.into(),
                     length_ms => length_ms * MS_NS,
                 };
-                (burst_wide * u128::from(UNHEARD_NS) / length_ns, 2 * length_ns)
+                (burst_wide * u128::from(SYNC_INTERVAL_NS_MAX) / length_ns, 2 * length_ns)
             }
         };
         let narrow = |wide: u128| u64::try_from(wide).unwrap_or(u64::MAX);

@@ -2,7 +2,7 @@
 
 use super::parameters::Parameters;
 use super::spent::Spent;
-use crate::algorithm::{Algorithm, Counter, Now, Room, TokenBucket};
+use crate::algorithm::{Algorithm, CostFit, Counter, Now, TokenBucket};
 use crate::model::{Op, Reason, Wait, When};
 
 /// Why a cost does not pass, and how long until it may.
@@ -37,9 +37,9 @@ impl LocalLevel<'_> {
     /// Returns why `cost` units do not fit, if they do not.
     #[inline(always)]
     pub(crate) fn test(&self, cost: u64) -> Option<BucketDenial> {
-        match self.level.room(self.missing, cost) {
-            Room::Fits => None,
-            Room::After(wait) => Some((Reason::Limit, wait)),
+        match self.level.fit(self.missing, cost) {
+            CostFit::Fits => None,
+            CostFit::After(wait) => Some((Reason::Limit, wait)),
         }
     }
 
@@ -136,7 +136,7 @@ impl<'a> LocalBucket<'a> {
             return Committed::default();
         }
         if matches!(op, Op::Refund | Op::Reset) {
-            let returned = self.spent.count_mut().map(|count| counter.give_back(count, cost, now));
+            let returned = self.spent.count_mut().map(|count| counter.refund(count, cost, now));
             let units = returned.into_iter().flatten().map(|(_, units)| units).sum();
             return Committed { units, is_clipped: false };
         }

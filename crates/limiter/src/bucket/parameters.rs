@@ -13,11 +13,11 @@ pub(super) const SLACK: u64 = 1;
 pub(super) const TRUST: u64 = 1;
 /// Like [`TRUST`], but for every node, if the accuracy is `fast`.
 pub(super) const TRUST_FAST: u64 = 8;
-/// See [`Parameters::hidden_max`].
-const HIDDEN_PART: u64 = 8;
-const HIDDEN_NS: u64 = 20_000_000;
-/// See [`Parameters::brisk_intervals`].
-const BRISK_INTERVALS: i128 = 30;
+/// See [`Parameters::unpublished_max`].
+const UNPUBLISHED_PART: u64 = 8;
+const UNPUBLISHED_NS: u64 = 20_000_000;
+/// See [`Parameters::fast_refill_intervals`].
+const FAST_REFILL_INTERVALS: i128 = 30;
 
 /// A compiled quota.
 #[derive(Debug)]
@@ -147,10 +147,10 @@ impl Parameters {
     /// A bucket that refills within this many sync intervals justifies early flushes at any level.
     /// Windows and logs get a higher bound, because their unused shares expire. A level keeps them
     /// for later.
-    pub(super) fn brisk_intervals(&self) -> i128 {
+    pub(super) fn fast_refill_intervals(&self) -> i128 {
         match &self.algorithm {
             Algorithm::Level(_) => 3,
-            Algorithm::Count(_) => BRISK_INTERVALS,
+            Algorithm::Count(_) => FAST_REFILL_INTERVALS,
         }
     }
 
@@ -185,7 +185,7 @@ impl Parameters {
     pub(crate) fn missing_max(&self, size: usize) -> u64 {
         let each = self.capacity.max(extra_units(self.accuracy, self.capacity));
         let ticks_of = |each: u64| u128::from(each) * 2 * size as u128 * u128::from(self.per_unit);
-        let ticks = ticks_of(each).saturating_add(self.algorithm.flow(UNHEARD_NS));
+        let ticks = ticks_of(each).saturating_add(self.algorithm.flow(SYNC_INTERVAL_NS_MAX));
         let ticks = match self.larger.get() {
             0 => ticks,
             larger => ticks.max(ticks_of(larger)),
@@ -209,9 +209,10 @@ impl Parameters {
 
     /// With this many unpublished units, one of `n` nodes must publish before it acknowledges a
     /// peer's usage.
-    pub(super) fn hidden_max(&self, n: usize) -> i64 {
-        let refilled = self.algorithm.flow(HIDDEN_NS) / u128::from(self.per_unit.max(1));
-        let part = (self.capacity / HIDDEN_PART).max(u64::try_from(refilled).unwrap_or(u64::MAX));
+    pub(super) fn unpublished_max(&self, n: usize) -> i64 {
+        let refilled = self.algorithm.flow(UNPUBLISHED_NS) / u128::from(self.per_unit.max(1));
+        let part =
+            (self.capacity / UNPUBLISHED_PART).max(u64::try_from(refilled).unwrap_or(u64::MAX));
         i64::try_from(part / n as u64).unwrap_or(i64::MAX).max(1)
     }
 
@@ -247,7 +248,7 @@ impl Terms {
     /// assert!(!terms(16, 0, 60).make_a_bucket());
     /// ```
     pub fn make_a_bucket(&self) -> bool {
-        TokenBucket::can_be(self.rate, self.burst)
+        TokenBucket::is_valid(self.rate, self.burst)
     }
 }
 
@@ -282,6 +283,6 @@ pub(super) fn extra_units(accuracy: Accuracy, burst: u64) -> u64 {
 }
 
 /// The longest sync interval that the configuration allows.
-pub(super) const UNHEARD_NS: u64 = 10_000_000_000;
+pub(super) const SYNC_INTERVAL_NS_MAX: u64 = 10_000_000_000;
 /// A debt must end within 2^63 ticks, so that wrapping differences stay unambiguous.
 const MISSING_TICKS_MAX: u64 = (1 << 63) - 1;

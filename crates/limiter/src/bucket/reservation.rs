@@ -21,7 +21,7 @@ const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 1_000_000_000;
 pub(crate) struct Reservations {
     own: Option<Reservation>,
     /// The next delta must carry the local reservation, because it changed or as an objection.
-    has_news: bool,
+    needs_publishing: bool,
     /// Units spent from local reservations. They are not in flight, because peers treat them as
     /// reserved until the usage arrives.
     spent: Vec<(u64, Progress)>,
@@ -120,12 +120,15 @@ impl Reservations {
         self.spent.iter().map(|(units, _)| units).sum()
     }
 
-    pub(super) fn has_news(&self) -> bool {
-        self.has_news
+    pub(super) fn needs_publishing(&self) -> bool {
+        self.needs_publishing
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.own.is_none() && !self.has_news && self.spent.is_empty() && self.of_peers.is_empty()
+        self.own.is_none()
+            && !self.needs_publishing
+            && self.spent.is_empty()
+            && self.of_peers.is_empty()
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -153,7 +156,7 @@ impl Reservations {
                 });
             }
         }
-        self.has_news = true;
+        self.needs_publishing = true;
         true
     }
 
@@ -184,7 +187,7 @@ impl Reservations {
         let Some(own) = self.own.filter(|own| own.units() > units) else { return false };
         let checks = units / own.cost;
         self.own = (checks > 0).then_some(Reservation { checks, ..own });
-        self.has_news = true;
+        self.needs_publishing = true;
         true
     }
 
@@ -192,9 +195,9 @@ impl Reservations {
     /// objection is a delta that reserves 0. Returns whether a delta is due.
     pub(super) fn object(&mut self) -> bool {
         for reservation in self.of_peers.iter_mut().filter(|_| self.own.is_none()) {
-            self.has_news |= !std::mem::replace(&mut reservation.is_contested, true);
+            self.needs_publishing |= !std::mem::replace(&mut reservation.is_contested, true);
         }
-        self.has_news
+        self.needs_publishing
     }
 
     /// Records a denial. Returns whether the client is likely to retry at this node.
@@ -221,7 +224,7 @@ impl Reservations {
         if let Some(own) = self.own.as_mut().filter(|own| own.progress == Progress::Unpublished) {
             own.progress = Progress::InFlight(open_deltas);
         }
-        std::mem::take(&mut self.has_news).then(|| self.own.map_or(0, |own| own.units()))
+        std::mem::take(&mut self.needs_publishing).then(|| self.own.map_or(0, |own| own.units()))
     }
 
     /// Every peer acknowledged the oldest open delta of the bucket.
@@ -236,7 +239,7 @@ impl Reservations {
     }
 
     /// Applies the reservation, release or objection in a peer's delta.
-    pub(super) fn hear(&mut self, peer: u8, delta: &Delta, now_ns: u64) {
+    pub(super) fn receive(&mut self, peer: u8, delta: &Delta, now_ns: u64) {
         self.has_denied_last &= delta.demand == 0;
         let Some(units) = delta.reserved else { return };
         let before = self.of_peers.extract_if(.., |it| it.peer == peer).next();

@@ -6,7 +6,7 @@ use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
 use super::reservation::{Reservation, Reservations};
 use super::ticks::saturated;
-use super::unreplicated::Burden;
+use super::unreplicated::Deduction;
 use crate::model::{Accuracy, View, Wait};
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
@@ -19,7 +19,7 @@ pub(crate) struct Share {
     /// The common level, which is negative in debt.
     level: i128,
     /// The usage outside the common level.
-    burden: Burden,
+    deduction: Deduction,
     /// What the group may still spend.
     available: i128,
     /// The part of `available` that this node and its peers have reserved.
@@ -43,18 +43,18 @@ impl Share {
     pub(super) fn new(
         parameters: &Parameters,
         hash: u64,
-        (level, burden): (i128, Burden),
+        (level, deduction): (i128, Deduction),
         hot: Option<&HotState>,
         group: &GroupView,
         sync_interval_ns: u64,
     ) -> Self {
         let capacity = group.quota(parameters, parameters.full(), hash);
         // A refund that missing members lack belongs to this group only in part.
-        let (level, burden) = match burden.ticks < 0 {
-            true => ((level - burden.ticks).min(parameters.full()), Burden::default()),
-            false => (level, burden),
+        let (level, deduction) = match deduction.ticks < 0 {
+            true => ((level - deduction.ticks).min(parameters.full()), Deduction::default()),
+            false => (level, deduction),
         };
-        let available = group.quota(parameters, level, hash) - burden.ticks;
+        let available = group.quota(parameters, level, hash) - deduction.ticks;
         let unseen = hot.map_or(0, |hot| parameters.signed_ticks(hot.unseen()));
         let demand = hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand));
         let reservations = hot.and_then(HotState::reservations);
@@ -68,7 +68,7 @@ impl Share {
         };
         Self {
             level,
-            burden,
+            deduction,
             available,
             reserved,
             capacity,
@@ -156,7 +156,8 @@ impl Share {
     /// Whether the level is high enough, or the bucket refills fast enough, to justify a message.
     pub(super) fn is_worth_flushing(&self, parameters: &Parameters) -> bool {
         let interval = parameters.flow(self.sync_interval_ns);
-        self.is_high(parameters) || parameters.full() < parameters.brisk_intervals() * interval
+        self.is_high(parameters)
+            || parameters.full() < parameters.fast_refill_intervals() * interval
     }
 
     /// Whether the level exceeds the group's refill of one and a half sync intervals. A fixed
@@ -184,7 +185,7 @@ impl Share {
         if self.reach == self.size {
             self.level -= ticks;
         } else {
-            self.burden.ticks += ticks;
+            self.deduction.ticks += ticks;
         }
     }
 
@@ -215,7 +216,7 @@ impl Share {
     pub(super) fn until_idle(&self, parameters: &Parameters) -> Wait {
         refill_time(
             parameters,
-            (parameters.full() - self.level).max(0) + self.to_repay(self.burden.ticks),
+            (parameters.full() - self.level).max(0) + self.to_repay(self.deduction.ticks),
         )
     }
 
@@ -236,10 +237,10 @@ impl Share {
             return Wait::NEVER;
         }
         // The partition quota must cover the cost and the unreplicated usage.
-        let (needed, unit) = ((wanted + self.burden.ticks).max(0), parameters.ticks(1));
+        let (needed, unit) = ((wanted + self.deduction.ticks).max(0), parameters.ticks(1));
         let units =
             u64::try_from(parameters.units(needed + unit - 1)).expect("both are below 2^63");
-        let ticks = match view.whole_of(units, hash).cast_signed().checked_mul(unit) {
+        let ticks = match view.units_for_quota(units, hash).cast_signed().checked_mul(unit) {
             Some(level) if level <= full => level - self.level,
             // A full level is not enough. From then on, its refill repays the usage.
             _ => full - self.level + self.to_repay(needed - self.capacity),
@@ -254,7 +255,7 @@ impl Share {
             return 0;
         }
         let (reach, size) = (self.reach as i128, self.size as i128);
-        ((ticks * size - i128::from(self.burden.remainder)).max(0) + reach - 1) / reach
+        ((ticks * size - i128::from(self.deduction.remainder)).max(0) + reach - 1) / reach
     }
 }
 

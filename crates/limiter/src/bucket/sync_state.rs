@@ -49,10 +49,10 @@ pub(crate) enum SyncEvent {
     Dropped,
     Clipped,
     ShareDenied,
-    Held,
+    Deferred,
     Reserved,
     Released,
-    Echo,
+    DriftCorrection,
 }
 
 const EVENTS: usize = 8;
@@ -233,10 +233,10 @@ impl SyncState {
             dropped: read(SyncEvent::Dropped),
             clipped: read(SyncEvent::Clipped),
             share_denied: read(SyncEvent::ShareDenied),
-            held: read(SyncEvent::Held),
+            held: read(SyncEvent::Deferred),
             reserved: read(SyncEvent::Reserved),
             released: read(SyncEvent::Released),
-            echoes: read(SyncEvent::Echo),
+            echoes: read(SyncEvent::DriftCorrection),
             debt_permille: self.debt_permille.load(Ordering::Relaxed),
         }
     }

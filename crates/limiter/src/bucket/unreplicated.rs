@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use super::parameters::Parameters;
 use super::ticks::saturated;
-use crate::algorithm::{Count, Counter, Now, younger};
+use crate::algorithm::{Count, Counter, Now, later};
 use crate::model::{Members, When};
 
 /// The sequence number of backlog that no batch has carried.
@@ -36,7 +36,7 @@ pub(crate) struct Unreplicated {
 
 /// The amount by which unreplicated usage reduces the group's partition quota.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Burden {
+pub(crate) struct Deduction {
     /// The usage minus the relief. It is negative if refunds exceed it.
     pub(crate) ticks: i128,
     /// The remainder of the last drain, in 1/N of a tick.
@@ -163,9 +163,9 @@ impl Unreplicated {
         self.relief_of = if self.count.is_some() { self.ticks } else { 0 };
     }
 
-    pub(crate) fn burden(&self) -> Burden {
+    pub(crate) fn deduction(&self) -> Deduction {
         let ticks = i128::from(self.ticks) - i128::from(self.relief());
-        Burden { ticks, remainder: self.remainder }
+        Deduction { ticks, remainder: self.remainder }
     }
 
     pub(crate) fn drained_ns(&self) -> u64 {
@@ -181,8 +181,9 @@ impl Unreplicated {
         when: When,
         ticks: i64,
     ) {
-        let may_merge =
-            |backlog: &BacklogEntry| counter.is_none_or(|it| it.is_one_class(backlog.when, when));
+        let may_merge = |backlog: &BacklogEntry| {
+            counter.is_none_or(|it| it.shares_backlog_entry(backlog.when, when))
+        };
         let is_same =
             |backlog: &&BacklogEntry| backlog.seq == seq && seq != UNSENT && backlog.when == when;
         let same = self.backlog.iter().filter(is_same);
@@ -196,7 +197,7 @@ impl Unreplicated {
         {
             Some(backlog) if seq == UNSENT || counter.is_none() || backlog.when == when => {
                 backlog.ticks = backlog.ticks.saturating_add(ticks);
-                backlog.when = younger(backlog.when, when);
+                backlog.when = later(backlog.when, when);
             }
             _ => self.backlog.push(BacklogEntry { peers, seq, ticks, when }),
         }
@@ -254,10 +255,11 @@ impl Unreplicated {
     pub(crate) fn backlog_for(&self, counter: Option<&Counter>, peer: u8) -> Sums {
         let mut sums = Sums::new();
         for backlog in self.backlog.iter().filter(|backlog| backlog.peers.contains(peer)) {
-            let may_merge = |when| counter.is_none_or(|it| it.is_one_class(when, backlog.when));
+            let may_merge =
+                |when| counter.is_none_or(|it| it.shares_backlog_entry(when, backlog.when));
             match sums.iter_mut().find(|(when, _)| may_merge(*when)) {
                 Some((when, ticks)) => {
-                    *when = younger(*when, backlog.when);
+                    *when = later(*when, backlog.when);
                     *ticks = ticks.saturating_add(backlog.ticks);
                 }
                 None => sums.push((backlog.when, backlog.ticks)),
@@ -269,13 +271,13 @@ impl Unreplicated {
 
     /// Replaces the backlog of `peer` by the sums just sent to it, each with its frame's sequence
     /// number.
-    pub(crate) fn tag(&mut self, peer: u8, tagged: &[(u64, When, i64)]) {
+    pub(crate) fn mark_sent(&mut self, peer: u8, sent: &[(u64, When, i64)]) {
         for backlog in self.backlog.iter_mut().filter(|backlog| backlog.peers.contains(peer)) {
             backlog.peers = backlog.peers.without(peer);
         }
         self.backlog.retain(|backlog| !backlog.peers.is_empty());
         let peers = Members::only(peer);
-        let rows = tagged.iter().map(|(seq, when, ticks)| BacklogEntry {
+        let rows = sent.iter().map(|(seq, when, ticks)| BacklogEntry {
             peers,
             seq: *seq,
             ticks: *ticks,

@@ -26,7 +26,7 @@ pub(super) fn defer<'p>(
         return None;
     }
     if !intent.is_retry && !lanes.iter().any(|lane| lane.matched.is_reserved) {
-        sync.count(SyncEvent::Held);
+        sync.count(SyncEvent::Deferred);
     }
     let waits_for = lanes.iter().find(|lane| lane.refuses()).expect("a rule refuses").bucket.id;
     let matches = lanes.iter().map(|lane| {

@@ -375,8 +375,11 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     pub(super) fn answer_listed(&self, listing: Listing) -> Decision<'l> {
-        let event =
-            if listing == Listing::Allowed { LimiterEvent::Listed } else { LimiterEvent::Banned };
+        let event = if listing == Listing::Allowed {
+            LimiterEvent::AllowListed
+        } else {
+            LimiterEvent::Banned
+        };
         self.state.counters.add(event, 1);
         self.decision(listing.verdict())
     }

@@ -46,7 +46,7 @@ impl<'l> Verdicts<'l> {
         }
         if !verdict.shadow {
             self.delay = self.delay.max(verdict.delay);
-            if self.strictest.as_ref().is_none_or(|strictest| verdict.decides_over(strictest)) {
+            if self.strictest.as_ref().is_none_or(|strictest| verdict.is_stricter_than(strictest)) {
                 self.strictest = Some(verdict);
             }
         }

@@ -164,7 +164,7 @@ impl<'p> Verdict<'p> {
 
     /// Whether this verdict is stricter than `other`. A denial beats an admission. Among denials
     /// the longer wait wins, and among admissions the smaller remaining fraction.
-    pub(crate) fn decides_over(&self, other: &Self) -> bool {
+    pub(crate) fn is_stricter_than(&self, other: &Self) -> bool {
         match (self.allowed, other.allowed) {
             (false, false) => self.retry_after > other.retry_after,
             (true, true) => self.has_less_left_than(other),

@@ -63,7 +63,7 @@ impl View {
     }
 
     /// The inverse of [`Self::part`]: the fewest units whose partition quota is at least `wanted`.
-    pub(crate) fn whole_of(&self, wanted: u64, hash: u64) -> u128 {
+    pub(crate) fn units_for_quota(&self, wanted: u64, hash: u64) -> u128 {
         let Some(before) = wanted.checked_sub(1) else { return 0 };
         if self.is_whole() {
             return u128::from(wanted);

@@ -20,7 +20,7 @@ pub(super) fn grant(
     let (plan, mut buffer) = (state.pin(), Matched::new());
     let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
     let (mut operated, mut lacks_room) = (Operated::default(), false);
-    for rule in rules.filter(|rule| limit.is_none_or(|name| plan.is_of(rule, name))) {
+    for rule in rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name))) {
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
         let (id, mut shard) = (BucketId { slot: rule.slot, hash }, plan.lock(now_ns, hash));
         let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);

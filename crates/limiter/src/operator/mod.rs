@@ -64,7 +64,7 @@ fn override_of(
     let plan = state.plan();
     let rule = plan
         .matched(request, &mut Matched::new())
-        .find(|rule| plan.is_of(rule, name))
+        .find(|rule| plan.has_name(rule, name))
         .ok_or(OperationError::NoLimit)?;
     let (hash, _) =
         state.hasher.hash(rule.id, &rule.template, request).map_err(|_| OperationError::NoLimit)?;

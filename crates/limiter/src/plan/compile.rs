@@ -3,7 +3,7 @@
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 
-use super::identity::Identity;
+use super::identity::RuleIdentity;
 use super::matching::{Conditions, ListedKeys, Matcher, Pattern, PatternId, Rank};
 use super::naming::{check_name, override_name};
 use super::rule::{Rule, RuleAt};
@@ -57,7 +57,7 @@ pub(super) fn per_request_rule(limits: usize, slot: Slot) -> Rule {
 }
 
 fn rule_id(limit: &Limit, override_name: &str, quota: &Quota) -> u64 {
-    let identity = Identity {
+    let identity = RuleIdentity {
         name: &limit.name,
         override_name,
         key_template: &limit.key,

@@ -21,7 +21,7 @@ pub struct Plan {
     unmatched: Unmatched,
     per_request: Option<RuleIndex>,
     /// The allow and ban lists, unless both are empty.
-    pub(crate) listed: Option<Box<CompiledLists>>,
+    pub(crate) lists: Option<Box<CompiledLists>>,
     /// Computed on first use.
     pub(crate) fingerprint: OnceLock<u64>,
 }
@@ -42,7 +42,7 @@ impl Plan {
             matcher,
             unmatched,
             per_request: None,
-            listed: None,
+            lists: None,
             fingerprint: OnceLock::new(),
         })
     }
@@ -70,8 +70,8 @@ impl Plan {
     /// # Errors
     /// Fails if a key or network is on both lists. The message names it.
     pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
-        let listed = CompiledLists::new(lists)?;
-        self.listed = (!listed.is_empty()).then(|| Box::new(listed));
+        let lists = CompiledLists::new(lists)?;
+        self.lists = (!lists.is_empty()).then(|| Box::new(lists));
         self.fingerprint = OnceLock::new();
         Ok(self)
     }
@@ -102,7 +102,7 @@ impl Plan {
     }
 
     /// Whether `name` is the name of `rule` or of its limit.
-    pub(crate) fn is_of(&self, rule: &Rule, name: &str) -> bool {
+    pub(crate) fn has_name(&self, rule: &Rule, name: &str) -> bool {
         let limit = self.limits.get(rule.at().limit);
         rule.name() == name || limit.is_some_and(|limit| limit.name == name)
     }

@@ -24,7 +24,7 @@ impl Plan {
                 encoder.number(id);
                 encoder.number(of_rule);
             }
-            for (subject, is_banned) in self.listed.iter().flat_map(|listed| listed.sorted()) {
+            for (subject, is_banned) in self.lists.iter().flat_map(|listed| listed.sorted()) {
                 encoder.number(u64::from(is_banned));
                 encoder.subject(&subject);
             }

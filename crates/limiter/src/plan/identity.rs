@@ -11,7 +11,7 @@ use crate::model::Request;
 /// The inputs of a rule's identity. They exclude rate, burst, period and mode, because those do not
 /// change the meaning of usage.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Identity<'a> {
+pub(crate) struct RuleIdentity<'a> {
     pub(crate) name: &'a str,
     /// Given or derived; empty for the limit itself.
     pub(crate) override_name: &'a str,
@@ -22,7 +22,7 @@ pub(crate) struct Identity<'a> {
     pub(crate) exact: bool,
 }
 
-impl Identity<'_> {
+impl RuleIdentity<'_> {
     /// The unkeyed SipHash-1-3 of the parts, each prefixed with its length as a little-endian u64,
     /// and one byte for `exact`. All versions must compute the same value.
     pub(crate) fn id(&self) -> u64 {
@@ -111,7 +111,7 @@ impl BucketHasher {
 mod tests {
     use super::*;
 
-    const PER_KEY: Identity<'static> = Identity {
+    const PER_KEY: RuleIdentity<'static> = RuleIdentity {
         name: "per-key",
         override_name: "",
         key_template: "{key}",
@@ -122,8 +122,8 @@ mod tests {
 
     #[test]
     fn the_identity_of_a_limit_is_frozen() {
-        let over = Identity { override_name: "POST /search", ..PER_KEY };
-        let exact = Identity { exact: true, ..PER_KEY };
+        let over = RuleIdentity { override_name: "POST /search", ..PER_KEY };
+        let exact = RuleIdentity { exact: true, ..PER_KEY };
         assert_eq!(PER_KEY.id(), 0x9312_ade9_8f14_dfe2);
         assert_eq!(over.id(), 0x2449_67ed_d004_5211);
         assert_eq!(exact.id(), 0x5b85_f7d1_113e_91ec);
@@ -151,8 +151,8 @@ mod tests {
 
     #[test]
     fn moving_a_byte_between_parts_is_another_limit() {
-        let a = Identity { name: "ab", override_name: "c", ..PER_KEY };
-        let b = Identity { name: "a", override_name: "bc", ..PER_KEY };
+        let a = RuleIdentity { name: "ab", override_name: "c", ..PER_KEY };
+        let b = RuleIdentity { name: "a", override_name: "bc", ..PER_KEY };
         assert_ne!(a.id(), b.id());
     }
 }

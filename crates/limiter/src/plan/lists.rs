@@ -128,7 +128,7 @@ impl Listing {
         now_ns: u64,
         request: &Request<'_>,
         bans: &Bans,
-        listed: Option<&CompiledLists>,
+        lists: Option<&CompiledLists>,
         digester: &Digester,
     ) -> Result<Option<Self>, OpaqueAddress> {
         let by_ban = |until: &Option<u64>| match until {
@@ -143,21 +143,21 @@ impl Listing {
         let of_key = bans
             .of_key(&digester.name(request.key))
             .and_then(by_ban)
-            .or_else(|| listed.and_then(|listed| listed.subjects.of_key(request.key)).map(by_list));
+            .or_else(|| lists.and_then(|lists| lists.subjects.of_key(request.key)).map(by_list));
         if of_key.is_some() {
             return Ok(of_key);
         }
         let has_networks =
-            bans.has_networks() || listed.is_some_and(|listed| listed.subjects.has_networks());
+            bans.has_networks() || lists.is_some_and(|lists| lists.subjects.has_networks());
         let Some(text) = request.attribute(ip::ATTRIBUTE).filter(|_| has_networks) else {
             return Ok(None);
         };
         let address = ip::parse(text).ok_or(OpaqueAddress)?;
         let banned = bans.of_address(address);
         let banned = banned.and_then(|(prefix, until)| Some((prefix, by_ban(until)?)));
-        let listed = listed.and_then(|listed| listed.subjects.of_address(address));
-        let listed = listed.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
-        Ok(match (banned, listed) {
+        let lists = lists.and_then(|lists| lists.subjects.of_address(address));
+        let lists = lists.map(|(prefix, is_banned)| (prefix, by_list(is_banned)));
+        Ok(match (banned, lists) {
             (Some((ban, _)), Some((list, listing))) if list > ban => Some(listing),
             (Some((_, listing)), _) | (None, Some((_, listing))) => Some(listing),
             (None, None) => None,

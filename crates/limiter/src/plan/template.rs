@@ -10,40 +10,40 @@ const TEXT_BYTES_MAX: usize = 1024;
 const PARTS_MAX: usize = 2 * (ATTRIBUTES_MAX + 2) + 1;
 /// A longer key or endpoint is replaced by its digest. This affects bucket identities, so it must
 /// never change.
-const CALL_WHOLE_BYTES_MAX: usize = 1024;
+const KEY_VERBATIM_BYTES_MAX: usize = 1024;
 /// The same bound for an attribute, including the tag of an address.
-const ATTRIBUTE_WHOLE_BYTES_MAX: usize = 1 + 256;
+const ATTRIBUTE_VERBATIM_BYTES_MAX: usize = 1 + 256;
 
 /// A compiled key template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyTemplate {
     /// Empty for `*`: one bucket for all.
-    parts: Vec<Part>,
+    parts: Vec<KeyPart>,
     ipv6_prefix: u8,
     /// The template is `{key}`.
     is_key: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
-    Source(Source),
+enum KeyPart {
+    KeySource(KeySource),
     Literal(Vec<u8>),
 }
 
 /// Where a part of a key comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum KeySource {
     Key,
     Endpoint,
     Attribute(String),
 }
 
-impl Source {
+impl KeySource {
     /// The longest value that is hashed directly instead of through its digest.
-    fn whole_bytes_max(&self) -> usize {
+    fn verbatim_bytes_max(&self) -> usize {
         match self {
-            Self::Key | Self::Endpoint => CALL_WHOLE_BYTES_MAX,
-            Self::Attribute(_) => ATTRIBUTE_WHOLE_BYTES_MAX,
+            Self::Key | Self::Endpoint => KEY_VERBATIM_BYTES_MAX,
+            Self::Attribute(_) => ATTRIBUTE_VERBATIM_BYTES_MAX,
         }
     }
 }
@@ -92,17 +92,17 @@ impl KeyTemplate {
         let mut rest = text;
         while !rest.is_empty() {
             let Some(open) = rest.find('{') else {
-                parts.push(Part::Literal(rest.into()));
+                parts.push(KeyPart::Literal(rest.into()));
                 break;
             };
             let (literal, from_open) = rest.split_at(open);
             if !literal.is_empty() {
-                parts.push(Part::Literal(literal.into()));
+                parts.push(KeyPart::Literal(literal.into()));
             }
             let Some(close) = from_open.find('}') else {
                 return Err(format!("the key `{text}` has a `{{` without its `}}`"));
             };
-            let part = Part::Source(source(text, &from_open[1..close])?);
+            let part = KeyPart::KeySource(source(text, &from_open[1..close])?);
             if parts.contains(&part) {
                 return Err(format!("the key `{text}` names `{}` twice", &from_open[..=close]));
             }
@@ -110,13 +110,13 @@ impl KeyTemplate {
             rest = &from_open[close + 1..];
         }
         let literals_closed = parts.iter().all(|part| match part {
-            Part::Literal(literal) => !literal.contains(&b'}'),
-            Part::Source(_) => true,
+            KeyPart::Literal(literal) => !literal.contains(&b'}'),
+            KeyPart::KeySource(_) => true,
         });
         if !literals_closed {
             return Err(format!("the key `{text}` has a `}}` without its `{{`"));
         }
-        if !parts.iter().any(|part| matches!(part, Part::Source(_))) {
+        if !parts.iter().any(|part| matches!(part, KeyPart::KeySource(_))) {
             return Err(format!(
                 "the key `{text}` is the same for every request; write `*` for one bucket, or a \
                  name in braces such as `{{key}}`"
@@ -129,9 +129,9 @@ impl KeyTemplate {
     }
 
     /// The one source of a template that is a single `{name}`.
-    pub(crate) fn single_source(&self) -> Option<&Source> {
+    pub(crate) fn single_source(&self) -> Option<&KeySource> {
         match self.parts.as_slice() {
-            [Part::Source(source)] => Some(source),
+            [KeyPart::KeySource(source)] => Some(source),
             _ => None,
         }
     }
@@ -139,7 +139,7 @@ impl KeyTemplate {
     /// The request's key, if it is the only part and needs no digest.
     #[inline(always)]
     pub(crate) fn whole_key<'a>(&self, request: &Request<'a>) -> Option<&'a [u8]> {
-        (self.is_key && request.key.len() <= CALL_WHOLE_BYTES_MAX).then_some(request.key)
+        (self.is_key && request.key.len() <= KEY_VERBATIM_BYTES_MAX).then_some(request.key)
     }
 
     /// Writes the key of `request` to `out`. Each part has a length prefix, so different parts
@@ -153,15 +153,15 @@ impl KeyTemplate {
         let mut has_opaque_address = false;
         for part in &self.parts {
             match part {
-                Part::Literal(literal) => {
+                KeyPart::Literal(literal) => {
                     write_len(out, literal);
                     out.write(literal);
                 }
-                Part::Source(source) => {
+                KeyPart::KeySource(source) => {
                     let value = self.value(source, request).ok_or(MissingAttribute)?;
                     let bytes = value.as_slice();
                     write_len(out, bytes);
-                    if bytes.len() <= source.whole_bytes_max() {
+                    if bytes.len() <= source.verbatim_bytes_max() {
                         out.write(bytes);
                     } else {
                         out.write(&digester.digest(bytes));
@@ -174,20 +174,20 @@ impl KeyTemplate {
     }
 
     /// The value of `source` in `request`, or `None` if the attribute is missing.
-    pub(crate) fn value<'a>(&self, source: &Source, request: &Request<'a>) -> Option<Value<'a>> {
+    pub(crate) fn value<'a>(&self, source: &KeySource, request: &Request<'a>) -> Option<Value<'a>> {
         match source {
-            Source::Key => Some(Value::Bytes(request.key)),
-            Source::Endpoint => Some(Value::Bytes(request.endpoint)),
-            Source::Attribute(name) => {
+            KeySource::Key => Some(Value::Bytes(request.key)),
+            KeySource::Endpoint => Some(Value::Bytes(request.endpoint)),
+            KeySource::Attribute(name) => {
                 request.attribute(name).map(|value| self.normalise(source, value))
             }
         }
     }
 
     /// Converts a value of `source` to the form that is compared and hashed.
-    pub(crate) fn normalise<'a>(&self, source: &Source, value: &'a [u8]) -> Value<'a> {
+    pub(crate) fn normalise<'a>(&self, source: &KeySource, value: &'a [u8]) -> Value<'a> {
         match source {
-            Source::Attribute(name) if name == ip::ATTRIBUTE => {
+            KeySource::Attribute(name) if name == ip::ATTRIBUTE => {
                 Value::Address(ip::normalise(value, self.ipv6_prefix))
             }
             _ => Value::Bytes(value),
@@ -204,23 +204,23 @@ fn write_len(out: &mut impl Hasher, part: &[u8]) {
     out.write_u64((part.len() as u64).to_le());
 }
 
-fn source(text: &str, name: &str) -> Result<Source, String> {
+fn source(text: &str, name: &str) -> Result<KeySource, String> {
     match name {
-        "key" => Ok(Source::Key),
-        "endpoint" => Ok(Source::Endpoint),
+        "key" => Ok(KeySource::Key),
+        "endpoint" => Ok(KeySource::Endpoint),
         "" => Err(format!("the key `{text}` has empty braces; name what goes there")),
-        _ if name.len() > ATTRIBUTE_NAME_BYTES_MAX || !name.bytes().all(is_of_name) => {
+        _ if name.len() > ATTRIBUTE_NAME_BYTES_MAX || !name.bytes().all(is_name_byte) => {
             Err(format!(
                 "`{name}` in the key `{text}` cannot be the name of an attribute: it has a space or a \
              brace, or is too long"
             ))
         }
-        _ => Ok(Source::Attribute(name.into())),
+        _ => Ok(KeySource::Attribute(name.into())),
     }
 }
 
 /// Rejects spaces, control characters and braces, which indicate a typo in a name.
-fn is_of_name(byte: u8) -> bool {
+fn is_name_byte(byte: u8) -> bool {
     byte >= 0x80 || (byte.is_ascii_graphic() && !matches!(byte, b'{' | b'}'))
 }
 

@@ -101,7 +101,7 @@ fn keep_lower(bucket: &mut ReplicatedBucket<'_>, theirs: i128, their_time: When)
     let excess = if is_log { bucket.level() } else { mine } - theirs;
     if excess > tolerance {
         bucket.lower(excess - refill, their_time);
-        bucket.peers.sync.count(SyncEvent::Echo);
+        bucket.peers.sync.count(SyncEvent::DriftCorrection);
         return false;
     }
     mine - theirs < -tolerance

@@ -136,7 +136,7 @@ fn relieve(shards: &mut [LockedShard<'_>], loss: &Loss<'_>, old_reach: usize) {
                 let unknown = unknown.get(&id).unwrap_or(&0) * bucket.parameters.ticks(1)
                     + bucket.unpublished_ticks();
                 let Some(unreplicated) = &mut bucket.usage.unreplicated else { return };
-                let known = (unreplicated.burden().ticks - unknown).max(0);
+                let known = (unreplicated.deduction().ticks - unknown).max(0);
                 let relief = saturated(known * (old_reach - reach) / old_reach);
                 unreplicated.set_relief(unreplicated.relief().saturating_add(relief));
             });

@@ -36,7 +36,7 @@ impl Replica<'_> {
                         ));
                         out.push(Sum { bucket, ticks, when });
                     }
-                    unreplicated.tag(peer, &framed);
+                    unreplicated.mark_sent(peer, &framed);
                 });
             }
             seq = seq.saturating_add((out.len() - first).div_ceil(per_frame) as u64);

@@ -5,7 +5,7 @@ use limiter::{
     Unmatched, WhenFull,
 };
 
-use crate::support::{HOUR, START, ask, bucket, keys, limiter, over};
+use crate::support::{HOUR, START, bucket, keys, limiter, over, submit};
 
 /// One call an hour for each address, and one address without a limit.
 fn by_address() -> Limit {
@@ -17,7 +17,7 @@ fn by_address() -> Limit {
 
 fn call(limiter: &Limiter, ip: &str) -> (bool, Reason) {
     let request = Request::check(b"", b"k").with_attribute(b"ip", ip.as_bytes());
-    let verdict = ask(limiter, START, &request);
+    let verdict = submit(limiter, START, &request);
     (verdict.allowed, verdict.reason)
 }
 

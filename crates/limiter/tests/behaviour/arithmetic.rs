@@ -1,6 +1,6 @@
 //! Exact results of the token bucket: worked examples, and the faults listed in docs/faults.md.
 
-use crate::support::{DAY, HOUR, MS, SECOND, START, ask, bucket, check, passes, per_key};
+use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, check, passes, per_key, submit};
 use limiter::{Op, Request, Wait};
 
 #[test]
@@ -71,7 +71,7 @@ fn a_unit_a_month_is_exact_to_the_second_however_often_it_is_peeked_at() {
         assert_eq!(check(&limiter, secs(1), "k").retry_after.to_secs(), Some(2_591_999));
         for second in (1..2_591_999).step_by(if peeks { 1 } else { usize::MAX }) {
             let peek = Request::check(b"", b"k").with_op(Op::Peek);
-            assert!(!ask(&limiter, secs(second), &peek).allowed);
+            assert!(!submit(&limiter, secs(second), &peek).allowed);
         }
         assert_eq!(check(&limiter, secs(2_591_999), "k").retry_after.to_secs(), Some(1));
         assert!(check(&limiter, secs(2_592_000), "k").allowed);
@@ -93,7 +93,7 @@ fn a_long_idle_time_overflows_nothing() {
         let limiter = per_key(bucket(1_000_000, rate, SECOND));
         for (key, idle) in [("a", DAY / 2), ("b", 30 * DAY), ("c", 3_650 * DAY)] {
             let all = Request::check(b"", key.as_bytes()).with_cost(1_000_000);
-            assert!(ask(&limiter, START, &all).allowed);
+            assert!(submit(&limiter, START, &all).allowed);
             let after = check(&limiter, START + idle, key);
             assert_eq!(
                 (after.allowed, after.remaining),
@@ -111,8 +111,8 @@ fn ten_idle_years_at_a_prime_rate_near_the_fastest_are_exact() {
     for idle in [years, years + 4 * SECOND, years + 9 * SECOND, years + 14 * SECOND] {
         let limiter = per_key(bucket(1_000_000_000, 999_999_937, SECOND));
         let all = Request::check(b"", b"k").with_cost(1_000_000_000);
-        assert!(ask(&limiter, START, &all).allowed);
-        assert!(!ask(&limiter, START + SECOND, &all).allowed);
+        assert!(submit(&limiter, START, &all).allowed);
+        assert!(!submit(&limiter, START + SECOND, &all).allowed);
         assert_eq!(check(&limiter, START + idle, "k").remaining, Some(999_999_999));
     }
 }
@@ -122,7 +122,7 @@ fn ten_idle_years_at_a_prime_rate_near_the_fastest_are_exact() {
 fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
     let limiter = per_key(bucket(1, 1, DAY));
     for cost in [1 << 31, 1 << 32, u64::MAX >> 1, u64::MAX] {
-        let verdict = ask(&limiter, START, &Request::check(b"", b"k").with_cost(cost));
+        let verdict = submit(&limiter, START, &Request::check(b"", b"k").with_cost(cost));
         assert_eq!((verdict.allowed, verdict.retry_after), (false, Wait::NEVER));
         assert_eq!((verdict.retry_after.to_ms(), verdict.retry_after.to_secs()), (None, None));
     }
@@ -145,7 +145,7 @@ fn a_wait_is_rounded_up_to_milliseconds_and_seconds() {
 fn an_older_reading_of_the_clock_counts_as_no_time_passed() {
     let limiter = per_key(bucket(100, 100, SECOND));
     let secs = |n: u64| START + n * SECOND;
-    assert!(ask(&limiter, secs(10), &Request::check(b"", b"k").with_cost(100)).allowed);
+    assert!(submit(&limiter, secs(10), &Request::check(b"", b"k").with_cost(100)).allowed);
     for now in [9, 10] {
         let denied = check(&limiter, secs(now), "k");
         assert_eq!((denied.allowed, denied.retry_after.to_ms()), (false, Some(10)));
@@ -164,23 +164,23 @@ fn a_bucket_lets_a_burst_through_and_then_its_refill() {
 #[test]
 fn a_cost_above_the_capacity_can_never_pass_and_spends_nothing() {
     let limiter = per_key(bucket(3, 3, 2 * SECOND));
-    let denied = ask(&limiter, START, &Request::check(b"", b"k").with_cost(4));
+    let denied = submit(&limiter, START, &Request::check(b"", b"k").with_cost(4));
     assert_eq!((denied.allowed, denied.retry_after), (false, Wait::NEVER));
-    assert!(ask(&limiter, START, &Request::check(b"", b"k").with_cost(3)).allowed);
+    assert!(submit(&limiter, START, &Request::check(b"", b"k").with_cost(3)).allowed);
 }
 
 /// CO-03
 #[test]
 fn a_denied_large_cost_spends_nothing() {
     let limiter = per_key(bucket(10, 10, DAY));
-    let ask = |cost| {
-        let verdict = ask(&limiter, START, &Request::check(b"", b"k").with_cost(cost));
+    let submit = |cost| {
+        let verdict = submit(&limiter, START, &Request::check(b"", b"k").with_cost(cost));
         (verdict.allowed, verdict.remaining, verdict.retry_after == Wait::NEVER)
     };
-    assert_eq!(ask(8), (true, Some(2), false));
-    assert_eq!(ask(5), (false, Some(2), false));
-    assert_eq!(ask(1_000_000), (false, Some(2), true));
-    assert_eq!(ask(1), (true, Some(1), false));
+    assert_eq!(submit(8), (true, Some(2), false));
+    assert_eq!(submit(5), (false, Some(2), false));
+    assert_eq!(submit(1_000_000), (false, Some(2), true));
+    assert_eq!(submit(1), (true, Some(1), false));
 }
 
 /// CO-04
@@ -188,16 +188,20 @@ fn a_denied_large_cost_spends_nothing() {
 fn a_zero_cost_is_a_peek_and_creates_no_entry() {
     let limiter = per_key(bucket(5, 5, DAY));
     let peek = Request::check(b"", b"k").with_cost(0);
-    let first = ask(&limiter, START, &peek);
+    let first = submit(&limiter, START, &peek);
     assert_eq!((first.allowed, first.remaining, first.reset_after), (true, Some(5), Wait::ZERO));
     assert_eq!(passes(&limiter, START, "k", 5), 5);
-    let last = ask(&limiter, START, &peek);
+    let last = submit(&limiter, START, &peek);
     assert_eq!(
         (last.allowed, last.remaining, last.reset_after.to_secs()),
         (true, Some(0), Some(86_400))
     );
     for n in 0..10_000 {
-        ask(&limiter, START, &Request::check(b"", format!("unseen-{n}").as_bytes()).with_cost(0));
+        submit(
+            &limiter,
+            START,
+            &Request::check(b"", format!("unseen-{n}").as_bytes()).with_cost(0),
+        );
     }
     assert_eq!(limiter.usage().entries, 1);
     assert_eq!(limiter.counts().rules[0].peeks, 10_002);
@@ -233,15 +237,16 @@ fn twenty_a_second_means_twenty_a_second() {
 #[test]
 fn a_debit_always_charges_into_bounded_debt_that_is_paid_back_first() {
     let limiter = per_key(bucket(5, 1, SECOND));
-    let debit =
-        |cost| ask(&limiter, START, &Request::check(b"", b"k").with_op(Op::Debit).with_cost(cost));
+    let debit = |cost| {
+        submit(&limiter, START, &Request::check(b"", b"k").with_op(Op::Debit).with_cost(cost))
+    };
     let first = debit(7);
     assert_eq!((first.allowed, first.remaining), (true, Some(0)));
     assert_eq!(first.reset_after.to_secs(), Some(7));
     let denied = check(&limiter, START, "k");
     assert_eq!((denied.allowed, denied.retry_after.to_secs()), (false, Some(3)));
     // A bucket in debt denies even a cost of 0.
-    let nothing = ask(&limiter, START, &Request::check(b"", b"k").with_cost(0));
+    let nothing = submit(&limiter, START, &Request::check(b"", b"k").with_cost(0));
     assert_eq!((nothing.allowed, nothing.retry_after.to_secs()), (false, Some(2)));
     assert_eq!(debit(1_000_000).reset_after.to_secs(), Some(10));
     assert_eq!(limiter.counts().debits_clipped, 1);
@@ -253,7 +258,7 @@ fn a_refund_gives_back_and_a_reset_forgets() {
     let limiter = per_key(bucket(5, 5, DAY));
     let op = |op, cost| {
         let request = Request::check(b"", b"k").with_op(op).with_cost(cost);
-        ask(&limiter, START, &request).remaining
+        submit(&limiter, START, &request).remaining
     };
     assert_eq!(passes(&limiter, START, "k", 5), 5);
     assert_eq!(op(Op::Refund, 2), Some(2));

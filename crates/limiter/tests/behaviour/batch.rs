@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use crate::support::{DAY, HOUR, MS, SECOND, START, at, bounded, bucket, check};
-use crate::witness::Told;
+use crate::witness::Recorder;
 
 proptest! {
     #[test]
@@ -223,7 +223,7 @@ fn compare(
     // A witness may keep a check off the short path, so both cases run.
     for has_witness in [false, true] {
         let nodes = [singly, submit].map(|submit| {
-            let (limiter, told) = (setup.to_limiter(), Arc::new(Told::default()));
+            let (limiter, told) = (setup.to_limiter(), Arc::new(Recorder::default()));
             (if has_witness { limiter.with_witness(told.clone()) } else { limiter }, told, submit)
         });
         let mut now_ns = START;

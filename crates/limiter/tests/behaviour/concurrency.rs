@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use crate::support::{HOUR, SECOND, START, ask, bucket, check, limiter, per_key};
+use crate::support::{HOUR, SECOND, START, bucket, check, limiter, per_key, submit};
 use limiter::{Limit, Limiter, Request};
 
 /// CC-01
@@ -11,11 +11,11 @@ use limiter::{Limit, Limiter, Request};
 fn exactly_the_limit_passes_and_each_remaining_is_given_once() {
     let limiter = per_key(bucket(100, 100, HOUR));
     let mut left: Vec<u64> = thread::scope(|scope| {
-        let ask = || {
+        let submit = || {
             let verdicts = (0..100).map(|_| check(&limiter, START, "k"));
             verdicts.filter(|v| v.allowed).filter_map(|v| v.remaining).collect::<Vec<_>>()
         };
-        let threads: Vec<_> = (0..16).map(|_| scope.spawn(ask)).collect();
+        let threads: Vec<_> = (0..16).map(|_| scope.spawn(submit)).collect();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     left.sort_unstable();
@@ -46,7 +46,7 @@ fn several_limits_are_spent_together_without_deadlock() {
                     let (endpoint, key) = ([thread % 3], [u8::try_from(n % 7).unwrap()]);
                     let request = Request::check(&endpoint, &key);
                     passed.fetch_add(
-                        u64::from(ask(limiter, START, &request).allowed),
+                        u64::from(submit(limiter, START, &request).allowed),
                         Ordering::Relaxed,
                     );
                 }

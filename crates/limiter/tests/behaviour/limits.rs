@@ -1,7 +1,7 @@
 //! Matching, several limits per request, keys, overrides, costs by unit and shadow limits.
 
 use crate::support::{
-    DAY, HOUR, SECOND, START, ask, at, attributes, bucket, check, keys, limiter, over, passes,
+    DAY, HOUR, SECOND, START, at, attributes, bucket, check, keys, limiter, over, passes, submit,
 };
 use limiter::{
     Limit, Limiter, Missing, Op, Operation, OperationError, Plan, Quota, Reason, Request,
@@ -36,7 +36,7 @@ fn the_most_specific_override_decides_in_every_order_of_the_file() {
         limit.overrides = overrides;
         let limiter = limiter(vec![limit]);
         let passes = |request: Request<'_>| {
-            (0..60).filter(|_| ask(&limiter, START, &request).allowed).count()
+            (0..60).filter(|_| submit(&limiter, START, &request).allowed).count()
         };
         assert_eq!(passes(Request::check(b"/x", b"vip").with_attribute(b"plan", b"pro")), 50);
         assert_eq!(passes(Request::check(b"/x", b"bad")), 1);
@@ -64,7 +64,7 @@ fn an_endpoint_is_matched_exactly_then_by_template_then_by_the_longest_prefix() 
         ("GET /teams", 2, "l//*"),
         ("teams", 1, "l"),
     ] {
-        let verdict = ask(&limiter, START, &Request::check(endpoint.as_bytes(), b"k"));
+        let verdict = submit(&limiter, START, &Request::check(endpoint.as_bytes(), b"k"));
         assert_eq!((verdict.limit, verdict.limit_name), (Some(limit), name), "{endpoint}");
     }
 }
@@ -75,7 +75,7 @@ fn an_override_beats_an_equally_specific_limit() {
     limit.selector = at("/a");
     limit.overrides = vec![over(at("/a"), bucket(7, 1, HOUR))];
     let limiter = limiter(vec![limit]);
-    assert_eq!(ask(&limiter, START, &Request::check(b"/a", b"k")).limit, Some(7));
+    assert_eq!(submit(&limiter, START, &Request::check(b"/a", b"k")).limit, Some(7));
 }
 
 /// KY-06
@@ -88,10 +88,10 @@ fn another_spelling_of_an_endpoint_falls_under_the_general_limit() {
     {
         let key = format!("k{n}");
         let request = Request::check(spelling.as_bytes(), key.as_bytes());
-        assert_eq!((0..4).filter(|_| ask(&limiter, START, &request).allowed).count(), 3);
+        assert_eq!((0..4).filter(|_| submit(&limiter, START, &request).allowed).count(), 3);
     }
-    assert!(ask(&limiter, START, &Request::check(b"/login", b"k")).allowed);
-    assert!(!ask(&limiter, START, &Request::check(b"/login", b"k")).allowed);
+    assert!(submit(&limiter, START, &Request::check(b"/login", b"k")).allowed);
+    assert!(!submit(&limiter, START, &Request::check(b"/login", b"k")).allowed);
 }
 
 /// CC-05
@@ -146,10 +146,10 @@ fn pairs_of_endpoint_and_key_never_share_a_bucket() {
         (b"a", b"b\0c"),
     ];
     for (endpoint, key) in pairs {
-        assert!(ask(&limiter, START, &Request::check(endpoint, key)).allowed);
+        assert!(submit(&limiter, START, &Request::check(endpoint, key)).allowed);
     }
     for (endpoint, key) in pairs {
-        assert!(!ask(&limiter, START, &Request::check(endpoint, key)).allowed);
+        assert!(!submit(&limiter, START, &Request::check(endpoint, key)).allowed);
     }
 }
 
@@ -179,7 +179,7 @@ fn a_request_outside_the_bounds_is_an_error_and_changes_nothing() {
         let longest = Request::check(longest, key)
             .with_attribute(&long[..64], longest)
             .with_unit_cost(&long[..64], 1);
-        assert!(ask(&limiter, START, &longest).allowed);
+        assert!(submit(&limiter, START, &longest).allowed);
     }
     assert_eq!(limiter.usage().entries, 2);
 }
@@ -192,7 +192,7 @@ fn an_address_key_is_one_per_host_or_network() {
     limit.overrides = vec![over(keys(&["::ffff:10.0.0.1"]), Quota::Unlimited)];
     let limiter = limiter(vec![limit]);
     let call = |ip: &str| {
-        ask(&limiter, START, &Request::check(b"", b"k").with_attribute(b"ip", ip.as_bytes()))
+        submit(&limiter, START, &Request::check(b"", b"k").with_attribute(b"ip", ip.as_bytes()))
             .allowed
     };
     assert!(call("2001:db8:1:2::1") && !call("2001:db8:1:2:ffff::9") && call("2001:db8:1:3::1"));
@@ -208,14 +208,14 @@ fn a_limit_counts_its_own_unit_and_an_unnamed_unit_costs_nothing() {
     bytes.unit = "bytes".into();
     let limiter = limiter(vec![Limit::new("requests", bucket(3, 1, HOUR)), bytes]);
     let call =
-        |bytes| ask(&limiter, START, &Request::check(b"", b"k").with_unit_cost(b"bytes", bytes));
+        |bytes| submit(&limiter, START, &Request::check(b"", b"k").with_unit_cost(b"bytes", bytes));
     assert!(call(900).allowed);
     let denied = call(101);
     assert_eq!((denied.allowed, denied.limit_name), (false, "bytes"));
     let second = check(&limiter, START, "k");
     assert_eq!((second.limit_name, second.remaining), ("bytes", Some(100)));
     let free = Request::check(b"", b"k").with_cost(0).with_unit_cost(b"bytes", 100);
-    assert_eq!(ask(&limiter, START, &free).remaining, Some(0));
+    assert_eq!(submit(&limiter, START, &free).remaining, Some(0));
     assert!(check(&limiter, START, "k").allowed);
     assert_eq!(check(&limiter, START, "k").limit_name, "requests");
     let counts = limiter.counts();
@@ -239,7 +239,7 @@ fn a_limit_whose_attribute_is_missing_does_not_apply_unless_it_denies() {
     );
     assert_eq!((verdict.limit, verdict.remaining), (Some(1), Some(0)));
     assert!(
-        ask(&denying, START, &Request::check(b"", b"k").with_attribute(b"tenant", b"t")).allowed
+        submit(&denying, START, &Request::check(b"", b"k").with_attribute(b"tenant", b"t")).allowed
     );
 }
 
@@ -303,7 +303,7 @@ fn deny_and_unlimited_need_no_bucket() {
     assert_eq!((vip.limit_name, vip.limit, vip.remaining), ("l/key=vip", None, None));
     assert_eq!(limiter.usage().entries, 0);
     // A debit under `deny` counts no units.
-    assert!(ask(&limiter, START, &Request::check(b"", b"bad").with_op(Op::Debit)).allowed);
+    assert!(submit(&limiter, START, &Request::check(b"", b"bad").with_op(Op::Debit)).allowed);
     let bad = limiter.counts().rules[1];
     assert_eq!((bad.debits, bad.units), (1, 0));
 }

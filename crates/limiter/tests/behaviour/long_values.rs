@@ -8,7 +8,7 @@ use limiter::{
 };
 use proptest::prelude::*;
 
-use crate::support::{HOUR, START, ask, at, attributes, bucket, keys, limiter, over, per_key};
+use crate::support::{HOUR, START, at, attributes, bucket, keys, limiter, over, per_key, submit};
 
 /// One limit of one call an hour, with this key.
 fn once(template: &str) -> Limiter {
@@ -32,7 +32,7 @@ fn values_that_differ_in_their_last_byte_alone_have_a_bucket_each() {
                     let value = value.as_bytes();
                     let request = Request::check(value, value).with_attribute(b"token", value);
                     let allowed =
-                        ask(&limiter, START, &request.with_attribute(b"ip", value)).allowed;
+                        submit(&limiter, START, &request.with_attribute(b"ip", value)).allowed;
                     assert_eq!(allowed, passes, "{template}, {length} bytes");
                 }
             }
@@ -55,7 +55,7 @@ fn a_long_path_matches_its_limits() {
         (format!("/users/{long}/posts"), 1),
     ] {
         let request = Request::check(endpoint.as_bytes(), b"k");
-        assert_eq!(ask(&limiter, START, &request).limit, Some(limit));
+        assert_eq!(submit(&limiter, START, &request).limit, Some(limit));
     }
 }
 
@@ -68,10 +68,10 @@ fn long_keys_and_attributes_are_listed_in_overrides() {
         over(attributes(&[("token", &vip)]), bucket(7, 1, HOUR)),
     ];
     let limiter = limiter(vec![limit]);
-    let request = |key: &str| ask(&limiter, START, &Request::check(b"", key.as_bytes())).limit;
+    let request = |key: &str| submit(&limiter, START, &Request::check(b"", key.as_bytes())).limit;
     assert_eq!((request(&vip), request(&other)), (None, Some(1)));
     let by_token = Request::check(b"", b"k").with_attribute(b"token", vip.as_bytes());
-    assert_eq!(ask(&limiter, START, &by_token).limit, Some(7));
+    assert_eq!(submit(&limiter, START, &by_token).limit, Some(7));
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn long_keys_match_the_allow_and_ban_lists() {
     let store =
         StoreConfig { memory_bytes: 1 << 20, entries_max: None, when_full, secret: [5; 16] };
     let limiter = Limiter::new(plan.with_lists(lists).unwrap(), store);
-    let call = |key: &str| ask(&limiter, START, &Request::check(b"", key.as_bytes())).allowed;
+    let call = |key: &str| submit(&limiter, START, &Request::check(b"", key.as_bytes())).allowed;
     for (key, calls) in [(&allowed, [true; 2]), (&banned, [false; 2]), (&other, [true, false])] {
         assert_eq!([call(key), call(key)], calls);
     }
@@ -95,7 +95,7 @@ fn long_keys_match_the_allow_and_ban_lists() {
 fn long_keys_are_reset_banned_and_overridden() {
     let limiter = per_key(bucket(1, 1, HOUR));
     let (one, other) = (token(1_100, 'a'), token(1_100, 'b'));
-    let call = |key: &str| ask(&limiter, START, &Request::check(b"", key.as_bytes())).allowed;
+    let call = |key: &str| submit(&limiter, START, &Request::check(b"", key.as_bytes())).allowed;
     let operate = |operation: &Operation<'_>| limiter.operate(START, operation).unwrap().changed;
     assert!(call(&one) && call(&other) && !call(&one) && !call(&other));
 
@@ -120,8 +120,8 @@ fn long_keys_are_reset_banned_and_overridden() {
     // A peer recognises the caller by the abbreviated key.
     let peer = per_key(bucket(1, 1, HOUR));
     assert_eq!(peer.take_acts(START, acts), 0);
-    assert!(!ask(&peer, START, &request).allowed);
-    assert!(ask(&peer, START, &Request::check(b"", other.as_bytes())).allowed);
+    assert!(!submit(&peer, START, &request).allowed);
+    assert!(submit(&peer, START, &Request::check(b"", other.as_bytes())).allowed);
 
     // The abbreviated key can end the ban too.
     assert_eq!(operate(&Operation::Unban { subject: banned.subject.clone() }), 1);
@@ -143,7 +143,7 @@ proptest! {
             let value = |at: usize| format!("{}{last}", "x".repeat(LENGTHS[at] - 1));
             let (endpoint, key) = (value(endpoint), value(key));
             let call = Request::check(endpoint.as_bytes(), key.as_bytes());
-            let allowed = ask(&limiter, START, &call).allowed;
+            let allowed = submit(&limiter, START, &call).allowed;
             prop_assert_eq!(allowed, seen.insert((endpoint.clone(), key.clone())));
         }
     }

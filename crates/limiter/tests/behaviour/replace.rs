@@ -211,16 +211,16 @@ fn overrides_keep_their_own_counts() {
         ..Limit::new("l", bucket(9, 1, HOUR))
     };
     let limiter = limiter(vec![limit(4)]);
-    let ask = |endpoint: &'static [u8]| {
+    let submit = |endpoint: &'static [u8]| {
         limiter.decide(START, &Request::check(endpoint, b"k")).unwrap().verdict.remaining
     };
-    assert_eq!((ask(b"/x"), ask(b"/x"), ask(b"/y")), (Some(3), Some(2), Some(8)));
+    assert_eq!((submit(b"/x"), submit(b"/x"), submit(b"/y")), (Some(3), Some(2), Some(8)));
     replace(&limiter, START, plan(vec![limit(6)]));
-    assert_eq!((ask(b"/x"), ask(b"/y")), (Some(3), Some(7)));
+    assert_eq!((submit(b"/x"), submit(b"/y")), (Some(3), Some(7)));
     replace(&limiter, START, one(bucket(9, 1, HOUR)));
-    assert_eq!((ask(b"/x"), ask(b"/y")), (Some(6), Some(5)));
+    assert_eq!((submit(b"/x"), submit(b"/y")), (Some(6), Some(5)));
     replace(&limiter, START, plan(vec![limit(6)]));
-    assert_eq!((ask(b"/x"), ask(b"/y")), (Some(5), Some(4)));
+    assert_eq!((submit(b"/x"), submit(b"/y")), (Some(5), Some(4)));
 }
 
 /// Adding a log to a plan of levels lowers the number of entries that fit.
@@ -344,7 +344,7 @@ fn no_check_meets_two_plans() {
         },
     );
     let (allowed, is_over, start) = (AtomicUsize::new(0), AtomicBool::new(false), Barrier::new(5));
-    let ask = |thread: usize| {
+    let submit = |thread: usize| {
         let (limiter, allowed, start) = (&limiter, &allowed, &start);
         start.wait();
         for n in 0..CALLS {
@@ -359,8 +359,8 @@ fn no_check_meets_two_plans() {
         }
     };
     std::thread::scope(|scope| {
-        let ask = &ask;
-        let clients: Vec<_> = (0..4).map(|thread| scope.spawn(move || ask(thread))).collect();
+        let submit = &submit;
+        let clients: Vec<_> = (0..4).map(|thread| scope.spawn(move || submit(thread))).collect();
         let replacer = scope.spawn(|| {
             start.wait();
             let mut replaced = 0;

@@ -39,10 +39,10 @@ pub(crate) fn bounded(limits: Vec<Limit>, entries_max: u64, when_full: WhenFull)
 }
 
 pub(crate) fn check<'l>(limiter: &'l Limiter, now_ns: u64, key: &str) -> Verdict<'l> {
-    ask(limiter, now_ns, &Request::check(b"", key.as_bytes()))
+    submit(limiter, now_ns, &Request::check(b"", key.as_bytes()))
 }
 
-pub(crate) fn ask<'l>(limiter: &'l Limiter, now_ns: u64, request: &Request<'_>) -> Verdict<'l> {
+pub(crate) fn submit<'l>(limiter: &'l Limiter, now_ns: u64, request: &Request<'_>) -> Verdict<'l> {
     limiter.decide(now_ns, request).unwrap().verdict
 }
 

@@ -6,7 +6,7 @@ use limiter::{
 };
 
 use crate::support::{
-    HOUR, MS, START, ask, at, attributes, bounded, bucket, check, keys, limiter, over, passes,
+    HOUR, MS, START, at, attributes, bounded, bucket, check, keys, limiter, over, passes, submit,
 };
 
 /// A limit with overrides of every kind, and one that matches nearly nothing.
@@ -179,7 +179,7 @@ fn why_reports_a_full_store_and_evicts_nothing() {
         let counted = why.limits[0].applied.as_ref().unwrap().counted;
         assert!(matches!(counted, Counted::Bucket(..)), "{counted:?}");
         assert_eq!(limiter.usage().entries, 2);
-        assert!(ask(&limiter, later, &request).allowed);
+        assert!(submit(&limiter, later, &request).allowed);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::KeyTruth;
 use crate::clock::{MS, SECOND};
-use crate::reading::BucketReading;
+use crate::reading::ObservedBucket;
 use crate::simulation::Simulation;
 
 /// The time that nodes need to converge after the last fault and request: two seconds to become
@@ -31,7 +31,7 @@ impl Simulation {
         let levels: Vec<(usize, i128)> = self
             .readings(index)
             .iter()
-            .map(|(node, BucketReading { level, .. })| (*node, *level))
+            .map(|(node, ObservedBucket { level, .. })| (*node, *level))
             .collect();
         let truth = key.truth.clone().level_at(now_ns);
         let least = levels.iter().map(|(_, level)| *level).min()?;

@@ -10,7 +10,7 @@ use crate::bucket::record::BucketUsage;
 use crate::bucket::share::Share;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
-use crate::bucket::unreplicated::{Burden, Unreplicated};
+use crate::bucket::unreplicated::{Deduction, Unreplicated};
 use crate::model::{BucketId, BucketState, Members, When};
 
 /// A member's bucket at one moment, under the lock of its shard.
@@ -101,28 +101,28 @@ impl ReplicatedBucket<'_> {
     pub(super) fn share_in_group(&self) -> Share {
         if self.peers.group.is_whole() && self.usage.unreplicated.is_none() {
             // With these facts, the compiler removes the arithmetic of partitions.
-            return self.share_of(&self.peers.group, self.common_level(), Burden::default());
+            return self.share_of(&self.peers.group, self.common_level(), Deduction::default());
         }
-        self.share_of(&self.peers.group, self.common_level(), self.burden())
+        self.share_of(&self.peers.group, self.common_level(), self.deduction())
     }
 
     /// While the sync thread is stalled, the node decides as if a partition had isolated it.
     #[cold]
     fn share_alone(&self) -> Share {
-        let (unpublished, burden) = (self.unpublished_ticks(), self.burden());
-        let burden = Burden { ticks: burden.ticks + unpublished, ..burden };
+        let (unpublished, deduction) = (self.unpublished_ticks(), self.deduction());
+        let deduction = Deduction { ticks: deduction.ticks + unpublished, ..deduction };
         let group = GroupView::new(self.peers.group.view.alone());
-        self.share_of(&group, self.common_level() + unpublished, burden)
+        self.share_of(&group, self.common_level() + unpublished, deduction)
     }
 
     #[inline(always)]
-    fn share_of(&self, group: &GroupView, level: i128, burden: Burden) -> Share {
+    fn share_of(&self, group: &GroupView, level: i128, deduction: Deduction) -> Share {
         let (hot, interval_ns) = (self.usage.hot.as_ref(), self.peers.sync.sync_interval_ns);
-        Share::new(self.parameters, self.id.hash, (level, burden), hot, group, interval_ns)
+        Share::new(self.parameters, self.id.hash, (level, deduction), hot, group, interval_ns)
     }
 
-    fn burden(&self) -> Burden {
-        self.usage.unreplicated.as_deref().map_or_else(Burden::default, Unreplicated::burden)
+    fn deduction(&self) -> Deduction {
+        self.usage.unreplicated.as_deref().map_or_else(Deduction::default, Unreplicated::deduction)
     }
 
     /// Describes the bucket for diagnostics.
@@ -342,7 +342,7 @@ impl ReplicatedBucket<'_> {
     /// acknowledgement, unless a reservation has changed.
     pub(super) fn flush_early(&mut self) {
         let Some(hot) = &mut self.usage.hot else { return };
-        if hot.open_deltas > 0 && !hot.has_news() {
+        if hot.open_deltas > 0 && !hot.needs_publishing() {
             hot.postpone_flush();
         } else if !std::mem::replace(&mut hot.is_early, true) {
             self.peers.sync.queue_early(self.id);

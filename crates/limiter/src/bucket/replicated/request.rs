@@ -131,7 +131,7 @@ impl ReplicatedBucket<'_> {
         let (now, mut taken) = (self.now, Vec::new());
         if let Some(unreplicated) = &mut self.usage.unreplicated {
             taken.extend(
-                unreplicated.change_count(counter, now, |it| counter.give_back(it, units, now)),
+                unreplicated.change_count(counter, now, |it| counter.refund(it, units, now)),
             );
         }
         let left = match units {
@@ -139,7 +139,7 @@ impl ReplicatedBucket<'_> {
             units => units - taken.iter().map(|(_, units)| units).sum::<u64>(),
         };
         if let Some(count) = self.usage.spent.count_mut().filter(|_| left > 0) {
-            taken.extend(counter.give_back(count, left, now));
+            taken.extend(counter.refund(count, left, now));
         }
         if let Some(hot) = &mut self.usage.hot {
             for (when, units) in &taken {

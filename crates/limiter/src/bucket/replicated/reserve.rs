@@ -60,7 +60,7 @@ impl ReplicatedBucket<'_> {
         let Some(hot) = &mut self.usage.hot else { return false };
         let reservations = hot.reservations_or_default();
         let reserved = delta.reserved.map(|units| units.min(self.parameters.spent_max()));
-        reservations.hear(peer, &Delta { reserved, ..*delta }, self.now.ns);
+        reservations.receive(peer, &Delta { reserved, ..*delta }, self.now.ns);
         if reservations.own().is_some() {
             let left = self.share_in_group().remaining(self.parameters);
             let first = self.peers.group.view.before(self.id.hash);
@@ -71,15 +71,15 @@ impl ReplicatedBucket<'_> {
                 self.peers.sync.count(SyncEvent::Released);
             }
         }
-        self.has_news()
+        self.needs_publishing()
     }
 
     pub(crate) fn reservations(&mut self) -> Option<&mut Reservations> {
         self.usage.hot.as_mut()?.reservations_mut()
     }
 
-    fn has_news(&self) -> bool {
-        self.usage.hot.as_ref().is_some_and(HotState::has_news)
+    fn needs_publishing(&self) -> bool {
+        self.usage.hot.as_ref().is_some_and(HotState::needs_publishing)
     }
 
     /// Whether to keep units for the client of a denied check. A client that moves between nodes
@@ -107,7 +107,7 @@ impl ReplicatedBucket<'_> {
     fn await_grant(&mut self, is_deferred: bool) -> Wait {
         let wait = self.peers.sync.until_acknowledged_early(self.now.ns);
         let yields_ns = self.now.ns.saturating_add(wait.to_ns() + LATE_NS);
-        if is_deferred && self.has_news() {
+        if is_deferred && self.needs_publishing() {
             self.peers.sync.await_early();
         } else if !is_deferred && let Some(reservations) = self.reservations() {
             reservations.keep(yields_ns);

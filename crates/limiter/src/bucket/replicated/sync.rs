@@ -53,7 +53,7 @@ impl ReplicatedBucket<'_> {
             .min(scale.fair(self.peers.group.reach).saturating_sub(claimed));
         let total = hot.unpublished;
         let older = hot.publish_older(expired);
-        if hot.unpublished == 0 && demand == 0 && !hot.has_news() && older.is_empty() {
+        if hot.unpublished == 0 && demand == 0 && !hot.needs_publishing() && older.is_empty() {
             hot.attempted = 0;
             return;
         }
@@ -87,7 +87,7 @@ impl ReplicatedBucket<'_> {
         let was_early = std::mem::take(&mut hot.is_early);
         // Another flush may have served the request for an early one.
         let is_wanted = flush != Flush::Early || was_early;
-        let is_urgent = flush == Flush::Forced || hot.has_news();
+        let is_urgent = flush == Flush::Forced || hot.needs_publishing();
         let must_wait = hot.open_deltas >= if is_urgent { OPEN_DELTAS_MAX } else { 1 };
         if must_wait && was_early {
             hot.postpone_flush();
@@ -139,7 +139,7 @@ impl ReplicatedBucket<'_> {
         }
         // Under overload the level is low, and more deltas would drain what quiet nodes need of it.
         let hides_much = || {
-            unpublished >= parameters.hidden_max(reach)
+            unpublished >= parameters.unpublished_max(reach)
                 && self.share_in_group().is_worth_flushing(parameters)
         };
         unpublished > 0 && (delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
@@ -163,7 +163,7 @@ impl ReplicatedBucket<'_> {
             let correction = ((difference - band) / DRIFT_PART).min(full / DRIFT_MAX);
             if correction > 0 {
                 self.lower(correction, When::Untimed);
-                self.peers.sync.count(SyncEvent::Echo);
+                self.peers.sync.count(SyncEvent::DriftCorrection);
             }
         }
     }

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use super::index::{EndpointIndex, Matches, PatternId};
 use super::pattern::{Pattern, PatternRank};
 use crate::model::Request;
-use crate::plan::template::{KeyTemplate, Source};
+use crate::plan::template::{KeySource, KeyTemplate};
 
 /// A rule's position in configuration order.
 pub(crate) type RuleIndex = u16;
@@ -51,7 +51,7 @@ pub(crate) struct ListedKeys {
 }
 
 impl ListedKeys {
-    fn source(&self) -> Option<&Source> {
+    fn source(&self) -> Option<&KeySource> {
         self.template.single_source()
     }
 

@@ -3,7 +3,7 @@
 use limiter::{Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
 
 use super::{fixed, log, meter};
-use crate::support::{HOUR, START, ask, at, passes};
+use crate::support::{HOUR, START, at, passes, submit};
 
 const MEMORY: u64 = 1 << 20;
 
@@ -44,7 +44,7 @@ fn refunds_and_resets_reach_a_log_that_cannot_grow() {
     for op in [Op::Refund, Op::Reset] {
         let limiter = full();
         let request = Request { op, ..Request::check(b"", b"victim") };
-        let verdict = ask(&limiter, START, &request.with_cost(30));
+        let verdict = submit(&limiter, START, &request.with_cost(30));
         let left = if op == Op::Reset { 96 } else { 30 };
         assert_eq!(verdict.remaining, Some(left), "{op:?}");
     }
@@ -70,7 +70,7 @@ fn tables_of_levels_and_of_counts_are_within_the_memory() {
                 for n in keys {
                     let key = format!("k{n}");
                     let request = Request::check(endpoint.as_bytes(), key.as_bytes());
-                    ask(&limiter, now, &request.with_cost(cost));
+                    submit(&limiter, now, &request.with_cost(cost));
                 }
                 let usage = limiter.usage();
                 assert!(usage.table_bytes <= memory_bytes, "{part} % of levels: {usage:?}");

@@ -2,10 +2,10 @@
 
 mod agreement;
 mod full;
+mod memory;
 mod model;
-mod rooms;
 mod values;
-mod walls;
+mod wall_clock;
 
 use limiter::{Calendar, CalendarSpan, LOG_MAX, Limiter, Quota, Rate, Window};
 

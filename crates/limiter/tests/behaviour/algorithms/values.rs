@@ -5,17 +5,17 @@ use limiter::{
 };
 
 use super::{NOON, calendar, each, fixed, log, meter, queue, set_wall, sliding};
-use crate::support::{DAY, HOUR, MS, SECOND, START, ask, bucket, check, passes, per_key};
+use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, check, passes, per_key, submit};
 
 const MINUTE: u64 = 60 * SECOND;
 
 fn with_cost(limiter: &Limiter, now_ns: u64, cost: u64) -> (bool, Option<u64>, Wait) {
-    let verdict = ask(limiter, now_ns, &Request::check(b"", b"k").with_cost(cost));
+    let verdict = submit(limiter, now_ns, &Request::check(b"", b"k").with_cost(cost));
     (verdict.allowed, verdict.remaining, verdict.retry_after)
 }
 
 fn op(limiter: &Limiter, now_ns: u64, op: Op, cost: u64) -> Option<u64> {
-    ask(limiter, now_ns, &Request::check(b"", b"k").with_op(op).with_cost(cost)).remaining
+    submit(limiter, now_ns, &Request::check(b"", b"k").with_op(op).with_cost(cost)).remaining
 }
 
 fn secs(n: u64) -> Wait {
@@ -79,7 +79,7 @@ fn a_burst_leaves_a_queue_at_its_rate() {
 #[test]
 fn a_call_of_many_units_makes_those_behind_it_wait_for_all_of_them() {
     let limiter = per_key(queue(10, 1, SECOND));
-    let delay = |now, cost| ask(&limiter, now, &Request::check(b"", b"k").with_cost(cost)).delay;
+    let delay = |now, cost| submit(&limiter, now, &Request::check(b"", b"k").with_cost(cost)).delay;
     assert_eq!([delay(START, 4), delay(START, 1)], [Wait::ZERO, secs(4)]);
     assert_eq!(delay(START + SECOND / 2, 1), Wait::from_ns(4_500 * MS));
     // A peek says how long the call would have to wait.
@@ -104,7 +104,7 @@ fn debits_refunds_and_resets_get_no_delay() {
     assert_eq!(passes(&limiter, START, "k", 5), 5);
     for op in [Op::Debit, Op::Refund, Op::Reset] {
         let request = Request::check(b"", b"k").with_op(op);
-        assert_eq!(ask(&limiter, START, &request).delay, Wait::ZERO, "{op:?}");
+        assert_eq!(submit(&limiter, START, &request).delay, Wait::ZERO, "{op:?}");
     }
 }
 
@@ -114,7 +114,7 @@ fn a_meter_answers_as_a_token_bucket_does() {
     for n in 0..40 {
         let (now, cost) = (START + n * 777 * MS, n % 4);
         let request = Request::check(b"", b"k").with_cost(cost);
-        assert_eq!(ask(&tokens, now, &request), ask(&water, now, &request), "{n}");
+        assert_eq!(submit(&tokens, now, &request), submit(&water, now, &request), "{n}");
     }
 }
 
@@ -385,14 +385,14 @@ fn a_cost_above_the_limit_can_never_pass_and_spends_nothing() {
 fn a_denied_large_cost_spends_nothing() {
     for (name, quota) in each(10, DAY) {
         let limiter = per_key(quota);
-        let ask = |cost| {
+        let submit = |cost| {
             let (allowed, remaining, wait) = with_cost(&limiter, START, cost);
             (allowed, remaining, wait == Wait::NEVER)
         };
-        assert_eq!(ask(8), (true, Some(2), false), "{name}");
-        assert_eq!(ask(5), (false, Some(2), false), "{name}");
-        assert_eq!(ask(1_000_000), (false, Some(2), true), "{name}");
-        assert_eq!(ask(1), (true, Some(1), false), "{name}");
+        assert_eq!(submit(8), (true, Some(2), false), "{name}");
+        assert_eq!(submit(5), (false, Some(2), false), "{name}");
+        assert_eq!(submit(1_000_000), (false, Some(2), true), "{name}");
+        assert_eq!(submit(1), (true, Some(1), false), "{name}");
     }
 }
 
@@ -403,12 +403,12 @@ fn a_zero_cost_is_a_peek_and_creates_no_entry() {
         let limiter = per_key(quota);
         assert_eq!(with_cost(&limiter, START, 0), (true, Some(5), Wait::ZERO), "{name}");
         assert_eq!(passes(&limiter, START, "k", 5), 5, "{name}");
-        let last = ask(&limiter, START, &Request::check(b"", b"k").with_cost(0));
+        let last = submit(&limiter, START, &Request::check(b"", b"k").with_cost(0));
         assert_eq!((last.allowed, last.remaining), (true, Some(0)), "{name}");
         assert!(last.reset_after >= secs(86_400), "{name}");
         for n in 0..10_000 {
             let unseen = format!("unseen-{n}");
-            ask(&limiter, START, &Request::check(b"", unseen.as_bytes()).with_cost(0));
+            submit(&limiter, START, &Request::check(b"", unseen.as_bytes()).with_cost(0));
         }
         assert_eq!(limiter.usage().entries, 1, "{name}");
     }

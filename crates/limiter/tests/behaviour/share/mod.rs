@@ -1,9 +1,9 @@
 //! Tests replication by passing deltas between limiters, without a network.
 
-mod exchange;
-mod parts;
-mod split;
-mod waiting;
+mod deferred;
+mod partitions;
+mod quotas;
+mod replication;
 
 use limiter::{
     Answer, Bucket, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, Sender,

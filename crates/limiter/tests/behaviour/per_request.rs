@@ -5,7 +5,7 @@ use limiter::{
     StoreConfig, Terms, Unmatched, Verdict, Wait, WhenFull,
 };
 
-use crate::support::{DAY, HOUR, MS, SECOND, START, ask, bucket};
+use crate::support::{DAY, HOUR, MS, SECOND, START, bucket, submit};
 
 /// The parameters of `CL.THROTTLE key max_burst count seconds`.
 fn throttle(max_burst: u64, count: u64, seconds: u64) -> Terms {
@@ -27,7 +27,7 @@ fn per_request() -> Limiter {
 }
 
 fn call<'l>(limiter: &'l Limiter, now_ns: u64, key: &str, terms: Terms) -> Verdict<'l> {
-    ask(limiter, now_ns, &Request::check(b"", key.as_bytes()).with_terms(terms))
+    submit(limiter, now_ns, &Request::check(b"", key.as_bytes()).with_terms(terms))
 }
 
 /// The fields of a `CL.THROTTLE` reply: limited, limit, remaining, and retry and reset in seconds.
@@ -85,7 +85,7 @@ fn a_huge_cost_is_denied_for_ever_and_charges_nothing() {
     let (limiter, terms) = (per_request(), throttle(0, 1, 86_400));
     for cost in [2, 200_000_000, 1 << 31, 1 << 32, u64::MAX >> 1, u64::MAX] {
         let request = Request::check(b"", b"k").with_cost(cost).with_terms(terms);
-        let verdict = ask(&limiter, START, &request);
+        let verdict = submit(&limiter, START, &request);
         assert_eq!(
             (verdict.reason, verdict.retry_after, verdict.remaining),
             (Reason::Limit, Wait::NEVER, Some(1))
@@ -137,17 +137,17 @@ fn the_key_alone_selects_the_bucket_and_no_other_limit_applies() {
     let limiter = Limiter::new(plan(vec![Limit::new("file", bucket(1, 1, HOUR))]), config);
     let terms = throttle(2, 1, 60);
     let mut request = Request::check(b"POST /a", b"k").with_terms(terms);
-    assert_eq!(ask(&limiter, START, &request).remaining, Some(2));
+    assert_eq!(submit(&limiter, START, &request).remaining, Some(2));
     request.endpoint = b"GET /b";
     request.attributes = Attributes::from_iter([(&b"ip"[..], &b"10.0.0.1"[..])]);
-    assert_eq!(ask(&limiter, START, &request).remaining, Some(1));
+    assert_eq!(submit(&limiter, START, &request).remaining, Some(1));
     let request = request.with_unit_cost(b"tokens", 500);
     let verdict = limiter.decide(START, &Request { details: true, ..request }).unwrap();
     assert_eq!((verdict.verdict.remaining, verdict.details.len()), (Some(0), 1));
     // The configured limit is untouched, and it alone decides a request without parameters.
     let plain = Request::check(b"", b"k");
-    assert_eq!(ask(&limiter, START, &plain).limit_name, "file");
-    assert!(!ask(&limiter, START, &plain).allowed);
+    assert_eq!(submit(&limiter, START, &plain).limit_name, "file");
+    assert!(!submit(&limiter, START, &plain).allowed);
     let counts = limiter.counts();
     let of =
         |at: usize| (counts.rules[at].allowed, counts.rules[at].denied, counts.rules[at].units);
@@ -188,7 +188,7 @@ fn a_peek_uses_its_parameters_without_storing_them() {
     let peek = |key: &str, terms, op| {
         let request = Request::check(b"", key.as_bytes()).with_terms(terms).with_op(op);
         let cost = if op == Op::Peek { 3 } else { 0 };
-        let verdict = ask(&limiter, START, &request.with_cost(cost));
+        let verdict = submit(&limiter, START, &request.with_cost(cost));
         (verdict.allowed, verdict.limit.unwrap(), verdict.remaining.unwrap())
     };
     assert_eq!(peek("k", small, Op::Peek), (true, 10, 10));
@@ -201,7 +201,7 @@ fn a_peek_uses_its_parameters_without_storing_them() {
     assert_eq!(passes(&limiter, START, "k", small, 8), 2);
     // A check that can never pass does not change the parameters either.
     let never = Request::check(b"", b"k").with_cost(101).with_terms(large);
-    assert_eq!(ask(&limiter, START, &never).retry_after, Wait::NEVER);
+    assert_eq!(submit(&limiter, START, &never).retry_after, Wait::NEVER);
     assert_eq!(call(&limiter, START, "k", small).retry_after.to_secs(), Some(360));
 }
 
@@ -210,7 +210,7 @@ fn debits_refunds_and_resets_supply_parameters_too() {
     let (limiter, terms) = (per_request(), throttle(9, 10, 3_600));
     let act = |op, cost| {
         let request = Request::check(b"", b"k").with_terms(terms).with_op(op).with_cost(cost);
-        ask(&limiter, START, &request).remaining
+        submit(&limiter, START, &request).remaining
     };
     assert_eq!((act(Op::Refund, 5), act(Op::Reset, 1)), (Some(10), Some(10)));
     assert_eq!(limiter.usage().table_bytes, 0);
@@ -225,7 +225,7 @@ fn a_rate_that_needs_more_than_64_bits_is_rounded_down() {
     // An exact count of this burst, in ticks of 1/999983 ns, would need 67 bits.
     let odd = throttle(999_982, 999_983, 86_400);
     let drain = Request::check(b"", b"k").with_cost(999_983).with_terms(odd);
-    assert!(ask(&limiter, START, &drain).allowed);
+    assert!(submit(&limiter, START, &drain).allowed);
     let wait_ns = call(&limiter, START, "k", odd).retry_after.to_ns();
     // A unit takes 86401.4688 us.
     assert_eq!(wait_ns, 86_401_469);

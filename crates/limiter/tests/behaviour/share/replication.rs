@@ -65,19 +65,19 @@ fn usage_is_collected_only_once() {
 #[test]
 fn a_debit_and_a_refund_reach_the_others() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
-    let ask = |op, cost| {
+    let submit = |op, cost| {
         let request = Request::check(b"", b"alice").with_op(op).with_cost(cost);
         group.nodes[0].decide(START, &request).unwrap();
         group.sync_round(START);
     };
-    ask(Op::Debit, 70);
+    submit(Op::Debit, 70);
     assert_eq!(group.left(START, "alice"), [30, 30]);
-    ask(Op::Refund, 20);
+    submit(Op::Refund, 20);
     assert_eq!(group.left(START, "alice"), [50, 50]);
-    ask(Op::Debit, 10_000);
+    submit(Op::Debit, 10_000);
     let wait = check(&group.nodes[1], START, "alice").retry_after;
     assert_eq!(wait.to_secs(), Some(101 * 36), "in debt by one burst");
-    ask(Op::Reset, 0);
+    submit(Op::Reset, 0);
     assert_eq!(group.left(START, "alice"), [100, 100]);
 }
 
@@ -229,7 +229,7 @@ fn usage_of_the_previous_window_causes_no_drift_correction() {
 /// An acknowledgement can arrive after its limit was removed and added again under another slot.
 #[test]
 fn a_delta_of_a_removed_rule_leaves_the_new_rules_bucket_alone() {
-    let limit = |name| limiter::Limit::new(name, bucket(100, 1, HOUR));
+    let limit = |name| Limit::new(name, bucket(100, 1, HOUR));
     let plan = |name| limiter::Plan::compile(vec![limit(name)], limiter::Unmatched::Allow).unwrap();
     let group = Group::of_all(2, &[limit("other"), limit("l")]);
     let node = &group.nodes[0];

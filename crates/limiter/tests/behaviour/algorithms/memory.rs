@@ -3,7 +3,7 @@
 use limiter::{LOG_MAX, Limit, Limiter, Op, Plan, Request, StoreConfig, Unmatched, WhenFull};
 
 use super::{each, log, sliding};
-use crate::support::{HOUR, SECOND, START, ask, bounded, check, limiter, passes, per_key};
+use crate::support::{HOUR, SECOND, START, bounded, check, limiter, passes, per_key, submit};
 
 const MINUTE: u64 = 60 * SECOND;
 
@@ -50,7 +50,7 @@ fn a_refund_in_a_full_store_goes_to_its_own_bucket() {
     }
     let giver = |op, cost| {
         let request = Request::check(b"", b"giver").with_op(op).with_cost(cost);
-        ask(&limiter, START, &request).remaining
+        submit(&limiter, START, &request).remaining
     };
     assert_eq!(giver(Op::Refund, 9), Some(9));
     // The overflow bucket is still empty.
@@ -159,7 +159,7 @@ fn logs_stay_within_the_memory_at_any_cost() {
         let key = format!("k{n}");
         let all = Request::check(b"", key.as_bytes()).with_cost(LOG_MAX / 10);
         for _ in 0..10 {
-            ask(&limiter, START, &all);
+            submit(&limiter, START, &all);
         }
         let usage = limiter.usage();
         assert!(usage.table_bytes <= memory_bytes, "{usage:?}");
