@@ -139,7 +139,7 @@ impl TokenBucket {
     }
 
     /// Whether `cost` units fit when `missing` ticks are missing.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn fit(&self, missing: u64, cost: u64) -> CostFit {
         if cost > self.burst {
             return CostFit::After(Wait::NEVER);

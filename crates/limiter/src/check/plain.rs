@@ -28,15 +28,17 @@ pub(super) fn decide_one<'l>(
 ) -> Option<Verdict<'l>> {
     let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(&matched)?, matched);
     let Ok(mut shard) = state.store.lock(state.store.shard_of(id.hash), now_ns, plan) else {
-        return None;
+        return rarely();
     };
     let (denial, reading) = if shard.members() == 1 {
-        shard.with_plain_level(
-            id.hash,
-            parameters,
-            #[inline(always)]
-            |bucket| check_local(bucket, cost),
-        )?
+        shard
+            .with_plain_level(
+                id.hash,
+                parameters,
+                #[inline(always)]
+                |bucket| check_local(bucket, cost),
+            )
+            .or_else(rarely)?
     } else {
         shard.with_hot_level(id, parameters, |bucket| check_replicated(bucket, cost))??
     };
@@ -115,9 +117,20 @@ pub(super) fn admit_all<'l>(
 #[inline(always)]
 fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters)> {
     let RuleMatch { rule, hash, cost, .. } = *matched;
-    let parameters = rule.parameters()?;
-    if rule.shadow || rule.is_queue() || !(1..=parameters.level()?.burst()).contains(&cost) {
-        return None;
+    let parameters = rule.parameters().or_else(rarely)?;
+    if rule.shadow
+        || rule.is_queue()
+        || !(1..=parameters.level().or_else(rarely)?.burst()).contains(&cost)
+    {
+        return rarely();
     }
     Some((BucketId { slot: rule.slot, hash: hash? }, parameters))
+}
+
+/// Leaves the short path. The compiler assumes that every unmarked exit is taken half of the time,
+/// and would then not optimise the rest for speed.
+#[inline(always)]
+pub(super) fn rarely<T>() -> Option<T> {
+    std::hint::cold_path();
+    None
 }

@@ -147,7 +147,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             || (state.has_listings(plan)
                 && !matches!(state.listing(now_ns, plan, request), Ok(None)))
         {
-            return None;
+            return plain::rarely();
         }
         plain::decide_one(state, plan, now_ns, matched)
     }

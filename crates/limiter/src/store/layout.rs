@@ -1,9 +1,10 @@
 //! Divides the memory cap into shards: how many there are, and what fits in each.
 
 use crossbeam_utils::CachePadded;
+use parking_lot::Mutex;
 
-use super::locked::ShardCell;
 use super::own::{OWN_CELLS, TERMS_CELLS};
+use super::shard::Shard;
 use super::table::{POSITION_BYTES, POSITIONS_MAX, entries_of};
 use crate::bucket::{CELL_BYTES, COUNT_CELLS, Space};
 use crate::plan::{Plan, Rule};
@@ -12,7 +13,7 @@ const SHARD_ENTRIES_MAX: usize = entries_of(POSITIONS_MAX);
 /// Smaller shards would fill unevenly.
 const SHARD_ENTRIES_MIN: usize = 64;
 /// The shard itself, and the trailing control bytes of its table.
-const SHARD_OVERHEAD_BYTES: usize = size_of::<CachePadded<ShardCell>>() + 16;
+const SHARD_OVERHEAD_BYTES: usize = size_of::<CachePadded<Mutex<Shard>>>() + 16;
 const SHARD_BYTES_MAX: usize = POSITIONS_MAX * POSITION_BYTES + SHARD_OVERHEAD_BYTES;
 /// This fraction of the memory is left to the allocator, which rounds tables up and keeps outgrown
 /// ones for a moment. Floods of 20M keys took 2 to 10 % more than their tables.
@@ -26,7 +27,7 @@ const ROWS_MIN: usize = 64;
 const ROW_BYTES: usize = 329;
 
 const _: () = assert!(CELL_BYTES == POSITION_BYTES * 4 / 3);
-const _: () = assert!(size_of::<ShardCell>() <= 128, "a check should load only two cache lines");
+const _: () = assert!(size_of::<Mutex<Shard>>() <= 128, "a check should load only two cache lines");
 
 /// The bounds that the operator sets.
 #[derive(Clone, Copy, Debug)]

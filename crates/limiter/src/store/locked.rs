@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 
 use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
-use super::table::TableAddress;
 use crate::algorithm::{Now, TokenBucket};
 use crate::bucket::{
     Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, LocalLevel,
@@ -21,52 +20,10 @@ use crate::plan::ActivePlan;
 /// The least time between two coolings of a shard that has reached its bound of hot buckets.
 const COOL_WHEN_FULL_NS: u64 = 50_000_000;
 
-/// A shard with its lock.
-#[derive(Debug)]
-#[repr(C)]
-pub(super) struct ShardCell {
-    pub(super) shard: Mutex<Shard>,
-    /// A [`TableAddress`], which is readable without the lock.
-    address: AtomicU64,
-}
-
-impl ShardCell {
-    pub(super) fn new(peers: Option<ShardPeers>) -> Self {
-        let shard = Shard { peers: peers.map(Box::new), ..Shard::default() };
-        Self { shard: Mutex::new(shard), address: AtomicU64::new(0) }
-    }
-
-    #[inline(always)]
-    pub(super) fn prefetch(&self, hash: u64) {
-        TableAddress(self.address.load(Ordering::Relaxed)).prefetch(hash);
-    }
-
-    /// Locks the shard. [`LockedShard::enter`] must follow before any bucket is read.
-    #[inline(always)]
-    pub(super) fn lock<'s>(&'s self, plan: &'s ActivePlan) -> LockedShard<'s> {
-        self.locked(self.shard.lock(), plan)
-    }
-
-    #[inline(always)]
-    pub(super) fn try_lock<'s>(&'s self, plan: &'s ActivePlan) -> Option<LockedShard<'s>> {
-        Some(self.locked(self.shard.try_lock()?, plan))
-    }
-
-    #[inline(always)]
-    fn locked<'s>(&'s self, shard: MutexGuard<'s, Shard>, plan: &'s ActivePlan) -> LockedShard<'s> {
-        LockedShard {
-            now: Now { ns: shard.now_ns, unix_ns: 0 },
-            shard,
-            address: &self.address,
-            plan,
-            evicted: 0,
-        }
-    }
-}
-
 /// A shard that is locked for one plan at one time.
 pub(crate) struct LockedShard<'s> {
     shard: MutexGuard<'s, Shard>,
+    /// Where the store publishes the table's address for prefetching.
     address: &'s AtomicU64,
     plan: &'s ActivePlan,
     /// The caller's time, or later if the shard has already seen a later one.
@@ -76,25 +33,24 @@ pub(crate) struct LockedShard<'s> {
 }
 
 impl<'s> LockedShard<'s> {
-    /// Whether the shard has already adopted a newer plan than the caller's.
-    #[inline]
-    pub(super) fn is_ahead(&self) -> bool {
-        self.shard.generation > self.plan.generation
-    }
-
-    /// Moves the shard to the caller's plan and to `now`.
+    /// Moves `shard` to `plan` and to `now`, neither of which may be older than its own.
     #[inline(always)]
-    pub(super) fn enter(&mut self, now: Now) {
-        let (shard, plan) = (&mut *self.shard, self.plan);
+    pub(super) fn enter(
+        mut shard: MutexGuard<'s, Shard>,
+        address: &'s AtomicU64,
+        plan: &'s ActivePlan,
+        now: Now,
+    ) -> Self {
         if shard.generation != plan.generation {
-            adopt(shard, now, plan);
+            adopt(&mut shard, now, plan);
         }
         let horizon_ns =
             shard.own.as_ref().map_or(plan.horizon_ns, |own| own.horizon_ns.min(plan.horizon_ns));
         if now.ns - shard.swept_ns > horizon_ns {
-            catch_up(shard, now, |slot| plan.parameters(slot));
+            catch_up(&mut shard, now, |slot| plan.parameters(slot));
         }
-        (shard.now_ns, self.now) = (now.ns, now);
+        shard.now_ns = now.ns;
+        Self { shard, address, plan, now, evicted: 0 }
     }
 
     /// Takes the bucket's record out of the table. [`Self::close`] must follow.

@@ -19,7 +19,7 @@ mod sweep;
 mod table;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use crossbeam_utils::CachePadded;
 use parking_lot::{Mutex, MutexGuard};
@@ -31,15 +31,17 @@ use crate::model::{ShareCounts, View};
 use crate::plan::{ActivePlan, Plan};
 use layout::{StoreBounds, rows_of};
 pub(crate) use locked::LockedShard;
-use locked::ShardCell;
 pub(crate) use overflow::OverflowBuckets;
 pub(crate) use shard::OpenBucket;
-use table::positions_of;
+use shard::Shard;
+use table::{TableAddress, positions_of};
 
 /// The positions that the sweep visits under one lock, which takes some microseconds.
 const SWEEP_POSITIONS_PER_LOCK: usize = 1024;
 
-/// Shards that are locked together, in ascending order.
+type ShardGuards<'s> = SmallVec<[(usize, MutexGuard<'s, Shard>); 16]>;
+
+/// Shards that are locked together.
 pub(crate) type LockedShards<'s> = SmallVec<[LockedShard<'s>; 16]>;
 
 /// A reload has overtaken the caller, who must match the request again. Nothing has changed.
@@ -48,7 +50,10 @@ pub(crate) struct StalePlan;
 
 #[derive(Debug)]
 pub(crate) struct Store {
-    shards: Box<[CachePadded<ShardCell>]>,
+    shards: Box<[CachePadded<Mutex<Shard>>]>,
+    /// The [`TableAddress`] of each shard. This list stays in the cache, so a shard and its table
+    /// can load at the same time.
+    addresses: Box<[AtomicU64]>,
     overflow: CachePadded<Mutex<OverflowBuckets>>,
     bounds: StoreBounds,
     /// See [`ShardPeers::rows_max`].
@@ -73,8 +78,10 @@ impl Store {
         let rows_max = u16::try_from(rows_max).expect("a shard is small");
         let cluster = cluster.map(|(view, sync)| (Arc::new(GroupView::new(view)), sync));
         let peers = || cluster.clone().map(|(group, sync)| ShardPeers::new(group, sync, rows_max));
+        let shard = || Shard { peers: peers().map(Box::new), ..Shard::default() };
         Self {
-            shards: (0..shards).map(|_| CachePadded::new(ShardCell::new(peers()))).collect(),
+            shards: (0..shards).map(|_| CachePadded::new(Mutex::new(shard()))).collect(),
+            addresses: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             overflow: CachePadded::default(),
             bounds,
             rows_max,
@@ -93,16 +100,15 @@ impl Store {
     /// Starts loading the entry of `hash`. This takes no lock.
     #[inline(always)]
     pub(crate) fn prefetch(&self, hash: u64) {
-        let cell = &self.shards[self.shard_of(hash)];
-        // Reading the address loads one of the two cache lines of the shard.
-        prefetch::prefetch(std::ptr::from_ref(cell).addr());
-        cell.prefetch(hash);
+        let index = self.shard_of(hash);
+        TableAddress(self.addresses[index].load(Ordering::Relaxed)).prefetch(hash);
+        prefetch::prefetch_value(&self.shards[index]);
     }
 
     /// Starts loading what a check on a member touches beyond the entry, unless the shard is busy.
     #[inline]
     pub(crate) fn prefetch_record(&self, hash: u64) {
-        if let Some(shard) = self.shards[self.shard_of(hash)].shard.try_lock() {
+        if let Some(shard) = self.shards[self.shard_of(hash)].try_lock() {
             if let Some(peers) = &shard.peers {
                 prefetch::prefetch_value(&**peers);
                 prefetch::prefetch(peers.dirty_end());
@@ -119,9 +125,12 @@ impl Store {
         now_ns: u64,
         plan: &'s ActivePlan,
     ) -> Result<LockedShard<'s>, StalePlan> {
-        let mut shard = self.shards[index].lock(plan);
-        self.enter(std::slice::from_mut(&mut shard), now_ns)?;
-        Ok(shard)
+        let (address, shard) = (&self.addresses[index], self.shards[index].lock());
+        if shard.generation > plan.generation {
+            return Err(StalePlan);
+        }
+        let now = self.now(now_ns.max(shard.now_ns));
+        Ok(LockedShard::enter(shard, address, plan, now))
     }
 
     /// Locks the shards at the ascending `indices` into `shards`, all at the same time.
@@ -133,8 +142,9 @@ impl Store {
         plan: &'s ActivePlan,
         shards: &mut LockedShards<'s>,
     ) -> Result<(), StalePlan> {
-        indices.for_each(|index| shards.push(self.shards[index].lock(plan)));
-        self.enter(shards, now_ns)
+        let mut guards = ShardGuards::new();
+        indices.for_each(|index| guards.push((index, self.shards[index].lock())));
+        self.enter_all(&mut guards, now_ns, plan, shards)
     }
 
     /// Locks the shard of each of `hashes` into `shards`, in any order. That cannot deadlock, because
@@ -147,21 +157,30 @@ impl Store {
         plan: &'s ActivePlan,
         shards: &mut LockedShards<'s>,
     ) -> Option<()> {
-        for hash in hashes {
-            shards.push(self.shards[self.shard_of(hash)].try_lock(plan)?);
+        let mut guards = ShardGuards::new();
+        for index in hashes.map(|hash| self.shard_of(hash)) {
+            guards.push((index, self.shards[index].try_lock()?));
         }
-        self.enter(shards, now_ns).ok()
+        self.enter_all(&mut guards, now_ns, plan, shards).ok()
     }
 
-    #[inline(always)]
-    fn enter(&self, shards: &mut [LockedShard<'_>], now_ns: u64) -> Result<(), StalePlan> {
-        if shards.iter().any(LockedShard::is_ahead) {
+    fn enter_all<'s>(
+        &'s self,
+        guards: &mut ShardGuards<'s>,
+        now_ns: u64,
+        plan: &'s ActivePlan,
+        shards: &mut LockedShards<'s>,
+    ) -> Result<(), StalePlan> {
+        if guards.iter().any(|(_, shard)| shard.generation > plan.generation) {
             return Err(StalePlan);
         }
-        let now = self.now(shards.iter().fold(now_ns, |now_ns, shard| now_ns.max(shard.now.ns)));
-        for shard in shards {
-            shard.enter(now);
-        }
+        let now =
+            self.now(guards.iter().fold(now_ns, |now_ns, (_, shard)| now_ns.max(shard.now_ns)));
+        shards.extend(
+            guards
+                .drain(..)
+                .map(|(index, shard)| LockedShard::enter(shard, &self.addresses[index], plan, now)),
+        );
         Ok(())
     }
 
@@ -219,15 +238,15 @@ impl Store {
 
     /// The number of entries, and the bytes of all tables.
     pub(crate) fn usage(&self) -> (u64, u64) {
-        self.shards.iter().map(|cell| cell.shard.lock()).fold((0, 0), |(entries, bytes), shard| {
+        self.shards.iter().map(|shard| shard.lock()).fold((0, 0), |(entries, bytes), shard| {
             (entries + u64::from(shard.used.entries), bytes + shard.bytes() as u64)
         })
     }
 
     /// Adds the size of the replication state to `counts`.
     pub(crate) fn count_rows(&self, counts: &mut ShareCounts) {
-        for cell in &self.shards {
-            let used = cell.shard.lock().used;
+        for shard in &self.shards {
+            let used = shard.lock().used;
             counts.motions += u64::from(used.hot);
             counts.charges += u64::from(used.unreplicated);
             counts.rows_max += u64::from(self.rows_max);
