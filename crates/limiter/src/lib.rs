@@ -1,15 +1,16 @@
 //! The core of rlnode: it finds the limits that apply to a request and admits or denies it.
 //!
 //! Compile [`Limit`]s into a [`Plan`], build a [`Limiter`] from it, and pass each [`Request`] to
-//! [`Limiter::decide`].
+//! [`Limiter::decide`]. On a cluster member, [`Limiter::check`] may instead defer a check until
+//! [`Limiter::retry`].
 //!
 //! This crate contains the matching, the algorithms and the bucket store. It owns no socket, clock,
 //! thread or runtime. The caller passes the time, in nanoseconds of one monotonic clock.
 //!
 //! # Reading the source
 //!
-//! Start with `check/stages.rs`, which follows one request. `bucket/local.rs` shows what it does to
-//! a bucket on a standalone node, and `bucket/replicated/` on a cluster member.
+//! Start with `check/stages.rs`, which follows one request. `check/lane.rs` passes each stage to a
+//! bucket: to `bucket/local.rs` on a standalone node, and to `bucket/replicated/` on a member.
 //!
 //! Each module imports only those below it:
 //!

@@ -83,7 +83,7 @@ impl Share {
     }
 
     /// Whether the group has `cost` ticks, whichever node may spend them.
-    pub(crate) fn covers(&self, cost: i128) -> bool {
+    pub(crate) fn group_has(&self, cost: i128) -> bool {
         self.available >= cost
     }
 
@@ -93,7 +93,7 @@ impl Share {
     }
 
     /// Whether this node may spend `cost` ticks without a reservation.
-    pub(super) fn fits(&self, cost: i128) -> bool {
+    pub(super) fn node_may_spend(&self, cost: i128) -> bool {
         self.has_free(cost) && self.unseen + cost <= self.allowance
     }
 
@@ -106,7 +106,8 @@ impl Share {
     pub(super) fn fits_reservation(&self, parameters: &Parameters, units: u64) -> bool {
         let Some(own) = self.reservation.filter(Reservation::is_granted) else { return false };
         let cost = parameters.ticks(units);
-        let is_spare = own.is_kept() && (1..own.cost).contains(&units) && !self.fits(cost);
+        let is_spare =
+            own.is_kept() && (1..own.cost).contains(&units) && !self.node_may_spend(cost);
         (units == own.cost || is_spare) && self.has_free(cost - parameters.ticks(own.units()))
     }
 

@@ -7,7 +7,8 @@ use crate::model::BucketId;
 use crate::plan::Plan;
 use crate::state::LimiterState;
 
-/// Takes the check through the stages again, from locking on.
+/// Takes the check through the stages again, from locking on. Bans and lists were applied when it
+/// arrived. The retry at the deadline clears `may_defer`.
 pub(crate) fn retry(
     state: &LimiterState,
     now_ns: u64,

@@ -9,7 +9,7 @@ use crate::plan::Rule;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Intent {
     pub(super) op: Op,
-    /// See [`Request::is_peek`].
+    /// The request is a peek, or a check that costs nothing.
     pub(super) is_peek: bool,
     pub(super) details: bool,
     pub(super) may_defer: bool,

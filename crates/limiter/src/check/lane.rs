@@ -322,7 +322,7 @@ impl<'p> RuleLane<'p> {
         let bucket = shard.replicated(&mut self.bucket);
         let adds = || {
             intent.op == Op::Debit
-                || (intent.op == Op::Check && share.covers(bucket.parameters.ticks(cost)))
+                || (intent.op == Op::Check && share.group_has(bucket.parameters.ticks(cost)))
         };
         if bucket.peers.group.is_whole() || !adds() {
             return true;

@@ -28,7 +28,7 @@ pub(super) fn decide_one<'l>(
 ) -> Option<Verdict<'l>> {
     let ((id, parameters), RuleMatch { rule, cost, .. }) = (token_bucket(&matched)?, matched);
     let Ok(mut shard) = state.store.lock(state.store.shard_of(id.hash), now_ns, plan) else {
-        return rarely();
+        return cold_none();
     };
     let (denial, reading) = if shard.members() == 1 {
         shard
@@ -38,7 +38,7 @@ pub(super) fn decide_one<'l>(
                 #[inline(always)]
                 |bucket| check_local(bucket, cost),
             )
-            .or_else(rarely)?
+            .or_else(cold_none)?
     } else {
         shard.with_hot_level(id, parameters, |bucket| check_replicated(bucket, cost))??
     };
@@ -117,12 +117,12 @@ pub(super) fn admit_all<'l>(
 #[inline(always)]
 fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters)> {
     let RuleMatch { rule, hash, cost, .. } = *matched;
-    let parameters = rule.parameters().or_else(rarely)?;
+    let parameters = rule.parameters().or_else(cold_none)?;
     if rule.shadow
         || rule.is_queue()
-        || !(1..=parameters.level().or_else(rarely)?.burst()).contains(&cost)
+        || !(1..=parameters.level().or_else(cold_none)?.burst()).contains(&cost)
     {
-        return rarely();
+        return cold_none();
     }
     Some((BucketId { slot: rule.slot, hash: hash? }, parameters))
 }
@@ -130,7 +130,7 @@ fn token_bucket<'p>(matched: &RuleMatch<'p>) -> Option<(BucketId, &'p Parameters
 /// Leaves the short path. The compiler assumes that every unmarked exit is taken half of the time,
 /// and would then not optimise the rest for speed.
 #[inline(always)]
-pub(super) fn rarely<T>() -> Option<T> {
+pub(super) fn cold_none<T>() -> Option<T> {
     std::hint::cold_path();
     None
 }

@@ -8,7 +8,7 @@ use crate::counters::RuleEvent;
 
 /// Handles a refused check on a member. It reserves what the check needs, and defers the check if
 /// the client can wait and an acknowledgement may admit it.
-pub(super) fn defer<'p>(
+pub(super) fn handle_refusal<'p>(
     sync: &SyncState,
     request: &mut LockedRequest<'_, 'p>,
     lanes: &mut [RuleLane<'p>],
@@ -25,6 +25,7 @@ pub(super) fn defer<'p>(
         }
         return None;
     }
+    // A check with a reservation already counts as `Reserved`.
     if !intent.is_retry && !lanes.iter().any(|lane| lane.matched.is_reserved) {
         sync.count(SyncEvent::Deferred);
     }
@@ -36,7 +37,8 @@ pub(super) fn defer<'p>(
     Some(Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for })))
 }
 
-/// Whether rules refuse the check, and an acknowledgement may satisfy all of them.
+/// Whether rules refuse the check, and an acknowledgement may satisfy all of them. It cannot
+/// under overload, for example, where this node already claims all the demand that it may.
 pub(super) fn is_worth_waiting(lanes: &[RuleLane<'_>]) -> bool {
     let mut refusing = lanes.iter().filter(|lane| lane.refuses()).peekable();
     refusing.peek().is_some() && refusing.all(RuleLane::is_worth_waiting)

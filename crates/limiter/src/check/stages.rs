@@ -1,11 +1,13 @@
 //! The stages of a request, from top to bottom.
 //!
-//! 1. **Match:** the plan finds the rules that apply.
-//! 2. **Hash:** each rule's key template names a bucket. A ban or list may now end the request.
-//! 3. **Lock** the shards of those buckets.
-//! 4. **Test** every bucket. On a member, a check may be deferred here.
-//! 5. **Commit** to all buckets, or to none.
-//! 6. **Answer** with the verdict of the strictest rule.
+//! | stage | function | what happens |
+//! |---|---|---|
+//! | 1. match | `match_rules` | The plan finds the rules that apply. |
+//! | 2. hash | `hash` | Each rule names a bucket. A ban or list may then end the request. |
+//! | 3. lock | `lock` | The shards of those buckets are locked. |
+//! | 4. test | `test_and_commit` | Every bucket is tested. A member may defer the check here. |
+//! | 5. commit | `test_and_commit` | All buckets spend, or none. |
+//! | 6. answer | `answer` | The strictest rule's verdict becomes the decision. |
 //!
 //! Most requests are plain checks of known token buckets. For them, [`plain`] runs stages 3 to 5
 //! without the provisions that the others need.
@@ -17,7 +19,7 @@ use smallvec::SmallVec;
 use super::intent::{Intent, KeyFaults, RuleMatch, RuleMatches};
 use super::lane::{Counting, LockedRequest, RuleLane};
 use super::plain;
-use super::refusal::defer;
+use super::refusal::handle_refusal;
 use super::ticket::{Answer, Ticket};
 use super::verdicts::{Verdicts, verdict};
 use crate::bucket::Allowance;
@@ -61,7 +63,7 @@ pub(crate) fn check<'l, A>(
     stages().finish(request, may_defer, matched.as_slice(), faults).map(convert)
 }
 
-/// The lanes of a request with several rules.
+/// A lane is one rule's part in a request: its open bucket, and the results so far.
 pub(super) type RuleLanes<'p> = SmallVec<[RuleLane<'p>; 4]>;
 
 /// The stages for one plan and one time.
@@ -147,7 +149,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             || (state.has_listings(plan)
                 && !matches!(state.listing(now_ns, plan, request), Ok(None)))
         {
-            return plain::rarely();
+            return plain::cold_none();
         }
         plain::decide_one(state, plan, now_ns, matched)
     }
@@ -299,13 +301,14 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
         if is_refused
             && let Some(sync) = &self.state.sync
-            && let Some(ticket) = defer(sync, request, lanes)
+            && let Some(ticket) = handle_refusal(sync, request, lanes)
         {
             lanes.iter_mut().for_each(|lane| lane.close(request));
             return Some(ticket);
         }
 
         for lane in lanes {
+            // A leaky bucket with a queue paces admitted calls. That is not a deferral.
             let delay = lane.queue_delay(request);
             // A shadow limit can deny a request that passes. It then spends nothing.
             if !is_refused && lane.denial.is_none() {
@@ -321,7 +324,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         None
     }
 
-    /// Releases the locks. Only then may the witness learn of the usage.
+    /// Releases the locks. Only then may the audit's observer, the witness, learn of the usage.
     #[inline(always)]
     fn unlock(&self, op: Op, lanes: &[RuleLane<'p>], shards: impl AsRef<[LockedShard<'p>]>) {
         let at_ns = shards.as_ref().first().map_or(self.now_ns, |shard| shard.now.ns);

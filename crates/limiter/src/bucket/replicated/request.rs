@@ -17,10 +17,10 @@ impl ReplicatedBucket<'_> {
             return Some((Reason::Limit, Wait::NEVER));
         }
         let ticks = self.parameters.ticks(cost);
-        if !share.covers(ticks) {
+        if !share.group_has(ticks) {
             return Some((Reason::Limit, self.until_covered(share, cost)));
         }
-        if share.fits(ticks) || share.fits_reservation(self.parameters, cost) {
+        if share.node_may_spend(ticks) || share.fits_reservation(self.parameters, cost) {
             return None;
         }
         let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
@@ -46,7 +46,7 @@ impl ReplicatedBucket<'_> {
         }
         let units = match (op, parameters.counter()) {
             (Op::Peek, _) => 0,
-            (Op::Check, _) if share.covers(parameters.ticks(cost)) => self.spend(wanted),
+            (Op::Check, _) if share.group_has(parameters.ticks(cost)) => self.spend(wanted),
             // A check that `when_isolated = "allow"` admits is a debit, with one burst of debt.
             (Op::Check | Op::Debit, _) => {
                 self.spend(wanted.min(self.whole_units(self.level() + parameters.full())))

@@ -20,7 +20,8 @@ pub(crate) struct RefusedCheck<'a> {
 
 impl ReplicatedBucket<'_> {
     /// Reserves the cost of `check` if the share may never cover it, or asks peers to release
-    /// theirs. In both cases it returns the time until the units should be available.
+    /// theirs. In both cases it returns the time until the units should be available. Otherwise it
+    /// releases any reservation of the check, and returns `None`.
     pub(crate) fn reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
         let has_free = share.has_free(self.parameters.ticks(check.cost));
         let may_reserve = check.may_pass && share.may_reserve(self.parameters, check.cost);
@@ -31,7 +32,7 @@ impl ReplicatedBucket<'_> {
             self.release(check.cost);
             None
         } else {
-            (!has_free).then(|| self.object())
+            (!has_free).then(|| self.ask_peers_to_release())
         }
     }
 
@@ -117,7 +118,7 @@ impl ReplicatedBucket<'_> {
 
     /// Asks peers to release their reservations, and returns the time that this takes. A peer gets
     /// the objection, gives its client some time, and announces the release in its next sync round.
-    fn object(&mut self) -> Wait {
+    fn ask_peers_to_release(&mut self) -> Wait {
         if self.reservations().is_some_and(Reservations::object) {
             self.flush_early();
         }

@@ -10,16 +10,16 @@ use crate::model::{Delta, Members, Sender, When};
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
 /// Levels count as equal within this fraction of the capacity, plus two units.
-const DRIFT_BAND: i128 = 100;
+const DRIFT_BAND_DIVISOR: i128 = 100;
 /// A correction removes this fraction of the difference beyond the band.
-const DRIFT_PART: i128 = 20;
+const DRIFT_STEP_DIVISOR: i128 = 20;
 /// One correction is at most this fraction of the capacity.
-const DRIFT_MAX: i128 = 200;
+const DRIFT_MAX_DIVISOR: i128 = 200;
 
 /// The occasion on which a bucket publishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flush {
-    /// A sync round. In a calm group, its deltas include the level.
+    /// A sync round. If the group is calm, which means unchanged for a while, deltas include levels.
     Round { is_calm: bool },
     /// The bucket requested it.
     Early,
@@ -59,6 +59,7 @@ impl ReplicatedBucket<'_> {
         }
         let when = hot.unpublished_times().last().map_or(current, |(when, _)| *when);
         let (spent, open_deltas) = (hot.publish(demand), hot.open_deltas);
+        // `Some(0)` from a node without a reservation is an objection to those of its peers.
         let reserved = hot.reservations_mut().and_then(|it| it.publish(total, open_deltas));
         if flush == Flush::Forced {
             hot.take_postponed_flush();
@@ -154,13 +155,14 @@ impl ReplicatedBucket<'_> {
         let Some(unacknowledged) = unacknowledged else { return };
         let difference = self.level() + self.parameters.signed_ticks(unacknowledged) - theirs;
         let full = self.parameters.full();
-        let band = self.parameters.ticks(2) + full / DRIFT_BAND;
+        let band = self.parameters.ticks(2) + full / DRIFT_BAND_DIVISOR;
         if difference.abs() > band {
             self.peers.push_differing(self.id);
         }
         let hot = self.usage.hot.as_mut();
         if hot.is_some_and(|hot| hot.receive_level(peer, difference > band, self.now.ns)) {
-            let correction = ((difference - band) / DRIFT_PART).min(full / DRIFT_MAX);
+            let correction =
+                ((difference - band) / DRIFT_STEP_DIVISOR).min(full / DRIFT_MAX_DIVISOR);
             if correction > 0 {
                 self.lower(correction, When::Untimed);
                 self.peers.sync.count(SyncEvent::DriftCorrection);
