@@ -195,13 +195,16 @@ impl SyncLoop {
         if self.is_steady(now_ns) { next_ns } else { next_ns.min(upkeep_ns) }
     }
 
-    /// Ends the expired bans and key overrides, and returns when the next one expires.
+    /// Ends the expired bans and key overrides, and returns when to do so again.
     fn expire_commands(&self, now_ns: u64) -> u64 {
+        // Each run rebuilds the set of bans, so the commands that expire within one step share it.
+        const STEP_NS: u64 = 20_000_000;
         let limiter = &self.shared.limiter;
-        if limiter.next_expiry_ns().is_some_and(|expiry_ns| expiry_ns <= now_ns) {
+        let due_ns = || limiter.next_expiry_ns()?.checked_next_multiple_of(STEP_NS);
+        if due_ns().is_some_and(|due_ns| due_ns <= now_ns) {
             limiter.sweep(now_ns, 0);
         }
-        limiter.next_expiry_ns().unwrap_or(u64::MAX)
+        due_ns().unwrap_or(u64::MAX)
     }
 
     /// Polls the state machine until no work is due or the time slice ends. Returns its deadline.
