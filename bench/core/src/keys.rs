@@ -26,11 +26,6 @@ impl KeyList {
         Self(text)
     }
 
-    /// A copy of the first `count` keys.
-    pub(crate) fn first(&self, count: usize) -> Self {
-        Self(self.0[..count * KEY_BYTES].to_owned())
-    }
-
     /// The number of keys.
     pub(crate) fn len(&self) -> usize {
         self.0.len() / KEY_BYTES
@@ -53,7 +48,7 @@ mod tests {
 
     #[test]
     fn bytes_and_texts_are_the_same_keys() {
-        let keys = KeyList::new(0..3).first(2);
+        let keys = KeyList::new(0..2);
         assert!(keys.texts().eq(["u:000000000000000000", "u:009e3779b97f4a7c15"]));
         assert!(keys.texts().map(str::as_bytes).eq(keys.bytes()));
     }

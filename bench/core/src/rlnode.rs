@@ -83,15 +83,14 @@ impl RlnodeLimiter {
         }
     }
 
-    /// Passes requests for `keys` to `call`, `N` at a time. A request is large, so each stays in
-    /// place and only its key changes.
+    /// Passes requests for `keys` to `call`, `N` at a time. A request is large, so each is built
+    /// in place.
     fn for_each_call<const N: usize>(&self, keys: &KeyList, mut call: impl FnMut(&[Request<'_>])) {
-        let blank = || Request::check(self.endpoint.as_bytes(), b"");
-        let mut requests: [_; N] =
-            std::array::from_fn(|_| Request { terms: self.parameters, ..blank() });
+        let mut requests: [_; N] = std::array::from_fn(|_| Request::check(b"", b""));
         for keys in keys.bytes().chunks(N) {
             for (request, key) in requests.iter_mut().zip(keys) {
-                request.key = key;
+                *request = Request::check(self.endpoint.as_bytes(), key);
+                request.terms = self.parameters;
             }
             call(black_box(&requests[..keys.len()]));
         }

@@ -109,10 +109,12 @@ fn take_turn(
     let barrier = &Barrier::new(cpus.len());
     let work = move |cpu, mut rng: Rng| -> CoreResult<(u64, u64)> {
         let pinned = pin_this_thread(cpu);
-        let keys = KeyList::new((0..TURN_CHECKS).map(|_| rng.below(keys)));
+        let mut draw = |count| KeyList::new((0..count).map(|_| rng.below(keys)));
+        let keys = draw(TURN_CHECKS);
+        let warmup = draw(WARMUP_CHECKS);
         barrier.wait();
         // A thread that fails must still reach the barrier, or the others would wait for ever.
-        let checks_ns = pinned.and_then(|()| time_checks(competitor, &keys));
+        let checks_ns = pinned.and_then(|()| time_checks(competitor, &warmup, &keys));
         let sync_ns = if barrier.wait().is_leader() { competitor.sync() } else { 0 };
         Ok((checks_ns?, sync_ns))
     };
@@ -140,8 +142,8 @@ fn pin_this_thread(cpu: usize) -> CoreResult<()> {
 }
 
 /// Returns the nanoseconds that the checks of `keys` take after a warm-up.
-fn time_checks(competitor: &Competitor, keys: &KeyList) -> CoreResult<u64> {
-    competitor.check(&keys.first(WARMUP_CHECKS))?;
+fn time_checks(competitor: &Competitor, warmup: &KeyList, keys: &KeyList) -> CoreResult<u64> {
+    competitor.check(warmup)?;
     let stopwatch = Stopwatch::start();
     competitor.check(keys)?;
     Ok(stopwatch.elapsed_ns())
