@@ -108,6 +108,7 @@ impl Unreplicated {
         self.backlog.iter().map(|backlog| -i128::from(backlog.ticks.min(0))).sum()
     }
 
+    #[inline]
     pub(crate) fn heap_bytes(&self) -> usize {
         let count = self.count().map_or(0, |count| size_of::<Count>() + count.heap_bytes());
         let spilled = if self.backlog.spilled() { self.backlog.capacity() } else { 0 };

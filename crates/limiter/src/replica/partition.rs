@@ -9,7 +9,6 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::handle::Replica;
-use super::resync::for_each_unreplicated;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Loss, Members, View, When};
 use crate::store::{LockedShard, LockedShards};
@@ -55,7 +54,7 @@ impl Replica<'_> {
         let mut shards = self.lock_and_drain(now_ns);
         set_view(&mut shards, view);
         for shard in &mut shards {
-            for_each_unreplicated(shard, |_, _, it| it.set_relief(0));
+            shard.for_each_unreplicated(|_, _, it| it.set_relief(0));
             shard.fade();
             for id in shard.hot_buckets(|hot| hot.own_demand > 0) {
                 shard.with_replicated(id, republish_demand);
@@ -74,7 +73,7 @@ impl Replica<'_> {
         let mut shards = self.lock_and_drain(now_ns);
         set_view(&mut shards, view);
         for shard in &mut shards {
-            for_each_unreplicated(shard, |_, _, it| it.forget(gone));
+            shard.for_each_unreplicated(|_, _, it| it.forget(gone));
             merge_if_whole(shard);
         }
     }

@@ -1,10 +1,7 @@
 //! Exchanges backlogs with a peer that returns.
 
 use super::handle::Replica;
-use crate::algorithm::Counter;
-use crate::bucket::Unreplicated;
-use crate::model::{BucketId, Members, Sum};
-use crate::store::LockedShard;
+use crate::model::{Members, Sum};
 
 impl Replica<'_> {
     /// Appends the backlog for `peer`, untimed entries first. Also assigns the entries to resync
@@ -18,16 +15,16 @@ impl Replica<'_> {
         per_frame: usize,
         out: &mut Vec<Sum>,
     ) {
-        let per_frame = per_frame.max(1);
+        let (per_frame, mut framed) = (per_frame.max(1), Vec::new());
         for is_timed in [false, true] {
             let first = out.len();
             for mut shard in self.plan.lock_each(now_ns) {
                 shard.drain();
-                for_each_unreplicated(&mut shard, |bucket, counter, unreplicated| {
+                shard.for_each_unreplicated(|bucket, counter, unreplicated| {
                     if counter.is_some() != is_timed {
                         return;
                     }
-                    let mut framed = Vec::new();
+                    framed.clear();
                     for (when, ticks) in unreplicated.backlog_for(counter, peer) {
                         framed.push((
                             seq.saturating_add(((out.len() - first) / per_frame) as u64),
@@ -62,30 +59,14 @@ impl Replica<'_> {
     /// below `next`.
     pub fn trim_backlog(&self, now_ns: u64, peer: u8, next: u64) {
         for mut shard in self.plan.lock_each(now_ns) {
-            for_each_unreplicated(&mut shard, |_, _, it| it.received(peer, next));
+            shard.for_each_unreplicated(|_, _, it| it.received(peer, next));
         }
     }
 
     /// Discards the backlog for `peer`.
     pub fn discard_backlog(&self, peer: u8) {
         for mut shard in self.plan.lock_each(0) {
-            for_each_unreplicated(&mut shard, |_, _, it| it.forget(Members::only(peer)));
+            shard.for_each_unreplicated(|_, _, it| it.forget(Members::only(peer)));
         }
-    }
-}
-
-/// Calls `act` for the unreplicated usage of each bucket, with its counter if it is a window or log.
-pub(super) fn for_each_unreplicated(
-    shard: &mut LockedShard<'_>,
-    mut act: impl FnMut(BucketId, Option<&Counter>, &mut Unreplicated),
-) {
-    for id in shard.unreplicated_buckets() {
-        shard.with(id, |_, bucket| {
-            if let Some((parameters, usage)) = bucket.split()
-                && let Some(unreplicated) = &mut usage.unreplicated
-            {
-                act(id, parameters.counter(), unreplicated);
-            }
-        });
     }
 }

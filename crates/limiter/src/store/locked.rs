@@ -9,10 +9,10 @@ use super::adopt::{adopt, catch_up};
 use super::own::{OWN_CELLS, TERMS_CELLS};
 use super::shard::{OpenBucket, Shard};
 use super::sweep::{self, EVICTION_POSITIONS, SweepStep};
-use crate::algorithm::{Now, TokenBucket};
+use crate::algorithm::{Counter, Now, TokenBucket};
 use crate::bucket::{
     Allowance, BucketUsage, Footprint, GroupView, Headroom, HotState, LocalBucket, LocalLevel,
-    Parameters, ReplicatedBucket, ShardPeers, Spent, saturated,
+    Parameters, ReplicatedBucket, ShardPeers, Spent, Unreplicated, saturated,
 };
 use crate::model::{BucketId, BucketState, Terms};
 use crate::plan::ActivePlan;
@@ -334,8 +334,7 @@ impl<'s> LockedShard<'s> {
 
     /// Every bucket that has a record.
     pub(crate) fn buckets(&self) -> Vec<BucketId> {
-        let table = &self.shard.table;
-        (0..table.positions()).filter_map(|position| Some(table.peek(position)?.0)).collect()
+        self.shard.table.ids()
     }
 
     /// The hot buckets that `select` picks.
@@ -345,7 +344,24 @@ impl<'s> LockedShard<'s> {
 
     /// The buckets with unreplicated usage.
     pub(crate) fn unreplicated_buckets(&mut self) -> Vec<BucketId> {
-        self.shard.table.unreplicated()
+        let mut ids = Vec::with_capacity(self.shard.used.unreplicated.into());
+        ids.extend(self.shard.table.unreplicated().map(|(id, _)| *id));
+        ids
+    }
+
+    /// Calls `act` for the unreplicated usage of each bucket, with its counter if it is a window or
+    /// log.
+    pub(crate) fn for_each_unreplicated(
+        &mut self,
+        mut act: impl FnMut(BucketId, Option<&Counter>, &mut Unreplicated),
+    ) {
+        self.shard.update_unreplicated(|id, record, _| {
+            if let Some((parameters, usage)) = record.split(self.plan.parameters(id.slot))
+                && let Some(unreplicated) = &mut usage.unreplicated
+            {
+                act(id, parameters.counter(), unreplicated);
+            }
+        });
     }
 
     /// Ages all unreplicated usage up to now.

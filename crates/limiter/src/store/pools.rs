@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::pool::{RowIndex, RowPool};
 use crate::algorithm::Count;
 use crate::bucket::{Allowance, BucketRecord, BucketUsage, HotState, Spent};
+use crate::model::BucketId;
 
 /// Which pool has a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +28,8 @@ pub(super) struct RecordPools {
     /// Levels with their own quota: mostly those of the per-request limit.
     own_levels: RowPool<(u64, Arc<Allowance>)>,
     counts: RowPool<Count>,
-    /// Any other record, with its hash.
-    others: RowPool<(u64, BucketRecord)>,
+    /// Any other record, with its bucket.
+    others: RowPool<(BucketId, BucketRecord)>,
 }
 
 /// A token bucket that a member has used recently.
@@ -52,12 +53,13 @@ pub(super) struct RecordPeek<'a> {
 
 impl RecordPools {
     #[inline(always)]
-    pub(super) fn insert(&mut self, hash: u64, record: BucketRecord) -> (RecordShape, RowIndex) {
+    pub(super) fn insert(&mut self, id: BucketId, record: BucketRecord) -> (RecordShape, RowIndex) {
         let BucketRecord { own, usage: BucketUsage { spent, hot, unreplicated } } = record;
         match (spent, own, hot, unreplicated) {
-            (Spent::Level(full_at), None, hot @ Some(_), None) => {
-                (RecordShape::HotLevel, self.hot_levels.insert(HotLevel { hash, full_at, hot }))
-            }
+            (Spent::Level(full_at), None, hot @ Some(_), None) => (
+                RecordShape::HotLevel,
+                self.hot_levels.insert(HotLevel { hash: id.hash, full_at, hot }),
+            ),
             (Spent::Level(full_at), Some(own), None, None) => {
                 (RecordShape::OwnLevel, self.own_levels.insert((full_at, own)))
             }
@@ -66,7 +68,7 @@ impl RecordPools {
             }
             (spent, own, hot, unreplicated) => {
                 let record = BucketRecord { own, usage: BucketUsage { spent, hot, unreplicated } };
-                (RecordShape::Other, self.others.insert((hash, record)))
+                (RecordShape::Other, self.others.insert((id, record)))
             }
         }
     }
@@ -127,16 +129,13 @@ impl RecordPools {
     /// The hash and state of every hot bucket.
     pub(super) fn hot(&mut self) -> impl Iterator<Item = (u64, &mut HotState)> {
         let others =
-            self.others.iter_mut().filter_map(|(hash, it)| Some((*hash, it.usage.hot.as_mut()?)));
+            self.others.iter_mut().filter_map(|(id, it)| Some((id.hash, it.usage.hot.as_mut()?)));
         self.hot_levels.iter_mut().filter_map(|it| Some((it.hash, it.hot.as_mut()?))).chain(others)
     }
 
-    /// The hash of every bucket with unreplicated usage.
-    pub(super) fn unreplicated(&mut self) -> impl Iterator<Item = u64> {
-        self.others
-            .iter_mut()
-            .filter(|(_, it)| it.usage.unreplicated.is_some())
-            .map(|(hash, _)| *hash)
+    /// Every record with unreplicated usage.
+    pub(super) fn unreplicated(&mut self) -> impl Iterator<Item = &mut (BucketId, BucketRecord)> {
+        self.others.iter_mut().filter(|(_, it)| it.usage.unreplicated.is_some())
     }
 
     /// Empty pools with room for exactly these records.

@@ -105,6 +105,29 @@ impl Shard {
         self.close(&mut bucket);
     }
 
+    /// Changes the unreplicated usage of every bucket that has some. A resync does this once per
+    /// frame, so it works in place.
+    pub(super) fn update_unreplicated(
+        &mut self,
+        mut change: impl FnMut(BucketId, &mut BucketRecord, &GroupView),
+    ) {
+        let Some(peers) = self.peers.as_ref().filter(|_| self.used.unreplicated > 0) else {
+            return;
+        };
+        let mut settled = Vec::new();
+        for (id, record) in self.table.unreplicated() {
+            let before = record.usage.footprint();
+            change(*id, record, &peers.group);
+            record.usage.drop_settled();
+            self.used = self.used - before + record.usage.footprint();
+            if record.usage.unreplicated.is_none() {
+                settled.push(*id);
+            }
+        }
+        // Closing a record stores it in its smallest shape.
+        settled.into_iter().for_each(|id| self.update(id, |_, _| {}));
+    }
+
     /// Replaces the own quota of an open record, without converting its usage.
     pub(super) fn replace_own(&mut self, record: &mut BucketRecord, new: Option<Arc<Allowance>>) {
         if record.own.is_none() && new.is_none() {

@@ -77,18 +77,11 @@ fn idle_at(shard: &Shard, position: usize, now_ns: u64, plan: &Plan) -> Option<B
 
 /// Ages all unreplicated usage up to `now`.
 pub(super) fn drain(shard: &mut Shard, now: Now, plan: &Plan) {
-    if shard.used.unreplicated == 0 {
-        return;
-    }
-    for id in shard.table.unreplicated() {
-        shard.update(id, |shard, record| {
-            if let Some(((parameters, usage), group)) =
-                record.split(plan.parameters(id.slot)).zip(shard.group())
-            {
-                usage.drain(parameters, group, now);
-            }
-        });
-    }
+    shard.update_unreplicated(|id, record, group| {
+        if let Some((parameters, usage)) = record.split(plan.parameters(id.slot)) {
+            usage.drain(parameters, group, now);
+        }
+    });
 }
 
 /// Drops the hot state of idle buckets, unless that happened less than `every_ns` ago.

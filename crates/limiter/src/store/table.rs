@@ -131,7 +131,7 @@ impl BucketTable {
             }
             _ => {
                 let (shape, row) =
-                    self.pools.get_or_insert_default().insert(id.hash, std::mem::take(record));
+                    self.pools.get_or_insert_default().insert(id, std::mem::take(record));
                 RecordPlace::Pooled(shape, row)
             }
         };
@@ -219,11 +219,18 @@ impl BucketTable {
     /// The hot buckets that `select` picks. It may change their state, but not its size.
     pub(super) fn hot(&mut self, mut select: impl FnMut(&mut HotState) -> bool) -> Vec<BucketId> {
         let Some(pools) = &mut self.pools else { return Vec::new() };
-        ids(&self.entries, pools.hot().filter_map(|(hash, hot)| select(hot).then_some(hash)))
+        let hashes = pools.hot().filter_map(|(hash, hot)| select(hot).then_some(hash));
+        let entries = hashes.filter_map(|hash| self.entries.find(hash, |entry| entry.hash == hash));
+        entries.map(TableEntry::id).collect()
     }
 
-    pub(super) fn unreplicated(&mut self) -> Vec<BucketId> {
-        self.pools.as_mut().map_or_else(Vec::new, |pools| ids(&self.entries, pools.unreplicated()))
+    /// Every record with unreplicated usage, in place.
+    pub(super) fn unreplicated(&mut self) -> impl Iterator<Item = &mut (BucketId, BucketRecord)> {
+        self.pools.iter_mut().flat_map(|pools| pools.unreplicated())
+    }
+
+    pub(super) fn ids(&self) -> Vec<BucketId> {
+        self.entries.iter().map(TableEntry::id).collect()
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -258,7 +265,7 @@ impl BucketTable {
             if let RecordPlace::Pooled(shape, row) = entry.place() {
                 let mut record = BucketRecord::default();
                 sparse.remove(shape, row, &mut record);
-                let (shape, row) = pools.insert(entry.hash, record);
+                let (shape, row) = pools.insert(entry.id(), record);
                 *entry = TableEntry::new(entry.id(), RecordPlace::Pooled(shape, row));
             }
         }
@@ -281,13 +288,6 @@ impl BucketTable {
         let control = std::ptr::from_ref(entry).addr() + (position + 1) * size_of::<TableEntry>();
         TableAddress((control as u64) << 16 | (self.positions() as u64 - 1) & 0xffff)
     }
-}
-
-fn ids(entries: &HashTable<TableEntry>, hashes: impl Iterator<Item = u64>) -> Vec<BucketId> {
-    hashes
-        .filter_map(|hash| entries.find(hash, |entry| entry.hash == hash))
-        .map(TableEntry::id)
-        .collect()
 }
 
 /// Where a table lies in memory, for prefetching without its lock: the address of its control bytes
