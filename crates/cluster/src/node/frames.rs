@@ -78,7 +78,7 @@ impl ClusterNode {
             PeerFrame::Credits(frame) => preambles.add_credits(peer, limits.slots(peer), frame)?,
             PeerFrame::Limits(frame) => limits.handle_frame(cx, members, peer, frame)?,
             PeerFrame::Terms(frame) => {
-                cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms)
+                cx.limiter.replica().receive_request_parameters(cx.now_ns, &frame.terms);
             }
             PeerFrame::Acts(commands) => commands::apply(cx, commands),
             PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),

@@ -116,7 +116,7 @@ impl ClusterNode {
         match self.members.adopt(self.cx.now_ns, head) {
             None => {}
             Some(Members::EMPTY) => {
-                self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view())
+                self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view());
             }
             Some(removed) => self.drop_member_state(removed),
         }
