@@ -303,8 +303,10 @@ mod tests {
         let pid = rustix::process::getpid();
         assert!(cpu_ns(pid).unwrap() > 0);
         let spun = std::thread::Builder::new().name("spinner".into()).spawn(move || {
-            while thread_cpu_ns(pid, "spinner").unwrap() == 0 {}
-            thread_cpu_ns(pid, "spinner").unwrap() <= cpu_ns(pid).unwrap()
+            // The kernel's listing can skip a thread while the threads of other tests exit.
+            let own_ns = || (0..10).find_map(|_| thread_cpu_ns(pid, "spinner").ok()).unwrap();
+            while own_ns() == 0 {}
+            own_ns() <= cpu_ns(pid).unwrap()
         });
         assert!(spun.unwrap().join().unwrap());
         assert!(thread_cpu_ns(pid, "missing").unwrap_err().to_string().contains("`missing`"));
