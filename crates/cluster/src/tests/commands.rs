@@ -5,20 +5,11 @@ use limiter::{
     Request, Subject,
 };
 
-use super::network::{Network, config, hourly};
+use super::network::{Network, config, hourly, three};
 use crate::config::{MS, SECOND};
 
 fn key(name: &str) -> Subject {
     Subject::Key(name.into())
-}
-
-fn three() -> Network {
-    let mut net = Network::new();
-    for name in ["a", "b", "c"] {
-        net.start(name, config(name, 3), vec![hourly("l")]);
-    }
-    net.run(1_500 * MS);
-    net
 }
 
 #[track_caller]

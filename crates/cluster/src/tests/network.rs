@@ -573,3 +573,13 @@ impl Network {
         }
     }
 }
+
+/// `a`, `b` and `c`, whose only limit is 100 an hour.
+pub(super) fn three() -> Network {
+    let mut net = Network::new();
+    for name in ["a", "b", "c"] {
+        net.start(name, config(name, 3), vec![hourly("l")]);
+    }
+    net.run(1_500 * MS);
+    net
+}

@@ -2,21 +2,11 @@
 
 use limiter::{Limit, Op, Plan, Rate, Request, Terms, Unmatched};
 
-use super::network::{Network, bucket, config, hourly};
+use super::network::{Network, bucket, config, hourly, three};
 use crate::config::{MS, SECOND};
 
 fn plan(limits: Vec<Limit>) -> Plan {
     Plan::compile(limits, Unmatched::Allow).expect("the input is valid").with_carried()
-}
-
-/// `a`, `b` and `c`, whose only limit is 100 an hour.
-fn three() -> Network {
-    let mut net = Network::new();
-    for name in ["a", "b", "c"] {
-        net.start(name, config(name, 3), vec![hourly("l")]);
-    }
-    net.run(1_500 * MS);
-    net
 }
 
 #[track_caller]

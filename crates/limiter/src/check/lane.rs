@@ -69,7 +69,7 @@ impl Counting {
 
 impl<'p> RuleLane<'p> {
     #[inline(always)]
-    pub(super) fn new(matched: RuleMatch<'p>, shard: usize) -> Self {
+    pub(super) fn new(matched: RuleMatch<'p>) -> Self {
         let RuleMatch { rule, hash, .. } = matched;
         let counting = match (hash, &rule.allowance) {
             (Some(_), _) => Counting::Local,
@@ -79,7 +79,7 @@ impl<'p> RuleLane<'p> {
         // A lane without a hash never opens its bucket.
         let id = BucketId { slot: rule.slot, hash: hash.unwrap_or_default() };
         let bucket = OpenBucket::new(id, rule.parameters());
-        Self { matched, shard, bucket, is_open: false, counting, denial: None, committed: 0 }
+        Self { matched, shard: 0, bucket, is_open: false, counting, denial: None, committed: 0 }
     }
 
     /// Looks the bucket up, and books the memory that a commit would need.

@@ -10,7 +10,7 @@
 //! | 6. answer | `answer` | The strictest rule's verdict becomes the decision. |
 //!
 //! Most requests are plain checks of known token buckets. For them, [`plain`] runs stages 3 to 5
-//! without the provisions that the others need.
+//! directly on the stored records.
 
 use std::hint::cold_path;
 
@@ -34,8 +34,8 @@ use crate::plan::{
 use crate::state::LimiterState;
 use crate::store::{LockedShard, LockedShards, StalePlan};
 
-/// Takes one request through all stages. `convert` makes the caller's type in place, which saves
-/// copies of the answer.
+/// Takes one request through all stages. `convert` turns the answer into the caller's type.
+/// Converting here saves copies of the answer.
 #[inline(always)]
 pub(crate) fn check<'l, A>(
     state: &'l LimiterState,
@@ -44,7 +44,7 @@ pub(crate) fn check<'l, A>(
     may_defer: bool,
     convert: impl Fn(Answer<'l>) -> A,
 ) -> Result<A, RequestError> {
-    // Without the hints, the compiler takes the short path for rare and inlines nothing into it.
+    // `cold_path` marks the rare exits, so that the compiler optimises the short path for speed.
     request.validate().inspect_err(|_| cold_path())?;
     let (plan, mut buffer, mut faults) = (state.plan(), Matched::new(), KeyFaults::default());
     let stages = || Stages { state, plan: &plan, now_ns };
@@ -75,21 +75,31 @@ pub(super) struct Stages<'l, 'p> {
 }
 
 impl<'l: 'p, 'p> Stages<'l, 'p> {
-    /// Stages 1 and 2: passes each rule that applies to `found`, with its bucket. This changes nothing.
+    /// Stages 1 and 2: calls `found` with each matching rule and its bucket. This changes nothing.
     #[inline(always)]
     pub(super) fn match_rules(
         &self,
         request: &Request<'_>,
-        mut found: impl FnMut(RuleMatch<'p>),
+        found: impl FnMut(RuleMatch<'p>),
     ) -> Result<KeyFaults, RequestError> {
         request.validate()?;
-        let (mut buffer, mut faults) = (Matched::new(), KeyFaults::default());
-        for rule in self.plan.deciding(request, &mut buffer)? {
+        Ok(self.hash_all(self.plan.deciding(request, &mut Matched::new())?, request, found))
+    }
+
+    #[inline(always)]
+    fn hash_all(
+        &self,
+        rules: &[RuleIndex],
+        request: &Request<'_>,
+        mut found: impl FnMut(RuleMatch<'p>),
+    ) -> KeyFaults {
+        let mut faults = KeyFaults::default();
+        for rule in rules {
             if let Some(matched) = self.hash(self.plan.rule_at(*rule), request, &mut faults) {
                 found(matched);
             }
         }
-        Ok(faults)
+        faults
     }
 
     /// Stage 2: names the bucket of `rule`, and starts loading it. `None` skips the rule.
@@ -126,12 +136,8 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         may_defer: bool,
         rules: &[RuleIndex],
     ) -> Result<Answer<'l>, RequestError> {
-        let (mut matches, mut faults) = (RuleMatches::new(), KeyFaults::default());
-        for rule in rules {
-            if let Some(matched) = self.hash(self.plan.rule_at(*rule), request, &mut faults) {
-                matches.push(matched);
-            }
-        }
+        let mut matches = RuleMatches::new();
+        let faults = self.hash_all(rules, request, |matched| matches.push(matched));
         self.finish(request, may_defer, &matches, faults)
     }
 
@@ -234,7 +240,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     ) -> Result<Option<Ticket>, StalePlan> {
         if let [matched @ RuleMatch { hash: Some(hash), .. }] = *matches {
             let store = &self.state.store;
-            let mut lanes = [RuleLane::new(matched, 0)];
+            let mut lanes = [RuleLane::new(matched)];
             let mut shards = [store.lock(store.shard_of(hash), self.now_ns, self.plan)?];
             let ticket = self.test_and_commit(intent, &mut lanes, &mut shards, is_refused, report);
             self.unlock(intent.op, &lanes, shards);
@@ -257,7 +263,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         let store = &self.state.store;
         let mut order = SmallVec::<[(usize, usize); 16]>::new();
         for (lane, matched) in matches.iter().enumerate() {
-            lanes.push(RuleLane::new(*matched, 0));
+            lanes.push(RuleLane::new(*matched));
             if let Some(hash) = matched.hash {
                 order.push((store.shard_of(hash), lane));
             }

@@ -256,13 +256,14 @@ impl<'s> LockedShard<'s> {
 
     /// Returns whether `growth` fits, after evicting some idle buckets if necessary.
     fn make_room(&mut self, growth: Footprint) -> bool {
-        growth == Footprint::NONE || {
-            if !self.has_room(growth) {
-                self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
-            }
-            self.shard.limit_slack(self.plan.space);
-            self.has_room(growth)
+        if growth == Footprint::NONE {
+            return true;
         }
+        if !self.has_room(growth) {
+            self.evicted += self.sweep(EVICTION_POSITIONS).dropped;
+        }
+        self.shard.limit_slack(self.plan.space);
+        self.has_room(growth)
     }
 
     #[inline]
