@@ -18,9 +18,10 @@
 //! | module | responsibility |
 //! |---|---|
 //! | `limiter` | the public handle |
+//! | `keeper` | the settlement and expiry of reservations |
 //! | `check`, `replica`, `operator`, `saver` | requests, replication, operator commands, saving and loading |
-//! | `state` | the data that those four share, and reloads |
-//! | `store` | shards, locks, tables, the memory cap |
+//! | `state` | the data that those modules share, and reloads |
+//! | `store`, `ledger` | shards, locks, tables, the memory cap; the table of reservations |
 //! | `plan` | compiled limits, matching, key hashing |
 //! | `bucket`, `counters` | one bucket and its operations; statistics |
 //! | `algorithm` | the arithmetic of buckets, windows and logs |
@@ -30,6 +31,8 @@ mod algorithm;
 mod bucket;
 mod check;
 mod counters;
+mod keeper;
+mod ledger;
 mod limiter;
 mod model;
 mod operator;
@@ -43,9 +46,10 @@ pub use bucket::{SyncState, bound};
 pub use check::batch::BATCH_MAX;
 pub use check::service_limits::ServiceLimit;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
-pub use check::{Answer, Ticket};
+pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket};
 pub use counters::{Counts, RuleCounts};
 pub use jiff::civil::Weekday;
+pub use keeper::LedgerHandle;
 pub use limiter::{Limiter, Usage};
 pub use model::*;
 pub use operator::{About, Act, Banned, Given, Holds, Overridden};

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 
 use crate::bucket::SyncState;
 use crate::counters::EventCounters;
+use crate::ledger::Ledger;
 use crate::model::{Freshness, Request, StorePart, View, WhenFull, Witness};
 use crate::plan::{
     ActivePlan, Bans, BucketHasher, Listing, Names, OpaqueAddress, Plan, ReplaceError, Replaced,
@@ -61,6 +62,7 @@ pub(crate) struct LimiterState {
     pub(crate) names: Names,
     pub(crate) hasher: BucketHasher,
     pub(crate) store: Store,
+    pub(crate) ledger: Ledger,
     pub(crate) when_full: WhenFull,
     pub(crate) counters: EventCounters,
     /// `None` on a standalone node.
@@ -71,6 +73,7 @@ pub(crate) struct LimiterState {
 impl LimiterState {
     pub(crate) fn new(plan: Plan, config: StoreConfig, share: Option<ShareConfig>) -> Self {
         let sync = share.as_ref().map(|it| Arc::new(SyncState::new(it.sync_interval_ns.max(1))));
+        let member = share.as_ref().map(|it| it.view.own_id().unwrap_or(0));
         let cluster = share.map(|it| it.view).zip(sync.clone());
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
         let (space, names) = (store.space_for(&plan), Names::default());
@@ -84,6 +87,7 @@ impl LimiterState {
             names,
             hasher: BucketHasher::new(&config.secret),
             store,
+            ledger: Ledger::new(&config.secret, member),
             when_full: config.when_full,
             counters: EventCounters::default(),
             sync,

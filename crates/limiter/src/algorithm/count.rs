@@ -182,6 +182,11 @@ impl Counter {
             (Self::Window(window), Count::Window(count)) => {
                 *count = window.count_at(Some(*count), now);
                 let part = match when {
+                    When::Window { start_ms, length_ms }
+                        if units < 0 && window.has_just_expired(count, start_ms, length_ms) =>
+                    {
+                        return 0;
+                    }
                     When::Window { start_ms, length_ms } => {
                         window.part_of(count, start_ms, length_ms)
                     }
@@ -199,6 +204,11 @@ impl Counter {
                         algorithm.add(log, at_ns, now.ns, units);
                         units.cast_signed()
                     }
+                    Err(_) if algorithm.has_slots() => -algorithm
+                        .free_slots(log, at_ns, now.ns, units.unsigned_abs())
+                        .cast_signed(),
+                    // The units have expired, and no others may go in their place.
+                    Err(_) if !self.counts(None, when, now) => 0,
                     Err(_) => {
                         let removed = algorithm.remove_near(log, at_ns, units.unsigned_abs());
                         -removed.cast_signed()
@@ -298,6 +308,25 @@ impl Counter {
             (Self::Log(log), When::At { ns }) => now.ns.saturating_sub(ns) < log.period_ns(),
             _ => true,
         }
+    }
+
+    /// Whether the units are the slots of a concurrency limit.
+    pub(crate) fn has_slots(&self) -> bool {
+        matches!(self, Self::Log(log) if log.has_slots())
+    }
+
+    /// How far from `when` the slot lies that a release of that time would free, if any.
+    pub(crate) fn slot_distance_ns(
+        &self,
+        count: Option<&Count>,
+        when: When,
+        now: Now,
+    ) -> Option<u64> {
+        let (Self::Log(algorithm), Some(Count::Log(log)), When::At { ns }) = (self, count, when)
+        else {
+            return None;
+        };
+        algorithm.nearest_slot(log, ns, now.ns).map(|(distance_ns, _)| distance_ns)
     }
 
     /// Whether local usage at `a` and `b` may share a delta.

@@ -2,10 +2,13 @@
 //!
 //! A unit admitted at `s` counts at `t` if `s > t - period`, so it expires exactly at `s + period`.
 //! One unit is one tick.
+//!
+//! A concurrency limit is a log too. A unit is then a slot, and the period is its lease.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
-use crate::model::{LOG_MAX, Rate, Wait};
+use crate::model::{LOG_MAX, Rate, TTL_MAX, Wait};
 
 const TIME_BYTES: usize = size_of::<u64>();
 
@@ -16,6 +19,8 @@ pub(crate) struct SlidingLog {
     limit: u64,
     /// How long a unit counts, in nanoseconds.
     period_ns: u64,
+    /// The units are the slots of a concurrency limit.
+    has_slots: bool,
 }
 
 /// The admission times of one bucket's units, in nanoseconds and oldest first.
@@ -42,7 +47,24 @@ impl SlidingLog {
                 "a period of 0 limits nothing; write a longer one, or `unlimited = true`".into()
             );
         }
-        Ok(Self { limit, period_ns })
+        Ok(Self { limit, period_ns, has_slots: false })
+    }
+
+    /// Validates the parameters of a concurrency limit.
+    pub(crate) fn of_slots(limit: u64, lease_ns: u64) -> Result<Self, String> {
+        if limit > LOG_MAX {
+            return Err(format!(
+                "a concurrency limit has at most {LOG_MAX} slots, not `{limit}`; lower it"
+            ));
+        }
+        if !(Duration::from_millis(1)..=TTL_MAX).contains(&Duration::from_nanos(lease_ns)) {
+            return Err("a lease must be 1 ms to 24 hours; renew longer calls instead".into());
+        }
+        Ok(Self { has_slots: true, ..Self::new(limit, lease_ns)? })
+    }
+
+    pub(crate) fn has_slots(&self) -> bool {
+        self.has_slots
     }
 
     pub(crate) fn limit(&self) -> u64 {
@@ -93,6 +115,29 @@ impl SlidingLog {
         let first = later.saturating_sub(units);
         let end = first.saturating_add(units).min(log.len());
         log.remove(first..end)
+    }
+
+    /// Frees up to `slots` that were taken at about `at_ns`, and returns their number.
+    pub(crate) fn free_slots(&self, log: &mut Log, at_ns: u64, now_ns: u64, slots: u64) -> u64 {
+        let mut freed = 0;
+        while freed < slots
+            && let Some((_, index)) = self.nearest_slot(log, at_ns, now_ns)
+        {
+            freed += log.remove(index..index + 1);
+        }
+        freed
+    }
+
+    /// The distance and the index of the slot that was taken at about `at_ns`.
+    ///
+    /// Nodes date a slot slightly differently, so this is the nearest one. If the slot may have
+    /// expired instead, there is none: any other belongs to another call.
+    pub(crate) fn nearest_slot(&self, log: &Log, at_ns: u64, now_ns: u64) -> Option<(u64, usize)> {
+        let left_ns = at_ns.saturating_add(self.period_ns).saturating_sub(now_ns);
+        let later = log.times.partition_point(|&at| at <= at_ns);
+        let near = later.saturating_sub(1)..log.len().min(later + 1);
+        let nearest = near.map(|index| (log.times[index].abs_diff(at_ns), index)).min();
+        nearest.filter(|(distance_ns, _)| *distance_ns < left_ns)
     }
 
     /// Groups the unexpired units into slices of `slice_ns`, oldest first. Yields each group's

@@ -52,6 +52,9 @@ impl Algorithm {
             Quota::SlidingLog { limit, period_ns } => {
                 Self::Count(Counter::Log(SlidingLog::new(*limit, *period_ns)?))
             }
+            Quota::Concurrency { limit, lease_ns } => {
+                Self::Count(Counter::Log(SlidingLog::of_slots(*limit, *lease_ns)?))
+            }
         }))
     }
 

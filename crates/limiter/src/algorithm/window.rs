@@ -311,6 +311,17 @@ impl WindowCounter {
         same.or_else(overlapping).map_or(WindowPart::Current, |(part, _)| *part)
     }
 
+    /// Whether a peer's window is the one before the previous. A refund for it has come too late.
+    pub(crate) fn has_just_expired(
+        &self,
+        count: &WindowCount,
+        start_ms: u64,
+        length_ms: u64,
+    ) -> bool {
+        start_ms != count.start_ms
+            && start_ms.saturating_add(length_ms) == self.part(count, WindowPart::Previous).start_ms
+    }
+
     /// Adds `units` to one window, or removes them if they are negative. The count saturates at 0
     /// and `u64::MAX`. Returns the actual change.
     pub(crate) fn add(&self, count: &mut WindowCount, part: WindowPart, units: i64) -> i64 {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::demand::{Fading, IDLE, ONE, step_at};
 use super::drift::LowerPeer;
 use super::parameters::Parameters;
-use super::reservation::Reservations;
+use super::reservation::ShareReservations;
 use crate::algorithm::{Counter, later};
 use crate::model::When;
 
@@ -53,7 +53,7 @@ struct RareState {
     times: SmallVec<[(When, i64); 1]>,
     /// Refunds in flight. Peers may spend them already, so they do not free this node's share.
     returned: i64,
-    reservations: Option<Box<Reservations>>,
+    reservations: Option<Box<ShareReservations>>,
     lower_peer: Option<LowerPeer>,
     /// An early flush waits for the open deltas to be acknowledged.
     is_flush_postponed: bool,
@@ -107,17 +107,19 @@ impl HotState {
 
     fn record_time(&mut self, counter: &Counter, when: When, units: i64) {
         let times = &mut self.rare.get_or_insert_default().times;
-        // Equal times must merge, because a backlog has each time of a batch only once.
-        let merges = |(other, had): &&mut (When, i64)| {
-            *other == when || counter.shares_delta(*other, when) && (*had < 0) == (units < 0)
+        // Usage belongs at the end, but a refund may be older.
+        let place = times.iter().rposition(|(other, _)| *other <= when).map_or(0, |at| at + 1);
+        // Equal times must merge, because a backlog has each time of a batch only once. A refund
+        // must not precede its usage, which a merge may have dated later.
+        let merges = |(other, had): &(When, i64)| {
+            let is_its_usage = units < 0 && *other > when;
+            *other == when
+                || counter.shares_delta(*other, when) && ((*had < 0) == (units < 0) || is_its_usage)
         };
-        // Usage can only merge with the last entry, but a refund may be older.
-        match times.iter_mut().rev().take(2).find(merges) {
-            Some((other, had)) => {
-                *other = later(*other, when);
-                *had = had.saturating_add(units);
-            }
-            None => times.push((when, units)),
+        let near = [place.checked_sub(1), Some(place), place.checked_sub(2)];
+        match near.into_iter().flatten().find(|at| times.get(*at).is_some_and(merges)) {
+            Some(at) => times[at] = (later(times[at].0, when), times[at].1.saturating_add(units)),
+            None => times.insert(place, (when, units)),
         }
         if times.len() > TIMES_MAX {
             // The oldest usage then counts as slightly younger.
@@ -236,7 +238,7 @@ impl HotState {
     pub(super) fn unseen(&self) -> i64 {
         let unacknowledged = self.unpublished.saturating_add(self.in_flight);
         let Some(rare) = &self.rare else { return unacknowledged };
-        let reserved = self.reservations().map_or(0, Reservations::spent);
+        let reserved = self.reservations().map_or(0, ShareReservations::spent);
         unacknowledged.saturating_add(rare.returned).saturating_sub_unsigned(reserved)
     }
 
@@ -258,33 +260,33 @@ impl HotState {
         self.rare.as_ref().map_or(0, |rare| rare.returned)
     }
 
-    pub(crate) fn reservations(&self) -> Option<&Reservations> {
+    pub(crate) fn reservations(&self) -> Option<&ShareReservations> {
         self.rare.as_ref()?.reservations.as_deref()
     }
 
-    pub(crate) fn reservations_mut(&mut self) -> Option<&mut Reservations> {
+    pub(crate) fn reservations_mut(&mut self) -> Option<&mut ShareReservations> {
         self.rare.as_mut()?.reservations.as_deref_mut()
     }
 
-    pub(super) fn reservations_or_default(&mut self) -> &mut Reservations {
+    pub(super) fn reservations_or_default(&mut self) -> &mut ShareReservations {
         self.rare.get_or_insert_default().reservations.get_or_insert_default()
     }
 
     /// The units that this node has reserved.
     pub(crate) fn reserved(&self) -> u64 {
-        self.reservations().and_then(Reservations::own).map_or(0, |own| own.units())
+        self.reservations().and_then(ShareReservations::own).map_or(0, |own| own.units())
     }
 
     /// Whether the next delta must announce a reservation or an objection.
     pub(super) fn needs_publishing(&self) -> bool {
-        self.reservations().is_some_and(Reservations::needs_publishing)
+        self.reservations().is_some_and(ShareReservations::needs_publishing)
     }
 
     /// Whether the bucket can cool, which drops this state.
     pub(crate) fn is_idle(&self) -> bool {
         self.unpublished == 0
             && self.in_flight == 0
-            && self.reservations().is_none_or(Reservations::is_empty)
+            && self.reservations().is_none_or(ShareReservations::is_empty)
             && self.attempted == 0
             && self.demand_in_flight == 0
             && self.open_deltas == 0
@@ -299,7 +301,7 @@ impl HotState {
         let times = if rare.times.spilled() { rare.times.capacity() } else { 0 };
         size_of::<RareState>()
             + times * size_of::<(When, i64)>()
-            + self.reservations().map_or(0, Reservations::bytes)
+            + self.reservations().map_or(0, ShareReservations::bytes)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::parameters::Parameters;
 use super::spent::Spent;
+use super::ticks::saturated;
 use crate::algorithm::{Algorithm, CostFit, Counter, Now, TokenBucket};
 use crate::model::{Op, Reason, Wait, When};
 
@@ -109,6 +110,23 @@ impl<'a> LocalBucket<'a> {
             *self.spent = Spent::Nothing;
         }
         committed
+    }
+
+    /// The time to which a window or log assigns usage of this moment.
+    pub(crate) fn when(&self) -> When {
+        self.parameters.counter().map_or(When::Untimed, |it| it.when(self.spent.count(), self.now))
+    }
+
+    /// Returns up to `units` of a reservation, as far as they still count, and says how many. See
+    /// [`crate::BucketHold::when`].
+    pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
+        let Some(counter) = self.parameters.counter() else {
+            let units = self.parameters.unrefilled(units, when, self.now.ns);
+            return self.commit(Op::Refund, units).units;
+        };
+        let counts = when != When::Untimed && counter.counts(self.spent.count(), when, self.now);
+        let Some(count) = self.spent.count_mut().filter(|_| counts) else { return 0 };
+        counter.add(count, when, -saturated(units.into()), self.now).unsigned_abs()
     }
 
     #[inline]

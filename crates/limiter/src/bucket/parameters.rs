@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::demand::Scale;
 use super::ticks::{divide, saturated};
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
-use crate::model::{Accuracy, MEMBERS_MAX, Numbers, Quota, Rate, SaveScope, Terms};
+use crate::model::{Accuracy, MEMBERS_MAX, Numbers, Quota, Rate, SaveScope, Terms, When};
 
 /// The units that a bucket's first-ranked node may have in flight, however small its share is.
 pub(super) const SLACK: u64 = 1;
@@ -80,8 +80,9 @@ impl Parameters {
         let (capacity, per_unit) = (algorithm.capacity(), algorithm.per_unit());
         let scale = Scale::new(count, period_ns.max(1));
         let larger = LargerUnits::default();
-        let is_lasting =
-            u128::from(capacity) * u128::from(period_ns) > u128::from(count) * LASTING_NS;
+        // Renewals keep a slot taken for longer than its lease.
+        let is_lasting = matches!(&algorithm, Algorithm::Count(counter) if counter.has_slots())
+            || u128::from(capacity) * u128::from(period_ns) > u128::from(count) * LASTING_NS;
         Self { algorithm, scale, accuracy, capacity, per_unit, is_lasting, larger, terms: None }
     }
 
@@ -149,6 +150,14 @@ impl Parameters {
         let Rate { count, period_ns } = self.algorithm.rate();
         let ns = u128::from(units) * u128::from(period_ns) / u128::from(count.max(1));
         u64::try_from(ns).unwrap_or(u64::MAX)
+    }
+
+    /// How many of `units` a token or leaky bucket has not refilled at `now_ns`, rounded up. `when`
+    /// is the time at which it has refilled them all.
+    pub(super) fn unrefilled(&self, units: u64, when: When, now_ns: u64) -> u64 {
+        let When::At { ns } = when else { return 0 };
+        let ticks = self.algorithm.flow(ns.saturating_sub(now_ns));
+        u64::try_from(ticks.div_ceil(self.per_unit.into())).map_or(units, |left| left.min(units))
     }
 
     /// Whether this is a fixed window, which refills all at once.

@@ -1,4 +1,4 @@
-//! Reservations: units that nodes set aside for checks that their shares do not cover.
+//! ShareReservations: units that nodes set aside for checks that their shares do not cover.
 //!
 //! A reservation changes no level, but every node that knows of it leaves its units alone. Each
 //! peer publishes its own usage and reservations before it acknowledges one. The units thus belong
@@ -18,8 +18,8 @@ const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 1_000_000_000;
 
 /// The local and remote reservations of one bucket.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reservations {
-    own: Option<Reservation>,
+pub(crate) struct ShareReservations {
+    own: Option<ShareReservation>,
     /// The next delta must carry the local reservation, because it changed or as an objection.
     needs_publishing: bool,
     /// Units spent from local reservations. They are not in flight, because peers treat them as
@@ -35,7 +35,7 @@ pub(crate) struct Reservations {
 
 /// This node's reservation, for checks of one cost.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reservation {
+pub(super) struct ShareReservation {
     pub(super) cost: u64,
     /// At least 1.
     checks: u64,
@@ -78,7 +78,7 @@ impl Progress {
     }
 }
 
-impl Reservation {
+impl ShareReservation {
     pub(super) fn units(&self) -> u64 {
         self.cost * self.checks
     }
@@ -99,8 +99,8 @@ impl Reservation {
     }
 }
 
-impl Reservations {
-    pub(super) fn own(&self) -> Option<Reservation> {
+impl ShareReservations {
+    pub(super) fn own(&self) -> Option<ShareReservation> {
         self.own
     }
 
@@ -146,7 +146,7 @@ impl Reservations {
             None => {
                 let (progress, until_ns) =
                     (Progress::Unpublished, now_ns.saturating_add(LIFETIME_NS));
-                self.own = Some(Reservation {
+                self.own = Some(ShareReservation {
                     cost,
                     checks: 1,
                     progress,
@@ -186,7 +186,7 @@ impl Reservations {
     pub(super) fn shrink_to(&mut self, units: u64) -> bool {
         let Some(own) = self.own.filter(|own| own.units() > units) else { return false };
         let checks = units / own.cost;
-        self.own = (checks > 0).then_some(Reservation { checks, ..own });
+        self.own = (checks > 0).then_some(ShareReservation { checks, ..own });
         self.needs_publishing = true;
         true
     }

@@ -4,7 +4,7 @@ use super::demand::{DemandFraction, IDLE};
 use super::group::GroupView;
 use super::hot::HotState;
 use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
-use super::reservation::{Reservation, Reservations};
+use super::reservation::{ShareReservation, ShareReservations};
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
 use crate::model::{Accuracy, View, Wait};
@@ -31,7 +31,7 @@ pub(crate) struct Share {
     /// The most that may be unseen.
     allowance: i128,
     /// This node's reservation.
-    reservation: Option<Reservation>,
+    reservation: Option<ShareReservation>,
     own_demand: u32,
     reach: usize,
     size: usize,
@@ -74,7 +74,7 @@ impl Share {
             capacity,
             unseen,
             allowance,
-            reservation: reservations.and_then(Reservations::own),
+            reservation: reservations.and_then(ShareReservations::own),
             own_demand: demand.0,
             reach: group.reach,
             size: group.size,
@@ -104,7 +104,7 @@ impl Share {
     /// Whether a check of `units` spends this node's reservation. A smaller check does so only if
     /// it must, and if no deferred check waits for those units.
     pub(super) fn fits_reservation(&self, parameters: &Parameters, units: u64) -> bool {
-        let Some(own) = self.reservation.filter(Reservation::is_granted) else { return false };
+        let Some(own) = self.reservation.filter(ShareReservation::is_granted) else { return false };
         let cost = parameters.ticks(units);
         let is_spare =
             own.is_kept() && (1..own.cost).contains(&units) && !self.node_may_spend(cost);

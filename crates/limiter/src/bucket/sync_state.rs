@@ -17,6 +17,8 @@ pub struct SyncState {
     /// The buckets for the next early flush. A flag in their hot state prevents duplicates.
     early: Mutex<Vec<BucketId>>,
     is_flush_wanted: AtomicBool,
+    /// The ledger has a change for the next early flush.
+    is_ledger_early: AtomicBool,
     /// The number of shards with dirty buckets. An idle sync round visits no shard.
     pub(crate) dirty_shards: AtomicUsize,
     /// Some shard has buckets whose level differs from that of a peer.
@@ -63,6 +65,7 @@ impl SyncState {
             sync_interval_ns,
             early: Mutex::new(Vec::new()),
             is_flush_wanted: AtomicBool::new(false),
+            is_ledger_early: AtomicBool::new(false),
             dirty_shards: AtomicUsize::new(0),
             has_differing: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
@@ -83,6 +86,17 @@ impl SyncState {
     pub(crate) fn queue_early(&self, bucket: BucketId) {
         self.early.lock().push(bucket);
         self.is_flush_wanted.store(true, Ordering::Release);
+    }
+
+    /// Requests an early flush of the ledger's changes.
+    pub(crate) fn request_early(&self) {
+        self.is_ledger_early.store(true, Ordering::Relaxed);
+        self.is_flush_wanted.store(true, Ordering::Release);
+    }
+
+    /// Clears the ledger's request for an early flush. Call this before you read its changes.
+    pub fn serve_ledger(&self) {
+        self.is_ledger_early.store(false, Ordering::Relaxed);
     }
 
     /// Takes the buckets that are queued for an early flush.
@@ -112,9 +126,9 @@ impl SyncState {
         self.keeps_units.store(keeps, Ordering::Relaxed);
     }
 
-    /// Returns whether any bucket has requested an early flush.
+    /// Returns whether a bucket or the ledger has requested an early flush.
     pub fn has_early(&self) -> bool {
-        !self.early.lock().is_empty()
+        self.is_ledger_early.load(Ordering::Relaxed) || !self.early.lock().is_empty()
     }
 
     /// Whether an early flush was requested since the last call.

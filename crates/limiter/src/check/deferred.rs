@@ -34,7 +34,7 @@ pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: Ticket) {
 }
 
 /// Finds a ticket's rule in `plan`. A rule that a reload has removed no longer applies.
-fn rematch<'p>(plan: &'p Plan, matched: &TicketMatch) -> Option<RuleMatch<'p>> {
+pub(super) fn rematch<'p>(plan: &'p Plan, matched: &TicketMatch) -> Option<RuleMatch<'p>> {
     let TicketMatch { slot, rule_id, hash, cost, is_reserved } = *matched;
     let rule = plan.rule(slot).filter(|rule| rule.id == rule_id)?;
     let hash = hash.filter(|_| rule.parameters().is_some() || rule.is_carried());

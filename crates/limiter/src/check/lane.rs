@@ -15,7 +15,7 @@ use crate::state::LimiterState;
 use crate::store::{LockedShard, OpenBucket, OverflowBuckets};
 
 /// The wait for a denial whose end the node cannot know: a full store, or isolation.
-const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
+pub(super) const UNKNOWN_WAIT: Wait = Wait::from_ns(1_000_000_000);
 
 /// A request while it holds the locks of all its buckets.
 pub(super) struct LockedRequest<'a, 'p> {
@@ -40,6 +40,8 @@ pub(super) struct RuleLane<'p> {
     pub(super) denial: Option<BucketDenial>,
     /// The units that the commit took or returned.
     pub(super) committed: u64,
+    /// The request's own parameters, if the intent covers several requests.
+    pub(super) terms: Option<Terms>,
 }
 
 /// What counts the request for one rule.
@@ -79,7 +81,20 @@ impl<'p> RuleLane<'p> {
         // A lane without a hash never opens its bucket.
         let id = BucketId { slot: rule.slot, hash: hash.unwrap_or_default() };
         let bucket = OpenBucket::new(id, rule.parameters());
-        Self { matched, shard: 0, bucket, is_open: false, counting, denial: None, committed: 0 }
+        let (denial, terms) = (None, None);
+        Self { matched, shard: 0, bucket, is_open: false, counting, denial, committed: 0, terms }
+    }
+
+    /// The parameters that came with the request, if any.
+    #[inline(always)]
+    pub(super) fn terms(&self, intent: &Intent) -> Option<Terms> {
+        self.terms.or(intent.terms)
+    }
+
+    /// Whether this is a concurrency limit in which the request takes no slot.
+    #[inline(always)]
+    fn only_tests_slots(&self) -> bool {
+        self.matched.cost == 0 && self.matched.rule.has_slots()
     }
 
     /// Looks the bucket up, and books the memory that a commit would need.
@@ -93,7 +108,8 @@ impl<'p> RuleLane<'p> {
         if self.follow_operator() {
             return;
         }
-        if let Some(terms) = intent.terms.filter(|terms| self.bucket.terms() != Some(*terms)) {
+        if let Some(terms) = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms))
+        {
             if !self.could_change(intent.op, terms) {
                 // Such a request is answered by its own parameters, but leaves the bucket's alone.
                 self.detach(shard);
@@ -120,7 +136,8 @@ impl<'p> RuleLane<'p> {
     /// Finds whether this rule denies the request. It changes no bucket.
     #[inline(always)]
     pub(super) fn test(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let cost = self.matched.cost;
+        let only_tests_slots = self.only_tests_slots();
+        let cost = if only_tests_slots { 1 } else { self.matched.cost };
         self.denial = match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).test(cost),
             Counting::Replicated(share) => {
@@ -128,9 +145,11 @@ impl<'p> RuleLane<'p> {
                 let rule = self.matched.rule;
                 // A peek or a shadow limit reserves nothing, so it answers as if it had.
                 let is_excused = |(reason, _): &BucketDenial| {
-                    *reason == Reason::Share
-                        && (request.intent.op == Op::Peek || rule.shadow)
-                        && share.is_obtainable(bucket.parameters, cost)
+                    let would_obtain = || {
+                        (request.intent.op == Op::Peek || rule.shadow)
+                            && share.is_obtainable(bucket.parameters, cost)
+                    };
+                    *reason == Reason::Share && (only_tests_slots || would_obtain())
                 };
                 match (bucket.peers.group.view.isolated, rule.when_isolated) {
                     (true, WhenIsolated::Allow) => None,
@@ -179,6 +198,9 @@ impl<'p> RuleLane<'p> {
     /// Applies the request to the bucket.
     #[inline(always)]
     pub(super) fn commit(&mut self, request: &mut LockedRequest<'_, 'p>) {
+        if self.only_tests_slots() {
+            return;
+        }
         let (op, cost) = (request.intent.op, self.matched.cost);
         let Committed { units, is_clipped } = match &mut self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).commit(op, cost),
@@ -371,7 +393,7 @@ impl<'p> RuleLane<'p> {
     /// Applies `when_full`.
     #[cold]
     pub(super) fn fall_back(&mut self, request: &mut LockedRequest<'_, 'p>) {
-        let limit = request.intent.terms.map(|terms| terms.burst);
+        let limit = self.terms(request.intent).map(|terms| terms.burst);
         let limit = limit
             .or(self.matched.rule.parameters().map(Parameters::capacity))
             .expect("a rule with buckets counts");
@@ -397,7 +419,7 @@ impl<'p> RuleLane<'p> {
         buckets.bucket(
             request.plan,
             self.matched.rule,
-            request.intent.terms,
+            self.terms(request.intent),
             request.shards[self.shard].now,
         )
     }

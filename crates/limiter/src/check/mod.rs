@@ -1,14 +1,17 @@
 //! Decides requests. Start with [`stages`], which takes one request from matching to its answer.
 //!
-//! [`batch`], [`together`], [`deferred`], [`why`] and [`service_limits`] are other ways into the
-//! same stages.
+//! [`batch`], [`together`], [`deferred`], [`why`], [`service_limits`], [`reserve`] and [`holds`] are
+//! other ways into the same stages.
 
 pub(crate) mod batch;
 pub(crate) mod deferred;
+mod gather;
+pub(crate) mod holds;
 mod intent;
 mod lane;
 mod plain;
 mod refusal;
+pub(crate) mod reserve;
 pub(crate) mod service_limits;
 pub(crate) mod stages;
 mod ticket;
@@ -16,4 +19,5 @@ pub(crate) mod together;
 mod verdicts;
 pub(crate) mod why;
 
+pub use reserve::{ReserveAnswer, ReserveTicket};
 pub use ticket::{Answer, Ticket};

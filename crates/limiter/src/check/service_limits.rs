@@ -12,6 +12,9 @@ use crate::plan::ActivePlan;
 use crate::state::LimiterState;
 use crate::store::{LockedShards, StalePlan};
 
+/// The draft's unit for a concurrency limit.
+const SLOTS_UNIT: &str = "concurrent-requests";
+
 /// A caller's quota in one limit: the values of one item in the headers `RateLimit` and
 /// `RateLimit-Policy` of draft-ietf-httpapi-ratelimit-headers-10.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +25,7 @@ pub struct ServiceLimit<'p> {
     pub unit: String,
     /// The bucket's capacity, in units.
     pub limit: u64,
-    /// As [`Verdict::window`].
+    /// As [`Verdict::window`], but zero for a concurrency limit.
     pub window: Wait,
     /// The whole units left.
     pub remaining: u64,
@@ -73,7 +76,8 @@ fn read_all<'l: 'p, 'p>(
         let current = verdict(&state.names, lane.matched.rule, lane.denial, lane.read(locked));
         let is_deciding = current.limit_name == deciding.limit_name;
         let own = if is_deciding { deciding } else { &current };
-        let is_used = lane.matched.cost > 0 || !own.allowed || intent.is_peek;
+        let has_slots = lane.matched.rule.has_slots();
+        let is_used = lane.matched.cost > 0 || has_slots || !own.allowed || intent.is_peek;
         if is_used && let Some((limit, remaining)) = own.limit.zip(own.remaining) {
             let wait = until_more(lane, locked, own, remaining);
             // The draft asks that `Retry-After` is never earlier than this time, in whole seconds.
@@ -81,9 +85,9 @@ fn read_all<'l: 'p, 'p>(
             let is_told = wait.to_secs().is_some_and(|s| retry_s.is_none_or(|most| s <= most));
             let service_limit = ServiceLimit {
                 limit_name: own.limit_name,
-                unit: lane.matched.rule.unit.clone(),
+                unit: if has_slots { SLOTS_UNIT } else { &lane.matched.rule.unit }.to_owned(),
                 limit,
-                window: own.window,
+                window: if has_slots { Wait::ZERO } else { own.window },
                 remaining,
                 more_after: is_told.then_some(wait),
             };

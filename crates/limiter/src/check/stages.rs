@@ -277,7 +277,7 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
     }
 
     /// Stages 4 and 5.
-    fn test_and_commit(
+    pub(super) fn test_and_commit(
         &self,
         intent: &Intent,
         lanes: &mut [RuleLane<'p>],
@@ -332,7 +332,12 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
 
     /// Releases the locks. Only then may the audit's observer, the witness, learn of the usage.
     #[inline(always)]
-    fn unlock(&self, op: Op, lanes: &[RuleLane<'p>], shards: impl AsRef<[LockedShard<'p>]>) {
+    pub(super) fn unlock(
+        &self,
+        op: Op,
+        lanes: &[RuleLane<'p>],
+        shards: impl AsRef<[LockedShard<'p>]>,
+    ) {
         let at_ns = shards.as_ref().first().map_or(self.now_ns, |shard| shard.now.ns);
         let evicted = shards.as_ref().iter().map(|shard| shard.evicted).sum();
         drop(shards);

@@ -2,21 +2,15 @@
 
 use smallvec::SmallVec;
 
-use super::intent::{Intent, KeyFaults, RuleMatches};
-use super::stages::Stages;
+use super::gather::{DecidedBy, GatheredRules};
+use super::intent::Intent;
+use super::stages::{RuleLanes, Stages};
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
-use crate::model::{Decision, Op, Request, RequestError, Unmatched, Verdict};
-use crate::plan::{Listing, Matched};
+use crate::model::{Decision, Request, RequestError, Unmatched, Verdict};
+use crate::plan::Listing;
 use crate::state::LimiterState;
-use crate::store::StalePlan;
-
-/// What decides one of the checks.
-enum DecidedBy {
-    Listing(Listing),
-    /// Indices into the matches of all checks.
-    Rules(SmallVec<[usize; 4]>),
-}
+use crate::store::{LockedShards, StalePlan};
 
 pub(crate) fn decide<'l>(
     state: &'l LimiterState,
@@ -25,7 +19,11 @@ pub(crate) fn decide<'l>(
 ) -> Result<Vec<Decision<'l>>, RequestError> {
     requests.iter().try_for_each(Request::validate)?;
     loop {
-        if let Ok(decisions) = attempt(Stages { state, plan: &state.plan(), now_ns }, requests) {
+        let plan = state.plan();
+        let (stages, mut rules) = (Stages { state, plan: &plan, now_ns }, GatheredRules::default());
+        let checks = requests.iter().map(|it| rules.add(stages, it, u64::saturating_add));
+        let checks = checks.collect::<Result<Vec<_>, _>>()?;
+        if let Ok(decisions) = attempt(stages, &rules, &checks) {
             return Ok(decisions);
         }
     }
@@ -33,19 +31,20 @@ pub(crate) fn decide<'l>(
 
 fn attempt<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
-    requests: &[Request<'_>],
+    rules: &GatheredRules<'p>,
+    checks: &[DecidedBy],
 ) -> Result<Vec<Decision<'l>>, StalePlan> {
-    let mut matches = RuleMatches::new();
-    let checks: Vec<_> = requests.iter().map(|it| gather(stages, it, &mut matches)).collect();
-    let is_unmatched = |check: &&DecidedBy| matches!(check, DecidedBy::Rules(own) if own.iter().all(|at| matches[*at].rule.shadow));
-    let unmatched = checks.iter().filter(is_unmatched).count();
+    let unmatched = checks.iter().filter(|check| rules.is_unmatched(check)).count();
     let is_refused = (unmatched > 0 && stages.plan.unmatched() == Unmatched::Deny)
         || checks.iter().any(|check| matches!(check, DecidedBy::Listing(Listing::Banned(_))));
 
-    let intent = Intent { is_peek: matches.iter().all(|it| it.cost == 0), ..Intent::CHECK };
+    let intent = Intent { is_peek: rules.matches.iter().all(|it| it.cost == 0), ..Intent::CHECK };
+    let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
+    rules.lock(stages, &mut lanes, &mut shards)?;
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
-    let ticket =
-        stages.transact(&intent, &matches, is_refused, &mut |verdict| all.push(verdict))?;
+    let report = &mut |verdict| all.push(verdict);
+    let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, is_refused, report);
+    stages.unlock(intent.op, &lanes, shards);
     debug_assert!(ticket.is_none(), "the checks may not be deferred");
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
 
@@ -58,29 +57,4 @@ fn attempt<'l: 'p, 'p>(
         }
     });
     Ok(decisions.collect())
-}
-
-/// Adds the rules of `request` to `matches`. A bucket that is already there gets the sum of the costs.
-fn gather<'l: 'p, 'p>(
-    stages: Stages<'l, 'p>,
-    request: &Request<'_>,
-    matches: &mut RuleMatches<'p>,
-) -> DecidedBy {
-    if stages.state.has_listings(stages.plan)
-        && let Some(listing) = stages.listing(request, Op::Check)
-    {
-        return DecidedBy::Listing(listing);
-    }
-    let (mut own, mut faults) = (SmallVec::new(), KeyFaults::default());
-    for rule in stages.plan.matched(request, &mut Matched::new()) {
-        let Some(new) = stages.hash(rule, request, &mut faults) else { continue };
-        let same = matches.iter().position(|it| it.hash.is_some() && it.hash == new.hash);
-        own.push(same.unwrap_or(matches.len()));
-        match same {
-            Some(at) => matches[at].cost = matches[at].cost.saturating_add(new.cost),
-            None => matches.push(new),
-        }
-    }
-    stages.count_faults(faults);
-    DecidedBy::Rules(own)
 }

@@ -154,7 +154,7 @@ pub(super) fn find_counting<'p>(
         return Counted::Nothing;
     }
     let mut state = shard.state(&mut lane.bucket);
-    if let Some(terms) = request.intent.terms {
+    if let Some(terms) = lane.terms(request.intent) {
         shard.assume_terms(&mut lane.bucket, terms);
         state = state.or_else(|| shard.state(&mut lane.bucket));
     }
@@ -163,7 +163,7 @@ pub(super) fn find_counting<'p>(
     let has_room = (state.has_entry
         || shard.could_book(lane.bucket.record.usage.spent.growth(parameters, 1)))
         && (shard.members() == 1 || shard.replicated(&mut lane.bucket).can_replicate());
-    if has_room || request.intent.terms.is_some() {
+    if has_room || lane.terms(request.intent).is_some() {
         return Counted::Bucket(id, state);
     }
     lane.fall_back(request);

@@ -131,6 +131,15 @@ pub enum Quota {
     /// A token bucket whose parameters come with each request. Only the per-request limit
     /// ([`crate::CARRIED`]) uses it.
     Carried,
+    /// At most `limit` reservations are open at once. Each takes one slot, whatever its costs. A
+    /// plain check takes none, and is denied while none is free.
+    Concurrency {
+        /// Slots: 1 to [`LOG_MAX`].
+        limit: u64,
+        /// How long a slot lasts without a renewal, in nanoseconds: one millisecond to
+        /// [`TTL_MAX`](crate::TTL_MAX).
+        lease_ns: u64,
+    },
 }
 
 /// The highest limit of a sliding log. Each unit takes eight bytes until it expires.
@@ -157,6 +166,7 @@ impl Quota {
             Self::SlidingWindow { .. } => Some("sliding-window"),
             Self::SlidingLog { .. } => Some("sliding-log"),
             Self::Carried => Some("carried"),
+            Self::Concurrency { .. } => Some("concurrency"),
         }
     }
 }

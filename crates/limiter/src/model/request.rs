@@ -183,15 +183,20 @@ impl<'a> Request<'a> {
                 return Err(RequestError::Attribute);
             }
         }
-        for (i, (unit, _)) in self.costs.iter().enumerate() {
-            let canonical = |u: &&'a [u8]| if u.is_empty() { DEFAULT_UNIT.as_bytes() } else { *u };
-            let named_before = self.costs[..i].iter().any(|(u, _)| canonical(u) == canonical(unit));
-            if unit.len() > UNIT_BYTES_MAX || named_before {
-                return Err(RequestError::Cost);
-            }
-        }
-        Ok(())
+        validate_costs(&self.costs)
     }
+}
+
+/// Checks that no unit is too long or named twice.
+pub(crate) fn validate_costs<'a>(costs: &Costs<'a>) -> Result<(), RequestError> {
+    for (i, (unit, _)) in costs.iter().enumerate() {
+        let canonical = |u: &&'a [u8]| if u.is_empty() { DEFAULT_UNIT.as_bytes() } else { *u };
+        let named_before = costs[..i].iter().any(|(u, _)| canonical(u) == canonical(unit));
+        if unit.len() > UNIT_BYTES_MAX || named_before {
+            return Err(RequestError::Cost);
+        }
+    }
+    Ok(())
 }
 
 /// Why a request cannot be decided. The caller is at fault, and nothing was changed.

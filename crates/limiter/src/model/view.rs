@@ -44,6 +44,11 @@ impl View {
         self.reach() == self.size()
     }
 
+    /// This node's [`crate::member_id`].
+    pub(crate) fn own_id(&self) -> Option<u64> {
+        self.members.iter().find(|member| member.index == self.me)?.id
+    }
+
     /// This view with no peer reachable.
     pub(crate) fn alone(&self) -> Self {
         Self { reachable: Members::only(self.me), ..self.clone() }

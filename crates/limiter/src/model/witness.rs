@@ -4,8 +4,8 @@ use std::fmt;
 
 /// An observer of local usage.
 ///
-/// The limiter calls it after each change, on the same thread and with no lock held. It must not
-/// block, because the decision is returned only afterwards.
+/// The limiter calls it after each change, on the same thread and with no bucket locked. It must
+/// not block, because the decision is returned only afterwards.
 pub trait Witness: fmt::Debug + Send + Sync {
     /// Handles one change to a bucket.
     fn handle_spend(&self, spend: Spend);

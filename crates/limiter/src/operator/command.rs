@@ -32,7 +32,7 @@ pub enum Given {
         /// The capacity, in units.
         burst: u64,
     },
-    /// The parameters of a window or log.
+    /// The parameters of a window, log or concurrency limit.
     Count {
         /// Units per window.
         limit: u64,
@@ -61,6 +61,7 @@ impl Given {
             Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
                 count(*limit, Some(*period_ns))
             }
+            Quota::Concurrency { limit, .. } => count(*limit, None),
             Quota::Carried => return None,
         })
     }
@@ -85,6 +86,9 @@ impl Given {
             }
             (Self::Count { limit, period_ns: Some(period_ns) }, Quota::SlidingLog { .. }) => {
                 Quota::SlidingLog { limit, period_ns }
+            }
+            (Self::Count { limit, .. }, Quota::Concurrency { lease_ns, .. }) => {
+                Quota::Concurrency { limit, lease_ns: *lease_ns }
             }
             _ => return None,
         })

@@ -18,7 +18,9 @@ pub(super) fn grant(
 ) -> Result<Operated, OperationError> {
     request.validate().map_err(OperationError::Request)?;
     let (plan, mut buffer) = (state.pin(), Matched::new());
-    let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
+    // Only its reservation frees a slot.
+    let rules = plan.matched(request, &mut buffer).filter(|rule| !rule.has_slots());
+    let rules = rules.chain(plan.per_request());
     let (mut operated, mut lacks_room) = (Operated::default(), false);
     for rule in rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name))) {
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };

@@ -10,8 +10,8 @@ use super::rule::{Rule, RuleAt};
 use super::template::KeyTemplate;
 use crate::bucket::Allowance;
 use crate::model::{
-    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, Limit, Quota,
-    RULES_MAX, Selector, Slot, UNIT_BYTES_MAX, VALUE_BYTES_MAX, ip,
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTE_VALUE_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT,
+    Limit, Quota, RULES_MAX, Selector, Slot, UNIT_BYTES_MAX, VALUE_BYTES_MAX, ip,
 };
 
 /// The maximum number of overrides per limit. It bounds the pairwise comparison of equally specific
@@ -131,6 +131,14 @@ impl Compiler {
     ) -> Result<(), PlanError> {
         if self.rules.len() >= RULES_MAX {
             let message = format!("there are more than {RULES_MAX} limits and overrides");
+            return Err(PlanError { at, with: None, message });
+        }
+        if matches!(quota, Quota::Concurrency { .. }) && limit.unit != DEFAULT_UNIT {
+            let message = format!(
+                "a concurrency limit counts calls, not `{}`; remove the unit, or make it a limit \
+                 of its own",
+                limit.unit
+            );
             return Err(PlanError { at, with: None, message });
         }
         let id = rule_id(limit, override_name.as_deref().unwrap_or_default(), quota);

@@ -8,7 +8,7 @@ use super::matching::{Consideration, Matched, Matcher, RuleIndex};
 use super::rule::Rule;
 use crate::algorithm::TokenBucket;
 use crate::bucket::Parameters;
-use crate::model::{Limit, Lists, RULES_MAX, Request, RequestError, Slot, Unmatched};
+use crate::model::{Limit, Lists, OnExpiry, RULES_MAX, Request, RequestError, Slot, Unmatched};
 
 /// An immutable set of compiled limits.
 #[derive(Debug)]
@@ -72,6 +72,21 @@ impl Plan {
     pub fn with_lists(mut self, lists: Lists) -> Result<Self, String> {
         let lists = CompiledLists::new(lists)?;
         self.lists = (!lists.is_empty()).then(|| Box::new(lists));
+        self.fingerprint = OnceLock::new();
+        Ok(self)
+    }
+
+    /// Sets what the limit `name` and its overrides do with the estimate of an expired reservation.
+    ///
+    /// # Errors
+    /// Fails if there is no such limit.
+    pub fn with_on_expiry(mut self, name: &str, on_expiry: OnExpiry) -> Result<Self, String> {
+        let index = self.limits.iter().position(|limit| limit.name == name);
+        let index = index.ok_or_else(|| format!("there is no limit `{name}`"))?;
+        let first = self.rules.partition_point(|rule| rule.at.limit < index);
+        for rule in self.rules[first..].iter_mut().take_while(|rule| rule.at.limit == index) {
+            rule.on_expiry = on_expiry;
+        }
         self.fingerprint = OnceLock::new();
         Ok(self)
     }

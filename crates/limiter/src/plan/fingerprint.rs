@@ -4,8 +4,8 @@ use super::compiled::Plan;
 use super::identity::unkeyed_hash;
 use super::rule::Rule;
 use crate::model::{
-    Accuracy, CalendarSpan, Limit, Missing, Override, Quota, Selector, Subject, Unmatched,
-    WhenIsolated, Window,
+    Accuracy, CalendarSpan, Limit, Missing, OnExpiry, Override, Quota, Selector, Subject,
+    Unmatched, WhenIsolated, Window,
 };
 
 impl Plan {
@@ -58,6 +58,10 @@ impl Plan {
                 }
                 (None, Some(limit)) => encoder.quota(&limit.quota),
                 (None, None) => {}
+            }
+            // The default adds nothing, so that nodes of all versions agree on a file without it.
+            if rule.on_expiry() == OnExpiry::Return {
+                encoder.number(1);
             }
             encoder.hash()
         };
@@ -139,6 +143,7 @@ impl SettingsEncoder {
             Quota::SlidingWindow { limit, period_ns } => (7, [*limit, *period_ns, 0]),
             Quota::SlidingLog { limit, period_ns } => (8, [*limit, *period_ns, 0]),
             Quota::Carried => (9, [0; 3]),
+            Quota::Concurrency { limit, lease_ns } => (10, [*limit, *lease_ns, 0]),
         };
         self.number(kind);
         numbers.into_iter().for_each(|number| self.number(number));

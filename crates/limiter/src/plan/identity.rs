@@ -6,7 +6,7 @@ use siphasher::sip::SipHasher13;
 
 use super::long::Digester;
 use super::template::{HasOpaqueAddress, KeyTemplate, MissingAttribute};
-use crate::model::Request;
+use crate::model::{DEFAULT_UNIT, Request};
 
 /// The inputs of a rule's identity. They exclude rate, burst, period and mode, because those do not
 /// change the meaning of usage.
@@ -39,6 +39,11 @@ impl RuleIdentity<'_> {
 /// The unkeyed SipHash-1-3 of `bytes`, which is equal on all nodes.
 pub(crate) fn unkeyed_hash(bytes: &[u8]) -> u64 {
     SipHasher13::new_with_keys(0, 0).hash(bytes)
+}
+
+/// Identifies a unit on all nodes. The empty name means [`DEFAULT_UNIT`].
+pub(crate) fn unit_id(name: &[u8]) -> u64 {
+    unkeyed_hash(if name.is_empty() { DEFAULT_UNIT.as_bytes() } else { name })
 }
 
 /// Computes bucket identities: the SipHash-1-3 of the rule's identity, as a little-endian u64, and

@@ -17,7 +17,7 @@ pub(crate) use active::{ActivePlan, RuleChange};
 pub use active::{ReplaceError, Replaced};
 pub use compile::{OVERRIDES_MAX, PlanError};
 pub use compiled::Plan;
-pub(crate) use identity::BucketHasher;
+pub(crate) use identity::{BucketHasher, unit_id};
 pub(crate) use lists::{Bans, Listing, OpaqueAddress};
 pub use matching::{CONSIDERED_MAX, Consideration, Considered, Fit, Lack, endpoint_elsewhere};
 pub(crate) use matching::{Matched, RuleIndex};

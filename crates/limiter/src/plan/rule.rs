@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use super::identity::unit_id;
 use super::template::KeyTemplate;
 use crate::bucket::{Allowance, Parameters};
 use crate::counters::RuleCounters;
 use crate::model::{
-    Accuracy, DEFAULT_UNIT, Limit, Missing, Numbers, Quota, Request, Slot, WhenIsolated,
+    Accuracy, DEFAULT_UNIT, Limit, Missing, Numbers, OnExpiry, Quota, Request, Slot, WhenIsolated,
 };
 
 /// A rule's position in the list passed to [`crate::Plan::compile`].
@@ -38,6 +39,9 @@ pub struct Rule {
     pub(crate) shadow: bool,
     pub(crate) when_isolated: WhenIsolated,
     pub(crate) accuracy: Accuracy,
+    pub(crate) on_expiry: OnExpiry,
+    /// The [`unit_id`] of `unit`.
+    pub(crate) unit_id: u64,
     /// The cost of a request that names no costs.
     default_cost: u64,
 }
@@ -67,6 +71,8 @@ impl Rule {
             shadow: limit.shadow,
             when_isolated: limit.when_isolated,
             accuracy: limit.accuracy,
+            on_expiry: OnExpiry::default(),
+            unit_id: unit_id(limit.unit.as_bytes()),
             default_cost: u64::from(limit.unit == DEFAULT_UNIT),
         }
     }
@@ -74,6 +80,9 @@ impl Rule {
     /// Replaces the limit's quota by that of an override.
     pub(crate) fn with_quota(mut self, quota: &Quota) -> Self {
         self.quota = quota.clone();
+        if self.has_slots() {
+            self.default_cost = 0;
+        }
         self
     }
 
@@ -110,6 +119,16 @@ impl Rule {
         self.parameters().map(Parameters::numbers)
     }
 
+    /// Returns whether this is a concurrency limit.
+    pub fn has_slots(&self) -> bool {
+        matches!(self.quota, Quota::Concurrency { .. })
+    }
+
+    /// Returns what the rule does with the estimate of a reservation that expires.
+    pub fn on_expiry(&self) -> OnExpiry {
+        self.on_expiry
+    }
+
     /// Whether admitted requests get a delay.
     pub(crate) fn is_queue(&self) -> bool {
         matches!(self.quota, Quota::LeakyBucket { queue: true, .. })
@@ -125,10 +144,15 @@ impl Rule {
         self.allowance.parameters()
     }
 
-    /// The cost of `request` in this rule's unit.
+    /// The cost of `request` in this rule's unit. Only a reservation takes a slot, so the cost in a
+    /// concurrency limit is 0.
     #[inline]
     pub(crate) fn cost_of(&self, request: &Request<'_>) -> u64 {
-        if request.costs.is_empty() { self.default_cost } else { request.cost_in(&self.unit) }
+        if request.costs.is_empty() || self.has_slots() {
+            self.default_cost
+        } else {
+            request.cost_in(&self.unit)
+        }
     }
 
     #[inline]

@@ -18,6 +18,7 @@ mod per_request;
 mod plan;
 mod properties;
 mod replace;
+mod reservations;
 mod saving;
 mod service_limits;
 mod share;

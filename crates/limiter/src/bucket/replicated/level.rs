@@ -172,6 +172,9 @@ impl ReplicatedBucket<'_> {
     #[cold]
     fn charge_in_partition(&mut self, ticks: i128, when: When) -> Charged {
         let (parameters, now, missing_max) = (self.parameters, self.now, self.missing_max());
+        if ticks < 0 && parameters.counter().is_some_and(|it| self.is_common_slot(it, when)) {
+            return self.lower(ticks, when);
+        }
         let least = -saturated(self.missing().into());
         let Some(unreplicated) = self.unreplicated_with_room(ticks) else {
             // In the common level the usage weighs only n/N on this group, but it is not lost.
@@ -193,6 +196,15 @@ impl ReplicatedBucket<'_> {
             // The rest of a refund is for usage that all members have.
             rest => self.lower(rest, when),
         }
+    }
+
+    /// Whether the slot that was taken at `when` is one that all members have. If its release freed
+    /// a newer slot instead, that call would lose its slot before the end of its lease.
+    pub(super) fn is_common_slot(&self, counter: &Counter, when: When) -> bool {
+        let distance_ns =
+            |count| counter.slot_distance_ns(count, when, self.now).unwrap_or(u64::MAX);
+        counter.has_slots()
+            && distance_ns(self.usage.spent.count()) < distance_ns(self.unreplicated_count())
     }
 
     /// Lowers the common level by `ticks`, or raises it if they are negative. It stays between full

@@ -6,7 +6,7 @@ use crate::algorithm::{Algorithm, Counter, Now};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
 use crate::bucket::share::Share;
 use crate::bucket::ticks::saturated;
-use crate::model::{Op, Reason, Wait};
+use crate::model::{Op, Reason, Wait, When};
 
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
@@ -102,6 +102,37 @@ impl ReplicatedBucket<'_> {
             self.flush_early();
         }
         Some(granted.unsigned_abs())
+    }
+
+    /// Like [`LocalBucket::give_back`](crate::bucket::LocalBucket::give_back). It returns nothing
+    /// if the shard has too many hot buckets.
+    pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
+        if when == When::Untimed || !self.still_counts(when) || self.heat().is_none() {
+            return 0;
+        }
+        let returned = if let Some(counter) = self.parameters.counter() {
+            self.give_back_count(counter, units, when)
+        } else {
+            let units = self.parameters.unrefilled(units, when, self.now.ns);
+            -self.spend(-self.units_used().min(saturated(units.into())))
+        };
+        self.mark_dirty();
+        returned.unsigned_abs()
+    }
+
+    fn give_back_count(&mut self, counter: &Counter, units: u64, when: When) -> i64 {
+        let (now, wanted, mut returned) = (self.now, saturated(units.into()), 0);
+        if !self.is_common_slot(counter, when)
+            && let Some(unreplicated) = &mut self.usage.unreplicated
+        {
+            returned =
+                -unreplicated.change_count(counter, now, |it| counter.add(it, when, -wanted, now));
+        }
+        returned += self.take(counter, when, (wanted - returned).unsigned_abs()).cast_signed();
+        if let Some(hot) = self.usage.hot.as_mut().filter(|_| returned > 0) {
+            hot.spend(Some(counter), when, -returned);
+        }
+        returned
     }
 
     /// Queues the bucket for the next sync round, and for an early flush if the share is tight.

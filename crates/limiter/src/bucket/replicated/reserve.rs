@@ -2,7 +2,7 @@
 
 use super::level::ReplicatedBucket;
 use crate::bucket::hot::HotState;
-use crate::bucket::reservation::{LATE_NS, Reservations};
+use crate::bucket::reservation::{LATE_NS, ShareReservations};
 use crate::bucket::share::Share;
 use crate::bucket::sync_state::SyncEvent;
 use crate::model::{Delta, Wait};
@@ -65,7 +65,7 @@ impl ReplicatedBucket<'_> {
         if reservations.own().is_some() {
             let left = self.share_in_group().remaining(self.parameters);
             let first = self.peers.group.view.before(self.id.hash);
-            let shrink = |it: &mut Reservations| {
+            let shrink = |it: &mut ShareReservations| {
                 it.shrink_to(left.saturating_sub(it.of_peers(|peer| first.contains(peer))))
             };
             if self.reservations().is_some_and(shrink) {
@@ -75,7 +75,7 @@ impl ReplicatedBucket<'_> {
         self.needs_publishing()
     }
 
-    pub(crate) fn reservations(&mut self) -> Option<&mut Reservations> {
+    pub(crate) fn reservations(&mut self) -> Option<&mut ShareReservations> {
         self.usage.hot.as_mut()?.reservations_mut()
     }
 
@@ -86,7 +86,7 @@ impl ReplicatedBucket<'_> {
     /// Whether to keep units for the client of a denied check. A client that moves between nodes
     /// finds a single unit at the node that ranks first, unless it has left a reservation behind.
     fn keeps_units_for(&mut self, check: &RefusedCheck<'_>) -> bool {
-        let will_return = self.reservations().is_none_or(Reservations::expects_return);
+        let will_return = self.reservations().is_none_or(ShareReservations::expects_return);
         self.peers.sync.keeps_units() && (will_return || check.cost > 1 || *check.is_reserved)
     }
 
@@ -119,7 +119,7 @@ impl ReplicatedBucket<'_> {
     /// Asks peers to release their reservations, and returns the time that this takes. A peer gets
     /// the objection, gives its client some time, and announces the release in its next sync round.
     fn ask_peers_to_release(&mut self) -> Wait {
-        if self.reservations().is_some_and(Reservations::object) {
+        if self.reservations().is_some_and(ShareReservations::object) {
             self.flush_early();
         }
         let sync = &self.peers.sync;

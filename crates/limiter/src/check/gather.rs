@@ -1,0 +1,77 @@
+//! Matches several requests that are decided as one, and locks their buckets.
+
+use smallvec::SmallVec;
+
+use super::intent::{KeyFaults, RuleMatch, RuleMatches};
+use super::stages::{RuleLanes, Stages};
+use crate::model::{Op, Request, RequestError, Terms};
+use crate::plan::{Listing, Matched};
+use crate::store::{LockedShards, StalePlan};
+
+/// The rules of several requests. Each bucket appears once.
+#[derive(Default)]
+pub(super) struct GatheredRules<'p> {
+    pub(super) matches: RuleMatches<'p>,
+    /// For each match, the parameters that came with its request.
+    pub(super) terms: SmallVec<[Option<Terms>; 4]>,
+}
+
+/// What decides one of the requests.
+pub(super) enum DecidedBy {
+    Listing(Listing),
+    /// Indices into the matches of all requests.
+    Rules(SmallVec<[usize; 4]>),
+}
+
+impl<'p> GatheredRules<'p> {
+    /// Adds the rules of a valid `request`. For a bucket that is already there, `combine` gives the
+    /// cost of both requests.
+    pub(super) fn add<'l: 'p>(
+        &mut self,
+        stages: Stages<'l, 'p>,
+        request: &Request<'_>,
+        combine: fn(u64, u64) -> u64,
+    ) -> Result<DecidedBy, RequestError> {
+        let mut buffer = Matched::new();
+        let rules = stages.plan.deciding(request, &mut buffer)?;
+        if stages.state.has_listings(stages.plan)
+            && let Some(listing) = stages.listing(request, Op::Check)
+        {
+            return Ok(DecidedBy::Listing(listing));
+        }
+        let (mut own, mut faults) = (SmallVec::new(), KeyFaults::default());
+        for rule in rules.iter().map(|index| stages.plan.rule_at(*index)) {
+            let Some(new) = stages.hash(rule, request, &mut faults) else { continue };
+            let same = self.matches.iter().position(|it| it.hash.is_some() && it.hash == new.hash);
+            own.push(same.unwrap_or(self.matches.len()));
+            match same {
+                Some(at) => self.matches[at].cost = combine(self.matches[at].cost, new.cost),
+                None => self.push(new, request.terms),
+            }
+        }
+        stages.count_faults(faults);
+        Ok(DecidedBy::Rules(own))
+    }
+
+    pub(super) fn push(&mut self, matched: RuleMatch<'p>, terms: Option<Terms>) {
+        self.matches.push(matched);
+        self.terms.push(terms);
+    }
+
+    /// Whether no enforced limit applies to the request that `decided_by` belongs to.
+    pub(super) fn is_unmatched(&self, decided_by: &DecidedBy) -> bool {
+        matches!(decided_by, DecidedBy::Rules(own) if own.iter().all(|at| self.matches[*at].rule.shadow))
+    }
+
+    /// Stage 3 for all requests.
+    pub(super) fn lock<'l: 'p>(
+        &self,
+        stages: Stages<'l, 'p>,
+        lanes: &mut RuleLanes<'p>,
+        shards: &mut LockedShards<'p>,
+    ) -> Result<(), StalePlan> {
+        stages.lock(&self.matches, lanes, shards)?;
+        lanes.iter_mut().zip(&self.terms).for_each(|(lane, terms)| lane.terms = *terms);
+        Ok(())
+    }
+}

@@ -1,0 +1,227 @@
+//! Grants a reservation: it decides like a check, and records in the ledger what the check spent.
+
+use std::time::Duration;
+
+use arrayvec::ArrayVec;
+use smallvec::SmallVec;
+
+use super::deferred::{self, rematch};
+use super::gather::{DecidedBy, GatheredRules};
+use super::holds::hold_of;
+use super::intent::Intent;
+use super::lane::{LockedRequest, RuleLane, UNKNOWN_WAIT};
+use super::stages::{RuleLanes, Stages};
+use super::ticket::Ticket;
+use super::verdicts::Verdicts;
+use super::why::find_counting;
+use crate::counters::LimiterEvent;
+use crate::ledger::NewReservation;
+use crate::model::{
+    BucketId, COSTS_MAX, Costs, Decision, Reason, Request, RequestError, Reservation,
+    ReserveOptions, Reserved, Terms, Unmatched, Verdict, Wait, validate_costs,
+};
+use crate::plan::{Listing, unit_id};
+use crate::state::LimiterState;
+use crate::store::{LockedShard, LockedShards};
+
+/// The result of a reservation that may be deferred.
+#[derive(Debug)]
+pub enum ReserveAnswer<'p> {
+    /// The reservation is granted or denied.
+    Decided(Reserved<'p>),
+    /// It is deferred like a check. Retry it when the ticket's bucket is acknowledged, and at the
+    /// deadline.
+    Deferred(ReserveTicket),
+}
+
+/// The state needed to retry a deferred reservation.
+#[derive(Debug)]
+#[must_use = "a ticket may stand for a share reservation: retry it or abandon it"]
+pub struct ReserveTicket(Box<DeferredReserve>);
+
+impl ReserveTicket {
+    /// Returns the bucket whose acknowledgement may let the reservation pass.
+    pub fn bucket(&self) -> BucketId {
+        self.0.ticket.bucket()
+    }
+}
+
+#[derive(Debug)]
+struct DeferredReserve {
+    ticket: Ticket,
+    /// For each match of the ticket.
+    terms: SmallVec<[Option<Terms>; 4]>,
+    wanted: WantedUnits,
+}
+
+/// What the caller asks for, apart from the costs in each bucket. Units are named by their ids.
+#[derive(Debug)]
+struct WantedUnits {
+    ttl: Option<Duration>,
+    /// The costs of the first request, cut to what is left.
+    granted: ArrayVec<(u64, u64), COSTS_MAX>,
+    minimums: ArrayVec<(u64, u64), COSTS_MAX>,
+}
+
+pub(crate) fn check<'l>(
+    state: &'l LimiterState,
+    now_ns: u64,
+    requests: &[Request<'_>],
+    options: &ReserveOptions<'_>,
+    may_defer: bool,
+) -> Result<ReserveAnswer<'l>, RequestError> {
+    requests.iter().try_for_each(Request::validate)?;
+    validate_costs(&options.min_costs)?;
+    let plan = state.pin();
+    let (stages, mut rules) = (Stages { state, plan: &plan, now_ns }, GatheredRules::default());
+    // Requests that name the same bucket describe one call, so their costs do not add up.
+    let parts = requests.iter().map(|it| rules.add(stages, it, u64::max));
+    let parts = parts.collect::<Result<SmallVec<[_; 1]>, _>>()?;
+
+    let by_id = |costs: &Costs<'_>| costs.iter().map(|(unit, it)| (unit_id(unit), *it)).collect();
+    let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
+    let wanted = WantedUnits { ttl: options.ttl, granted, minimums: by_id(&options.min_costs) };
+    let mut listed = None;
+    for part in &parts {
+        if let DecidedBy::Listing(listing) = part {
+            let decision = stages.answer_listed(*listing);
+            if matches!(listing, Listing::Banned(_)) {
+                return Ok(denied(decision));
+            }
+            listed = Some(decision);
+        } else if rules.is_unmatched(part) {
+            state.counters.add(LimiterEvent::Unmatched, 1);
+            if plan.unmatched() == Unmatched::Deny {
+                return Ok(denied(stages.decision(Verdict::uncounted("", Reason::Unmatched))));
+            }
+        }
+    }
+    if state.ledger.refuses() {
+        let full = Verdict { retry_after: UNKNOWN_WAIT, ..Verdict::uncounted("", Reason::Full) };
+        return Ok(denied(stages.decision(full)));
+    }
+    if let Some(decision) = listed.filter(|_| rules.matches.is_empty()) {
+        return Ok(grant(stages, decision, NewReservation::default(), &wanted));
+    }
+    rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
+    let details = requests.first().is_some_and(|first| first.details);
+    Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, rules, wanted))
+}
+
+/// Like [`deferred::retry`].
+pub(crate) fn retry(
+    state: &LimiterState,
+    now_ns: u64,
+    ticket: ReserveTicket,
+    may_defer: bool,
+) -> ReserveAnswer<'_> {
+    let (plan, DeferredReserve { ticket, terms, wanted }) = (state.pin(), *ticket.0);
+    let mut rules = GatheredRules::default();
+    for (matched, terms) in ticket.0.matches.iter().zip(terms) {
+        if let Some(matched) = rematch(&plan, matched) {
+            rules.push(matched, terms);
+        }
+    }
+    let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
+    decide(Stages { state, plan: &plan, now_ns }, intent, rules, wanted)
+}
+
+pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: ReserveTicket) {
+    deferred::abandon(state, now_ns, ticket.0.ticket);
+}
+
+/// Stages 3 to 6. The buckets stay locked from the cut of a range until their holds are read.
+fn decide<'l: 'p, 'p>(
+    stages: Stages<'l, 'p>,
+    intent: Intent,
+    rules: GatheredRules<'p>,
+    mut wanted: WantedUnits,
+) -> ReserveAnswer<'l> {
+    let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
+    rules.lock(stages, &mut lanes, &mut shards).expect("the plan is pinned");
+    for (unit, minimum) in &wanted.minimums {
+        let most = units_left(stages, &lanes, &mut shards, *unit).max(*minimum);
+        for lane in lanes.iter_mut().filter(|lane| counts(lane, *unit)) {
+            cut(lane, &mut shards, most);
+        }
+        let granted = wanted.granted.iter_mut().filter(|(of, _)| of == unit);
+        granted.for_each(|(_, units)| *units = most.min(*units));
+    }
+
+    let (mut verdicts, mut all) = (Verdicts::new(intent.details), SmallVec::<[_; 4]>::new());
+    let report = &mut |verdict| all.push(verdict);
+    let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, false, report);
+    let mut new = NewReservation::default();
+    if !lanes.iter().any(RuleLane::refuses) {
+        for (lane, verdict) in lanes.iter().zip(&all).filter(|(it, _)| it.matched.hash.is_some()) {
+            new.add(lane.bucket.id, hold_of(lane, &mut shards[lane.shard], verdict));
+            if lane.matched.rule.has_slots() && !verdict.shadow && verdict.window != Wait::ZERO {
+                new.limit_ttl(verdict.window.to_ns());
+            }
+        }
+    }
+    stages.unlock(intent.op, &lanes, shards);
+
+    if let Some(ticket) = ticket {
+        let deferred = DeferredReserve { ticket, terms: rules.terms, wanted };
+        return ReserveAnswer::Deferred(ReserveTicket(Box::new(deferred)));
+    }
+    all.into_iter().for_each(|verdict| verdicts.add(verdict));
+    let decision = stages.answer(&intent, verdicts);
+    if decision.verdict.allowed { grant(stages, decision, new, &wanted) } else { denied(decision) }
+}
+
+fn counts(lane: &RuleLane<'_>, unit: u64) -> bool {
+    lane.matched.rule.unit_id == unit && !lane.matched.rule.has_slots()
+}
+
+/// The fewest units that any enforced limit of `unit` has left.
+fn units_left<'l: 'p, 'p>(
+    Stages { state, plan, .. }: Stages<'l, 'p>,
+    lanes: &[RuleLane<'p>],
+    shards: &mut [LockedShard<'p>],
+    unit: u64,
+) -> u64 {
+    let intent = &Intent::CHECK;
+    let locked = &mut LockedRequest { state, plan, intent, shards, overflow: None };
+    let enforced = lanes.iter().filter(|lane| counts(lane, unit) && !lane.matched.rule.shadow);
+    let left = enforced.filter_map(|lane| {
+        let mut probe = RuleLane::new(lane.matched);
+        (probe.shard, probe.terms) = (lane.shard, lane.terms);
+        find_counting(&mut probe, locked, lane.terms.is_some());
+        let reading = probe.read(locked);
+        probe.close(locked);
+        reading.map(|it| it.remaining)
+    });
+    left.min().unwrap_or(u64::MAX)
+}
+
+/// Lowers the cost of `lane` to `most`. A share reservation for the old cost no longer fits.
+fn cut(lane: &mut RuleLane<'_>, shards: &mut [LockedShard<'_>], most: u64) {
+    let cost = lane.matched.cost;
+    if cost > most {
+        lane.matched.cost = most;
+        if std::mem::take(&mut lane.matched.is_reserved) {
+            shards[lane.shard].with_replicated(lane.bucket.id, |it| it.release(cost));
+        }
+    }
+}
+
+fn grant<'l>(
+    stages: Stages<'l, '_>,
+    decision: Decision<'l>,
+    new: NewReservation,
+    wanted: &WantedUnits,
+) -> ReserveAnswer<'l> {
+    let now = stages.state.store.now(stages.now_ns);
+    let (id, ttl) = stages.state.ledger.lock().open(now, new, wanted.ttl);
+    let granted = wanted.granted.iter().map(|(_, units)| *units).collect();
+    ReserveAnswer::Decided(Reserved {
+        decision,
+        reservation: Some(Reservation { id, ttl, granted }),
+    })
+}
+
+fn denied(decision: Decision<'_>) -> ReserveAnswer<'_> {
+    ReserveAnswer::Decided(Reserved { decision, reservation: None })
+}

@@ -1,0 +1,132 @@
+//! The keeper's steps: it applies closings, renewals and expiries to the buckets.
+
+use crate::check::holds::{self, HoldChange};
+use crate::ledger::{LedgerEntry, LedgerTable};
+use crate::model::{
+    BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationRecord, When,
+};
+use crate::plan::Rule;
+use crate::state::{LimiterState, PinnedPlan};
+
+/// Changes the buckets at one moment. The caller holds the ledger's lock meanwhile, so a reader
+/// that has seen a changed bucket also finds the changed record.
+#[derive(Clone, Copy)]
+pub(super) struct Bookkeeper<'a> {
+    pub(super) state: &'a LimiterState,
+    pub(super) plan: &'a PinnedPlan<'a>,
+    pub(super) now_ns: u64,
+}
+
+impl<'a> Bookkeeper<'a> {
+    /// Does what is due for `entry` if this process keeps it. Returns whether the record changed.
+    pub(super) fn catch_up(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) -> bool {
+        let record = &mut entry.record;
+        if !entry.is_kept || record.booking.stage == BookingStage::Settled {
+            return false;
+        }
+        if record.closing.is_some() {
+            self.close(ledger, record);
+        } else if record.is_open() && record.expiry.at_ns <= self.now_ns {
+            self.expire(ledger, record);
+        } else if record.is_open() && record.expiry.version > record.booking.renewed {
+            self.renew(ledger, record);
+        } else {
+            return false;
+        }
+        record.booking.revision = record.booking.revision.saturating_add(1);
+        true
+    }
+
+    fn close(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        for (rule, hold) in self.with_rules(&mut std::mem::take(&mut record.booking.holds)) {
+            let cost = match &record.closing {
+                Some(Closing::Commit(costs)) if !rule.has_slots() => {
+                    let named = costs.iter().find(|(unit, _)| *unit == rule.unit_id);
+                    named.map_or(hold.granted, |(_, cost)| *cost)
+                }
+                _ => 0,
+            };
+            self.set_charge(ledger, (rule, hold), cost);
+        }
+        record.booking.stage = BookingStage::Settled;
+        // A settled record only has to say that it is settled.
+        record.closing = Some(Closing::Release);
+    }
+
+    fn expire(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        for (rule, hold) in self.with_rules(&mut record.booking.holds) {
+            if rule.has_slots() || rule.on_expiry() == OnExpiry::Return {
+                self.set_charge(ledger, (rule, hold), 0);
+                hold.is_charged = false;
+            }
+        }
+        record.booking.stage = BookingStage::Expired;
+        ledger.counts.expired += 1;
+    }
+
+    /// Moves each slot to now, where its lease begins again.
+    fn renew(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        let (booking, expiry) = (&mut record.booking, &mut record.expiry);
+        for (rule, hold) in self.with_rules(&mut booking.holds) {
+            if rule.has_slots() && hold.is_charged {
+                hold.when =
+                    self.change(ledger, (rule, hold), HoldChange { returned: 1, debited: 1 });
+            }
+        }
+        // A node that had not seen the reservation could not cut the time to its lease.
+        if expiry.ttl_ns > booking.ttl_max_ns {
+            expiry.at_ns = expiry.at_ns.min(self.now_ns.saturating_add(booking.ttl_max_ns));
+            (expiry.ttl_ns, expiry.version) =
+                (booking.ttl_max_ns, expiry.version.saturating_add(1));
+        }
+        booking.renewed = expiry.version;
+    }
+
+    /// Debits or returns the difference between `cost` and what `hold` is charged.
+    fn set_charge(self, ledger: &mut LedgerTable, (rule, hold): (&Rule, &BucketHold), cost: u64) {
+        let charged = if hold.is_charged { hold.granted } else { 0 };
+        if cost != charged {
+            let (returned, debited) = (charged.saturating_sub(cost), cost.saturating_sub(charged));
+            self.change(ledger, (rule, hold), HoldChange { returned, debited });
+            if rule.has_slots() {
+                // Calls on other nodes may be waiting for the slot.
+                self.flush_early();
+            }
+        }
+    }
+
+    fn change(
+        self,
+        ledger: &mut LedgerTable,
+        hold: (&Rule, &BucketHold),
+        change: HoldChange,
+    ) -> When {
+        ledger.feeds.add_bucket(BucketId { slot: hold.0.slot(), hash: hold.1.hash });
+        holds::change(self.state, self.plan, self.now_ns, hold, change)
+    }
+
+    /// Pairs each hold with its rule. A rule that a reload has removed, or that no longer counts,
+    /// has lost its buckets.
+    fn with_rules<'h>(
+        self,
+        holds: &'h mut [BucketHold],
+    ) -> impl Iterator<Item = (&'a Rule, &'h mut BucketHold)> {
+        holds.iter_mut().filter_map(move |hold| {
+            let rule = self.plan.rule_by_id(hold.rule)?;
+            let has_terms = hold.terms.as_ref().is_some_and(|terms| terms.make_a_bucket());
+            let counts = if rule.is_carried() {
+                has_terms
+            } else {
+                hold.terms.is_none() && rule.parameters().is_some()
+            };
+            counts.then_some((rule, hold))
+        })
+    }
+
+    /// Asks the sync thread to send the changes before the next sync round.
+    pub(super) fn flush_early(self) {
+        if let Some(sync) = &self.state.sync {
+            sync.request_early();
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Passes the records of reservations to peers, the storage and the next process, and takes them back.
+
+use super::booking::Bookkeeper;
+use crate::ledger::{ChangeOrigin, LedgerEntry, LedgerTable};
+use crate::model::{
+    BookingStage, BucketId, LedgerReader, ReservationId, ReservationRecord, SaveScope, When,
+    rendezvous,
+};
+use crate::state::LimiterState;
+
+/// Reads and merges the records of reservations. See [`crate::Limiter::ledger`].
+///
+/// A reader that also copies buckets must keep an order, so that a crash in between frees nothing
+/// twice. It calls [`Self::take_new`], reads the buckets, and calls [`Self::take_changed`]. It then
+/// passes on the changed records, the buckets, and the new records.
+#[derive(Clone, Copy, Debug)]
+pub struct LedgerHandle<'l>(pub(crate) &'l LimiterState);
+
+/// # Reading
+impl LedgerHandle<'_> {
+    /// Starts queueing changes for `reader`. A member does so for its peers from the start.
+    pub fn track(self, reader: LedgerReader) {
+        self.0.ledger.lock().feeds.of(reader).get_or_insert_default();
+    }
+
+    /// Stops queueing changes for `reader`.
+    pub fn untrack(self, reader: LedgerReader) {
+        *self.0.ledger.lock().feeds.of(reader) = None;
+    }
+
+    /// Returns every record, except those that [`Self::take_new`] has yet to give to `reader`.
+    pub fn records(self, reader: LedgerReader) -> Vec<ReservationRecord> {
+        let mut ledger = self.0.ledger.lock();
+        let new = ledger.feeds.of(reader).as_ref().map(|it| it.new.clone()).unwrap_or_default();
+        let records = ledger.iter().map(|entry| &entry.record);
+        records.filter(|record| !new.contains(&record.id)).cloned().collect()
+    }
+
+    /// Takes the reservations that this node has granted since the last call.
+    pub fn take_new(self, reader: LedgerReader) -> Vec<ReservationRecord> {
+        let mut ledger = self.0.ledger.lock();
+        let ids = ledger.feeds.of(reader).as_mut().map(|it| std::mem::take(&mut it.new));
+        ids.into_iter().flatten().map(|id| ledger.get(id).record.clone()).collect()
+    }
+
+    /// Takes the other records that have changed since the last call.
+    pub fn take_changed(self, reader: LedgerReader) -> Vec<ReservationRecord> {
+        let mut ledger = self.0.ledger.lock();
+        let ids = ledger.feeds.of(reader).as_mut().map(|it| std::mem::take(&mut it.changed));
+        ids.into_iter().flatten().map(|id| ledger.get(id).record.clone()).collect()
+    }
+
+    /// Takes the buckets of a member that reservations have changed since the last call.
+    pub fn take_buckets(self) -> Vec<BucketId> {
+        std::mem::take(&mut self.0.ledger.lock().feeds.buckets).into_iter().collect()
+    }
+
+    /// Returns whether a member has records or buckets to send. This takes no lock.
+    pub fn has_changes_for_peers(self) -> bool {
+        self.0.ledger.has_changes_for_peers()
+    }
+}
+
+/// # Merging and taking over
+impl LedgerHandle<'_> {
+    /// Merges copies of records, and applies their settlements to those that this process keeps.
+    ///
+    /// `is_peer` tells whether a [`crate::member_id`] belongs to another member. The result says
+    /// whether some record has no keeper, so that [`Self::adopt`] is due.
+    pub fn merge(
+        self,
+        now_ns: u64,
+        records: Vec<ReservationRecord>,
+        is_peer: impl Fn(u64) -> bool,
+    ) -> bool {
+        let (plan, mut has_orphans) = (self.0.pin(), false);
+        let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };
+        for record in records {
+            // Requests wait for one record at most.
+            let mut ledger = self.0.ledger.lock();
+            let Some((mut entry, mut change)) = merged(&mut ledger, now_ns, record) else {
+                continue;
+            };
+            if keeper.catch_up(&mut ledger, &mut entry) {
+                change = Some(ChangeOrigin::Here);
+            }
+            has_orphans |= is_orphan(&entry, &is_peer);
+            ledger.put(now_ns, entry, change);
+        }
+        has_orphans
+    }
+
+    /// Merges records of an earlier process that saved the buckets of `scope`. Units in other
+    /// buckets are gone, and cannot be returned.
+    pub fn load(self, now_ns: u64, mut records: Vec<ReservationRecord>, scope: SaveScope) {
+        let plan = self.0.plan();
+        for hold in records.iter_mut().flat_map(|record| &mut record.booking.holds) {
+            let parameters = plan.rule_by_id(hold.rule).and_then(|rule| rule.parameters());
+            if scope != SaveScope::All && !parameters.is_some_and(|it| it.is_in(scope)) {
+                hold.when = When::Untimed;
+            }
+        }
+        self.merge(now_ns, records, |_| false);
+    }
+
+    /// Sends the peers all records whose keeper is not a member, because the one that takes them
+    /// over may have missed the keeper's last words.
+    pub fn announce_orphans(self, now_ns: u64, is_peer: impl Fn(u64) -> bool) {
+        let mut ledger = self.0.ledger.lock();
+        for id in select(&ledger, |entry| is_orphan(entry, &is_peer)) {
+            if let Some(entry) = ledger.take(now_ns, id) {
+                ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
+            }
+        }
+    }
+
+    /// Makes this process the keeper of the records that an earlier process of this node kept, and
+    /// of its part of those whose keeper is not among `peers`. It applies what is due for them.
+    ///
+    /// A member must have the records of all `peers`, which are all other members.
+    pub fn adopt(self, now_ns: u64, peers: &[u64]) {
+        let plan = self.0.pin();
+        let (keeper, mut ledger) =
+            (Bookkeeper { state: self.0, plan: &plan, now_ns }, self.0.ledger.lock());
+        let me = ledger.keeper();
+        let is_heir = |ReservationRecord { id, booking, .. }: &ReservationRecord| {
+            let tag = id.to_bytes().last_chunk().copied().map(u64::from_le_bytes);
+            let rank = |member| (rendezvous(member, tag.expect("an id has 16 bytes")), member);
+            booking.keeper == me || peers.iter().all(|peer| rank(*peer) < rank(me))
+        };
+        let is_peer = |member| peers.contains(&member);
+        for id in select(&ledger, |entry| is_orphan(entry, is_peer) && is_heir(&entry.record)) {
+            let Some(mut entry) = ledger.take(now_ns, id) else { continue };
+            let booking = &mut entry.record.booking;
+            (booking.keeper, booking.revision) = (me, booking.revision.saturating_add(1));
+            entry.is_kept = true;
+            keeper.catch_up(&mut ledger, &mut entry);
+            ledger.counts.adopted += 1;
+            ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
+        }
+    }
+}
+
+/// Takes the entry of `record` out of the ledger and merges the two. `None` drops the record.
+fn merged(
+    ledger: &mut LedgerTable,
+    now_ns: u64,
+    record: ReservationRecord,
+) -> Option<(Box<LedgerEntry>, Option<ChangeOrigin>)> {
+    let Some(mut entry) = ledger.take(now_ns, record.id) else {
+        if record.forgotten_ns() <= now_ns || ledger.has_issued(record.id) {
+            return None;
+        }
+        if record.is_open() && ledger.is_full() {
+            ledger.counts.dropped += 1;
+            return None;
+        }
+        return Some((LedgerEntry::new(record), Some(ChangeOrigin::Elsewhere)));
+    };
+    // The sender may be about to take over, and must know what the last keeper has done.
+    let is_outdated =
+        record.booking.stage != BookingStage::Unseen && record.progress() < entry.record.progress();
+    let has_changed = entry.record.merge(record);
+    entry.is_kept &= entry.record.booking.keeper == ledger.keeper();
+    let change = match (is_outdated, has_changed) {
+        (true, _) => Some(ChangeOrigin::Here),
+        (false, true) => Some(ChangeOrigin::Elsewhere),
+        (false, false) => None,
+    };
+    Some((entry, change))
+}
+
+/// Whether `entry` may still change a bucket, and no running process is known to keep it.
+fn is_orphan(entry: &LedgerEntry, is_peer: impl Fn(u64) -> bool) -> bool {
+    let booking = &entry.record.booking;
+    matches!(booking.stage, BookingStage::Open | BookingStage::Expired)
+        && !entry.is_kept
+        && !is_peer(booking.keeper)
+}
+
+fn select(ledger: &LedgerTable, is_wanted: impl Fn(&LedgerEntry) -> bool) -> Vec<ReservationId> {
+    ledger.iter().filter(|entry| is_wanted(entry)).map(|entry| entry.record.id).collect()
+}

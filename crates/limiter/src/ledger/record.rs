@@ -1,0 +1,132 @@
+//! What any node may do to a record: note a settlement, and merge another copy.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use crate::algorithm::Now;
+use crate::model::{
+    BookingStage, BucketHold, BucketId, Closing, DEFAULT_TTL, HOLDS_MAX, REMEMBERED_FOR,
+    ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
+};
+use crate::plan::unit_id;
+
+/// What an admitted reservation has spent.
+#[derive(Debug, Default)]
+pub(crate) struct NewReservation {
+    pub(super) holds: SmallVec<[BucketHold; 4]>,
+    pub(super) buckets: SmallVec<[BucketId; 4]>,
+    /// The shortest lease of its slots, if it has any.
+    pub(super) lease_ns: Option<u64>,
+}
+
+impl NewReservation {
+    pub(crate) fn add(&mut self, bucket: BucketId, hold: BucketHold) {
+        if self.holds.len() < HOLDS_MAX {
+            self.buckets.push(bucket);
+            self.holds.push(hold);
+        }
+    }
+
+    pub(crate) fn limit_ttl(&mut self, lease_ns: u64) {
+        self.lease_ns = Some(self.lease_ns.map_or(lease_ns, |it| it.min(lease_ns)));
+    }
+}
+
+/// The time to live for a caller who wants `ttl`.
+pub(super) fn cut_ttl_ns(ttl: Option<Duration>, default_ns: u64, max_ns: u64) -> u64 {
+    ttl.filter(|it| !it.is_zero()).map_or(default_ns, |it| ns(it.min(TTL_MAX))).min(max_ns)
+}
+
+pub(super) fn ns(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).expect("the times of a reservation are hours")
+}
+
+impl ReservationRecord {
+    /// After this time no node acts on the record, so a copy that returns late repeats nothing.
+    pub(crate) fn forgotten_ns(&self) -> u64 {
+        self.expiry.at_ns.saturating_add(ns(REMEMBERED_FOR))
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.booking.stage == BookingStage::Open
+    }
+
+    /// Notes `settlement` for the keeper. The low bits of `member` tag a renewal.
+    pub(crate) fn note(
+        &mut self,
+        now: Now,
+        member: u64,
+        settlement: &Settlement<'_>,
+    ) -> SettleOutcome {
+        let stage = self.booking.stage;
+        let has_expired =
+            stage == BookingStage::Expired || (self.is_open() && self.expiry.at_ns <= now.ns);
+        match settlement {
+            _ if self.closing.is_some() || stage == BookingStage::Settled => {
+                SettleOutcome::Repeated
+            }
+            Settlement::Commit(costs) => {
+                let costs = costs.iter().map(|(unit, cost)| (unit_id(unit), *cost));
+                self.closing = Some(Closing::Commit(costs.collect()));
+                if has_expired { SettleOutcome::Late } else { SettleOutcome::Ok }
+            }
+            Settlement::Release | Settlement::Renew(_) if has_expired => SettleOutcome::Expired,
+            Settlement::Release => {
+                self.closing = Some(Closing::Release);
+                SettleOutcome::Ok
+            }
+            Settlement::Renew(ttl) => {
+                self.renew(now, member, *ttl);
+                SettleOutcome::Ok
+            }
+        }
+    }
+
+    fn renew(&mut self, now: Now, member: u64, ttl: Option<Duration>) {
+        let (default_ns, max_ns) = match self.booking.stage {
+            BookingStage::Unseen => (ns(DEFAULT_TTL), ns(TTL_MAX)),
+            _ => (self.expiry.ttl_ns, self.booking.ttl_max_ns),
+        };
+        let ttl_ns = cut_ttl_ns(ttl, default_ns, max_ns);
+        let time = (now.unix_ns / 1_000_000).max((self.expiry.version >> 16) + 1);
+        // An earlier expiry would make this copy forgotten before the older ones.
+        let at_ns = self.expiry.at_ns.max(now.ns.saturating_add(ttl_ns));
+        self.expiry =
+            ReservationExpiry { version: (time << 16) | (member & 0xffff), at_ns, ttl_ns };
+    }
+
+    /// Takes over what `other` knows better. Returns whether anything changed.
+    pub(crate) fn merge(&mut self, other: Self) -> bool {
+        let (mine, theirs) = (self.progress(), other.progress());
+        let is_first_booking = mine.0 == BookingStage::Unseen && theirs > mine;
+        let has_newer_expiry = other.expiry.version > self.expiry.version
+            || (is_first_booking && other.expiry.version == self.expiry.version);
+        // The closing that the keeper has applied is final.
+        let has_better_closing = match (mine.0, theirs.0) {
+            (BookingStage::Settled, _) => false,
+            (_, BookingStage::Settled) => true,
+            _ => other.closing > self.closing,
+        };
+        if theirs > mine {
+            self.booking = other.booking;
+        }
+        let latest_ns = self.expiry.at_ns.max(other.expiry.at_ns);
+        if has_newer_expiry {
+            self.expiry = other.expiry;
+        }
+        // A node that renews an unseen reservation does not know how long it lasts anyway.
+        if self.expiry.version > 0 && mine.0.min(theirs.0) == BookingStage::Unseen {
+            self.expiry.at_ns = latest_ns;
+        }
+        if has_better_closing {
+            self.closing = other.closing;
+        }
+        theirs > mine || has_newer_expiry || has_better_closing
+    }
+
+    /// Orders the bookings of one reservation.
+    pub(crate) fn progress(&self) -> (BookingStage, u32, u64) {
+        (self.booking.stage, self.booking.revision, self.booking.keeper)
+    }
+}

@@ -1,0 +1,202 @@
+//! Stores the records, orders them by time, and bounds their number.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hashbrown::HashMap;
+
+use super::feed::{LedgerFeed, LedgerFeeds};
+use super::ids::IdIssuer;
+use super::record::{NewReservation, cut_ttl_ns, ns};
+use crate::algorithm::Now;
+use crate::model::{
+    Booking, BookingStage, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, LedgerReader, ReservationCounts,
+    ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX, Wait,
+};
+
+#[derive(Debug)]
+pub(crate) struct LedgerTable {
+    /// This node's [`crate::member_id`], if it is in a cluster.
+    pub(crate) member: Option<u64>,
+    entries: HashMap<ReservationId, Box<LedgerEntry>>,
+    /// The open reservations, by the time at which this node must act on them.
+    open: BTreeSet<(u64, ReservationId)>,
+    /// All others, by the time at which they ended or became known here.
+    ended: BTreeSet<(u64, ReservationId)>,
+    ids: IdIssuer,
+    pub(crate) feeds: LedgerFeeds,
+    /// `open` and `ended` are filled in on reading.
+    pub(crate) counts: ReservationCounts,
+}
+
+#[derive(Debug)]
+pub(crate) struct LedgerEntry {
+    pub(crate) record: ReservationRecord,
+    /// Whether this process is the keeper. The record's name of the keeper does not tell: an
+    /// earlier process of that name may have done more than this one has heard yet.
+    pub(crate) is_kept: bool,
+    /// The entry's time in `open` or `ended`.
+    place_ns: u64,
+}
+
+/// Where a change of a record comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChangeOrigin {
+    /// This node has made it, or must pass it on.
+    Here,
+    /// A peer, the storage or the previous process.
+    Elsewhere,
+}
+
+impl LedgerEntry {
+    pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
+        Box::new(Self { record, is_kept: false, place_ns: 0 })
+    }
+}
+
+impl LedgerTable {
+    pub(super) fn new(secret: &[u8; 16], member: Option<u64>) -> Self {
+        let mut feeds = LedgerFeeds::default();
+        *feeds.of(LedgerReader::Peers) = member.map(|_| LedgerFeed::default());
+        Self {
+            member,
+            entries: HashMap::new(),
+            open: BTreeSet::new(),
+            ended: BTreeSet::new(),
+            ids: IdIssuer::new(secret),
+            feeds,
+            counts: ReservationCounts {
+                max: DEFAULT_RESERVATIONS_MAX as u64,
+                ..Default::default()
+            },
+        }
+    }
+
+    /// This node as [`Booking::keeper`].
+    pub(crate) fn keeper(&self) -> u64 {
+        self.member.unwrap_or(0)
+    }
+
+    /// Records a reservation that this node has granted. Returns its id and its time to live.
+    pub(crate) fn open(
+        &mut self,
+        now: Now,
+        new: NewReservation,
+        ttl: Option<Duration>,
+    ) -> (ReservationId, Wait) {
+        let (keeper, ttl_max_ns) = (self.keeper(), new.lease_ns.unwrap_or(ns(TTL_MAX)));
+        let ttl_ns = cut_ttl_ns(ttl, new.lease_ns.unwrap_or(ns(DEFAULT_TTL)), ttl_max_ns);
+        let (id, holds) = (self.ids.issue(keeper, now), new.holds.into_boxed_slice());
+        let stage = BookingStage::Open;
+        let mut entry = LedgerEntry::new(ReservationRecord {
+            id,
+            booking: Booking { stage, revision: 0, keeper, renewed: 0, ttl_max_ns, holds },
+            expiry: ReservationExpiry { version: 0, at_ns: now.ns.saturating_add(ttl_ns), ttl_ns },
+            closing: None,
+        });
+        entry.is_kept = true;
+        new.buckets.into_iter().for_each(|bucket| self.feeds.add_bucket(bucket));
+        self.feeds.add_new(id);
+        self.counts.granted += 1;
+        self.put(now.ns, entry, None);
+        (id, Wait::from_ns(ttl_ns))
+    }
+
+    /// Takes an entry out of the table. [`Self::put`] must follow.
+    pub(crate) fn take(&mut self, now_ns: u64, id: ReservationId) -> Option<Box<LedgerEntry>> {
+        let entry = self.entries.remove(&id)?;
+        let order = if entry.record.is_open() { &mut self.open } else { &mut self.ended };
+        order.remove(&(entry.place_ns, id));
+        if entry.record.forgotten_ns() <= now_ns {
+            self.feeds.remove(id);
+            return None;
+        }
+        Some(entry)
+    }
+
+    /// Stores `entry`, and queues it for the readers if it has changed.
+    pub(crate) fn put(
+        &mut self,
+        now_ns: u64,
+        mut entry: Box<LedgerEntry>,
+        change: Option<ChangeOrigin>,
+    ) {
+        let (id, is_open) = (entry.record.id, entry.record.is_open());
+        if let Some(origin) = change {
+            self.feeds.add_change(id, is_open, origin == ChangeOrigin::Here);
+        }
+        entry.place_ns = match (is_open, entry.is_kept) {
+            (true, true) => entry.record.expiry.at_ns,
+            (true, false) => entry.record.forgotten_ns(),
+            (false, _) if change.is_some() => now_ns,
+            (false, _) => entry.place_ns,
+        };
+        if is_open { &mut self.open } else { &mut self.ended }.insert((entry.place_ns, id));
+        self.entries.insert(id, entry);
+        if self.ended.len() as u64 > self.counts.max {
+            self.forget_oldest();
+            self.counts.evicted += 1;
+        }
+    }
+
+    /// Forgets up to `max` ended reservations whose time is up.
+    pub(crate) fn forget_overdue(&mut self, now_ns: u64, max: usize) {
+        for _ in 0..max {
+            match self.ended.first() {
+                Some((_, id)) if self.entries[id].record.forgotten_ns() <= now_ns => {
+                    self.forget_oldest();
+                }
+                _ => break,
+            }
+        }
+        if self.entries.len() < self.entries.capacity() / 8 {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
+    }
+
+    fn forget_oldest(&mut self) {
+        let (_, id) = self.ended.pop_first().expect("a reservation has ended");
+        self.entries.remove(&id);
+        self.feeds.remove(id);
+    }
+
+    pub(crate) fn get(&self, id: ReservationId) -> &LedgerEntry {
+        &self.entries[&id]
+    }
+
+    /// All entries, in an order that does not depend on the hash table. Ended ones come oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &LedgerEntry> {
+        self.open.iter().chain(&self.ended).map(|(_, id)| self.get(*id))
+    }
+
+    /// The open reservation that expires or is forgotten next, and when.
+    pub(crate) fn next_due(&self) -> Option<(u64, ReservationId)> {
+        self.open.first().copied()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.open.len() as u64 >= self.counts.max
+    }
+
+    pub(crate) fn read_counts(&self) -> ReservationCounts {
+        ReservationCounts {
+            open: self.open.len() as u64,
+            ended: self.ended.len() as u64,
+            ..self.counts
+        }
+    }
+
+    /// Whether a peer may have issued `id`, which is not in the table.
+    pub(crate) fn may_be_on_its_way(&self, id: ReservationId) -> bool {
+        self.member.is_some() && self.ids.is_genuine(id) && !self.ids.is_own(id)
+    }
+
+    /// Whether this process has issued `id`. If it is not in the table, it has ended.
+    pub(crate) fn has_issued(&self, id: ReservationId) -> bool {
+        self.ids.is_own(id)
+    }
+
+    pub(crate) fn id_of_name(&self, name: &[u8]) -> ReservationId {
+        self.ids.of_name(name)
+    }
+}

@@ -1,0 +1,107 @@
+//! A reservation as nodes replicate and store it. Times are those of this node's monotonic clock.
+//!
+//! Any node may record a renewal or a closing in a record. Only its *keeper* applies them to the
+//! buckets, and notes that in the [`Booking`]. Copies merge in any order, any number of times.
+
+use super::delta::When;
+use super::request::Terms;
+use super::reservation::ReservationId;
+
+/// A reservation settles at most this many buckets, which bounds the size of its record. Any others
+/// keep the estimate, as after a check.
+pub const HOLDS_MAX: usize = 256;
+
+/// All that a node knows about one reservation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReservationRecord {
+    /// The reservation.
+    pub id: ReservationId,
+    /// What the keeper has done.
+    pub booking: Booking,
+    /// When it ends by itself.
+    pub expiry: ReservationExpiry,
+    /// The commit or release that some node has accepted.
+    pub closing: Option<Closing>,
+}
+
+/// The part of a record that only the keeper changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Booking {
+    /// How far the reservation has come.
+    pub stage: BookingStage,
+    /// Grows with each change.
+    pub revision: u32,
+    /// The [`crate::member_id`] of the keeper, or 0 for a standalone node.
+    pub keeper: u64,
+    /// The [`ReservationExpiry::version`] for which the slots were last extended.
+    pub renewed: u64,
+    /// The longest time to live: the shortest lease of its slots.
+    pub ttl_max_ns: u64,
+    /// What it has in each bucket. A settled reservation has nothing.
+    pub holds: Box<[BucketHold]>,
+}
+
+/// The stages of a reservation, in the order in which it passes them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BookingStage {
+    /// A settlement has overtaken the keeper's record.
+    #[default]
+    Unseen,
+    /// The estimate is charged and the slots are taken.
+    Open,
+    /// The slots are free, and `on_expiry` is applied. A commit may still follow.
+    Expired,
+    /// The closing is applied.
+    Settled,
+}
+
+/// The end of a reservation's time to live. The highest version wins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReservationExpiry {
+    /// 0 until the first renewal. Then it combines Unix milliseconds with a node tag in the low 16
+    /// bits, and exceeds every version that the renewing node had seen.
+    pub version: u64,
+    /// The time of the expiry.
+    pub at_ns: u64,
+    /// The time to live that a renewal repeats by default.
+    pub ttl_ns: u64,
+}
+
+/// How a caller has ended a reservation. If the keeper learns of several at once, the greatest wins.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Closing {
+    /// Nothing was used.
+    Release,
+    /// The real costs, each with the unkeyed hash of its unit.
+    Commit(Box<[(u64, u64)]>),
+}
+
+/// The units or the slot that a reservation has in one bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BucketHold {
+    /// [`crate::Rule::id`] of the limit.
+    pub rule: u64,
+    /// [`crate::BucketId::hash`] of the bucket.
+    pub hash: u64,
+    /// The units that were granted.
+    pub granted: u64,
+    /// Whether they are charged. They are not if a shadow limit denied them, or once an expiry has
+    /// returned them.
+    pub is_charged: bool,
+    /// Where the units count: their window, or their time in a log. For a token or leaky bucket it
+    /// is the time at which they have refilled. [`When::Untimed`] means that none can be returned.
+    pub when: When,
+    /// The parameters, if the bucket belongs to the per-request limit.
+    pub terms: Option<Box<Terms>>,
+}
+
+/// Who follows the changes of the reservations. Each has its own queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LedgerReader {
+    /// The other members, which get only the changes that this node makes.
+    Peers,
+    /// The storage.
+    Storage,
+    /// The process that replaces this one.
+    Successor,
+}
