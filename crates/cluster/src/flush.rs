@@ -1,11 +1,12 @@
 //! Decides when to publish local usage: in each sync round, and in early flushes within a budget.
 
-use limiter::{Bucket, Delta, StorePart};
+use limiter::{Bucket, Delta, LedgerReader, StorePart};
 
 use crate::config::MS;
 use crate::context::NodeContext;
 use crate::membership::Membership;
 use crate::replication::Replication;
+use crate::reservations;
 
 /// How long an early flush waits for further buckets.
 const COALESCE_NS: u64 = MS / 2;
@@ -77,9 +78,9 @@ impl FlushSchedule {
             self.pace.request_early(now_ns, gap_ns, is_awaited);
         }
         if self.pace.take_early(now_ns, gap_ns, is_awaited) {
-            let mut deltas = Vec::new();
+            let (has_sent, mut deltas) = (flush_ledger(cx, members, replication), Vec::new());
             cx.limiter.replica().collect_early(now_ns, members.unlinked(), &mut deltas);
-            if replication.publish(cx, members, deltas) {
+            if replication.publish(cx, members, deltas) || has_sent {
                 self.pace.spend_early(now_ns, gap_ns);
                 cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(gap_ns, false));
             }
@@ -116,13 +117,31 @@ impl FlushSchedule {
         replication: &mut Replication,
         step: (StorePart, usize),
     ) -> bool {
+        let has_sent = flush_ledger(cx, members, replication);
         let (unlinked, is_stable) = (members.unlinked(), replication.is_stable(cx, members));
         let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
         self.round_from =
             cx.limiter.replica().collect_due(cx.now_ns, unlinked, is_stable, step, &mut deltas);
         self.last_step_len = deltas.len();
-        replication.publish(cx, members, deltas)
+        replication.publish(cx, members, deltas) || has_sent
     }
+}
+
+/// Sends the ledger's changes together with the usage of their buckets, in the order that
+/// [`limiter::LedgerHandle`] requires. Returns whether there were any.
+fn flush_ledger(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
+    cx.limiter.sync_state().serve_ledger();
+    let ledger = cx.limiter.ledger();
+    if !ledger.has_changes_for_peers() {
+        return false;
+    }
+    let new = ledger.take_new(LedgerReader::Peers);
+    let deltas = collect_urgent(cx, members, &ledger.take_buckets());
+    if !replication.publish(cx, members, deltas) {
+        reservations::send_changed(cx, members);
+    }
+    reservations::broadcast(cx, members, &new);
+    true
 }
 
 /// Collects the usage of `buckets` outside the schedule, even if they have batches in flight.

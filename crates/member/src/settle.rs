@@ -2,48 +2,101 @@
 
 use std::time::Duration;
 
-use limiter::{Answer, Decision, Limiter, Ticket};
+use limiter::{
+    Answer, BucketId, Decision, Limiter, ReserveAnswer, ReserveTicket, Reserved, Ticket,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::sync::{AckWaiter, MemberShared};
 
-/// Cancels the check if it is dropped before the decision, so that nothing is spent.
-struct TicketGuard<'m> {
-    limiter: &'m Limiter,
-    now_ns: fn() -> u64,
-    ticket: Option<Ticket>,
+/// The ticket of a deferred check or reservation.
+pub(crate) trait Deferrable: Send + Sized {
+    /// The decision.
+    type Decided<'m>: Send;
+
+    fn bucket(&self) -> BucketId;
+
+    /// Returns the decision, or the new ticket if it is deferred again.
+    fn retry(
+        self,
+        limiter: &Limiter,
+        now_ns: u64,
+        is_last: bool,
+    ) -> Result<Self::Decided<'_>, Self>;
+
+    fn abandon(self, limiter: &Limiter, now_ns: u64);
 }
 
-impl<'m> TicketGuard<'m> {
-    /// Retries the check. Returns `None` and keeps the new ticket if it is deferred again.
-    fn retry(&mut self, is_last: bool) -> Option<Decision<'m>> {
-        let ticket = self.ticket.take().expect("an undecided check has a ticket");
-        match self.limiter.retry((self.now_ns)(), ticket, is_last) {
-            Answer::Decided(decision) => Some(decision),
-            Answer::Held(again) => {
-                self.ticket = Some(again);
-                None
-            }
+impl Deferrable for Ticket {
+    type Decided<'m> = Decision<'m>;
+
+    fn bucket(&self) -> BucketId {
+        self.bucket()
+    }
+
+    fn retry(self, limiter: &Limiter, now_ns: u64, is_last: bool) -> Result<Decision<'_>, Self> {
+        match limiter.retry(now_ns, self, is_last) {
+            Answer::Decided(decision) => Ok(decision),
+            Answer::Held(again) => Err(again),
         }
+    }
+
+    fn abandon(self, limiter: &Limiter, now_ns: u64) {
+        limiter.abandon(now_ns, self);
     }
 }
 
-impl Drop for TicketGuard<'_> {
+impl Deferrable for ReserveTicket {
+    type Decided<'m> = Reserved<'m>;
+
+    fn bucket(&self) -> BucketId {
+        self.bucket()
+    }
+
+    fn retry(self, limiter: &Limiter, now_ns: u64, is_last: bool) -> Result<Reserved<'_>, Self> {
+        match limiter.retry_reserve(now_ns, self, is_last) {
+            ReserveAnswer::Decided(reserved) => Ok(reserved),
+            ReserveAnswer::Deferred(again) => Err(again),
+        }
+    }
+
+    fn abandon(self, limiter: &Limiter, now_ns: u64) {
+        limiter.abandon_reserve(now_ns, self);
+    }
+}
+
+/// Cancels the check if it is dropped before the decision, so that nothing is spent.
+struct TicketGuard<'m, T: Deferrable> {
+    limiter: &'m Limiter,
+    now_ns: fn() -> u64,
+    ticket: Option<T>,
+}
+
+impl<'m, T: Deferrable> TicketGuard<'m, T> {
+    /// Retries the check. Returns `None` and keeps the new ticket if it is deferred again.
+    fn retry(&mut self, is_last: bool) -> Option<T::Decided<'m>> {
+        let ticket = self.ticket.take().expect("an undecided check has a ticket");
+        let retried = ticket.retry(self.limiter, (self.now_ns)(), is_last);
+        retried.map_err(|again| self.ticket = Some(again)).ok()
+    }
+}
+
+impl<T: Deferrable> Drop for TicketGuard<'_, T> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket.take() {
-            self.limiter.abandon((self.now_ns)(), ticket);
+            ticket.abandon(self.limiter, (self.now_ns)());
         }
     }
 }
 
 /// Waits at most `max_wait` for the decision on `ticket`.
-pub(crate) fn settle<'m>(
+pub(crate) fn settle<'m, T: Deferrable>(
     shared: &'m MemberShared,
     waiters: &'m mpsc::Sender<AckWaiter>,
-    ticket: Ticket,
+    ticket: T,
     max_wait: Duration,
-) -> impl Future<Output = Decision<'m>> + Send + use<'m> {
+) -> impl Future<Output = T::Decided<'m>> + Send + use<'m, T> {
     let now_ns = shared.clock.now_ns;
     let wait_ns = u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX);
     let deadline_ns = now_ns().saturating_add(wait_ns);
@@ -52,12 +105,12 @@ pub(crate) fn settle<'m>(
     wait(shared, waiters, guard, deadline_ns)
 }
 
-async fn wait<'m>(
+async fn wait<'m, T: Deferrable>(
     shared: &'m MemberShared,
     waiters: &mpsc::Sender<AckWaiter>,
-    mut guard: TicketGuard<'m>,
+    mut guard: TicketGuard<'m, T>,
     deadline_ns: u64,
-) -> Decision<'m> {
+) -> T::Decided<'m> {
     let now_ns = guard.now_ns;
     let mut is_last = false;
     loop {

@@ -15,7 +15,7 @@ use wire::peer::{Cursor, Done, SnapshotHead, write_done};
 use super::ClusterNode;
 use crate::greeting::Greeting;
 use crate::handshake::NewLink;
-use crate::{Cause, LinkId, Note};
+use crate::{Cause, LinkId, Note, reservations};
 
 impl ClusterNode {
     /// Links a peer that has received this node's usage up to `received`.
@@ -44,6 +44,7 @@ impl ClusterNode {
             cx.outbox.send(new.id, |out| write_done(out, Done { cursor }));
         }
         self.commands.send_changes(cx, members);
+        reservations::send_all(cx, members, peer);
         self.stored.add_link(cx, members, peer);
         if is_synced && !self.stored.sending().contains(peer) {
             self.resyncs.begin(cx, members, replication, peer);
@@ -113,7 +114,7 @@ impl ClusterNode {
     pub(super) fn remove_members(&mut self, peers: Members, left: bool) {
         if !peers.is_empty() {
             self.members.forget(&mut self.cx, peers, left);
-            self.drop_member_state(peers);
+            self.drop_member_state(peers, left);
             self.promote_resynced();
         }
     }
@@ -125,7 +126,7 @@ impl ClusterNode {
             Some(Members::EMPTY) => {
                 self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view());
             }
-            Some(removed) => self.drop_member_state(removed),
+            Some(removed) => self.drop_member_state(removed, false),
         }
     }
 
@@ -148,7 +149,8 @@ impl ClusterNode {
         self.replication.prepare_for_snapshot();
     }
 
-    fn drop_member_state(&mut self, removed: Members) {
+    fn drop_member_state(&mut self, removed: Members, left: bool) {
+        self.succession.handle_removed(&self.cx, &self.members, left);
         self.replication.handle_removed(&mut self.cx, &self.members, removed);
         self.resyncs.handle_removed(removed);
         self.drop_link_state(removed);

@@ -18,12 +18,12 @@ use self::missed::{LossEvidence, MissedUsage, mark_replicated, unknown_units};
 pub(crate) use self::received::BatchId;
 use self::received::ReceivedLog;
 pub(crate) use self::sender::BatchSender;
-use crate::Cause;
 use crate::config::{FAILURE_TIMEOUT_NS, SECOND};
 use crate::context::NodeContext;
 use crate::limits::SlotMap;
 use crate::membership::{LostPeers, Membership};
 use crate::preamble::CreditNotice;
+use crate::{Cause, reservations};
 
 /// Levels of different nodes are comparable once the membership is unchanged for this long.
 pub(crate) const STABLE_AFTER_NS: u64 = 2 * SECOND;
@@ -88,6 +88,7 @@ impl Replication {
         if deltas.iter().any(|delta| delta.spent != 0) {
             self.backlogged = self.backlogged.union(members.unlinked());
         }
+        reservations::send_changed(cx, members);
         self.sender.send_usage(cx, members, &mut self.credits, deltas);
         true
     }

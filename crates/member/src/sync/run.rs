@@ -199,7 +199,7 @@ impl SyncLoop {
         if self.is_steady(now_ns) { next_ns } else { next_ns.min(upkeep_ns) }
     }
 
-    /// Ends the expired bans and key overrides, and returns when to do so again.
+    /// Ends the expired bans, key overrides and reservations, and returns when to do so again.
     fn expire_commands(&self, now_ns: u64) -> u64 {
         // Each run rebuilds the set of bans, so the commands that expire within one step share it.
         const STEP_NS: u64 = 20_000_000;

@@ -9,6 +9,7 @@ use super::control::{Done, Hello, HelloAnswer, RefusedFrame, SnapshotRequest};
 use super::credit::CreditsFrame;
 use super::error::{PayloadError, PeerFrameError};
 use super::limits::{self, LimitsFrame, TermsFrame};
+use super::reservations::{self, ReservationsFrame};
 use super::resync::ResyncFrame;
 use super::signal;
 use super::snapshot::SnapshotChunk;
@@ -36,6 +37,7 @@ pub(super) enum FrameType {
     Parameters = 0x08,
     Credits = 0x06,
     Stored = 0x09,
+    Reservations = 0x0a,
     Hello = 0x80,
     Answer = 0x81,
     Done = 0x82,
@@ -51,7 +53,7 @@ pub(super) enum FrameType {
 }
 
 impl FrameType {
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 22] = [
         Self::Ping,
         Self::TimedSums,
         Self::TimedStandings,
@@ -61,6 +63,7 @@ impl FrameType {
         Self::Parameters,
         Self::Credits,
         Self::Stored,
+        Self::Reservations,
         Self::Hello,
         Self::Answer,
         Self::Done,
@@ -92,6 +95,7 @@ impl FrameType {
             | Self::Credits
             | Self::Commands
             | Self::Stored
+            | Self::Reservations
             | Self::Parameters => BATCH_BYTES_MAX,
             Self::SnapshotRequest => SNAPSHOT_REQUEST_BYTES_MAX,
             Self::Ping
@@ -163,6 +167,8 @@ pub enum PeerFrame<'b> {
     Terms(TermsFrame),
     /// A step in the transfer of the usage that a restarted node had stored.
     Stored(StoredFrame),
+    /// Records of reservations that the receiver may lack.
+    Reservations(ReservationsFrame),
 }
 
 /// The result of decoding a frame.
@@ -280,6 +286,7 @@ fn read_payload(frame_type: FrameType, payload: &[u8]) -> Result<PeerFrame<'_>, 
         FrameType::Commands => PeerFrame::Acts(commands::read(payload)?),
         FrameType::Credits => PeerFrame::Credits(CreditsFrame::read(payload)?),
         FrameType::Stored => PeerFrame::Stored(stored::read(payload)?),
+        FrameType::Reservations => PeerFrame::Reservations(reservations::read(payload)?),
         FrameType::Clock => PeerFrame::Clock { unix_ms: signal::read_number(payload)? },
     })
 }

@@ -39,6 +39,8 @@ fn every_prefix_with_a_fixed_length_is_malformed() {
             if let Some(deltas) = deltas {
                 let PeerFrame::Batch(batch) = frame(&prefix) else { panic!("no batch") };
                 assert_eq!(batch.deltas(NOW_NS).len(), deltas);
+            } else if (vector, cut) == (vectors::RESERVATIONS, 8) {
+                assert!(matches!(frame(&prefix), PeerFrame::Reservations(_)), "an empty list");
             } else {
                 assert_eq!(
                     fault(&prefix),
@@ -97,7 +99,7 @@ fn an_unknown_type_is_skipped_below_0x80_and_refused_from_there() {
     for frame_type in 0..=u8::MAX {
         let bytes = framed(frame_type, b"whatever it says");
         match frame_type {
-            0x01..=0x09 | 0x80..=0x8b => {
+            0x01..=0x0a | 0x80..=0x8b => {
                 assert!(!matches!(decode_peer(&bytes), Ok(PeerDecoded::Skipped(_))));
             }
             0x80.. => assert_eq!(fault(&bytes), PeerFrameError::Type(frame_type)),

@@ -6,6 +6,7 @@ mod bounds;
 mod faults;
 mod other_codec;
 mod properties;
+mod reservations;
 mod vectors;
 
 use limiter::{Bucket, Delta, Standing, Sum, When};
@@ -13,9 +14,9 @@ use wire::peer::{
     BatchWriter, Hello, LimitNumbers, PeerDecoded, PeerFrame, PeerFrameError, Position,
     SnapshotHead, StoredFrame, decode_peer, write_ack, write_acts, write_answer, write_clock,
     write_credits, write_done, write_forget, write_hello, write_leave, write_limits, write_ping,
-    write_refused, write_resync, write_resync_ack, write_snapshot_chunk, write_snapshot_request,
-    write_stored_end, write_stored_part, write_stored_taken, write_terms, write_timed_standings,
-    write_timed_sums,
+    write_refused, write_reservations, write_resync, write_resync_ack, write_snapshot_chunk,
+    write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms,
+    write_timed_standings, write_timed_sums,
 };
 
 /// The current time for writers and readers. It is a whole number of milliseconds, so that ages
@@ -92,6 +93,11 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Stored(StoredFrame::End) => write_stored_end(&mut out),
         PeerFrame::Stored(StoredFrame::Taken) => write_stored_taken(&mut out),
+        PeerFrame::Reservations(frame) => {
+            // In the middle of the clock's range, no time saturates.
+            let records = frame.clone().records(1 << 63);
+            assert_eq!(write_reservations(&mut out, 1 << 63, &records), records.len());
+        }
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }
     out

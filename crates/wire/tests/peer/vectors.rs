@@ -35,10 +35,12 @@ pub(crate) const CREDITS: &str = include_str!("vectors/credits.hex");
 pub(crate) const LIMITS: &str = include_str!("vectors/limits.hex");
 pub(crate) const PARAMETERS: &str = include_str!("vectors/terms.hex");
 pub(crate) const COMMANDS: &str = include_str!("vectors/acts.hex");
+pub(crate) const RESERVATIONS: &str = include_str!("vectors/reservations.hex");
 pub(crate) const CLOCK: &str = include_str!("vectors/clock.hex");
 
 /// The vectors that this version encodes byte for byte, at least one per type.
-pub(crate) const WRITTEN: [&str; 21] = [
+pub(crate) const WRITTEN: [&str; 22] = [
+    RESERVATIONS,
     HELLO,
     ANSWER,
     DONE,

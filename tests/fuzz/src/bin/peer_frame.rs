@@ -9,9 +9,9 @@ use rlnode_fuzz::fuzz_target;
 use wire::peer::{
     BatchWriter, PeerDecoded, PeerFrame, StoredFrame, decode_peer, peer_frame_length, write_ack,
     write_acts, write_answer, write_clock, write_credits, write_done, write_forget, write_hello,
-    write_leave, write_limits, write_ping, write_refused, write_resync, write_resync_ack,
-    write_snapshot_chunk, write_snapshot_request, write_stored_end, write_stored_part,
-    write_stored_taken, write_terms, write_timed_standings, write_timed_sums,
+    write_leave, write_limits, write_ping, write_refused, write_reservations, write_resync,
+    write_resync_ack, write_snapshot_chunk, write_snapshot_request, write_stored_end,
+    write_stored_part, write_stored_taken, write_terms, write_timed_standings, write_timed_sums,
 };
 
 /// The time of encoding and decoding. It is a whole number of milliseconds, so an age that is
@@ -31,8 +31,8 @@ fn check(bytes: &[u8]) {
     let Ok(PeerDecoded::Frame(frame)) = decode_peer(bytes) else {
         return;
     };
-    // The writer reserves the largest size for each time of a log, so it may split a longer list.
-    if matches!(frame, PeerFrame::Stored(_)) && bytes.len() > 4_096 {
+    // The writer reserves the largest size for each entry, so it may split a longer list.
+    if matches!(frame, PeerFrame::Stored(_) | PeerFrame::Reservations(_)) && bytes.len() > 4_096 {
         return;
     }
     let header = bytes.first_chunk().expect("a frame has a header");
@@ -98,6 +98,11 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         }
         PeerFrame::Stored(StoredFrame::End) => write_stored_end(&mut out),
         PeerFrame::Stored(StoredFrame::Taken) => write_stored_taken(&mut out),
+        PeerFrame::Reservations(frame) => {
+            // In the middle of the clock's range, no time saturates.
+            let records = frame.clone().records(1 << 63);
+            assert_eq!(write_reservations(&mut out, 1 << 63, &records), records.len());
+        }
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }
     written.expect("a decoded frame is within its bounds");

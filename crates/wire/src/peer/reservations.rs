@@ -1,0 +1,183 @@
+//! The frame that replicates the records of reservations.
+//!
+//! Times travel as distances from the moment of writing, so no clocks need to agree.
+
+use limiter::{
+    Booking, BookingStage, BucketHold, COSTS_MAX, Closing, HOLDS_MAX, Rate, ReservationExpiry,
+    ReservationId, ReservationRecord, TTL_MAX, Terms, When,
+};
+
+use super::error::PayloadError;
+use super::frame::{FrameType, PeerFrameWriter};
+use super::timed::read_window;
+use crate::cursor::ByteReader;
+use crate::varint;
+
+/// An upper bound on the size of an entry. A hold has at most 77 bytes.
+const ENTRY_BYTES_MAX: usize = 160 + 77 * HOLDS_MAX;
+/// The moment of writing, on the clock of a frame that is decoded but not yet dated.
+const WRITTEN_NS: u64 = 1 << 63;
+
+const STAGES: [BookingStage; 4] =
+    [BookingStage::Unseen, BookingStage::Open, BookingStage::Expired, BookingStage::Settled];
+
+const UNCLOSED: u8 = 0;
+const RELEASE: u8 = 1;
+/// Plus the number of costs.
+const COMMIT: u8 = 2;
+
+const IN_WINDOW: u8 = 1;
+const AT_TIME: u8 = 2;
+const IS_CHARGED: u8 = 4;
+const HAS_TERMS: u8 = 8;
+
+/// Records of reservations, whose times the receiver has yet to put on its clock.
+#[derive(Clone, Debug)]
+pub struct ReservationsFrame(Vec<ReservationRecord>);
+
+impl ReservationsFrame {
+    /// Returns the records for a frame that was written at `written_ns` on the receiver's clock.
+    pub fn records(mut self, written_ns: u64) -> Vec<ReservationRecord> {
+        let date = |ns: &mut u64| *ns = written_ns.saturating_add_signed(distance(*ns, WRITTEN_NS));
+        for record in &mut self.0 {
+            date(&mut record.expiry.at_ns);
+            for hold in &mut record.booking.holds {
+                if let When::At { ns } = &mut hold.when {
+                    date(ns);
+                }
+            }
+        }
+        self.0
+    }
+}
+
+/// Appends a frame with as many of `records` as fit at `now_ns`, and returns their count.
+pub fn write_reservations(out: &mut Vec<u8>, now_ns: u64, records: &[ReservationRecord]) -> usize {
+    let (mut frame, mut written) = (PeerFrameWriter::new(out, FrameType::Reservations), 0);
+    while written < records.len() && frame.remaining() >= ENTRY_BYTES_MAX {
+        let out = frame.out();
+        let start = out.len();
+        out.extend_from_slice(&[0, 0]);
+        append(out, now_ns, &records[written]);
+        let length = u16::try_from(out.len() - start).expect("a record has few holds");
+        out[start..][..2].copy_from_slice(&length.to_le_bytes());
+        written += 1;
+    }
+    frame.finish();
+    written
+}
+
+fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
+    let ReservationRecord { id, booking, expiry, closing } = record;
+    out.extend_from_slice(&id.to_bytes());
+    out.push(booking.stage as u8);
+    out.extend_from_slice(&booking.keeper.to_le_bytes());
+    let Booking { revision, renewed, ttl_max_ns, .. } = *booking;
+    for number in [revision.into(), renewed, ttl_max_ns, expiry.version, expiry.ttl_ns] {
+        varint::append(out, number);
+    }
+    varint::append_signed(out, distance(expiry.at_ns, now_ns));
+    match closing {
+        None => out.push(UNCLOSED),
+        Some(Closing::Release) => out.push(RELEASE),
+        Some(Closing::Commit(costs)) => {
+            out.push(COMMIT + u8::try_from(costs.len()).expect("a commit has few costs"));
+            for (unit, cost) in costs {
+                out.extend_from_slice(&unit.to_le_bytes());
+                varint::append(out, *cost);
+            }
+        }
+    }
+    varint::append(out, booking.holds.len() as u64);
+    booking.holds.iter().for_each(|hold| append_hold(out, now_ns, hold));
+}
+
+fn append_hold(out: &mut Vec<u8>, now_ns: u64, hold: &BucketHold) {
+    let flag = |is_set, flag| if is_set { flag } else { 0 };
+    out.push(
+        flag(matches!(hold.when, When::Window { .. }), IN_WINDOW)
+            | flag(matches!(hold.when, When::At { .. }), AT_TIME)
+            | flag(hold.is_charged, IS_CHARGED)
+            | flag(hold.terms.is_some(), HAS_TERMS),
+    );
+    out.extend_from_slice(&hold.rule.to_le_bytes());
+    out.extend_from_slice(&hold.hash.to_le_bytes());
+    varint::append(out, hold.granted);
+    match hold.when {
+        When::Untimed => {}
+        When::Window { start_ms, length_ms } => {
+            varint::append(out, start_ms);
+            varint::append(out, length_ms);
+        }
+        When::At { ns } => varint::append_signed(out, distance(ns, now_ns)),
+    }
+    if let Some(Terms { rate, burst }) = hold.terms.as_deref() {
+        [*burst, rate.count, rate.period_ns].into_iter().for_each(|it| varint::append(out, it));
+    }
+}
+
+/// How long after `now_ns` the time `at_ns` lies.
+fn distance(at_ns: u64, now_ns: u64) -> i64 {
+    at_ns.checked_signed_diff(now_ns).unwrap_or(if at_ns < now_ns { i64::MIN } else { i64::MAX })
+}
+
+/// Decodes the records. Skips the trailing fields of each.
+pub(super) fn read(payload: &[u8]) -> Result<ReservationsFrame, PayloadError> {
+    let (mut cursor, mut records) = (ByteReader::new(payload), Vec::new());
+    while cursor.len() > 0 {
+        let record = cursor.sized().and_then(|mut entry| read_record(&mut entry));
+        let record = record.ok_or(PayloadError::Malformed)?;
+        // A record must not stay for longer than any that this node grants.
+        let left_ns = distance(record.expiry.at_ns, WRITTEN_NS).max(0).unsigned_abs();
+        let longest_ns = left_ns.max(record.expiry.ttl_ns).max(record.booking.ttl_max_ns);
+        if u128::from(longest_ns) > 2 * TTL_MAX.as_nanos() {
+            return Err(PayloadError::Bound);
+        }
+        records.push(record);
+    }
+    Ok(ReservationsFrame(records))
+}
+
+fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
+    let id = ReservationId::from_bytes(entry.bytes(16)?.try_into().ok()?);
+    let (stage, keeper) = (*STAGES.get(usize::from(entry.u8()?))?, entry.u64()?);
+    let revision = u32::try_from(varint::read(entry)?).ok()?;
+    let (renewed, ttl_max_ns) = (varint::read(entry)?, varint::read(entry)?);
+    let (version, ttl_ns) = (varint::read(entry)?, varint::read(entry)?);
+    let expiry = ReservationExpiry { version, ttl_ns, at_ns: read_time(entry)? };
+    let closing = match entry.u8()? {
+        UNCLOSED => None,
+        RELEASE => Some(Closing::Release),
+        tag if usize::from(tag - COMMIT) <= COSTS_MAX => {
+            let costs = (COMMIT..tag).map(|_| Some((entry.u64()?, varint::read(entry)?)));
+            Some(Closing::Commit(costs.collect::<Option<_>>()?))
+        }
+        _ => return None,
+    };
+    let count = varint::read(entry).filter(|count| *count <= HOLDS_MAX as u64)?;
+    let holds = (0..count).map(|_| read_hold(entry)).collect::<Option<_>>()?;
+    let booking = Booking { stage, revision, keeper, renewed, ttl_max_ns, holds };
+    Some(ReservationRecord { id, booking, expiry, closing })
+}
+
+fn read_hold(entry: &mut ByteReader<'_>) -> Option<BucketHold> {
+    let flags = entry.u8().filter(|flags| *flags < 2 * HAS_TERMS)?;
+    let (rule, hash, granted) = (entry.u64()?, entry.u64()?, varint::read(entry)?);
+    let when = match flags & (IN_WINDOW | AT_TIME) {
+        0 => When::Untimed,
+        IN_WINDOW => read_window(entry)?,
+        AT_TIME => When::At { ns: read_time(entry)? },
+        _ => return None,
+    };
+    let mut terms = None;
+    if flags & HAS_TERMS != 0 {
+        let (burst, count) = (varint::read(entry)?, varint::read(entry)?);
+        terms =
+            Some(Box::new(Terms { burst, rate: Rate { count, period_ns: varint::read(entry)? } }));
+    }
+    Some(BucketHold { rule, hash, granted, is_charged: flags & IS_CHARGED != 0, when, terms })
+}
+
+fn read_time(entry: &mut ByteReader<'_>) -> Option<u64> {
+    WRITTEN_NS.checked_add_signed(varint::read_signed(entry)?)
+}
