@@ -7,7 +7,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use limiter::{
-    Answer, Decision, Limiter, Operated, Operation, OperationError, Request, RequestError, Ticket,
+    Answer, Decision, Limiter, Operated, Operation, OperationError, Request, RequestError,
+    ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, Settled, Settlement,
+    Ticket,
 };
 use member::tls::Credentials;
 use member::{ForgetFailure, Member, RenewError, Restored};
@@ -316,6 +318,48 @@ impl Engine {
             Self::Member { member, .. } => member.check_together(now_ns, requests),
             #[cfg(test)]
             Self::Scripted(scripted) => scripted.limiter().decide_together(now_ns, requests),
+        }
+    }
+
+    /// Like [`Engine::check`], for a reservation.
+    ///
+    /// # Errors
+    /// A request exceeds a bound; nothing is changed.
+    pub fn check_reserve(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        options: &ReserveOptions<'_>,
+        may_defer: bool,
+    ) -> Result<ReserveAnswer<'_>, RequestError> {
+        match self.member() {
+            Some(member) => member.check_reserve(now_ns, requests, options, may_defer),
+            None => self.limiter().check_reserve(now_ns, requests, options, false),
+        }
+    }
+
+    /// Waits up to `max_wait` for the decision of a deferred reservation.
+    pub(crate) fn await_reserve(
+        &self,
+        ticket: ReserveTicket,
+        max_wait: Duration,
+    ) -> impl Future<Output = Reserved<'_>> + Send {
+        self.member().expect("only a member defers a reservation").await_reserve(ticket, max_wait)
+    }
+
+    /// Commits, releases or renews a reservation.
+    ///
+    /// # Errors
+    /// A cost is invalid; nothing is changed.
+    pub fn settle_reservation(
+        &self,
+        now_ns: u64,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Result<Settled, RequestError> {
+        match self.member() {
+            Some(member) => member.settle_reservation_at(now_ns, id, settlement),
+            None => self.limiter().settle_reservation(now_ns, id, settlement),
         }
     }
 

@@ -10,7 +10,7 @@
 //! | restarts | [`storage`] keeps the usage on disk, [`handover`] passes it to the next process |
 //! | settings | [`config`] declares and validates them, [`reload`] applies changes |
 //! | sockets | [`bind`], [`socket_file`], [`holder`] |
-//! | checks | [`listener`], [`frame`], [`node`], [`batch`], [`engine`], [`waiting`] |
+//! | checks | [`listener`], [`frame`], [`node`], [`batch`], [`reservation`], [`engine`], [`waiting`] |
 //! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
 //! | expiry | [`sweep`] |
 //! | cluster | [`certificate`], [`ceiling`], [`refusals`] |
@@ -44,12 +44,14 @@ mod parked;
 mod readiness;
 pub mod refusals;
 pub mod reload;
+pub mod reservation;
 #[cfg(test)]
 mod scripted;
 pub mod server;
 pub mod shutdown;
 pub mod socket_file;
 pub mod storage;
+mod submit;
 pub mod sweep;
 pub mod text;
 mod undecided;

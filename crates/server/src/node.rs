@@ -1,23 +1,22 @@
-//! The state that all listeners share, and the entry point for their checks.
+//! The state that all listeners share.
 //!
-//! It owns no socket. The module `frame` handles binary frames of checks.
+//! It owns no socket. Checks enter through `submit`, `batch` and `frame`, and reservations through
+//! `reservation`.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use limiter::{Answer, Decision, Freshness, Limiter, Request, Ticket, Wait};
-use tokio::sync::Notify;
+use limiter::{Freshness, Limiter, Wait};
 
 use crate::admin::Admin;
 use crate::audit::AuditHandle;
 use crate::clock::{self, BootClock};
 use crate::counters::ListenerCounters;
-use crate::engine::{DeferredDecision, Engine};
+use crate::engine::Engine;
 use crate::handover::Restarts;
-use crate::labels::{CheckOutcome, ListenerAddress, ListenerFault, ListenerKind};
+use crate::labels::{ListenerAddress, ListenerKind};
 use crate::listener::envoy::mapping::DescriptorMappings;
 use crate::listener::http::ActiveDialects;
 use crate::log::{ShownKey, Throttle};
@@ -25,16 +24,13 @@ use crate::operation::OperationCounters;
 use crate::parked::{Adoptions, ParkedConnection};
 pub use crate::readiness::NodeReadiness;
 use crate::reload::{Reloader, Reloads};
+use crate::reservation::SettlementCounters;
 use crate::storage::Storage;
+pub use crate::submit::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX, Submission};
+use crate::sweep::ExpiryAlarm;
 pub use crate::undecided::Undecided;
-use crate::waiting::{BucketWaiterGuard, BucketWaiters};
+use crate::waiting::BucketWaiters;
 use wire::path::Paths;
-
-/// The `max_wait` of a request that sets none: a few round trips within a data centre, and below
-/// any client's timeout.
-pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(5);
-/// The upper bound of `max_wait`: half the time that connections get to finish during shutdown.
-pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The properties of a frame's origin that affect the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +71,8 @@ pub struct Node {
     restarts: Restarts,
     adoptions: Adoptions,
     operations: OperationCounters,
-    operated: Notify,
+    settlements: SettlementCounters,
+    expiries: ExpiryAlarm,
     mappings: ArcSwap<DescriptorMappings>,
     headers: ActiveDialects,
     /// Disables the normalisation of paths from gateways.
@@ -113,7 +110,8 @@ impl Node {
             restarts: Restarts::default(),
             adoptions: Adoptions::new(),
             operations: OperationCounters::default(),
-            operated: Notify::new(),
+            settlements: SettlementCounters::default(),
+            expiries: ExpiryAlarm::default(),
             mappings: ArcSwap::default(),
             headers: ActiveDialects::default(),
             paths_as_sent: AtomicBool::new(false),
@@ -244,9 +242,13 @@ impl Node {
         &self.operations
     }
 
-    /// Tells the sweep about an operator command, which may have changed the next expiry.
-    pub(crate) fn operated(&self) -> &Notify {
-        &self.operated
+    pub(crate) fn settlements(&self) -> &SettlementCounters {
+        &self.settlements
+    }
+
+    /// The alarm by which the sweep ends bans, key overrides and reservations.
+    pub(crate) fn expiries(&self) -> &ExpiryAlarm {
+        &self.expiries
     }
 
     /// The node's name.
@@ -331,128 +333,6 @@ impl Node {
         self.readiness.store(readiness as u8, Ordering::Release);
     }
 
-    /// Submits a request received at `now_ns`, and counts its outcome.
-    ///
-    /// The node may defer a check for `max_wait`, which defaults to [`DEFAULT_MAX_WAIT`] and is
-    /// capped at [`MAX_WAIT_MAX`].
-    ///
-    /// # Errors
-    /// The request cannot be decided; nothing was changed.
-    pub fn submit(
-        &self,
-        now_ns: u64,
-        request: &Request<'_>,
-        listener: ListenerKind,
-        max_wait: Option<Duration>,
-    ) -> Result<Submission<'_>, Undecided> {
-        if !self.engine.is_ready() {
-            self.count_undecided(listener, ListenerFault::Starting);
-            return Err(Undecided::Starting);
-        }
-        let answer = self.engine.check(now_ns, request, max_wait != Some(Duration::ZERO));
-        match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
-            Answer::Decided(decision) => {
-                self.count(listener, CheckOutcome::new(request, &decision), &decision, request.key);
-                Ok(Submission::Decided(decision))
-            }
-            Answer::Held(ticket) => {
-                let deferred = self.defer(now_ns, ticket, request.key, listener, max_wait);
-                Ok(Submission::Deferred(deferred))
-            }
-        }
-    }
-
-    /// Starts the wait of a deferred check of `key`.
-    pub(crate) fn defer(
-        &self,
-        now_ns: u64,
-        ticket: Ticket,
-        key: &[u8],
-        listener: ListenerKind,
-        max_wait: Option<Duration>,
-    ) -> DeferredDecision<'_> {
-        let max_wait = max_wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX);
-        let waiter = self.waiting.enter(ticket.bucket());
-        let settling = self.engine.settle(now_ns, ticket, max_wait);
-        // Create the guard outside the future, which may be dropped before its first poll.
-        let mut guard = DeferredGuard { node: self, listener, is_settled: false, _waiter: waiter };
-        // Only the debug log needs the key, so avoid the copy otherwise.
-        let key = if tracing::enabled!(tracing::Level::DEBUG) { key.to_vec() } else { Vec::new() };
-        Box::pin(async move {
-            let decision = settling.await;
-            guard.settle();
-            self.count(listener, CheckOutcome::from_check(&decision), &decision, &key);
-            decision
-        })
-    }
-
-    /// Decides several checks atomically: it spends all of their costs or none. It counts each
-    /// check and defers none.
-    ///
-    /// # Errors
-    /// A check cannot be decided; nothing was changed.
-    pub fn submit_atomic(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-        listener: ListenerKind,
-    ) -> Result<Vec<Decision<'_>>, Undecided> {
-        let refuse = |fault| requests.iter().for_each(|_| self.count_undecided(listener, fault));
-        if !self.engine.is_ready() {
-            refuse(ListenerFault::Starting);
-            return Err(Undecided::Starting);
-        }
-        let decisions = self.engine.check_together(now_ns, requests);
-        let decisions = decisions.inspect_err(|_| refuse(ListenerFault::BadCheck))?;
-        for (request, decision) in requests.iter().zip(&decisions) {
-            self.count(listener, CheckOutcome::new(request, decision), decision, request.key);
-        }
-        Ok(decisions)
-    }
-
-    /// Like [`Node::submit`], but denies a check instead of deferring it.
-    #[cfg(test)]
-    pub(crate) fn decide(
-        &self,
-        now_ns: u64,
-        request: &Request<'_>,
-        listener: ListenerKind,
-    ) -> Result<Decision<'_>, Undecided> {
-        match self.submit(now_ns, request, listener, Some(Duration::ZERO))? {
-            Submission::Decided(decision) => Ok(decision),
-            Submission::Deferred(_) => panic!("a check with a `max_wait` of 0 was deferred"),
-        }
-    }
-
-    fn count(
-        &self,
-        listener: ListenerKind,
-        outcome: CheckOutcome,
-        decision: &Decision<'_>,
-        key: &[u8],
-    ) {
-        self.counters.count_check(listener, outcome);
-        if outcome == CheckOutcome::Denied {
-            self.log_denial(listener, decision, key);
-        }
-    }
-
-    pub(crate) fn log_denial(&self, listener: ListenerKind, decision: &Decision<'_>, key: &[u8]) {
-        tracing::debug!(
-            door = listener.as_str(),
-            limit = decision.verdict.limit_name,
-            reason = decision.verdict.reason.as_str(),
-            key = %self.shown_key(key),
-            "denied"
-        );
-    }
-
-    /// Counts a check that was not decided.
-    pub(crate) fn count_undecided(&self, listener: ListenerKind, fault: ListenerFault) {
-        self.counters.count_check(listener, CheckOutcome::Error);
-        self.counters.count_fault(listener, fault);
-    }
-
     /// `key` as logs may show it.
     pub(crate) fn shown_key<'k>(&self, key: &'k [u8]) -> ShownKey<'k> {
         if self.show_keys.load(Ordering::Relaxed) {
@@ -463,41 +343,14 @@ impl Node {
     }
 }
 
-/// The result of submitting a request.
-pub enum Submission<'n> {
-    /// The node decided at once.
-    Decided(Decision<'n>),
-    /// The node deferred the check. The future counts its own outcome.
-    Deferred(DeferredDecision<'n>),
-}
-
-/// Tracks a deferred check. Counts a fault if the client disconnects before the decision.
-struct DeferredGuard<'n> {
-    node: &'n Node,
-    listener: ListenerKind,
-    is_settled: bool,
-    _waiter: BucketWaiterGuard<'n>,
-}
-
-impl DeferredGuard<'_> {
-    fn settle(&mut self) {
-        self.is_settled = true;
-    }
-}
-
-impl Drop for DeferredGuard<'_> {
-    fn drop(&mut self) {
-        if !self.is_settled {
-            self.node.count_undecided(self.listener, ListenerFault::Gone);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use limiter::Reason;
+    use std::time::Duration;
+
+    use limiter::{Reason, Request};
 
     use super::*;
+    use crate::labels::{CheckOutcome, ListenerFault};
     use crate::scripted::{NOW_NS, Scripted};
 
     /// Nodes for the tests of every module.

@@ -61,7 +61,7 @@ impl Node {
             return Err(OperationError::Starting);
         }
         let operated = self.engine().operate(self.clock().now_ns(), operation).await?;
-        self.operated().notify_one();
+        self.expiries().handle_change(self.limiter());
         let kind = kind_of(operation);
         self.operations().count(kind);
         let name = KINDS[kind];

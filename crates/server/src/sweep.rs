@@ -1,4 +1,4 @@
-//! Decides when the limiter drops idle entries and ends expired bans and key overrides.
+//! Decides when the limiter drops idle entries and ends what has expired.
 //!
 //! A round over all tables has [`PARTS_PER_ROUND`] parts, and one is due every [`PART_INTERVAL`].
 //! A part of nearly empty tables costs less than a wake-up. The task therefore works ahead while
@@ -7,8 +7,11 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::time::Duration;
 
+use limiter::Limiter;
+use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::node::Node;
@@ -84,17 +87,42 @@ async fn sweep_parts(
     parts
 }
 
-/// Ends bans and key overrides when they expire, however long the rounds sleep. On a member, the
-/// sync thread ends those that came from peers.
+/// Wakes the sweep if an expiry comes before the one that it waits for.
+#[derive(Debug, Default)]
+pub(crate) struct ExpiryAlarm {
+    /// The expiry that the sweep waits for, or `u64::MAX` for none.
+    planned_ns: AtomicU64,
+    earlier: Notify,
+}
+
+impl ExpiryAlarm {
+    /// Call this after anything that may have added an expiry to `limiter`.
+    pub(crate) fn handle_change(&self, limiter: &Limiter) {
+        // This fence and the one in `plan` ensure that one side sees the other's change.
+        fence(Ordering::SeqCst);
+        if limiter.next_expiry_ns().is_some_and(|ns| ns < self.planned_ns.load(Ordering::Relaxed)) {
+            self.earlier.notify_one();
+        }
+    }
+
+    fn plan(&self, limiter: &Limiter) -> Option<u64> {
+        self.planned_ns.store(u64::MAX, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
+        limiter.next_expiry_ns().inspect(|ns| self.planned_ns.store(*ns, Ordering::Relaxed))
+    }
+}
+
+/// Ends bans, key overrides and reservations when they expire, however long the rounds sleep. On a
+/// member, the sync thread ends those that came from peers.
 async fn end_expired(node: &Node, clock: impl Fn() -> u64) -> Infallible {
     loop {
-        let operated = node.operated().notified();
-        match node.limiter().next_expiry_ns() {
-            None => operated.await,
+        let earlier = node.expiries().earlier.notified();
+        match node.expiries().plan(node.limiter()) {
+            None => earlier.await,
             Some(expiry_ns) => {
                 // The limiter reads all commands to end one, so close expiries share a wake-up.
                 let wait = Duration::from_nanos(expiry_ns.saturating_sub(clock()));
-                let _ = timeout(wait.max(PART_INTERVAL), operated).await;
+                let _ = timeout(wait.max(PART_INTERVAL), earlier).await;
             }
         }
         node.limiter().sweep(clock(), 0);

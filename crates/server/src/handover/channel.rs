@@ -8,7 +8,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use limiter::{Act, SavedBucket};
+use limiter::{Act, ReservationRecord, SavedBucket};
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
@@ -16,14 +16,14 @@ use rustix::net::{
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
-use wire::peer::write_acts;
+use wire::peer::{write_acts, write_reservations};
 use wire::saved::{read_saved, write_saved};
 
 use crate::bind::SocketRole;
 use crate::clock;
 use crate::labels::ListenerKind;
 use crate::parked::ConnectionState;
-use crate::storage::read_commands;
+use crate::storage::{read_commands, read_reservations};
 
 pub(super) const VERSION: u32 = 1;
 /// The longest message is a Redis connection with a full transaction, in JSON.
@@ -34,6 +34,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const CONTROL: u8 = 0;
 const BUCKETS: u8 = 1;
 const COMMANDS: u8 = 2;
+const RESERVATIONS: u8 = 3;
 
 /// A step of the handover, in JSON. Later versions may add fields.
 #[derive(Debug, Serialize, Deserialize)]
@@ -86,6 +87,7 @@ pub(super) enum HandoverMessage {
     /// Buckets, and the time since boot at which they were saved.
     Buckets(Vec<SavedBucket>, u64),
     Commands(Vec<Act>),
+    Reservations(Vec<ReservationRecord>),
 }
 
 #[derive(Debug)]
@@ -119,12 +121,22 @@ impl HandoverChannel {
         self.send_list(COMMANDS, boot_ns, commands, write_acts).await
     }
 
+    pub(super) async fn send_reservations(
+        &mut self,
+        records: &[ReservationRecord],
+    ) -> io::Result<()> {
+        let boot_ns = clock::boot_ns();
+        let now_ns = boot_ns + clock::HEAD_START_NS;
+        let write = |out: &mut Vec<u8>, records: &[_]| write_reservations(out, now_ns, records);
+        self.send_list(RESERVATIONS, boot_ns, records, write).await
+    }
+
     async fn send_list<T>(
         &mut self,
         kind: u8,
         boot_ns: u64,
         mut items: &[T],
-        write: fn(&mut Vec<u8>, &[T]) -> usize,
+        write: impl Fn(&mut Vec<u8>, &[T]) -> usize,
     ) -> io::Result<()> {
         while !items.is_empty() {
             let mut payload = boot_ns.to_le_bytes().to_vec();
@@ -201,6 +213,10 @@ fn decode(kind: u8, payload: &[u8], socket: Option<OwnedFd>) -> Option<HandoverM
         COMMANDS => {
             let age_ns = clock::boot_ns().saturating_sub(boot_ns);
             read_commands(list, age_ns).map(HandoverMessage::Commands)
+        }
+        RESERVATIONS => {
+            let written_ns = boot_ns.saturating_add(clock::HEAD_START_NS);
+            read_reservations(list, written_ns).map(HandoverMessage::Reservations)
         }
         _ => None,
     }

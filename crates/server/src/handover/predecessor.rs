@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
-use limiter::{About, LoadMode};
+use limiter::{About, LoadMode, SaveScope};
 use member::Restored;
 
 use super::channel::{
@@ -75,7 +75,10 @@ impl Predecessor {
                     }
                     self.channel.send(&HandoverStep::CaughtUp, None).await?;
                 }
-                HandoverStep::TakeOver => return Ok(()),
+                HandoverStep::TakeOver => {
+                    node.adopt_reservations();
+                    return Ok(());
+                }
                 _ => return Err(unexpected()),
             }
         }
@@ -97,6 +100,7 @@ impl Predecessor {
                 true
             }
         };
+        node.adopt_reservations();
         if self.dropped > 0 {
             let buckets = self.dropped;
             tracing::warn!(buckets, "usage did not fit, and is lost; raise `max` in [memory]");
@@ -115,12 +119,15 @@ impl Predecessor {
                         (boot_ns + clock::HEAD_START_NS, boot_ns.saturating_sub(saved_ns));
                     self.dropped += limiter.saver().load(now_ns, age_ns, &buckets, mode).dropped;
                 }
-                HandoverMessage::Buckets(..) => {}
                 HandoverMessage::Commands(mut commands) => {
                     commands.retain(|it| has_same_secret || matches!(it.about, About::Ban(_)));
                     limiter.take_acts(clock::node_ns(), commands);
-                    node.operated().notify_one();
+                    node.expiries().handle_change(limiter);
                 }
+                HandoverMessage::Reservations(records) if has_same_secret => {
+                    limiter.ledger().load(clock::node_ns(), records, SaveScope::All);
+                }
+                HandoverMessage::Buckets(..) | HandoverMessage::Reservations(_) => {}
                 HandoverMessage::Step(HandoverStep::Connection { listener, state }, socket) => {
                     // The socket is missing if this process is out of file descriptors.
                     if let Some(socket) = socket {

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use limiter::{Limiter, SaveScope, StorePart};
+use limiter::{LedgerReader, Limiter, SaveScope, StorePart};
 use tokio::time::timeout;
 
 use super::channel::{
@@ -68,6 +68,9 @@ impl<'n> Successor<'n> {
         successor.expect(HandoverStep::CaughtUp, START_TIMEOUT).await?;
 
         node.limiter().saver().track(clock::node_ns(), SaveScope::All, true);
+        node.limiter().ledger().track(LedgerReader::Successor);
+        let records = node.limiter().ledger().records(LedgerReader::Successor);
+        successor.channel.send_reservations(&records).await?;
         for _ in 0..PASSES_MAX {
             let buckets = successor.send_changes().await?;
             successor.channel.send(&HandoverStep::CatchUp, None).await?;
@@ -123,7 +126,8 @@ impl<'n> Successor<'n> {
         self.channel.send(&HandoverStep::Connection { listener, state }, Some(socket.as_fd())).await
     }
 
-    /// Sends the commands and buckets that the new process lacks. Returns the number of buckets.
+    /// Sends the commands, buckets and reservations that the new process lacks. Returns the number
+    /// of buckets.
     pub(crate) async fn send_changes(&mut self) -> io::Result<usize> {
         let (limiter, boot_ns) = (self.limiter, clock::boot_ns());
         if self.commands != limiter.act_changes() {
@@ -132,15 +136,19 @@ impl<'n> Successor<'n> {
             self.channel.send_commands(&commands, boot_ns).await?;
             self.commands = cursor;
         }
+        let new = limiter.ledger().take_new(LedgerReader::Successor);
         let (mut from, mut buckets, mut count) = (Some(StorePart::START), Vec::new(), 0);
         while let Some(part) = from.map(|from| (from, PART_BUCKETS)) {
             let boot_ns = clock::boot_ns();
             let now_ns = boot_ns + clock::HEAD_START_NS;
             from = limiter.saver().save_changes(now_ns, SaveScope::All, part, &mut buckets);
+            let changed = limiter.ledger().take_changed(LedgerReader::Successor);
+            self.channel.send_reservations(&changed).await?;
             self.channel.send_buckets(&buckets, boot_ns).await?;
             count += buckets.len();
             buckets.clear();
         }
+        self.channel.send_reservations(&new).await?;
         Ok(count)
     }
 
@@ -173,6 +181,7 @@ impl Drop for Successor<'_> {
             let _ = self.child.kill();
             let _ = self.child.wait();
             self.limiter.saver().untrack(clock::node_ns(), SaveScope::All);
+            self.limiter.ledger().untrack(LedgerReader::Successor);
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod audit;
 mod member;
+mod reservations;
 mod storage;
 
 use std::sync::Arc;
@@ -81,6 +82,7 @@ impl Collector for NodeCollector {
         encode_limits(&mut encoder, &plan, &counts)?;
         encode_store(&mut encoder, &node.limiter().usage(), &counts)?;
         encode_listeners(&mut encoder, node)?;
+        reservations::encode(&mut encoder, node)?;
         encode_operations(&mut encoder, node)?;
         encode_reloads(&mut encoder, node)?;
         encode_log(&mut encoder)?;

@@ -15,6 +15,7 @@ const PAYLOAD_BYTES_MAX: usize = 256 << 10;
 
 const BUCKETS: u8 = 1;
 const COMMANDS: u8 = 2;
+const RESERVATIONS: u8 = 3;
 const UNSHARED: u8 = 1;
 
 /// Everything in a frame but its payload.
@@ -35,6 +36,8 @@ pub(super) enum FrameContent {
     Buckets,
     /// Bans and key overrides, as a peer frame.
     Commands,
+    /// Records of reservations, as a peer frame.
+    Reservations,
 }
 
 /// The host's clocks at one moment.
@@ -81,7 +84,11 @@ impl FrameHead {
         out.extend_from_slice(&MAGIC);
         out.extend_from_slice(&[0; 4]);
         out.extend_from_slice(&VERSION.to_le_bytes());
-        out.push(if self.content == FrameContent::Buckets { BUCKETS } else { COMMANDS });
+        out.push(match self.content {
+            FrameContent::Buckets => BUCKETS,
+            FrameContent::Commands => COMMANDS,
+            FrameContent::Reservations => RESERVATIONS,
+        });
         out.push(if self.is_unshared { UNSHARED } else { 0 });
         out.extend_from_slice(&[0; 4]);
         let times = [self.journal_ns, clocks.boot_id, clocks.boot_ns, clocks.unix_ns];
@@ -93,7 +100,7 @@ impl FrameHead {
 
         let frame = &mut out[start..];
         let length = frame.len() - HEAD_BYTES;
-        debug_assert!(length <= PAYLOAD_BYTES_MAX, "both kinds of payload are bounded");
+        debug_assert!(length <= PAYLOAD_BYTES_MAX, "every kind of payload is bounded");
         let length = u32::try_from(length).expect("a payload is small");
         frame[12..16].copy_from_slice(&length.to_le_bytes());
         let checksum = crc32fast::hash(&frame[CHECKED_FROM..]);
@@ -111,6 +118,7 @@ impl FrameHead {
         let content = match (is_whole, u16::from_le_bytes(field(head, 8)), head[10]) {
             (true, VERSION, BUCKETS) => FrameContent::Buckets,
             (true, VERSION, COMMANDS) => FrameContent::Commands,
+            (true, VERSION, RESERVATIONS) => FrameContent::Reservations,
             _ => return None,
         };
         let [journal_ns, boot_id, boot_ns, unix_ns, folder, fingerprint] =

@@ -6,8 +6,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use limiter::{Limiter, SaveScope, SavedBucket, StorePart};
-use wire::peer::write_acts;
+use limiter::{LedgerReader, Limiter, ReservationRecord, SaveScope, SavedBucket, StorePart};
+use wire::peer::{write_acts, write_reservations};
 use wire::saved::write_saved;
 
 use super::folder::JournalFolder;
@@ -52,6 +52,8 @@ pub(super) struct JournalWriter {
     made_bytes: u64,
     /// The cursor of the bans and key overrides.
     commands: u64,
+    /// Reservations that are written once the usage of their buckets is.
+    new_reservations: Vec<ReservationRecord>,
     plan_number: u64,
     round: Option<JournalRound>,
     needs_round: bool,
@@ -81,6 +83,7 @@ impl JournalWriter {
             pending: Vec::new(),
             made_bytes: 0,
             commands: 0,
+            new_reservations: Vec::new(),
             plan_number: 0,
             round: None,
             needs_round: true,
@@ -143,6 +146,7 @@ impl JournalWriter {
         // While the disk fails, the changes wait in the limiter, which bounds their memory.
         self.append()?;
         self.add_commands(input);
+        self.new_reservations.extend(input.limiter.ledger().take_new(LedgerReader::Storage));
         let (mut from, mut buckets) = (Some(StorePart::START), Vec::new());
         while let Some(part) = from {
             let (clocks, saver) = ((input.read_clocks)(), input.limiter.saver());
@@ -151,6 +155,10 @@ impl JournalWriter {
             drop(saver);
             self.add_buckets(input, clocks, &mut buckets);
             self.append_if_full()?;
+        }
+        let new = std::mem::take(&mut self.new_reservations);
+        if !new.is_empty() {
+            self.add_reservations(input, (input.read_clocks)(), &new);
         }
         Ok(())
     }
@@ -165,6 +173,8 @@ impl JournalWriter {
             let before = self.made_bytes;
             (self.needs_round, self.commands) = (false, 0);
             self.add_commands(input);
+            let records = input.limiter.ledger().records(LedgerReader::Storage);
+            self.add_reservations(input, (input.read_clocks)(), &records);
             self.round = Some(JournalRound { first_file, from, bytes: self.made_bytes - before });
         }
         let (end, mut buckets) = (self.made_bytes.saturating_add(slice_bytes), Vec::new());
@@ -238,13 +248,29 @@ impl JournalWriter {
         self.commands = cursor;
     }
 
-    /// Empties `buckets`, which were saved at `clocks`, into frames.
+    fn add_reservations(
+        &mut self,
+        input: JournalInput<'_>,
+        clocks: HostClocks,
+        mut rest: &[ReservationRecord],
+    ) {
+        let now_ns = clocks.boot_ns + HEAD_START_NS;
+        while !rest.is_empty() {
+            let head = self.next_head(input, clocks, FrameContent::Reservations);
+            rest = &rest[self.add_frame(head, |out| write_reservations(out, now_ns, rest))..];
+        }
+    }
+
+    /// Empties `buckets`, which were saved at `clocks`, into frames. The reservations whose refunds
+    /// they may have come first.
     fn add_buckets(
         &mut self,
         input: JournalInput<'_>,
         clocks: HostClocks,
         buckets: &mut Vec<SavedBucket>,
     ) {
+        let changed = input.limiter.ledger().take_changed(LedgerReader::Storage);
+        self.add_reservations(input, clocks, &changed);
         let mut rest = &buckets[..];
         while !rest.is_empty() {
             let head = self.next_head(input, clocks, FrameContent::Buckets);

@@ -1,4 +1,4 @@
-//! Keeps the usage of long limits, the bans and the key overrides on disk.
+//! Keeps the usage of long limits, the bans, the key overrides and the reservations on disk.
 //!
 //! Checks never wait for the disk: a thread of its own writes about once a second. No fault of the
 //! disk stops the node.
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use limiter::{Limiter, SaveScope};
+use limiter::{LedgerReader, Limiter, SaveScope};
 use member::Restored;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ use self::frame::HostClocks;
 pub(crate) use self::frame::UsageIdentity;
 use self::journal::{JournalInput, JournalWriter};
 use self::recovery::JournalIndex;
-pub(crate) use self::recovery::read_commands;
+pub(crate) use self::recovery::{read_commands, read_reservations};
 use crate::node::Node;
 use crate::{clock, environment};
 
@@ -130,6 +130,7 @@ impl StorageStart {
 /// Makes `limiter` remember the changes that the journal must save.
 pub(crate) fn track(limiter: &Limiter) {
     limiter.saver().track(clock::node_ns(), SaveScope::Lasting, false);
+    limiter.ledger().track(LedgerReader::Storage);
 }
 
 /// The storage of a running node.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use limiter::{Act, Limiter, LoadCounts, LoadMode};
+use limiter::{Act, Limiter, LoadCounts, LoadMode, ReservationRecord, SaveScope};
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 use wire::saved::read_saved;
 
@@ -99,6 +99,13 @@ impl JournalIndex {
                 self.faults.entry(place.file).or_insert_with(|| fault.to_owned());
             }
         }
+        for place in with(FrameContent::Reservations) {
+            let written_ns = now_ns.saturating_sub(age_ns(place));
+            if let Some(records) = self.decode(place, |bytes| read_reservations(bytes, written_ns))
+            {
+                limiter.ledger().load(now_ns, records, SaveScope::Lasting);
+            }
+        }
         let newest = own.last().map(|place| (place.head, age_ns(place)));
         self.finish(Recovered { newest, counts, damaged_files: 0 })
     }
@@ -142,4 +149,12 @@ pub(crate) fn read_commands(bytes: &[u8], age_ns: u64) -> Option<Vec<Act>> {
         }
     }
     Some(commands)
+}
+
+/// Decodes records of reservations that were saved at `written_ns` on the limiter's clock.
+pub(crate) fn read_reservations(bytes: &[u8], written_ns: u64) -> Option<Vec<ReservationRecord>> {
+    match decode_peer(bytes) {
+        Ok(PeerDecoded::Frame(PeerFrame::Reservations(frame))) => Some(frame.records(written_ns)),
+        _ => None,
+    }
 }

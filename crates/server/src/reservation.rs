@@ -1,0 +1,138 @@
+//! The entry point for the reservations of all listeners, and their counters.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use limiter::{
+    Request, ReservationId, ReserveAnswer, ReserveOptions, Reserved, SettleOutcome, Settled,
+    Settlement,
+};
+
+use crate::engine::Engine;
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::node::{Node, Undecided};
+use crate::submit::{DeferredGuard, wait_of};
+
+/// The decision of a deferred reservation. Dropping the future cancels it and holds nothing.
+pub type DeferredReserved<'n> = Pin<Box<dyn Future<Output = Reserved<'n>> + Send + 'n>>;
+
+/// The result of submitting a reservation.
+pub enum ReserveSubmission<'n> {
+    /// The node decided at once.
+    Decided(Reserved<'n>),
+    /// The node deferred it. The future counts its own outcome.
+    Deferred(DeferredReserved<'n>),
+}
+
+impl<'n> ReserveSubmission<'n> {
+    /// Waits for the decision, if necessary.
+    pub async fn decided(self) -> Reserved<'n> {
+        match self {
+            Self::Decided(reserved) => reserved,
+            Self::Deferred(deferred) => deferred.await,
+        }
+    }
+}
+
+impl Node {
+    /// Like [`Node::submit`], for a reservation of the call that `requests` describe. It counts as
+    /// one check.
+    ///
+    /// # Errors
+    /// The reservation cannot be decided; nothing was changed.
+    pub fn reserve(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        options: &ReserveOptions<'_>,
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> Result<ReserveSubmission<'_>, Undecided> {
+        self.ensure_started(listener)?;
+        let may_defer = max_wait != Some(Duration::ZERO);
+        let answer = self.engine().check_reserve(now_ns, requests, options, may_defer);
+        let key = requests.first().map_or(&[][..], |first| first.key);
+        match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
+            ReserveAnswer::Decided(reserved) => {
+                self.handle_reserved(listener, &reserved, key);
+                Ok(ReserveSubmission::Decided(reserved))
+            }
+            ReserveAnswer::Deferred(ticket) => {
+                let guard = DeferredGuard::new(self, listener, ticket.bucket(), key);
+                let deciding = self.engine().await_reserve(ticket, wait_of(max_wait));
+                Ok(ReserveSubmission::Deferred(Box::pin(async move {
+                    let reserved = deciding.await;
+                    self.handle_reserved(listener, &reserved, &guard.finish());
+                    reserved
+                })))
+            }
+        }
+    }
+
+    /// Commits, releases or renews a reservation, and counts the outcome.
+    ///
+    /// # Errors
+    /// The node is starting, or a cost is invalid; nothing was changed.
+    pub fn settle_reservation(
+        &self,
+        now_ns: u64,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+        listener: ListenerKind,
+    ) -> Result<Settled, Undecided> {
+        self.ensure_started(listener)?;
+        let settled = self.engine().settle_reservation(now_ns, id, settlement);
+        let settled =
+            settled.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))?;
+        self.settlements().count(settlement, settled.outcome);
+        Ok(settled)
+    }
+
+    /// See [`limiter::Limiter::remember_once`].
+    pub fn remember_once(&self, now_ns: u64, name: &[u8]) -> bool {
+        self.limiter().remember_once(now_ns, name)
+    }
+
+    /// Makes a standalone node the keeper of the reservations that it has loaded. A member decides
+    /// that with its peers.
+    pub(crate) fn adopt_reservations(&self) {
+        if let Engine::Standalone(limiter) = self.engine() {
+            limiter.ledger().adopt(self.clock().now_ns(), &[]);
+            self.expiries().handle_change(limiter);
+        }
+    }
+
+    fn handle_reserved(&self, listener: ListenerKind, reserved: &Reserved<'_>, key: &[u8]) {
+        let decision = &reserved.decision;
+        self.count(listener, CheckOutcome::from_check(decision), decision, key);
+        if reserved.reservation.is_some() {
+            self.expiries().handle_change(self.limiter());
+        }
+    }
+}
+
+/// The settlements since the start, by operation and outcome.
+#[derive(Debug, Default)]
+pub(crate) struct SettlementCounters([[AtomicU64; SettleOutcome::ALL.len()]; OPERATIONS.len()]);
+
+const OPERATIONS: [&str; 3] = ["commit", "release", "renew"];
+
+impl SettlementCounters {
+    fn count(&self, settlement: &Settlement<'_>, outcome: SettleOutcome) {
+        let operation = match settlement {
+            Settlement::Commit(_) => 0,
+            Settlement::Release => 1,
+            Settlement::Renew(_) => 2,
+        };
+        self.0[operation][outcome as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Each count with its operation and its outcome.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, SettleOutcome, u64)> {
+        OPERATIONS.into_iter().zip(&self.0).flat_map(|(operation, counts)| {
+            let counts = SettleOutcome::ALL.into_iter().zip(counts);
+            counts.map(move |(outcome, count)| (operation, outcome, count.load(Ordering::Relaxed)))
+        })
+    }
+}

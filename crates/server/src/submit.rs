@@ -1,0 +1,190 @@
+//! The entry point for single and atomic checks: it passes them to the engine, and counts them.
+
+use std::time::Duration;
+
+use limiter::{Answer, BucketId, Decision, Request, Ticket};
+
+use crate::engine::DeferredDecision;
+use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
+use crate::node::{Node, Undecided};
+use crate::waiting::BucketWaiterGuard;
+
+/// The `max_wait` of a request that sets none: a few round trips within a data centre, and below
+/// any client's timeout.
+pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(5);
+/// The upper bound of `max_wait`: half the time that connections get to finish during shutdown.
+pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The result of submitting a request.
+pub enum Submission<'n> {
+    /// The node decided at once.
+    Decided(Decision<'n>),
+    /// The node deferred the check. The future counts its own outcome.
+    Deferred(DeferredDecision<'n>),
+}
+
+impl Node {
+    /// Submits a request received at `now_ns`, and counts its outcome.
+    ///
+    /// The node may defer a check for `max_wait`, which defaults to [`DEFAULT_MAX_WAIT`] and is
+    /// capped at [`MAX_WAIT_MAX`].
+    ///
+    /// # Errors
+    /// The request cannot be decided; nothing was changed.
+    pub fn submit(
+        &self,
+        now_ns: u64,
+        request: &Request<'_>,
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> Result<Submission<'_>, Undecided> {
+        self.ensure_started(listener)?;
+        let answer = self.engine().check(now_ns, request, max_wait != Some(Duration::ZERO));
+        match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
+            Answer::Decided(decision) => {
+                self.count(listener, CheckOutcome::new(request, &decision), &decision, request.key);
+                Ok(Submission::Decided(decision))
+            }
+            Answer::Held(ticket) => {
+                let deferred = self.defer(now_ns, ticket, request.key, listener, max_wait);
+                Ok(Submission::Deferred(deferred))
+            }
+        }
+    }
+
+    /// Starts the wait of a deferred check of `key`.
+    pub(crate) fn defer(
+        &self,
+        now_ns: u64,
+        ticket: Ticket,
+        key: &[u8],
+        listener: ListenerKind,
+        max_wait: Option<Duration>,
+    ) -> DeferredDecision<'_> {
+        // Create the guard outside the future, which may be dropped before its first poll.
+        let guard = DeferredGuard::new(self, listener, ticket.bucket(), key);
+        let settling = self.engine().settle(now_ns, ticket, wait_of(max_wait));
+        Box::pin(async move {
+            let decision = settling.await;
+            self.count(listener, CheckOutcome::from_check(&decision), &decision, &guard.finish());
+            decision
+        })
+    }
+
+    /// Decides several checks atomically: it spends all of their costs or none. It counts each
+    /// check and defers none.
+    ///
+    /// # Errors
+    /// A check cannot be decided; nothing was changed.
+    pub fn submit_atomic(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        listener: ListenerKind,
+    ) -> Result<Vec<Decision<'_>>, Undecided> {
+        let refuse = |fault| requests.iter().for_each(|_| self.count_undecided(listener, fault));
+        if !self.engine().is_ready() {
+            refuse(ListenerFault::Starting);
+            return Err(Undecided::Starting);
+        }
+        let decisions = self.engine().check_together(now_ns, requests);
+        let decisions = decisions.inspect_err(|_| refuse(ListenerFault::BadCheck))?;
+        for (request, decision) in requests.iter().zip(&decisions) {
+            self.count(listener, CheckOutcome::new(request, decision), decision, request.key);
+        }
+        Ok(decisions)
+    }
+
+    /// Like [`Node::submit`], but denies a check instead of deferring it.
+    #[cfg(test)]
+    pub(crate) fn decide(
+        &self,
+        now_ns: u64,
+        request: &Request<'_>,
+        listener: ListenerKind,
+    ) -> Result<Decision<'_>, Undecided> {
+        match self.submit(now_ns, request, listener, Some(Duration::ZERO))? {
+            Submission::Decided(decision) => Ok(decision),
+            Submission::Deferred(_) => panic!("a check with a `max_wait` of 0 was deferred"),
+        }
+    }
+
+    /// Fails, and counts that, until the node has the cluster's usage.
+    #[inline]
+    pub(crate) fn ensure_started(&self, listener: ListenerKind) -> Result<(), Undecided> {
+        if self.engine().is_ready() {
+            return Ok(());
+        }
+        self.count_undecided(listener, ListenerFault::Starting);
+        Err(Undecided::Starting)
+    }
+
+    pub(crate) fn count(
+        &self,
+        listener: ListenerKind,
+        outcome: CheckOutcome,
+        decision: &Decision<'_>,
+        key: &[u8],
+    ) {
+        self.counters().count_check(listener, outcome);
+        if outcome == CheckOutcome::Denied {
+            self.log_denial(listener, decision, key);
+        }
+    }
+
+    pub(crate) fn log_denial(&self, listener: ListenerKind, decision: &Decision<'_>, key: &[u8]) {
+        tracing::debug!(
+            door = listener.as_str(),
+            limit = decision.verdict.limit_name,
+            reason = decision.verdict.reason.as_str(),
+            key = %self.shown_key(key),
+            "denied"
+        );
+    }
+
+    /// Counts a check that was not decided.
+    pub(crate) fn count_undecided(&self, listener: ListenerKind, fault: ListenerFault) {
+        self.counters().count_check(listener, CheckOutcome::Error);
+        self.counters().count_fault(listener, fault);
+    }
+}
+
+/// How long the node defers a request that asks for `max_wait`.
+pub(crate) fn wait_of(max_wait: Option<Duration>) -> Duration {
+    max_wait.unwrap_or(DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX)
+}
+
+/// Tracks a deferred request. Counts a fault if the client disconnects before the decision.
+pub(crate) struct DeferredGuard<'n> {
+    node: &'n Node,
+    listener: ListenerKind,
+    /// The request's key, until the decision.
+    key: Option<Vec<u8>>,
+    _waiter: BucketWaiterGuard<'n>,
+}
+
+impl<'n> DeferredGuard<'n> {
+    pub(crate) fn new(
+        node: &'n Node,
+        listener: ListenerKind,
+        bucket: BucketId,
+        key: &[u8],
+    ) -> Self {
+        // Only the debug log needs the key, so avoid the copy otherwise.
+        let key = if tracing::enabled!(tracing::Level::DEBUG) { key.to_vec() } else { Vec::new() };
+        Self { node, listener, key: Some(key), _waiter: node.waiting().enter(bucket) }
+    }
+
+    /// Ends the wait with a decision, and returns the key for the log.
+    pub(crate) fn finish(mut self) -> Vec<u8> {
+        self.key.take().expect("only this call takes the key")
+    }
+}
+
+impl Drop for DeferredGuard<'_> {
+    fn drop(&mut self) {
+        if self.key.is_some() {
+            self.node.count_undecided(self.listener, ListenerFault::Gone);
+        }
+    }
+}
