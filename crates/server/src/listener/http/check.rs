@@ -186,25 +186,50 @@ pub(super) fn key_of(
     }
 }
 
+/// Amounts by unit.
+pub(super) type OwnedCosts = Vec<(Vec<u8>, u64)>;
+
+/// Returns at most [`COSTS_MAX`] amounts. A request gives either one in `requests` under the name
+/// `field`, or several by unit under the plural of that name.
+pub(super) fn costs_of(
+    field: &str,
+    one: Option<JsonU64>,
+    by_unit: Option<Pairs<JsonU64>>,
+) -> Result<OwnedCosts, InvalidHttpRequest> {
+    match (one, by_unit) {
+        (None, None) => Ok(Vec::new()),
+        (Some(JsonU64(cost)), None) => Ok(vec![(DEFAULT_UNIT.as_bytes().to_vec(), cost)]),
+        (None, Some(Pairs(costs))) if costs.len() > COSTS_MAX => {
+            Err(too_many(&format!("{field}s"), costs.len(), COSTS_MAX))
+        }
+        (None, Some(Pairs(costs))) => {
+            Ok(costs.into_iter().map(|(unit, cost)| (unit.into_bytes(), cost.0)).collect())
+        }
+        (Some(_), Some(_)) => Err(InvalidHttpRequest::new(format!(
+            "`{field}` and `{field}s` are both present; name the unit `requests` in `{field}s`"
+        ))),
+    }
+}
+
 /// The body, or one of its `checks`, before validation.
 #[derive(Default, PartialEq, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct RawCheckBody {
-    checks: Option<Vec<JsonObject<RawCheckBody>>>,
-    op: Option<JsonOp>,
-    endpoint: Option<String>,
-    key: Option<String>,
-    key_b64: Option<String>,
-    attributes: Option<Pairs<String>>,
-    cost: Option<JsonU64>,
-    costs: Option<Pairs<JsonU64>>,
-    max_wait_ms: Option<JsonU64>,
-    details: Option<bool>,
+pub(super) struct RawCheckBody {
+    pub(super) checks: Option<Vec<JsonObject<RawCheckBody>>>,
+    pub(super) op: Option<JsonOp>,
+    pub(super) endpoint: Option<String>,
+    pub(super) key: Option<String>,
+    pub(super) key_b64: Option<String>,
+    pub(super) attributes: Option<Pairs<String>>,
+    pub(super) cost: Option<JsonU64>,
+    pub(super) costs: Option<Pairs<JsonU64>>,
+    pub(super) max_wait_ms: Option<JsonU64>,
+    pub(super) details: Option<bool>,
 }
 
 /// An operation that deserialises only from a string.
 #[derive(PartialEq)]
-struct JsonOp(Op);
+pub(super) struct JsonOp(Op);
 
 impl JsonOp {
     const WORDS: &[&str] = &["check", "peek", "debit", "refund"];
@@ -298,7 +323,7 @@ impl RawCheckBody {
         }
     }
 
-    fn validate(self) -> Result<ParsedCheck, InvalidHttpRequest> {
+    pub(super) fn validate(self) -> Result<ParsedCheck, InvalidHttpRequest> {
         if self.checks.is_some() {
             return Err(InvalidHttpRequest::new(
                 "`checks` is nested inside `checks`; send one list",
@@ -306,21 +331,7 @@ impl RawCheckBody {
         }
         let key = key_of(self.key.map(String::into_bytes), self.key_b64.as_deref())?;
         let check = ParsedCheck::new(self.endpoint, key, self.attributes)?;
-        let costs = match (self.cost, self.costs) {
-            (None, None) => Vec::new(),
-            (Some(cost), None) => vec![(DEFAULT_UNIT.as_bytes().to_vec(), cost.0)],
-            (None, Some(costs)) => {
-                costs.0.into_iter().map(|(unit, cost)| (unit.into_bytes(), cost.0)).collect()
-            }
-            (Some(_), Some(_)) => {
-                return Err(InvalidHttpRequest::new(
-                    "`cost` and `costs` are both present; name the unit `requests` in `costs`",
-                ));
-            }
-        };
-        if costs.len() > COSTS_MAX {
-            return Err(too_many("costs", costs.len(), COSTS_MAX));
-        }
+        let costs = costs_of("cost", self.cost, self.costs)?;
         let max_wait_ms = self.max_wait_ms.map(|wait| wait.0);
         if max_wait_ms.is_some_and(|wait| wait > MAX_WAIT_MS_MAX) {
             return Err(InvalidHttpRequest::new(format!(

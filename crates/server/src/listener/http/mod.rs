@@ -1,5 +1,5 @@
-//! The HTTP/1.1 listener, on TCP or a unix socket: checks, forward authentication for gateways,
-//! operator commands, status and metrics.
+//! The HTTP/1.1 listener, on TCP or a unix socket: checks, reservations, forward authentication
+//! for gateways, operator commands, status and metrics.
 //!
 //! This file serves connections and bounds the size and duration of request headers. `routes.rs`
 //! has the handlers and bounds the body. `response_headers.rs` builds the rate limit headers.
@@ -11,6 +11,8 @@ mod dialect;
 mod forwarded;
 mod operations;
 mod problem;
+pub mod reservation_body;
+mod reservations;
 mod response_headers;
 mod routes;
 pub mod status;

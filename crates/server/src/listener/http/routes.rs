@@ -21,11 +21,11 @@ use serde::Serialize;
 use super::check::{CHECKS_MAX, CheckBody, InvalidHttpRequest, ParsedCheck, parse_body};
 use super::decision_json::DecisionJson;
 use super::forwarded::{Forwarded, parse_forwarded, parse_why};
-use super::operations;
 use super::problem::ProblemDetails;
 use super::response_headers::rate_limit_headers;
 use super::status::NodeStatusJson;
 use super::why::WhyJson;
+use super::{operations, reservations};
 use crate::engine::ForgetMemberError;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::metrics;
@@ -59,6 +59,7 @@ pub(super) fn router(node: Arc<Node>, role: ClientRole) -> Router {
         .route("/v1/restart", post(restart).route_layer(require_operator.clone()))
         .route("/v1/reload", post(reload).route_layer(require_operator))
         .merge(operations::router(&node, role))
+        .merge(reservations::router())
         .route("/v1/check", post(check))
         // Refuse HEAD, because axum would handle it as a GET and charge the check.
         .route("/v1/auth", get(auth).head(refuse_all_but_get).fallback(refuse_all_but_get))
@@ -351,9 +352,10 @@ async fn show_metrics(State(node): State<Arc<Node>>, headers: HeaderMap) -> Resp
 async fn refuse_path() -> Response {
     ProblemDetails::new(
         StatusCode::NOT_FOUND,
-        "unknown path; use POST /v1/check, GET /v1/auth, GET /v1/status, GET /v1/why, \
-         GET /v1/openapi.json, GET /livez, GET /readyz, GET /metrics, POST /v1/reload, \
-         POST /v1/nodes/NAME/forget or the operator commands below /v1/keys",
+        "unknown path; use POST /v1/check, POST /v1/reserve, POST /v1/commit, POST /v1/release, \
+         POST /v1/renew, GET /v1/auth, GET /v1/status, GET /v1/why, GET /v1/openapi.json, \
+         GET /livez, GET /readyz, GET /metrics, POST /v1/reload, POST /v1/nodes/NAME/forget or \
+         the operator commands below /v1/keys",
     )
     .into_response()
 }
@@ -429,7 +431,7 @@ pub(super) fn refuse_undecided(undecided: Undecided) -> Response {
 
 /// Counts a request and runs `answer` with the current time. Records the duration for a sample of
 /// the requests.
-async fn measured(node: &Node, answer: impl AsyncFnOnce(u64) -> Response) -> Response {
+pub(super) async fn measured(node: &Node, answer: impl AsyncFnOnce(u64) -> Response) -> Response {
     let is_sampled = node.counters().count_frame(ListenerKind::Http);
     let now_ns = node.clock().now_ns();
     let response = answer(now_ns).await;

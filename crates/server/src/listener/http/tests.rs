@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderName, Request, header};
 use serde_json::Value;
 use tower::ServiceExt;
 
+use super::reservation_body::{ParsedReserve, ParsedSettlement};
 use super::{check, parse_forwarded, routes};
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::Node;
@@ -57,7 +58,9 @@ async fn the_contract_has_every_path_and_method_and_no_other() {
         serde_json::from_str(include_str!("../../../../../docs/openapi.json")).expect("json");
     let paths = contract["paths"].as_object().expect("paths");
     // An axum router cannot list its routes, so read them from the source.
-    let source = [include_str!("routes.rs"), include_str!("operations.rs")].concat();
+    let source =
+        [include_str!("routes.rs"), include_str!("operations.rs"), include_str!("reservations.rs")]
+            .concat();
     let routed: BTreeSet<_> = source
         .split(".route(\"")
         .skip(1)
@@ -99,6 +102,25 @@ fn every_field_of_a_request_is_documented_and_no_other() {
     let error = check::parse_body(br#"{"?":0}"#).expect_err("no field").to_string();
     let (_, taken) = error.split_once("expected one of ").expect("a list of fields");
     assert_eq!(documented("### Request fields"), quoted(taken));
+}
+
+#[test]
+fn every_field_of_a_reserve_and_a_settlement_is_documented_and_no_other() {
+    const UNKNOWN: &[u8] = br#"{"?":0}"#;
+    let taken = |error: Option<check::InvalidHttpRequest>| {
+        let error = error.expect("no field").to_string();
+        quoted(error.split_once("expected ").expect("a list of fields").1)
+    };
+    let mut of_reserve = &documented("### Request fields") | &documented("### Reserving");
+    of_reserve.retain(|name| !["op", "checks"].contains(&name.as_str()));
+    assert_eq!(of_reserve, taken(ParsedReserve::from_body(UNKNOWN).err()));
+    let parsers = [
+        ParsedSettlement::from_commit,
+        ParsedSettlement::from_release,
+        ParsedSettlement::from_renew,
+    ];
+    let of_settlements = parsers.iter().flat_map(|parse| taken(parse(UNKNOWN).err()));
+    assert_eq!(documented("### Settling"), of_settlements.collect());
 }
 
 #[test]
@@ -145,6 +167,7 @@ async fn every_field_of_the_status_is_documented_and_no_other() {
     let mut given = BTreeSet::new();
     members(&status, "", true, &mut given);
     members(&status["file"], "file.", true, &mut given);
+    members(&status["reservations"], "reservations.", true, &mut given);
     members(&status["process"], "process.", true, &mut given);
     assert_eq!(documented("## `GET /v1/status`"), given);
 }
