@@ -251,6 +251,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
             match reply {
                 Execution::Done(AfterReply::Continue) | Execution::Check(_) => {}
                 Execution::Done(AfterReply::Close) => self.is_closing = true,
+                Execution::Deferred(reply) => self.push_pending(reply),
                 Execution::Barrier(reply) => {
                     self.push_pending(reply);
                     break false;

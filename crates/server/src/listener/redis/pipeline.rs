@@ -9,7 +9,7 @@ use limiter::{BATCH_MAX, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
 use wire::resp::{Arguments, Parsed, RespWriter, parse};
 
-use super::command::{CheckParser, RedisCheck, RedisErrorText, check_parser};
+use super::command::{CheckParser, RedisCheck, RedisErrorText, check_parser, undecided_text};
 use super::{RedisConnection, other_protocol};
 use crate::batch::SubmissionRef;
 use crate::labels::{ListenerFault, ListenerKind};
@@ -101,12 +101,4 @@ fn push_request<'i>(
     let index = requests.len();
     requests.push(Request::check(b"", b""));
     parser(&arguments[1..], &mut requests[index]).inspect_err(|_| requests.truncate(index))
-}
-
-/// Redis clients treat `LOADING` as a temporary error.
-fn undecided_text(undecided: Undecided) -> String {
-    match undecided {
-        Undecided::Request(_) => format!("ERR {undecided}"),
-        Undecided::Starting => format!("LOADING {undecided}"),
-    }
 }

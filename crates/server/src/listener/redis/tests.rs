@@ -76,6 +76,18 @@ async fn a_deferred_check_keeps_its_place_in_a_transaction() {
 }
 
 #[tokio::test]
+async fn a_node_that_starts_neither_reserves_nor_settles() {
+    let (node, peer) = Scripted::node(10);
+    peer.set_ready(false);
+    let release = format!("RL.RELEASE {}\r\n", "0".repeat(32));
+    let replies = replies_to(&node, &["RL.RESERVE bob /\r\n", &release]).await;
+    assert!(
+        replies.len() == 2 && replies.iter().all(|it| it.starts_with("-LOADING ")),
+        "{replies:?}"
+    );
+}
+
+#[tokio::test]
 async fn shutdown_loses_no_reply() {
     let (node, peer) = Scripted::node(10);
     let mut served = Served::of(&node);

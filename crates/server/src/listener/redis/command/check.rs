@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use limiter::{ATTRIBUTES_MAX, COSTS_MAX, DEFAULT_UNIT, Decision, Op, Request};
+use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Costs, DEFAULT_UNIT, Decision, Op, Request};
 use wire::resp::RespWriter;
 
-use super::{RedisCheck, RedisErrorText, is_word, unsigned};
+use super::{RedisCheck, RedisErrorText, is_word, syntax_error, unsigned};
 use crate::node::Node;
 
 /// The arguments of all four commands.
 pub(super) const USAGE: &str = "<key> <endpoint> [COST <n>] [UNIT <name> <n>]... [ATTR <name> \
                                 <value>]... [MAXWAIT <ms>]";
+
+/// The number of fields in the reply.
+pub(super) const DECISION_FIELDS: usize = 11;
 
 /// `RL.CHECK`: charges the cost if the limits allow it.
 pub(super) fn check<'i>(
@@ -54,49 +57,72 @@ fn parse<'i>(
         arguments.split_first_chunk().expect("the table requires two arguments");
     (request.op, request.key, request.endpoint) = (op, key, endpoint);
     let mut max_wait = None;
-    while let [option, rest @ ..] = options {
-        options = match rest {
-            [cost, rest @ ..] if is_word(option, "COST") => {
-                add_cost(request, DEFAULT_UNIT.as_bytes(), cost)?;
-                rest
-            }
-            [unit, cost, rest @ ..] if is_word(option, "UNIT") => {
-                add_cost(request, unit, cost)?;
-                rest
-            }
-            [name, value, rest @ ..] if is_word(option, "ATTR") => {
-                if request.attributes.try_push((name, value)).is_err() {
-                    return Err(format!("ERR there are more than {ATTRIBUTES_MAX} attributes"));
-                }
-                rest
-            }
-            [wait, rest @ ..] if is_word(option, "MAXWAIT") => {
-                let ms =
-                    unsigned(wait).ok_or("ERR MAXWAIT must be a whole number of milliseconds")?;
-                max_wait = Some(Duration::from_millis(ms));
-                rest
-            }
-            _ => {
-                let shown: String = option.escape_ascii().to_string().chars().take(32).collect();
-                return Err(format!("ERR syntax error near '{shown}'"));
-            }
-        };
+    while !options.is_empty() {
+        options = parse_option(options, request, &mut max_wait)?;
     }
     Ok(RedisCheck { max_wait, write: write_decision })
 }
 
-fn add_cost<'i>(
+/// Parses the first of `options`, which must not be empty. Returns the arguments after it.
+pub(super) fn parse_option<'o, 'i>(
+    options: &'o [&'i [u8]],
     request: &mut Request<'i>,
-    unit: &'i [u8],
-    cost: &[u8],
-) -> Result<(), RedisErrorText> {
+    max_wait: &mut Option<Duration>,
+) -> Result<&'o [&'i [u8]], RedisErrorText> {
+    if let Some(rest) = parse_cost(options, &mut request.costs)? {
+        return Ok(rest);
+    }
+    match options {
+        [option, name, value, rest @ ..] if is_word(option, "ATTR") => {
+            if request.attributes.try_push((name, value)).is_err() {
+                return Err(format!("ERR there are more than {ATTRIBUTES_MAX} attributes"));
+            }
+            Ok(rest)
+        }
+        [option, wait, rest @ ..] if is_word(option, "MAXWAIT") => {
+            *max_wait = Some(milliseconds("MAXWAIT", wait)?);
+            Ok(rest)
+        }
+        _ => Err(syntax_error(options[0])),
+    }
+}
+
+/// If `options` begin with `COST` or `UNIT`, adds that cost and returns the arguments after it.
+pub(super) fn parse_cost<'o, 'i>(
+    options: &'o [&'i [u8]],
+    costs: &mut Costs<'i>,
+) -> Result<Option<&'o [&'i [u8]]>, RedisErrorText> {
+    let (unit, cost, rest) = match options {
+        [option, cost, rest @ ..] if is_word(option, "COST") => {
+            (DEFAULT_UNIT.as_bytes(), cost, rest)
+        }
+        [option, unit, cost, rest @ ..] if is_word(option, "UNIT") => (*unit, cost, rest),
+        _ => return Ok(None),
+    };
     let cost = unsigned(cost).ok_or("ERR a cost must be a whole number from 0 to 2^64 - 1")?;
-    let added = request.costs.try_push((unit, cost));
-    added.map_err(|_| format!("ERR there are more than {COSTS_MAX} costs"))
+    let added = costs.try_push((unit, cost));
+    added.map(|()| Some(rest)).map_err(|_| format!("ERR there are more than {COSTS_MAX} costs"))
+}
+
+/// Parses the value of `option`.
+pub(super) fn milliseconds(option: &str, value: &[u8]) -> Result<Duration, RedisErrorText> {
+    let time = unsigned(value).map(Duration::from_millis);
+    time.ok_or_else(|| format!("ERR {option} must be a whole number of milliseconds"))
 }
 
 /// Writes a map that has the same field names as the HTTP response.
 fn write_decision(reply: &mut RespWriter<'_>, node: &Node, now_ns: u64, decision: &Decision<'_>) {
+    reply.map(DECISION_FIELDS);
+    write_decision_fields(reply, node, now_ns, decision);
+}
+
+/// Writes [`DECISION_FIELDS`] names and values into a map that the caller has started.
+pub(super) fn write_decision_fields(
+    reply: &mut RespWriter<'_>,
+    node: &Node,
+    now_ns: u64,
+    decision: &Decision<'_>,
+) {
     let verdict = &decision.verdict;
     let number = |reply: &mut RespWriter<'_>, name: &str, number: Option<u64>| {
         reply.bulk(name.as_bytes());
@@ -105,7 +131,6 @@ fn write_decision(reply: &mut RespWriter<'_>, node: &Node, now_ns: u64, decision
             None => reply.null(),
         }
     };
-    reply.map(11);
     reply.bulk(b"allowed");
     reply.boolean(verdict.allowed);
     reply.bulk(b"limit_name");

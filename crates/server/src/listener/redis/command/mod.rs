@@ -5,6 +5,7 @@
 mod check;
 mod connection;
 mod operate;
+mod reservation;
 mod server;
 mod table;
 mod throttle;
@@ -18,7 +19,7 @@ use wire::resp::{Arguments, RespVersion, RespWriter};
 
 use super::session::RedisSession;
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::Node;
+use crate::node::{Node, Undecided};
 use table::{RedisCommand, RedisCommandKind, RedisHandler};
 
 /// A reply that is not ready yet. Dropping it cancels a deferred check, which then costs nothing.
@@ -29,6 +30,8 @@ pub(super) enum Execution<'n> {
     Done(AfterReply),
     /// The command is a check, which the caller must parse and submit.
     Check(CheckParser),
+    /// The reply is pending. Later commands run meanwhile, and their replies follow it.
+    Deferred(PendingRespReply<'n>),
     /// The reply is pending, and later commands must wait for it.
     Barrier(PendingRespReply<'n>),
     /// `EXEC` released these queued commands, which run next. The header of their reply array is in
@@ -180,6 +183,20 @@ pub(super) fn check_parser(arguments: &Arguments<'_>) -> Option<CheckParser> {
 
 pub(super) fn is_known(name: &[u8]) -> bool {
     RedisCommand::from_name(name).is_some()
+}
+
+/// Redis clients treat `LOADING` as a temporary error.
+pub(super) fn undecided_text(undecided: Undecided) -> String {
+    match undecided {
+        Undecided::Request(_) => format!("ERR {undecided}"),
+        Undecided::Starting => format!("LOADING {undecided}"),
+    }
+}
+
+/// The error for an option that is unknown or lacks its values.
+fn syntax_error(option: &[u8]) -> RedisErrorText {
+    let shown: String = option.escape_ascii().to_string().chars().take(32).collect();
+    format!("ERR syntax error near '{shown}'")
 }
 
 /// Parses decimal digits. Unlike `str::parse`, this rejects a leading `+`.

@@ -4,7 +4,7 @@
 use limiter::{ATTRIBUTES_MAX, Network, Operated, Operation, OperationError, Subject};
 use wire::resp::{RespVersion, RespWriter};
 
-use super::{CommandContext, Execution, RedisErrorText, is_word, unsigned};
+use super::{CommandContext, Execution, RedisErrorText, is_word, syntax_error, unsigned};
 use crate::config::{OverrideParameters, parse_time};
 use crate::listener::http::check::ParsedCheck;
 
@@ -19,8 +19,8 @@ pub(super) const BAN_USAGE: &str = "KEY <key> | IP <network> [FOR <time>]";
 pub(super) const UNBAN_USAGE: &str = "KEY <key> | IP <network>";
 /// The arguments of `RL.OVERRIDE`.
 pub(super) const OVERRIDE_USAGE: &str = "<key> <endpoint> <limit> RATE <rate> [BURST <n>] | COUNT \
-                                         <count> | DENY | UNLIMITED [FOR <time>] [ATTR <name> \
-                                         <value>]...";
+                                         <count> | CONCURRENCY <n> | DENY | UNLIMITED [FOR <time>] \
+                                         [ATTR <name> <value>]...";
 /// The arguments of `RL.ENDOVERRIDE`.
 pub(super) const END_OVERRIDE_USAGE: &str = "<key> <endpoint> <limit> [ATTR <name> <value>]...";
 
@@ -30,6 +30,7 @@ struct OperatorOptions<'c> {
     rate: Option<&'c str>,
     burst: Option<u64>,
     count: Option<&'c str>,
+    concurrency: Option<u64>,
     for_ns: Option<u64>,
     deny: bool,
     unlimited: bool,
@@ -48,6 +49,7 @@ impl<'c> OperatorOptions<'c> {
             rate: None,
             burst: None,
             count: None,
+            concurrency: None,
             for_ns: None,
             deny: false,
             unlimited: false,
@@ -79,6 +81,11 @@ impl<'c> OperatorOptions<'c> {
                     options.count = Some(text(count)?);
                     after
                 }
+                (Some("CONCURRENCY"), [slots, after @ ..]) => {
+                    options.concurrency =
+                        Some(unsigned(slots).ok_or("ERR CONCURRENCY must be a whole number")?);
+                    after
+                }
                 (Some("FOR"), [time, after @ ..]) => {
                     let ns = parse_time(text(time)?).map_err(|error| format!("ERR {error}"))?;
                     options.for_ns = Some(ns);
@@ -92,11 +99,7 @@ impl<'c> OperatorOptions<'c> {
                     options.unlimited = true;
                     after
                 }
-                _ => {
-                    let shown: String =
-                        option.escape_ascii().to_string().chars().take(32).collect();
-                    return Err(format!("ERR syntax error near '{shown}'"));
-                }
+                _ => return Err(syntax_error(option)),
             };
         }
         Ok(options)
@@ -214,10 +217,11 @@ pub(super) fn unban<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     run(call, async move { node.operate(&Operation::Unban { subject }).await })
 }
 
-/// `RL.OVERRIDE key endpoint limit RATE rate [BURST n] | COUNT count | DENY | UNLIMITED [FOR time]
-/// [ATTR name value]...`.
+/// `RL.OVERRIDE key endpoint limit RATE rate [BURST n] | COUNT count | CONCURRENCY n | DENY |
+/// UNLIMITED [FOR time] [ATTR name value]...`.
 pub(super) fn override_key<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
-    const KNOWN: [&str; 7] = ["ATTR", "RATE", "BURST", "COUNT", "DENY", "UNLIMITED", "FOR"];
+    const KNOWN: [&str; 8] =
+        ["ATTR", "RATE", "BURST", "COUNT", "CONCURRENCY", "DENY", "UNLIMITED", "FOR"];
     let [key, endpoint, limit, rest @ ..] = call.arguments else { return call.wrong_arity() };
     let read = OperatorOptions::read(rest, &KNOWN).and_then(|options| Ok((options, text(limit)?)));
     let (mut options, limit) = match read {
@@ -231,6 +235,7 @@ pub(super) fn override_key<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'
         rate: options.rate,
         burst: options.burst,
         limit: options.count,
+        concurrency: options.concurrency,
         deny: options.deny,
         unlimited: options.unlimited,
     };

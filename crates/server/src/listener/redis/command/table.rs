@@ -4,8 +4,8 @@ use wire::resp::ARGUMENTS_MAX;
 
 use self::RedisHandler::{Check, Run};
 use super::{
-    CheckParser, CommandContext, Execution, check, connection, operate, server, throttle,
-    transaction,
+    CheckParser, CommandContext, Execution, check, connection, operate, reservation, server,
+    throttle, transaction,
 };
 
 /// A command that clients may send.
@@ -36,6 +36,8 @@ pub(super) enum RedisCommandKind {
     Control,
     /// Takes a key as its first argument.
     Key,
+    /// Takes the id of a reservation, which is not a key, as its first argument.
+    Settlement,
     /// Takes a key as its first argument, and is restricted to operators.
     KeyOperation,
     /// Changes bans, and is restricted to operators.
@@ -44,7 +46,7 @@ pub(super) enum RedisCommandKind {
 
 /// All commands, sorted by name.
 #[rustfmt::skip]
-pub(super) static COMMANDS: [RedisCommand; 27] = [
+pub(super) static COMMANDS: [RedisCommand; 31] = [
     RedisCommand { name: "auth", arguments: (1, 2), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::auth) },
     RedisCommand { name: "cl.throttle", arguments: (4, 5), usage: throttle::USAGE, kind: RedisCommandKind::Key, handler: Check(throttle::cl_throttle) },
     RedisCommand { name: "client", arguments: (1, ANY), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::client) },
@@ -60,12 +62,16 @@ pub(super) static COMMANDS: [RedisCommand; 27] = [
     RedisCommand { name: "reset", arguments: (0, ANY), usage: "", kind: RedisCommandKind::Control, handler: Run(connection::reset) },
     RedisCommand { name: "RL.BAN", arguments: (2, ANY), usage: operate::BAN_USAGE, kind: RedisCommandKind::Ban, handler: Run(operate::ban) },
     RedisCommand { name: "RL.CHECK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::check) },
+    RedisCommand { name: "RL.COMMIT", arguments: (1, ANY), usage: reservation::COMMIT_USAGE, kind: RedisCommandKind::Settlement, handler: Run(reservation::commit) },
     RedisCommand { name: "RL.DEBIT", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::debit) },
     RedisCommand { name: "RL.ENDOVERRIDE", arguments: (3, ANY), usage: operate::END_OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::end_override) },
     RedisCommand { name: "RL.GRANT", arguments: (3, ANY), usage: operate::GRANT_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::grant) },
     RedisCommand { name: "RL.OVERRIDE", arguments: (3, ANY), usage: operate::OVERRIDE_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::override_key) },
     RedisCommand { name: "RL.PEEK", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::peek) },
     RedisCommand { name: "RL.REFUND", arguments: (2, ANY), usage: check::USAGE, kind: RedisCommandKind::Key, handler: Check(check::refund) },
+    RedisCommand { name: "RL.RELEASE", arguments: (1, 1), usage: reservation::RELEASE_USAGE, kind: RedisCommandKind::Settlement, handler: Run(reservation::release) },
+    RedisCommand { name: "RL.RENEW", arguments: (1, 3), usage: reservation::RENEW_USAGE, kind: RedisCommandKind::Settlement, handler: Run(reservation::renew) },
+    RedisCommand { name: "RL.RESERVE", arguments: (2, ANY), usage: reservation::RESERVE_USAGE, kind: RedisCommandKind::Key, handler: Run(reservation::reserve) },
     RedisCommand { name: "RL.RESET", arguments: (2, ANY), usage: operate::RESET_USAGE, kind: RedisCommandKind::KeyOperation, handler: Run(operate::reset) },
     RedisCommand { name: "RL.UNBAN", arguments: (2, 2), usage: operate::UNBAN_USAGE, kind: RedisCommandKind::Ban, handler: Run(operate::unban) },
     RedisCommand { name: "select", arguments: (1, 1), usage: "", kind: RedisCommandKind::Connection, handler: Run(connection::select) },
