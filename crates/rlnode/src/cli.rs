@@ -16,6 +16,7 @@ use crate::command::node::NodeArgs;
 use crate::command::reload::ReloadArgs;
 use crate::command::restart::RestartArgs;
 use crate::command::run::RunArgs;
+use crate::command::settle::{CommitArgs, ReleaseArgs, RenewArgs};
 use crate::command::status::StatusArgs;
 use crate::command::validate::ValidateArgs;
 use crate::command::why::WhyArgs;
@@ -40,11 +41,14 @@ struct NodeCommandLine {
     run: RunArgs,
 }
 
-/// The subcommands. Each has its own file in `command`.
+/// The subcommands. Their code is in `command`.
 #[derive(Debug, Subcommand)]
 enum RootCommand {
     Init(InitArgs),
     Check(CheckArgs),
+    Commit(CommitArgs),
+    Release(ReleaseArgs),
+    Renew(RenewArgs),
     Status(StatusArgs),
     Validate(ValidateArgs),
     Explain(ExplainArgs),
@@ -72,6 +76,9 @@ impl CommandLine {
         match self.command {
             Some(RootCommand::Init(init)) => init.run(output),
             Some(RootCommand::Check(check)) => check.run(output),
+            Some(RootCommand::Commit(commit)) => commit.run(output),
+            Some(RootCommand::Release(release)) => release.run(output),
+            Some(RootCommand::Renew(renew)) => renew.run(output),
             Some(RootCommand::Status(status)) => status.run(output),
             Some(RootCommand::Validate(validate)) => validate.run(output),
             Some(RootCommand::Explain(explain)) => explain.run(output),
@@ -153,6 +160,10 @@ mod tests {
     fn subcommands_parse_without_a_node_configuration() {
         for line in [
             "rlnode check /x alice --cost 3 --unit bytes --attribute plan=pro --op peek --json",
+            "rlnode check /x alice --reserve --cost tokens=900 --min-cost tokens=10 --ttl 5m",
+            "rlnode commit 0123456789abcdef0123456789abcdef --cost tokens=400 --cost cents=3",
+            "rlnode release 0123456789abcdef0123456789abcdef --addr ./n.sock --json",
+            "rlnode renew 0123456789abcdef0123456789abcdef --ttl 30s",
             "rlnode status --addr ./n.sock",
             "rlnode init --http 127.0.0.1:80 --peer a,b --peer c --output - --force",
             "rlnode validate cluster.toml",

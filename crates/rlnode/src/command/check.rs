@@ -1,47 +1,45 @@
 //! `rlnode check ENDPOINT KEY`: sends one check to the node and prints the decision.
+//!
+//! `reserve.rs` has the part that `--reserve` adds.
 
 use std::fmt::Write;
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use client::{Address, Answer, OnSilence, Options, Silence, Source, blocking};
-use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Op, Reason, Request};
+use client::{Answer, blocking};
+use limiter::{ATTRIBUTES_MAX, Reason, Request};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use server::display;
-use server::environment;
 
 use super::Console;
-use super::address::{ADDRESS_HELP, NodeAddress};
-use super::check_json::CheckJson;
-use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure};
+use super::check_json::{CheckJson, request_json, to_line};
+use super::costs::CostArgs;
+use super::delivery::{Deliverable, DeliveryArgs, Undelivered, from_node};
+use super::http_client::{Operator, RequestFailure};
+use super::reserve::{OutgoingReserve, ReserveArgs, ReserveJson};
 use crate::exit::Exit;
 
 /// Send one check to the node; exit 0 if allowed, 1 if denied, 2 if there is no answer
 #[derive(Debug, Args)]
+#[command(mut_arg("cost", |cost| cost.help("Cost of the request; may be repeated [default: 1]")))]
 pub(crate) struct CheckArgs {
     /// Endpoint of the request, such as `POST /login`
     endpoint: String,
     /// Key that identifies the caller
     key: String,
-    /// Cost of the request [default: 1]
-    #[arg(long, value_name = "N", value_parser = parse_units)]
-    cost: Option<u64>,
-    /// Unit of the cost
-    #[arg(long, default_value = DEFAULT_UNIT, requires = "cost")]
-    unit: String,
+    #[command(flatten)]
+    costs: CostArgs,
     /// Attribute of the request, such as plan=pro; may be repeated
     #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = parse_attribute)]
     attributes: Vec<(String, String)>,
     /// Operation to perform
     #[arg(long, value_enum, default_value_t)]
     op: OpName,
-    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
-    addr: Option<String>,
-    /// How long to wait for the answer, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 1_000)]
-    timeout: u64,
+    #[command(flatten)]
+    reserve: ReserveArgs,
+    #[command(flatten)]
+    delivery: DeliveryArgs,
     /// Show every limit that applied
     #[arg(long)]
     details: bool,
@@ -88,92 +86,31 @@ pub(super) fn parse_attribute(text: &str) -> Result<(String, String), String> {
 impl CheckArgs {
     /// Sends the check and prints the decision.
     pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
-        match self.send() {
-            Ok(answer) => {
-                if self.json {
-                    let json = serde_json::to_string(&CheckJson::new(&answer, self.details));
-                    output.print_line(&json.expect("numbers and strings always serialise"));
-                } else {
-                    output.print_line(&format_decision(&answer));
-                }
-                if answer.allowed { Exit::Success } else { Exit::Refused }
-            }
-            Err(error) => {
-                output.print_error(&error);
-                Exit::Error
-            }
-        }
+        output.print_verdict(self.send())
     }
 
-    fn send(&self) -> Result<Answer, String> {
-        let environment = environment::of_process();
-        let given = NodeAddress::given(self.addr.as_deref(), &environment)?;
+    /// Returns whether the request is allowed, and the text to print.
+    fn send(&self) -> Result<(bool, String), String> {
         let request = self.to_request()?;
-        let address = match &given {
-            Some(given) => match given.to_frames() {
-                Some(address) => address,
-                None => return self.send_http(given),
-            },
-            None => NodeAddress::default_frames(&environment),
+        let Some(options) = self.reserve.to_options(&self.costs)? else {
+            let answer = self.delivery.send(&OutgoingCheck { op: self.op, request })?;
+            let text = if self.json {
+                to_line(&CheckJson::new(&answer, self.details))
+            } else {
+                format_decision(&answer)
+            };
+            return Ok((answer.allowed, text));
         };
-        let answer = self.send_frame(&address, &request)?;
-        let Source::Fallback(silence) = answer.source else { return Ok(answer) };
-        let (cause, may_have_applied) = match &given {
-            _ if !is_closed(silence) => (silence.to_string(), silence.may_have_been_spent()),
-            // No socket received the datagram, so a second attempt cannot spend twice.
-            Some(port @ NodeAddress::Port(_)) => return self.send_http(port),
-            _ => (NO_NODE.to_owned(), false),
+        let (answer, reservation) = self.delivery.send(&OutgoingReserve { request, options })?;
+        let text = match reservation {
+            _ if self.json => to_line(&ReserveJson {
+                decision: CheckJson::new(&answer, self.details),
+                reservation,
+            }),
+            Some(reservation) => format!("{}\n{reservation}", format_decision(&answer)),
+            None => format_decision(&answer),
         };
-        let message = format!("no answer from `{address}`: {cause}");
-        Err(self.format_failure(&RequestFailure { message, may_have_applied }))
-    }
-
-    fn send_frame(&self, address: &Address, request: &Request<'_>) -> Result<Answer, String> {
-        let options = Options {
-            timeout: Duration::from_millis(self.timeout),
-            on_silence: OnSilence::Closed,
-            ..Options::default()
-        };
-        let mut client =
-            blocking::Client::new(address.clone(), options).map_err(|error| error.to_string())?;
-        let answered = match request.op {
-            Op::Peek => client.peek(request),
-            Op::Debit => client.debit(request),
-            Op::Refund => client.refund(request),
-            Op::Check | Op::Reset => client.check(request),
-        };
-        answered.map_err(|error| error.to_string())
-    }
-
-    fn send_http(&self, address: &NodeAddress) -> Result<Answer, String> {
-        let timeout = Duration::from_millis(self.timeout);
-        let target = match address.find_http(timeout)? {
-            // The check has already found the UDP port closed.
-            HttpTarget::TcpOrUdp(port) => HttpTarget::Tcp(port),
-            target => target,
-        };
-        let mut body = json!({
-            "op": self.op,
-            "endpoint": self.endpoint,
-            "key": self.key,
-            "attributes": self.attributes.iter().cloned().collect::<Value>(),
-            "details": self.details,
-        });
-        if let Some(cost) = self.cost {
-            body["costs"] = json!({ &self.unit: cost });
-        }
-        let decided = Operator::anonymous(target).post("/v1/check", &body, timeout);
-        decided.map(CheckJson::into_answer).map_err(|failure| self.format_failure(&failure))
-    }
-
-    fn format_failure(&self, failure: &RequestFailure) -> String {
-        let outcome = match (self.op, failure.may_have_applied) {
-            (OpName::Refund, true) => "the cost may still have been refunded",
-            (OpName::Refund, false) => "nothing was refunded",
-            (OpName::Peek, _) | (_, false) => "nothing was spent",
-            (OpName::Check | OpName::Debit, true) => "the cost may still have been spent",
-        };
-        format!("{}; {outcome}", failure.message)
+        Ok((answer.allowed, text))
     }
 
     fn to_request(&self) -> Result<Request<'_>, String> {
@@ -183,17 +120,9 @@ impl CheckArgs {
                 self.attributes.len()
             ));
         }
-        let op = match self.op {
-            OpName::Check => Op::Check,
-            OpName::Peek => Op::Peek,
-            OpName::Debit => Op::Debit,
-            OpName::Refund => Op::Refund,
-        };
-        let mut request = Request::check(self.endpoint.as_bytes(), self.key.as_bytes()).with_op(op);
+        let mut request = Request::check(self.endpoint.as_bytes(), self.key.as_bytes());
         request.details = self.details;
-        if let Some(cost) = self.cost {
-            request = request.with_unit_cost(self.unit.as_bytes(), cost);
-        }
+        request.costs = self.costs.to_costs()?;
         for (name, value) in &self.attributes {
             request = request.with_attribute(name.as_bytes(), value.as_bytes());
         }
@@ -202,14 +131,38 @@ impl CheckArgs {
     }
 }
 
-/// Whether no socket received the check. A client that sends many datagrams cannot tell which one
-/// a closed port refused, but this command has only one in flight.
-fn is_closed(silence: Silence) -> bool {
-    matches!(
-        silence,
-        Silence::Unreachable(ErrorKind::NotFound | ErrorKind::ConnectionRefused)
-            | Silence::Lost(ErrorKind::ConnectionRefused)
-    )
+/// A check that is ready to be sent.
+struct OutgoingCheck<'a> {
+    op: OpName,
+    request: Request<'a>,
+}
+
+impl Deliverable for OutgoingCheck<'_> {
+    type Reply = Answer;
+
+    fn send_frame(&self, client: &mut blocking::Client) -> Result<Answer, Undelivered> {
+        from_node(match self.op {
+            OpName::Check => client.check(&self.request)?,
+            OpName::Peek => client.peek(&self.request)?,
+            OpName::Debit => client.debit(&self.request)?,
+            OpName::Refund => client.refund(&self.request)?,
+        })
+    }
+
+    fn send_http(&self, node: &Operator, timeout: Duration) -> Result<Answer, RequestFailure> {
+        let mut body = request_json(&self.request);
+        body["op"] = json!(self.op);
+        node.post("/v1/check", &body, timeout).map(CheckJson::into_answer)
+    }
+
+    fn consequence(&self, may_have_applied: bool) -> &'static str {
+        match (self.op, may_have_applied) {
+            (OpName::Refund, true) => "the cost may still have been refunded",
+            (OpName::Refund, false) => "nothing was refunded",
+            (OpName::Peek, _) | (_, false) => "nothing was spent",
+            (OpName::Check | OpName::Debit, true) => "the cost may still have been spent",
+        }
+    }
 }
 
 /// Formats the decision as one line, followed by one line per detail.
@@ -288,7 +241,7 @@ fn format_verdict(
 mod tests {
     use std::time::SystemTime;
 
-    use client::Detail;
+    use client::{Detail, Source};
     use limiter::Freshness;
 
     use super::*;

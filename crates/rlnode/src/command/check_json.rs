@@ -1,11 +1,15 @@
-//! The JSON form of a decision: `rlnode check --json` prints it, and the HTTP listener returns it.
+//! The JSON forms of a request and its decision. The HTTP listener uses both, and
+//! `rlnode check --json` prints the decision.
 
 use std::time::{Duration, SystemTime};
 
 use client::{Answer, Detail, Source};
-use limiter::{Freshness, Reason, Wait};
+use limiter::{Freshness, Reason, Request, Wait};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use server::clock::BootClock;
+
+use super::costs;
 
 /// A decision. Infinite waits and absent numbers are null.
 #[derive(Serialize, Deserialize)]
@@ -118,6 +122,25 @@ impl CheckDetailJson {
     }
 }
 
+/// Returns the fields that the bodies of a check and a reserve share. The request must come from
+/// the command line, so that its values are text.
+pub(super) fn request_json(request: &Request<'_>) -> Value {
+    let text = String::from_utf8_lossy;
+    let attributes = request.attributes.iter().map(|(name, value)| (text(name), text(value)));
+    json!({
+        "endpoint": text(request.endpoint),
+        "key": text(request.key),
+        "attributes": attributes.collect::<Value>(),
+        "costs": costs::to_json(&request.costs),
+        "details": request.details,
+    })
+}
+
+/// Formats `value` as one line of JSON.
+pub(super) fn to_line(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("numbers and strings always serialise")
+}
+
 /// `None` means a reason of a newer node.
 fn parse_reason(word: &str) -> Option<Reason> {
     Reason::ALL.into_iter().find(|reason| reason.as_str() == word)
@@ -142,6 +165,6 @@ fn unix_ms(at: SystemTime) -> Option<u64> {
 }
 
 /// Converts to milliseconds, rounded up. `None` means never.
-fn ms(wait: Option<Duration>) -> Option<u64> {
+pub(super) fn ms(wait: Option<Duration>) -> Option<u64> {
     wait.and_then(|wait| u64::try_from(wait.as_nanos().div_ceil(1_000_000)).ok())
 }

@@ -38,6 +38,9 @@ mod tests {
         let script = String::from_utf8(out).expect("text");
         for command in [
             "check",
+            "commit",
+            "release",
+            "renew",
             "status",
             "validate",
             "explain",

@@ -1,4 +1,5 @@
-//! The commands that `cli` lists. Each has its own file and a `run(self, output) -> Exit`.
+//! The commands that `cli` lists. Each family has its own file, and each command a
+//! `run(self, output) -> Exit`.
 //!
 //! Only commands write to standard output.
 
@@ -15,6 +16,8 @@ pub(crate) mod compare;
 mod compare_trace;
 pub(crate) mod completions;
 mod config_file;
+mod costs;
+mod delivery;
 #[cfg(feature = "lab")]
 pub(crate) mod demo;
 pub(crate) mod explain;
@@ -27,10 +30,12 @@ mod local_node;
 pub(crate) mod man;
 pub(crate) mod node;
 pub(crate) mod reload;
+mod reserve;
 pub(crate) mod restart;
 pub(crate) mod run;
 #[cfg(test)]
 mod samples;
+pub(crate) mod settle;
 mod starter;
 pub(crate) mod status;
 pub(crate) mod validate;
@@ -78,6 +83,13 @@ impl Console<'_> {
                 Exit::Error
             }
         }
+    }
+
+    /// Like [`Self::print_result`], for a text that comes with the node's yes or no.
+    fn print_verdict(&mut self, result: Result<(bool, String), String>) -> Exit {
+        let is_refused = matches!(result, Ok((false, _)));
+        let exit = self.print_result(result.map(|(_, text)| text));
+        if is_refused { Exit::Refused } else { exit }
     }
 
     /// Returns the configuration file. If there is none, prints the error of an incomplete command

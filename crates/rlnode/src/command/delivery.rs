@@ -1,0 +1,123 @@
+//! Sends a check or a settlement to the node: in a binary frame if its address may accept one, and
+//! over HTTP otherwise.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use clap::Args;
+use client::{Address, Answer, OnSilence, Options, Silence, Source, blocking};
+use server::environment;
+
+use super::address::{ADDRESS_HELP, NodeAddress};
+use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure};
+
+/// The options that say where a request goes.
+#[derive(Debug, Args)]
+pub(super) struct DeliveryArgs {
+    #[arg(long, value_name = "ADDRESS", help = ADDRESS_HELP)]
+    addr: Option<String>,
+    /// How long to wait for the answer, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 1_000)]
+    timeout: u64,
+}
+
+/// A request that has a form for each of the two protocols.
+pub(super) trait Deliverable {
+    /// The node's answer.
+    type Reply;
+
+    fn send_frame(&self, client: &mut blocking::Client) -> Result<Self::Reply, Undelivered>;
+
+    fn send_http(&self, node: &Operator, timeout: Duration) -> Result<Self::Reply, RequestFailure>;
+
+    /// Tells the user what follows from a missing answer.
+    fn consequence(&self, may_have_applied: bool) -> &'static str;
+}
+
+/// Why a frame has no result.
+pub(super) enum Undelivered {
+    /// The node did not answer.
+    Silent(Silence),
+    /// The client or the node refused the request. Nothing was changed.
+    Refused(String),
+}
+
+impl From<client::Error> for Undelivered {
+    fn from(error: client::Error) -> Self {
+        Self::Refused(error.to_string())
+    }
+}
+
+/// Returns `answer` unless the client's fallback made it up.
+pub(super) fn from_node(answer: Answer) -> Result<Answer, Undelivered> {
+    match answer.source {
+        Source::Fallback(silence) => Err(Undelivered::Silent(silence)),
+        Source::Node => Ok(answer),
+    }
+}
+
+impl DeliveryArgs {
+    /// Sends `request` and returns the node's answer.
+    ///
+    /// # Errors
+    /// The address is invalid, or the node refuses the request or does not answer.
+    pub(super) fn send<D: Deliverable>(&self, request: &D) -> Result<D::Reply, String> {
+        let environment = environment::of_process();
+        let given = NodeAddress::given(self.addr.as_deref(), &environment)?;
+        let address = match &given {
+            Some(given) => match given.to_frames() {
+                Some(address) => address,
+                None => return self.send_http(given, request),
+            },
+            None => NodeAddress::default_frames(&environment),
+        };
+        let silence = match request.send_frame(&mut self.client(&address)?) {
+            Ok(reply) => return Ok(reply),
+            Err(Undelivered::Refused(message)) => return Err(message),
+            Err(Undelivered::Silent(silence)) => silence,
+        };
+        let (cause, may_have_applied) = match &given {
+            _ if !is_closed(silence) => (silence.to_string(), silence.may_have_been_spent()),
+            // No socket received the datagram, so a second attempt cannot spend twice.
+            Some(port @ NodeAddress::Port(_)) => return self.send_http(port, request),
+            _ => (NO_NODE.to_owned(), false),
+        };
+        let consequence = request.consequence(may_have_applied);
+        Err(format!("no answer from `{address}`: {cause}; {consequence}"))
+    }
+
+    fn client(&self, address: &Address) -> Result<blocking::Client, String> {
+        let options = Options {
+            timeout: Duration::from_millis(self.timeout),
+            on_silence: OnSilence::Closed,
+            ..Options::default()
+        };
+        blocking::Client::new(address.clone(), options).map_err(|error| error.to_string())
+    }
+
+    fn send_http<D: Deliverable>(
+        &self,
+        address: &NodeAddress,
+        request: &D,
+    ) -> Result<D::Reply, String> {
+        let timeout = Duration::from_millis(self.timeout);
+        let target = match address.find_http(timeout)? {
+            // The frame has already found the UDP port closed.
+            HttpTarget::TcpOrUdp(port) => HttpTarget::Tcp(port),
+            target => target,
+        };
+        request.send_http(&Operator::anonymous(target), timeout).map_err(|failure| {
+            format!("{}; {}", failure.message, request.consequence(failure.may_have_applied))
+        })
+    }
+}
+
+/// Whether no socket received the frame. A client that sends many datagrams cannot tell which one
+/// a closed port refused, but a command has only one in flight.
+fn is_closed(silence: Silence) -> bool {
+    matches!(
+        silence,
+        Silence::Unreachable(ErrorKind::NotFound | ErrorKind::ConnectionRefused)
+            | Silence::Lost(ErrorKind::ConnectionRefused)
+    )
+}

@@ -1,0 +1,189 @@
+//! `rlnode commit`, `rlnode release` and `rlnode renew`: settle a reservation by its id, and print
+//! the outcome.
+
+use std::time::Duration;
+
+use clap::Args;
+use client::{SettleError, blocking};
+use limiter::{ReservationId, SettleOutcome, Settled, Settlement};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use server::display;
+
+use super::Console;
+use super::check_json::{ms, to_line};
+use super::costs::{self, CostArgs};
+use super::delivery::{Deliverable, DeliveryArgs, Undelivered};
+use super::http_client::{Operator, RequestFailure};
+use super::reserve::parse_ttl;
+use crate::exit::Exit;
+
+/// Charge the real cost of a reservation; exit 0 if accepted, 1 if not, 2 if there is no answer
+#[derive(Debug, Args)]
+#[command(mut_arg("cost", |cost| cost.help("Real cost; may be repeated [default: what was granted]")))]
+pub(crate) struct CommitArgs {
+    #[command(flatten)]
+    costs: CostArgs,
+    #[command(flatten)]
+    settle: SettleArgs,
+}
+
+/// Return all units of a reservation; exit 0 if accepted, 1 if not, 2 if there is no answer
+#[derive(Debug, Args)]
+pub(crate) struct ReleaseArgs {
+    #[command(flatten)]
+    settle: SettleArgs,
+}
+
+/// Keep a reservation open for longer; exit 0 if accepted, 1 if not, 2 if there is no answer
+#[derive(Debug, Args)]
+pub(crate) struct RenewArgs {
+    /// Keep it open for at least this long from now, such as 5m [default: the last one]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
+    ttl: Option<Duration>,
+    #[command(flatten)]
+    settle: SettleArgs,
+}
+
+/// The arguments that all three commands take.
+#[derive(Debug, Args)]
+struct SettleArgs {
+    /// Id that `rlnode check --reserve` printed
+    id: ReservationId,
+    #[command(flatten)]
+    delivery: DeliveryArgs,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+impl CommitArgs {
+    /// Sends the commit and prints the outcome.
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        let settlement = self.costs.to_costs().map(Settlement::Commit);
+        output.print_verdict(settlement.and_then(|it| self.settle.send(it)))
+    }
+}
+
+impl ReleaseArgs {
+    /// Sends the release and prints the outcome.
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        output.print_verdict(self.settle.send(Settlement::Release))
+    }
+}
+
+impl RenewArgs {
+    /// Sends the renewal and prints the outcome.
+    pub(crate) fn run(self, output: &mut Console<'_>) -> Exit {
+        output.print_verdict(self.settle.send(Settlement::Renew(self.ttl)))
+    }
+}
+
+impl SettleArgs {
+    /// Returns whether the node accepted `settlement`, and the text to print.
+    fn send(&self, settlement: Settlement<'_>) -> Result<(bool, String), String> {
+        let outgoing = OutgoingSettlement { id: self.id, settlement };
+        let settled = self.delivery.send(&outgoing)?;
+        let text =
+            if self.json { to_line(&settled) } else { settled.describe(&outgoing.settlement) };
+        Ok((settled.accepted, text))
+    }
+}
+
+/// A settlement that is ready to be sent. The costs of a commit are valid.
+struct OutgoingSettlement<'a> {
+    id: ReservationId,
+    settlement: Settlement<'a>,
+}
+
+impl Deliverable for OutgoingSettlement<'_> {
+    type Reply = PrintedOutcome;
+
+    fn send_frame(&self, client: &mut blocking::Client) -> Result<PrintedOutcome, Undelivered> {
+        let settled = match &self.settlement {
+            Settlement::Commit(costs) => client.commit(self.id, costs),
+            Settlement::Release => client.release(self.id),
+            Settlement::Renew(ttl) => client.renew(self.id, *ttl),
+        };
+        settled.map(PrintedOutcome::new).map_err(|error| match error {
+            SettleError::Unanswered(silence) => Undelivered::Silent(silence),
+            other => Undelivered::Refused(other.to_string()),
+        })
+    }
+
+    fn send_http(
+        &self,
+        node: &Operator,
+        timeout: Duration,
+    ) -> Result<PrintedOutcome, RequestFailure> {
+        let id = self.id.to_string();
+        let (path, body) = match &self.settlement {
+            Settlement::Commit(costs) => {
+                ("/v1/commit", json!({"id": id, "costs": costs::to_json(costs)}))
+            }
+            Settlement::Release => ("/v1/release", json!({"id": id})),
+            Settlement::Renew(ttl) => ("/v1/renew", json!({"id": id, "ttl_ms": ms(*ttl)})),
+        };
+        node.post(path, &body, timeout)
+    }
+
+    /// The client resends a frame, so its last failure does not tell whether a node applied one.
+    fn consequence(&self, _may_have_applied: bool) -> &'static str {
+        "the command is safe to repeat"
+    }
+}
+
+/// The answer to a settlement: `--json` prints it, and the HTTP listener returns it.
+#[derive(Serialize, Deserialize)]
+struct PrintedOutcome {
+    outcome: String,
+    accepted: bool,
+    ttl_ms: u64,
+}
+
+impl PrintedOutcome {
+    fn new(Settled { outcome, ttl }: Settled) -> Self {
+        Self {
+            outcome: outcome.as_str().to_owned(),
+            accepted: outcome.is_accepted(),
+            ttl_ms: ttl.to_ms().expect("a time to live is finite"),
+        }
+    }
+
+    /// Formats the outcome's word and its meaning for `settlement`.
+    fn describe(&self, settlement: &Settlement<'_>) -> String {
+        let known = SettleOutcome::ALL.into_iter().find(|it| it.as_str() == self.outcome);
+        let ttl = display::wait(Some(Duration::from_millis(self.ttl_ms)));
+        let meaning = match known {
+            Some(SettleOutcome::Ok) => match settlement {
+                Settlement::Commit(_) => "committed",
+                Settlement::Release => "released",
+                Settlement::Renew(_) => &format!("renewed for {ttl}"),
+            },
+            Some(SettleOutcome::Pending) => {
+                "recorded; the node that keeps the reservation applies it"
+            }
+            Some(SettleOutcome::Late) => "the reservation had expired; the cost is still charged",
+            Some(SettleOutcome::Repeated) => "the reservation was settled before; nothing changed",
+            Some(SettleOutcome::Expired) => "the reservation had expired; nothing changed",
+            Some(SettleOutcome::Unknown) => "the node does not know this id; nothing changed",
+            // A newer node may have more outcomes.
+            None if self.accepted => "accepted",
+            None => "nothing changed",
+        };
+        format!("{}: {meaning}", self.outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outcome_of_a_newer_node_is_described_by_its_acceptance() {
+        for (accepted, want) in [(true, "moved: accepted"), (false, "moved: nothing changed")] {
+            let outcome = PrintedOutcome { outcome: "moved".to_owned(), accepted, ttl_ms: 0 };
+            assert_eq!(outcome.describe(&Settlement::Release), want);
+        }
+    }
+}
