@@ -159,10 +159,16 @@ fn write_cluster(text: &mut String, cluster: &ClusterReport) {
     cluster.nodes.iter().for_each(|node| write_incarnation(text, node));
     cluster.limits.iter().for_each(|limit| write_limit(text, cluster, limit));
     for limit in &cluster.unjudged {
+        let (counted, why) = match limit.algorithm.as_str() {
+            "concurrency" => ("slots taken", "the records do not say how long a slot was held"),
+            _ => (
+                "units admitted",
+                "only token and leaky buckets have a rate and a burst to compare a window with",
+            ),
+        };
         let _ = writeln!(
             text,
-            "limit {}: {}; {}, {} units admitted; NOT JUDGED: only token and leaky buckets \
-             have a rate and a burst to compare a window with",
+            "limit {}: {}; {}, {} {counted}; NOT JUDGED: {why}",
             limit.limit,
             limit.algorithm,
             display::count(limit.spends, "record"),

@@ -1,6 +1,6 @@
 //! Replays a trace against a configuration, to find which keys each limit would deny, and when.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use limiter::{ATTRIBUTE_VALUE_BYTES_MAX, Counts, Plan, Reason, Request, Rule, StoreConfig};
@@ -31,6 +31,9 @@ pub struct Replay {
     pub counts: Counts,
     /// Names of the rules, by slot, and whether each is a shadow.
     pub rules: Vec<(String, bool)>,
+    /// The names of the concurrency limits and overrides. A trace has no durations, so its calls
+    /// are plain checks, which take no slot.
+    pub concurrency_rules: BTreeSet<String>,
     /// The denials, by rule name.
     pub denials: BTreeMap<String, Denials>,
     /// All calls and allowed calls, by hour.
@@ -82,6 +85,7 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
         unmatched_denied: 0,
         counts: Counts::default(),
         rules: Vec::new(),
+        concurrency_rules: BTreeSet::new(),
         denials: BTreeMap::new(),
         unmatched_endpoint: Some(first.endpoint.clone()),
         hours: Series::new(hour_ns, HOUR_NS),
@@ -97,6 +101,8 @@ pub fn replay(trace: &mut SortedCalls, config: Config) -> io::Result<Replay> {
     let is_shadow = |rule: &Rule| plan.limits().get(rule.at().limit).is_some_and(|it| it.shadow);
     let rules = plan.rules().iter();
     replay.rules = rules.map(|rule| (rule.name().to_owned(), is_shadow(rule))).collect();
+    let with_slots = plan.rules().iter().filter(|rule| rule.has_slots());
+    replay.concurrency_rules = with_slots.map(|rule| rule.name().to_owned()).collect();
     let counts = plan.rules().iter().zip(&replay.counts.rules);
     let counts = counts.filter(|(rule, _)| names_endpoint(&plan, rule));
     let calls_max = counts.map(|(_, it)| it.allowed + it.denied + it.shadow_denied).max();

@@ -33,7 +33,7 @@ pub struct ReplayReport {
     pub missing: u64,
     /// How often the table was full, so that `when_full` decided for a new key.
     pub full: u64,
-    /// Each limit and override.
+    /// Each limit and override, except for concurrency limits.
     pub limits: Vec<ReplayLimitReport>,
     /// The counts per hour, or per longer span in a long trace.
     pub hours: Vec<HourReport>,
@@ -103,7 +103,17 @@ impl ReplayReport {
             let endpoint = printable_excerpt(&String::from_utf8_lossy(endpoint));
             format!("no limit with an endpoint decided a call; the first call has `{endpoint}`")
         }));
+        trace.notes.extend(replay.concurrency_rules.first().map(|name| {
+            format!(
+                "concurrency limits such as `{name}` are left out: a trace does not say how long \
+                 its calls last"
+            )
+        }));
         let limits = replay.rules.iter().zip(&replay.counts.rules);
+        // Even a concurrency limit denies a call that lacks an attribute, if `missing` says so.
+        let limits = limits.filter(|((name, _), _)| {
+            !replay.concurrency_rules.contains(name) || replay.denials.contains_key(name)
+        });
         let limits = limits.map(|((name, shadow), counts)| {
             ReplayLimitReport::new(name, *shadow, counts, replay.denials.get(name), keys)
         });

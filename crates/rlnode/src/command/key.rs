@@ -146,7 +146,7 @@ struct OverrideArgs {
     parameters: QuotaArgs,
     /// Capacity of a bucket [default: the rate's count]
     #[arg(long, value_name = "N", value_parser = parse_units)]
-    #[arg(conflicts_with_all = ["count", "deny", "unlimited"])]
+    #[arg(conflicts_with_all = ["count", "concurrency", "deny", "unlimited"])]
     burst: Option<u64>,
     /// Duration of the override, such as 1h [default: until it is ended]
     #[arg(long = "for", value_name = "TIME", value_parser = parse_time)]
@@ -163,6 +163,9 @@ struct QuotaArgs {
     /// Count per window, such as "5 per 15m"
     #[arg(long, group = "parameters")]
     count: Option<String>,
+    /// Number of slots, for a concurrency limit
+    #[arg(long, value_name = "N", group = "parameters")]
+    concurrency: Option<u64>,
     /// Deny every request
     #[arg(long, group = "parameters")]
     deny: bool,
@@ -341,6 +344,9 @@ impl QuotaArgs {
         }
         if let Some(count) = self.count {
             body.extend(fields([("limit", count.into())]));
+        }
+        if let Some(slots) = self.concurrency {
+            body.extend(fields([("concurrency", slots.into())]));
         }
         if self.deny {
             body.extend(fields([("deny", true.into())]));

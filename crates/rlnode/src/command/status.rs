@@ -6,7 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use server::clock;
 use server::display;
-use server::listener::http::status::{FileStatus, LimitStatus, ListenerStatus, NodeStatusJson};
+use server::listener::http::status::{
+    FileStatus, LimitStatus, ListenerStatus, NodeStatusJson, ReservationStatus,
+};
 use server::storage::StorageStatus;
 
 use super::Console;
@@ -77,6 +79,7 @@ fn format_status(status: &NodeStatusJson) -> String {
         display::count(store.unmatched, "check"),
         store.missing_attribute
     );
+    text.push_str(&format_reservations(&status.reservations));
     if let Some(error) = &status.process.restart_error {
         let _ = writeln!(text, "** the last restart failed: {error}");
     }
@@ -98,6 +101,23 @@ fn format_status(status: &NodeStatusJson) -> String {
     }
     for listener in status.listeners.iter().filter(|listener| !listener.addresses.is_empty()) {
         let _ = writeln!(text, "listener {}", format_listener(listener));
+    }
+    text
+}
+
+/// Formats the reservations, unless the node has seen none.
+fn format_reservations(reservations: &ReservationStatus) -> String {
+    let ReservationStatus { open, max, ended, granted, expired, refused } = *reservations;
+    if [open, ended, granted, refused] == [0; 4] {
+        return String::new();
+    }
+    let mut text = format!(
+        "reservations {open} open of {max}, {ended} ended; {granted} granted here, {expired} \
+         expired unsettled\n"
+    );
+    if refused > 0 {
+        let denied = display::count(refused, "reservation");
+        let _ = writeln!(text, "** {denied} denied at the bound; raise `[memory] reservations`");
     }
     text
 }
@@ -152,7 +172,9 @@ pub(super) fn format_limit(limit: &LimitStatus) -> String {
     for (count, what) in others.iter().filter(|(count, _)| *count > 0) {
         let _ = write!(text, ", {count} {what}");
     }
-    let _ = write!(text, ", {} units spent", limit.units);
+    let has_slots = limit.algorithm.as_deref() == Some("concurrency");
+    let what = if has_slots { "slots taken in all" } else { "units spent" };
+    let _ = write!(text, ", {} {what}", limit.units);
     text
 }
 
@@ -180,6 +202,7 @@ mod tests {
     fn a_limit_omits_zero_counters() {
         let limit = LimitStatus {
             name: "per-key".to_owned(),
+            algorithm: Some("token-bucket".to_owned()),
             allowed: 12,
             denied: 3,
             shadow_denied: 0,
@@ -193,5 +216,18 @@ mod tests {
             format_limit(&limit),
             "per-key: 12 allowed, 3 denied, 1 of them with units left, 2 peeks, 12 units spent"
         );
+        let slots = LimitStatus { algorithm: Some("concurrency".to_owned()), ..limit };
+        assert!(format_limit(&slots).ends_with(", 12 slots taken in all"));
+    }
+
+    #[test]
+    fn reservations_show_once_there_are_some() {
+        let none = ReservationStatus { max: 5, ..ReservationStatus::default() };
+        assert_eq!(format_reservations(&none), "");
+        let some = ReservationStatus { open: 5, ended: 2, granted: 7, expired: 1, ..none };
+        let line = "reservations 5 open of 5, 2 ended; 7 granted here, 1 expired unsettled\n";
+        assert_eq!(format_reservations(&some), line);
+        let full = format_reservations(&ReservationStatus { refused: 1, ..some });
+        assert!(full.contains("** 1 reservation denied at the bound; raise `[memory]"), "{full}");
     }
 }

@@ -36,10 +36,11 @@ impl ValidateArgs {
                     format!(" of cluster `{}`", cluster.member.cluster)
                 });
                 output.print_line(&format_args!(
-                    "{}: valid for node `{}`{cluster}; limits and overrides: {}{}",
+                    "{}: valid for node `{}`{cluster}; limits and overrides: {}{}{}",
                     file.display(),
                     config.node,
                     config.plan.rules().iter().filter(|rule| !rule.is_carried()).count(),
+                    format_slots(&config.plan),
                     format_lists(&config.lists)
                 ));
                 Exit::Success
@@ -49,6 +50,14 @@ impl ValidateArgs {
                 Exit::Refused
             }
         }
+    }
+}
+
+/// Formats the number of concurrency limits and overrides, unless there are none.
+fn format_slots(plan: &limiter::Plan) -> String {
+    match plan.rules().iter().filter(|rule| rule.has_slots()).count() {
+        0 => String::new(),
+        rules => format!(" ({rules} with slots, which only reservations take)"),
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn format_why(why: &WhyJson, unix_ms: u64) -> String {
     };
     let mut text = format!("node {}: {}, {}{stale}\n", why.node, why.readiness, why.freshness);
     let _ = match &why.next {
-        Some(next) => writeln!(text, "next check: {}", format_next_check(next)),
+        Some(next) => writeln!(text, "next check: {}", format_next_check(next, &why.limits)),
         None => writeln!(text, "next check: no answer, the node is starting"),
     };
     for limit in &why.limits {
@@ -50,7 +50,7 @@ fn wait(ms: u64) -> String {
     display::wait(Some(Duration::from_millis(ms)))
 }
 
-fn format_next_check(next: &NextWhy) -> String {
+fn format_next_check(next: &NextWhy, limits: &[LimitOfWhy]) -> String {
     let by = match next.limit_name.as_str() {
         "" if next.reason == "banned" => " before any limit".to_owned(),
         "" => ": no limit matches".to_owned(),
@@ -62,7 +62,11 @@ fn format_next_check(next: &NextWhy) -> String {
             _ => format!("allowed{by}"),
         };
     }
+    let mut rules = limits.iter().filter_map(|limit| limit.applied.as_ref());
+    let has_slots = rules.any(|it| it.limit_name == next.limit_name && it.lease_ms.is_some());
     let because = match next.reason.as_str() {
+        "limit" if has_slots => "no slot is free".to_owned(),
+        "share" if has_slots => "slots are free, but not within this node's share".to_owned(),
         "limit" => "too few units are left".to_owned(),
         "share" => "units are left, but not within this node's share".to_owned(),
         "isolated" => "the node reaches too few members, so the limit denies it".to_owned(),
@@ -73,6 +77,9 @@ fn format_next_check(next: &NextWhy) -> String {
         other => other.to_owned(),
     };
     let after = match next.retry_after_ms {
+        Some(ms) if has_slots && next.reason == "limit" => {
+            format!("the oldest lease ends in {}", wait(ms))
+        }
         Some(ms) => format!("would pass in {}", wait(ms)),
         None => "waiting will not help".to_owned(),
     };
@@ -99,6 +106,11 @@ fn format_limit(limit: &LimitOfWhy, in_cluster: bool) -> String {
     }
     if let Some(applied) = &limit.applied {
         write_row(&mut text, "counts", &format_counted(applied));
+        if let Some(ms) = applied.lease_ms {
+            write_row(&mut text, "lease", &format!("{}, unless it is renewed", wait(ms)));
+        } else if applied.returns_on_expiry && applied.algorithm.is_some() {
+            write_row(&mut text, "on expiry", &"returns the estimate of a reservation");
+        }
         if let Some(bucket) = &applied.bucket {
             write_bucket(&mut text, applied, bucket, in_cluster);
         }
@@ -139,7 +151,10 @@ fn format_counted(applied: &AppliedWhy) -> String {
     // The token bucket is the default, so the text does not name it.
     let by = applied.algorithm.as_deref().filter(|algorithm| *algorithm != "token-bucket");
     let by = by.map_or_else(String::new, |algorithm| format!(" ({algorithm})"));
-    let costs = format!("{cost} of `{unit}`{by}");
+    let costs = match applied.lease_ms {
+        Some(_) => "a slot for a reservation and none for a check".to_owned(),
+        None => format!("{cost} of `{unit}`{by}"),
+    };
     match applied.counted.as_str() {
         "bucket" => format!("{costs}, {template}; this is {hash}"),
         "overflow" => {
@@ -153,13 +168,14 @@ fn format_counted(applied: &AppliedWhy) -> String {
 
 fn write_bucket(text: &mut String, applied: &AppliedWhy, bucket: &BucketWhy, in_cluster: bool) {
     let limit = applied.limit.unwrap_or(0);
-    let full = match applied.reset_after_ms {
-        Some(0) => "full".to_owned(),
-        Some(ms) => format!("full in {}", wait(ms)),
-        None => "never full".to_owned(),
+    let (label, state) = match (applied.lease_ms, applied.reset_after_ms) {
+        (Some(_), Some(0) | None) => ("slots", " free".to_owned()),
+        (Some(_), Some(ms)) => ("slots", format!(" free; the last lease ends in {}", wait(ms))),
+        (None, Some(0)) => ("level", ", full".to_owned()),
+        (None, Some(ms)) => ("level", format!(", full in {}", wait(ms))),
+        (None, None) => ("level", ", never full".to_owned()),
     };
-    let level = &format!("{} of {limit}, {full}", bucket.level);
-    write_row(text, "level", level);
+    write_row(text, label, &format!("{} of {limit}{state}", bucket.level));
     if !in_cluster {
         return;
     }
@@ -264,6 +280,8 @@ mod tests {
                 unit: "requests".into(),
                 cost: 1,
                 algorithm: Some("token-bucket".into()),
+                lease_ms: None,
+                returns_on_expiry: false,
                 shadow: false,
                 allowed: Some(false),
                 reason: Some("share".into()),
@@ -356,7 +374,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
             may_wait: false,
         };
         for reason in limiter::Reason::ALL.map(limiter::Reason::as_str) {
-            let words = format_next_check(&next(reason));
+            let words = format_next_check(&next(reason), &[]);
             match reason {
                 "ok" => assert_eq!(words, "allowed by `l`"),
                 "banned" => assert!(words.starts_with("denied by `l` (banned)"), "{words}"),
@@ -364,7 +382,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
             }
         }
         let none = NextWhy { limit_name: String::new(), ..next("unmatched") };
-        let words = format_next_check(&none);
+        let words = format_next_check(&none, &[]);
         assert!(words.starts_with("denied: no limit matches (unmatched): the file"), "{words}");
     }
 
@@ -378,7 +396,7 @@ clock: the node's wall clock matches this host's; only window algorithms use it
             delay_ms: Some(1_980),
             may_wait: false,
         };
-        let words = format_next_check(&next);
+        let words = format_next_check(&next, &[]);
         assert_eq!(words, "allowed by `partner`, to act in 1.98 s");
         let mut limit = limit(bucket());
         limit.applied.as_mut().expect("it applies").algorithm = Some("leaky-bucket".into());

@@ -411,6 +411,7 @@ fn limit_record(plan: &Plan, rule: &limiter::Rule) -> Option<AuditRecord> {
         Quota::FixedWindow { .. }
         | Quota::SlidingWindow { .. }
         | Quota::SlidingLog { .. }
+        | Quota::Concurrency { .. }
         | Quota::Carried => {
             let algorithm =
                 rule.quota().algorithm().expect("a counting quota has an algorithm").to_owned();

@@ -6,9 +6,14 @@ use limiter::{Accuracy, Limit, Quota, Rate, WhenIsolated, Window};
 use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::value::{show_rate, show_time};
-use super::worst_found;
+use super::worst_found::{self, OvershootUnit};
 use crate::ceiling::ClusterProfile;
+use crate::display::count;
 use crate::node::DEFAULT_MAX_WAIT;
+
+/// Stands for a bound that needs the size of the cluster.
+const UNKNOWN_SIZE: &str = "depends on how many members there are, which the file does not say: \
+                            ask a running node (--addr), or set `expect`";
 
 /// Facts about a cluster that a running node knows and the file does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,17 +116,16 @@ pub(super) fn describe_accuracy(
         Quota::FixedWindow { .. } | Quota::SlidingWindow { .. } | Quota::SlidingLog { .. } => {
             return describe_window(deployment, quota);
         }
+        Quota::Concurrency { limit: slots, .. } => {
+            return describe_slots(deployment, limit, *slots, is_short);
+        }
     };
     let exact = describe_exact(burst, rate);
     let (cluster, profile) = match deployment {
         Deployment::Standalone => {
             return vec![("proven:", format!("exact: {exact} in any window of t"))];
         }
-        Deployment::UnknownSize(_) => {
-            let unknown = "depends on how many members there are, which the file does not say: \
-                           ask a running node (--addr), or set `expect`";
-            return vec![("proven:", unknown.into())];
-        }
+        Deployment::UnknownSize(_) => return vec![("proven:", UNKNOWN_SIZE.into())],
         Deployment::Cluster(_, profile) if profile.members < 2 => {
             let words = format!("exact: {exact} in any window of t, while it is the only member");
             return vec![("proven:", words)];
@@ -130,26 +134,16 @@ pub(super) fn describe_accuracy(
     };
     let ceiling = profile.ceiling(limit.accuracy, quota).expect("a bucket has a ceiling");
     let at_most = format!("at most {exact} + {ceiling} in any window of t");
-    let found = describe_found(profile, limit.accuracy, burst, is_short);
+    let found = describe_found(profile, limit.accuracy, burst, OvershootUnit::Units, is_short);
     if is_short {
         let proven = ("proven:", format!("{at_most}, while every member reaches all others"));
         return std::iter::once(proven).chain(found).collect();
     }
-    let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
     let mut lines = vec![
         ("proven:", format!("{at_most}, while every member reaches all others")),
         ("", format!("and acknowledges within {} ms", profile.acknowledged_within_ms())),
     ];
-    match limit.when_isolated {
-        WhenIsolated::Split | WhenIsolated::Deny => lines.extend([
-            ("proven:", "during a partition, the quotas of all groups sum to the limit,".into()),
-            ("", format!("until one forgets the other ({forgotten})")),
-        ]),
-        WhenIsolated::Allow => lines.push((
-            "not proven:",
-            "during a partition: an isolated member allows everything".into(),
-        )),
-    }
+    lines.extend(describe_partition(cluster, limit.when_isolated));
     lines.extend([
         (
             "not proven:",
@@ -159,6 +153,49 @@ pub(super) fn describe_accuracy(
     ]);
     lines.extend(found);
     lines
+}
+
+fn describe_partition(
+    cluster: &ClusterConfig,
+    when_isolated: WhenIsolated,
+) -> Vec<(&'static str, String)> {
+    let forgotten = show_time(cluster.member.forget_after.as_nanos(), 1);
+    match when_isolated {
+        WhenIsolated::Split | WhenIsolated::Deny => vec![
+            ("proven:", "during a partition, the quotas of all groups sum to the limit,".into()),
+            ("", format!("until one forgets the other ({forgotten})")),
+        ],
+        WhenIsolated::Allow => {
+            vec![("not proven:", "during a partition: an isolated member allows everything".into())]
+        }
+    }
+}
+
+/// Describes a concurrency limit. It is exact on one node, and has no proven ceiling in a cluster.
+fn describe_slots(
+    deployment: &Deployment<'_>,
+    limit: &Limit,
+    slots: u64,
+    is_short: bool,
+) -> Vec<(&'static str, String)> {
+    let exact = format!("exact: at most {} taken at a time", count(slots, "slot"));
+    match deployment {
+        Deployment::Standalone => vec![("proven:", exact)],
+        Deployment::UnknownSize(_) => vec![("worst found:", UNKNOWN_SIZE.into())],
+        Deployment::Cluster(_, profile) if profile.members < 2 => {
+            vec![("proven:", format!("{exact}, while it is the only member"))]
+        }
+        Deployment::Cluster(cluster, profile) => {
+            let mut lines = match is_short {
+                true => Vec::new(),
+                false => describe_partition(cluster, limit.when_isolated),
+            };
+            lines.push(("not proven:", "a ceiling for the slots of a cluster".into()));
+            let counted = OvershootUnit::Slots;
+            lines.extend(describe_found(profile, limit.accuracy, slots, counted, is_short));
+            lines
+        }
+    }
 }
 
 /// Describes windows and logs. Their bound on one node follows from the algorithm, but they have no
@@ -198,9 +235,10 @@ fn describe_found(
     profile: &ClusterProfile,
     accuracy: Accuracy,
     burst: u64,
+    counted: OvershootUnit,
     is_short: bool,
 ) -> Vec<(&'static str, String)> {
-    let lines = worst_found::describe(accuracy, profile.members, burst, is_short);
+    let lines = worst_found::describe(accuracy, profile.members, burst, counted, is_short);
     let labels = std::iter::once("worst found:").chain(std::iter::repeat(""));
     labels.zip(lines).collect()
 }

@@ -5,7 +5,9 @@
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
-use limiter::{CARRIED, Lists, Plan, RULES_MAX, Unmatched, WhenFull};
+use limiter::{
+    CARRIED, DEFAULT_RESERVATIONS_MAX, Lists, OnExpiry, Plan, RULES_MAX, Unmatched, WhenFull,
+};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -14,7 +16,7 @@ use super::admin::read_admin;
 use super::audit::read_audit;
 use super::characters::{string_warnings, syntax_cause};
 use super::cluster::{CLUSTER, ClusterConfig, HostOverrides, NODE_CLUSTER, read_cluster};
-use super::envoy::read_mappings;
+use super::envoy::{read_mappings, with_descriptor_limits};
 use super::error::{ConfigErrors, LineIndex, Problems, SourceSpan, quoted};
 use super::headers::read_headers;
 use super::limits::{LimitSettings, ParsedLimit, read_limits, report_plan_error};
@@ -47,6 +49,8 @@ pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 pub const MEMORY_BYTES_MAX: u64 = 64 << 30;
 /// The maximum of `memory.max_entries`. It exceeds any memory, so a larger value is a typo.
 pub const ENTRIES_MAX: u64 = 1_000_000_000_000;
+/// The maximum of `memory.reservations`. Every node keeps all of them, in gigabytes at this bound.
+pub const RESERVATIONS_MAX: u64 = 10_000_000;
 
 /// The error message for a file without limits.
 const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\
@@ -61,7 +65,7 @@ pub struct Config {
     pub listen: Listen,
     /// The node's cluster. `None` means that the node is standalone.
     pub cluster: Option<ClusterConfig>,
-    /// The size limits of the bucket tables.
+    /// The size limits of the bucket tables and of the reservations.
     pub memory: MemoryConfig,
     /// The folder in which the node keeps its usage. `None` means that it stores nothing.
     pub storage: Option<PathBuf>,
@@ -96,7 +100,7 @@ impl Config {
     }
 }
 
-/// The size limits of the bucket tables.
+/// The size limits of the bucket tables and of the reservations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryConfig {
     /// Memory for the tables, in bytes: [`MEMORY_BYTES_MIN`] to [`MEMORY_BYTES_MAX`].
@@ -105,11 +109,18 @@ pub struct MemoryConfig {
     pub max_entries: Option<u64>,
     /// How a new key is treated when the tables are full and no bucket is idle.
     pub when_full: WhenFull,
+    /// The most open reservations, 1 to [`RESERVATIONS_MAX`].
+    pub reservations: usize,
 }
 
 impl Default for MemoryConfig {
     fn default() -> Self {
-        Self { max_bytes: DEFAULT_MEMORY_BYTES, max_entries: None, when_full: WhenFull::Overflow }
+        Self {
+            max_bytes: DEFAULT_MEMORY_BYTES,
+            max_entries: None,
+            when_full: WhenFull::Overflow,
+            reservations: DEFAULT_RESERVATIONS_MAX,
+        }
     }
 }
 
@@ -222,10 +233,15 @@ fn read(
         true => with_per_request_limit(plan, &limits, problems)?,
         false => plan,
     };
+    let (plan, envoy_warning) = match listen.envoy.unix || !listen.envoy.tcp.is_empty() {
+        true => with_descriptor_limits(plan),
+        false => (plan, None),
+    };
     // `read_lists` has already reported, with both lines, any subject that is in both lists.
     let plan = plan.with_lists(lists.clone()).map_err(|why| problems.add_about_file(why)).ok()?;
     let (paths, path_warnings) = choose_paths(paths, &plan, &envoy);
     let mut warnings = listen.warnings();
+    warnings.extend(envoy_warning);
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
     warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
     Some(Config {
@@ -269,7 +285,12 @@ fn compile(
     problems: &mut Problems,
 ) -> Option<Plan> {
     let list = limits.iter().map(|read| read.limit.clone()).collect();
-    Plan::compile(list, unmatched).map_err(|error| report_plan_error(&error, limits, problems)).ok()
+    let plan = Plan::compile(list, unmatched);
+    let plan = plan.map_err(|error| report_plan_error(&error, limits, problems)).ok()?;
+    let others = limits.iter().filter(|read| read.on_expiry != OnExpiry::default());
+    Some(others.fold(plan, |plan, read| {
+        plan.with_on_expiry(&read.limit.name, read.on_expiry).expect("the plan has this limit")
+    }))
 }
 
 /// Adds the per-request limit, which the Redis listener needs.
@@ -406,10 +427,13 @@ fn read_memory(mut section: ConfigSection<'_, '_>, problems: &mut Problems) -> M
         ("deny", Ok(WhenFull::Deny)),
     ];
     let when_full = section.take_word("when_full", &words, problems);
+    let reservations = section.take_integer("reservations", 1..=RESERVATIONS_MAX, problems);
+    let reservations = reservations.map(|it| usize::try_from(*it.get_ref()).expect("in range"));
     section.finish(problems);
     MemoryConfig {
         max_bytes: max.map_or(default.max_bytes, Spanned::into_inner),
         max_entries: max_entries.map(Spanned::into_inner),
         when_full: when_full.unwrap_or(default.when_full),
+        reservations: reservations.unwrap_or(default.reservations),
     }
 }

@@ -5,7 +5,7 @@
 use std::fmt;
 
 use limiter::{
-    CARRIED, Limit, Lists, Missing, Override, Quota, Rule, Selector, Subject, Unmatched,
+    CARRIED, Limit, Lists, Missing, OnExpiry, Override, Quota, Rule, Selector, Subject, Unmatched,
     WhenIsolated, Window,
 };
 
@@ -15,16 +15,18 @@ use super::cluster::ClusterConfig;
 use super::error::quoted;
 use super::section::nearest;
 use super::share::RegionShare;
+use super::slots::counts_units;
 use super::value::{show_rate, show_time};
 use super::warnings;
 use super::window::show_calendar;
+use crate::display::count;
 use wire::path::Paths;
 
 /// The most keys to show from one list. The rest are counted.
 const KEYS_SHOWN_MAX: usize = 5;
 /// The most limit names to list when an unknown name resembles none of them.
 const NAMES_SHOWN_MAX: usize = 8;
-/// A sliding log stores one timestamp per unit.
+/// A sliding log stores one timestamp per unit, and a concurrency limit one per slot.
 const LOG_UNIT_BYTES: u64 = 8;
 
 /// No limit has the requested name.
@@ -132,9 +134,9 @@ pub fn explain_measured(
 
 /// Describes the built-in per-request limit, [`limiter::CARRIED`].
 const PER_REQUEST_DESCRIPTION: &str = "\
-limit `cl.throttle` (of the Redis protocol)
+limit `cl.throttle` (of the Redis and Envoy listeners)
   lets through  set per request: a token bucket with the parameters of each call
-  matches       CL.THROTTLE and THROTTLE, and nothing else
+  matches       CL.THROTTLE, THROTTLE, and Envoy descriptors with a `limit`
   key           one bucket for each `{key}`, with the parameters of its last call
   counts        `requests`
 ";
@@ -155,6 +157,7 @@ struct ExplainedRule<'c> {
     exception: Option<&'c Override>,
     line: usize,
     quota: &'c Quota,
+    on_expiry: OnExpiry,
     /// This cluster's share and the undivided quota, which is `None` under `share = "all"`.
     share: Option<(RegionShare, Option<&'c Quota>)>,
     deployment: Deployment<'c>,
@@ -177,11 +180,22 @@ impl<'c> ExplainedRule<'c> {
             None => (None, settings.line),
             Some(index) => (Some(&limit.overrides[index]), settings.override_lines[index]),
         };
-        let (name, quota) = (rule.name(), rule.quota());
+        let (name, quota, on_expiry) = (rule.name(), rule.quota(), rule.on_expiry());
         let whole = settings.undivided_quotas.get(at.override_index.map_or(0, |index| index + 1));
         let share = config.share().map(|share| (share, whole));
         let paths = config.paths;
-        Some(Self { name, limit, exception, line, quota, share, deployment, paths, is_short })
+        Some(Self {
+            name,
+            limit,
+            exception,
+            line,
+            quota,
+            on_expiry,
+            share,
+            deployment,
+            paths,
+            is_short,
+        })
     }
 
     fn key(&self) -> String {
@@ -225,7 +239,15 @@ impl fmt::Display for ExplainedRule<'_> {
             }
         }
         row("key", &self.key())?;
-        row("counts", &quoted(&self.limit.unit))?;
+        match self.quota {
+            Quota::Concurrency { .. } => {
+                row("counts", "one slot for each reservation; a plain check takes none")?;
+            }
+            _ => row("counts", &quoted(&self.limit.unit))?,
+        }
+        if self.on_expiry == OnExpiry::Return && counts_units(self.quota) {
+            row("on expiry", "returns the estimate of a reservation that was not settled")?;
+        }
         if self.limit.missing == Missing::Deny {
             row("missing", "denies a request that lacks an attribute of the key")?;
         }
@@ -330,6 +352,10 @@ fn describe_quota(quota: &Quota) -> String {
         Quota::SlidingLog { limit, period_ns } => {
             format!("at most {limit} in any {}", show_time(u128::from(*period_ns), 1))
         }
+        Quota::Concurrency { limit, lease_ns } => {
+            let lease = show_time(u128::from(*lease_ns), 1);
+            format!("{} at a time, each with a lease of {lease}", count(limit, "call"))
+        }
     }
 }
 
@@ -368,6 +394,11 @@ fn describe_algorithm(quota: &Quota) -> String {
                  bucket that is used up, in addition to its entry"
             )
         }
+        Quota::Concurrency { limit, .. } => format!(
+            "a slot is free again when its reservation is settled or expires; {} B for a bucket \
+             with all slots taken, in addition to its entry and the reservations",
+            u128::from(*limit) * u128::from(LOG_UNIT_BYTES)
+        ),
     };
     let algorithm = quota.algorithm().expect("a quota that counts has an algorithm");
     format!("{algorithm}: {how}")

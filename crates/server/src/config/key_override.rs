@@ -2,11 +2,14 @@
 
 use limiter::{Calendar, LOG_MAX, Quota, Window};
 
+use super::slots::DEFAULT_LEASE_NS;
 use super::value::{parse_duration, parse_rate, show_rate, show_time};
 use super::window::{WindowLimit, WindowPeriod, parse_window_limit, show_calendar};
 
-/// The parameters of an operator's override. Exactly one of `rate`, `limit`, `deny` and `unlimited`
-/// must be set.
+const NEEDS_SLOTS: &str = "the limit is a concurrency limit; give `concurrency`, a number of slots";
+
+/// The parameters of an operator's override. Exactly one of `rate`, `limit`, `concurrency`, `deny`
+/// and `unlimited` must be set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverrideParameters<'t> {
     /// A rate such as `10/s`, for a token or leaky bucket.
@@ -15,6 +18,8 @@ pub struct OverrideParameters<'t> {
     pub burst: Option<u64>,
     /// A count per window such as `5 per 15m`, for a window or log.
     pub limit: Option<&'t str>,
+    /// A number of slots, for a concurrency limit.
+    pub concurrency: Option<u64>,
     /// Denies every request.
     pub deny: bool,
     /// Admits every request.
@@ -28,26 +33,35 @@ impl OverrideParameters<'_> {
     /// # Errors
     /// The message says what is wrong and what to give instead.
     pub fn quota(&self, base: &Quota) -> Result<Quota, String> {
-        let given = [self.rate.is_some(), self.limit.is_some(), self.deny, self.unlimited];
+        let given = [
+            self.rate.is_some(),
+            self.limit.is_some(),
+            self.concurrency.is_some(),
+            self.deny,
+            self.unlimited,
+        ];
         match given.iter().filter(|is_given| **is_given).count() {
             1 => {}
             0 => {
-                return Err("the override has no quota; give a rate, a limit, `deny` or \
-                            `unlimited`"
+                return Err("the override has no quota; give a rate, a limit, `concurrency`, \
+                            `deny` or `unlimited`"
                     .into());
             }
             _ => {
-                return Err("only one of a rate, a limit, `deny` and `unlimited` can be set".into());
+                return Err("only one of a rate, a limit, `concurrency`, `deny` and `unlimited` \
+                            can be set"
+                    .into());
             }
         }
         if self.burst.is_some() && self.rate.is_none() {
             return Err("`burst` has no effect without a rate".into());
         }
-        match (self.rate, self.limit) {
-            (Some(rate), _) => self.bucket(base, rate),
-            (None, Some(limit)) => window(base, limit),
-            (None, None) if self.deny => Ok(Quota::Deny),
-            (None, None) => Ok(Quota::Unlimited),
+        match (self.rate, self.limit, self.concurrency) {
+            (Some(rate), ..) => self.bucket(base, rate),
+            (_, Some(limit), _) => window(base, limit),
+            (.., Some(limit)) => slots(base, limit),
+            _ if self.deny => Ok(Quota::Deny),
+            _ => Ok(Quota::Unlimited),
         }
     }
 
@@ -74,11 +88,12 @@ impl OverrideParameters<'_> {
                 };
                 Err(format!("the limit is a `{word}`; give a count per window, as `{example}`"))
             }
+            Quota::Concurrency { .. } => Err(NEEDS_SLOTS.into()),
         }
     }
 }
 
-/// Formats `quota` as an operator writes it: `100/s burst 500`, `3 per 1h`, `deny`.
+/// Formats `quota` as an operator writes it: `100/s burst 500`, `3 per 1h`, `concurrency 5`.
 pub fn describe_override(quota: &Quota) -> String {
     let time = |ns: u64| show_time(u128::from(ns), 1).replace(' ', "");
     let per = |limit: u64, ns: u64| format!("{limit} per {}", time(ns));
@@ -96,6 +111,7 @@ pub fn describe_override(quota: &Quota) -> String {
         Quota::SlidingWindow { limit, period_ns } | Quota::SlidingLog { limit, period_ns } => {
             per(*limit, *period_ns)
         }
+        Quota::Concurrency { limit, .. } => format!("concurrency {limit}"),
     }
 }
 
@@ -134,6 +150,7 @@ fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
         (Quota::SlidingWindow { .. } | Quota::SlidingLog { .. }, WindowPeriod::Calendar(_)) => {
             Err(needs_fixed_window.into())
         }
+        (Quota::Concurrency { .. }, _) => Err(NEEDS_SLOTS.into()),
         (
             Quota::TokenBucket { .. }
             | Quota::LeakyBucket { .. }
@@ -142,6 +159,20 @@ fn window(base: &Quota, limit: &str) -> Result<Quota, String> {
             | Quota::Carried,
             _,
         ) => Err("the limit is a bucket; give a rate, as `10/s`, and a burst".into()),
+    }
+}
+
+/// Accepts any `base`, because an override in the file may have slots although its limit has none.
+/// The limiter takes the lease from the rule that matches the key, and refuses one without slots.
+fn slots(base: &Quota, limit: u64) -> Result<Quota, String> {
+    let lease_ns = match *base {
+        Quota::Concurrency { lease_ns, .. } => lease_ns,
+        _ => DEFAULT_LEASE_NS,
+    };
+    match limit {
+        0 => Err("a concurrency of 0 lets nothing through; say `deny` instead".into()),
+        1..=LOG_MAX => Ok(Quota::Concurrency { limit, lease_ns }),
+        _ => Err(format!("a key has {LOG_MAX} slots at most, not {limit}")),
     }
 }
 
@@ -161,6 +192,11 @@ mod tests {
 
     const RATE: Rate = Rate { count: 10, period_ns: 1_000_000_000 };
     const BUCKET: Quota = Quota::TokenBucket { rate: RATE, burst: 100 };
+    const SLOTS: Quota = Quota::Concurrency { limit: 10, lease_ns: 7_000_000 };
+
+    fn concurrency(slots: u64) -> OverrideParameters<'static> {
+        OverrideParameters { concurrency: Some(slots), ..OverrideParameters::default() }
+    }
 
     fn rate(text: &str) -> OverrideParameters<'_> {
         OverrideParameters { rate: Some(text), ..OverrideParameters::default() }
@@ -198,6 +234,13 @@ mod tests {
     }
 
     #[test]
+    fn an_override_of_slots_keeps_the_lease() {
+        let quota = concurrency(LOG_MAX).quota(&SLOTS).expect("it is within the bound");
+        assert_eq!(quota, Quota::Concurrency { limit: LOG_MAX, lease_ns: 7_000_000 });
+        assert_eq!(describe_override(&quota), "concurrency 10000");
+    }
+
+    #[test]
     fn the_proposed_count_fits_the_window() {
         let day = Calendar::new(CalendarSpan::Day, "UTC").expect("a zone");
         for window in [Window::Calendar(day), Window::Period(1_000_000)] {
@@ -222,6 +265,11 @@ mod tests {
             (limit("5 per 1s"), &BUCKET, "is a bucket"),
             (limit("10001 per 1s"), &log, "10000 at most"),
             (limit("5 per calendar-day"), &window, "is a `fixed-window`"),
+            (rate("5/s"), &SLOTS, "give `concurrency`"),
+            (limit("5 per 1s"), &SLOTS, "give `concurrency`"),
+            (concurrency(0), &SLOTS, "say `deny`"),
+            (concurrency(LOG_MAX + 1), &SLOTS, "10000 slots at most"),
+            (OverrideParameters { deny: true, ..concurrency(5) }, &SLOTS, "only one"),
         ] {
             let error = exception.quota(base).expect_err(why);
             assert!(error.contains(why), "{error}");

@@ -4,7 +4,7 @@
 //! positions to those errors.
 
 use limiter::{
-    Accuracy, Limit, Missing, Override, PlanError, Quota, RuleAt, Selector, WhenIsolated,
+    Accuracy, Limit, Missing, OnExpiry, Override, PlanError, Quota, RuleAt, Selector, WhenIsolated,
 };
 
 use toml::Spanned;
@@ -16,6 +16,7 @@ use super::quota::{AlgorithmOptions, read_quota};
 use super::section::ConfigSection;
 use super::settings::OVERRIDE;
 use super::share::{DivideError, RegionShare};
+use super::slots::ReservationSettings;
 
 /// Bounds the limiter's messages, which quote the file. The longest endpoint and the proposal for
 /// it still fit.
@@ -39,6 +40,7 @@ pub struct LimitSettings {
 /// A limit with its positions in the file.
 pub(super) struct ParsedLimit<'v> {
     pub(super) limit: Limit,
+    pub(super) on_expiry: OnExpiry,
     pub(super) span: SourceSpan,
     pub(super) override_spans: Vec<SourceSpan>,
     /// The tables of the limit and then of its overrides.
@@ -76,10 +78,12 @@ impl ParsedLimit<'_> {
                     };
                     let instead = "or write `share = \"all\"` in the limit";
                     let span = match error {
-                        DivideError::NoUnits(_) => value_span(table, &["burst", "rate", "limit"]),
+                        DivideError::NoUnits(_) => {
+                            value_span(table, &["burst", "rate", "limit", "concurrency"])
+                        }
                         DivideError::Rate => value_span(table, &["rate"]),
                     };
-                    let span = span.expect("only a rate or a limit is divided");
+                    let span = span.expect("only a quota that counts is divided");
                     problems.add(&span, format!("{what} {name} {why}, {instead}"));
                     continue;
                 }
@@ -134,6 +138,7 @@ fn read_limit<'v>(
     let key = section.take_string("key", problems).map(Spanned::into_inner);
     let unit = section.take_string("unit", problems).map(Spanned::into_inner);
     let (options, quota) = read_quota(&mut section, &AlgorithmOptions::default(), problems);
+    let reservations = ReservationSettings::read(&mut section, problems);
     let accuracy = read_accuracy(&mut section, problems);
     let when_isolated = read_when_isolated(&mut section, problems);
     let missing_words = [("skip", Ok(Missing::Skip)), ("deny", Ok(Missing::Deny))];
@@ -149,7 +154,7 @@ fn read_limit<'v>(
     let overrides: Vec<_> =
         sections.into_iter().map(|section| read_override(section, &options, problems)).collect();
 
-    let name = name?;
+    let (name, overrides) = (name?, overrides.into_iter().collect::<Option<_>>()?);
     let default = Limit::new(*name.get_ref(), quota?);
     let bits = ipv6_prefix.map(|bits| u8::try_from(bits.into_inner()).expect("at most 128"));
     let limit = Limit {
@@ -161,12 +166,13 @@ fn read_limit<'v>(
         shadow,
         accuracy,
         when_isolated,
-        // Dropping an invalid override is safe: it was reported, so the file is never compiled.
-        overrides: overrides.into_iter().flatten().collect(),
+        overrides,
         ..default
     };
+    reservations.check(&limit, problems);
     Some(ParsedLimit {
         limit,
+        on_expiry: reservations.on_expiry,
         span: name.span(),
         override_spans: spans,
         tables,

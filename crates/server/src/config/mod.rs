@@ -27,6 +27,7 @@ mod quota;
 mod section;
 mod settings;
 mod share;
+mod slots;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -42,7 +43,7 @@ use std::path::Path;
 pub use accuracy::ClusterMeasurement;
 pub use checked::{
     Config, DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
-    parse,
+    RESERVATIONS_MAX, parse,
 };
 pub use cluster::{ClusterConfig, MEMBERS_MAX};
 pub use error::{ConfigError, ConfigErrors, ERRORS_MAX};

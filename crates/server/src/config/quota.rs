@@ -5,6 +5,7 @@ use toml::Spanned;
 
 use super::error::{Problems, SourceSpan, printable};
 use super::section::ConfigSection;
+use super::slots::{self, DEFAULT_LEASE_NS};
 use super::value::parse_rate;
 use super::window::{CalendarUnit, WEEKDAYS, WindowLimit, WindowPeriod, parse_window_limit};
 
@@ -23,6 +24,8 @@ pub(super) struct AlgorithmOptions<'v> {
     time_zone: Option<&'v str>,
     /// Applies to calendar weeks.
     week_start: Weekday,
+    /// Applies to concurrency limits.
+    lease_ns: u64,
 }
 
 impl Default for AlgorithmOptions<'_> {
@@ -32,6 +35,7 @@ impl Default for AlgorithmOptions<'_> {
             queue: false,
             time_zone: None,
             week_start: Weekday::Monday,
+            lease_ns: DEFAULT_LEASE_NS,
         }
     }
 }
@@ -43,17 +47,20 @@ enum QuotaAlgorithm {
     FixedWindow,
     SlidingWindow,
     SlidingLog,
+    /// The setting `concurrency` selects it, not `algorithm`.
+    Concurrency,
     /// The value is invalid and has been reported. This suppresses follow-up errors.
     Unknown,
 }
 
 impl QuotaAlgorithm {
-    const WORDS: [(&'static str, Result<Self, &'static str>); 5] = [
+    const WORDS: [(&'static str, Result<Self, &'static str>); 6] = [
         ("token-bucket", Ok(Self::TokenBucket)),
         ("leaky-bucket", Ok(Self::LeakyBucket)),
         ("fixed-window", Ok(Self::FixedWindow)),
         ("sliding-window", Ok(Self::SlidingWindow)),
         ("sliding-log", Ok(Self::SlidingLog)),
+        ("concurrency", Err("it is a setting of its own; write `concurrency = 10`")),
     ];
 
     fn as_str(self) -> &'static str {
@@ -76,6 +83,8 @@ struct RawQuota<'v> {
     limit: Option<Spanned<WindowLimit>>,
     time_zone: Option<&'v str>,
     week_start: Option<Weekday>,
+    concurrency: Option<u64>,
+    lease_ns: Option<u64>,
     deny: Option<bool>,
     unlimited: Option<bool>,
 }
@@ -95,7 +104,7 @@ impl<'v> RawQuota<'v> {
         Self {
             algorithm: match section.has("algorithm") {
                 true => Some(algorithm.unwrap_or(QuotaAlgorithm::Unknown)),
-                false => None,
+                false => section.has("concurrency").then_some(QuotaAlgorithm::Concurrency),
             },
             rate: rate.map(Spanned::into_inner),
             burst,
@@ -103,6 +112,8 @@ impl<'v> RawQuota<'v> {
             limit,
             time_zone,
             week_start,
+            concurrency: slots::read_concurrency(section, problems),
+            lease_ns: slots::read_lease(section, problems),
             deny: deny.map(Spanned::into_inner),
             unlimited: unlimited.map(Spanned::into_inner),
         }
@@ -115,6 +126,7 @@ impl<'v> RawQuota<'v> {
             queue: self.queue.unwrap_or(inherited.queue),
             time_zone: self.time_zone.or(inherited.time_zone),
             week_start: self.week_start.unwrap_or(inherited.week_start),
+            lease_ns: self.lease_ns.unwrap_or(inherited.lease_ns),
         }
     }
 }
@@ -134,8 +146,9 @@ fn read_time_zone<'v>(
     }
 }
 
-/// Reads the quota: exactly one of `rate`, `limit`, `deny` and `unlimited`. Absent algorithm
-/// options come from `inherited`. The quota is `None` only after a problem has been reported.
+/// Reads the quota: exactly one of `rate`, `limit`, `concurrency`, `deny` and `unlimited`. Absent
+/// algorithm options come from `inherited`. The quota is `None` only after a problem has been
+/// reported.
 pub(super) fn read_quota<'v>(
     section: &mut ConfigSection<'v, '_>,
     inherited: &AlgorithmOptions<'v>,
@@ -152,6 +165,7 @@ pub(super) fn read_quota<'v>(
 enum QuotaSetting {
     Rate,
     Limit,
+    Concurrency,
     Deny,
     Unlimited,
 }
@@ -174,7 +188,7 @@ fn quota(
                 _ => ("unlimited", Quota::Unlimited),
             };
             // These settings still matter if there are overrides to inherit them.
-            let names = ["algorithm", "queue", "time_zone", "week_start"];
+            let names = ["algorithm", "queue", "time_zone", "week_start", "lease"];
             let useless = names.into_iter().filter(|_| !section.has("override"));
             let mut useless = useless.filter_map(|name| Some((name, section.name_span(name)?)));
             if let Some((name, span)) = useless.next() {
@@ -183,6 +197,18 @@ fn quota(
                 return None;
             }
             Some(quota)
+        }
+        QuotaSetting::Concurrency => {
+            slots::refuse_other_algorithms(section, problems)?;
+            Some(Quota::Concurrency { limit: raw.concurrency?, lease_ns: options.lease_ns })
+        }
+        QuotaSetting::Rate | QuotaSetting::Limit if algorithm == QuotaAlgorithm::Concurrency => {
+            problems.add(
+                &at,
+                "the limit is a concurrency limit; write `concurrency = 10`, or give this \
+                 override its own `algorithm`",
+            );
+            None
         }
         QuotaSetting::Rate if algorithm.is_bucket() => bucket(section, raw, options, problems),
         QuotaSetting::Limit if !algorithm.is_bucket() => window(section, raw, options, problems),
@@ -224,11 +250,12 @@ fn find_quota_setting(
     let is_set = |setting: &QuotaSetting| match setting {
         QuotaSetting::Deny => raw.deny != Some(false),
         QuotaSetting::Unlimited => raw.unlimited != Some(false),
-        QuotaSetting::Rate | QuotaSetting::Limit => true,
+        QuotaSetting::Rate | QuotaSetting::Limit | QuotaSetting::Concurrency => true,
     };
     let names = [
         ("rate", QuotaSetting::Rate),
         ("limit", QuotaSetting::Limit),
+        ("concurrency", QuotaSetting::Concurrency),
         ("deny", QuotaSetting::Deny),
         ("unlimited", QuotaSetting::Unlimited),
     ];
@@ -243,6 +270,9 @@ fn find_quota_setting(
             true => "`burst` has no effect without `rate`; write `rate = \"10/s\"` as well (an \
                      override takes neither from its limit)"
                 .into(),
+            false if algorithm == QuotaAlgorithm::Concurrency => {
+                "`burst` has no effect: a concurrency limit has none; drop it".into()
+            }
             false => {
                 format!("`burst` has no effect: a `{}` has none; drop it", algorithm.as_str())
             }
@@ -253,28 +283,48 @@ fn find_quota_setting(
     let mut all = all.into_iter();
     match (all.next(), all.next()) {
         (None, _) => {
-            let example = match algorithm.is_bucket() {
-                true => "rate = \"10/s\"",
-                false => "limit = \"5 per 15m\"",
-            };
-            problems.add(
-                section.span(),
-                format!(
-                    "no quota is set; write `{example}`, `deny = true` or \
-                     `unlimited = true`"
-                ),
-            );
+            report_no_quota(section, algorithm, problems);
             None
         }
-        (Some((_, first)), Some((_, second))) => {
-            problems.add_pair(
-                &second,
-                &first,
-                "only one of `rate`, `limit`, `deny` and `unlimited` can be set; drop the others",
-            );
+        (Some((one, first)), Some((other, second))) => {
+            problems.add_pair(&second, &first, describe_conflict([one, other]));
             None
         }
         (Some(setting), None) => Some(setting),
+    }
+}
+
+fn report_no_quota(
+    section: &ConfigSection<'_, '_>,
+    algorithm: QuotaAlgorithm,
+    problems: &mut Problems,
+) {
+    if let Some(lease) = section.name_span("lease") {
+        let message = "`lease` has no effect without `concurrency`; write `concurrency = 10` as \
+                       well (an override does not take it from its limit)";
+        return problems.add(&lease, message);
+    }
+    let example = match algorithm {
+        QuotaAlgorithm::Concurrency => "concurrency = 10",
+        _ if algorithm.is_bucket() => "rate = \"10/s\"",
+        _ => "limit = \"5 per 15m\"",
+    };
+    let message =
+        format!("no quota is set; write `{example}`, `deny = true` or `unlimited = true`");
+    problems.add(section.span(), message);
+}
+
+fn describe_conflict(settings: [QuotaSetting; 2]) -> &'static str {
+    use QuotaSetting::{Concurrency, Limit, Rate};
+    match settings {
+        [Concurrency, Rate | Limit] | [Rate | Limit, Concurrency] => {
+            "a limit counts either units over time or calls in flight; give `concurrency` its own \
+             `[[limit]]`, and both will apply"
+        }
+        _ => {
+            "only one of `rate`, `limit`, `concurrency`, `deny` and `unlimited` can be set; drop \
+             the others"
+        }
     }
 }
 
@@ -287,6 +337,7 @@ fn bucket(
     for name in ["time_zone", "week_start"] {
         refuse_without_calendar(section, name, problems)?;
     }
+    slots::refuse_lease(section, problems)?;
     let is_leaky = options.algorithm == QuotaAlgorithm::LeakyBucket;
     if let Some(span) = section.name_span("queue").filter(|_| !is_leaky) {
         let what = "only a leaky bucket has one; write `algorithm = \"leaky-bucket\"`, or drop it";
@@ -322,6 +373,7 @@ fn window(
     options: &AlgorithmOptions<'_>,
     problems: &mut Problems,
 ) -> Option<Quota> {
+    slots::refuse_lease(section, problems)?;
     let word = options.algorithm.as_str();
     if let Some(span) = section.name_span("queue") {
         let what = format!("only a leaky bucket has one, and this is a `{word}`; drop it");
@@ -619,8 +671,8 @@ mod tests {
             (format!("{fixed}{day}time_zone = \"Berlin\""), "there is no time zone `Berlin`"),
             (format!("{fixed}{day}time_zone = \"CEST+2\""), "there is no time zone `CEST+2`"),
             (format!("{fixed}{day}time_zone = \"\""), "there is no time zone ``"),
-            (format!("{fixed}{minute}rate = \"1/s\""), "only one of `rate`, `limit`, `deny` and"),
-            (format!("{fixed}{minute}deny = true"), "only one of `rate`, `limit`, `deny` and"),
+            (format!("{fixed}{minute}rate = \"1/s\""), "only one of `rate`, `limit`, "),
+            (format!("{fixed}{minute}deny = true"), "only one of `rate`, `limit`, "),
             ("deny = true\nalgorithm = \"fixed-window\"".into(), "no effect with `deny = true`"),
             ("unlimited = true\nqueue = true".into(), "no effect with `unlimited = true`"),
         ];

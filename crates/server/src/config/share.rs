@@ -124,6 +124,9 @@ impl RegionShare {
             Quota::SlidingLog { limit, period_ns } => {
                 Quota::SlidingLog { limit: units(*limit)?, period_ns: *period_ns }
             }
+            Quota::Concurrency { limit, lease_ns } => {
+                Quota::Concurrency { limit: units(*limit)?, lease_ns: *lease_ns }
+            }
         })
     }
 }

@@ -19,112 +19,13 @@ mod decisions;
 mod messages;
 mod saved;
 mod share;
+mod slots;
 
 const SHIPPED: &str = include_str!("../../../../cluster.toml");
 const MANUAL: &str = include_str!("../../../../docs/configuration.md");
 const ONE_LIMIT: &str = "[[limit]]\nname = \"a\"\nrate = \"10/s\"\n";
 /// A file that uses most settings.
-const FULL: &str = r#"
-unmatched = "deny"
-show_keys = true
-
-[listen]
-udp = ["127.0.0.1:7400", "[::1]:7400"]
-http = "127.0.0.1:7480"
-unix = "run/{node}.sock"
-unix_mode = 0o660
-unix_group = "www-data"
-
-[memory]
-max = "64MiB"
-max_entries = 100_000
-when_full = "deny"
-
-[allow]
-keys = ["monitor"]
-ips = ["10.0.0.0/8", "2001:db8::/32"]
-
-[ban]
-keys = ["mallory", "eve"]
-ips = "192.0.2.7"
-
-[audit]
-dir = "run/{node}-audit"
-sample = "1/8"
-max_bytes = "8MiB"
-
-[[limit]]
-name = "search"
-endpoint = "POST /search"
-attributes = { plan = "free" }
-key = "{ip}"
-keys = ["10.0.0.1", "10.0.0.2"]
-unit = "tokens"
-algorithm = "token-bucket"
-rate = "20/s"
-burst = 60
-accuracy = "fast"
-when_isolated = "deny"
-missing = "deny"
-ipv6_prefix = 56
-shadow = true
-
-  [[limit.override]]
-  name = "one"
-  keys = ["10.0.0.1"]
-  attributes = { tenant = "x" }
-  rate = "100/h"
-  burst = 5
-
-  [[limit.override]]
-  attributes = { tenant = "y" }
-  unlimited = true
-
-[[limit]]
-name = "closed"
-endpoint = "/admin/*"
-deny = true
-
-[[limit]]
-name = "plan"
-algorithm = "fixed-window"
-limit = "1000 per calendar-week"
-time_zone = "Europe/Berlin"
-week_start = "sunday"
-
-  [[limit.override]]
-  attributes = { plan = "pro" }
-  algorithm = "leaky-bucket"
-  rate = "50/s"
-  queue = true
-
-  [[limit.override]]
-  attributes = { plan = "free" }
-  algorithm = "sliding-log"
-  limit = "5 per 15m"
-
-[cluster]
-name = "edge"
-listen = "0.0.0.0:7401"
-advertise = "192.0.2.8:7401"
-peers = ["edge-1:7401", "192.0.2.7:7401", "[2001:db8::7]:7401"]
-secret = "{node}.secret"
-sync_interval = "50ms"
-expect = 5
-ready = "early"
-region = "eu-1"
-forget_after = "5m"
-tls = { ca = "tls/ca.pem", cert = "/etc/{node}.pem", key = "{node}.key" }
-
-[node.edge-2.listen]
-http = false
-unix = false
-
-[node.edge-2.cluster]
-listen = "127.0.0.1:7402"
-advertise = "192.0.2.9:7402"
-region = "eu-2"
-"#;
+const FULL: &str = include_str!("tests/full.toml");
 /// The required settings of `[cluster]`.
 const CLUSTER_LINES: [&str; 4] = [
     "name = \"edge\"",
@@ -234,8 +135,12 @@ fn every_setting_is_read() {
     let unix = config.listen.unix.as_ref().expect("a unix socket");
     assert_eq!(unix.path, PathBuf::from("etc/run/edge-1.sock"));
     assert_eq!((unix.mode, unix.group.as_deref()), (0o660, Some("www-data")));
-    let memory =
-        MemoryConfig { max_bytes: 64 << 20, max_entries: Some(100_000), when_full: WhenFull::Deny };
+    let memory = MemoryConfig {
+        max_bytes: 64 << 20,
+        max_entries: Some(100_000),
+        when_full: WhenFull::Deny,
+        reservations: 5_000,
+    };
     assert_eq!(config.memory, memory);
     let audit = config.audit.as_ref().expect("a record");
     assert_eq!(audit.dir, PathBuf::from("etc/run/edge-1-audit"));
@@ -265,10 +170,11 @@ fn every_setting_is_read() {
     let week = CalendarSpan::Week(Weekday::Sunday);
     let window = Window::Calendar(Calendar::new(week, "Europe/Berlin").expect("a zone"));
     assert_eq!(plan.quota, Quota::FixedWindow { limit: 1_000, window });
-    let [queue, log] = &plan.overrides[..] else { panic!("two overrides") };
+    let [queue, log, slots] = &plan.overrides[..] else { panic!("three overrides") };
     let burst = 50;
     assert_eq!(queue.quota, Quota::LeakyBucket { rate: rate(50, second), burst, queue: true });
     assert_eq!(log.quota, Quota::SlidingLog { limit: 5, period_ns: 900 * second });
+    assert_eq!(slots.quota, Quota::Concurrency { limit: 10, lease_ns: 120 * second });
 
     assert_eq!((search.accuracy, search.when_isolated), (Accuracy::Fast, WhenIsolated::Deny));
     let settings = &config.limit_settings[0];

@@ -123,7 +123,7 @@ struct Capacity {
     word: &'static str,
     units: u64,
     /// The time to refill completely, as numerator and denominator. `None` means a calendar window,
-    /// whose length varies but is many hours.
+    /// whose length varies but is many hours, or slots, which return when their calls end.
     full_ns: Option<(u128, u128)>,
 }
 
@@ -137,6 +137,7 @@ impl Capacity {
                 ("burst", burst, Some((full_ns, u128::from(rate.count))))
             }
             Quota::FixedWindow { limit, window: Window::Calendar(_) } => ("limit", limit, None),
+            Quota::Concurrency { limit, .. } => ("concurrency", limit, None),
             Quota::FixedWindow { limit, window: Window::Period(period_ns) }
             | Quota::SlidingWindow { limit, period_ns }
             | Quota::SlidingLog { limit, period_ns } => {

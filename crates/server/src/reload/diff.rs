@@ -50,6 +50,7 @@ impl SettingHashes {
         values.add("allow", &config.lists.allow);
         values.add("ban", &config.lists.ban);
         values.add("envoy", &config.envoy);
+        values.add("memory.reservations", &config.memory.reservations);
         values.add("admin.token_file", &config.admin);
         if let Some(cluster) = &config.cluster {
             for (name, value) in cluster.reloadable_settings() {
@@ -151,6 +152,7 @@ mod tests {
             ("", "[allow]\nkeys = \"a\"\n", "allow"),
             ("[ban]\nips = \"::1\"\n", "[ban]\nips = \"::2\"\n", "ban"),
             ("", "[[envoy]]\ndescriptor = \"a\"\nkey = \"{a}\"\n", "envoy"),
+            ("", "[memory]\nreservations = 7\n", "memory.reservations"),
             ("", "[admin]\ntoken_file = \"t\"\n", "admin.token_file"),
             (CLUSTER, &CLUSTER.replace("n.pem", "m.pem"), "cluster.tls.cert"),
             (CLUSTER, &format!("{CLUSTER}secret = \"s\"\n"), "cluster.secret"),

@@ -16,6 +16,7 @@ use self::diff::SettingHashes;
 pub use self::state::{FileState, ReloadFailure, Reloads};
 use self::watch::{FileContent, hash_content};
 use crate::config::{self, Config, ConfigErrors};
+use crate::labels::ListenerKind;
 use crate::node::Node;
 
 /// Reloads the configuration file of a node.
@@ -238,13 +239,14 @@ fn activate(
 ) -> Result<Activation, ReloadError> {
     let (restart_only, reloadable) =
         (SettingHashes::restart_only(&config), SettingHashes::reloadable(&config));
-    let Config { plan, warnings, envoy, show_keys, headers, paths, cluster, .. } = config;
-    let plan = if has_per_request_limit { with_per_request_limit(plan)? } else { plan };
+    let Config { plan, warnings, envoy, show_keys, headers, paths, cluster, memory, .. } = config;
+    let plan = if has_per_request_limit { with_per_request_limit(node, plan)? } else { plan };
     let limits = node.limiter().replace(node.clock().now_ns(), plan);
     let limits = limits.map_err(ReloadError::Limits)?;
     for warning in &warnings {
         tracing::warn!("{warning}");
     }
+    node.limiter().set_reservations_max(memory.reservations);
     node.set_mappings(envoy);
     node.set_show_keys(show_keys);
     node.headers().set(headers);
@@ -260,15 +262,16 @@ fn activate(
     })
 }
 
-/// Adds the per-request limit. The Redis listener stays open until a restart, even if the new file
-/// no longer enables it.
-fn with_per_request_limit(plan: Plan) -> Result<Plan, ReloadError> {
+/// Adds the per-request limit. Its listeners stay open until a restart, even if the new file no
+/// longer enables them. Only the Redis listener cannot work without it.
+fn with_per_request_limit(node: &Node, plan: Plan) -> Result<Plan, ReloadError> {
     if plan.rules().iter().any(Rule::is_carried) {
         return Ok(plan);
     }
     let is_taken = plan.limits().iter().any(|limit| limit.name == CARRIED);
-    let plan = plan.with_carried();
-    match !is_taken && plan.rules().iter().any(Rule::is_carried) {
+    let plan = if is_taken { plan } else { plan.with_carried() };
+    let is_required = node.addresses().iter().any(|it| it.listener == ListenerKind::Redis);
+    match !is_required || plan.rules().iter().any(Rule::is_carried) {
         true => Ok(plan),
         false => Err(ReloadError::PerRequestLimit),
     }

@@ -91,6 +91,7 @@ fn build(
     let (audit, receiver) = config.audit.as_ref().map(|it| AuditHandle::new(it.sample)).unzip();
     let sync_interval_ns = cluster.as_ref().map_or(0, |(cluster, _)| cluster.sync_interval_ns());
     let engine = start_engine(cluster, plan, store, audit.as_ref().map(AuditHandle::observer))?;
+    engine.limiter().set_reservations_max(memory.reservations);
     if let (Some(settings), Some(receiver)) = (config.audit, receiver) {
         session::start(&settings, &name, &engine, sync_interval_ns, receiver)
             .map_err(ServerError::Audit)?;
@@ -103,6 +104,7 @@ fn build(
 
     let identity = UsageIdentity { folder, fingerprint: node.limiter().fingerprint(), secret };
     let (storage, restored) = storage.map(|it| it.load(node.limiter(), identity)).unzip();
+    node.adopt_reservations();
     Ok(Assembled {
         node: node.with_storage(storage),
         identity,

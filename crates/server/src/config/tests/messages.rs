@@ -24,7 +24,8 @@ impl SettingInFile {
         let (replaced, needed) = match lines.split(' ').next().expect("a name") {
             "limit" => ("rate", "algorithm = \"fixed-window\""),
             "time_zone" | "week_start" => ("rate", week),
-            "deny" | "unlimited" => ("rate", ""),
+            "deny" | "unlimited" | "concurrency" => ("rate", ""),
+            "lease" => ("rate", "concurrency = 10"),
             "algorithm" if lines.contains("limit =") => ("rate", ""),
             "algorithm" if !lines.contains("bucket") => ("rate", "limit = \"5 per 15m\""),
             "queue" => (self.name, "algorithm = \"leaky-bucket\""),

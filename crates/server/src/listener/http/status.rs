@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use limiter::RuleCounts;
+use limiter::{ReservationCounts, Rule, RuleCounts};
 use serde::{Deserialize, Serialize};
 
 use super::cluster_status::ClusterStatusJson;
@@ -32,6 +32,9 @@ pub struct NodeStatusJson {
     /// The size and counters of the bucket store.
     #[serde(flatten)]
     pub store: StoreStatus,
+    /// The reservations that the node knows, and their counters.
+    #[serde(default)]
+    pub reservations: ReservationStatus,
     /// The state of the configuration file.
     #[serde(default)]
     pub file: FileStatus,
@@ -75,6 +78,30 @@ pub struct StoreStatus {
     pub full: u64,
     /// Debits clipped at the maximum debt of a bucket.
     pub debits_clipped: u64,
+}
+
+/// The reservations that a node knows, and their counters since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReservationStatus {
+    /// The open reservations of the whole cluster.
+    pub open: u64,
+    /// The bound on `open`, and separately on `ended`.
+    pub max: u64,
+    /// The ended reservations that the node remembers.
+    pub ended: u64,
+    /// Reservations granted here.
+    pub granted: u64,
+    /// Reservations that expired unsettled while this node kept them.
+    pub expired: u64,
+    /// Reservations that were denied because `max` were open.
+    pub refused: u64,
+}
+
+impl From<ReservationCounts> for ReservationStatus {
+    fn from(counts: ReservationCounts) -> Self {
+        let ReservationCounts { open, max, ended, granted, expired, refused, .. } = counts;
+        Self { open, max, ended, granted, expired, refused }
+    }
 }
 
 /// The state of the configuration file and its reloads.
@@ -155,6 +182,9 @@ impl AuditStatus {
 pub struct LimitStatus {
     /// `name` or `name/override`.
     pub name: String,
+    /// The algorithm, or `concurrency`. `None` means that the rule counts nothing.
+    #[serde(default)]
+    pub algorithm: Option<String>,
     /// Checks allowed.
     pub allowed: u64,
     /// Checks denied.
@@ -175,11 +205,12 @@ pub struct LimitStatus {
 }
 
 impl LimitStatus {
-    fn new(name: &str, counts: &RuleCounts) -> Self {
+    fn new(rule: &Rule, counts: &RuleCounts) -> Self {
         let RuleCounts { allowed, denied, shadow_denied, peeks, .. } = *counts;
         let RuleCounts { debits, refunds, units, share_denied, .. } = *counts;
         Self {
-            name: name.to_owned(),
+            name: rule.name().to_owned(),
+            algorithm: rule.quota().algorithm().map(str::to_owned),
             allowed,
             denied,
             shadow_denied,
@@ -235,12 +266,13 @@ impl NodeStatusJson {
                 full: counts.full,
                 debits_clipped: counts.debits_clipped,
             },
+            reservations: limiter.reservation_counts().into(),
             file: FileStatus::of(node, &plan),
             cluster: member.as_ref().map(ClusterStatusJson::new),
             process: node.restarts().status(),
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),
-            limits: rules.map(|(rule, counts)| LimitStatus::new(rule.name(), counts)).collect(),
+            limits: rules.map(|(rule, counts)| LimitStatus::new(rule, counts)).collect(),
             listeners: ListenerKind::ALL.map(|listener| listener_status(node, listener)).into(),
         }
     }

@@ -1,7 +1,7 @@
 //! The response of `GET /v1/why`, which explains a decision. `rlnode why` also reads it.
 
 use limiter::{Applied, BucketState, Counted, Fit, Lack, LimitWhy, Plan, Request, RequestError};
-use limiter::{Selector, Wait};
+use limiter::{OnExpiry, Quota, Selector, Wait};
 use serde::{Deserialize, Serialize};
 
 use super::cluster_status::PeerStatusJson;
@@ -98,6 +98,12 @@ pub struct AppliedWhy {
     /// The algorithm, as named in the configuration. `None` means that the rule counts nothing.
     #[serde(default)]
     pub algorithm: Option<String>,
+    /// The lease of a slot in milliseconds. `None` means that this is no concurrency limit.
+    #[serde(default)]
+    pub lease_ms: Option<u64>,
+    /// Whether the estimate of an expired reservation is returned, as `on_expiry` says.
+    #[serde(default)]
+    pub returns_on_expiry: bool,
     /// Whether this is a shadow limit, which counts and reports but never denies.
     pub shadow: bool,
     /// Whether the rule would allow the check. `None` means that the rule is skipped.
@@ -291,6 +297,11 @@ fn applied_of(node: &Node, plan: &Plan, applied: &Applied<'_>) -> AppliedWhy {
         unit: limit.map(|limit| limit.unit.clone()).unwrap_or_default(),
         cost: applied.cost,
         algorithm: rule.quota().algorithm().map(str::to_owned),
+        lease_ms: match rule.quota() {
+            Quota::Concurrency { lease_ns, .. } => Some(lease_ns / NS_PER_MS),
+            _ => None,
+        },
+        returns_on_expiry: rule.on_expiry() == OnExpiry::Return,
         shadow: limit.is_some_and(|limit| limit.shadow),
         allowed: verdict.map(|verdict| verdict.allowed),
         reason: verdict.map(|verdict| verdict.reason.as_str().to_owned()),
