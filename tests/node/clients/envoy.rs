@@ -197,6 +197,40 @@ fn bytes_are_charged_at_the_end_of_a_stream() {
     assert_eq!(application.take_request_count(), 91);
 }
 
+/// One descriptor admits a call and charges it, with the limit that an earlier filter has resolved.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn tokens_are_charged_against_the_limit_of_the_descriptor() {
+    const FILTERS: &str = "          http_filters:\n";
+    const METADATA: &str = "          - name: envoy.filters.http.set_metadata
+            typed_config:
+              \"@type\": type.googleapis.com/envoy.extensions.filters.http.set_metadata.v3.Config
+              metadata:
+              - { metadata_namespace: plan, value: { limit: { requests_per_unit: 100, unit: YEAR } } }
+              - { metadata_namespace: io.envoy.ai_gateway, value: { llm_total_token: 40 } }
+";
+    let Some(program) = program() else { return };
+    let node = Node::start(&Config::new(block("toml", "tokens")).listen("envoy = \"127.0.0.1:0\""));
+    let application = Application::start();
+    let rate_limits = block("yaml", "tokens").lines().map(|line| format!("{:20}{line}\n", ""));
+    let rate_limits: String = rate_limits.collect();
+    let envoy = Envoy::start_with(&program, &address_of(&node), &application, true, |mut conf| {
+        let start = conf.find("                    - actions:").expect("the limits of `/download`");
+        let end = conf.find("              - match: { prefix: \"/\" }").expect("the next route");
+        conf.replace_range(start..end, &rate_limits);
+        conf.replace(FILTERS, &format!("{FILTERS}{METADATA}"))
+    });
+    let mut connection = HttpConnection::tcp(envoy.proxy).expect("a connection");
+    let charged = || node.metrics().sum("rlnode_units_total", &[("limit", "cl.throttle")]);
+    for (left, total) in [(100, 40), (60, 80), (20, 120)] {
+        let response = connection.request("GET", "/download", &[("x-user", "alice")], b"");
+        assert_eq!((response.status, response.number("x-ratelimit-remaining")), (200, left));
+        wait_until("the tokens are charged", Duration::from_secs(10), || charged() == total);
+    }
+    assert_eq!(connection.request("GET", "/download", &[("x-user", "alice")], b"").status, 429);
+    assert_eq!(application.take_request_count(), 3);
+}
+
 /// `failure_mode_deny` decides while the node is suspended or dead. Envoy uses the node again once
 /// it returns.
 #[test]

@@ -10,7 +10,7 @@ use http::{HeaderMap, Request};
 use prost::Message;
 use server::listener::envoy::messages::{
     Code, DescriptorEntry, HealthCheckRequest, HealthCheckResponse, RateLimitDescriptor as Wire,
-    RateLimitRequest, RateLimitResponse, UInt64Value,
+    RateLimitOverride, RateLimitRequest, RateLimitResponse, UInt64Value,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Runtime;
@@ -28,6 +28,7 @@ const UNSENT: i32 = -2;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Descriptor {
     entries: Vec<(String, Vec<u8>)>,
+    limit: Option<RateLimitOverride>,
     pub(crate) hits: Option<u64>,
     pub(crate) is_negative: bool,
 }
@@ -41,6 +42,30 @@ impl Descriptor {
     /// A descriptor with one entry, whose value need not be UTF-8.
     pub(crate) fn of_bytes(key: &str, value: &[u8]) -> Self {
         Self { entries: vec![(key.to_owned(), value.to_vec())], ..Self::default() }
+    }
+
+    /// Adds the descriptor's own limit. `unit` is the number of a `RateLimitUnit`.
+    pub(crate) fn with_limit(self, requests_per_unit: u32, unit: i32) -> Self {
+        Self { limit: Some(RateLimitOverride { requests_per_unit, unit }), ..self }
+    }
+
+    /// Sets the descriptor's own cost.
+    pub(crate) fn with_hits(self, hits: u64) -> Self {
+        Self { hits: Some(hits), ..self }
+    }
+
+    /// The descriptor as it is sent.
+    pub(crate) fn to_wire(&self) -> Wire {
+        let entry = |(key, value): &(String, Vec<u8>)| DescriptorEntry {
+            key: key.clone(),
+            value: value.clone(),
+        };
+        Wire {
+            entries: self.entries.iter().map(entry).collect(),
+            limit: self.limit,
+            hits_addend: self.hits.map(|value| UInt64Value { value }),
+            is_negative_hits: self.is_negative,
+        }
     }
 }
 
@@ -59,18 +84,9 @@ pub(crate) fn call(domain: &str, descriptors: &[Descriptor]) -> Call {
 
 impl Call {
     fn bytes(&self) -> Bytes {
-        let entry = |(key, value): &(String, Vec<u8>)| DescriptorEntry {
-            key: key.clone(),
-            value: value.clone(),
-        };
-        let descriptor = |it: &Descriptor| Wire {
-            entries: it.entries.iter().map(entry).collect(),
-            hits_addend: it.hits.map(|value| UInt64Value { value }),
-            is_negative_hits: it.is_negative,
-        };
         framed(&RateLimitRequest {
             domain: self.domain.clone(),
-            descriptors: self.descriptors.iter().map(descriptor).collect(),
+            descriptors: self.descriptors.iter().map(Descriptor::to_wire).collect(),
             hits_addend: self.hits,
         })
     }
@@ -191,11 +207,27 @@ impl GrpcClient {
     }
 
     pub(crate) fn check(&mut self, call: &Call) -> Result<Reply, Failure> {
-        let body = call.bytes();
+        self.check_at(SHOULD_RATE_LIMIT, call)
+    }
+
+    /// Sends `call` to the method at `path`.
+    pub(crate) fn check_at(&mut self, path: &'static str, call: &Call) -> Result<Reply, Failure> {
+        self.send(path, call.bytes()).map(reply_of)
+    }
+
+    /// Sends any message to the method at `path`.
+    pub(crate) fn exchange<Out: Message + Default>(
+        &mut self,
+        path: &'static str,
+        message: &impl Message,
+    ) -> Result<Out, Failure> {
+        let answer = self.send(path, framed(message))?;
+        Ok(Out::decode(&answer[5..]).expect("a message"))
+    }
+
+    fn send(&mut self, path: &'static str, body: Bytes) -> Result<Vec<u8>, Failure> {
         let requests = self.requests.clone();
-        self.runtime
-            .block_on(async { with_timeout(unary(requests, SHOULD_RATE_LIMIT, body)).await })
-            .map(reply_of)
+        self.runtime.block_on(async { with_timeout(unary(requests, path, body)).await })
     }
 
     /// Sends `count` concurrent copies of `call`.
@@ -250,28 +282,20 @@ impl GrpcClient {
     }
 
     pub(crate) fn health(&mut self, service: &str) -> Result<HealthStatus, Failure> {
-        let body = framed(&HealthCheckRequest { service: service.to_owned() });
-        let requests = self.requests.clone();
-        let answer =
-            self.runtime.block_on(async { with_timeout(unary(requests, HEALTH, body)).await })?;
-        let response = HealthCheckResponse::decode(&answer[5..]).expect("a message");
+        let request = HealthCheckRequest { service: service.to_owned() };
+        let response: HealthCheckResponse = self.exchange(HEALTH, &request)?;
         Ok(if response.status == 1 { HealthStatus::Serving } else { HealthStatus::NotServing })
     }
 
     /// Calls the method at `path`, and returns the gRPC status.
     pub(crate) fn method(&mut self, path: &'static str) -> i32 {
-        let requests = self.requests.clone();
-        let pending = async {
-            with_timeout(unary(requests, path, framed(&HealthCheckRequest::default()))).await
-        };
-        self.runtime.block_on(pending).map_or_else(|failure| failure.code, |_| 0)
+        let answer = self.send(path, framed(&HealthCheckRequest::default()));
+        answer.map_or_else(|failure| failure.code, |_| 0)
     }
 
     /// Sends `body` without adding the 5-byte gRPC prefix, and returns the gRPC status.
     pub(crate) fn raw(&mut self, body: Vec<u8>) -> i32 {
-        let requests = self.requests.clone();
-        let pending = async { with_timeout(unary(requests, SHOULD_RATE_LIMIT, body.into())).await };
-        self.runtime.block_on(pending).map_or_else(|failure| failure.code, |_| 0)
+        self.send(SHOULD_RATE_LIMIT, body.into()).map_or_else(|failure| failure.code, |_| 0)
     }
 
     /// Sends bytes that are not HTTP/2, and returns the listener's response.

@@ -1,6 +1,9 @@
-//! `[[envoy]]`: maps the descriptors of Envoy's rate limit filter to checks.
+//! `[[envoy]]`: maps the descriptors of Envoy's rate limit filter to checks. It also makes room
+//! for the limits that descriptors supply.
 
-use limiter::{ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, UNIT_BYTES_MAX};
+use limiter::{
+    ATTRIBUTE_NAME_BYTES_MAX, ATTRIBUTES_MAX, CARRIED, Plan, RULES_MAX, Rule, UNIT_BYTES_MAX,
+};
 use toml::Spanned;
 
 use super::error::{Problems, quoted};
@@ -36,6 +39,20 @@ pub(super) fn read_mappings(
     mappings
 }
 
+/// Adds the per-request limit for the `limit` of descriptors, if `plan` has room for it. A file
+/// without room stays valid, because the Envoy listener works without that limit.
+pub(super) fn with_descriptor_limits(plan: Plan) -> (Plan, Option<String>) {
+    let is_taken = plan.limits().iter().any(|limit| limit.name == CARRIED);
+    let plan = if is_taken { plan } else { plan.with_carried() };
+    let warning = (!plan.rules().iter().any(Rule::is_carried)).then(|| {
+        format!(
+            "the Envoy listener ignores the `limit` of descriptors; to use it, have fewer than \
+             {RULES_MAX} limits and overrides, and none named `{CARRIED}`"
+        )
+    });
+    (plan, warning)
+}
+
 fn read_mapping(
     mut section: ConfigSection<'_, '_>,
     problems: &mut Problems,
@@ -49,7 +66,8 @@ fn read_mapping(
         problems.add(section.span(), message);
     }
     let endpoint = section.take_parsed("endpoint", parse, problems);
-    let debit = section.take_bool("debit", problems).is_some_and(Spanned::into_inner);
+    let [debit, peek_at_zero, ignore_limit] = ["debit", "peek_at_zero", "ignore_limit"]
+        .map(|name| section.take_bool(name, problems).is_some_and(Spanned::into_inner));
     let unit = section.take_parsed("unit", parse_unit, problems).map(Spanned::into_inner);
     let written = section.take_string_table("attributes", problems).unwrap_or_default();
     let attributes = read_attributes(written, parse, problems);
@@ -62,6 +80,8 @@ fn read_mapping(
         endpoint: endpoint.map(Spanned::into_inner).unwrap_or_default(),
         attributes: attributes?,
         debit,
+        peek_at_zero,
+        ignore_limit,
         unit,
     })
 }

@@ -1,16 +1,34 @@
-//! Every descriptor of a decodable Envoy request maps to a request within the limiter's bounds.
+//! Every descriptor of a decodable Envoy or Kuadrant request maps to a request within the limiter's
+//! bounds.
 #![no_main]
 
-use limiter::Request;
+use limiter::{Op, Request};
 use prost::Message;
 use rlnode_fuzz::fuzz_target;
+use server::listener::envoy::descriptor_limit::SuppliedLimit;
 use server::listener::envoy::mapping::{DescriptorMapping, DescriptorMappings, Template};
-use server::listener::envoy::messages::RateLimitRequest;
+use server::listener::envoy::messages::{
+    Duration, KuadrantCommitRequest, KuadrantReserveRequest, RateLimitDescriptor, RateLimitRequest,
+};
 use server::listener::envoy::values::ValuePattern;
 use wire::path::Paths;
 
 fuzz_target!(|bytes: &[u8]| {
-    let Ok(call) = RateLimitRequest::decode(bytes) else { return };
+    if let Ok(call) = RateLimitRequest::decode(bytes) {
+        assert_valid(&call.domain, &call.descriptors);
+    }
+    if let Ok(call) = KuadrantReserveRequest::decode(bytes) {
+        let is_negative = |ttl: Duration| ttl.seconds < 0 || ttl.nanos < 0;
+        assert!(call.ttl.is_none_or(|ttl| ttl.to_std().is_none() == is_negative(ttl)));
+        assert_valid(&call.domain, &call.descriptors);
+    }
+    if let Ok(call) = KuadrantCommitRequest::decode(bytes) {
+        assert_valid(&call.domain, &call.descriptors);
+    }
+});
+
+/// An invalid request would cause an error, and Envoy may admit the call on errors.
+fn assert_valid(domain: &str, descriptors: &[RateLimitDescriptor]) {
     let template = |text| Template::parse(text).expect("a template");
     let mapped = DescriptorMapping {
         descriptor: vec![("a".into(), ValuePattern::Any), ("b".into(), ValuePattern::parse("x*y"))],
@@ -20,14 +38,21 @@ fuzz_target!(|bytes: &[u8]| {
         ..DescriptorMapping::default()
     };
     for mappings in [DescriptorMappings::default(), DescriptorMappings::new(vec![mapped])] {
-        for descriptor in &call.descriptors {
-            let meant = mappings.map_descriptor(Paths::Normal, &call.domain, &descriptor.entries);
+        for descriptor in descriptors {
+            let meant = mappings.map_descriptor(Paths::Normal, domain, &descriptor.entries);
             let mut request = Request::check(&meant.endpoint, &meant.key);
             for (name, value) in &meant.attributes {
                 request = request.with_attribute(name, value);
             }
-            // An invalid request would cause an error, and Envoy may admit the call on errors.
             assert_eq!(request.validate(), Ok(()));
+
+            let identity = mappings.identity(Paths::Normal, domain, &descriptor.entries);
+            let identity = identity.expect("no mapping ignores limits");
+            if let Some(limit) = descriptor.limit.and_then(|it| SuppliedLimit::new(it, &identity)) {
+                let request = limit.request(Op::Check, 1);
+                assert_eq!(request.validate(), Ok(()));
+                assert!(request.terms.is_some_and(|terms| terms.make_a_bucket()));
+            }
         }
     }
-});
+}

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
 use super::STREAMS_MAX;
-use super::service::DESCRIPTORS_MAX;
+use super::descriptor::DESCRIPTORS_MAX;
 
 /// The longest message, in bytes. Envoy may fail open on a refusal, and its client controls the
 /// content of the message, so every possible message must fit. Envoy accepts 60 KiB of headers, and
@@ -86,6 +86,7 @@ fn declared_length(read: &[u8]) -> usize {
 
 /// Counts the fields of `message` and of its descriptors. `None` means that it is malformed.
 fn count_fields(mut message: &[u8]) -> Option<usize> {
+    // Every request that has descriptors has them in this field.
     const DESCRIPTORS: usize = 2;
     let mut count = 0;
     while !message.is_empty() {
@@ -129,6 +130,7 @@ mod tests {
         let entry = DescriptorEntry { key: "user".into(), value: vec![0xff; 300] };
         let descriptor = RateLimitDescriptor {
             entries: vec![entry; 3],
+            limit: None,
             hits_addend: Some(UInt64Value { value: u64::MAX }),
             is_negative_hits: true,
         };

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::stream::{Stream, unfold};
 use tonic::Status;
 
-use super::RATE_LIMIT_SERVICE;
 use super::calls::OpenCall;
 use super::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use super::{KUADRANT_SERVICE, RATE_LIMIT_SERVICE};
 use crate::node::{Node, NodeReadiness};
 use crate::shutdown::{Shutdown, ShutdownPhase};
 
@@ -22,7 +22,7 @@ pub(super) type HealthStream =
     Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send + 'static>>;
 
 fn is_known(service: &str) -> bool {
-    ["", RATE_LIMIT_SERVICE, REFERENCE_SERVICE].contains(&service)
+    ["", RATE_LIMIT_SERVICE, KUADRANT_SERVICE, REFERENCE_SERVICE].contains(&service)
 }
 
 fn serving(node: &Node) -> ServingStatus {

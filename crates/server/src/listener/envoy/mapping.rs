@@ -100,6 +100,10 @@ pub struct DescriptorMapping {
     /// Whether the request is a debit, which is never denied. This suits costs that are known only
     /// afterwards.
     pub debit: bool,
+    /// Whether a cost of 0 asks if a whole unit is left, even in a mapping with `debit`.
+    pub peek_at_zero: bool,
+    /// Whether the configured limits decide even if the descriptor has its own.
+    pub ignore_limit: bool,
     /// The unit of the cost. `None` means `requests`.
     pub unit: Option<String>,
 }
@@ -136,8 +140,16 @@ impl DescriptorMapping {
             key: key(self.key.fill(key_value)),
             attributes: attributes.collect(),
             debit: self.debit,
+            peek_at_zero: self.peek_at_zero,
             unit: self.unit.clone(),
         }
+    }
+
+    /// Whether the entry `name` identifies the caller, so that its spelling matters.
+    fn names_caller(&self, name: &str) -> bool {
+        let uses = |template: &Template| template.entries().any(|named| named == name);
+        let is_used = uses(&self.key) || self.attributes.iter().any(|(_, value)| uses(value));
+        is_used && !uses(&self.endpoint)
     }
 
     /// Yields each entry with the number of earlier entries of the same name.
@@ -183,6 +195,8 @@ pub struct MappedRequest {
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether the request is a debit, which is never denied.
     pub debit: bool,
+    /// Whether a cost of 0 asks if a whole unit is left.
+    pub peek_at_zero: bool,
     /// The unit of the cost. `None` means `requests`.
     pub unit: Option<String>,
 }
@@ -228,6 +242,34 @@ impl DescriptorMappings {
             Some(mapping) => mapping.apply(&entries),
             None => unmapped(domain, &entries),
         }
+    }
+
+    /// Returns the bytes that identify a descriptor for its own limit, or `None` if its mapping
+    /// ignores that limit. Like a mapping, they disregard the order of entries and the spelling of
+    /// paths. They affect bucket identities, so their form must never change.
+    pub fn identity(
+        &self,
+        paths: Paths,
+        domain: &str,
+        entries: &[DescriptorEntry],
+    ) -> Option<Vec<u8>> {
+        let mut entries: Vec<_> =
+            entries.iter().map(|entry| NormalisedEntry::new(paths, entry)).collect();
+        let mapping = self.most_specific(domain, &entries);
+        if mapping.is_some_and(|it| it.ignore_limit) {
+            return None;
+        }
+        entries.sort_by_key(|entry| entry.name);
+        let parts = entries.iter().flat_map(|entry| {
+            let is_caller = mapping.is_none_or(|it| it.names_caller(entry.name));
+            [entry.name.as_bytes(), if is_caller { entry.key_value() } else { &entry.normalised }]
+        });
+        let mut identity = Vec::new();
+        for part in std::iter::once(domain.as_bytes()).chain(parts) {
+            identity.extend_from_slice(&(part.len() as u64).to_be_bytes());
+            identity.extend_from_slice(part);
+        }
+        Some(identity)
     }
 
     fn most_specific(
@@ -327,6 +369,7 @@ fn unmapped(domain: &str, entries: &[NormalisedEntry<'_>]) -> MappedRequest {
         key: key(caller.into()),
         attributes,
         debit: false,
+        peek_at_zero: false,
         unit: None,
     }
 }
@@ -537,6 +580,35 @@ mod tests {
                 .key
         };
         assert_eq!(["path", ":path", "user"].map(key), [&b"/x"[..], b"/x", b"/x?y"]);
+    }
+
+    #[test]
+    fn an_identity_has_the_domain_and_all_entries_in_any_order() {
+        let mappings = DescriptorMappings::default();
+        let identity = |domain, pairs: &[(&str, &str)]| {
+            mappings.identity(Paths::Normal, domain, &entries(pairs)).expect("an identity")
+        };
+        // Nodes of different versions must agree on these bytes.
+        let length = [0, 0, 0, 0, 0, 0, 0, 1];
+        assert_eq!(identity("d", &[("a", "1")]), [&[][..], b"d", b"a", b"1"].join(&length[..]));
+        let both = identity("d", &[("a", "1"), ("b", "2")]);
+        assert_eq!(both, identity("d", &[("b", "2"), ("a", "1")]));
+        assert_ne!(both, identity("e", &[("a", "1"), ("b", "2")]));
+        assert_ne!(both, identity("d", &[("a", "1b2")]));
+        assert_eq!(identity("d", &[("path", "/x")]), identity("d", &[("path", "//x?y")]));
+    }
+
+    #[test]
+    fn an_identity_normalises_paths_but_not_callers() {
+        let mapped = mapping(None, &[("route", Some("/login")), ("user", None)], "{user}");
+        let identity = |mapping: &DescriptorMapping, route, user| {
+            let sent = entries(&[("route", route), ("user", user)]);
+            DescriptorMappings::new(vec![mapping.clone()]).identity(Paths::Normal, "d", &sent)
+        };
+        assert_eq!(identity(&mapped, "/login", "/t?a"), identity(&mapped, "/login?x", "/t?a"));
+        assert_ne!(identity(&mapped, "/login", "/t?a"), identity(&mapped, "/login", "/t?b"));
+        let ignoring = DescriptorMapping { ignore_limit: true, ..mapped };
+        assert_eq!(identity(&ignoring, "/login", "alice"), None);
     }
 
     #[test]

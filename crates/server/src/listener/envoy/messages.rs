@@ -1,7 +1,9 @@
-//! The protobuf messages of Envoy's rate limit service (`envoy.service.ratelimit.v3`) and of the
-//! gRPC health service.
+//! The protobuf messages of Envoy's rate limit service (`envoy.service.ratelimit.v3`), of
+//! Kuadrant's (`kuadrant.service.ratelimit.v1`) and of the gRPC health service.
 //!
 //! Only the fields that the node uses are declared. The decoder skips the others.
+
+const SECOND_NS: u64 = 1_000_000_000;
 
 /// `RateLimitRequest`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -17,12 +19,22 @@ pub struct RateLimitRequest {
     pub hits_addend: u32,
 }
 
+impl RateLimitRequest {
+    /// The cost of one of its descriptors.
+    pub(super) fn cost_of(&self, descriptor: &RateLimitDescriptor) -> u64 {
+        descriptor.hits_addend.map_or(self.hits_addend.max(1).into(), |addend| addend.value)
+    }
+}
+
 /// `RateLimitDescriptor`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RateLimitDescriptor {
     /// Names and values.
     #[prost(message, repeated, tag = "1")]
     pub entries: Vec<DescriptorEntry>,
+    /// The descriptor's own limit.
+    #[prost(message, optional, tag = "2")]
+    pub limit: Option<RateLimitOverride>,
     /// The cost. 0 makes the check a peek.
     #[prost(message, optional, tag = "3")]
     pub hits_addend: Option<UInt64Value>,
@@ -43,6 +55,17 @@ pub struct DescriptorEntry {
     pub value: Vec<u8>,
 }
 
+/// `RateLimitDescriptor.RateLimitOverride`.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct RateLimitOverride {
+    /// Units per unit of time.
+    #[prost(uint32, tag = "1")]
+    pub requests_per_unit: u32,
+    /// The unit of time. The schema's `RateLimitUnit` has the same numbers as [`Unit`].
+    #[prost(enumeration = "Unit", tag = "2")]
+    pub unit: i32,
+}
+
 /// `google.protobuf.UInt64Value`.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct UInt64Value {
@@ -60,6 +83,15 @@ pub struct Duration {
     /// The fraction of a second, in nanoseconds.
     #[prost(int32, tag = "2")]
     pub nanos: i32,
+}
+
+impl Duration {
+    /// Returns `None` if the duration is negative.
+    pub fn to_std(self) -> Option<std::time::Duration> {
+        let (seconds, nanos) = (self.seconds.try_into().ok()?, self.nanos.try_into().ok()?);
+        // The seconds have a spare bit, so the carry of the nanoseconds cannot overflow.
+        Some(std::time::Duration::new(seconds, nanos))
+    }
 }
 
 /// `RateLimitResponse`.
@@ -144,6 +176,27 @@ pub enum Unit {
     Week = 7,
 }
 
+impl Unit {
+    /// Every unit that has a length.
+    pub(super) const KNOWN: [Self; 7] =
+        [Self::Second, Self::Minute, Self::Hour, Self::Day, Self::Week, Self::Month, Self::Year];
+
+    /// The unit's length, unless it is unknown.
+    pub(super) fn to_ns(self) -> Option<u64> {
+        let seconds = match self {
+            Self::Unknown => return None,
+            Self::Second => 1,
+            Self::Minute => 60,
+            Self::Hour => 3_600,
+            Self::Day => 86_400,
+            Self::Week => 7 * 86_400,
+            Self::Month => 30 * 86_400,
+            Self::Year => 365 * 86_400,
+        };
+        Some(seconds * SECOND_NS)
+    }
+}
+
 /// `HeaderValue` of `envoy.config.core.v3`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HeaderValue {
@@ -153,6 +206,62 @@ pub struct HeaderValue {
     /// Value.
     #[prost(string, tag = "2")]
     pub value: String,
+}
+
+/// Kuadrant's `ReserveRequest`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct KuadrantReserveRequest {
+    /// The domain, as in [`RateLimitRequest`].
+    #[prost(string, tag = "1")]
+    pub domain: String,
+    /// The descriptors, which get one reservation.
+    #[prost(message, repeated, tag = "2")]
+    pub descriptors: Vec<RateLimitDescriptor>,
+    /// The estimate for each descriptor.
+    #[prost(uint64, tag = "3")]
+    pub amount: u64,
+    /// The time to live.
+    #[prost(message, optional, tag = "4")]
+    pub ttl: Option<Duration>,
+}
+
+/// Kuadrant's `ReserveResponse`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct KuadrantReserveResponse {
+    /// Whether the reservation was granted.
+    #[prost(enumeration = "Code", tag = "1")]
+    pub code: i32,
+    /// The reservation's id. It is empty on a denial.
+    #[prost(string, tag = "2")]
+    pub reservation_id: String,
+    /// The granted units. It is 0 on a denial.
+    #[prost(uint64, tag = "3")]
+    pub reserved_amount: u64,
+}
+
+/// Kuadrant's `CommitRequest`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct KuadrantCommitRequest {
+    /// The domain of the reservation.
+    #[prost(string, tag = "1")]
+    pub domain: String,
+    /// The descriptors of the reservation.
+    #[prost(message, repeated, tag = "2")]
+    pub descriptors: Vec<RateLimitDescriptor>,
+    /// The reservation's id. It is empty if the gateway got none.
+    #[prost(string, tag = "3")]
+    pub reservation_id: String,
+    /// The real cost for each descriptor.
+    #[prost(uint64, tag = "4")]
+    pub actual_amount: u64,
+}
+
+/// Kuadrant's `CommitResponse`.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct KuadrantCommitResponse {
+    /// Whether the commit ended an open reservation.
+    #[prost(bool, tag = "1")]
+    pub reservation_released: bool,
 }
 
 /// `grpc.health.v1.HealthCheckRequest`.
@@ -212,13 +321,17 @@ mod tests {
     fn decodes_a_request_from_the_reference_encoder() {
         let descriptor = |entries, hits: Option<u64>| RateLimitDescriptor {
             entries,
+            limit: None,
             hits_addend: hits.map(|value| UInt64Value { value }),
             is_negative_hits: false,
         };
         let call = RateLimitRequest {
             domain: "edge".into(),
             descriptors: vec![
-                descriptor(vec![entry("path", "/x"), entry("user", "é")], None),
+                RateLimitDescriptor {
+                    limit: Some(RateLimitOverride { requests_per_unit: 9, unit: 2 }),
+                    ..descriptor(vec![entry("path", "/x"), entry("user", "é")], None)
+                },
                 descriptor(vec![entry("a", "")], Some(300)),
                 descriptor(vec![entry("b", "c")], Some(0)),
             ],
@@ -229,6 +342,14 @@ mod tests {
         let refund =
             RateLimitDescriptor::decode(&b"\x0a\x03\x0a\x01a\x20\x01"[..]).expect("a message");
         assert!(refund.is_negative_hits);
+    }
+
+    #[test]
+    fn converts_every_duration_that_is_not_negative() {
+        let ms = |seconds, nanos| Duration { seconds, nanos }.to_std().map(|it| it.as_millis());
+        assert_eq!(ms(1, 500_000_000), Some(1_500));
+        assert_eq!((ms(-1, 0), ms(0, -1)), (None, None));
+        assert!(ms(i64::MAX, i32::MAX).is_some());
     }
 
     #[test]

@@ -1,15 +1,19 @@
-//! The Envoy listener: the rate limit service (version 3) and the gRPC health service, over HTTP/2
-//! on TCP or a unix socket.
+//! The Envoy listener: Envoy's rate limit service (version 3), Kuadrant's, and the gRPC health
+//! service, over HTTP/2 on TCP or a unix socket.
 //!
 //! This file routes calls and bounds each connection: concurrent streams, message size, time per
-//! frame and message, and idle time. [`mapping`] turns descriptors into requests, `service.rs`
-//! decides them, and `response.rs` builds the response with its headers.
+//! frame and message, and idle time. `descriptor.rs` turns descriptors into requests with
+//! [`mapping`], `service.rs` and `kuadrant.rs` decide them, and `response.rs` builds the response
+//! with its headers.
 
 mod body;
 mod calls;
+mod descriptor;
+pub mod descriptor_limit;
 pub mod frames;
 mod health;
 pub mod index;
+mod kuadrant;
 pub mod mapping;
 pub mod messages;
 mod refusals;
@@ -38,15 +42,17 @@ use tonic_prost::ProstCodec;
 use super::accept::{Accept, serve_connections};
 use super::write_timeout::{WriteTimeout, is_stalled};
 use crate::labels::{ListenerFault, ListenerKind};
-use crate::node::Node;
+use crate::node::{DEFAULT_MAX_WAIT, Node};
 use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 use body::{CALL_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, LongMessagePermits};
 use calls::{CallTracker, OpenCall};
 use frames::Http2Filter;
-use messages::{HealthCheckRequest, HealthCheckResponse, RateLimitRequest, RateLimitResponse};
+use messages::{HealthCheckRequest, HealthCheckResponse};
 use refusals::RefusalReporter;
 
 const RATE_LIMIT_SERVICE: &str = "envoy.service.ratelimit.v3.RateLimitService";
+const KUADRANT_SERVICE: &str = "kuadrant.service.ratelimit.v1.RateLimitService";
+const HEALTH_SERVICE: &str = "grpc.health.v1.Health";
 /// The maximum number of concurrent calls per connection. Further calls wait at the client.
 const STREAMS_MAX: u32 = 256;
 /// The maximum number of calls per connection that the client cancels before the node accepts them.
@@ -144,21 +150,14 @@ async fn answer(
     shutdown: Shutdown,
     refusals: &RefusalReporter,
 ) -> Response<Body> {
-    let method = match call.uri().path() {
-        "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit" => {
-            GrpcMethod::ShouldRateLimit
-        }
-        "/grpc.health.v1.Health/Check" => GrpcMethod::Check,
-        "/grpc.health.v1.Health/Watch" => GrpcMethod::Watch,
-        _ => {
-            refusals.report(
-                ListenerFault::Malformed,
-                "there is no such method; only version 3 is served",
-            );
-            return Status::new(Code::Unimplemented, "there is no such method").into_http();
-        }
+    let Some(method) = GrpcMethod::from_path(call.uri().path()) else {
+        let reason = "there is no such method; only version 3 of Envoy's service is served";
+        refusals.report(ListenerFault::Malformed, reason);
+        return Status::new(Code::Unimplemented, "there is no such method").into_http();
     };
-    let client_timeout = timeout_of(call.headers());
+    // Defer for at most half of the client's timeout, so that the response arrives in time.
+    let max_wait =
+        timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| DEFAULT_MAX_WAIT.min(it / 2));
     let answered = async {
         let (head, body) = call.into_parts();
         let (message, _permit) = match permits.read(body).await {
@@ -168,7 +167,24 @@ async fn answer(
         let call = Request::from_parts(head, axum::body::Body::from(message));
         match method {
             GrpcMethod::ShouldRateLimit => {
-                grpc().unary(RateLimitHandler { node, client_timeout }, call).await
+                let method = |node, call| service::should_rate_limit(node, call, max_wait);
+                grpc().unary(RateLimitHandler(node, method), call).await
+            }
+            GrpcMethod::CheckRateLimit => {
+                let method = |node: Arc<Node>, call| ready(kuadrant::check(&node, &call));
+                grpc().unary(RateLimitHandler(node, method), call).await
+            }
+            GrpcMethod::Report => {
+                let method = |node: Arc<Node>, call| ready(kuadrant::report(&node, &call));
+                grpc().unary(RateLimitHandler(node, method), call).await
+            }
+            GrpcMethod::Reserve => {
+                let method = |node, call| kuadrant::reserve(node, call, max_wait);
+                grpc().unary(RateLimitHandler(node, method), call).await
+            }
+            GrpcMethod::Commit => {
+                let method = |node: Arc<Node>, call| ready(kuadrant::commit(&node, &call));
+                grpc().unary(RateLimitHandler(node, method), call).await
             }
             GrpcMethod::Check => grpc().unary(HealthCheckHandler(node), call).await,
             GrpcMethod::Watch => {
@@ -200,8 +216,27 @@ fn is_refusal(status: &Status) -> bool {
 
 enum GrpcMethod {
     ShouldRateLimit,
+    CheckRateLimit,
+    Report,
+    Reserve,
+    Commit,
     Check,
     Watch,
+}
+
+impl GrpcMethod {
+    fn from_path(path: &str) -> Option<Self> {
+        Some(match path.strip_prefix('/')?.split_once('/')? {
+            (RATE_LIMIT_SERVICE, "ShouldRateLimit") => Self::ShouldRateLimit,
+            (KUADRANT_SERVICE, "CheckRateLimit") => Self::CheckRateLimit,
+            (KUADRANT_SERVICE, "Report") => Self::Report,
+            (KUADRANT_SERVICE, "Reserve") => Self::Reserve,
+            (KUADRANT_SERVICE, "Commit") => Self::Commit,
+            (HEALTH_SERVICE, "Check") => Self::Check,
+            (HEALTH_SERVICE, "Watch") => Self::Watch,
+            _ => return None,
+        })
+    }
 }
 
 fn grpc<Out, In>() -> Grpc<ProstCodec<Out, In>>
@@ -230,20 +265,28 @@ fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
 
 type GrpcFuture<T> = Pin<Box<dyn Future<Output = Result<tonic::Response<T>, Status>> + Send>>;
 
-struct RateLimitHandler {
-    node: Arc<Node>,
-    client_timeout: Option<Duration>,
-}
+/// Runs a method of either rate limit service, and counts and times the call.
+struct RateLimitHandler<M>(Arc<Node>, M);
 
-impl UnaryService<RateLimitRequest> for RateLimitHandler {
-    type Response = RateLimitResponse;
-    type Future = GrpcFuture<RateLimitResponse>;
+impl<In, Out, M, F> UnaryService<In> for RateLimitHandler<M>
+where
+    M: Fn(Arc<Node>, In) -> F,
+    F: Future<Output = Result<Out, Status>> + Send + 'static,
+{
+    type Response = Out;
+    type Future = GrpcFuture<Out>;
 
-    fn call(&mut self, call: tonic::Request<RateLimitRequest>) -> Self::Future {
-        let (node, client_timeout) = (Arc::clone(&self.node), self.client_timeout);
+    fn call(&mut self, call: tonic::Request<In>) -> Self::Future {
+        let node = Arc::clone(&self.0);
+        let is_sampled = node.counters().count_frame(ListenerKind::Envoy);
+        let started_ns = is_sampled.then(|| node.clock().now_ns());
+        let answer = self.1(Arc::clone(&node), call.into_inner());
         Box::pin(async move {
-            let answer =
-                service::should_rate_limit(node, call.into_inner(), client_timeout).await?;
+            let answer = answer.await?;
+            if let Some(started_ns) = started_ns {
+                let took_ns = node.clock().now_ns().saturating_sub(started_ns);
+                node.counters().record_duration(ListenerKind::Envoy, took_ns);
+            }
             Ok(tonic::Response::new(answer))
         })
     }

@@ -8,8 +8,6 @@ use super::messages::{
     Code, CurrentLimit, DescriptorStatus, Duration, HeaderValue, RateLimitResponse, Unit,
 };
 
-const SECOND_NS: u64 = 1_000_000_000;
-
 pub(super) struct DescriptorDecision<'d> {
     pub(super) decision: Decision<'d>,
     /// False for debits and refunds, which always succeed.
@@ -53,19 +51,8 @@ fn status(decided: &DescriptorDecision<'_>) -> DescriptorStatus {
 
 /// The capacity per window. The unit is `Unknown` unless the window equals one of Envoy's units.
 fn current_limit(verdict: &Verdict<'_>, limit: u64) -> CurrentLimit {
-    let units = [
-        (Unit::Second, 1),
-        (Unit::Minute, 60),
-        (Unit::Hour, 3_600),
-        (Unit::Day, 86_400),
-        (Unit::Week, 7 * 86_400),
-        (Unit::Month, 30 * 86_400),
-        (Unit::Year, 365 * 86_400),
-    ];
-    let is_window = |(_, seconds): &(Unit, u64)| {
-        verdict.window == Wait::from_ns(seconds.saturating_mul(SECOND_NS))
-    };
-    let unit = units.into_iter().find(is_window).map_or(Unit::Unknown, |(unit, _)| unit);
+    let is_window = |unit: &Unit| unit.to_ns().map(Wait::from_ns) == Some(verdict.window);
+    let unit = Unit::KNOWN.into_iter().find(is_window).unwrap_or(Unit::Unknown);
     CurrentLimit {
         requests_per_unit: saturating_u32(limit),
         unit: unit.into(),

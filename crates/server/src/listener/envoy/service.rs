@@ -1,130 +1,84 @@
-//! `ShouldRateLimit`: turns the descriptors of a call into requests and decides them.
+//! `ShouldRateLimit`: decides the descriptors of a call. Kuadrant's methods share its parts.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{ATTRIBUTES_MAX, DEFAULT_UNIT, Decision, Op, Request};
+use limiter::{Decision, Op, Request};
 use tonic::Status;
 
-use super::mapping::MappedRequest;
-use super::messages::{RateLimitDescriptor, RateLimitRequest, RateLimitResponse};
+use super::descriptor::DescriptorRequest;
+use super::messages::{RateLimitRequest, RateLimitResponse};
 use super::response::{DescriptorDecision, response};
 use crate::labels::ListenerKind;
-use crate::node::{DEFAULT_MAX_WAIT, Node, Submission, Undecided};
+use crate::node::{Node, Submission, Undecided};
 
-/// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
-pub(super) const DESCRIPTORS_MAX: usize = 64;
-
-struct DescriptorRequest {
-    mapped: MappedRequest,
-    op: Op,
-    cost: u64,
-}
-
-impl DescriptorRequest {
-    /// `addend` is the cost of a descriptor that has none of its own.
-    fn new(node: &Node, domain: &str, descriptor: &RateLimitDescriptor, addend: u64) -> Self {
-        let mapped = node.mappings().map_descriptor(node.paths(), domain, &descriptor.entries);
-        let op = match (descriptor.is_negative_hits, mapped.debit) {
-            (true, _) => Op::Refund,
-            (false, true) => Op::Debit,
-            (false, false) => Op::Check,
-        };
-        let cost = descriptor.hits_addend.map_or(addend, |addend| addend.value);
-        Self { mapped, op, cost }
-    }
-
-    fn request(&self) -> Request<'_> {
-        let unit = self.mapped.unit.as_deref().unwrap_or(DEFAULT_UNIT);
-        let mut request = Request::check(&self.mapped.endpoint, &self.mapped.key)
-            .with_op(self.op)
-            .with_unit_cost(unit.as_bytes(), self.cost);
-        if unit != DEFAULT_UNIT {
-            // A descriptor with another unit must not also count as one request.
-            request = request.with_cost(0);
-        }
-        for (name, value) in self.mapped.attributes.iter().take(ATTRIBUTES_MAX) {
-            request = request.with_attribute(name, value);
-        }
-        request
-    }
-}
-
-/// Answers one call. `client_timeout` is the client's timeout, if it sent one.
+/// Answers one call, which the node may defer for `max_wait`.
 pub(super) async fn should_rate_limit(
     node: Arc<Node>,
     call: RateLimitRequest,
-    client_timeout: Option<Duration>,
+    max_wait: Duration,
 ) -> Result<RateLimitResponse, Status> {
-    let is_sampled = node.counters().count_frame(ListenerKind::Envoy);
-    let started_ns = node.clock().now_ns();
-    let descriptors = map_descriptors(&node, &call)?;
-    // Defer for at most half of the client's timeout, so that the response arrives in time.
-    let max_wait =
-        client_timeout.map_or(DEFAULT_MAX_WAIT, |timeout| DEFAULT_MAX_WAIT.min(timeout / 2));
-    let decisions = decide_all(&node, &descriptors, max_wait).await.map_err(refusal)?;
-    let response = response(&decisions);
-    if is_sampled {
-        let took_ns = node.clock().now_ns().saturating_sub(started_ns);
-        node.counters().record_duration(ListenerKind::Envoy, took_ns);
-    }
-    Ok(response)
+    let descriptors =
+        DescriptorRequest::from_call(&node, &call.domain, &call.descriptors, |sent, mapped| {
+            match call.cost_of(sent) {
+                cost if sent.is_negative_hits => (Op::Refund, cost),
+                0 if mapped.peek_at_zero => (Op::Peek, 1),
+                cost if mapped.debit => (Op::Debit, cost),
+                cost => (Op::Check, cost),
+            }
+        })?;
+    Ok(response(&decide_all(&node, &descriptors, max_wait).await?))
 }
 
-fn map_descriptors(node: &Node, call: &RateLimitRequest) -> Result<Vec<DescriptorRequest>, Status> {
-    if call.domain.is_empty() {
-        return Err(Status::invalid_argument("the domain is empty; name one in Envoy's filter"));
-    }
-    if call.descriptors.is_empty() {
-        return Err(Status::invalid_argument("there is no descriptor; send at least one"));
-    }
-    if call.descriptors.len() > DESCRIPTORS_MAX {
-        let message = format!(
-            "there are {} descriptors; send {DESCRIPTORS_MAX} at most",
-            call.descriptors.len()
-        );
-        return Err(Status::invalid_argument(message));
-    }
-    let addend = u64::from(call.hits_addend.max(1));
-    let descriptors = call.descriptors.iter();
-    Ok(descriptors.map(|it| DescriptorRequest::new(node, &call.domain, it, addend)).collect())
-}
-
-/// Returns the decisions in the order of `descriptors`. The checks are decided first, all or
-/// nothing. Debits and refunds follow, whatever the result of the checks.
+/// Returns the decisions in the order of `descriptors`. The peeks are decided first, then the
+/// checks, all or nothing. Debits and refunds follow, whatever the result of the others.
 async fn decide_all<'n>(
     node: &'n Node,
     descriptors: &[DescriptorRequest],
     max_wait: Duration,
 ) -> Result<Vec<DescriptorDecision<'n>>, Undecided> {
-    let (checks, others): (Vec<_>, Vec<_>) =
-        descriptors.iter().map(DescriptorRequest::request).partition(|it| it.op == Op::Check);
+    let requests_of = |ops: &[Op]| -> Vec<_> {
+        let selected = descriptors.iter().filter(|it| ops.contains(&it.op));
+        selected.map(DescriptorRequest::request).collect()
+    };
     let now_ns = node.clock().now_ns();
-    let mut decided = match checks.as_slice() {
+    let peeked = submit_each(node, now_ns, &requests_of(&[Op::Peek]))?;
+    let checked = match requests_of(&[Op::Check]).as_slice() {
+        // A denied call spends nothing, but each descriptor needs its status.
+        checks if peeked.iter().any(|peek| !peek.verdict.allowed) => {
+            let peeks: Vec<_> = checks.iter().map(|it| it.clone().with_op(Op::Peek)).collect();
+            submit_each(node, now_ns, &peeks)?
+        }
         // Only a single check can be deferred.
         [check] => match node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
             Submission::Decided(decision) => vec![decision],
             Submission::Deferred(deferred) => vec![deferred.await],
         },
         checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy)?,
-    }
-    .into_iter();
-    let mut applied = apply_all(node, now_ns, &others)?.into_iter();
+    };
+    let applied = submit_each(node, now_ns, &requests_of(&[Op::Debit, Op::Refund]))?;
+    let [mut peeked, mut checked, mut applied] = [peeked, checked, applied].map(Vec::into_iter);
     let decisions = descriptors.iter().map(|descriptor| {
-        let may_deny = descriptor.op == Op::Check;
-        let decision = if may_deny { decided.next() } else { applied.next() };
-        DescriptorDecision { decision: decision.expect("every request has a decision"), may_deny }
+        let decision = match descriptor.op {
+            Op::Peek => peeked.next(),
+            Op::Check => checked.next(),
+            Op::Debit | Op::Refund | Op::Reset => applied.next(),
+        };
+        descriptor.decided(decision.expect("every request has a decision"))
     });
     Ok(decisions.collect())
 }
 
-/// Applies debits and refunds in order, up to the first that fails.
-fn apply_all<'n>(
+/// Submits peeks, debits or refunds in order, up to the first that fails.
+pub(super) fn submit_each<'n>(
     node: &'n Node,
     now_ns: u64,
     requests: &[Request<'_>],
 ) -> Result<Vec<Decision<'n>>, Undecided> {
+    if requests.is_empty() {
+        return Ok(Vec::new());
+    }
     let (mut decisions, mut failure) = (Vec::with_capacity(requests.len()), None);
     let no_wait = |_| Some(Duration::ZERO);
     node.submit_batch(now_ns, requests, ListenerKind::Envoy, no_wait, |_, submitted| {
@@ -140,9 +94,11 @@ fn apply_all<'n>(
 
 /// A starting node reports `UNAVAILABLE`, so Envoy applies the same failure mode as for a node that
 /// is down.
-fn refusal(undecided: Undecided) -> Status {
-    match undecided {
-        Undecided::Request(_) => Status::invalid_argument(undecided.to_string()),
-        Undecided::Starting => Status::unavailable(undecided.to_string()),
+impl From<Undecided> for Status {
+    fn from(undecided: Undecided) -> Self {
+        match undecided {
+            Undecided::Request(_) => Self::invalid_argument(undecided.to_string()),
+            Undecided::Starting => Self::unavailable(undecided.to_string()),
+        }
     }
 }

@@ -1,0 +1,117 @@
+//! Turns the descriptors of a call into requests to the limiter, for every method.
+
+use limiter::{ATTRIBUTES_MAX, CARRIED, DEFAULT_UNIT, Decision, Op, Request};
+use tonic::Status;
+
+use super::descriptor_limit::SuppliedLimit;
+use super::mapping::MappedRequest;
+use super::messages::RateLimitDescriptor;
+use super::response::DescriptorDecision;
+use crate::node::Node;
+
+/// The maximum number of descriptors per call. Envoy sends one for each action list of a route.
+pub(super) const DESCRIPTORS_MAX: usize = 64;
+
+/// What one descriptor asks of the limiter.
+pub(super) struct DescriptorRequest {
+    pub(super) op: Op,
+    cost: u64,
+    mapped: MappedRequest,
+    /// The descriptor's own limit, if that decides instead of the configuration.
+    limit: Option<SuppliedLimit>,
+}
+
+impl DescriptorRequest {
+    /// Maps the descriptors of a call. `operation` gives the operation and the cost of each.
+    ///
+    /// # Errors
+    /// The domain is empty, or there are no descriptors or too many.
+    pub(super) fn from_call(
+        node: &Node,
+        domain: &str,
+        descriptors: &[RateLimitDescriptor],
+        operation: impl Fn(&RateLimitDescriptor, &MappedRequest) -> (Op, u64),
+    ) -> Result<Vec<Self>, Status> {
+        validate(domain, descriptors.len())?;
+        let (mappings, paths) = (node.mappings(), node.paths());
+        let requests = descriptors.iter().map(|descriptor| {
+            let mapped = mappings.map_descriptor(paths, domain, &descriptor.entries);
+            let (op, cost) = operation(descriptor, &mapped);
+            let mut request = Self { op, cost, mapped, limit: None };
+            request.limit = descriptor.limit.and_then(|sent| {
+                let identity = mappings.identity(paths, domain, &descriptor.entries)?;
+                SuppliedLimit::new(sent, &identity).filter(|it| request.is_decided_by(node, it))
+            });
+            request
+        });
+        Ok(requests.collect())
+    }
+
+    /// Whether `limit` decides. Bans and lists come first, but they name the mapped caller and not
+    /// the limit's bucket. The mapped request therefore goes to the limiter if one of them applies.
+    fn is_decided_by(&self, node: &Node, limit: &SuppliedLimit) -> bool {
+        let caller = self.mapped_request().with_terms(limit.terms());
+        // The only possible error is a plan without the per-request limit.
+        node.limiter().why(node.clock().now_ns(), &caller).is_ok_and(|why| {
+            let verdict = why.next.verdict;
+            let is_listed = verdict.limit_name != CARRIED;
+            // A banned caller's debits and refunds still count, as in a configured limit.
+            !is_listed || (!verdict.allowed && !self.may_deny())
+        })
+    }
+
+    /// The request to submit.
+    pub(super) fn request(&self) -> Request<'_> {
+        match &self.limit {
+            Some(limit) => limit.request(self.op, self.cost),
+            None => self.mapped_request(),
+        }
+    }
+
+    fn mapped_request(&self) -> Request<'_> {
+        let unit = self.mapped_unit();
+        let mut request = Request::check(&self.mapped.endpoint, &self.mapped.key)
+            .with_op(self.op)
+            .with_unit_cost(unit.as_bytes(), self.cost);
+        if unit != DEFAULT_UNIT {
+            // A descriptor with another unit must not also count as one request.
+            request = request.with_cost(0);
+        }
+        for (name, value) in self.mapped.attributes.iter().take(ATTRIBUTES_MAX) {
+            request = request.with_attribute(name, value);
+        }
+        request
+    }
+
+    /// The unit of the request's cost. The per-request limit counts the default unit.
+    pub(super) fn unit(&self) -> &str {
+        if self.limit.is_some() { DEFAULT_UNIT } else { self.mapped_unit() }
+    }
+
+    fn mapped_unit(&self) -> &str {
+        self.mapped.unit.as_deref().unwrap_or(DEFAULT_UNIT)
+    }
+
+    /// Debits and refunds always succeed.
+    pub(super) fn may_deny(&self) -> bool {
+        matches!(self.op, Op::Check | Op::Peek)
+    }
+
+    /// Prepares the request's `decision` for the response.
+    pub(super) fn decided<'d>(&self, mut decision: Decision<'d>) -> DescriptorDecision<'d> {
+        if let Some(limit) = &self.limit {
+            limit.restate(&mut decision.verdict);
+        }
+        DescriptorDecision { decision, may_deny: self.may_deny() }
+    }
+}
+
+fn validate(domain: &str, descriptors: usize) -> Result<(), Status> {
+    let message = match descriptors {
+        _ if domain.is_empty() => "the domain is empty; name one in Envoy's filter".to_owned(),
+        0 => "there is no descriptor; send at least one".to_owned(),
+        1..=DESCRIPTORS_MAX => return Ok(()),
+        _ => format!("there are {descriptors} descriptors; send {DESCRIPTORS_MAX} at most"),
+    };
+    Err(Status::invalid_argument(message))
+}
