@@ -2,18 +2,31 @@
 // environment and the time.
 
 import assert from "node:assert";
+import { setTimeout as sleep } from "node:timers/promises";
 import { parseAddresses } from "./address.js";
 import { Connection } from "./connection.js";
 import { Failover, type Outcome } from "./failover.js";
 import { LocalLimit } from "./local-limit.js";
-import { frameError, STATUS_STARTING, statusError } from "./reply.js";
-import { type EncodedCheck, encodeCheck, keyOf, pack } from "./request.js";
+import { frameError, type ReplyRecord, STATUS_STARTING, statusError } from "./reply.js";
+import {
+  byUnit,
+  type EncodedCheck,
+  encodeCheck,
+  encodeReserve,
+  encodeSettlement,
+  keyOf,
+  pack,
+} from "./request.js";
+import { Reservation } from "./reservation.js";
 import {
   type Answer,
   type Bytes,
   type Check,
   CheckError,
   type CheckOptions,
+  type Cost,
+  type ReserveOptions,
+  type Settled,
   type Silence,
 } from "./types.js";
 
@@ -103,6 +116,50 @@ export class Client {
     );
   }
 
+  /** Decides like {@link check}, and holds the cost and any slots until they are settled. */
+  async reserve(key: Bytes, options: ReserveOptions = {}): Promise<Reservation> {
+    const { cost = 1 } = options;
+    const encoded = encodeReserve(key, { ...options, cost }, this.#maxWaitUs);
+    const estimate = byUnit(cost);
+    const send = (settlement: EncodedCheck) => this.#settle(settlement);
+    const withoutId = (answer: Answer) => {
+      const granted = answer.allowed ? Object.fromEntries(estimate) : {};
+      return new Reservation({ answer, id: null, granted, ttlMs: null }, send);
+    };
+
+    const record = soleRecord(await this.#send([encoded]));
+    if (typeof record === "string") return withoutId(this.#fallBack(encoded, record));
+    const { grant, ...answer } = record;
+    if (!answer.allowed) return withoutId(answer);
+    if (grant?.amounts.length !== estimate.size)
+      return withoutId(this.#fallBack(encoded, "garbled"));
+    const amountAt = (index: number) => grant.amounts[index] ?? assert.fail("the counts are equal");
+    const granted = Object.fromEntries(
+      [...estimate.keys()].map((unit, at) => [unit, amountAt(at)]),
+    );
+    return new Reservation({ answer, id: grant.id, granted, ttlMs: grant.ttlMs }, send);
+  }
+
+  /**
+   * Charges the real cost and frees the slots. An omitted unit costs what was granted.
+   *
+   * Like {@link release} and {@link renew}, it makes up to three attempts while no node answers or
+   * too many frames are in flight.
+   */
+  async commit(id: string, cost?: Cost): Promise<Settled> {
+    return this.#settle(encodeSettlement(id, { op: "commit", cost }));
+  }
+
+  /** Returns all units of a reservation and frees its slots. */
+  async release(id: string): Promise<Settled> {
+    return this.#settle(encodeSettlement(id, { op: "release" }));
+  }
+
+  /** Keeps a reservation open for `ttlMs` from now, or else for its last time to live. */
+  async renew(id: string, ttlMs?: number): Promise<Settled> {
+    return this.#settle(encodeSettlement(id, { op: "renew", ttlMs }));
+  }
+
   /** Closes the sockets. The policy answers the calls in flight, and a later call reconnects. */
   close(): void {
     for (const connection of this.#connections) connection.close();
@@ -122,6 +179,19 @@ export class Client {
     const result = this.#resultOf(await this.#send([encoded], whenBusy), 0, encoded);
     if (result instanceof CheckError) throw result;
     return result;
+  }
+
+  /** A silence marks the address down, so the next attempt fails over. */
+  async #settle(settlement: EncodedCheck): Promise<Settled> {
+    for (let attempt = 0; ; attempt++) {
+      const record = soleRecord(await this.#send([settlement], "overloaded"));
+      const result = typeof record === "string" ? record : (record.settled ?? "garbled");
+      if (typeof result !== "string") return result;
+      const pauseMs = RETRY_PAUSES_MS[attempt];
+      if (pauseMs === undefined)
+        return { accepted: false, outcome: null, ttlMs: null, silence: result };
+      await sleep(pauseMs * (1 + Math.random() / 2));
+    }
   }
 
   #tryEncode(check: Check): EncodedCheck | CheckError {
@@ -189,6 +259,16 @@ export class Client {
   }
 }
 
+/** The record of a frame with one request. Throws the {@link CheckError} of a refused one. */
+function soleRecord(outcome: Outcome | CheckError): ReplyRecord | Silence {
+  if (outcome instanceof CheckError) throw outcome;
+  if (typeof outcome === "string") return outcome;
+  if (outcome.kind === "error") throw frameError(outcome);
+  const record = outcome.answers[0] ?? assert.fail("a reply has an answer for each check");
+  if (typeof record === "number") throw statusError(record);
+  return record;
+}
+
 function nowMs(): number {
   return performance.now();
 }
@@ -205,3 +285,8 @@ const NODE_MAX_WAIT_MS = 5;
 const FRAMES_IN_FLIGHT_MAX = 1024;
 /** The longest backoff, after which the client tries the node again. */
 const DENIED_RETRY_MS = 1000;
+/**
+ * The least pause before each repeat of a settlement. Each outlasts the backoff that the attempts
+ * before it can have caused.
+ */
+const RETRY_PAUSES_MS = [20, 40];

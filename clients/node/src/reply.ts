@@ -1,12 +1,33 @@
 // Decodes reply and error frames (docs/protocol.md). This module does no I/O.
 
 import { FRAME_BYTES_MAX, HEADER_BYTES, MAGIC, VERSION } from "./request.js";
-import { type Answer, CheckError, type Detail, type Freshness, type Reason } from "./types.js";
+import {
+  type Answer,
+  CheckError,
+  type Detail,
+  type Freshness,
+  type Reason,
+  type Settled,
+  type SettleOutcome,
+} from "./types.js";
 
 /** An answer or a non-zero status for each check, or the rejection of the whole frame. */
 export type Reply =
-  | { kind: "answers"; answers: (Answer | number)[] }
+  | { kind: "answers"; answers: (ReplyRecord | number)[] }
   | { kind: "error"; code: number; versions: [lowest: number, highest: number] };
+
+/** An answer, with the part that an allowed reserve or a settlement adds. */
+export interface ReplyRecord extends Answer {
+  grant?: Grant;
+  settled?: Settled;
+}
+
+/** What a node has reserved. The amounts are in the order of the request's costs. */
+export interface Grant {
+  id: string;
+  ttlMs: number;
+  amounts: number[];
+}
 
 export const STATUS_STARTING = 8;
 export const ERROR_NEEDS_PADDING = 6;
@@ -36,7 +57,7 @@ export function decodeReply(frame: Buffer): Reply | null {
   if (kind !== KIND_REPLY || frame.readUInt8(2) !== VERSION) return null;
   if (frame.readUInt16LE(16) !== 0) return null;
 
-  const answers: (Answer | number)[] = [];
+  const answers: (ReplyRecord | number)[] = [];
   for (let at = HEADER_BYTES, left = frame.readUInt16LE(18); left > 0; left--) {
     const end = recordEnd(frame, at, frame.length, ANSWER_BYTES);
     if (end === null) return null;
@@ -69,7 +90,7 @@ export function frameError({ code, versions }: Reply & { kind: "error" }): Check
   );
 }
 
-function decodeAnswer(frame: Buffer, start: number, end: number): Answer | null {
+function decodeAnswer(frame: Buffer, start: number, end: number): ReplyRecord | null {
   const nameEnd = start + ANSWER_BYTES + frame.readUInt8(start + 6);
   if (nameEnd > end) return null;
   const details: Detail[] = [];
@@ -83,7 +104,7 @@ function decodeAnswer(frame: Buffer, start: number, end: number): Answer | null 
     at = detailEnd;
   }
   const flags = frame.readUInt8(start + 3);
-  return {
+  const answer: ReplyRecord = {
     allowed: (flags & 1) !== 0,
     silence: null,
     limitName: frame.toString("utf8", start + ANSWER_BYTES, nameEnd),
@@ -98,7 +119,32 @@ function decodeAnswer(frame: Buffer, start: number, end: number): Answer | null 
     staleMs: frame.readUInt32LE(start + 56),
     details,
     detailsCut: (flags & 2) !== 0,
-    headers: decodeHeaders(frame, at, end),
+    headers: null,
+  };
+  if (flags & FLAG_SETTLED) {
+    if (at + SETTLED_BYTES > end) return null;
+    const outcome = OUTCOMES[frame.readUInt8(at)] ?? null;
+    const ttlMs = frame.readUInt32LE(at + 1) || null;
+    return { ...answer, settled: { accepted: answer.allowed, outcome, ttlMs, silence: null } };
+  }
+  if (flags & FLAG_GRANT) {
+    const grant = decodeGrant(frame.subarray(at, end));
+    if (grant === null) return null;
+    answer.grant = grant;
+    at += GRANT_BYTES + 8 * grant.amounts.length;
+  }
+  answer.headers = decodeHeaders(frame, at, end);
+  return answer;
+}
+
+function decodeGrant(bytes: Buffer): Grant | null {
+  const count = bytes[GRANT_BYTES - 1];
+  if (count === undefined || GRANT_BYTES + 8 * count > bytes.length) return null;
+  const amountAt = (index: number) => Number(bytes.readBigUInt64LE(GRANT_BYTES + 8 * index));
+  return {
+    id: bytes.toString("hex", 0, 16),
+    ttlMs: bytes.readUInt32LE(16),
+    amounts: Array.from({ length: count }, (_, index) => amountAt(index)),
   };
 }
 
@@ -160,6 +206,18 @@ const ERROR_VERSION = 2;
 const ERROR_BYTES = 24;
 const ANSWER_BYTES = 64;
 const DETAIL_BYTES = 48;
+const GRANT_BYTES = 21;
+const SETTLED_BYTES = 5;
+const FLAG_GRANT = 4;
+const FLAG_SETTLED = 8;
+const OUTCOMES: readonly SettleOutcome[] = [
+  "ok",
+  "pending",
+  "late",
+  "repeated",
+  "expired",
+  "unknown",
+];
 const REASONS: readonly Reason[] = [
   "ok",
   "limit",
@@ -180,4 +238,5 @@ const STATUSES: Readonly<Record<number, string>> = {
   6: "an attribute is invalid",
   7: "a unit is repeated or too long",
   9: "send refunds over loopback or a unix socket",
+  10: "the fields of the reservation are missing or invalid",
 };

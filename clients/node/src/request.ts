@@ -1,6 +1,14 @@
 // Validates checks and encodes request frames (docs/protocol.md). This module does no I/O.
 
-import { type Bytes, type Check, CheckError, type Operation, UnfitRequestError } from "./types.js";
+import {
+  type Bytes,
+  type Check,
+  CheckError,
+  type Cost,
+  type Operation,
+  type ReserveOptions,
+  UnfitRequestError,
+} from "./types.js";
 
 export const MAGIC = 0x4c52;
 export const VERSION = 1;
@@ -18,22 +26,96 @@ export interface EncodedCheck {
   answerBytes: number;
 }
 
+/** What to do with a reservation. */
+export interface Settlement {
+  op: "commit" | "release" | "renew";
+  cost?: Cost | undefined;
+  ttlMs?: number | undefined;
+}
+
 /**
  * Encodes a request record. A `maxWaitUs` of `null` selects the node's default.
  *
  * @throws {CheckError} if the check is invalid.
  */
 export function encodeCheck(check: Check, maxWaitUs: number | null): EncodedCheck {
-  const { key, endpoint = "", op = "check", details = false, headers = false } = check;
+  const { op = "check" } = check;
   const operation = OPERATIONS.indexOf(op) + 1;
   if (operation === 0) refuse(`\`${op}\` is not an operation; use ${OPERATIONS.join(", ")}`);
+  return encodeRecord(operation, check, check.headers ? HEADERS_TAIL : "", maxWaitUs);
+}
+
+/**
+ * Encodes a reserve. A local limit counts it as a check.
+ *
+ * @throws {CheckError} if it is invalid.
+ */
+export function encodeReserve(
+  key: Bytes,
+  options: ReserveOptions,
+  maxWaitUs: number | null,
+): EncodedCheck {
+  const minimums = byUnit(options.cost);
+  for (const [unit, amount] of byUnit(options.minCost)) {
+    if (!minimums.has(unit)) refuse(`the unit \`${unit}\` has a minimum but no cost; give both`);
+    minimums.set(unit, amount);
+  }
+  const tail = encodeTail(options, [...minimums.values()]);
+  const encoded = encodeRecord(RESERVE, { ...options, key, op: "check" }, tail, maxWaitUs);
+  return { ...encoded, answerBytes: encoded.answerBytes + GRANT_BYTES };
+}
+
+/**
+ * Encodes a settlement, which has the form of a check whose key is the id.
+ *
+ * @throws {CheckError} if it is invalid.
+ */
+export function encodeSettlement(id: string, { op, cost, ttlMs }: Settlement): EncodedCheck {
+  if (typeof id !== "string" || !/^[\da-f]{32}$/i.test(id)) {
+    refuse(`\`${id}\` is not a reservation's id; give its 32 hexadecimal digits`);
+  }
+  const check = { key: Buffer.from(id, "hex"), cost };
+  return encodeRecord(SETTLEMENTS[op], check, encodeTail({ ttlMs }, []), null);
+}
+
+/**
+ * The amounts of a cost in their order, with `requests` under that name.
+ *
+ * @throws {CheckError} if the cost is invalid.
+ */
+export function byUnit(cost: Cost | undefined): Map<string, number> {
+  const costs = costsOf(cost);
+  costsSize(costs);
+  return new Map(costs.map(([unit, amount]) => [unit || "requests", amount]));
+}
+
+/** The fields that follow the costs in a reserve or a settlement. */
+function encodeTail({ headers, ttlMs = 0 }: ReserveOptions, minimums: number[]): Buffer {
+  if (!Number.isFinite(ttlMs) || ttlMs < 0) {
+    refuse(`the time to live \`${ttlMs}\` is invalid; give 0 or more milliseconds`);
+  }
+  const tail = Buffer.alloc(5 + 8 * minimums.length);
+  if (headers) tail.write(HEADERS_TAIL);
+  // The node cuts a long time anyway.
+  let at = tail.writeUInt32LE(Math.min(Math.ceil(ttlMs), 0xffff_ffff), 1);
+  for (const amount of minimums) at = tail.writeBigUInt64LE(BigInt(amount), at);
+  return tail;
+}
+
+function encodeRecord(
+  operation: number,
+  check: Check,
+  tail: Bytes,
+  maxWaitUs: number | null,
+): EncodedCheck {
+  const { key, endpoint = "", op = "check", details = false, headers = false } = check;
   const attributes = Object.entries(check.attributes ?? {});
   const costs = costsOf(check.cost);
   const keyBytes = sizeOf(key, "the key");
   if (keyBytes === 0) refuse("the key is empty; send at least one byte");
   const endpointBytes = sizeOf(endpoint, "the endpoint");
   const variableBytes = keyBytes + endpointBytes + attributesSize(attributes) + costsSize(costs);
-  const length = FIXED_BYTES + variableBytes + Number(headers);
+  const length = FIXED_BYTES + variableBytes + tail.length;
   if (length > RECORD_BYTES_MAX) {
     throw new UnfitRequestError(
       `the check has \`${length}\` bytes; shorten it to ${RECORD_BYTES_MAX}`,
@@ -62,7 +144,7 @@ export function encodeCheck(check: Check, maxWaitUs: number | null): EncodedChec
     at = record.writeBigUInt64LE(BigInt(amount), at);
     at = writeBytes(record, unit, at);
   }
-  if (headers) record.write("H", at);
+  if (tail.length > 0) writeBytes(record, tail, at);
 
   return {
     record,
@@ -116,18 +198,18 @@ export function encodeFrame(
   return frame.fill(0, at);
 }
 
-type Cost = [unit: string, amount: number];
+type UnitCost = [unit: string, amount: number];
 
-function costsOf(cost: Check["cost"]): Cost[] {
+function costsOf(cost: Cost | undefined): UnitCost[] {
   if (cost === undefined) return [];
   return typeof cost === "object" ? Object.entries({ ...cost }) : [["", cost]];
 }
 
-function isRequests([unit]: Cost): boolean {
+function isRequests([unit]: UnitCost): boolean {
   return unit === "" || unit === "requests";
 }
 
-function costsSize(costs: Cost[]): number {
+function costsSize(costs: UnitCost[]): number {
   if (costs.length > COSTS_MAX) refuse(`the cost has \`${costs.length}\` units; use ${COSTS_MAX}`);
   if (costs.filter(isRequests).length > 1) refuse("the unit `requests` is repeated; give it once");
   return costs.reduce((sum, [unit, amount]) => {
@@ -173,6 +255,9 @@ function refuse(message: string): never {
 }
 
 const OPERATIONS: readonly Operation[] = ["check", "peek", "debit", "refund"];
+const RESERVE = 5;
+const SETTLEMENTS = { commit: 6, release: 7, renew: 8 };
+const HEADERS_TAIL = "H";
 const KIND_REQUEST = 1;
 const FIXED_BYTES = 14;
 const RECORD_BYTES_MAX = FRAME_BYTES_MAX - HEADER_BYTES;
@@ -181,6 +266,7 @@ const ATTRIBUTES_MAX = 16;
 const COSTS_MAX = 4;
 const NAME_BYTES_MAX = 64;
 const ANSWER_BYTES = 193;
+const GRANT_BYTES = 53;
 const HEADERS_BYTES = 644;
 /** Three details with the longest names, or about eight usual ones. One check still fits an MTU. */
 const DETAILS_BYTES = 3 * 177;

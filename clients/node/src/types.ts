@@ -6,6 +6,9 @@ export type Bytes = string | Uint8Array;
 /** What a check does to its buckets. */
 export type Operation = "check" | "peek" | "debit" | "refund";
 
+/** A number of `requests`, or the amounts of up to 4 units. */
+export type Cost = number | Readonly<Record<string, number>>;
+
 /** The optional parts of a check. */
 export interface CheckOptions {
   /** What the caller calls, such as `POST /search`. The node does not normalise it. */
@@ -16,7 +19,7 @@ export interface CheckOptions {
    * The cost in `requests`, or in up to 4 units, such as `{ bytes: 512 }`. Amounts are whole and
    * not negative. Unless given, `requests` costs 1 and any other unit 0.
    */
-  cost?: number | Readonly<Record<string, number>> | undefined;
+  cost?: Cost | undefined;
   /** Whether to fill {@link Answer.details}. */
   details?: boolean | undefined;
   /** Whether to fill {@link Answer.headers}. */
@@ -29,6 +32,14 @@ export interface Check extends CheckOptions {
   key: Bytes;
   /** The default is `"check"`. */
   op?: Operation | undefined;
+}
+
+/** The optional parts of a reserve. Its `cost` is the estimate. */
+export interface ReserveOptions extends CheckOptions {
+  /** The least that is of use, for any units of the cost. The node then grants what is left. */
+  minCost?: Cost | undefined;
+  /** How long it stays open. The default, or 0, selects the lease of its slots, or a minute. */
+  ttlMs?: number | undefined;
 }
 
 /** Why a limit allows or denies. */
@@ -84,6 +95,21 @@ export interface Answer extends Verdict {
   detailsCut: boolean;
   /** The values of `RateLimit` and `RateLimit-Policy`, if requested and sent. They may be empty. */
   headers: { rateLimit: string; rateLimitPolicy: string } | null;
+}
+
+/** What became of a commit, release or renewal. */
+export type SettleOutcome = "ok" | "pending" | "late" | "repeated" | "expired" | "unknown";
+
+/** The answer to a commit, release or renewal. */
+export interface Settled {
+  /** Whether it has taken effect or will. */
+  accepted: boolean;
+  /** `null` if no node answered, or if the value is newer than this client. */
+  outcome: SettleOutcome | null;
+  /** The new time to live after a renewal, if the node knows it. */
+  ttlMs: number | null;
+  /** Why no node answered. `null` means that one did. */
+  silence: Silence | null;
 }
 
 /** A check that got no decision and spent nothing. A denial or a silent node is not an error. */

@@ -13,6 +13,14 @@ import { CheckError, Client, LocalLimit } from "rlnode";
  * @typedef {object} Call
  * @property {(import("rlnode").Check & { costs?: Record<string, number> })[]} checks
  * @property {boolean} [concurrent] Whether each check is a call of its own, instead of one batch.
+ * @property {ReservationCall} [reservation] One reserve or settlement, instead of checks.
+ *
+ * @typedef {object} ReservationCall
+ * @property {"reserve" | "commit" | "release" | "renew"} op
+ * @property {string} subject The key of a reserve, or else the id.
+ * @property {import("rlnode").Cost} [cost]
+ * @property {import("rlnode").Cost} [min_cost]
+ * @property {number} [ttl_ms]
  */
 
 /** @type {(text: string) => unknown} */
@@ -30,6 +38,10 @@ const client = new Client({
 
 for await (const line of createInterface({ input: process.stdin })) {
   const call = /** @type {Call} */ (parse(line));
+  if (call.reservation) {
+    console.log(JSON.stringify([await reserveOrSettle(call.reservation)]));
+    continue;
+  }
   const checks = call.checks.map((check) => ({ ...check, cost: check.costs }));
   const results = await (call.concurrent ? Promise.all(checks.map(single)) : client.batch(checks));
   console.log(JSON.stringify(results.map(toJson)));
@@ -43,6 +55,18 @@ async function single(check) {
     if (error instanceof CheckError) return error;
     throw error;
   }
+}
+
+/** @param {ReservationCall} call */
+async function reserveOrSettle({ op, subject, cost, min_cost, ttl_ms }) {
+  if (op === "reserve") {
+    const reservation = await client.reserve(subject, { cost, minCost: min_cost, ttlMs: ttl_ms });
+    const { answer, id, granted, ttlMs } = reservation;
+    return { ...toJson(answer), id, granted, ttl_ms: ttlMs };
+  }
+  const settling = op === "commit" ? client.commit(subject, cost) : client[op](subject, ttl_ms);
+  const { accepted, outcome, ttlMs } = await settling;
+  return { accepted, outcome, ttl_ms: ttlMs };
 }
 
 /** @param {import("rlnode").Answer | CheckError} result */

@@ -3,7 +3,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decodeReply, frameId } from "../src/reply.js";
-import { encodeCheck, encodeFrame, pack } from "../src/request.js";
+import {
+  encodeCheck,
+  encodeFrame,
+  encodeReserve,
+  encodeSettlement,
+  pack,
+  type Settlement,
+} from "../src/request.js";
 import type { Check, Operation } from "../src/types.js";
 import { readRepository } from "./fixtures.js";
 
@@ -30,6 +37,24 @@ const meanings = JSON.parse(readRepository(`${VECTORS}/meanings.json`)) as {
   errors: (Vector & { code: number; versions: number[] })[];
 };
 assert(meanings.requests.length && meanings.replies.length && meanings.errors.length);
+
+type ReservationMeaning = { costs: [string, number][]; ttl_ms: number | null } & (
+  | (Omit<CheckMeaning, "op"> & { op: "reserve"; min_costs: [string, number][] })
+  | { op: Settlement["op"]; reservation_id: string }
+);
+
+const reservations = JSON.parse(readRepository(`${VECTORS}/reservations.json`)) as {
+  requests: (Vector & { checks: ReservationMeaning[] })[];
+  replies: (Vector & {
+    answers: { reservation: { id: string; ttl_ms: number; granted: number[] } }[];
+  })[];
+  settlements: (Vector & {
+    answers: { outcome: string | null; accepted: boolean; ttl_ms: number }[];
+  })[];
+};
+assert(
+  reservations.requests.length && reservations.replies.length && reservations.settlements.length,
+);
 
 function bytesOf(file: string): Buffer {
   return Buffer.from(readRepository(`${VECTORS}/${file}`).replace(/#.*|\s/g, ""), "hex");
@@ -82,7 +107,59 @@ for (const { file, id, code, versions } of meanings.errors) {
   });
 }
 
-for (const { file } of [...meanings.replies, ...meanings.errors]) {
+for (const { file, id, checks } of reservations.requests) {
+  test(`encodes ${file}`, () => {
+    const encoded = checks.map((it) => {
+      const terms = { cost: Object.fromEntries(it.costs), ttlMs: it.ttl_ms ?? undefined };
+      if (it.op !== "reserve") return encodeSettlement(it.reservation_id, { op: it.op, ...terms });
+      const attributes = Object.fromEntries(it.attributes);
+      const minCost = Object.fromEntries(it.min_costs);
+      return encodeReserve(it.key, { ...it, ...terms, attributes, minCost }, it.max_wait_us);
+    });
+    assert.deepEqual(encodeFrame(BigInt(id), encoded, false), bytesOf(file));
+  });
+}
+
+for (const { file, answers } of reservations.replies) {
+  test(`decodes ${file}`, () => {
+    assert.deepEqual(decodeReply(bytesOf(file)), {
+      kind: "answers",
+      answers: answers.map(({ reservation: { id, ttl_ms, granted }, ...decision }) => ({
+        ...expected(decision),
+        silence: null,
+        grant: { id, ttlMs: ttl_ms, amounts: granted },
+      })),
+    });
+  });
+}
+
+for (const { file, answers } of reservations.settlements) {
+  test(`decodes ${file}`, () => {
+    const reply = decodeReply(bytesOf(file));
+    assert(reply?.kind === "answers");
+    assert.deepEqual(
+      reply.answers.map((it) => typeof it === "object" && it.settled),
+      answers.map(({ ttl_ms, ...rest }) => ({ ...rest, ttlMs: ttl_ms || null, silence: null })),
+    );
+  });
+}
+
+test("refuses a record that ends within its reservation or outcome", () => {
+  for (const file of ["reservation_reply_allowed.hex", "reservation_reply_settled.hex"]) {
+    const frame = bytesOf(file);
+    for (let length = 0; length < frame.length - 20; length++) {
+      frame.writeUInt16LE(length, 20);
+      assert.equal(decodeReply(frame), null, `${length} bytes of ${file}`);
+    }
+  }
+});
+
+for (const { file } of [
+  ...meanings.replies,
+  ...meanings.errors,
+  ...reservations.replies,
+  ...reservations.settlements,
+]) {
   test(`refuses every truncation of ${file}, even with a matching length`, () => {
     for (let length = 0; length < bytesOf(file).length; length++) {
       const cut = bytesOf(file).subarray(0, length);

@@ -17,6 +17,9 @@ export interface SeenCheck {
   attributes: Record<string, string>;
   costs: Record<string, number>;
   extra: string;
+  /** Only in a reserve or a settlement. */
+  ttlMs?: number;
+  minimums?: number[];
 }
 
 export interface SeenFrame {
@@ -42,6 +45,19 @@ export interface FakeAnswer {
   delayMs?: number;
   details?: { name: string; flags: number }[];
   headers?: [string, string];
+  /** The amounts of a reservation with the id {@link RESERVATION_ID} that lives for 30 seconds. */
+  granted?: number[];
+  settled?: { outcome: number; ttlMs?: number };
+}
+
+export const [RESERVE, COMMIT, RELEASE, RENEW] = [5, 6, 7, 8];
+/** Its bytes are text, like the keys of {@link SeenCheck}. */
+export const RESERVATION_ID = Buffer.from("a reservation id").toString("hex");
+
+/** Grants a reserve its minimums, and accepts a settlement. */
+export function grantOrSettle({ op, ttlMs, minimums }: SeenCheck): FakeAnswer {
+  if (op === RESERVE) return { granted: minimums };
+  return op > RESERVE ? { name: "", settled: { outcome: 0, ttlMs } } : {};
 }
 
 export class FakeNode {
@@ -155,13 +171,26 @@ function decodeCheck(record: Buffer): SeenCheck {
     costs[take(fixed.readUInt8()).toString()] = Number(fixed.readBigUInt64LE(1));
   }
   const [op, flags, maxWaitUs] = [record.readUInt8(2), record.readUInt8(3), record.readUInt32LE(4)];
-  return { op, flags, maxWaitUs, key, endpoint, attributes, costs, extra: take(1).toString() };
+  const check = {
+    op,
+    flags,
+    maxWaitUs,
+    key,
+    endpoint,
+    attributes,
+    costs,
+    extra: take(1).toString(),
+  };
+  if (op < RESERVE) return check;
+  const ttlMs = take(4).readUInt32LE();
+  const minimums = op === RESERVE ? Object.keys(costs).map(() => take(8).readUInt32LE()) : [];
+  return { ...check, ttlMs, minimums };
 }
 
 function encodeAnswer(answer: FakeAnswer): Buffer {
   const { status = 0, denied = false, reason = Number(denied), name = "per-key" } = answer;
   const { limit = 100, remaining = 99, resetAtMs = 1_700_000_000_100 } = answer;
-  const { retryAfterMs = 0, delayMs = 0, details = [], headers = [] } = answer;
+  const { retryAfterMs = 0, delayMs = 0, details = [], headers = [], granted, settled } = answer;
   const numbers = [
     limit,
     remaining,
@@ -175,7 +204,7 @@ function encodeAnswer(answer: FakeAnswer): Buffer {
       0,
       0,
       status,
-      Number(!denied),
+      Number(!denied) | (granted ? 4 : 0) | (settled ? 8 : 0),
       reason,
       4,
       Buffer.byteLength(name),
@@ -189,8 +218,17 @@ function encodeAnswer(answer: FakeAnswer): Buffer {
       Buffer.alloc(43),
       Buffer.from(name),
     ]),
+    ...(granted
+      ? [Buffer.from(RESERVATION_ID, "hex"), uint32(30_000), Buffer.from([granted.length])]
+      : []),
+    Buffer.from(BigUint64Array.from(granted ?? [], BigInt).buffer),
+    ...(settled ? [Buffer.from([settled.outcome]), uint32(settled.ttlMs ?? 0)] : []),
     ...headers.flatMap((value) => [Buffer.from([value.length, 0]), Buffer.from(value)]),
   ]);
   record.writeUInt16LE(record.length);
   return record;
+}
+
+function uint32(number: number): Buffer {
+  return Buffer.from(Uint32Array.of(number).buffer);
 }

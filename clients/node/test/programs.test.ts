@@ -9,14 +9,15 @@ import { join } from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { FakeNode } from "./fake-node.js";
+import { FakeNode, grantOrSettle, RESERVE } from "./fake-node.js";
 import { PACKAGE, readRepository } from "./fixtures.js";
 
 /** A node that admits 100 checks for each key. */
 async function startNode(t: TestContext): Promise<FakeNode> {
   const node = await FakeNode.start(t, "unix");
-  node.answerWith(({ key }) => {
-    const remaining = 100 - node.checks.filter((check) => check.key === key).length;
+  node.answerWith((seen) => {
+    if (seen.op >= RESERVE) return grantOrSettle(seen);
+    const remaining = 100 - node.checks.filter((check) => check.key === seen.key).length;
     return remaining < 0 ? { denied: true, remaining: 0, retryAfterMs: 600 } : { remaining };
   });
   return node;

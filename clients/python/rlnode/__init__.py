@@ -18,13 +18,17 @@ from ._model import (
     Op,
     Reason,
     RejectedError,
+    Settled,
+    SettleOutcome,
     Silence,
 )
 from ._paths import normalise
+from ._reservation import AsyncReservation, Reservation
 
 __all__ = [
     "Answer",
     "AsyncClient",
+    "AsyncReservation",
     "BusyError",
     "Check",
     "Client",
@@ -37,6 +41,9 @@ __all__ = [
     "Op",
     "Reason",
     "RejectedError",
+    "Reservation",
+    "SettleOutcome",
+    "Settled",
     "Silence",
     "normalise",
 ]

@@ -1,7 +1,7 @@
 """The asyncio client. The calls of an event loop share one connection per address.
 
 It reads its sockets itself instead of using a transport, so that it can look for a reply before it
-declares a time-out. It starts no task.
+declares a time-out. It starts a task only for a settlement.
 """
 
 from __future__ import annotations
@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._address import parse_addresses
 from ._channel import Channel, resolve
-from ._codec import MalformedError, decode_id, encode_check
+from ._codec import MalformedError, decode_id, encode_check, encode_settlement
 from ._core import DEFAULT_TIMEOUT_S, Core, Exchange, Route, Steps
 from ._local import OnSilence
-from ._model import Answer, BusyError, Check, CheckOptions, Error, Silence
+from ._model import Answer, BusyError, Check, CheckOptions, Cost, Error, Settled, Silence
+from ._reservation import AsyncReservation
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -36,6 +37,9 @@ class AsyncClient:
     It may be created outside an event loop, and used in several. A cancelled call does not disturb
     the others, but the node may have spent its cost. A call raises `BusyError` if its loop has
     1,024 frames in flight.
+
+    A commit, release or renewal goes on if its caller is cancelled, because that is how servers
+    end the handler of a caller that has disconnected. It treats a busy loop like a silent node.
     """
 
     def __init__(
@@ -80,6 +84,31 @@ class AsyncClient:
         """Sends any number of checks, and returns an answer or an error for each, in order."""
         return await self._driver().run(self._core.batch(checks))
 
+    async def reserve(
+        self,
+        key: str | bytes,
+        endpoint: str | bytes = "",
+        *,
+        min_cost: Cost | None = None,
+        ttl_s: float | None = None,
+        **options: Unpack[CheckOptions],
+    ) -> AsyncReservation:
+        """Decides like `check`, and holds the cost and any slots until they are settled."""
+        steps = self._core.reserve(Check(key, endpoint, **options), min_cost, ttl_s)
+        return AsyncReservation(await self._driver().run(steps), self._settle)
+
+    async def commit(self, reservation_id: str, cost: Cost | None = None) -> Settled:
+        """Charges the real cost and frees the slots. An omitted unit costs what was granted."""
+        return await self._settle(encode_settlement("commit", reservation_id, cost))
+
+    async def release(self, reservation_id: str) -> Settled:
+        """Returns all units of a reservation and frees its slots."""
+        return await self._settle(encode_settlement("release", reservation_id))
+
+    async def renew(self, reservation_id: str, ttl_s: float | None = None) -> Settled:
+        """Keeps a reservation open for `ttl_s` from now, or else for its last time to live."""
+        return await self._settle(encode_settlement("renew", reservation_id, ttl_s=ttl_s))
+
     def fall_back(self, check: Check) -> Answer:
         """Answers by the policy with the cause `overloaded`, for use after a `BusyError`."""
         # An invalid check is an error under every policy.
@@ -87,15 +116,41 @@ class AsyncClient:
         return self._core.fall_back(check, "overloaded")
 
     async def aclose(self) -> None:
-        """Closes each connection of this loop once its calls end. A later call connects again."""
+        """Waits for this loop's settlements, and closes each connection once its calls end.
+
+        A later call connects again.
+        """
         self._close_stale_drivers()
-        self._driver().close()
+        driver = self._driver()
+        try:
+            if driver.settlements:
+                await asyncio.wait(driver.settlements)
+        finally:
+            driver.close()
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
+
+    async def _settle(self, record: bytes) -> Settled:
+        settlements = self._driver().settlements
+        task = asyncio.create_task(self._settle_with_retries(record))
+        settlements.add(task)
+        task.add_done_callback(settlements.discard)
+        return await asyncio.shield(task)
+
+    async def _settle_with_retries(self, record: bytes) -> Settled:
+        pauses_s = self._core.retry_pauses_s()
+        while True:
+            try:
+                settled = await self._driver().run(self._core.settle(record))
+            except BusyError:
+                settled = Settled(False, silence="overloaded")
+            if not settled.silence or (pause_s := next(pauses_s, None)) is None:
+                return settled
+            await asyncio.sleep(pause_s)
 
     def _driver(self) -> _Driver:
         loop = asyncio.get_running_loop()
@@ -114,6 +169,8 @@ class _Driver:
     """The state of a client in one event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        # The loop keeps only weak references to tasks. Each of these ends after its attempts.
+        self.settlements: set[asyncio.Task[Settled]] = set()
         self._loop = loop
         self._links: dict[Route, _Link] = {}
         self._lookups: dict[Route, asyncio.Future[str | None]] = {}

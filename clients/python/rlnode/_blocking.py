@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._address import parse_addresses
 from ._channel import Channel, resolve
-from ._codec import MalformedError, decode_id
+from ._codec import MalformedError, decode_id, encode_settlement
 from ._core import DEFAULT_TIMEOUT_S, Core, Exchange, Route, Steps
 from ._local import OnSilence
-from ._model import Answer, Check, CheckOptions, Error, Silence
+from ._model import Answer, Check, CheckOptions, Cost, Error, Settled, Silence
+from ._reservation import Reservation
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -90,6 +91,42 @@ class Client:
         pool = self._own_pool()
         return pool.run(pool.core.batch(checks))
 
+    def reserve(
+        self,
+        key: str | bytes,
+        endpoint: str | bytes = "",
+        *,
+        min_cost: Cost | None = None,
+        ttl_s: float | None = None,
+        **options: Unpack[CheckOptions],
+    ) -> Reservation:
+        """Decides like `check`, and holds the cost and any slots until they are settled.
+
+        Args:
+            min_cost: The least that is of use, for any units of the cost. The node then grants as
+                much of the cost as is left.
+            ttl_s: How long it stays open. `None` or 0 selects the lease of its slots, or a minute.
+        """
+        pool = self._own_pool()
+        reserved = pool.run(pool.core.reserve(Check(key, endpoint, **options), min_cost, ttl_s))
+        return Reservation(reserved, self._settle)
+
+    def commit(self, reservation_id: str, cost: Cost | None = None) -> Settled:
+        """Charges the real cost and frees the slots. An omitted unit costs what was granted.
+
+        Like `release` and `renew`, it makes up to three attempts while no node answers, and raises
+        `InvalidCheckError` or `RejectedError`.
+        """
+        return self._settle(encode_settlement("commit", reservation_id, cost))
+
+    def release(self, reservation_id: str) -> Settled:
+        """Returns all units of a reservation and frees its slots."""
+        return self._settle(encode_settlement("release", reservation_id))
+
+    def renew(self, reservation_id: str, ttl_s: float | None = None) -> Settled:
+        """Keeps a reservation open for `ttl_s` from now, or else for its last time to live."""
+        return self._settle(encode_settlement("renew", reservation_id, ttl_s=ttl_s))
+
     def close(self) -> None:
         """Closes the idle connections. A later call connects again."""
         self._pool.close()
@@ -99,6 +136,15 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _settle(self, record: bytes) -> Settled:
+        pool = self._own_pool()
+        pauses_s = pool.core.retry_pauses_s()
+        while True:
+            settled = pool.run(pool.core.settle(record))
+            if not settled.silence or (pause_s := next(pauses_s, None)) is None:
+                return settled
+            time.sleep(pause_s)
 
     def _own_pool(self) -> _Pool:
         # A forked child must not read its parent's replies or wait for a lock of its threads.

@@ -1,11 +1,14 @@
 """Encodes requests and decodes replies as docs/protocol.md specifies. It does no I/O."""
 
+import math
+import re
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import get_args
+from typing import TypeVar, get_args
 
 from ._model import (
+    NS_PER_S,
     Answer,
     Attributes,
     Check,
@@ -15,7 +18,12 @@ from ._model import (
     InvalidCheckError,
     Op,
     Reason,
+    Reserved,
+    Settled,
+    SettleOp,
+    SettleOutcome,
     UnfitRequestError,
+    divide_up,
 )
 
 HEADER = struct.Struct("<2sBBIQHH")
@@ -24,6 +32,10 @@ RECORDS_BYTES_MAX = FRAME_BYTES_MAX - HEADER.size
 CHECKS_MAX = 256
 DEFAULT_WAIT = 0xFFFF_FFFF
 """The value of `max_wait_us` that selects the node's default."""
+ANSWER_BYTES_MAX = 193
+"""The longest reply record without details and header values."""
+GRANT_BYTES_MAX = 53
+"""What an allowed reserve adds to its answer."""
 
 ERROR_TOO_SHORT = 6
 ERROR_OVERLOADED = 7
@@ -31,7 +43,10 @@ STATUS_STARTING = 8
 
 _MAGIC, _VERSION = b"RL", 1
 _REQUEST, _REPLY, _ERROR = 1, 2, 3
+_RESERVE = 5
+_HAS_GRANT, _IS_SETTLED = 4, 8
 _ALL_ONES = 2**64 - 1
+_TTL_MS_MAX = 2**32 - 1
 _ATTRIBUTES_MAX, _COSTS_MAX, _NAME_BYTES_MAX = 16, 4, 64
 
 _CHECK = struct.Struct("<HBBIBBHH")
@@ -41,17 +56,25 @@ _ANSWER = struct.Struct("<H6B6QI4x")
 _DETAIL = struct.Struct("<H3B3x5Q")
 _REJECTION = struct.Struct("<HBB")
 _LENGTH = struct.Struct("<H")
+_TERMS = struct.Struct("<BI")
+_GRANT = struct.Struct("<16sIB")
+_SETTLED = struct.Struct("<BI")
 
 # The literal types list their values in the order of the protocol's codes.
 _OPS: dict[Op, int] = {op: code for code, op in enumerate(get_args(Op), 1)}
+_SETTLE_OPS: dict[SettleOp, int] = {op: code for code, op in enumerate(get_args(SettleOp), 6)}
+_OUTCOMES: dict[int, SettleOutcome] = dict(enumerate(get_args(SettleOutcome)))
 _REASONS: dict[int, Reason] = dict(enumerate(get_args(Reason)))
 _FRESHNESS: dict[int, Freshness] = dict(enumerate(get_args(Freshness)))
 
-_ANSWER_BYTES_MAX = 193
 _HEADERS_BYTES_MAX = 644
 # Three details with the longest names, or about nine typical ones. One check with details and
 # header values then still fits in an Ethernet packet.
 _DETAILS_BYTES = 3 * 177
+
+_R = TypeVar("_R")
+Decoder = Callable[[bytes, int], tuple[_R | int, int]]
+"""Returns the result or status of the record at an offset in a frame, and the record's end."""
 
 
 class MalformedError(Exception):
@@ -71,13 +94,54 @@ def encode_check(check: Check, max_wait_us: int = DEFAULT_WAIT) -> bytes:
     op = _OPS.get(check.op)
     if op is None:
         raise InvalidCheckError(f"`{check.op}` is not an operation; use one of {', '.join(_OPS)}")
+    is_default = isinstance(check.cost, int) and check.cost == 1
+    costs = [] if is_default else _encode_costs(check.cost)
+    return _encode_record(op, check, costs, b"H" if check.headers else b"", max_wait_us)
+
+
+def encode_reserve(
+    check: Check, min_cost: Cost | None, ttl_s: float | None, max_wait_us: int = DEFAULT_WAIT
+) -> bytes:
+    """Returns the record that reserves the cost of `check`, or raises `InvalidCheckError`."""
+    costs = _encode_costs(check.cost)
+    minimums = by_unit(check.cost)
+    for unit, amount in by_unit({} if min_cost is None else min_cost).items():
+        if unit not in minimums:
+            raise InvalidCheckError(f"the unit `{unit}` has a minimum but no cost; give both")
+        minimums[unit] = _valid_amount(amount)
+    tail = _TERMS.pack(ord("H") if check.headers else 0, _to_ttl_ms(ttl_s))
+    tail += struct.pack(f"<{len(minimums)}Q", *minimums.values())
+    return _encode_record(_RESERVE, check, costs, tail, max_wait_us)
+
+
+def encode_settlement(
+    op: SettleOp, reservation_id: str, cost: Cost | None = None, ttl_s: float | None = None
+) -> bytes:
+    """Returns the record of a commit, release or renewal, or raises `InvalidCheckError`."""
+    if not isinstance(reservation_id, str) or not re.fullmatch("[0-9a-fA-F]{32}", reservation_id):
+        raise InvalidCheckError(
+            f"`{reservation_id}` is not a reservation's id; give its 32 hexadecimal digits"
+        )
+    costs = [] if cost is None else _encode_costs(cost)
+    tail = _TERMS.pack(0, _to_ttl_ms(ttl_s))
+    check = Check(bytes.fromhex(reservation_id))
+    return _encode_record(_SETTLE_OPS[op], check, costs, tail, DEFAULT_WAIT)
+
+
+def by_unit(cost: Cost) -> dict[str, int]:
+    """Returns the amounts of `cost` in their order, with `requests` under that name."""
+    costs = cost if isinstance(cost, Mapping) else {"": cost}
+    return {unit or "requests": amount for unit, amount in costs.items()}
+
+
+def _encode_record(
+    op: int, check: Check, costs: list[bytes], tail: bytes, max_wait_us: int
+) -> bytes:
     key, endpoint = to_bytes(check.key), to_bytes(check.endpoint)
     if not key:
         raise InvalidCheckError("the key is empty; send at least one byte")
     attributes = _encode_attributes(check.attributes) if check.attributes else []
-    is_default = isinstance(check.cost, int) and check.cost == 1
-    costs = [] if is_default else _encode_costs(check.cost)
-    body = b"".join((key, endpoint, *attributes, *costs, b"H" if check.headers else b""))
+    body = b"".join((key, endpoint, *attributes, *costs, tail))
     size = _CHECK.size + len(body)
     if size > RECORDS_BYTES_MAX:
         raise _too_large(size)
@@ -120,10 +184,23 @@ def _encode_costs(cost: Cost) -> list[bytes]:
         unit = to_bytes(label)
         if len(unit) > _NAME_BYTES_MAX:
             raise InvalidCheckError(f"the unit `{label}` has more than {_NAME_BYTES_MAX} bytes")
-        if not isinstance(amount, int) or not 0 <= amount <= _ALL_ONES:
-            raise InvalidCheckError(f"the cost `{amount!r}` is not an integer from 0 to 2**64 - 1")
-        encoded.append(_COST.pack(len(unit), amount) + unit)
+        encoded.append(_COST.pack(len(unit), _valid_amount(amount)) + unit)
     return encoded
+
+
+def _valid_amount(amount: int) -> int:
+    if not isinstance(amount, int) or not 0 <= amount <= _ALL_ONES:
+        raise InvalidCheckError(f"the cost `{amount!r}` is not an integer from 0 to 2**64 - 1")
+    return amount
+
+
+def _to_ttl_ms(ttl_s: float | None) -> int:
+    if ttl_s is None:
+        return 0
+    if not isinstance(ttl_s, int | float) or not 0 <= ttl_s < math.inf:
+        raise InvalidCheckError(f"the time to live `{ttl_s!r}` is invalid; give 0 or more seconds")
+    # The node cuts a long time anyway.
+    return divide_up(round(min(ttl_s, _TTL_MS_MAX // 1000) * NS_PER_S), 1_000_000)
 
 
 def _too_large(size: int) -> InvalidCheckError:
@@ -137,15 +214,15 @@ def encode_request(frame_id: int, records: Sequence[bytes], size_min: int = 0) -
     return HEADER.pack(_MAGIC, _VERSION, _REQUEST, size, frame_id, 0, len(records)) + body
 
 
-def padded_size(checks: Sequence[Check]) -> int:
+def padded_size(checks: Sequence[Check], extra_bytes: int = 0) -> int:
     """The size of a request that leaves room for its reply beyond loopback."""
     room = sum(
-        _ANSWER_BYTES_MAX
+        ANSWER_BYTES_MAX
         + (_DETAILS_BYTES if check.details else 0)
         + (_HEADERS_BYTES_MAX if check.headers else 0)
         for check in checks
     )
-    return min(HEADER.size + room, FRAME_BYTES_MAX)
+    return min(HEADER.size + room + extra_bytes, FRAME_BYTES_MAX)
 
 
 def split_stream(data: bytes) -> tuple[list[bytes], bytes]:
@@ -170,8 +247,8 @@ def decode_id(frame: bytes) -> int:
     return int.from_bytes(frame[8:16], "little")
 
 
-def decode_reply(frame: bytes) -> list[Answer | int] | Rejection:
-    """Returns an answer or a status for each check, or raises `MalformedError`."""
+def decode_reply(frame: bytes, decode: Decoder[_R]) -> list[_R | int] | Rejection:
+    """Returns a result or a status for each record, or raises `MalformedError`."""
     try:
         magic, version, kind, size, _, flags, count = HEADER.unpack_from(frame)
         if magic != _MAGIC or size != len(frame):
@@ -184,15 +261,53 @@ def decode_reply(frame: bytes) -> list[Answer | int] | Rejection:
             raise MalformedError
         results, at = [], HEADER.size
         for _ in range(count):
-            result, at = _decode_answer(frame, at)
+            result, at = decode(frame, at)
             results.append(result)
     except (struct.error, UnicodeDecodeError) as error:
         raise MalformedError from error
     return results
 
 
-def _decode_answer(frame: bytes, start: int) -> tuple[Answer | int, int]:
-    """Returns the record at `start` and its end."""
+def decode_answer(frame: bytes, start: int) -> tuple[Answer | int, int]:
+    """The `Decoder` for a check."""
+    answer, rest, end = _decode_decision(frame, start)
+    if rest and isinstance(answer, Answer):
+        answer.headers = _decode_headers(rest)
+    return answer, end
+
+
+def decode_reserved(cost: Cost, frame: bytes, start: int) -> tuple[Reserved | int, int]:
+    """The `Decoder` for a reserve of `cost`."""
+    answer, rest, end = _decode_decision(frame, start)
+    if isinstance(answer, int):
+        return answer, end
+    reserved = Reserved(answer, None, {}, None)
+    if answer.allowed:
+        units = by_unit(cost)
+        raw_id, ttl_ms, count = _GRANT.unpack_from(rest)
+        if not frame[start + 3] & _HAS_GRANT or count != len(units):
+            raise MalformedError
+        amounts = struct.unpack_from(f"<{count}Q", rest, _GRANT.size)
+        granted = dict(zip(units, amounts, strict=True))
+        reserved = Reserved(answer, raw_id.hex(), granted, ttl_ms / 1000)
+        rest = rest[_GRANT.size + 8 * count :]
+    answer.headers = _decode_headers(rest)
+    return reserved, end
+
+
+def decode_settled(frame: bytes, start: int) -> tuple[Settled | int, int]:
+    """The `Decoder` for a commit, release or renewal."""
+    answer, rest, end = _decode_decision(frame, start)
+    if isinstance(answer, int):
+        return answer, end
+    if not frame[start + 3] & _IS_SETTLED:
+        raise MalformedError
+    outcome, ttl_ms = _SETTLED.unpack_from(rest)
+    return Settled(answer.allowed, _OUTCOMES.get(outcome), ttl_ms / 1000 if ttl_ms else None), end
+
+
+def _decode_decision(frame: bytes, start: int) -> tuple[Answer | int, bytes, int]:
+    """Returns the record at `start` up to its details, its remaining bytes, and its end."""
     (
         size, status, flags, reason, freshness, name_len, detail_count,
         limit, remaining, reset_after, reset_at, retry_after, delay, stale,
@@ -201,7 +316,7 @@ def _decode_answer(frame: bytes, start: int) -> tuple[Answer | int, int]:
     if not at <= end <= len(frame):
         raise MalformedError
     if status:
-        return status, end
+        return status, b"", end
     # Keywords and a function for the optional numbers would each cost more than the unpacking.
     answer = Answer(
         bool(flags & 1),
@@ -217,10 +332,10 @@ def _decode_answer(frame: bytes, start: int) -> tuple[Answer | int, int]:
         stale,
         bool(flags & 2),
     )
-    if detail_count or at < end:
-        answer.details, rest = _decode_details(frame[at:end], detail_count)
-        answer.headers = _decode_headers(rest)
-    return answer, end
+    rest = frame[at:end]
+    if detail_count:
+        answer.details, rest = _decode_details(rest, detail_count)
+    return answer, rest, end
 
 
 def _decode_details(data: bytes, count: int) -> tuple[tuple[Detail, ...], bytes]:

@@ -10,18 +10,33 @@ import random
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from functools import partial
+from typing import Generic, TypeVar
 
 from . import _codec as codec
 from ._address import Address
 from ._local import Fallback, OnSilence
-from ._model import NS_PER_S, Answer, Check, Error, InvalidCheckError, RejectedError, Silence
+from ._model import (
+    NS_PER_S,
+    Answer,
+    Check,
+    Cost,
+    Error,
+    InvalidCheckError,
+    RejectedError,
+    Reserved,
+    Settled,
+    Silence,
+)
 
 # A node defers a check for 5 ms at most. The rest covers scheduling delays on a busy host.
 DEFAULT_TIMEOUT_S = 0.02
 _TIMEOUT_S_MAX = 60
 _NODE_WAIT_NS = 5_000_000
 _BACKOFF_NS_MIN, _BACKOFF_NS_MAX = 10_000_000, NS_PER_S
+# The least pause before each repeat of a settlement. Each outlasts the backoff that the attempts
+# before it can have caused.
+_RETRY_PAUSES_S = (0.02, 0.04)
 _MAY_HAVE_SPENT = ("timed_out", "lost", "garbled")
 _PROBE = Check("-", op="peek", cost=0)
 _PROBE_RECORD = codec.encode_check(_PROBE, max_wait_us=0)
@@ -34,6 +49,7 @@ _STATUSES = {
     6: "an attribute is invalid",
     7: "a unit is invalid",
     9: "the listener does not allow the operation; send refunds over loopback or a unix socket",
+    10: "the fields of the reservation are missing or invalid",
 }
 
 log = logging.getLogger("rlnode")
@@ -93,16 +109,19 @@ class Exchange:
 
 _T = TypeVar("_T")
 Steps = Generator[Exchange, bytes | Silence, _T]
-_Outcome = list[Answer | int] | codec.Rejection | Silence
+_Outcome = list[_T | int] | codec.Rejection | Silence
 
 
 @dataclass(slots=True)
-class _Frame:
-    """The checks of one frame, and what is left of its time-out."""
+class _Frame(Generic[_T]):
+    """The records of one frame, and what is left of its time-out."""
 
     checks: list[Check]
     records: list[bytes]
     left_ns: int
+    decode: codec.Decoder[_T]
+    # The room that the reply needs beyond the answers to `checks`.
+    extra_bytes: int = 0
 
 
 class Core:
@@ -121,7 +140,7 @@ class Core:
                 f"the time-out `{timeout_s}` is out of range;"
                 f" give more than 0 and at most {_TIMEOUT_S_MAX} seconds"
             )
-        rng = random.Random(seed)
+        self._rng = rng = random.Random(seed)
         self.routes = [Route(address, rng) for address in addresses]
         self._timeout_ns = round(timeout_s * NS_PER_S)
         half_ns = self._timeout_ns // 2
@@ -141,7 +160,7 @@ class Core:
             except InvalidCheckError as error:
                 errors[index] = error
         results: list[Answer | Error] = []
-        outcome: _Outcome = []
+        outcome: _Outcome[Answer] = []
         for frame in self._pack(valid):
             outcome = "not_asked" if isinstance(outcome, str) else (yield from self._route(frame))
             results += self._results(frame.checks, outcome)
@@ -151,34 +170,68 @@ class Core:
 
     def call(self, check: Check) -> Steps[Answer]:
         """Returns the answer to one check, or raises its error."""
-        frame = _Frame([check], [codec.encode_check(check, self._max_wait_us)], self._timeout_ns)
+        record = codec.encode_check(check, self._max_wait_us)
+        frame = _Frame([check], [record], self._timeout_ns, codec.decode_answer)
         (result,) = self._results(frame.checks, (yield from self._route(frame)))
         if isinstance(result, Error):
             raise result
         return result
 
+    def reserve(self, check: Check, min_cost: Cost | None, ttl_s: float | None) -> Steps[Reserved]:
+        """Reserves the cost of `check`. It fails over and falls back like a check."""
+        record = codec.encode_reserve(check, min_cost, ttl_s, self._max_wait_us)
+        decode = partial(codec.decode_reserved, check.cost)
+        frame = _Frame([check], [record], self._timeout_ns, decode, codec.GRANT_BYTES_MAX)
+        result = yield from self._route_one(frame)
+        if isinstance(result, Reserved):
+            return result
+        answer = self.fall_back(check, result)
+        return Reserved(answer, None, codec.by_unit(check.cost) if answer else {}, None)
+
+    def settle(self, record: bytes) -> Steps[Settled]:
+        """Makes one attempt. A silence marks the address down, so the next attempt fails over."""
+        frame = _Frame([], [record], self._timeout_ns, codec.decode_settled, codec.ANSWER_BYTES_MAX)
+        result = yield from self._route_one(frame)
+        return result if isinstance(result, Settled) else Settled(False, silence=result)
+
+    def retry_pauses_s(self) -> Iterator[float]:
+        """Yields the pause before each repeat of an unanswered settlement."""
+        return (pause_s * self._rng.uniform(1, 1.5) for pause_s in _RETRY_PAUSES_S)
+
     def fall_back(self, check: Check, silence: Silence) -> Answer:
         """Answers a valid check by the policy."""
         return self._fallback.answer(check, silence, self._clock_ns())
 
-    def _pack(self, valid: Iterable[tuple[Check, bytes]]) -> Iterator[_Frame]:
-        frame, size = _Frame([], [], self._timeout_ns), 0
+    def _pack(self, valid: Iterable[tuple[Check, bytes]]) -> Iterator[_Frame[Answer]]:
+        frame, size = _Frame([], [], self._timeout_ns, codec.decode_answer), 0
         for check, record in valid:
             if (
                 len(frame.checks) == codec.CHECKS_MAX
                 or size + len(record) > codec.RECORDS_BYTES_MAX
             ):
                 yield frame
-                frame, size = _Frame([], [], self._timeout_ns), 0
+                frame, size = _Frame([], [], self._timeout_ns, codec.decode_answer), 0
             frame.checks.append(check)
             frame.records.append(record)
             size += len(record)
         if frame.checks:
             yield frame
 
-    def _route(self, frame: _Frame) -> Steps[_Outcome]:
+    def _route_one(self, frame: _Frame[_T]) -> Steps[_T | Silence]:
+        """Returns the result of a frame's only record, or raises `RejectedError`."""
+        outcome = yield from self._route(frame)
+        if isinstance(outcome, str):
+            return outcome
+        if isinstance(outcome, codec.Rejection):
+            raise _frame_error(outcome)
+        (result,) = outcome
+        if isinstance(result, int):
+            raise _status_error(result)
+        return result
+
+    def _route(self, frame: _Frame[_T]) -> Steps[_Outcome[_T]]:
         """Offers the frame to each address in turn, until a node may have spent it."""
-        outcome: _Outcome = "unreachable"
+        outcome: _Outcome[_T] = "unreachable"
         for route in self.routes:
             if not route.is_up:
                 if self._skips(route):
@@ -198,9 +251,9 @@ class Core:
             return True
         return now_ns < route.tested_until_ns and any(other.is_up for other in self.routes)
 
-    def _test(self, route: Route, frame: _Frame) -> Steps[Silence | None]:
+    def _test(self, route: Route, frame: _Frame[_T]) -> Steps[Silence | None]:
         """Peeks at a down address, with half of the frame's remaining time."""
-        probe = _Frame([_PROBE], [_PROBE_RECORD], frame.left_ns // 2)
+        probe = _Frame([_PROBE], [_PROBE_RECORD], frame.left_ns // 2, codec.decode_answer)
         frame.left_ns -= probe.left_ns
         route.tested_until_ns = self._clock_ns() + probe.left_ns
         outcome = yield from self._send(route, probe)
@@ -208,10 +261,10 @@ class Core:
         frame.left_ns += probe.left_ns
         return outcome if isinstance(outcome, str) else None
 
-    def _send(self, route: Route, frame: _Frame) -> Steps[_Outcome]:
+    def _send(self, route: Route, frame: _Frame[_T]) -> Steps[_Outcome[_T]]:
         """Exchanges the frame with one node, and records the node's health."""
         is_padded, epoch, frame_id = route.is_padded, route.epoch, next(self._ids)
-        size_min = codec.padded_size(frame.checks) if is_padded else 0
+        size_min = codec.padded_size(frame.checks, frame.extra_bytes) if is_padded else 0
         request = codec.encode_request(frame_id, frame.records, size_min)
         started_ns = self._clock_ns()
         reply = yield Exchange(route, frame_id, request, frame.left_ns / NS_PER_S)
@@ -219,7 +272,7 @@ class Core:
         # If this process stalls during a test, the frame still keeps its own half of the time.
         frame.left_ns = max(frame.left_ns - (now_ns - started_ns), 0)
 
-        outcome = reply if isinstance(reply, str) else _read(reply, len(frame.checks))
+        outcome = reply if isinstance(reply, str) else _read(reply, frame)
         if isinstance(outcome, str):
             backs_off = len(self.routes) > 1 or outcome in ("unreachable", "lost")
             route.handle_silence(outcome, epoch, now_ns, backs_off=backs_off)
@@ -233,16 +286,11 @@ class Core:
             return (yield from self._send(route, frame))
         return outcome
 
-    def _results(self, checks: list[Check], outcome: _Outcome) -> list[Answer | Error]:
+    def _results(self, checks: list[Check], outcome: _Outcome[Answer]) -> list[Answer | Error]:
         if isinstance(outcome, str):
             return [self.fall_back(check, outcome) for check in checks]
         if isinstance(outcome, codec.Rejection):
-            lowest, highest = outcome.versions
-            message = (
-                f"the node rejected the frame with error {outcome.code};"
-                f" it supports frame versions {lowest} to {highest}"
-            )
-            return [RejectedError(message) for _ in checks]
+            return [_frame_error(outcome) for _ in checks]
         return [
             result if isinstance(result, Answer) else self._undecided(check, result)
             for check, result in zip(checks, outcome, strict=True)
@@ -251,14 +299,27 @@ class Core:
     def _undecided(self, check: Check, status: int) -> Answer | Error:
         if status == codec.STATUS_STARTING:
             return self.fall_back(check, "starting")
-        meaning = _STATUSES.get(status, "this client does not know that status")
-        return RejectedError(f"the node rejected the check with status {status}: {meaning}")
+        return _status_error(status)
 
 
-def _read(reply: bytes, count: int) -> _Outcome:
-    """Decodes the reply to `count` checks, and recognises the replies that count as silence."""
+def _frame_error(rejection: codec.Rejection) -> RejectedError:
+    lowest, highest = rejection.versions
+    return RejectedError(
+        f"the node rejected the frame with error {rejection.code};"
+        f" it supports frame versions {lowest} to {highest}"
+    )
+
+
+def _status_error(status: int) -> RejectedError:
+    meaning = _STATUSES.get(status, "this client does not know that status")
+    return RejectedError(f"the node rejected the check with status {status}: {meaning}")
+
+
+def _read(reply: bytes, frame: _Frame[_T]) -> _Outcome[_T]:
+    """Decodes the reply to `frame`, and recognises the replies that count as silence."""
+    count = len(frame.records)
     try:
-        outcome = codec.decode_reply(reply)
+        outcome = codec.decode_reply(reply, frame.decode)
     except codec.MalformedError:
         return "garbled"
     if isinstance(outcome, codec.Rejection):

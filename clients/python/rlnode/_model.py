@@ -10,6 +10,8 @@ Freshness = Literal["synced", "stale", "split", "starting", "alone"]
 Silence = Literal[
     "unreachable", "starting", "overloaded", "not_asked", "timed_out", "lost", "garbled"
 ]
+SettleOp = Literal["commit", "release", "renew"]
+SettleOutcome = Literal["ok", "pending", "late", "repeated", "expired", "unknown"]
 Cost = int | Mapping[str, int]
 Attributes = Mapping[str, str | bytes]
 
@@ -110,6 +112,40 @@ class Answer:
     def delay_s(self) -> float | None:
         """`delay_ns` in seconds."""
         return None if self.delay_ns is None else self.delay_ns / NS_PER_S
+
+
+@dataclass(slots=True, eq=False)
+class Reserved:
+    """The answer to a reserve, with what it granted."""
+
+    answer: Answer
+    """The decision, as for a check."""
+    id: str | None
+    """32 hexadecimal digits that settle it on any node. `None` unless a node allowed it."""
+    granted: dict[str, int]
+    """The amount for each unit of the cost. It is empty if denied. A policy grants the estimate."""
+    ttl_s: float | None
+    """The time to live, from the reserve or the latest renewal. `None` as for `id`."""
+
+    def __bool__(self) -> bool:
+        return self.answer.allowed
+
+
+@dataclass(slots=True)
+class Settled:
+    """The answer to a commit, release or renewal. It is true if the node accepted it."""
+
+    accepted: bool
+    """Whether it has taken effect or will."""
+    outcome: SettleOutcome | None = None
+    """`None` if no node answered, or if this client does not know the node's value."""
+    ttl_s: float | None = None
+    """The new time to live after a renewal, if the node knows it."""
+    silence: Silence | None = None
+    """Why no node answered. `None` means that one did."""
+
+    def __bool__(self) -> bool:
+        return self.accepted
 
 
 class Error(Exception):

@@ -4,7 +4,7 @@ Usage: adapter.py blocking|asyncio SETTINGS
 
 SETTINGS is JSON with `addresses`, `timeout_ms` and `on_silence`. Each line of the input has
 `checks`, which are one batch, or single calls at once if `concurrent` is true. Each line of the
-output has their results.
+output has their results. A line with `reservation` instead is one reserve or settlement.
 """
 
 import asyncio
@@ -15,14 +15,13 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from rlnode import Answer, AsyncClient, Check, Client, Error, LocalLimit
+from rlnode import Answer, AsyncClient, Check, Client, Error, LocalLimit, Settled
 
 Json = dict[str, Any]
 THREADS_MAX = 64
 
 
-def read_request(line: str) -> tuple[list[Check], bool]:
-    request = json.loads(line)
+def read_checks(request: Json) -> tuple[list[Check], bool]:
     checks = [Check(cost=fields.pop("costs", 1), **fields) for fields in request["checks"]]
     return checks, request.get("concurrent", False)
 
@@ -35,6 +34,21 @@ def call(client: Client | AsyncClient, check: Check) -> Any:
         attributes=check.attributes,
         details=check.details,
     )
+
+
+def call_reservation(client: Client | AsyncClient, fields: Json) -> Any:
+    if "ttl_ms" in fields:
+        fields["ttl_s"] = fields.pop("ttl_ms") / 1000
+    return getattr(client, fields.pop("op"))(fields.pop("subject"), **fields)
+
+
+def write_reservation(result: Any) -> None:
+    if isinstance(result, Settled):
+        fields = {"accepted": result.accepted, "outcome": result.outcome}
+    else:
+        fields = {**to_json(result.answer), "id": result.id, "granted": result.granted}
+    ttl_ms = result.ttl_s and round(result.ttl_s * 1000)
+    print(json.dumps([{**fields, "ttl_ms": ttl_ms}]), flush=True)
 
 
 def to_json(result: Answer | BaseException) -> Json:
@@ -61,7 +75,11 @@ def write_results(results: Sequence[Answer | BaseException]) -> None:
 
 def serve_blocking(client: Client) -> None:
     with client, ThreadPoolExecutor(THREADS_MAX) as pool:
-        for checks, is_concurrent in map(read_request, sys.stdin):
+        for request in map(json.loads, sys.stdin):
+            if "reservation" in request:
+                write_reservation(call_reservation(client, request["reservation"]))
+                continue
+            checks, is_concurrent = read_checks(request)
             if is_concurrent:
                 calls = [pool.submit(call, client, check) for check in checks]
                 write_results([it.exception() or it.result() for it in calls])
@@ -73,7 +91,10 @@ async def serve_asyncio(client: AsyncClient) -> None:
     async with client:
         # The loop keeps running between lines, as it does in a server.
         while line := await asyncio.to_thread(sys.stdin.readline):
-            checks, is_concurrent = read_request(line)
+            if "reservation" in (request := json.loads(line)):
+                write_reservation(await call_reservation(client, request["reservation"]))
+                continue
+            checks, is_concurrent = read_checks(request)
             if is_concurrent:
                 calls = map(partial(call, client), checks)
                 write_results(await asyncio.gather(*calls, return_exceptions=True))

@@ -1,11 +1,14 @@
-"""A node for tests, with its own codec. Each key gets two requests, and never any more."""
+"""A node for tests, with its own codec. Each key gets two requests, and never any more.
+
+A reserve gets its minimums, and every settlement succeeds.
+"""
 
 import socket
 import socketserver
 import struct
 import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +18,8 @@ NEVER = 2**64 - 1
 # Tests that expect an answer wait this long, so a slow machine does not fail them.
 PATIENCE_S = 20
 RESET_AT_MS = 1_700_000_000_100
+RESERVE, COMMIT, RELEASE, RENEW = 5, 6, 7, 8
+RESERVATION_ID = bytes(range(16))
 
 
 @dataclass
@@ -25,6 +30,8 @@ class Record:
     endpoint: bytes
     attributes: dict[bytes, bytes]
     costs: dict[bytes, int]
+    ttl_ms: int = 0
+    minimums: tuple[int, ...] = ()
 
 
 @dataclass
@@ -69,6 +76,10 @@ def parse_record(data: bytes) -> Record:
     for _ in range(costs):
         unit_len, amount = struct.unpack("<BQ", take(9))
         record.costs[take(unit_len)] = amount
+    if op >= RESERVE:
+        _, record.ttl_ms = struct.unpack("<BI", take(5))
+    if op == RESERVE:
+        record.minimums = struct.unpack(f"<{costs}Q", take(8 * costs))
     return record
 
 
@@ -81,8 +92,9 @@ def decision(
     remaining: int = 1,
     retry_ns: int = 0,
     delay_ns: int = 0,
+    granted: Sequence[int] | None = None,
 ) -> bytes:
-    """A reply record with one detail and the header values."""
+    """A reply record with one detail, a reservation if `granted`, and the header values."""
     numbers = limit, remaining, 60 * 10**9
     tail = (
         struct.pack(
@@ -90,10 +102,18 @@ def decision(
         )
         + name
     )
+    flags = int(allowed)
+    if granted is not None:
+        flags |= 4
+        tail += RESERVATION_ID + struct.pack(f"<IB{len(granted)}Q", 30_000, len(granted), *granted)
     for value in (b'"%b";r=%d' % (name, remaining), b'"%b";q=%d' % (name, limit)):
         tail += struct.pack("<H", len(value)) + value
-    fields = 0, allowed, reason, 4, len(name), 1, *numbers, RESET_AT_MS, retry_ns, delay_ns
+    fields = 0, flags, reason, 4, len(name), 1, *numbers, RESET_AT_MS, retry_ns, delay_ns
     return struct.pack("<H6B6Q8x", 64 + len(name) + len(tail), *fields) + name + tail
+
+
+def settled(outcome: int = 0, *, accepted: bool = True, ttl_ms: int = 0) -> bytes:
+    return struct.pack("<HBB60xBI", 69, 0, 8 | accepted, outcome, ttl_ms)
 
 
 def status(code: int) -> bytes:
@@ -129,9 +149,12 @@ class FakeNode:
     def count(self, request: Request) -> list[bytes]:
         answers = []
         for record in request.records:
-            self._usage[record.key] += record.op == 1
-            if (remaining := 2 - self._usage[record.key]) >= 0:
-                answers.append(decision(remaining=remaining))
+            self._usage[record.key] += record.op in (1, RESERVE)
+            if record.op > RESERVE:
+                answers.append(settled(ttl_ms=record.ttl_ms))
+            elif (remaining := 2 - self._usage[record.key]) >= 0:
+                granted = record.minimums if record.op == RESERVE else None
+                answers.append(decision(remaining=remaining, granted=granted))
             else:
                 answers.append(
                     decision(allowed=False, reason=1, remaining=0, retry_ns=1_500_000_001)

@@ -11,7 +11,8 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from fake_node import PATIENCE_S, FakeNode, Request, echo
+from awaiting import Awaiting
+from fake_node import PATIENCE_S, RESERVATION_ID, FakeNode, Request, echo
 
 from rlnode import Answer, AsyncClient, BusyError, Check, Client, _blocking
 from rlnode._address import parse_addresses
@@ -21,17 +22,6 @@ from rlnode._codec import encode_check, encode_request
 every_transport = pytest.mark.parametrize("transport", ["udp", "unix", "seqpacket"])
 connections = pytest.mark.parametrize("transport", ["unix", "seqpacket"])
 Connect = Callable[..., Any]
-
-
-class Awaiting:
-    """Gives an `AsyncClient` the interface of a `Client`."""
-
-    def __init__(self, client: AsyncClient, loop: asyncio.AbstractEventLoop) -> None:
-        self._client, self._loop = client, loop
-
-    def __getattr__(self, name: str) -> Callable[..., Any]:
-        call = getattr(self._client, name)
-        return lambda *args, **options: self._loop.run_until_complete(call(*args, **options))
 
 
 @pytest.fixture(params=["blocking", "asyncio"])
@@ -64,6 +54,25 @@ def test_each_call_sends_its_operation(node: FakeNode, connect: Connect) -> None
         (4, {b"": 2}, {b"plan": b"pro"}),
     ]
     assert node.connection_count <= 1
+
+
+@every_transport
+def test_reserves_and_settles_by_id(node: FakeNode, connect: Connect) -> None:
+    client = connect()
+    reservation = client.reserve("a", cost={"tokens": 9, "": 2}, min_cost={"tokens": 3}, ttl_s=5)
+    assert (reservation.id, reservation.ttl_s) == (RESERVATION_ID.hex(), 30)
+    assert reservation.granted == {"tokens": 3, "requests": 2}
+    assert client.renew(reservation.id, 7).ttl_s == 7
+    assert client.commit(reservation.id, 1).outcome == "ok"
+    assert client.commit(reservation.id.upper())
+    assert client.release(reservation.id)
+    assert [(it.op, it.key, it.costs, it.ttl_ms) for it in node.records] == [
+        (5, b"a", {b"tokens": 9, b"": 2}, 5000),
+        (8, RESERVATION_ID, {}, 7000),
+        (6, RESERVATION_ID, {b"": 1}, 0),
+        (6, RESERVATION_ID, {}, 0),
+        (7, RESERVATION_ID, {}, 0),
+    ]
 
 
 @every_transport

@@ -4,18 +4,21 @@ import json
 import random
 from contextlib import suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from rlnode import Answer, Check, InvalidCheckError, normalise
+from rlnode import Answer, Check, InvalidCheckError, Settled, normalise
 from rlnode import _codec as codec
+from rlnode._model import Reserved
 from rlnode._paths import routed_endpoint
 
 ROOT = Path(__file__).parents[3]
 VECTORS = ROOT / "crates/wire/tests/frame/vectors"
 MEANINGS = json.loads((VECTORS / "meanings.json").read_bytes())
+RESERVATIONS = json.loads((VECTORS / "reservations.json").read_bytes())
 PATHS = (ROOT / "tests/node/paths.tsv").read_bytes().splitlines()
 
 Json = dict[str, Any]
@@ -26,8 +29,12 @@ def load(name: str) -> bytes:
     return bytes.fromhex("".join(line.partition("#")[0] for line in lines))
 
 
-def each(*kinds: str) -> pytest.MarkDecorator:
-    vectors = [vector for kind in kinds for vector in MEANINGS[kind]]
+def decode(frame: bytes) -> list[Answer | int] | codec.Rejection:
+    return codec.decode_reply(frame, codec.decode_answer)
+
+
+def each(*kinds: str, meanings: Json = MEANINGS) -> pytest.MarkDecorator:
+    vectors = [vector for kind in kinds for vector in meanings[kind]]
     return pytest.mark.parametrize("vector", vectors, ids=lambda vector: vector["file"])
 
 
@@ -58,7 +65,7 @@ def test_encodes_request(vector: Json) -> None:
 @each("replies")
 def test_decodes_reply(vector: Json) -> None:
     frame = load(vector["file"])
-    results = codec.decode_reply(frame)
+    results = decode(frame)
     assert isinstance(results, list)
     found = [asdict(it) if isinstance(it, Answer) else {"status": it} for it in results]
     wanted = [it if "status" in it else {**it, "silence": None} for it in vector["answers"]]
@@ -70,7 +77,7 @@ def test_decodes_reply(vector: Json) -> None:
 @pytest.mark.parametrize("version", [b"\1", b"\2"])
 def test_decodes_error_of_any_version(vector: Json, version: bytes) -> None:
     rejection = codec.Rejection(vector["code"], tuple(vector["versions"]))
-    assert codec.decode_reply(patched(load(vector["file"]), 2, version)) == rejection
+    assert decode(patched(load(vector["file"]), 2, version)) == rejection
 
 
 @each("replies", "errors")
@@ -79,7 +86,7 @@ def test_every_truncation_is_malformed(vector: Json) -> None:
     for size in range(len(frame)):
         for truncated in (frame[:size], patched(frame, 4, size.to_bytes(4, "little"))[:size]):
             with pytest.raises(codec.MalformedError):
-                codec.decode_reply(truncated)
+                decode(truncated)
 
 
 @pytest.mark.parametrize(
@@ -101,7 +108,7 @@ def test_every_truncation_is_malformed(vector: Json) -> None:
 )
 def test_inconsistent_reply_is_malformed(at: int, data: bytes) -> None:
     with pytest.raises(codec.MalformedError):
-        codec.decode_reply(patched(load("reply_denied_never.hex"), at, data))
+        decode(patched(load("reply_denied_never.hex"), at, data))
 
 
 @each("replies", "errors")
@@ -109,11 +116,85 @@ def test_random_damage_raises_no_other_error(vector: Json) -> None:
     frame, rng = load(vector["file"]), random.Random(1)
     for _ in range(3000):
         with suppress(codec.MalformedError):
-            codec.decode_reply(patched(frame, rng.randrange(len(frame)), rng.randbytes(2)))
+            decode(patched(frame, rng.randrange(len(frame)), rng.randbytes(2)))
+
+
+@each("requests", meanings=RESERVATIONS)
+def test_encodes_reservation_request(vector: Json) -> None:
+    def encode(it: Json) -> bytes:
+        cost, ttl_s = dict(it["costs"]), it["ttl_ms"] and it["ttl_ms"] / 1000
+        if it["op"] != "reserve":
+            return codec.encode_settlement(it["op"], it["reservation_id"], cost, ttl_s)
+        options = {name: it[name] for name in ("details", "headers")}
+        check = Check(
+            it["key"], it["endpoint"], cost=cost, attributes=dict(it["attributes"]), **options
+        )
+        return codec.encode_reserve(check, dict(it["min_costs"]), ttl_s)
+
+    records = [encode(it) for it in vector["checks"]]
+    assert codec.encode_request(int(vector["id"]), records) == load(vector["file"])
+
+
+def decoder_for(vector: Json) -> codec.Decoder[Any]:
+    if (reservation := vector["answers"][0].get("reservation")) is None:
+        return codec.decode_settled
+    return partial(codec.decode_reserved, dict.fromkeys("abcd"[: len(reservation["granted"])], 1))
+
+
+@each("replies", meanings=RESERVATIONS)
+def test_decodes_reservation(vector: Json) -> None:
+    def to_json(it: object) -> Json:
+        assert isinstance(it, Reserved)
+        assert it.ttl_s
+        grant = {"id": it.id, "ttl_ms": it.ttl_s * 1000, "granted": [*it.granted.values()]}
+        return {**asdict(it.answer), "reservation": grant}
+
+    results = codec.decode_reply(load(vector["file"]), decoder_for(vector))
+    assert isinstance(results, list)
+    wanted = [{**it, "silence": None} for it in vector["answers"]]
+    assert json.loads(json.dumps([*map(to_json, results)])) == wanted
+
+
+@each("settlements", meanings=RESERVATIONS)
+def test_decodes_settlement(vector: Json) -> None:
+    assert codec.decode_reply(load(vector["file"]), codec.decode_settled) == [
+        Settled(it["accepted"], it["outcome"], it["ttl_ms"] / 1000 or None)
+        for it in vector["answers"]
+    ]
+
+
+@each("replies", "settlements", meanings=RESERVATIONS)
+def test_damaged_reservation_reply_raises_no_other_error(vector: Json) -> None:
+    frame, decoder, rng = load(vector["file"]), decoder_for(vector), random.Random(1)
+    for _ in range(3000):
+        with suppress(codec.MalformedError):
+            codec.decode_reply(patched(frame, rng.randrange(len(frame)), rng.randbytes(2)), decoder)
+
+
+@pytest.mark.parametrize(
+    ("name", "decoder"),
+    [
+        ("reservation_reply_allowed.hex", partial(codec.decode_reserved, {"a": 1, "b": 1})),
+        ("reservation_reply_settled.hex", codec.decode_settled),
+    ],
+)
+def test_record_that_ends_early_is_malformed(name: str, decoder: codec.Decoder[Any]) -> None:
+    frame = load(name)
+    for size in range(len(frame) - codec.HEADER.size):
+        with pytest.raises(codec.MalformedError):
+            codec.decode_reply(patched(frame, 20, size.to_bytes(2, "little")), decoder)
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "ttl_ms"), [(None, 0), (0, 0), (1e-6, 1), (1.1, 1100), (1e300, 4_294_967_000)]
+)
+def test_rounds_the_time_to_live_up(ttl_s: float | None, ttl_ms: int) -> None:
+    record = codec.encode_settlement("renew", "0" * 32, ttl_s=ttl_s)
+    assert int.from_bytes(record[-4:], "little") == ttl_ms
 
 
 def test_drops_header_values_with_a_line_break() -> None:
-    results = codec.decode_reply(load("reply_headers.hex").replace(b";r=0", b"\r\na:"))
+    results = decode(load("reply_headers.hex").replace(b";r=0", b"\r\na:"))
     assert isinstance(results, list)
     assert isinstance(results[0], Answer)
     assert results[0].headers is None

@@ -356,6 +356,7 @@ def test_readme_code_runs(node: FakeNode) -> None:
     ]
     # The code keeps its short time-outs, so on a slow machine the policy may answer.
     assert re.fullmatch(
-        r"(1|None) requests left\nTrue \w+\nTrue\nTrue\nthe key is empty.*\n", "".join(outputs)
+        r"(1|None) requests left\nTrue \w+\nTrue\nTrue\nthe key is empty.*\ncharged 80\n",
+        "".join(outputs),
     )
     assert node.records[0].key == b"alice"

@@ -1,18 +1,27 @@
 //! The clients and example applications in Python and Node, against real nodes.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
+use std::time::Duration;
 
+use limiter::Op;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::downloaded;
 use crate::client_contract::{Adapter, Contract, assert_has, one};
 use crate::examples::{WebExample, node};
+use crate::support::fleet::{await_left, left};
+use crate::support::http::request_bytes;
 use crate::support::network::command_on;
 use crate::support::process::{self, Background};
-use crate::support::{Config, Fixture, Listener, Network, Node};
+use crate::support::time::PATIENCE;
+use crate::support::{
+    Config, Fixture, Fleet, HttpConnection, Listener, Network, Node, Response, check, pause,
+    wait_until,
+};
 
 /// A program that takes its settings as an argument, and answers each line of JSON with one.
 struct AdapterProgram {
@@ -48,7 +57,7 @@ fn with_package(mut command: Command) -> Command {
     command
 }
 
-/// Verifies the contract, and that a node beyond loopback accepts the client's padding.
+/// Verifies the contract, reservations, and that a node beyond loopback accepts the client's padding.
 fn verify(interpreter: &str, script: &str, arguments: &[&str], transports: &[Listener]) {
     let start = |command: Command, settings: &Value| {
         let mut command = with_package(command);
@@ -57,6 +66,8 @@ fn verify(interpreter: &str, script: &str, arguments: &[&str], transports: &[Lis
     };
     let open = |it: &Value| -> Box<dyn Adapter> { Box::new(start(Command::new(interpreter), it)) };
     Contract { open: &open, transports }.verify();
+    reservations_are_granted_and_settled(&open);
+    a_commit_reaches_the_next_node_and_charges_once(&open);
 
     let Some(network) = Network::open(2) else { return };
     let udp = format!("{}:7400", network.address(0));
@@ -66,8 +77,78 @@ fn verify(interpreter: &str, script: &str, arguments: &[&str], transports: &[Lis
     let mut command = command_on(network.host_process(1), interpreter);
     command.envs(std::env::vars_os().filter(|(name, _)| name == "PATH"));
     let settings = json!({"addresses": [udp], "timeout_ms": 10_000, "on_silence": "deny"});
-    let result = one(&mut start(command, &settings), json!({"key": "far", "details": true}));
+    let client = &mut start(command, &settings);
+    let result = one(client, json!({"key": "far", "details": true}));
     assert_has(&result, json!({"remaining": 99, "details": ["per-key"]}));
+    let id = &ask(client, json!({"op": "reserve", "subject": "far"}))["id"];
+    assert_has(&ask(client, json!({"op": "release", "subject": id})), json!({"outcome": "ok"}));
+}
+
+type OpenAdapter<'o> = &'o dyn Fn(&Value) -> Box<dyn Adapter>;
+
+/// Makes one reserve or settlement. `subject` is the key or the id, and `cost`, `min_cost` and
+/// `ttl_ms` are optional.
+fn ask(client: &mut dyn Adapter, call: Value) -> Value {
+    client.call(&Value::from_iter([("reservation", call)])).remove(0)
+}
+
+fn reservations_are_granted_and_settled(open: OpenAdapter<'_>) {
+    let node = Node::start(&Config::new(
+        r#"
+        [[limit]]
+        name = "tokens"
+        unit = "tokens"
+        rate = "1000/1000d"
+
+        [[limit]]
+        name = "slots"
+        concurrency = 2
+        lease = "10m"
+        "#,
+    ));
+    let settings = json!({"addresses": [node.udp()], "timeout_ms": 10_000, "on_silence": "deny"});
+    let client = &mut *open(&settings);
+    let mut expect = |call: Value, want: Value| {
+        let result = ask(client, call);
+        assert_has(&result, want);
+        result["id"].clone()
+    };
+    let range = |min: u64| {
+        json!({"op": "reserve", "subject": "k", "cost": {"tokens": 700},
+            "min_cost": {"tokens": min}, "ttl_ms": 300_000})
+    };
+    let first = expect(range(700), json!({"granted": {"tokens": 700}, "ttl_ms": 300_000}));
+    expect(range(301), json!({"allowed": false, "id": null, "granted": {}, "silence": null}));
+    let second = expect(range(100), json!({"allowed": true, "granted": {"tokens": 300}}));
+    expect(json!({"op": "reserve", "subject": "k"}), json!({"limit_name": "slots", "id": null}));
+
+    let renew = json!({"op": "renew", "subject": first, "ttl_ms": 3_600_000});
+    expect(renew, json!({"outcome": "ok", "ttl_ms": 600_000}));
+    let commit = json!({"op": "commit", "subject": first, "cost": {"tokens": 400}});
+    expect(commit.clone(), json!({"outcome": "ok", "accepted": true, "ttl_ms": null}));
+    expect(commit, json!({"outcome": "repeated", "accepted": false}));
+    expect(json!({"op": "release", "subject": second}), json!({"outcome": "ok"}));
+    expect(json!({"op": "release", "subject": "5".repeat(32)}), json!({"outcome": "unknown"}));
+    expect(range(1), json!({"granted": {"tokens": 600}}));
+}
+
+/// The stalled node finds the first attempt in its socket when it resumes, so both nodes get one.
+fn a_commit_reaches_the_next_node_and_charges_once(open: OpenAdapter<'_>) {
+    let limit = "[[limit]]\nname = \"per-key\"\nrate = \"1000/1000d\"\n";
+    let fleet = Fleet::new(&["a", "b"], limit);
+    let nodes = fleet.start();
+    let addresses: Vec<_> = nodes.iter().map(Node::stream_path).collect();
+    let settings = json!({"addresses": addresses, "timeout_ms": 1_000, "on_silence": "deny"});
+    let client = &mut *open(&settings);
+    let id = &ask(client, json!({"op": "reserve", "subject": "k", "cost": 100}))["id"];
+    await_left(&nodes[1], "k", 900);
+
+    nodes[0].suspend();
+    let settled = ask(client, json!({"op": "commit", "subject": id, "cost": 40}));
+    nodes[0].signal(Signal::CONT);
+    assert_has(&settled, json!({"outcome": "pending", "accepted": true}));
+    await_left(&nodes[1], "k", 960);
+    assert_eq!(left(&nodes[0], "k"), 960);
 }
 
 fn is_node_client_built() -> bool {
@@ -161,4 +242,136 @@ fn the_express_and_fastify_examples_limit() {
         verify_examples(["express-rlnode.mjs", "express-rate-limit.mjs"], node_server);
         verify_examples(["fastify-rlnode.mjs", "fastify-rate-limit.mjs"], node_server);
     }
+}
+
+const GATEWAY_PAGE: &str = include_str!("../../../docs/llm-gateway.md");
+
+/// The page's first code block in `language`.
+fn gateway_block(language: &str) -> &'static str {
+    let mut blocks = GATEWAY_PAGE.split("```").skip(1).step_by(2);
+    blocks.find_map(|block| block.strip_prefix(language)).expect("the page has such a block")
+}
+
+/// The example of docs/llm-gateway.md, and a node with the limits of that page.
+struct LlmGateway {
+    process: Option<WebExample>,
+    address: SocketAddr,
+    node: Node,
+}
+
+impl LlmGateway {
+    fn start(limits: &str) -> Option<Self> {
+        let uvicorn = downloaded("python/bin/uvicorn", "uvicorn")?;
+        let node = Node::start(&Config::new(limits));
+        let mut chosen = None;
+        let process = WebExample::start(|address| {
+            chosen = Some(address);
+            let mut command = python_server(&uvicorn);
+            command.args(["llm_gateway:app", "--port", &address.port().to_string()]);
+            command.env("RLNODE_ADDR", node.stream_path());
+            command
+        });
+        Some(Self { process: Some(process), address: chosen.expect("it has started"), node })
+    }
+
+    /// A call to the model `large`.
+    fn request(customer: &str, prompt: &str, max_tokens: u64) -> Vec<u8> {
+        let key = format!("key-{customer}");
+        let headers = [("X-Api-Key", key.as_str()), ("Content-Type", "application/json")];
+        let body = json!({"model": "large", "prompt": prompt, "max_tokens": max_tokens});
+        request_bytes("POST", "/v1/chat", &headers, body.to_string().as_bytes())
+    }
+
+    fn call(&self, customer: &str, prompt: &str, max_tokens: u64) -> HttpConnection {
+        let mut connection = HttpConnection::tcp(self.address).expect("the gateway listens");
+        connection.send(&Self::request(customer, prompt, max_tokens)).expect("the gateway reads");
+        connection
+    }
+
+    fn response(&self, customer: &str, prompt: &str, max_tokens: u64) -> Response {
+        self.call(customer, prompt, max_tokens).receive().expect("a whole response")
+    }
+
+    /// What `customer` has used of the day's tokens, the month's microdollars and the slots.
+    fn usage(&self, customer: &str) -> [u64; 3] {
+        let (plan, limits) = match customer {
+            "acme" => ("pro", [5_000_000, 500_000_000, 50]),
+            _ => ("free", [20_000, 1_000_000, 2]),
+        };
+        let mut peek = check("", customer).with_op(Op::Peek).with_unit_cost(b"requests", 0);
+        peek = peek.with_attribute(b"model", b"large").with_attribute(b"plan", plan.as_bytes());
+        peek.details = true;
+        let details = self.node.client(Listener::Stream).details(&peek);
+        let [_requests, _tokens_minute, budgets @ ..] = &details[..] else { panic!("{details:?}") };
+        std::array::from_fn(|at| limits[at] - budgets[at].1.expect("a number"))
+    }
+
+    /// The gateway settles after the response has ended.
+    #[track_caller]
+    fn await_usage(&self, customer: &str, tokens: u64, slots: u64) {
+        wait_until(&format!("{tokens} tokens and {slots} slots of {customer}"), PATIENCE, || {
+            self.usage(customer) == [tokens, 15 * tokens, slots]
+        });
+    }
+}
+
+#[test]
+fn the_gateway_page_shows_its_example_and_valid_limits() {
+    let example = std::fs::read_to_string(source("python/examples/llm_gateway.py")).unwrap();
+    assert!(example.contains(gateway_block("python")));
+    Node::start(&Config::new(gateway_block("toml"))).stop();
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_gateway_charges_what_it_has_streamed() {
+    let Some(gateway) = LlmGateway::start(gateway_block("toml")) else { return };
+    assert_eq!(gateway.response("acme", "to be or not", 4096).text(), "to be or not ");
+    gateway.await_usage("acme", 4 + 4, 0);
+
+    assert_eq!(gateway.response("acme", "refuse", 4096).status, 502);
+    gateway.await_usage("acme", 8, 0);
+
+    // uvicorn logs the traceback of this failure.
+    assert!(gateway.call("acme", "one two fail four", 4096).receive().is_err());
+    gateway.await_usage("acme", 8 + 4 + 2, 0);
+
+    let mut disconnecting = TcpStream::connect(gateway.address).unwrap();
+    disconnecting.set_read_timeout(Some(PATIENCE)).unwrap();
+    disconnecting.write_all(&LlmGateway::request("acme", "one two think", 4096)).unwrap();
+    assert!(BufReader::new(&disconnecting).lines().any(|line| line.unwrap() == "two "));
+    gateway.await_usage("acme", 14 + 3 + 4096, 1);
+    drop(disconnecting);
+    gateway.await_usage("acme", 14 + 3 + 2, 0);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_gateway_cuts_a_response_to_a_small_budget() {
+    let Some(gateway) = LlmGateway::start(gateway_block("toml")) else { return };
+    let prompt = "word ".repeat(1200);
+    assert_eq!(gateway.response("ann", &prompt, 4096).text(), "word ".repeat(800));
+    gateway.await_usage("ann", 2000, 0);
+    let denial = gateway.response("ann", &prompt, 4096);
+    assert_eq!((denial.status, denial.json()), (429, json!({"detail": "tokens-minute"})));
+    assert!((1..=37).contains(&denial.number("Retry-After")), "{denial:?}");
+
+    gateway.node.suspend();
+    assert_eq!(gateway.response("acme", "hello", 1).status, 503);
+    gateway.node.signal(Signal::CONT);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn the_gateway_keeps_its_slots_until_it_crashes() {
+    let limits = gateway_block("toml").replace("\"30s\"", "\"3s\"");
+    let Some(mut gateway) = LlmGateway::start(&limits) else { return };
+    let _streams = [(); 2].map(|()| gateway.call("ann", "think", 99));
+    gateway.await_usage("ann", 200, 2);
+    pause(Duration::from_secs(4));
+    let denial = gateway.response("ann", "hello", 99);
+    assert_eq!((denial.status, denial.json()), (429, json!({"detail": "in-flight"})));
+
+    gateway.process = None;
+    gateway.await_usage("ann", 200, 0);
 }

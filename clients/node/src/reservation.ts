@@ -1,0 +1,79 @@
+// The handle that `reserve` returns. It only remembers; its client does the sending.
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { type EncodedCheck, encodeSettlement, type Settlement } from "./request.js";
+import type { Answer, Cost, Settled } from "./types.js";
+
+/**
+ * The result of a reserve, whether allowed or denied.
+ *
+ * `await using` releases it at the end of the block, unless {@link commit} or {@link release} was
+ * called. Without an {@link id}, its calls send nothing and have the outcome `unknown`.
+ */
+export class Reservation implements AsyncDisposable {
+  readonly #send: (settlement: EncodedCheck) => Promise<Settled>;
+  #ttlMs: number | null;
+  #isSettled = false;
+
+  /** The decision, as for a check. */
+  readonly answer: Answer;
+  /** 32 hexadecimal digits that settle it on any node. `null` unless a node allowed it. */
+  readonly id: string | null;
+  /** The amount for each unit of the cost. It is empty if denied. A policy grants the estimate. */
+  readonly granted: Readonly<Record<string, number>>;
+
+  /** @internal */
+  constructor(
+    fields: Pick<Reservation, "answer" | "id" | "granted" | "ttlMs">,
+    send: (settlement: EncodedCheck) => Promise<Settled>,
+  ) {
+    this.answer = fields.answer;
+    this.id = fields.id;
+    this.granted = fields.granted;
+    this.#ttlMs = fields.ttlMs;
+    this.#send = send;
+  }
+
+  /** Whether the request may proceed. */
+  get allowed(): boolean {
+    return this.answer.allowed;
+  }
+
+  /** The time to live, from the reserve or the latest renewal. `null` as for {@link id}. */
+  get ttlMs(): number | null {
+    return this.#ttlMs;
+  }
+
+  /** Charges the real cost and frees the slots. An omitted unit costs what was granted. */
+  commit(cost?: Cost): Promise<Settled> {
+    return this.#settle({ op: "commit", cost });
+  }
+
+  /** Returns all units and frees the slots. */
+  release(): Promise<Settled> {
+    return this.#settle({ op: "release" });
+  }
+
+  /** Keeps it open for `ttlMs` from now, or else for its last time to live. */
+  renew(ttlMs?: number): Promise<Settled> {
+    return this.#settle({ op: "renew", ttlMs });
+  }
+
+  /** Releases it, unless {@link commit} or {@link release} was called. Needs Node.js 20.5. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (!this.#isSettled) await this.release();
+  }
+
+  async #settle(settlement: Settlement): Promise<Settled> {
+    // Invalid arguments are an error without an id too, so an outage hides no mistake.
+    const encoded = encodeSettlement(this.id ?? "0".repeat(32), settlement);
+    // The attempt counts. A release after an unanswered commit could make the call free.
+    this.#isSettled ||= settlement.op !== "renew";
+    if (this.id === null)
+      return { accepted: false, outcome: "unknown", ttlMs: null, silence: null };
+    const settled = await this.#send(encoded);
+    this.#ttlMs = settled.ttlMs ?? this.#ttlMs;
+    return settled;
+  }
+}

@@ -1,0 +1,105 @@
+"""A gateway that meters a streaming language model. docs/llm-gateway.md has its limits.
+
+rlnode --config cluster.toml &
+uvicorn llm_gateway:app
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from math import ceil
+from typing import Annotated, Literal
+
+from fastapi import Depends, FastAPI, Header, HTTPException
+from fastapi.responses import StreamingResponse
+from pydantic import BaseModel, Field
+
+from rlnode import AsyncClient, AsyncReservation
+
+ACCOUNTS = {"key-ann": ("ann", "free"), "key-acme": ("acme", "pro")}
+MICRODOLLARS_PER_TOKEN = {"small": 1, "large": 15}
+OUTPUT_TOKENS_MIN = 16
+
+app = FastAPI()
+limiter = AsyncClient(timeout_s=1)
+
+
+class Chat(BaseModel):
+    model: Literal["small", "large"]
+    prompt: str
+    max_tokens: int = Field(default=4096, ge=1, le=100_000)
+
+
+async def after_response() -> AsyncIterator[AsyncExitStack]:
+    """FastAPI unwinds this stack when the response has ended, however it ended."""
+    async with AsyncExitStack() as stack:
+        yield stack
+
+
+@app.post("/v1/chat")
+async def chat(
+    call: Chat,
+    x_api_key: Annotated[str, Header()],
+    cleanup: Annotated[AsyncExitStack, Depends(after_response)],
+) -> StreamingResponse:
+    if x_api_key not in ACCOUNTS:
+        raise HTTPException(401)
+    customer, plan = ACCOUNTS[x_api_key]
+    price = MICRODOLLARS_PER_TOKEN[call.model]
+    prompt_tokens, output_tokens = len(call.prompt.split()), 0
+
+    def cost(output_tokens: int) -> dict[str, int]:
+        tokens = prompt_tokens + output_tokens
+        return {"tokens": tokens, "microdollars": tokens * price}
+
+    reservation = await limiter.reserve(
+        customer,
+        attributes={"model": call.model, "plan": plan},
+        cost=cost(call.max_tokens),
+        min_cost=cost(min(OUTPUT_TOKENS_MIN, call.max_tokens)),
+    )
+    if reservation.answer.silence:
+        raise HTTPException(503)
+    if not reservation:
+        wait_s = reservation.answer.retry_after_s
+        headers = {} if wait_s is None else {"Retry-After": str(ceil(wait_s))}
+        raise HTTPException(429, reservation.answer.limit_name, headers)
+    # From here on, a response that ends without a commit releases the reservation.
+    await cleanup.enter_async_context(reservation)
+    cleanup.callback(asyncio.create_task(keep_open(reservation)).cancel)
+
+    granted = min(reservation.granted["tokens"], reservation.granted["microdollars"] // price)
+    try:
+        stream = await call_model(call.prompt, max_tokens=granted - prompt_tokens)
+    except ConnectionError:
+        raise HTTPException(502) from None
+    cleanup.push_async_callback(lambda: reservation.commit(cost(output_tokens)))
+
+    async def relay() -> AsyncIterator[str]:
+        nonlocal output_tokens
+        async for token in stream:
+            output_tokens += 1
+            yield token
+
+    return StreamingResponse(relay(), media_type="text/plain")
+
+
+async def keep_open(reservation: AsyncReservation) -> None:
+    while reservation.ttl_s:
+        await asyncio.sleep(reservation.ttl_s / 2)
+        await reservation.renew()
+
+
+async def call_model(prompt: str, max_tokens: int) -> AsyncIterator[str]:
+    """A stand-in that repeats the prompt, one word per token. Three words change its behaviour."""
+    if prompt == "refuse":
+        raise ConnectionRefusedError
+
+    async def generate() -> AsyncIterator[str]:
+        for word in prompt.split()[:max_tokens]:
+            if word == "fail":
+                raise ConnectionResetError
+            await asyncio.sleep(3600 if word == "think" else 0)
+            yield f"{word} "
+
+    return generate()
