@@ -15,10 +15,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut stream = Vec::new();
     for entry in fs::read_dir(root.join("../../crates/wire/tests/frame/vectors"))? {
         let path = entry?.path();
+        if path.extension().is_none_or(|extension| extension != "hex") {
+            continue;
+        }
         let frame = vector(&fs::read_to_string(&path)?)?;
         let name =
             path.file_stem().and_then(|name| name.to_str()).ok_or("a file name is not UTF-8")?;
-        let target = if name.starts_with("request") { "request_frame" } else { "reply_frame" };
+        let target = if name.contains("request") { "request_frame" } else { "reply_frame" };
         seed(&corpus, target, name, &frame)?;
         stream.push((name.to_owned(), frame));
     }

@@ -194,11 +194,16 @@ pub enum Status {
     Starting,
     /// The listener that received the check does not allow the operation. Status 9.
     Forbidden,
-    /// A status newer than this program; never 0.
+    /// A status without a variant of its own, such as one newer than this program; never 0.
     Unknown(u8),
 }
 
 impl Status {
+    /// The fields of a reserve, commit, release or renew are missing or invalid. Status 10.
+    ///
+    /// It is not a variant, because programs match on this enum exhaustively.
+    pub const BAD_RESERVATION: Self = Self::Unknown(10);
+
     /// Converts from the wire value. Returns `None` for 0, which means that a decision follows.
     pub fn from_u8(status: u8) -> Option<Self> {
         Some(match status {
@@ -266,7 +271,7 @@ impl From<limiter::RequestError> for Status {
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use limiter::RequestError;
-        match self {
+        match *self {
             Self::UnsupportedOp => write!(f, "the node has no such operation"),
             Self::UnknownFlags => write!(f, "the node does not know the check's flags"),
             Self::KeyEmpty => RequestError::KeyEmpty.fmt(f),
@@ -276,6 +281,7 @@ impl fmt::Display for Status {
             Self::BadCost => RequestError::Cost.fmt(f),
             Self::Starting => write!(f, "the node is starting; retry, or use another node"),
             Self::Forbidden => write!(f, "the operation is not allowed on this listener"),
+            Self::BAD_RESERVATION => write!(f, "the reservation's fields are missing or invalid"),
             Self::Unknown(status) => {
                 write!(f, "the node answered with the unknown status `{status}`")
             }

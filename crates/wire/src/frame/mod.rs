@@ -11,6 +11,7 @@ mod reply;
 mod reply_writer;
 mod request;
 mod request_writer;
+mod reservation;
 
 pub use error::{ErrorCode, FrameError, Status, WriteError, write_error};
 pub use header::{frame_id, frame_length};
@@ -20,6 +21,7 @@ pub use reply::{
 pub use reply_writer::{PausedReply, ReplyWriter};
 pub use request::{Checks, DecodedCheck, ReplyExtra, RequestFrame, RequestRecord, RequestRecords};
 pub use request_writer::RequestWriter;
+pub use reservation::ReservationCall;
 
 /// The version that this crate reads and writes.
 pub const VERSION: u8 = 1;
@@ -36,6 +38,8 @@ pub const CHECKS_MAX: usize = 256;
 pub const LIMIT_NAME_BYTES_MAX: usize = 2 * limiter::NAME_BYTES_MAX + 1;
 /// The maximum size of a reply record without details.
 pub const REPLY_RECORD_BYTES_MAX: usize = REPLY_RECORD_BYTES + LIMIT_NAME_BYTES_MAX;
+/// The most that a granted reservation adds to a reply record: its id, time to live and amounts.
+pub const RESERVATION_BYTES_MAX: usize = 16 + 4 + 1 + 8 * limiter::COSTS_MAX;
 
 /// The size of a request record up to its key.
 const REQUEST_RECORD_BYTES: usize = 14;
@@ -46,12 +50,22 @@ const DETAIL_BYTES: usize = 48;
 /// A record counts its details in one byte.
 const DETAILS_MAX: usize = u8::MAX as usize;
 
+/// The operations on reservations.
+const OP_RESERVE: u8 = 5;
+const OP_COMMIT: u8 = 6;
+const OP_RELEASE: u8 = 7;
+const OP_RENEW: u8 = 8;
+
 /// Request flag: the answer must list every limit that applied.
 const CHECK_DETAILS: u8 = 1 << 0;
 /// Reply and detail flag: the request is allowed.
 const ANSWER_ALLOWED: u8 = 1 << 0;
 /// Reply flag: the node omitted details to make the frame fit.
 const ANSWER_DETAILS_TRUNCATED: u8 = 1 << 1;
+/// Reply flag: a reservation follows the details.
+const ANSWER_RESERVATION: u8 = 1 << 2;
+/// Reply flag: the record has the outcome of a settlement instead of a decision.
+const ANSWER_SETTLED: u8 = 1 << 3;
 /// Detail flag: the limit counts usage but does not affect the decision.
 const DETAIL_SHADOW: u8 = 1 << 1;
 
@@ -67,10 +81,12 @@ const MAX_WAIT_DEFAULT: u32 = u32::MAX;
 /// Encodes `None` in a reply field. In a wait, the same value is [`limiter::Wait::NEVER`].
 const NO_NUMBER: u64 = u64::MAX;
 
-const _: () = assert!(reply_bytes_max(CHECKS_MAX) <= FRAME_BYTES_MAX);
+const _: () = assert!(reply_bytes_max_with(CHECKS_MAX, CHECKS_MAX) <= FRAME_BYTES_MAX);
 const _: () = assert!(REPLY_RECORD_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(
-    REPLY_RECORD_BYTES_MAX + DETAILS_MAX * (DETAIL_BYTES + LIMIT_NAME_BYTES_MAX)
+    REPLY_RECORD_BYTES_MAX
+        + RESERVATION_BYTES_MAX
+        + DETAILS_MAX * (DETAIL_BYTES + LIMIT_NAME_BYTES_MAX)
         <= u16::MAX as usize
 );
 
@@ -80,4 +96,9 @@ const _: () = assert!(
 /// request's size. This prevents amplification attacks with a forged source address.
 pub const fn reply_bytes_max(checks: usize) -> usize {
     HEADER_BYTES + checks * REPLY_RECORD_BYTES_MAX
+}
+
+/// Like [`reply_bytes_max`], for `records` records of which `reserves` take a reservation.
+const fn reply_bytes_max_with(records: usize, reserves: usize) -> usize {
+    reply_bytes_max(records) + reserves * RESERVATION_BYTES_MAX
 }

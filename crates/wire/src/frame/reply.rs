@@ -1,11 +1,12 @@
 //! Decodes the frames that a node sends: replies and errors.
 
-use limiter::{Freshness, Reason, Wait};
+use limiter::{Freshness, Reason, Reservation, Settled, Wait};
 
 use super::header::{FrameHeader, FrameKind};
+use super::reservation::{read_reservation, read_settled};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, DETAIL_SHADOW, ErrorCode, FrameError, NO_NUMBER,
-    Status,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_RESERVATION, ANSWER_SETTLED, DETAIL_SHADOW,
+    ErrorCode, FrameError, NO_NUMBER, Status,
 };
 use crate::cursor::ByteReader;
 use crate::ratelimit::RateLimitFields;
@@ -64,10 +65,7 @@ impl<'a> ReplyFrame<'a> {
         let mut cursor = ByteReader::new(records);
         for index in 0..header.count {
             let answer = read_record(&mut cursor).ok_or(FrameError::Record(index))?;
-            let is_valid = answer.map_or(true, |answer| {
-                answer.details.clone().count() == usize::from(answer.details.left)
-            });
-            if !is_valid {
+            if answer.is_ok_and(|answer| !answer.is_complete()) {
                 return Err(FrameError::Record(index));
             }
         }
@@ -87,7 +85,8 @@ impl<'a> ReplyFrame<'a> {
     }
 }
 
-/// A node's answer to one check: a decoded [`limiter::Decision`].
+/// A node's answer to one record: a decoded [`limiter::Decision`], unless it is
+/// [`DecodedAnswer::settled`].
 #[derive(Clone, Debug)]
 pub struct DecodedAnswer<'a> {
     /// Whether the request may proceed.
@@ -119,20 +118,52 @@ pub struct DecodedAnswer<'a> {
     pub details_cut: bool,
     /// Every limit that applied, in configuration order. Empty unless the check requested details.
     pub details: Details<'a>,
+    flags: u8,
 }
 
-impl DecodedAnswer<'_> {
+impl<'a> DecodedAnswer<'a> {
+    /// Returns the reservation, if this answers an allowed reserve.
+    pub fn reservation(&self) -> Option<Reservation> {
+        read_reservation(&mut self.has(ANSWER_RESERVATION).then(|| self.after_details())?)
+    }
+
+    /// Returns the outcome, if this answers a commit, release or renew. An outcome that this
+    /// version does not know reads as `Pending` if the node accepted the settlement, or else as
+    /// `Unknown`.
+    pub fn settled(&self) -> Option<Settled> {
+        read_settled(&mut self.has(ANSWER_SETTLED).then(|| self.after_details())?, self.allowed)
+    }
+
     /// Returns the header values, or `None` if the record has no valid ones.
     pub fn header_values(&self) -> Option<RateLimitFields> {
-        let mut details = self.details.clone();
-        details.by_ref().for_each(drop);
+        let mut fields = (!self.has(ANSWER_SETTLED)).then(|| self.after_details())?;
+        if self.has(ANSWER_RESERVATION) {
+            read_reservation(&mut fields)?;
+        }
         let mut value = || {
-            let len = details.cursor.u16()?;
-            let bytes = details.cursor.bytes(usize::from(len))?;
+            let len = fields.u16()?;
+            let bytes = fields.bytes(usize::from(len))?;
             let is_printable = bytes.iter().all(|byte| (b' '..=b'~').contains(byte));
             is_printable.then(|| String::from_utf8_lossy(bytes).into_owned())
         };
         Some(RateLimitFields { state: value()?, policy: value()? })
+    }
+
+    /// Whether the record has all that its counts and flags announce.
+    fn is_complete(&self) -> bool {
+        self.details.clone().count() == usize::from(self.details.left)
+            && (!self.has(ANSWER_RESERVATION) || self.reservation().is_some())
+            && (!self.has(ANSWER_SETTLED) || self.settled().is_some())
+    }
+
+    fn has(&self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+
+    fn after_details(&self) -> ByteReader<'a> {
+        let mut details = self.details.clone();
+        details.by_ref().for_each(drop);
+        details.cursor
     }
 }
 
@@ -239,6 +270,7 @@ fn read_record<'a>(cursor: &mut ByteReader<'a>) -> Option<Result<DecodedAnswer<'
         stale_ms,
         details_cut: flags & ANSWER_DETAILS_TRUNCATED != 0,
         details: Details { left: detail_count, cursor: fields },
+        flags,
     }))
 }
 

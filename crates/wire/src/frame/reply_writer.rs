@@ -1,24 +1,28 @@
 //! Encodes reply frames.
 
-use limiter::{Decision, ServiceLimit, Verdict};
+use limiter::{Decision, Reserved, ServiceLimit, Settled, Verdict};
 
 use super::header::{FrameKind, FrameWriter};
+use super::reservation::{append_reservation, append_settled};
 use super::{
-    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, CHECKS_MAX, DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX,
-    FRAME_BYTES_MAX, HEADER_VALUES_BYTES_MAX, LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES,
-    REPLY_RECORD_BYTES_MAX, Status,
+    ANSWER_ALLOWED, ANSWER_DETAILS_TRUNCATED, ANSWER_RESERVATION, ANSWER_SETTLED, CHECKS_MAX,
+    DETAIL_BYTES, DETAIL_SHADOW, DETAILS_MAX, FRAME_BYTES_MAX, HEADER_VALUES_BYTES_MAX,
+    LIMIT_NAME_BYTES_MAX, NO_NUMBER, REPLY_RECORD_BYTES, REPLY_RECORD_BYTES_MAX,
+    RESERVATION_BYTES_MAX, Status,
 };
 use crate::ratelimit::RateLimitFields;
 
 /// Appends a reply frame to a buffer.
 ///
-/// Call [`ReplyWriter::decision`] or [`ReplyWriter::status`] once per check, in order. The frame is
-/// invalid until [`ReplyWriter::finish`].
+/// Append one answer or status for each record of the request, in order. The frame is invalid until
+/// [`ReplyWriter::finish`].
 #[derive(Debug)]
 #[must_use = "the frame is not complete before `finish`"]
 pub struct ReplyWriter<'b> {
     frame: FrameWriter<'b>,
     checks: usize,
+    /// The unanswered reserves, for whose reservations details and header values leave room.
+    reserves_left: usize,
     bytes_max: usize,
 }
 
@@ -39,7 +43,18 @@ impl<'b> ReplyWriter<'b> {
     /// before deciding it.
     pub fn bounded(out: &'b mut Vec<u8>, id: u64, checks: usize, bytes_max: usize) -> Self {
         let bytes_max = bytes_max.min(FRAME_BYTES_MAX);
-        Self { frame: FrameWriter::new(out, FrameKind::Reply, id), checks, bytes_max }
+        Self {
+            frame: FrameWriter::new(out, FrameKind::Reply, id),
+            checks,
+            reserves_left: 0,
+            bytes_max,
+        }
+    }
+
+    /// Keeps room for `reserves` reservations, which the writer never omits. Pass the request's
+    /// [`reserves`](super::RequestFrame::reserves) before the first answer.
+    pub fn with_reserves(self, reserves: usize) -> Self {
+        Self { reserves_left: reserves, ..self }
     }
 
     /// Appends the decision of the next check. `reset_at_ms` is the end of its `reset_after`, in
@@ -64,10 +79,10 @@ impl<'b> ReplyWriter<'b> {
         put(record, 48, verdict.delay.to_ns());
         record[56..60].copy_from_slice(&decision.stale_ms.to_le_bytes());
         out.extend_from_slice(name.as_bytes());
+        self.frame.count_record();
         if !decision.details.is_empty() {
             self.details(start, &decision.details);
         }
-        self.frame.count_record();
     }
 
     /// Like [`ReplyWriter::decision`], and appends the header values for `limits` if they fit.
@@ -77,36 +92,71 @@ impl<'b> ReplyWriter<'b> {
         reset_at_ms: Option<u64>,
         limits: &[ServiceLimit<'_>],
     ) {
-        let (start, end) = (self.frame.out().len(), self.details_end());
+        let start = self.frame.out().len();
         self.decision(decision, reset_at_ms);
+        self.header_values(start, limits);
+    }
+
+    /// Appends the answer to a reserve: its decision, its reservation if it has one, and the header
+    /// values for `limits` if they are given and fit.
+    pub fn reserved(
+        &mut self,
+        reserved: &Reserved<'_>,
+        reset_at_ms: Option<u64>,
+        limits: Option<&[ServiceLimit<'_>]>,
+    ) {
+        let start = self.frame.out().len();
+        self.decision(&reserved.decision, reset_at_ms);
+        self.reserves_left = self.reserves_left.saturating_sub(1);
+        if let Some(reservation) = &reserved.reservation {
+            let out = self.frame.out();
+            out[start + 3] |= ANSWER_RESERVATION;
+            append_reservation(out, reservation);
+            set_length(&mut out[start..]);
+        }
+        if let Some(limits) = limits {
+            self.header_values(start, limits);
+        }
+    }
+
+    /// Appends the answer to a commit, release or renew.
+    pub fn settled(&mut self, settled: Settled) {
+        let out = self.frame.out();
+        let start = out.len();
+        out.extend_from_slice(&[0; REPLY_RECORD_BYTES]);
+        out[start + 3] =
+            ANSWER_SETTLED | if settled.outcome.is_accepted() { ANSWER_ALLOWED } else { 0 };
+        append_settled(out, settled);
+        set_length(&mut out[start..]);
+        self.frame.count_record();
+    }
+
+    /// Extends the last record, which begins at the offset `start`, by header values if they fit.
+    fn header_values(&mut self, start: usize, limits: &[ServiceLimit<'_>]) {
+        let end = self.room_end();
         let RateLimitFields { state, policy } =
             RateLimitFields::new(limits, HEADER_VALUES_BYTES_MAX);
         let out = self.frame.out();
         if out.len() + 2 * size_of::<u16>() + state.len() + policy.len() > end {
             return;
         }
-        let length = |bytes| u16::try_from(bytes).expect("it fits in a frame").to_le_bytes();
         for value in [state, policy] {
-            out.extend_from_slice(&length(value.len()));
+            out.extend_from_slice(&length_bytes(value.len()));
             out.extend_from_slice(value.as_bytes());
         }
-        let record = &mut out[start..];
-        let record_length = length(record.len());
-        record[..2].copy_from_slice(&record_length);
+        set_length(&mut out[start..]);
     }
 
     /// Extends the last record, which begins at the offset `start`, by the details that fit.
     fn details(&mut self, start: usize, details: &[Verdict<'_>]) {
-        let details_end = self.details_end();
+        let end = self.room_end();
         let out = self.frame.out();
-        let written = append_details(out, details, details_end);
+        let written = append_details(out, details, end);
         if written < details.len() {
             out[start + 3] |= ANSWER_DETAILS_TRUNCATED;
         }
         out[start + 7] = byte(written);
-        // The parent module asserts at compile time that the longest record fits.
-        let length = u16::try_from(out.len() - start).expect("a record's length fits in 16 bits");
-        out[start..start + 2].copy_from_slice(&length.to_le_bytes());
+        set_length(&mut out[start..]);
     }
 
     /// Appends a status for the next check, in place of a decision.
@@ -121,8 +171,9 @@ impl<'b> ReplyWriter<'b> {
     /// Moves the partial frame out of the buffer while a check is deferred. Also returns the
     /// buffer, as it was before the frame.
     pub fn pause(self) -> (PausedReply, &'b mut Vec<u8>) {
-        let (frame, out) = self.frame.pause();
-        (PausedReply { frame, checks: self.checks, bytes_max: self.bytes_max }, out)
+        let Self { frame, checks, reserves_left, bytes_max } = self;
+        let (frame, out) = frame.pause();
+        (PausedReply { frame, checks, reserves_left, bytes_max }, out)
     }
 
     /// Completes the frame and returns the buffer. A frame without answers is removed from it.
@@ -130,11 +181,13 @@ impl<'b> ReplyWriter<'b> {
         self.frame.finish()
     }
 
-    /// Returns the buffer offset by which the next record's details must end, so that all later
-    /// answers still fit without details.
-    fn details_end(&mut self) -> usize {
-        let answers_after = self.checks.saturating_sub(self.frame.count() + 1);
-        let available = self.bytes_max.saturating_sub(answers_after * REPLY_RECORD_BYTES_MAX);
+    /// Returns the buffer offset by which the last record's details and header values must end, so
+    /// that all later answers and reservations still fit.
+    fn room_end(&mut self) -> usize {
+        let answers_left = self.checks.saturating_sub(self.frame.count());
+        let kept =
+            answers_left * REPLY_RECORD_BYTES_MAX + self.reserves_left * RESERVATION_BYTES_MAX;
+        let available = self.bytes_max.saturating_sub(kept);
         let frame_start = self.frame.out().len() - self.frame.len();
         frame_start + available
     }
@@ -146,14 +199,15 @@ impl<'b> ReplyWriter<'b> {
 pub struct PausedReply {
     frame: (Vec<u8>, u16),
     checks: usize,
+    reserves_left: usize,
     bytes_max: usize,
 }
 
 impl PausedReply {
     /// Continues the frame at the end of `out`.
     pub fn resume(self, out: &mut Vec<u8>) -> ReplyWriter<'_> {
-        let Self { frame, checks, bytes_max } = self;
-        ReplyWriter { frame: FrameWriter::resume(out, frame), checks, bytes_max }
+        let Self { frame, checks, reserves_left, bytes_max } = self;
+        ReplyWriter { frame: FrameWriter::resume(out, frame), checks, reserves_left, bytes_max }
     }
 }
 
@@ -185,6 +239,16 @@ fn append_details(out: &mut Vec<u8>, details: &[Verdict<'_>], end: usize) -> usi
 /// Truncates `name` to [`LIMIT_NAME_BYTES_MAX`]. Names from a compiled plan always fit.
 fn bounded_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(LIMIT_NAME_BYTES_MAX)]
+}
+
+fn set_length(record: &mut [u8]) {
+    let length = length_bytes(record.len());
+    record[..2].copy_from_slice(&length);
+}
+
+/// The parent module asserts at compile time that the longest record fits.
+fn length_bytes(length: usize) -> [u8; 2] {
+    u16::try_from(length).expect("a record's length fits in 16 bits").to_le_bytes()
 }
 
 fn byte(value: usize) -> u8 {

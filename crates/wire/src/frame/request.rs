@@ -3,7 +3,10 @@
 use limiter::{Op, Request};
 
 use super::header::{FrameHeader, FrameKind};
-use super::{CHECK_DETAILS, EXTRA_HEADERS, FrameError, MAX_WAIT_DEFAULT, Status, reply_bytes_max};
+use super::{
+    CHECK_DETAILS, EXTRA_HEADERS, FrameError, MAX_WAIT_DEFAULT, OP_RENEW, OP_RESERVE,
+    ReservationCall, Status, reply_bytes_max_with,
+};
 use crate::cursor::ByteReader;
 
 /// A request frame with consistent lengths in all records, attributes and costs. It borrows from
@@ -13,6 +16,7 @@ pub struct RequestFrame<'a> {
     /// The id that the client chose. The reply repeats it.
     pub id: u64,
     count: u16,
+    reserves: u16,
     bytes_len: usize,
     records: &'a [u8],
 }
@@ -35,17 +39,27 @@ impl<'a> RequestFrame<'a> {
         header.check_flags()?;
         header.bounded_count()?;
         let mut cursor = ByteReader::new(records);
+        let mut reserves = 0;
         for index in 0..header.count {
             let record = RequestRecord::read(&mut cursor).ok_or(FrameError::Record(index))?;
             record.check_lists().ok_or(FrameError::Record(index))?;
+            if record.op == OP_RESERVE {
+                std::hint::cold_path();
+                reserves += 1;
+            }
         }
-        Ok(Self { id: header.id, count: header.count, bytes_len: bytes.len(), records })
+        Ok(Self { id: header.id, count: header.count, reserves, bytes_len: bytes.len(), records })
     }
 
     /// Returns the number of checks: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
     #[expect(clippy::len_without_is_empty, reason = "a frame has at least one check")]
     pub fn len(&self) -> usize {
         usize::from(self.count)
+    }
+
+    /// Returns how many of the records take a reservation.
+    pub fn reserves(&self) -> usize {
+        usize::from(self.reserves)
     }
 
     /// Returns the size of the frame, including padding.
@@ -56,10 +70,11 @@ impl<'a> RequestFrame<'a> {
     /// Whether the frame is at least as long as its longest reply without details. On UDP beyond
     /// loopback, a node answers shorter frames with [`ErrorCode::ReplyTooLong`](super::ErrorCode).
     pub fn covers_reply(&self) -> bool {
-        self.bytes_len >= reply_bytes_max(self.len())
+        self.bytes_len >= reply_bytes_max_with(self.len(), self.reserves())
     }
 
-    /// Returns the checks in order. A check with an unknown operation or flag yields a status.
+    /// Returns the checks in order. A record that is not a check, peek, debit or refund, or that
+    /// has an unknown flag, yields a status.
     ///
     /// Keys, endpoints, attributes and costs are not validated here. The limiter validates them,
     /// and its errors convert into a [`Status`].
@@ -67,7 +82,8 @@ impl<'a> RequestFrame<'a> {
         Checks(self.records())
     }
 
-    /// Returns the checks in order, for a caller that decodes each into a request of its own.
+    /// Returns the records in order, for a caller that decodes each into a request of its own, or
+    /// that handles reservations.
     pub fn records(&self) -> RequestRecords<'a> {
         RequestRecords { left: self.len(), cursor: ByteReader::new(self.records) }
     }
@@ -121,7 +137,7 @@ impl<'a> Iterator for RequestRecords<'a> {
     }
 }
 
-/// A check whose attributes and costs are still encoded.
+/// A record whose attributes and costs are still encoded.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestRecord<'a> {
     op: u8,
@@ -179,7 +195,7 @@ impl<'a> RequestRecord<'a> {
     /// would cost more than decoding it.
     ///
     /// # Errors
-    /// The operation or a flag is unknown. `request` is unchanged.
+    /// The operation is not an [`Op`], or a flag is unknown. `request` is unchanged.
     #[inline]
     pub fn decode_into(&self, request: &mut Request<'a>) -> Result<ReplyExtra, Status> {
         let op = match self.op {
@@ -189,6 +205,33 @@ impl<'a> RequestRecord<'a> {
             4 => Op::Refund,
             _ => return Err(Status::UnsupportedOp),
         };
+        let mut fields = self.decode_as(op, request)?;
+        Ok(fields.u8().map_or(ReplyExtra::Nothing, ReplyExtra::from_byte))
+    }
+
+    /// Whether the operation is a reserve, commit, release or renew.
+    #[inline]
+    pub fn is_reservation_call(&self) -> bool {
+        (OP_RESERVE..=OP_RENEW).contains(&self.op)
+    }
+
+    /// Decodes a reserve, commit, release or renew.
+    ///
+    /// # Errors
+    /// The record has another operation or an unknown flag, or its reservation's fields are missing
+    /// or invalid.
+    pub fn decode_reservation_call(&self) -> Result<ReservationCall<'a>, Status> {
+        if !self.is_reservation_call() {
+            return Err(Status::UnsupportedOp);
+        }
+        let mut request = Request::check(b"", b"");
+        let fields = self.decode_as(Op::Check, &mut request)?;
+        ReservationCall::read(self.op, request, fields).ok_or(Status::BAD_RESERVATION)
+    }
+
+    /// Overwrites `request`, and returns the fields after the costs.
+    #[inline]
+    fn decode_as(&self, op: Op, request: &mut Request<'a>) -> Result<ByteReader<'a>, Status> {
         if self.flags & !CHECK_DETAILS != 0 {
             return Err(Status::UnknownFlags);
         }
@@ -207,11 +250,7 @@ impl<'a> RequestRecord<'a> {
         for _ in 0..self.cost_count {
             request.costs.extend(read_cost(&mut lists));
         }
-        Ok(if lists.u8() == Some(EXTRA_HEADERS) {
-            ReplyExtra::Headers
-        } else {
-            ReplyExtra::Nothing
-        })
+        Ok(lists)
     }
 }
 
@@ -222,6 +261,13 @@ pub enum ReplyExtra {
     Nothing,
     /// The values of the HTTP headers `RateLimit` and `RateLimit-Policy`.
     Headers,
+}
+
+impl ReplyExtra {
+    #[inline]
+    pub(super) fn from_byte(extra: u8) -> Self {
+        if extra == EXTRA_HEADERS { Self::Headers } else { Self::Nothing }
+    }
 }
 
 #[inline]

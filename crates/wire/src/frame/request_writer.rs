@@ -1,11 +1,12 @@
 //! Encodes request frames.
 
-use limiter::{Op, Request};
+use limiter::{Op, Request, ReservationId, ReserveOptions, Settlement};
 
 use super::header::{FrameKind, FrameWriter};
+use super::reservation::{reserve_fields, settlement_fields};
 use super::{
     CHECK_DETAILS, CHECKS_MAX, EXTRA_HEADERS, FRAME_BYTES_MAX, HEADER_BYTES, MAX_WAIT_DEFAULT,
-    REQUEST_RECORD_BYTES, WriteError, reply_bytes_max,
+    OP_RESERVE, REQUEST_RECORD_BYTES, WriteError, reply_bytes_max_with,
 };
 
 /// The padded size of a frame that requests header values. It leaves room for the details and
@@ -18,20 +19,25 @@ const HEADERS_PADDED_BYTES: usize = 1_400;
 pub struct RequestWriter<'b> {
     frame: FrameWriter<'b>,
     wants_headers: bool,
+    reserves: usize,
 }
 
 impl<'b> RequestWriter<'b> {
     /// Starts a frame at the end of `out`.
     pub fn new(out: &'b mut Vec<u8>, id: u64) -> Self {
-        Self { frame: FrameWriter::new(out, FrameKind::Request, id), wants_headers: false }
+        Self {
+            frame: FrameWriter::new(out, FrameKind::Request, id),
+            wants_headers: false,
+            reserves: 0,
+        }
     }
 
-    /// Sets whether the checks that follow request the values of the `RateLimit` headers.
+    /// Sets whether the checks and reserves that follow request the values of the `RateLimit` headers.
     pub fn want_headers(&mut self, wants_headers: bool) {
         self.wants_headers = wants_headers;
     }
 
-    /// Returns the number of checks written so far.
+    /// Returns the number of records written so far.
     pub fn checks(&self) -> usize {
         self.frame.count()
     }
@@ -53,7 +59,58 @@ impl<'b> RequestWriter<'b> {
             Op::Refund => 4,
             Op::Reset => return Err(WriteError::Op),
         };
-        let length = record_bytes(request) + usize::from(self.wants_headers);
+        self.record(
+            op,
+            request,
+            max_wait_us,
+            if self.wants_headers { &[EXTRA_HEADERS] } else { &[] },
+        )
+    }
+
+    /// Appends a reserve whose estimate is the costs of `request`, and otherwise acts like
+    /// [`RequestWriter::check`]. It ignores the request's operation, and the minimums of units that
+    /// the request does not name.
+    ///
+    /// # Errors
+    /// See [`WriteError`]. The frame is unchanged.
+    pub fn reserve(
+        &mut self,
+        request: &Request<'_>,
+        options: &ReserveOptions<'_>,
+        max_wait_us: Option<u32>,
+    ) -> Result<(), WriteError> {
+        let fields = reserve_fields(&request.costs, options, self.wants_headers);
+        self.record(OP_RESERVE, request, max_wait_us, &fields)?;
+        self.reserves += 1;
+        Ok(())
+    }
+
+    /// Appends a commit, release or renew.
+    ///
+    /// # Errors
+    /// See [`WriteError`]. The frame is unchanged.
+    pub fn settle(
+        &mut self,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Result<(), WriteError> {
+        let (op, costs, fields) = settlement_fields(settlement);
+        let key = id.to_bytes();
+        let mut request = Request::check(b"", &key);
+        request.costs.extend(costs);
+        self.record(op, &request, None, &fields)
+    }
+
+    /// Appends a record that has `fields` after its costs.
+    #[inline]
+    fn record(
+        &mut self,
+        op: u8,
+        request: &Request<'_>,
+        max_wait_us: Option<u32>,
+        fields: &[u8],
+    ) -> Result<(), WriteError> {
+        let length = record_bytes(request) + fields.len();
         if length > FRAME_BYTES_MAX - HEADER_BYTES {
             return Err(WriteError::TooLong);
         }
@@ -66,8 +123,8 @@ impl<'b> RequestWriter<'b> {
             self.frame.out().truncate(mark);
             return Err(WriteError::TooLong);
         }
-        if self.wants_headers {
-            self.frame.out().push(EXTRA_HEADERS);
+        if !fields.is_empty() {
+            self.frame.out().extend_from_slice(fields);
         }
         self.frame.count_record();
         Ok(())
@@ -77,7 +134,7 @@ impl<'b> RequestWriter<'b> {
     /// beyond loopback, and makes room for requested header values. Call it right before
     /// [`RequestWriter::finish`].
     pub fn pad_for_reply(mut self) -> Self {
-        self.frame.pad(reply_bytes_max(self.checks()));
+        self.frame.pad(reply_bytes_max_with(self.checks(), self.reserves));
         if self.wants_headers {
             self.frame.pad(HEADERS_PADDED_BYTES);
         }

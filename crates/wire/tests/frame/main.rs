@@ -4,6 +4,7 @@ mod bounds;
 mod faults;
 mod meanings;
 mod properties;
+mod reservations;
 mod vectors;
 
 use limiter::{Decision, Freshness, Reason, Verdict, Wait};
@@ -80,10 +81,12 @@ fn framed(count: u16, records: &[u8]) -> Vec<u8> {
 fn exhaust(bytes: &[u8]) {
     if let Ok(frame) = RequestFrame::decode(bytes) {
         assert_eq!(frame.checks().count(), frame.len());
+        frame.records().for_each(|record| drop(record.decode_reservation_call()));
     }
     if let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(bytes) {
         assert_eq!(reply.answers().count(), reply.len());
         for answer in reply.answers().flatten() {
+            let _ = (answer.reservation(), answer.settled(), answer.header_values());
             assert_eq!(answer.details.len(), answer.details.count());
         }
     }

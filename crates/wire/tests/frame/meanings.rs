@@ -7,9 +7,13 @@ use wire::{DecodedAnswer, DecodedDetail, RequestWriter, ServerFrame, Status};
 use crate::reply;
 use crate::vectors::bytes;
 
-/// The entries of one list, each with its id and the bytes of its file.
 fn entries(list: &str) -> Vec<(Value, u64, Vec<u8>)> {
-    let all: Value = serde_json::from_str(include_str!("vectors/meanings.json")).expect("JSON");
+    entries_in(include_str!("vectors/meanings.json"), list)
+}
+
+/// The entries of one list of `meanings`, each with its id and the bytes of its file.
+pub(crate) fn entries_in(meanings: &str, list: &str) -> Vec<(Value, u64, Vec<u8>)> {
+    let all: Value = serde_json::from_str(meanings).expect("JSON");
     let entry = |entry: &Value| {
         let name = text(&entry["file"]);
         let file = format!("{}/tests/frame/vectors/{name}", env!("CARGO_MANIFEST_DIR"));
@@ -20,11 +24,11 @@ fn entries(list: &str) -> Vec<(Value, u64, Vec<u8>)> {
     items(&all[list]).iter().map(entry).collect()
 }
 
-fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().expect("a string")
 }
 
-fn items(value: &Value) -> &[Value] {
+pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().expect("a list")
 }
 
@@ -69,7 +73,7 @@ fn describe_detail(detail: DecodedDetail<'_>) -> Value {
     })
 }
 
-fn describe(answer: Result<DecodedAnswer<'_>, Status>) -> Value {
+pub(crate) fn describe(answer: Result<DecodedAnswer<'_>, Status>) -> Value {
     let answer = match answer {
         Ok(answer) => answer,
         Err(status) => return json!({"status": status.to_u8()}),

@@ -1,7 +1,7 @@
 //! Every decodable reply frame survives a round trip, except that its details may be truncated.
 #![no_main]
 
-use limiter::{Decision, Verdict, Wait};
+use limiter::{Decision, Reserved, Verdict, Wait};
 use rlnode_fuzz::fuzz_target;
 use wire::{
     DecodedAnswer, DecodedDetail, FRAME_BYTES_MAX, LIMIT_NAME_BYTES_MAX, ReplyFrame, ReplyWriter,
@@ -34,11 +34,19 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
     };
 
     let mut written = Vec::new();
-    let mut writer = ReplyWriter::bounded(&mut written, reply.id, answers.len(), FRAME_BYTES_MAX);
-    for answer in &decided {
-        match answer {
-            Ok((decision, reset_at_ms)) => writer.decision(decision, *reset_at_ms),
-            Err(status) => writer.status(*status),
+    let reserves = answers.iter().flatten().filter_map(DecodedAnswer::reservation).count();
+    let mut writer = ReplyWriter::bounded(&mut written, reply.id, answers.len(), FRAME_BYTES_MAX)
+        .with_reserves(reserves);
+    for (answer, decided) in answers.iter().zip(decided) {
+        let answer = answer.as_ref().ok();
+        let settled = answer.and_then(DecodedAnswer::settled);
+        match (decided, settled, answer.and_then(DecodedAnswer::reservation)) {
+            (Err(status), ..) => writer.status(status),
+            (_, Some(settled), _) => writer.settled(settled),
+            (Ok((decision, reset_at_ms)), _, None) => writer.decision(&decision, reset_at_ms),
+            (Ok((decision, reset_at_ms)), _, reservation) => {
+                writer.reserved(&Reserved { decision, reservation }, reset_at_ms, None);
+            }
         }
     }
     writer.finish();
@@ -57,6 +65,11 @@ fn check_reply(bytes: &[u8], reply: &ReplyFrame<'_>) {
 }
 
 fn assert_same(answer: &DecodedAnswer<'_>, again: &DecodedAnswer<'_>) {
+    assert_eq!(answer.settled(), again.settled());
+    if answer.settled().is_some() {
+        return;
+    }
+    assert_eq!(answer.reservation(), again.reservation());
     let head = |a: &DecodedAnswer<'_>| {
         (a.allowed, a.reason, a.freshness, a.limit, a.remaining, a.stale_ms)
     };

@@ -3,7 +3,10 @@
 
 use limiter::Op;
 use rlnode_fuzz::fuzz_target;
-use wire::{DecodedCheck, RequestFrame, RequestWriter, frame_id, frame_length};
+use wire::{
+    DecodedCheck, ReplyExtra, RequestFrame, RequestRecord, RequestWriter, ReservationCall,
+    frame_id, frame_length,
+};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(frame) = RequestFrame::decode(bytes) else {
@@ -12,6 +15,7 @@ fuzz_target!(|bytes: &[u8]| {
     assert_eq!(frame_length(bytes), Ok(Some(bytes.len())));
     assert_eq!(frame_id(bytes), frame.id);
     assert_eq!(frame.checks().count(), frame.len());
+    frame.records().for_each(check_reservation_call);
 
     let checks: Vec<DecodedCheck<'_>> = frame.checks().flatten().collect();
     let mut written = Vec::new();
@@ -32,6 +36,29 @@ fuzz_target!(|bytes: &[u8]| {
         assert_eq!(fields(check), fields(&again.expect("only valid checks were written")));
     }
 });
+
+fn check_reservation_call(record: RequestRecord<'_>) {
+    let Ok(call) = record.decode_reservation_call() else {
+        return;
+    };
+    let mut written = Vec::new();
+    let mut writer = RequestWriter::new(&mut written, 1);
+    let result = match &call {
+        // The node refuses an invalid request, in which a unit may have two minimums.
+        ReservationCall::Reserve { request, .. } if request.validate().is_err() => return,
+        ReservationCall::Reserve { request, options, extra } => {
+            writer.want_headers(*extra == ReplyExtra::Headers);
+            writer.reserve(request, options, None)
+        }
+        ReservationCall::Settle { id, settlement } => writer.settle(*id, settlement),
+    };
+    result.expect("a decoded call fits");
+    writer.finish();
+    let frame = RequestFrame::decode(&written).expect("the encoded frame decodes");
+    let record = frame.records().next().expect("the frame has a record");
+    let again = record.decode_reservation_call().expect("a valid call was written");
+    assert_eq!(format!("{again:?}"), format!("{call:?}"));
+}
 
 type Fields<'a, 'c> =
     (Op, &'a [u8], &'a [u8], &'c [(&'a [u8], &'a [u8])], &'c [(&'a [u8], u64)], bool, Option<u32>);
