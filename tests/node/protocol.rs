@@ -254,6 +254,34 @@ fn details_list_every_limit() {
     assert!(rest.is_empty());
 }
 
+#[test]
+fn a_reservation_is_taken_and_settled_as_documented() {
+    // No extra, a time to live of 30 seconds, and a minimum of 7.
+    const RANGE: [u8; 13] = [0, 0x30, 0x75, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0];
+    for listener in Listener::FRAMES {
+        let node = Node::start(&Config::of_rate("10/h"));
+        let mut client = node.client(listener);
+        let check = Record::check(b"alice");
+        let reserve = Record { op: 5, costs: vec![(b"", 50)], trailing: &RANGE, ..check.clone() };
+        let records = records_of(&exchange(&mut client, &request(1, &[reserve.clone(), reserve])));
+        let [granted, denied] = &records[..] else { panic!("two answers") };
+        assert_eq!((&granted[2..4], &denied[2..4]), (&[0, 0b101][..], &[0, 0][..]));
+        let (id, rest) = granted[64 + usize::from(granted[6])..].split_at(16);
+        assert_eq!(rest, [0x30, 0x75, 0, 0, 1, 10, 0, 0, 0, 0, 0, 0, 0]);
+
+        let renew = Record { op: 8, trailing: &RANGE[..5], ..Record::check(id.to_vec().leak()) };
+        let commit = Record { op: 6, costs: vec![(b"", 4)], ..renew.clone() };
+        let release = Record { op: 7, ..renew.clone() };
+        let sent = [renew, commit, release, check];
+        let records = records_of(&exchange(&mut client, &request(2, &sent)));
+        let settled = |flags, rest: [u8; 5]| [&[69, 0, 0, flags][..], &[0; 60], &rest].concat();
+        assert_eq!(records[0], settled(0b1001, [0, 0x30, 0x75, 0, 0]));
+        assert_eq!(records[1], settled(0b1001, [0; 5]));
+        assert_eq!(records[2], settled(0b1000, [3, 0, 0, 0, 0]));
+        assert_eq!(u64_at(&records[3], 16), 5, "{listener:?}");
+    }
+}
+
 /// The node still decides the other checks in the frame.
 #[test]
 fn an_invalid_check_gets_its_own_status() {
@@ -263,7 +291,9 @@ fn an_invalid_check_gets_its_own_status() {
     let twice: Vec<(&[u8], &[u8])> = vec![(b"a", b"1"), (b"a", b"2")];
     let faulty = [
         (1, Record { op: 0, ..fine.clone() }),
-        (1, Record { op: 5, ..fine.clone() }),
+        (1, Record { op: 9, ..fine.clone() }),
+        (10, Record { op: 5, ..fine.clone() }),
+        (10, Record { op: 7, trailing: &[0; 5], ..fine.clone() }),
         (1, Record { op: 255, ..fine.clone() }),
         (2, Record { flags: 2, ..fine.clone() }),
         (3, Record { key: b"", ..fine.clone() }),

@@ -3,6 +3,9 @@
 //! The checks are decoded into batches, which may span frames. Each answer is encoded as soon as
 //! the limiter gives it. A reply is thus ready at once, unless its frame has deferred checks.
 
+mod reservation;
+mod slot;
+
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::time::Duration;
@@ -12,11 +15,11 @@ use futures_util::future::join_all;
 use limiter::{BATCH_MAX, Decision, Op, Reason, Request};
 use wire::{
     ERROR_BYTES, ErrorCode, FRAME_BYTES_MAX, FrameError, PausedReply, ReplyExtra, ReplyWriter,
-    RequestFrame, RequestWriter, Status,
+    RequestFrame, Status,
 };
 
+use self::slot::{AnswerSlot, RecordAnswer, SavedRequest};
 use crate::batch::SubmissionRef;
-use crate::engine::DeferredDecision;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{FrameOrigin, Node};
 
@@ -103,21 +106,18 @@ impl Node {
     async fn answer_deferred<'n>(
         &'n self,
         reply: PausedReply,
-        rest: Vec<(CheckSlot<'n>, Option<SavedRequest>)>,
+        rest: Vec<(AnswerSlot<'n>, Option<SavedRequest>)>,
         started_ns: Option<u64>,
         listener: ListenerKind,
     ) -> Vec<u8> {
         let (rest, saved): (Vec<_>, Vec<_>) = rest.into_iter().unzip();
-        let rest = join_all(rest.into_iter().map(CheckSlot::decided)).await;
+        let rest = join_all(rest.into_iter().map(AnswerSlot::decided)).await;
         let mut out = Vec::new();
         let mut reply = reply.resume(&mut out);
         let now_ns = self.clock().now_ns();
         for (answer, saved) in rest.into_iter().zip(saved) {
             let headers_for = saved.as_ref().map(SavedRequest::to_request);
-            match answer {
-                Ok(decision) => self.write(&mut reply, now_ns, &decision, headers_for.as_ref()),
-                Err(status) => reply.status(status),
-            }
+            self.write_answer(&mut reply, now_ns, &answer, headers_for.as_ref());
         }
         reply.finish();
         if let Some(started_ns) = started_ns {
@@ -127,6 +127,28 @@ impl Node {
     }
 
     /// Writes one answer. `headers_for` is its request, if that asks for headers.
+    fn write_answer(
+        &self,
+        reply: &mut ReplyWriter<'_>,
+        now_ns: u64,
+        answer: &RecordAnswer<'_>,
+        headers_for: Option<&Request<'_>>,
+    ) {
+        match answer {
+            RecordAnswer::Decision(decision) => self.write(reply, now_ns, decision, headers_for),
+            RecordAnswer::Reserved(reserved) => {
+                let decision = &reserved.decision;
+                let reset_at_ms = self.clock().unix_ms(now_ns, decision.verdict.reset_after);
+                let limits =
+                    headers_for.map(|it| self.limiter().service_limits(now_ns, it, decision));
+                reply.reserved(reserved, reset_at_ms, limits.as_deref());
+            }
+            RecordAnswer::Settled(settled) => reply.settled(*settled),
+            RecordAnswer::Status(status) => reply.status(*status),
+        }
+    }
+
+    /// Like [`Node::write_answer`], for the borrowed decision of a check.
     #[inline]
     fn write(
         &self,
@@ -212,7 +234,7 @@ struct OpenReply<'n, 'f> {
     checks_left: usize,
     /// The first deferred check and all checks after it. They are submitted without waiting, so
     /// that their waits do not add up. A check that asks for headers keeps its request.
-    unwritten: Vec<(CheckSlot<'n>, Option<SavedRequest>)>,
+    unwritten: Vec<(AnswerSlot<'n>, Option<SavedRequest>)>,
 }
 
 impl<'n, 'f> FrameResponder<'n, 'f> {
@@ -229,6 +251,12 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
             requests.push(Request::check(b"", b""));
             max_waits_us[index] = record.max_wait_us();
             let refusal = match record.decode_into(&mut requests[index]) {
+                Err(_) if record.is_reservation_call() => {
+                    self.submit(&requests[..index], &max_waits_us);
+                    self.answer_reservation_call(record);
+                    requests.clear();
+                    None
+                }
                 Err(status) => Some((status, ListenerFault::BadCheck)),
                 Ok(_) if self.origin.is_forgeable && requests[index].op == Op::Refund => {
                     Some((Status::Forbidden, ListenerFault::Forbidden))
@@ -270,10 +298,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
 
     fn submit(&mut self, requests: &[Request<'_>], max_waits_us: &[Option<u32>]) {
         let (node, FrameOrigin { listener, may_defer, .. }) = (self.node, self.origin);
-        let max_wait = |index: usize| {
-            let max_wait_us = if may_defer { max_waits_us[index] } else { Some(0) };
-            max_wait_us.map(|us| Duration::from_micros(us.into()))
-        };
+        let max_wait = |index: usize| max_wait(max_waits_us[index], may_defer);
         node.submit_batch(self.now_ns, requests, listener, max_wait, |index, submitted| {
             // If the socket cannot defer more frames, count the denials that a wait might avoid.
             if !may_defer
@@ -316,6 +341,11 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
             }
         }
         reply.checks_left -= 1;
+        self.end_complete_reply();
+    }
+
+    #[inline]
+    fn end_complete_reply(&mut self) {
         if let Some(reply) = self.reply.take_if(|reply| reply.checks_left == 0) {
             self.end_reply(reply);
         }
@@ -325,7 +355,8 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
     fn begin_reply(&mut self, out: &'f mut Vec<u8>) {
         let Some(frame) = self.frames.get(self.answered.count) else { return };
         let bytes_max = if self.origin.is_forgeable { frame.bytes_len() } else { FRAME_BYTES_MAX };
-        let writer = ReplyWriter::bounded(out, frame.id, frame.len(), bytes_max);
+        let writer = ReplyWriter::bounded(out, frame.id, frame.len(), bytes_max)
+            .with_reserves(frame.reserves());
         self.reply = Some(OpenReply { writer, checks_left: frame.len(), unwritten: Vec::new() });
     }
 
@@ -352,53 +383,16 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
     }
 }
 
-/// A request that outlives the listener's buffer, as a frame of its own.
-struct SavedRequest(Vec<u8>);
-
-impl SavedRequest {
-    #[cold]
-    fn new(request: &Request<'_>) -> Self {
-        let mut frame = Vec::new();
-        let mut writer = RequestWriter::new(&mut frame, 0);
-        writer.check(request, None).expect("the request came from a frame");
-        writer.finish();
-        Self(frame)
-    }
-
-    fn to_request(&self) -> Request<'_> {
-        let check = RequestFrame::decode(&self.0).ok().and_then(|it| it.checks().next()?.ok());
-        check.expect("the frame has one valid check").request
-    }
-}
-
-/// The answer to one check of a frame.
-enum CheckSlot<'n> {
-    Known(Result<Decision<'n>, Status>),
-    Deferred(DeferredDecision<'n>),
-}
-
-impl<'n> CheckSlot<'n> {
-    async fn decided(self) -> Result<Decision<'n>, Status> {
-        match self {
-            Self::Known(answer) => answer,
-            Self::Deferred(deferred) => Ok(deferred.await),
-        }
-    }
-}
-
-impl<'n> From<Result<SubmissionRef<'n, '_>, Status>> for CheckSlot<'n> {
-    fn from(submitted: Result<SubmissionRef<'n, '_>, Status>) -> Self {
-        match submitted {
-            Ok(SubmissionRef::Decided(decision)) => Self::Known(Ok(decision.clone())),
-            Ok(SubmissionRef::Deferred(deferred)) => Self::Deferred(deferred),
-            Err(status) => Self::Known(Err(status)),
-        }
-    }
+/// How long a record may be deferred. `None` means the node's default.
+#[inline]
+fn max_wait(max_wait_us: Option<u32>, may_defer: bool) -> Option<Duration> {
+    let max_wait_us = if may_defer { max_wait_us } else { Some(0) };
+    max_wait_us.map(|us| Duration::from_micros(us.into()))
 }
 
 #[cfg(test)]
 mod tests {
-    use wire::{HEADER_BYTES, ServerFrame, decode_reply};
+    use wire::{HEADER_BYTES, RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
     use crate::scripted::{NOW_NS, Scripted};
