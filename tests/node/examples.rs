@@ -186,6 +186,7 @@ fn the_examples_of_the_client_print_what_the_node_answers() {
     for (name, want) in [
         ("check", "allowed: true, remaining: Some(99)\n"),
         ("batch", "remaining: Some(99)\nremaining: Some(95)\n"),
+        ("reserve", "max_tokens: 1000\ncommit: ok\n"),
     ] {
         // On a loaded machine, the example's 20 ms can expire.
         wait_until(&format!("`{name}` to print {want:?}"), PATIENCE, || {

@@ -1,26 +1,30 @@
-//! The async client's handle, which chooses a node for each frame and applies the fallback.
+//! The async client's handle, which has the calls and applies the fallback.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use limiter::{Op, Request};
-use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use limiter::{Op, Request, ReservationId, ReserveOptions, Settled, Settlement};
+use tokio::task::JoinHandle;
 use wire::ratelimit::RateLimitFields;
 
 use crate::answer::{Answer, Silence, Source};
+use crate::backlog::{BacklogHandle, SettlementBacklog};
 use crate::clock;
-use crate::failover::{Failover, FrameRoute, test_request};
 use crate::fallback::Fallback;
-use crate::link::AsyncLink;
-use crate::packing::{FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as};
-use crate::{Address, Addresses, Backoff, Counts, Error, Options, OptionsError};
+use crate::nodes::AsyncNodes;
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, answer_unsent, request_as};
+use crate::reservation::{read_reserved, valid_costs};
+use crate::{
+    Address, Addresses, Backoff, Counts, Error, Options, OptionsError, ReservationGuard,
+    SettleError,
+};
 
 /// A client for tokio. Clones share one socket per node, and any number of tasks may call it concurrently,
 /// with up to 1,024 frames in flight.
 ///
 /// Dropping a call cancels it if it has not been sent. Otherwise the client ignores the answer, and
-/// the node may have spent the cost. Dropping the last clone closes the socket.
+/// the node may have spent the cost. Dropping the last clone and the last guard closes the socket,
+/// after the settlements of dropped guards are sent.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: Arc<ClientShared>,
@@ -28,13 +32,11 @@ pub struct Client {
 
 #[derive(Debug)]
 struct ClientShared {
-    links: Vec<AsyncLink>,
-    failover: Option<Mutex<Failover>>,
-    /// Owns the driver tasks, and aborts them on drop.
-    drivers: JoinSet<()>,
+    nodes: Arc<AsyncNodes>,
+    backlog: SettlementBacklog,
+    /// Ends by itself after `backlog` is dropped. Aborting it would lose the last guard's release.
+    task: JoinHandle<()>,
     fallback: Fallback,
-    timeout: Duration,
-    style: FrameStyle,
     retry: Backoff,
 }
 
@@ -60,18 +62,9 @@ impl Client {
     /// # Panics
     /// Panics outside a tokio runtime with I/O and timers enabled.
     pub fn with_failover(addresses: Addresses, options: Options) -> Result<Self, OptionsError> {
-        let style = FrameStyle::new(options.max_wait_us()?);
-        let link = |address: &Address| AsyncLink::new(address.clone(), options.reconnect);
-        let (links, drivers): (Vec<_>, Vec<_>) = addresses.as_slice().iter().map(link).unzip();
-        let inner = ClientShared {
-            failover: Failover::new(links.len(), options.reconnect).map(Mutex::new),
-            links,
-            drivers: drivers.into_iter().map(|driver| driver.run()).collect(),
-            fallback: Fallback::new(options.on_silence, options.reconnect.max()),
-            timeout: options.timeout,
-            style,
-            retry: options.retry,
-        };
+        let (nodes, backlog, task) = AsyncNodes::start(&addresses, &options)?;
+        let fallback = Fallback::new(options.on_silence, options.reconnect.max());
+        let inner = ClientShared { nodes, backlog, task, fallback, retry: options.retry };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -118,7 +111,8 @@ impl Client {
         let mut answers = Vec::with_capacity(requests.len());
         while answers.len() < requests.len() {
             let rest = &requests[answers.len()..];
-            let (packed, outcome) = self.exchange(rest, self.inner.style).await;
+            let (packed, outcome) =
+                self.nodes().exchange(CallContent::Checks(rest), self.nodes().style).await;
             let silence = packed.answer(rest, outcome, &self.inner.fallback, &mut answers);
             if silence.is_some() {
                 let unsent = &requests[answers.len()..];
@@ -140,15 +134,16 @@ impl Client {
         request: &Request<'_>,
     ) -> Result<(Answer, RateLimitFields), Error> {
         let requests = std::slice::from_ref(request);
-        let style = FrameStyle { wants_headers: true, ..self.inner.style };
-        let (packed, mut outcome) = self.exchange(requests, style).await;
+        let style = FrameStyle { wants_headers: true, ..self.nodes().style };
+        let (packed, mut outcome) =
+            self.nodes().exchange(CallContent::Checks(requests), style).await;
         let mut fields = RateLimitFields::default();
         match &mut outcome {
             FrameOutcome::Answered(_, received) => std::mem::swap(&mut fields, received),
             FrameOutcome::Failed(Error::Busy) => {
                 outcome = FrameOutcome::Silent(Silence::Overloaded);
             }
-            FrameOutcome::Failed(_) | FrameOutcome::Silent(_) => {}
+            _ => {}
         }
         let mut answers = Vec::with_capacity(1);
         packed.answer(requests, outcome, &self.inner.fallback, &mut answers);
@@ -185,9 +180,72 @@ impl Client {
         }
     }
 
+    /// Takes a reservation whose estimate is the costs of `request`. The guard is present if the
+    /// answer allows the request. `options` has the time to live, and the minimums of those costs
+    /// that are ranges.
+    ///
+    /// The reserve is sent once. If the node grants it after the time-out, or after the future was
+    /// dropped, the client releases it.
+    ///
+    /// # Errors
+    /// See [`Error`]; nothing was reserved. A silent node causes a fallback answer, not an error.
+    pub async fn reserve(
+        &self,
+        request: &Request<'_>,
+        options: &ReserveOptions<'_>,
+    ) -> Result<(Answer, Option<ReservationGuard>), Error> {
+        let content = CallContent::Reserve(request, options);
+        let exchanged = self.nodes().exchange(content, self.nodes().style).await;
+        let (answer, state) = read_reserved(request, exchanged, &self.inner.fallback)?;
+        Ok((answer, state.map(|state| ReservationGuard::new(self.clone(), state))))
+    }
+
+    /// Charges the real `costs` of the reservation `id` by unit, and frees its slots. A unit that
+    /// is not named costs what was granted.
+    ///
+    /// Like a release and a renewal, it is sent up to
+    /// [`SETTLE_ATTEMPTS_MAX`](crate::SETTLE_ATTEMPTS_MAX) times. The outcome is `Repeated` if an
+    /// earlier attempt arrived and only its reply was lost.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub async fn commit(
+        &self,
+        id: ReservationId,
+        costs: &[(&[u8], u64)],
+    ) -> Result<Settled, SettleError> {
+        self.nodes().settle(id, &Settlement::Commit(valid_costs(costs)?)).await
+    }
+
+    /// Returns all units of the reservation `id`, and frees its slots.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub async fn release(&self, id: ReservationId) -> Result<Settled, SettleError> {
+        self.nodes().settle(id, &Settlement::Release).await
+    }
+
+    /// Keeps the reservation `id` open for `ttl` from now. `None` repeats its last time to live.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub async fn renew(
+        &self,
+        id: ReservationId,
+        ttl: Option<Duration>,
+    ) -> Result<Settled, SettleError> {
+        self.nodes().settle(id, &Settlement::Renew(ttl)).await
+    }
+
+    /// Returns how many settlements of dropped guards and late reserves had no outcome.
+    /// Their reservations may stay open until they expire.
+    pub fn lost_settlements(&self) -> u64 {
+        self.backlog().lost()
+    }
+
     /// Returns the failure counters since the client was created.
     pub fn counts(&self) -> Counts {
-        Counts::total(self.inner.links.iter().map(AsyncLink::counts), &self.inner.fallback)
+        Counts::total(self.nodes().counts(), &self.inner.fallback)
     }
 
     /// Returns the jitter for retries after a denial.
@@ -195,12 +253,21 @@ impl Client {
         &self.inner.retry
     }
 
-    /// Drops this clone; if it is the last one, waits until the socket is closed.
+    pub(crate) fn nodes(&self) -> &AsyncNodes {
+        &self.inner.nodes
+    }
+
+    pub(crate) fn backlog(&self) -> &BacklogHandle {
+        self.inner.backlog.handle()
+    }
+
+    /// Drops this clone. If it is the last one and no guard is left, waits until the settlements of
+    /// dropped guards are sent and the socket is closed.
     pub async fn close(self) {
-        if let Some(ClientShared { links, mut drivers, .. }) = Arc::into_inner(self.inner) {
-            drop(links);
-            // The tasks return nothing, and the runtime has already reported any panic.
-            while drivers.join_next().await.is_some() {}
+        if let Some(ClientShared { backlog, task, .. }) = Arc::into_inner(self.inner) {
+            drop(backlog);
+            // The task returns nothing, and the runtime has already reported any panic.
+            let _ = task.await;
         }
     }
 
@@ -208,43 +275,6 @@ impl Client {
         let request = request_as(op, request);
         let mut answers = self.check_batch(std::slice::from_ref(&*request)).await;
         answers.pop().expect("a batch has an answer for each request")
-    }
-
-    /// Sends as many of `requests` as fit in one frame to the first node that answers.
-    async fn exchange(
-        &self,
-        requests: &[Request<'_>],
-        style: FrameStyle,
-    ) -> (PackedRequests, FrameOutcome) {
-        let ClientShared { links, failover, timeout, .. } = &*self.inner;
-        let Some(failover) = failover else {
-            return links[0].exchange(requests, style, *timeout).await;
-        };
-        let mut now_ns = clock::now_ns();
-        let mut route = FrameRoute::new(now_ns, *timeout);
-        loop {
-            let attempt = match failover.lock().poll_attempt(&mut route, now_ns) {
-                Ok(attempt) => attempt,
-                Err(silence) => {
-                    return (
-                        PackedRequests::unsent(requests, style),
-                        FrameOutcome::Silent(silence),
-                    );
-                }
-            };
-            let test = attempt.is_test.then(|| [test_request()]);
-            let sent = test.as_ref().map_or(requests, |test| test);
-            let (packed, outcome) =
-                links[attempt.node].exchange(sent, style, attempt.timeout).await;
-            if matches!(outcome, FrameOutcome::Failed(Error::Busy | Error::Closed)) {
-                // The frame never left, so this says nothing about the node.
-                return (PackedRequests::unsent(requests, style), outcome);
-            }
-            now_ns = clock::now_ns();
-            if failover.lock().handle_outcome(&mut route, attempt, outcome.silence(), now_ns) {
-                return (packed, outcome);
-            }
-        }
     }
 }
 

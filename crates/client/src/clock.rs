@@ -24,7 +24,7 @@ pub(crate) fn timer_now() -> tokio::time::Instant {
 /// Blocks the calling thread for at least `ns` nanoseconds.
 #[expect(
     clippy::disallowed_methods,
-    reason = "the blocking pacer must wait, and no event can end the wait early"
+    reason = "the blocking client must wait, and no event can end the wait early"
 )]
 pub(crate) fn sleep(ns: u64) {
     std::thread::sleep(Duration::from_nanos(ns));

@@ -9,6 +9,7 @@
 pub mod address;
 mod addresses;
 mod answer;
+mod backlog;
 mod backoff;
 pub mod blocking;
 mod client;
@@ -18,13 +19,16 @@ mod driver;
 mod error;
 mod failover;
 mod fallback;
+mod guard;
 mod inbound;
 mod link;
+mod nodes;
 mod options;
 mod pacer;
 mod packing;
 mod pending;
 mod reconnect;
+mod reservation;
 mod transport;
 
 pub use address::{Address, AddressError, Environment};
@@ -34,9 +38,13 @@ pub use backoff::Backoff;
 pub use client::Client;
 pub use counts::Counts;
 pub use error::Error;
-pub use limiter::{self, Freshness, Rate, Reason, Request};
+pub use guard::ReservationGuard;
+pub use limiter::{
+    self, Freshness, Rate, Reason, Request, ReservationId, ReserveOptions, SettleOutcome, Settled,
+};
 pub use options::{DEFAULT_TIMEOUT, NODE_MAX_WAIT, OnSilence, Options, OptionsError, TIMEOUT_MAX};
 pub use pacer::{AcquireError, DENIED_MAX, Pacer, PacerError};
 pub use pending::FRAMES_IN_FLIGHT_MAX;
+pub use reservation::{SETTLE_ATTEMPTS_MAX, SettleError};
 pub use wire::ratelimit::RateLimitFields;
 pub use wire::{ErrorCode, Status, WriteError};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use limiter::Request;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::answer::Silence;
+use crate::backlog::BacklogHandle;
 use crate::driver::{ClientDriver, QueuedFrame};
-use crate::packing::{FrameOutcome, FrameStyle, PackedRequests};
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
 use crate::pending::{FRAMES_IN_FLIGHT_MAX, PendingFrames};
 use crate::{Address, Backoff, Counts, Error, clock};
 
@@ -28,8 +28,12 @@ pub(crate) struct AsyncLink {
 
 impl AsyncLink {
     /// Returns the link and its driver, which the caller must run.
-    pub(crate) fn new(address: Address, reconnect: Backoff) -> (Self, ClientDriver) {
-        let pending = Arc::new(Mutex::new(PendingFrames::new()));
+    pub(crate) fn new(
+        address: Address,
+        reconnect: Backoff,
+        backlog: BacklogHandle,
+    ) -> (Self, ClientDriver) {
+        let pending = Arc::new(Mutex::new(PendingFrames::new(backlog)));
         let (commands, receiver) = mpsc::channel(FRAMES_IN_FLIGHT_MAX);
         let pads_requests = AtomicBool::new(address.pads_requests());
         let driver = ClientDriver::new(address, Arc::clone(&pending), receiver, reconnect);
@@ -40,35 +44,35 @@ impl AsyncLink {
         self.pending.lock().counts()
     }
 
-    /// Sends as many of `requests` as fit in one frame. If the node demands padding, resends the
+    /// Sends as much of `content` as fits in one frame. If the node demands padding, resends the
     /// frame padded. That is safe because the node decided nothing.
     pub(crate) async fn exchange(
         &self,
-        requests: &[Request<'_>],
+        content: CallContent<'_>,
         mut style: FrameStyle,
         timeout: Duration,
     ) -> (PackedRequests, FrameOutcome) {
         style.is_padded = self.pads_requests.load(Ordering::Relaxed);
-        let (packed, outcome) = self.exchange_once(requests, style, timeout).await;
+        let (packed, outcome) = self.exchange_once(content, style, timeout).await;
         if !style.is_padded && outcome.needs_padding() {
             self.pads_requests.store(true, Ordering::Relaxed);
             style.is_padded = true;
-            return self.exchange_once(requests, style, timeout).await;
+            return self.exchange_once(content, style, timeout).await;
         }
         (packed, outcome)
     }
 
     async fn exchange_once(
         &self,
-        requests: &[Request<'_>],
+        content: CallContent<'_>,
         style: FrameStyle,
         timeout: Duration,
     ) -> (PackedRequests, FrameOutcome) {
         let Some(guard) = PendingGuard::admit(&self.pending) else {
-            return (PackedRequests::unsent(requests, style), FrameOutcome::Failed(Error::Busy));
+            return (PackedRequests::unsent(content, style), FrameOutcome::Failed(Error::Busy));
         };
         let mut frame = Vec::new();
-        let packed = PackedRequests::write(&mut frame, guard.id, requests, style);
+        let packed = PackedRequests::write(&mut frame, guard.id, content, style);
         if !packed.has_checks() {
             return (packed, FrameOutcome::empty());
         }
@@ -126,6 +130,11 @@ impl<'c> PendingGuard<'c> {
 
 impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
-        self.pending.lock().forget(self.id);
+        let mut pending = self.pending.lock();
+        pending.forget(self.id);
+        // The reply may have arrived after the caller's last poll.
+        if let Ok(unread) = self.outcome.try_recv() {
+            pending.release_unread(&unread);
+        }
     }
 }

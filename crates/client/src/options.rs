@@ -83,8 +83,8 @@ impl Options {
     }
 }
 
-/// How to answer when the node does not. The policy also applies to peeks, debits and refunds.
-/// [`Answer::source`](crate::Answer::source) always identifies a fallback answer.
+/// How to answer when the node does not. The policy also applies to peeks, debits, refunds and
+/// reserves. [`Answer::source`](crate::Answer::source) always identifies a fallback answer.
 #[derive(Debug)]
 pub enum OnSilence {
     /// Allow.

@@ -1,10 +1,11 @@
 //! Packs requests into one frame and matches the reply to them. This module does no I/O.
 
 use std::borrow::Cow;
+use std::slice;
 
-use limiter::{Op, Request};
+use limiter::{Op, Request, Reservation, ReservationId, ReserveOptions, Settled, Settlement};
 use wire::ratelimit::RateLimitFields;
-use wire::{ErrorCode, FrameError, RequestWriter, ServerFrame, Status, WriteError};
+use wire::{DecodedAnswer, ErrorCode, FrameError, RequestWriter, ServerFrame, Status, WriteError};
 
 use crate::answer::{Answer, Silence};
 use crate::error::Error;
@@ -26,6 +27,16 @@ impl FrameStyle {
     }
 }
 
+/// What a call sends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CallContent<'a> {
+    /// Requests with their own operations, of which a frame takes as many as fit.
+    Checks(&'a [Request<'a>]),
+    Reserve(&'a Request<'a>, &'a ReserveOptions<'a>),
+    /// A settlement whose costs the caller has validated.
+    Settle(ReservationId, &'a Settlement<'a>),
+}
+
 /// The prefix of a call's requests that one frame consumed.
 #[derive(Debug)]
 pub(crate) struct PackedRequests {
@@ -34,39 +45,35 @@ pub(crate) struct PackedRequests {
 }
 
 impl PackedRequests {
-    /// Appends a frame with as many of `requests` as fit. Invalid requests are consumed but not
+    /// Appends a frame with as much of `content` as fits. Invalid requests are consumed but not
     /// encoded. If all are invalid, nothing is written.
     pub(crate) fn write(
         out: &mut Vec<u8>,
         id: u64,
-        requests: &[Request<'_>],
+        content: CallContent<'_>,
         style: FrameStyle,
     ) -> Self {
         let mut frame = RequestWriter::new(out, id);
         frame.want_headers(style.wants_headers);
-        let mut taken = Vec::with_capacity(requests.len().min(wire::CHECKS_MAX));
-        for request in requests {
-            let written = match request.validate() {
-                Ok(()) => frame.check(request, style.max_wait_us),
-                Err(error) => {
-                    taken.push(Err(error.into()));
-                    continue;
-                }
-            };
-            match written {
-                Ok(()) => taken.push(Ok(())),
-                Err(WriteError::Full) => break,
-                Err(error) => taken.push(Err(Error::Unwritable(error))),
+        let taken = match content {
+            CallContent::Checks(requests) => {
+                take(requests, |request| frame.check(request, style.max_wait_us))
             }
-        }
+            CallContent::Reserve(request, options) => {
+                take(slice::from_ref(request), |it| frame.reserve(it, options, style.max_wait_us))
+            }
+            CallContent::Settle(id, settlement) => {
+                vec![frame.settle(id, settlement).map_err(Error::Unwritable)]
+            }
+        };
         let frame = if style.is_padded { frame.pad_for_reply() } else { frame };
         frame.finish();
         Self { taken }
     }
 
     /// The requests that a frame would consume if it were sent.
-    pub(crate) fn unsent(requests: &[Request<'_>], style: FrameStyle) -> Self {
-        Self::write(&mut Vec::new(), 0, requests, style)
+    pub(crate) fn unsent(content: CallContent<'_>, style: FrameStyle) -> Self {
+        Self::write(&mut Vec::new(), 0, content, style)
     }
 
     pub(crate) fn has_checks(&self) -> bool {
@@ -83,19 +90,15 @@ impl PackedRequests {
         answers: &mut Vec<Result<Answer, Error>>,
     ) -> Option<Silence> {
         let sent = self.taken.iter().filter(|taken| taken.is_ok()).count();
-        let outcome = match outcome {
-            FrameOutcome::Answered(list, _) if list.len() != sent => {
-                FrameOutcome::Silent(Silence::Garbled)
-            }
-            other => other,
-        };
-        let silence =
-            if let FrameOutcome::Silent(silence) = outcome { Some(silence) } else { None };
         let mut answered = match outcome {
-            FrameOutcome::Answered(list, _) => Ok(list.into_iter()),
+            FrameOutcome::Answered(list, _) if list.len() == sent => Ok(list.into_iter()),
+            FrameOutcome::Answered(..) | FrameOutcome::Granted(_) | FrameOutcome::Settled(_) => {
+                Err(Ok(Silence::Garbled))
+            }
             FrameOutcome::Silent(silence) => Err(Ok(silence)),
             FrameOutcome::Failed(error) => Err(Err(error)),
         };
+        let silence = if let Err(Ok(silence)) = answered { Some(silence) } else { None };
         for (taken, request) in self.taken.into_iter().zip(requests) {
             answers.push(taken.and_then(|()| match &mut answered {
                 Ok(list) => match list.next().expect("the reply has one answer per check") {
@@ -109,6 +112,22 @@ impl PackedRequests {
         }
         silence
     }
+}
+
+/// Passes the valid ones of `requests` to `write` until the frame is full.
+fn take(
+    requests: &[Request<'_>],
+    mut write: impl FnMut(&Request<'_>) -> Result<(), WriteError>,
+) -> Vec<Result<(), Error>> {
+    let mut taken = Vec::with_capacity(requests.len().min(wire::CHECKS_MAX));
+    for request in requests {
+        taken.push(match request.validate().map(|()| write(request)) {
+            Ok(Err(WriteError::Full)) => break,
+            Ok(written) => written.map_err(Error::Unwritable),
+            Err(error) => Err(error.into()),
+        });
+    }
+    taken
 }
 
 /// Answers the rest of a batch from the fallback, after a frame went unanswered.
@@ -134,6 +153,10 @@ pub(crate) enum FrameOutcome {
     /// The node replied with an answer or a status for each check, and with the header values of
     /// the first check. Those are empty unless they were requested.
     Answered(Vec<Result<Answer, Status>>, RateLimitFields),
+    /// The node allowed a reserve.
+    Granted(Box<(Answer, Reservation)>),
+    /// The node answered a commit, release or renew.
+    Settled(Settled),
     /// The node gave no decision, so the fallback applies.
     Silent(Silence),
     /// The frame failed, and the fallback must not hide the error.
@@ -154,7 +177,11 @@ impl FrameOutcome {
         Ok(match wire::decode_reply(frame)? {
             ServerFrame::Reply(reply) => {
                 let mut answers = reply.answers().peekable();
-                let fields = answers.peek().and_then(|it| it.as_ref().ok()?.header_values());
+                let first = answers.peek().and_then(|first| first.as_ref().ok());
+                if let Some(outcome) = first.and_then(Self::of_reservation) {
+                    return Ok(outcome);
+                }
+                let fields = first.and_then(DecodedAnswer::header_values);
                 let answers = answers.map(|answer| answer.map(Answer::from_wire));
                 Self::Answered(answers.collect(), fields.unwrap_or_default())
             }
@@ -165,6 +192,19 @@ impl FrameOutcome {
         })
     }
 
+    /// Only a frame's first answer counts, because a call sends a reserve or settlement alone.
+    fn of_reservation(answer: &DecodedAnswer<'_>) -> Option<Self> {
+        let Some(reservation) = answer.reservation() else {
+            return answer.settled().map(Self::Settled);
+        };
+        Some(Self::Granted(Box::new((Answer::from_wire(answer.clone()), reservation))))
+    }
+
+    /// Returns the id of the reservation that the node granted.
+    pub(crate) fn granted_id(&self) -> Option<ReservationId> {
+        if let Self::Granted(grant) = self { Some(grant.1.id) } else { None }
+    }
+
     /// Returns why the node decided none of the frame's checks, if another node might.
     pub(crate) fn silence(&self) -> Option<Silence> {
         match self {
@@ -173,7 +213,7 @@ impl FrameOutcome {
                 (is_starting && !list.is_empty()).then_some(Silence::Starting)
             }
             Self::Silent(silence) => Some(*silence),
-            Self::Failed(_) => None,
+            Self::Granted(_) | Self::Settled(_) | Self::Failed(_) => None,
         }
     }
 
@@ -185,6 +225,7 @@ impl FrameOutcome {
 
 #[cfg(test)]
 mod tests {
+    use super::CallContent::Checks;
     use super::*;
     use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Op, RequestError, VALUE_BYTES_MAX};
     use std::time::Duration;
@@ -194,7 +235,7 @@ mod tests {
         FrameStyle { max_wait_us: Some(2_500), is_padded: false, wants_headers: false };
 
     fn taken(requests: &[Request<'_>]) -> Vec<Result<(), Error>> {
-        PackedRequests::write(&mut Vec::new(), 1, requests, STYLE).taken
+        PackedRequests::write(&mut Vec::new(), 1, Checks(requests), STYLE).taken
     }
 
     #[test]
@@ -204,7 +245,7 @@ mod tests {
             .with_op(Op::Debit)
             .with_attribute(b"plan", b"pro")
             .with_unit_cost(b"bytes", 77);
-        let packed = PackedRequests::write(&mut bytes, 9, std::slice::from_ref(&request), STYLE);
+        let packed = PackedRequests::write(&mut bytes, 9, Checks(slice::from_ref(&request)), STYLE);
         assert!(packed.has_checks());
         let frame = RequestFrame::decode(&bytes).expect("a valid frame");
         assert_eq!(frame.id, 9);
@@ -227,7 +268,7 @@ mod tests {
         }
         let mut bytes = Vec::new();
         let style = FrameStyle { is_padded: true, ..STYLE };
-        let packed = PackedRequests::write(&mut bytes, 1, &[request], style);
+        let packed = PackedRequests::write(&mut bytes, 1, Checks(&[request]), style);
         assert_eq!(packed.taken, [Ok(())]);
         assert!(RequestFrame::decode(&bytes).is_ok());
     }
@@ -273,7 +314,7 @@ mod tests {
     fn frame_of_faulty_requests_alone_is_not_written() {
         let mut bytes = Vec::new();
         let faulty = [Request::check(b"", b""), Request::check(b"", b"k").with_op(Op::Reset)];
-        let packed = PackedRequests::write(&mut bytes, 1, &faulty, STYLE);
+        let packed = PackedRequests::write(&mut bytes, 1, Checks(&faulty), STYLE);
         assert!(!packed.has_checks() && bytes.is_empty());
         assert_eq!(packed.taken[1], Err(Error::Unwritable(WriteError::Op)));
     }
@@ -281,7 +322,7 @@ mod tests {
     #[test]
     fn fallback_answers_only_the_requests_that_were_sent() {
         let requests = [Request::check(b"", b"k"), Request::check(b"", b"")];
-        let packed = PackedRequests::write(&mut Vec::new(), 1, &requests, STYLE);
+        let packed = PackedRequests::write(&mut Vec::new(), 1, Checks(&requests), STYLE);
         let fallback = Fallback::new(crate::OnSilence::Open, Duration::ZERO);
         let mut answers = Vec::new();
         let outcome = FrameOutcome::Silent(Silence::TimedOut);

@@ -2,15 +2,17 @@
 //!
 //! It has no socket or timer. A caller that gives up removes its own frame.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 
 use tokio::sync::oneshot;
 use wire::FrameError;
 
 use crate::answer::Silence;
+use crate::backlog::BacklogHandle;
 use crate::counts::Counts;
 use crate::packing::FrameOutcome;
+use crate::reservation::OwnedSettlement;
 
 /// The maximum number of unanswered frames per client. It bounds memory and how far a client can
 /// get ahead of its node. Use batches to send more checks.
@@ -47,11 +49,34 @@ impl FrameIds {
     }
 }
 
+/// The latest frames that were sent and then given up, at most [`FRAMES_IN_FLIGHT_MAX`].
+///
+/// A reservation in the late reply to such a frame has no guard, so the client releases it. Any
+/// other late reply may be the duplicate of one whose reservation is in use.
+#[derive(Debug, Default)]
+pub(crate) struct AbandonedFrames(VecDeque<u64>);
+
+impl AbandonedFrames {
+    pub(crate) fn insert(&mut self, id: u64) {
+        if self.0.len() == FRAMES_IN_FLIGHT_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(id);
+    }
+
+    /// Returns whether the frame was given up, and forgets it.
+    pub(crate) fn remove(&mut self, id: u64) -> bool {
+        self.0.iter().position(|it| *it == id).and_then(|index| self.0.remove(index)).is_some()
+    }
+}
+
 /// The frames of an async client that wait for an answer.
 #[derive(Debug)]
 pub(crate) struct PendingFrames {
     ids: FrameIds,
     waiting: HashMap<u64, PendingFrame>,
+    abandoned: AbandonedFrames,
+    backlog: BacklogHandle,
     counts: Counts,
 }
 
@@ -63,8 +88,14 @@ struct PendingFrame {
 }
 
 impl PendingFrames {
-    pub(crate) fn new() -> Self {
-        Self { ids: FrameIds::new(), waiting: HashMap::new(), counts: Counts::default() }
+    pub(crate) fn new(backlog: BacklogHandle) -> Self {
+        Self {
+            ids: FrameIds::new(),
+            waiting: HashMap::new(),
+            abandoned: AbandonedFrames::default(),
+            backlog,
+            counts: Counts::default(),
+        }
     }
 
     /// Registers a frame, and returns its id and a receiver for its outcome. Returns `None` if too
@@ -81,7 +112,16 @@ impl PendingFrames {
 
     /// Removes a frame whose caller has stopped waiting.
     pub(crate) fn forget(&mut self, id: u64) {
-        self.waiting.remove(&id);
+        if self.waiting.remove(&id).is_some_and(|waiting| waiting.is_sent) {
+            self.abandoned.insert(id);
+        }
+    }
+
+    /// Releases the reservation in an outcome that no caller will read, if it has one.
+    pub(crate) fn release_unread(&self, outcome: &FrameOutcome) {
+        if let Some(id) = outcome.granted_id() {
+            self.backlog.push(id, OwnedSettlement::Release);
+        }
     }
 
     /// Marks a frame as sent. Returns false if its caller has given up, so it must not be sent.
@@ -109,7 +149,12 @@ impl PendingFrames {
                 let _ = waiting.outcome.send(outcome);
                 true
             }
-            (Ok(_), None) => self.counts.count_stray(self.ids.has_issued(id)),
+            (Ok(outcome), None) => {
+                if self.abandoned.remove(id) {
+                    self.release_unread(&outcome);
+                }
+                self.counts.count_stray(self.ids.has_issued(id))
+            }
             (Err(_), waiting) => {
                 self.counts.malformed_replies += 1;
                 if let Some(waiting) = waiting {
@@ -143,7 +188,19 @@ impl PendingFrames {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backlog::SettlementBacklog;
     use std::io::ErrorKind;
+
+    fn pending() -> PendingFrames {
+        PendingFrames::new(SettlementBacklog::new().0.handle().clone())
+    }
+
+    #[test]
+    fn only_the_latest_abandoned_frames_are_remembered_and_each_is_found_once() {
+        let mut abandoned = AbandonedFrames::default();
+        (0..=FRAMES_IN_FLIGHT_MAX as u64).for_each(|id| abandoned.insert(id));
+        assert_eq!([0, 1, 1].map(|id| abandoned.remove(id)), [false, true, false]);
+    }
 
     #[test]
     fn ids_are_known_as_issued_across_the_wrap_and_zero_is_never_issued() {
@@ -159,7 +216,7 @@ mod tests {
 
     #[test]
     fn admits_up_to_the_bound_and_again_when_a_frame_is_forgotten() {
-        let mut pending = PendingFrames::new();
+        let mut pending = pending();
         let mut admitted: Vec<_> = std::iter::from_fn(|| pending.admit()).collect();
         assert_eq!(admitted.len(), FRAMES_IN_FLIGHT_MAX);
         let (id, _) = admitted.swap_remove(0);
@@ -170,7 +227,7 @@ mod tests {
 
     #[test]
     fn failed_connection_completes_only_the_frames_that_were_sent() {
-        let mut pending = PendingFrames::new();
+        let mut pending = pending();
         let (sent, mut sent_outcome) = pending.admit().expect("free capacity");
         let (_, mut unsent_outcome) = pending.admit().expect("free capacity");
         assert!(pending.mark_sent(sent));
@@ -184,7 +241,7 @@ mod tests {
 
     #[test]
     fn forgotten_frame_is_not_to_be_sent_and_its_reply_is_late() {
-        let mut pending = PendingFrames::new();
+        let mut pending = pending();
         let (id, _outcome) = pending.admit().expect("free capacity");
         pending.forget(id);
         assert!(!pending.mark_sent(id));

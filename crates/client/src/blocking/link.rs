@@ -4,14 +4,15 @@ use std::io;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-use limiter::Request;
+use limiter::{ReservationId, Settlement};
 use socket2::Socket;
+use wire::{CHECKS_MAX, RequestWriter};
 
 use crate::answer::Silence;
 use crate::clock;
 use crate::inbound::Inbound;
-use crate::packing::{FrameOutcome, FrameStyle, PackedRequests};
-use crate::pending::FrameIds;
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
+use crate::pending::{AbandonedFrames, FrameIds};
 use crate::reconnect::Reconnect;
 use crate::transport::{SocketMode, open_udp, open_unix};
 use crate::{Address, Backoff, Counts};
@@ -25,6 +26,9 @@ pub(super) struct BlockingLink {
     connection: Option<BlockingConnection>,
     reconnect: Reconnect,
     ids: FrameIds,
+    abandoned: AbandonedFrames,
+    /// The reservations that the current exchange found in replies to abandoned frames.
+    late_grants: Vec<ReservationId>,
     counts: Counts,
     style: FrameStyle,
     frame: Vec<u8>,
@@ -38,6 +42,8 @@ impl BlockingLink {
             connection: None,
             reconnect: Reconnect::new(reconnect),
             ids: FrameIds::new(),
+            abandoned: AbandonedFrames::default(),
+            late_grants: Vec::new(),
             counts: Counts::default(),
             frame: Vec::new(),
         }
@@ -47,34 +53,60 @@ impl BlockingLink {
         self.counts
     }
 
-    /// Sends as many of `requests` as fit in one frame. If the node demands padding, resends the
+    /// Sends as much of `content` as fits in one frame. If the node demands padding, resends the
     /// frame padded. That is safe because the node decided nothing.
     pub(super) fn exchange(
         &mut self,
-        requests: &[Request<'_>],
+        content: CallContent<'_>,
         timeout: Duration,
     ) -> (PackedRequests, FrameOutcome) {
-        let (packed, outcome) = self.exchange_once(requests, timeout);
+        let (packed, outcome) = self.exchange_once(content, timeout);
         if !self.style.is_padded && outcome.needs_padding() {
             self.style.is_padded = true;
-            return self.exchange_once(requests, timeout);
+            return self.exchange_once(content, timeout);
         }
         (packed, outcome)
     }
 
     fn exchange_once(
         &mut self,
-        requests: &[Request<'_>],
+        content: CallContent<'_>,
         timeout: Duration,
     ) -> (PackedRequests, FrameOutcome) {
         let id = self.ids.issue();
         self.frame.clear();
-        let packed = PackedRequests::write(&mut self.frame, id, requests, self.style);
+        let packed = PackedRequests::write(&mut self.frame, id, content, self.style);
         if !packed.has_checks() {
             return (packed, FrameOutcome::empty());
         }
         let outcome = self.round_trip(id, timeout).unwrap_or_else(FrameOutcome::Silent);
+        if matches!(outcome, FrameOutcome::Silent(Silence::TimedOut)) {
+            self.abandoned.insert(id);
+        }
+        if !self.late_grants.is_empty() {
+            self.release_late_grants();
+        }
         (packed, outcome)
+    }
+
+    /// Sends the releases once and awaits no reply, so that the current call keeps its time-out. If
+    /// they are lost, the reservations expire.
+    #[cold]
+    fn release_late_grants(&mut self) {
+        for grants in std::mem::take(&mut self.late_grants).chunks(CHECKS_MAX) {
+            let Some(connection) = &mut self.connection else { return };
+            self.frame.clear();
+            let mut frame = RequestWriter::new(&mut self.frame, self.ids.issue());
+            for id in grants {
+                frame.settle(*id, &Settlement::Release).expect("a frame has room for releases");
+            }
+            let frame = if self.style.is_padded { frame.pad_for_reply() } else { frame };
+            frame.finish();
+            if let Err(PartialSend { bytes, error }) = connection.send(&self.frame, WAIT_MIN) {
+                self.fail_to_send(bytes, &error);
+                return;
+            }
+        }
     }
 
     fn round_trip(&mut self, id: u64, timeout: Duration) -> Result<FrameOutcome, Silence> {
@@ -168,7 +200,10 @@ impl BlockingLink {
                     self.reconnect.handle_answer();
                     return Ok(Some(outcome));
                 }
-                Ok(_) => {
+                Ok(outcome) => {
+                    if self.abandoned.remove(wire::frame_id(frame)) {
+                        self.late_grants.extend(outcome.granted_id());
+                    }
                     if self.counts.count_stray(self.ids.has_issued(wire::frame_id(frame))) {
                         self.reconnect.handle_answer();
                     }

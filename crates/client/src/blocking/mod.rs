@@ -1,19 +1,24 @@
 //! The blocking client. It sends one frame at a time and needs no runtime.
 
+mod guard;
 mod link;
 
 use std::time::Duration;
 
-use limiter::{Op, Request};
+use limiter::{Op, Request, ReservationId, ReserveOptions, Settled, Settlement};
 
 use self::link::BlockingLink;
 use crate::answer::Answer;
 use crate::clock;
 use crate::failover::{Failover, FrameRoute, test_request};
 use crate::fallback::Fallback;
-use crate::packing::{FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as};
-use crate::{Address, Addresses, Backoff, Counts, Error, Options, OptionsError};
+use crate::packing::{
+    CallContent, FrameOutcome, FrameStyle, PackedRequests, answer_unsent, request_as,
+};
+use crate::reservation::{pause_after, read_reserved, read_settled, valid_costs};
+use crate::{Address, Addresses, Backoff, Counts, Error, Options, OptionsError, SettleError};
 
+pub use self::guard::BlockingReservationGuard;
 pub use crate::pacer::blocking::Pacer;
 
 /// A client that blocks its thread until the node answers or the time-out expires.
@@ -28,6 +33,8 @@ pub struct Client {
     timeout: Duration,
     style: FrameStyle,
     retry: Backoff,
+    reconnect: Backoff,
+    lost_settlements: u64,
 }
 
 impl Client {
@@ -55,6 +62,8 @@ impl Client {
             timeout: options.timeout,
             style,
             retry: options.retry,
+            reconnect: options.reconnect,
+            lost_settlements: 0,
         })
     }
 
@@ -101,7 +110,7 @@ impl Client {
         let mut answers = Vec::with_capacity(requests.len());
         while answers.len() < requests.len() {
             let rest = &requests[answers.len()..];
-            let (packed, outcome) = self.exchange(rest);
+            let (packed, outcome) = self.exchange(CallContent::Checks(rest));
             let silence = packed.answer(rest, outcome, &self.fallback, &mut answers);
             if silence.is_some() {
                 let unsent = &requests[answers.len()..];
@@ -109,6 +118,68 @@ impl Client {
             }
         }
         answers
+    }
+
+    /// Takes a reservation whose estimate is the costs of `request`. The guard is present if the
+    /// answer allows the request. `options` has the time to live, and the minimums of those costs
+    /// that are ranges.
+    ///
+    /// The reserve is sent once. If the node grants it after the time-out, the client releases it
+    /// during a later call.
+    ///
+    /// # Errors
+    /// See [`Error`]; nothing was reserved. A silent node causes a fallback answer, not an error.
+    pub fn reserve(
+        &mut self,
+        request: &Request<'_>,
+        options: &ReserveOptions<'_>,
+    ) -> Result<(Answer, Option<BlockingReservationGuard<'_>>), Error> {
+        let content = CallContent::Reserve(request, options);
+        let (answer, state) = read_reserved(request, self.exchange(content), &self.fallback)?;
+        Ok((answer, state.map(|state| BlockingReservationGuard::new(self, state))))
+    }
+
+    /// Charges the real `costs` of the reservation `id` by unit, and frees its slots. A unit that
+    /// is not named costs what was granted.
+    ///
+    /// Like a release and a renewal, it is sent up to
+    /// [`SETTLE_ATTEMPTS_MAX`](crate::SETTLE_ATTEMPTS_MAX) times. The outcome is `Repeated` if an
+    /// earlier attempt arrived and only its reply was lost.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub fn commit(
+        &mut self,
+        id: ReservationId,
+        costs: &[(&[u8], u64)],
+    ) -> Result<Settled, SettleError> {
+        self.settle(id, &Settlement::Commit(valid_costs(costs)?))
+    }
+
+    /// Returns all units of the reservation `id`, and frees its slots.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub fn release(&mut self, id: ReservationId) -> Result<Settled, SettleError> {
+        self.settle(id, &Settlement::Release)
+    }
+
+    /// Keeps the reservation `id` open for `ttl` from now. `None` repeats its last time to live.
+    ///
+    /// # Errors
+    /// See [`SettleError`].
+    pub fn renew(
+        &mut self,
+        id: ReservationId,
+        ttl: Option<Duration>,
+    ) -> Result<Settled, SettleError> {
+        self.settle(id, &Settlement::Renew(ttl))
+    }
+
+    /// Returns how many settlements of dropped guards had no outcome.
+    /// Their reservations may stay open until they expire.
+    pub fn lost_settlements(&self) -> u64 {
+        self.lost_settlements
     }
 
     /// Returns the failure counters since the client was created.
@@ -127,10 +198,28 @@ impl Client {
         answers.pop().expect("a batch has an answer for each request")
     }
 
-    /// Sends as many of `requests` as fit in one frame to the first node that answers.
-    fn exchange(&mut self, requests: &[Request<'_>]) -> (PackedRequests, FrameOutcome) {
+    /// Sends a valid settlement until a node answers or no attempt is left. A silent node counts as
+    /// down, so the next attempt goes to the next node.
+    fn settle(
+        &mut self,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Result<Settled, SettleError> {
+        let mut attempts = 0;
+        loop {
+            let result = read_settled(&self.exchange(CallContent::Settle(id, settlement)).1);
+            attempts += 1;
+            match pause_after(attempts, &result, &self.reconnect) {
+                Some(pause) => clock::sleep(clock::to_ns(pause)),
+                None => return result,
+            }
+        }
+    }
+
+    /// Sends as much of `content` as fits in one frame to the first node that answers.
+    fn exchange(&mut self, content: CallContent<'_>) -> (PackedRequests, FrameOutcome) {
         let Some(failover) = &mut self.failover else {
-            return self.links[0].exchange(requests, self.timeout);
+            return self.links[0].exchange(content, self.timeout);
         };
         let mut now_ns = clock::now_ns();
         let mut route = FrameRoute::new(now_ns, self.timeout);
@@ -138,12 +227,12 @@ impl Client {
             let attempt = match failover.poll_attempt(&mut route, now_ns) {
                 Ok(attempt) => attempt,
                 Err(silence) => {
-                    let packed = PackedRequests::unsent(requests, self.style);
+                    let packed = PackedRequests::unsent(content, self.style);
                     return (packed, FrameOutcome::Silent(silence));
                 }
             };
             let test = attempt.is_test.then(|| [test_request()]);
-            let sent = test.as_ref().map_or(requests, |test| test);
+            let sent = test.as_ref().map_or(content, |test| CallContent::Checks(test));
             let (packed, outcome) = self.links[attempt.node].exchange(sent, attempt.timeout);
             now_ns = clock::now_ns();
             if failover.handle_outcome(&mut route, attempt, outcome.silence(), now_ns) {

@@ -5,4 +5,5 @@ mod asynchronous;
 mod blocking;
 mod fake_node;
 mod pacing;
+mod reservations;
 mod silence;

@@ -1,0 +1,113 @@
+//! The async client's way to its list of nodes. It chooses a node for each frame, and retries
+//! settlements.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use limiter::{ReservationId, Settled, Settlement};
+use parking_lot::Mutex;
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::backlog::SettlementBacklog;
+use crate::failover::{Failover, FrameRoute, test_request};
+use crate::link::AsyncLink;
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
+use crate::reservation::{OwnedSettlement, pause_after, read_settled};
+use crate::{
+    Address, Addresses, Backoff, Counts, Error, Options, OptionsError, SettleError, clock,
+};
+
+#[derive(Debug)]
+pub(crate) struct AsyncNodes {
+    links: Vec<AsyncLink>,
+    failover: Option<Mutex<Failover>>,
+    timeout: Duration,
+    reconnect: Backoff,
+    pub(crate) style: FrameStyle,
+}
+
+impl AsyncNodes {
+    /// Starts the client's task, which owns the drivers of the links and sends the backlog. Once
+    /// the backlog is dropped, the task sends what is left of it, closes the sockets and ends.
+    pub(crate) fn start(
+        addresses: &Addresses,
+        options: &Options,
+    ) -> Result<(Arc<Self>, SettlementBacklog, JoinHandle<()>), OptionsError> {
+        let style = FrameStyle::new(options.max_wait_us()?);
+        let &Options { timeout, reconnect, .. } = options;
+        let (backlog, worker) = SettlementBacklog::new();
+        let link = |it: &Address| AsyncLink::new(it.clone(), reconnect, backlog.handle().clone());
+        let (links, drivers): (Vec<_>, Vec<_>) = addresses.as_slice().iter().map(link).unzip();
+        let mut drivers: JoinSet<()> = drivers.into_iter().map(|driver| driver.run()).collect();
+        let failover = Failover::new(links.len(), reconnect).map(Mutex::new);
+        let nodes = Arc::new(Self { links, failover, timeout, reconnect, style });
+        let own = Arc::clone(&nodes);
+        let task = tokio::spawn(async move {
+            worker.run(move |id, due| Arc::clone(&own).settle_unawaited(id, due)).await;
+            drivers.shutdown().await;
+        });
+        Ok((nodes, backlog, task))
+    }
+
+    pub(crate) fn counts(&self) -> impl Iterator<Item = Counts> {
+        self.links.iter().map(AsyncLink::counts)
+    }
+
+    /// Sends as much of `content` as fits in one frame to the first node that answers.
+    pub(crate) async fn exchange(
+        &self,
+        content: CallContent<'_>,
+        style: FrameStyle,
+    ) -> (PackedRequests, FrameOutcome) {
+        let Self { links, failover, timeout, .. } = self;
+        let Some(failover) = failover else {
+            return links[0].exchange(content, style, *timeout).await;
+        };
+        let mut now_ns = clock::now_ns();
+        let mut route = FrameRoute::new(now_ns, *timeout);
+        loop {
+            let attempt = match failover.lock().poll_attempt(&mut route, now_ns) {
+                Ok(attempt) => attempt,
+                Err(silence) => {
+                    return (PackedRequests::unsent(content, style), FrameOutcome::Silent(silence));
+                }
+            };
+            let test = attempt.is_test.then(|| [test_request()]);
+            let sent = test.as_ref().map_or(content, |test| CallContent::Checks(test));
+            let (packed, outcome) =
+                links[attempt.node].exchange(sent, style, attempt.timeout).await;
+            if matches!(outcome, FrameOutcome::Failed(Error::Busy | Error::Closed)) {
+                // The frame never left, so this says nothing about the node.
+                return (PackedRequests::unsent(content, style), outcome);
+            }
+            now_ns = clock::now_ns();
+            if failover.lock().handle_outcome(&mut route, attempt, outcome.silence(), now_ns) {
+                return (packed, outcome);
+            }
+        }
+    }
+
+    /// Sends a valid settlement until a node answers or no attempt is left. A silent node counts as
+    /// down, so the next attempt goes to the next node.
+    pub(crate) async fn settle(
+        &self,
+        id: ReservationId,
+        settlement: &Settlement<'_>,
+    ) -> Result<Settled, SettleError> {
+        let mut attempts = 0;
+        loop {
+            let (_, outcome) = self.exchange(CallContent::Settle(id, settlement), self.style).await;
+            let result = read_settled(&outcome);
+            attempts += 1;
+            match pause_after(attempts, &result, &self.reconnect) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return result,
+            }
+        }
+    }
+
+    /// Returns whether the settlement had an outcome.
+    async fn settle_unawaited(self: Arc<Self>, id: ReservationId, due: OwnedSettlement) -> bool {
+        self.settle(id, &due.to_settlement()).await.is_ok()
+    }
+}
