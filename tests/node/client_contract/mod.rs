@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::fleet::{left, on_loopback};
+use crate::support::fleet::{await_left, left, on_loopback};
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Listener, Node, wait_until};
 
@@ -95,7 +95,8 @@ impl Contract<'_> {
             assert!(result["remaining"].is_null() || result["remaining"] == 100, "{result}");
             result["silence"].is_null()
         });
-        assert_eq!(left(node, "once"), 93);
+        // A client that has reconnected may overtake its own debit.
+        await_left(node, "once", 93);
     }
 
     fn the_policy_answers_until_a_killed_node_is_back(&self, node: Node, transport: Listener) {

@@ -1,11 +1,24 @@
-//! Any body of `POST /v1/check` yields checks with bounded lists, or an error message.
+//! Any body of a check, reservation or settlement yields bounded lists, or an error message.
 #![no_main]
 
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX};
 use rlnode_fuzz::fuzz_target;
 use server::listener::http::check::{CheckBody, parse_body};
+use server::listener::http::reservation_body::{ParsedReserve, ParsedSettlement};
 
 fuzz_target!(|bytes: &[u8]| {
+    if let Ok(reserve) = ParsedReserve::from_body(bytes) {
+        let request = reserve.check.to_request();
+        assert!(reserve.to_options().min_costs.len() <= request.costs.len().max(1));
+    }
+    let parsers = [
+        ParsedSettlement::from_commit,
+        ParsedSettlement::from_release,
+        ParsedSettlement::from_renew,
+    ];
+    for parsed in parsers.map(|parse| parse(bytes)).iter().flatten() {
+        drop(parsed.to_settlement());
+    }
     let questions = match parse_body(bytes) {
         Ok(CheckBody::One(question)) => vec![*question],
         Ok(CheckBody::Many(questions)) => {
