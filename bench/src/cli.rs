@@ -15,6 +15,7 @@ use crate::keys::KEYS_MAX;
 use crate::member_cost::MemberCostOptions;
 use crate::overshoot::OvershootOptions;
 use crate::pin::{CpuList, Pins};
+use crate::reservations::ReservationOptions;
 use crate::server::{GivenNode, LoadListener};
 use crate::storage::StorageOptions;
 
@@ -69,6 +70,8 @@ pub(crate) enum Command {
     Idle(IdleOptions),
     /// File size, startup time, CPU and latency of a node with storage
     Storage(StorageOptions),
+    /// CPU and memory per reservation, on a standalone node, a member and its peer
+    Reservations(ReservationOptions),
     /// The longest check while tables grow, in CPU time and wall time
     Growth(GrowthOptions),
     /// Table memory and resident memory per key under each algorithm

@@ -25,6 +25,7 @@ mod pin;
 mod process;
 mod procfs;
 mod report;
+mod reservations;
 mod server;
 mod storage;
 mod sync;
@@ -86,6 +87,11 @@ fn run(command: Command) -> Result<BenchOutcome, BenchError> {
             let cost = storage::run(&options)?;
             let text = if options.json { report::to_json(&cost)? } else { cost.to_string() };
             Ok(BenchOutcome { text, holds: cost.holds() })
+        }
+        Command::Reservations(options) => {
+            let cost = reservations::run(&options)?;
+            let text = if options.json { report::to_json(&cost)? } else { cost.to_string() };
+            Ok(BenchOutcome { text, holds: true })
         }
         Command::Growth(options) => {
             let growth = growth::run(&options)?;

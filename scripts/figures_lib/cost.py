@@ -1,4 +1,4 @@
-"""The sections about the cost of the limiter alone, of a member, an idle node and storage."""
+"""The sections about the cost of the limiter, of nodes, of storage and reservations."""
 
 from collections.abc import Iterator
 
@@ -9,6 +9,7 @@ INSTRUCTIONS = "rlbench instructions"
 MEMBER = "rlbench member --pin 0:1"
 IDLE = "rlbench idle"
 STORAGE = "rlbench storage --rate 20000 --pin 0:1"
+RESERVATIONS = "rlbench reservations --pin 0:1"
 
 NODES = {"alone": "standalone", "member": "member of three"}
 LIMIT_CASES = ("limits", "matching")
@@ -113,6 +114,22 @@ def storage(report: Json) -> str:
     )
 
 
+def reservations(report: Json) -> str:
+    return table(
+        {
+            "node": name,
+            "check, µs": report[node]["check_us"],
+            "reserve": report[node]["reserve_us"],
+            "renew": report[node]["renew_us"],
+            "commit": report[node]["commit_us"],
+            "check while all are open": report[node]["check_while_open_us"],
+            "bytes per reservation": report[node]["bytes"],
+            "idle CPU while open, %": report[node]["idle_percent"],
+        }
+        for node, name in {**NODES, "peer": "its peer"}.items()
+    )
+
+
 SECTIONS = [
     Section(
         "Core",
@@ -146,5 +163,13 @@ SECTIONS = [
         shares one CPU with the node's worker, which is the worst case for latency.""",
         [STORAGE],
         lambda reader: [reader.block(STORAGE, storage)],
+    ),
+    Section(
+        "Reservations",
+        """100,000 reservations are open at once. Each has a rate, a budget and a slot.
+        Times are the CPU time of the whole process per call, at 20,000 calls per
+        second in frames of 64.""",
+        [RESERVATIONS],
+        lambda reader: [reader.block(RESERVATIONS, reservations)],
     ),
 ]

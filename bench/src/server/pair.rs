@@ -33,9 +33,18 @@ impl<'c> NodePair<'c> {
         program: Option<&'c Path>,
         pins: Option<&'c Pins>,
     ) -> Result<Self, BenchError> {
+        Self::start_with(program, pins, "")
+    }
+
+    /// Like [`Self::start`], with further limits in TOML.
+    pub(crate) fn start_with(
+        program: Option<&'c Path>,
+        pins: Option<&'c Pins>,
+        limits: &'c str,
+    ) -> Result<Self, BenchError> {
         let (limit, memory_mib) = (LoadLimit::DEFAULT, DEFAULT_MEMORY_MIB);
         let cpus = pins.map(|pins| &pins.server);
-        let config = NodeConfig { program, cpus, limit, memory_mib, overrides: "" };
+        let config = NodeConfig { program, cpus, limit, memory_mib, overrides: limits };
         let folder = Folder::new()?;
         let alone = LocalNode::spawn_alone(&config, &folder)?;
         alone.wait_until_ready()?;
@@ -45,7 +54,7 @@ impl<'c> NodePair<'c> {
             nodes: MEMBERS,
             memory_mib,
             cluster: "",
-            limits: &limit.to_toml(),
+            limits: &(limit.to_toml() + limits),
         })?;
         let splits = cluster.nodes().iter().map(|member| Ok(member.cluster()?.splits));
         let initial_splits = splits.collect::<Result<_, BenchError>>()?;
@@ -55,6 +64,11 @@ impl<'c> NodePair<'c> {
     /// Both nodes.
     pub(crate) fn nodes(&self) -> [&LocalNode; 2] {
         [&self.alone, &self.cluster.nodes()[0]]
+    }
+
+    /// One of the member's peers.
+    pub(crate) fn peer(&self) -> &LocalNode {
+        &self.cluster.nodes()[1]
     }
 
     /// Measures both nodes, one after the other.
