@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use cluster::Output;
-use limiter::{Answer, Decision, Operation, Reason, Ticket};
+use limiter::{Answer, Decision, Operation, Reason};
 use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
 use crate::clock::MS;
 use crate::network::{ConnectionEnd, SimChannel};
-use crate::process::{DEFERRED_MAX, DeferredArrival, SimProcess, name};
+use crate::process::{DEFERRED_MAX, DeferredRequest, SimProcess, name};
 use crate::queue::{ProcessId, SimEvent};
 use crate::record::SimOutcome;
 use crate::simulation::Simulation;
@@ -40,26 +40,31 @@ impl Simulation {
         };
         match answer {
             Ok(Ok(outcome)) => self.finish(node, index, outcome),
-            Ok(Err(ticket)) => self.defer(node, index, ticket, max_wait_ns),
+            Ok(Err(ticket)) => {
+                self.defer(node, DeferredRequest::Check { arrival: index, ticket }, max_wait_ns);
+            }
             Err(error) => {
                 self.inspector.violated(self.now_ns, format!("invalid request: {error}"));
             }
         }
-        let wanted =
-            self.nodes[node].process.as_ref().is_some_and(|process| process.limiter.flush_wanted());
-        if wanted {
+        self.settle_if_wanted(node);
+    }
+
+    /// Polls the cluster of `node` if a request has asked for an early flush.
+    pub(crate) fn settle_if_wanted(&mut self, node: usize) {
+        if self.nodes[node].process.as_ref().is_some_and(|it| it.limiter.flush_wanted()) {
             self.settle(node);
         }
     }
 
-    /// Defers the check at `index` until an acknowledgement arrives, for at most `max_wait_ns`.
-    fn defer(&mut self, node: usize, index: usize, ticket: Ticket, max_wait_ns: u64) {
+    /// Defers `request` until an acknowledgement arrives, for at most `max_wait_ns`.
+    pub(crate) fn defer(&mut self, node: usize, request: DeferredRequest, max_wait_ns: u64) {
+        let (index, bucket) = request.index_and_bucket();
         self.fingerprint.note(&[4, self.now_ns, node as u64, index as u64]);
         let process = self.nodes[node].process.as_mut().expect("a running node deferred it");
         let waiter = process.waiters;
         process.waiters += 1;
-        let bucket = ticket.bucket();
-        process.deferred.insert(waiter, DeferredArrival { arrival: index, ticket });
+        process.deferred.insert(waiter, request);
         let id = ProcessId { node, incarnation: process.incarnation };
         if process.cluster.defer(bucket, waiter).is_ok() {
             self.queue.push(self.now_ns + max_wait_ns, SimEvent::WaitExpired(id, waiter));
@@ -68,28 +73,35 @@ impl Simulation {
         }
     }
 
-    /// Retries a deferred check. `last` forces a decision.
+    /// Retries a deferred request. `last` forces a decision.
     pub(crate) fn retry(&mut self, node: usize, waiter: usize, last: bool) {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let Some(process) = self.nodes[node].process.as_mut() else { return };
-        // Both the deadline and the cluster wake a waiter, so the check may be decided already.
-        let Some(DeferredArrival { arrival, ticket }) = process.deferred.remove(&waiter) else {
-            return;
-        };
+        // Both the deadline and the cluster wake a waiter, so the request may be decided already.
+        let Some(request) = process.deferred.remove(&waiter) else { return };
         let limiter = Arc::clone(&process.limiter);
-        match limiter.retry(local_ns, ticket, last) {
-            Answer::Decided(decision) => {
-                let outcome = decided(&decision, self.now_ns, true);
-                self.finish(node, arrival, outcome);
-            }
-            Answer::Held(ticket) => {
-                let bucket = ticket.bucket();
-                process.deferred.insert(waiter, DeferredArrival { arrival, ticket });
-                if last || process.cluster.defer(bucket, waiter).is_err() {
-                    self.inspector
-                        .violated(self.now_ns, format!("node {node}: a check stays deferred"));
+        let request = match request {
+            DeferredRequest::Check { arrival, ticket } => {
+                match limiter.retry(local_ns, ticket, last) {
+                    Answer::Decided(decision) => {
+                        return self.finish(node, arrival, decided(&decision, self.now_ns, true));
+                    }
+                    Answer::Held(ticket) => DeferredRequest::Check { arrival, ticket },
                 }
             }
+            DeferredRequest::Reserve { call, ticket } => {
+                let answer = limiter.retry_reserve(local_ns, ticket, last);
+                let Some(ticket) = self.handle_reserve_answer(node, call, answer, true) else {
+                    return;
+                };
+                DeferredRequest::Reserve { call, ticket }
+            }
+        };
+        let process = self.nodes[node].process.as_mut().expect("a retry stops no node");
+        let (_, bucket) = request.index_and_bucket();
+        process.deferred.insert(waiter, request);
+        if last || process.cluster.defer(bucket, waiter).is_err() {
+            self.inspector.violated(self.now_ns, format!("node {node}: a check stays deferred"));
         }
     }
 
@@ -112,7 +124,7 @@ impl Simulation {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         for _ in 0..ROUNDS_MAX {
             let Some(process) = self.nodes[node].process.as_mut() else { return };
-            let next_ns = process.cluster.poll(local_ns);
+            let next_ns = process.expire(local_ns).min(process.cluster.poll(local_ns));
             let outputs: Vec<_> = std::iter::from_fn(|| process.cluster.output()).collect();
             if outputs.is_empty() {
                 // `next_ns` is valid only if no woken check has requested an early flush.
@@ -265,6 +277,9 @@ impl Simulation {
         // Even a graceful shutdown can lose usage, because a partitioned node cannot hand it over.
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         self.inspector.exited(&process, self.now_ns, local_ns);
+        if let (Some(judge), Some(load)) = (&mut self.judge, &self.scenario.gateways) {
+            judge.handle_exit(self.now_ns, (node, &process), load, is_graceful);
+        }
         self.nodes[node].paused_until_ns = 0;
         if is_graceful {
             let ends: Vec<ConnectionEnd> = process.ends.values().copied().collect();
@@ -272,7 +287,9 @@ impl Simulation {
         }
         self.network.vanish_all(node);
         for deferred in process.deferred.into_values() {
-            self.finish(node, deferred.arrival, SimOutcome::unanswered(self.now_ns));
+            if let DeferredRequest::Check { arrival, .. } = deferred {
+                self.finish(node, arrival, SimOutcome::unanswered(self.now_ns));
+            }
         }
     }
 

@@ -10,6 +10,7 @@ pub mod attack;
 pub mod clock;
 pub mod compare;
 pub mod exact;
+pub mod gateway;
 pub mod network;
 pub mod outage;
 pub mod report;

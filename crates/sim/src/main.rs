@@ -7,9 +7,10 @@ use limiter::{Accuracy, BucketState};
 use sim::attack::finds::{AttackFinds, SIZES};
 use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family, mode_of};
 use sim::clock::{MS, SECOND};
+use sim::gateway::GatewayLoad;
 use sim::search::{self, Class, SearchOptions};
 use sim::workload::Arrival;
-use sim::{Scenario, SimAlgorithm, simulate, table};
+use sim::{RunRecord, Scenario, SimAlgorithm, Simulation, gateway, simulate, table};
 
 /// Time between two lines of levels in a replay, in ns.
 const PROBE_EVERY_NS: u64 = 1_000_000;
@@ -22,6 +23,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
   rlnode-sim search SEEDS [FIRST] [N=SIZE...] [CLASS...] [--algorithm NAME] [--skew MS]
       Check the invariants in random scenarios: by default every size and class, with a token
       bucket. --skew sets the largest offset between wall clocks.
+  rlnode-sim gateways SEEDS [FIRST]
+      Check in random scenarios that reservations lose no unit and no slot, and free none twice.
   rlnode-sim attack SEEDS [FIRST] [N=SIZE...] [OPTION...]
       Search for the schedules with the worst overshoot, by hill climbing. Options:
         balanced, fast              only this accuracy
@@ -35,6 +38,8 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
       Print crates/cluster/src/found.rs, generated from the committed finds.
   rlnode-sim replay SIZE CLASS SEED [--algorithm NAME] [--skew MS]
       Replay a run of the search or a committed find, and print the events of its nodes.
+  rlnode-sim replay gateways SEED
+      Replay a run with gateways, and print its operations and the usage on each node.
   rlnode-sim replay 'N=...' [--algorithm NAME]
       Replay an attack from its text.
 
@@ -85,6 +90,14 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
             let first = numbers.get(1).copied().unwrap_or(0);
             search::search(options, &sizes, &classes, (first, seeds), emit)
         }
+        "gateways" => {
+            let numbers = rest.iter().map(|word| seed(word)).collect::<Result<Vec<_>, _>>()?;
+            match numbers[..] {
+                [seeds] => gateway::search(0..seeds, emit),
+                [seeds, first] => gateway::search(first..first.saturating_add(seeds), emit),
+                _ => Err("`gateways` needs a number of seeds, and may have the first seed".into()),
+            }
+        }
         "attack" => attack(&rest, sizes, emit),
         "found" => {
             let finds = AttackFinds::committed()?;
@@ -94,12 +107,18 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
         "replay" if let Some(text) = words.iter().find(|word| word.contains(' ')) => {
             replay(Attack::parse(text)?.settling_scenario().by(options.algorithm), emit)
         }
+        "replay"
+            if let [class, number] = &rest[..]
+                && class == "gateways" =>
+        {
+            replay_gateways(gateway::scenario(seed(number)?), emit)
+        }
         "replay" => {
-            let [size, word, seed] = rest.as_slice() else {
+            let [size, word, number] = rest.as_slice() else {
                 return Err("`replay` needs a size, a class and a seed".into());
             };
             let size = size.parse().map_err(|_| format!("`{size}` is not a cluster size"))?;
-            let seed = seed.parse().map_err(|_| format!("`{seed}` is not a seed"))?;
+            let seed = seed(number)?;
             if Family::from_word(word).is_none() {
                 return replay(options.scenario(size, class(word)?, seed), emit);
             }
@@ -138,6 +157,10 @@ fn options(words: &[String]) -> Result<(SearchOptions, Vec<String>), String> {
 /// The size in `N=SIZE`.
 fn size(word: &str) -> Option<usize> {
     word.strip_prefix("N=")?.parse().ok()
+}
+
+fn seed(word: &str) -> Result<u64, String> {
+    word.parse().map_err(|_| format!("`{word}` is not a seed"))
 }
 
 fn class(word: &str) -> Result<Class, String> {
@@ -196,17 +219,11 @@ fn all_if_none<T: Copy>(some: &mut Vec<T>, all: &[T]) {
 }
 
 fn replay(mut scenario: Scenario, emit: &mut impl FnMut(&str)) -> Result<u64, String> {
-    scenario.keep_notes = true;
     scenario.probes =
         (1..scenario.last_ns() / PROBE_EVERY_NS).map(|k| k * PROBE_EVERY_NS).collect();
-    emit(&format!("{:?}", scenario.truth));
-    emit(&format!("{:?}", scenario.script));
-    emit(&format!("{:?}", scenario.links));
+    scenario.keep_notes = true;
     let (record, report) = simulate(&scenario)?;
-    for (at_ns, node, note) in &record.notes {
-        let at_ms = record.scenario_ns(*at_ns) / (SECOND.cast_signed() / 1000);
-        emit(&format!("{at_ms} ms node {node}: {note}"));
-    }
+    emit_notes(&scenario, &record, emit);
     for (request, outcome) in
         record.requests.iter().zip(&record.outcomes[scenario.arrivals.len()..])
     {
@@ -232,12 +249,40 @@ fn replay(mut scenario: Scenario, emit: &mut impl FnMut(&str)) -> Result<u64, St
             ));
         }
     }
+    let violations = emit_violations(&record, emit);
+    emit(&format!("{report:#?}\ntrace {:016x}", record.fingerprint.hash()));
+    Ok(violations)
+}
+
+fn replay_gateways(mut scenario: Scenario, emit: &mut impl FnMut(&str)) -> Result<u64, String> {
+    scenario.keep_notes = true;
+    let record = Simulation::run(scenario.clone())?;
+    if let Some(GatewayLoad { slots, lease_ns, on_expiry, .. }) = &scenario.gateways {
+        emit(&format!("{slots} slots, a lease of {} ms, on expiry: {on_expiry:?}", lease_ns / MS));
+    }
+    emit_notes(&scenario, &record, emit);
+    let violations = emit_violations(&record, emit);
+    emit(&format!("{}\ntrace {:016x}", record.gateways, record.fingerprint.hash()));
+    Ok(violations)
+}
+
+fn emit_notes(scenario: &Scenario, record: &RunRecord, emit: &mut impl FnMut(&str)) {
+    emit(&format!("{:?}", scenario.truth));
+    emit(&format!("{:?}", scenario.script));
+    emit(&format!("{:?}", scenario.links));
+    for (at_ns, node, note) in &record.notes {
+        let at_ms = record.scenario_ns(*at_ns) / (SECOND.cast_signed() / 1000);
+        emit(&format!("{at_ms} ms node {node}: {note}"));
+    }
+}
+
+/// Prints the violations and returns their number.
+fn emit_violations(record: &RunRecord, emit: &mut impl FnMut(&str)) -> u64 {
     for (at_ns, what) in &record.violations {
         emit(&format!("BROKEN at {} ms: {what}", at_ns / 1_000_000));
     }
     for what in &record.stuck {
         emit(&format!("STUCK: {what}"));
     }
-    emit(&format!("{report:#?}\ntrace {:016x}", record.fingerprint.hash()));
-    Ok((record.violations.len() + record.stuck.len()) as u64)
+    (record.violations.len() + record.stuck.len()) as u64
 }

@@ -4,24 +4,42 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Cluster, LinkId, NodeSettings};
-use limiter::{Bucket, Limiter, Plan, Request, ShareConfig, StoreConfig, Ticket, WhenFull};
+use limiter::{
+    Bucket, Limiter, Plan, Request, ReserveOptions, ReserveTicket, ShareConfig, StoreConfig,
+    Ticket, WhenFull,
+};
 
 use crate::acknowledged::OpenBatches;
+use crate::clock::MS;
 use crate::network::ConnectionEnd;
 use crate::scenario::{Scenario, endpoint};
 
 /// The maximum number of deferred checks per node.
 pub(crate) const DEFERRED_MAX: usize = 1_024;
 
+/// A member ends expired reservations in steps of this length.
+const EXPIRY_STEP_NS: u64 = 20 * MS;
+
 /// The secret that all nodes share.
 const SECRET: [u8; 16] = *b"sim, all of them";
 
-/// A check that waits for an acknowledgement.
+/// A request that waits for an acknowledgement.
 #[derive(Debug)]
-pub(crate) struct DeferredArrival {
-    /// The index of the request in the scenario.
-    pub(crate) arrival: usize,
-    pub(crate) ticket: Ticket,
+pub(crate) enum DeferredRequest {
+    /// The check at this index of the scenario's arrivals.
+    Check { arrival: usize, ticket: Ticket },
+    /// The reserve of the gateways' call at this index.
+    Reserve { call: usize, ticket: ReserveTicket },
+}
+
+impl DeferredRequest {
+    /// Its index in the scenario, and the bucket that it waits for.
+    pub(crate) fn index_and_bucket(&self) -> (usize, Bucket) {
+        match self {
+            Self::Check { arrival, ticket } => (*arrival, ticket.bucket()),
+            Self::Reserve { call, ticket } => (*call, ticket.bucket()),
+        }
+    }
 }
 
 /// A running node.
@@ -42,8 +60,8 @@ pub(crate) struct SimProcess {
     pub(crate) busy_polls: u32,
     /// The true time of the last poll.
     pub(crate) polled_ns: u64,
-    /// The deferred checks, by waiter id.
-    pub(crate) deferred: BTreeMap<usize, DeferredArrival>,
+    /// The deferred requests, by waiter id.
+    pub(crate) deferred: BTreeMap<usize, DeferredRequest>,
     pub(crate) waiters: usize,
     /// The last batch recorded. A batch goes to every peer, but must count only once.
     pub(crate) last_batch: Option<Arc<[u8]>>,
@@ -82,6 +100,15 @@ impl SimProcess {
             last_batch: None,
             open: OpenBatches::new(node, scenario.nodes),
         })
+    }
+
+    /// Ends the expired reservations, and returns when to do so again, both on the node's clock.
+    pub(crate) fn expire(&self, local_ns: u64) -> u64 {
+        let due_ns = || self.limiter.next_expiry_ns()?.checked_next_multiple_of(EXPIRY_STEP_NS);
+        if due_ns().is_some_and(|due_ns| due_ns <= local_ns) {
+            self.limiter.sweep(local_ns, 0);
+        }
+        due_ns().unwrap_or(u64::MAX)
     }
 
     /// The open end that its cluster calls `link`.
@@ -136,14 +163,27 @@ impl KeyRequest {
     /// Finds the bucket of this key, by sending one check to a scratch limiter and reading its
     /// delta.
     pub(crate) fn bucket(&self, plan: Plan) -> Option<Bucket> {
-        let scenario = Scenario::new(2, crate::scenario::LimitSpec::balanced(1, 1, 1), 0);
-        let view = Cluster::<usize>::initial_view(&config(&scenario, 0));
-        let share = ShareConfig { sync_interval_ns: scenario.sync_interval_ns, view };
-        let limiter = Limiter::new_member(plan, store(), share);
+        let limiter = scratch_member(plan);
         let mut deltas = Vec::new();
         limiter.check(1, &self.costing(1), false).ok()?;
         let all = (limiter::StorePart::START, usize::MAX);
         limiter.replica().collect_due(2, limiter::Members::EMPTY, false, all, &mut deltas);
         deltas.first().map(|delta| delta.bucket)
     }
+
+    /// Finds the buckets of this key's units and slots, by reserving on a scratch limiter.
+    pub(crate) fn reserved_buckets(&self, plan: Plan) -> [Bucket; 2] {
+        let limiter = scratch_member(plan);
+        let reserved = limiter.reserve(1, &[self.costing(1)], &ReserveOptions::default());
+        reserved.expect("the request is valid");
+        limiter.ledger().take_buckets().try_into().expect("the key has units and slots")
+    }
+}
+
+/// A member of a cluster of two, which has not met its peer.
+fn scratch_member(plan: Plan) -> Limiter {
+    let scenario = Scenario::new(2, crate::scenario::LimitSpec::balanced(1, 1, 1), 0);
+    let view = Cluster::<usize>::initial_view(&config(&scenario, 0));
+    let share = ShareConfig { sync_interval_ns: scenario.sync_interval_ns, view };
+    Limiter::new_member(plan, store(), share)
 }

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
+use crate::gateway::CallStep;
 use crate::network::TimedDelivery;
 use crate::workload::Arrival;
 
@@ -24,6 +25,12 @@ pub(crate) enum SimEvent {
     WaitExpired(ProcessId, usize),
     /// A client sends its next request.
     Request(Arrival),
+    /// The keys of the gateways get their base usage.
+    BaseUsage,
+    /// A gateway reserves for the call at this index.
+    Call(usize),
+    /// A gateway settles the call at this index.
+    CallStep(usize, CallStep),
     /// The action at this index of the script is due.
     ScriptAction(usize),
     /// All levels of the first key are read.

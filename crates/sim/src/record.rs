@@ -7,6 +7,7 @@ use limiter::BucketState;
 
 use crate::clock::SECOND;
 use crate::fingerprint::RunFingerprint;
+use crate::gateway::GatewayTally;
 use crate::invariants::Inspector;
 use crate::scenario::Scenario;
 use crate::workload::Arrival;
@@ -97,7 +98,7 @@ pub struct RunRecord {
     pub probes: Vec<Probe>,
     /// When each node became ready, in true ns of the run: node, time.
     pub ready_ns: Vec<(usize, u64)>,
-    /// The true time, node and text of each cluster note, if the scenario keeps notes.
+    /// The true time, node and text of each cluster note and gateway event, if the scenario keeps notes.
     pub notes: Vec<(u64, usize, String)>,
     /// The overshoot of each key.
     pub overshoot: Vec<KeyOvershoot>,
@@ -110,13 +111,15 @@ pub struct RunRecord {
     pub stuck: Vec<String>,
     /// The scenario time in ns and the description of each invariant violation.
     pub violations: Vec<(i64, String)>,
+    /// The figures of the gateways, if the scenario has any.
+    pub gateways: GatewayTally,
     /// The fingerprint of the run.
     pub fingerprint: RunFingerprint,
     keep_notes: bool,
     warm_up_ns: u64,
 }
 
-const NOTES_MAX: usize = 10_000;
+const NOTES_MAX: usize = 50_000;
 
 impl RunRecord {
     pub(crate) fn new(scenario: &Scenario) -> Self {
@@ -135,6 +138,7 @@ impl RunRecord {
             acknowledged_ns: 0,
             stuck: Vec::new(),
             violations: Vec::new(),
+            gateways: GatewayTally::default(),
             fingerprint: RunFingerprint::default(),
             keep_notes: scenario.keep_notes,
             warm_up_ns: scenario.warm_up_ns,
@@ -184,8 +188,13 @@ impl RunRecord {
     pub(crate) fn note(&mut self, now_ns: u64, node: usize, note: &Note) {
         let is_change = matches!(note, Note::Lost { .. } | Note::Counted { .. });
         self.changes += u64::from(now_ns >= self.warm_up_ns && is_change);
+        self.narrate(now_ns, node, || format!("{note:?}"));
+    }
+
+    /// Adds `text` to the notes, if the scenario keeps them.
+    pub(crate) fn narrate(&mut self, now_ns: u64, node: usize, text: impl FnOnce() -> String) {
         if self.keep_notes && self.notes.len() < NOTES_MAX {
-            self.notes.push((now_ns, node, format!("{note:?}")));
+            self.notes.push((now_ns, node, text()));
         }
     }
 

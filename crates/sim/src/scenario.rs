@@ -5,6 +5,7 @@ use limiter::{Accuracy, Limit, Plan, PlanError, Quota, Rate, Selector, Unmatched
 use crate::client::RetryingClient;
 use crate::clock::{DriftingClock, MS, SECOND, Wall};
 use crate::exact::Exact;
+use crate::gateway::GatewayLoad;
 use crate::network::LinkMatrix;
 use crate::workload::Arrival;
 
@@ -200,6 +201,8 @@ pub struct Scenario {
     pub arrivals: Vec<Arrival>,
     /// Clients that send checks until `end_ns`, each for its own key. Only for runs without faults.
     pub clients: Vec<RetryingClient>,
+    /// Gateways that reserve and settle. They need a scenario without `keys`.
+    pub gateways: Option<GatewayLoad>,
     /// When all levels of the first key are read, in ns.
     pub probes: Vec<u64>,
     /// The probability that a node dials a connected peer again, in parts per million.
@@ -234,6 +237,7 @@ impl Scenario {
             script: Vec::new(),
             arrivals: Vec::new(),
             clients: Vec::new(),
+            gateways: None,
             probes: Vec::new(),
             extra_dials_ppm: 0,
             end_ns: 0,
@@ -302,8 +306,14 @@ impl Scenario {
                 ..Limit::new(format!("limit-{index}"), spec.quota())
             }
         };
-        let limits = self.versions[version].iter().enumerate().map(limit).collect();
-        Plan::compile(limits, Unmatched::Deny)
+        let mut limits: Vec<_> = self.versions[version].iter().enumerate().map(limit).collect();
+        let Some(GatewayLoad { slots, lease_ns, on_expiry, .. }) = self.gateways else {
+            return Plan::compile(limits, Unmatched::Deny);
+        };
+        let name = limits[0].name.clone();
+        limits.push(Limit::new("slots", Quota::Concurrency { limit: slots, lease_ns }));
+        let plan = Plan::compile(limits, Unmatched::Deny)?;
+        Ok(plan.with_on_expiry(&name, on_expiry).expect("the plan has the limit"))
     }
 }
 

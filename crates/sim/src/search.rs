@@ -144,6 +144,26 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
     let mut scenario = Scenario::new(nodes, spec, rng.next_u64());
     scenario.keys = vec![0; rng.one_of(&[1, 1, 1, 6])];
     let end_ns = load(&mut scenario, class, pace, &mut rng);
+    if has_delays {
+        delays(&mut scenario, delay_max_us, is_slow, &mut rng);
+    }
+    if class == Class::Delays {
+        drifts(&mut scenario, &mut rng);
+    }
+    if class == Class::Faults {
+        faults(&mut scenario, end_ns, &mut rng);
+    }
+    scenario.inspect_every_ns = 5 * MS;
+    scenario.end_ns = end_ns.max(scenario.last_ns() + SECOND);
+    // A flapping peer becomes reachable only after its link has been stable for ten seconds.
+    let counted_ns = if class == Class::Faults { 14 * SECOND } else { 4 * SECOND };
+    scenario.settle_ns = counted_ns + (2 * spec.window_ns()).min(10 * SECOND);
+    scenario
+}
+
+/// Draws the delays, the loss and the jitter of the links. `is_slow` puts the last node far away.
+pub(crate) fn delays(scenario: &mut Scenario, delay_max_us: u64, is_slow: bool, rng: &mut Rng) {
+    let nodes = scenario.nodes;
     if delay_max_us > 1_000 {
         for delay_ns in scenario.links.delay_ns.iter_mut().flatten() {
             *delay_ns = rng.between(200, delay_max_us) * 1_000;
@@ -155,25 +175,16 @@ pub fn scenario(nodes: usize, class: Class, seed: u64) -> Scenario {
             scenario.links.delay_ns[nodes - 1][node] = 15 * MS;
         }
     }
-    if has_delays {
-        scenario.links.loss_ppm = rng.one_of(&[0, 0, 20_000, 100_000]);
-        scenario.links.jitter_ns = rng.one_of(&[0, MS / 2, 5 * MS]);
+    scenario.links.loss_ppm = rng.one_of(&[0, 0, 20_000, 100_000]);
+    scenario.links.jitter_ns = rng.one_of(&[0, MS / 2, 5 * MS]);
+}
+
+/// Lets each monotonic clock drift by up to 100 ppm.
+pub(crate) fn drifts(scenario: &mut Scenario, rng: &mut Rng) {
+    for node in 0..scenario.nodes {
+        let rate_ppm = i32::try_from(rng.below(201)).expect("the draw is at most 200") - 100;
+        scenario.drift(node, rate_ppm);
     }
-    if class == Class::Delays {
-        for node in 0..nodes {
-            let rate_ppm = i32::try_from(rng.below(201)).expect("the draw is at most 200") - 100;
-            scenario.drift(node, rate_ppm);
-        }
-    }
-    if class == Class::Faults {
-        faults(&mut scenario, end_ns, &mut rng);
-    }
-    scenario.inspect_every_ns = 5 * MS;
-    scenario.end_ns = end_ns.max(scenario.last_ns() + SECOND);
-    // A flapping peer becomes reachable only after its link has been stable for ten seconds.
-    let counted_ns = if class == Class::Faults { 14 * SECOND } else { 4 * SECOND };
-    scenario.settle_ns = counted_ns + (2 * spec.window_ns()).min(10 * SECOND);
-    scenario
 }
 
 /// Generates clients with a random limit, cost, `max_wait` and link delay.
@@ -256,7 +267,7 @@ fn some_nodes(nodes: usize, rng: &mut Rng) -> Vec<usize> {
 }
 
 /// Injects one kind of fault, repeatedly until `end_ns`.
-fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
+pub(crate) fn faults(scenario: &mut Scenario, end_ns: u64, rng: &mut Rng) {
     let nodes = scenario.nodes;
     let every_ns = seconds(1.0) + rng.below(2 * SECOND);
     let down_ns = every_ns * rng.between(20, 80) / 100;

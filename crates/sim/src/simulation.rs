@@ -11,6 +11,7 @@ use crate::ceiling;
 use crate::client::RetryPromise;
 use crate::clock::{MS, SECOND};
 use crate::fingerprint::{RunFingerprint, digest};
+use crate::gateway::GatewayJudge;
 use crate::invariants::Inspector;
 use crate::network::{NetworkEvent, SimNetwork, TimedDelivery};
 use crate::process::{KeyRequest, SimProcess, name};
@@ -48,6 +49,8 @@ pub struct Simulation {
     pub(crate) key_requests: Vec<KeyRequest>,
     pub(crate) record: RunRecord,
     pub(crate) inspector: Inspector,
+    /// Present if the scenario has gateways.
+    pub(crate) judge: Option<GatewayJudge>,
     pub(crate) fingerprint: RunFingerprint,
     /// For each key, what the nodes have promised its client.
     pub(crate) promised: Vec<RetryPromise>,
@@ -82,6 +85,7 @@ impl Simulation {
             key_requests,
             record: RunRecord::new(&scenario),
             inspector: Inspector::new(&scenario, buckets),
+            judge: None,
             fingerprint: RunFingerprint::default(),
             promised: vec![RetryPromise::Nothing; scenario.keys.len()],
             planned: 0..scenario.arrivals.len(),
@@ -101,6 +105,10 @@ impl Simulation {
         for probe in simulation.scenario.probes.clone() {
             simulation.queue.push(probe, SimEvent::Probe);
         }
+        let Self { scenario, inspector, judge, .. } = &mut simulation;
+        let load = scenario.gateways.as_ref();
+        *judge = load.map(|load| GatewayJudge::new(scenario, load, inspector.transit_ns()));
+        simulation.schedule_gateways();
         simulation.queue.push(simulation.scenario.inspect_every_ns, SimEvent::Inspect);
         Ok(simulation)
     }
@@ -110,13 +118,11 @@ impl Simulation {
     /// # Errors
     /// Fails if the limiter rejects the parameters.
     pub fn run(scenario: Scenario) -> Result<RunRecord, String> {
-        let mut simulation = Self::new(scenario)?;
-        simulation.run_to(simulation.scenario.last_ns() + simulation.scenario.settle_ns);
-        Ok(simulation.end())
+        Ok(Self::new(scenario)?.run_to_end())
     }
 
     /// Processes all events up to `end_ns`.
-    fn run_to(&mut self, end_ns: u64) {
+    pub(crate) fn run_to(&mut self, end_ns: u64) {
         loop {
             let arrival_ns =
                 self.scenario.arrivals[self.planned.clone()].first().map(|it| it.at_ns);
@@ -138,8 +144,10 @@ impl Simulation {
         }
     }
 
-    fn end(mut self) -> RunRecord {
+    pub(crate) fn run_to_end(mut self) -> RunRecord {
+        self.run_to(self.scenario.last_ns() + self.scenario.settle_ns);
         self.inspect();
+        self.close_accounts();
         let stuck = self.stuck();
         for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
             self.record.acknowledged(process.open.open_for_ns(self.now_ns));
@@ -154,16 +162,27 @@ impl Simulation {
     /// Routes a scheduled request to its node, or to the next one that accepts checks.
     fn arrive(&mut self, index: usize) {
         let first = self.scenario.arrivals[index].node;
+        match self.accepting_from(first) {
+            Some(node) => self.check(node, index),
+            None => self.finish(first, index, SimOutcome::unanswered(self.now_ns)),
+        }
+    }
+
+    /// The first node from `first` on that accepts requests.
+    pub(crate) fn accepting_from(&self, first: usize) -> Option<usize> {
         let nodes = self.scenario.nodes;
         let takes = |node: &usize| {
             let SimNode { process, paused_until_ns } = &self.nodes[*node];
             process.as_ref().is_some_and(|process| process.accepting)
                 && *paused_until_ns <= self.now_ns
         };
-        match (0..nodes).map(|step| (first + step) % nodes).find(takes) {
-            Some(node) => self.check(node, index),
-            None => self.finish(first, index, SimOutcome::unanswered(self.now_ns)),
-        }
+        (0..nodes).map(|step| (first + step) % nodes).find(takes)
+    }
+
+    /// The process of `node`, which must be running, and the time on its clock.
+    pub(crate) fn running(&self, node: usize) -> (&SimProcess, u64) {
+        let process = self.nodes[node].process.as_ref().expect("the node is running");
+        (process, self.scenario.clocks[node].local(self.now_ns))
     }
 
     fn handle_event(&mut self, event: SimEvent) {
@@ -202,10 +221,14 @@ impl Simulation {
                 }
             }
             SimEvent::Request(request) => self.request(request),
+            SimEvent::BaseUsage => self.debit_base_usage(),
+            SimEvent::Call(index) => self.reserve(index),
+            SimEvent::CallStep(index, step) => self.settle_call(index, step),
             SimEvent::ScriptAction(index) => self.run_action(index),
             SimEvent::Probe => self.probe(),
             SimEvent::Inspect => {
                 self.inspect();
+                self.inspect_gateways();
                 self.queue.push(self.now_ns + self.scenario.inspect_every_ns, SimEvent::Inspect);
             }
         }
@@ -218,6 +241,9 @@ impl Simulation {
             SimEvent::Poll(id) | SimEvent::Ping(id) | SimEvent::Dial(id) => id.node,
             SimEvent::Sweep(id) | SimEvent::Wall(id) | SimEvent::WaitExpired(id, _) => id.node,
             SimEvent::Request(_)
+            | SimEvent::BaseUsage
+            | SimEvent::Call(_)
+            | SimEvent::CallStep(..)
             | SimEvent::ScriptAction(_)
             | SimEvent::Probe
             | SimEvent::Inspect => return None,

@@ -4,6 +4,7 @@
 mod algorithms;
 mod attacks;
 mod found;
+mod gateways;
 mod last_units;
 mod levels;
 mod loads;

@@ -1,0 +1,96 @@
+//! Shows that the invariants can fail: each test changes a node without the gateways' knowledge.
+
+use std::time::Duration;
+
+use limiter::{Op, ReserveOptions, Settlement, Sum, When};
+
+use super::{CallAction, CallStep, GatewayCall, GatewayLoad, scenario};
+use crate::clock::SECOND;
+use crate::process::KeyRequest;
+use crate::simulation::Simulation;
+
+/// Runs one call that reserves 100 units after one second, and commits 40 two seconds later. `tamper`
+/// acts in between. Returns the violations.
+fn violations(tamper: impl FnOnce(&mut Simulation)) -> String {
+    let mut scenario = scenario(0);
+    let steps =
+        vec![CallStep { after_ns: 2 * SECOND, node: Some(1), action: CallAction::Commit(40) }];
+    let (minimum, ttl_ns) = (None, None);
+    let call = GatewayCall {
+        at_ns: SECOND,
+        node: 0,
+        key: 0,
+        estimate: 100,
+        minimum,
+        ttl_ns,
+        may_wait: true,
+        steps,
+    };
+    scenario.gateways = scenario.gateways.map(|load| GatewayLoad {
+        calls: vec![call],
+        slots: 40,
+        lease_ns: 3 * SECOND,
+        ..load
+    });
+    let mut simulation = Simulation::new(scenario).unwrap();
+    simulation.run_to(simulation.scenario.warm_up_ns + 3 * SECOND / 2);
+    tamper(&mut simulation);
+    format!("{:?}", simulation.run_to_end().violations)
+}
+
+#[test]
+fn an_untouched_run_has_no_violation() {
+    assert_eq!(violations(|_| ()), "[]");
+}
+
+#[test]
+fn finds_one_unit_that_is_refunded_twice() {
+    let found = violations(|simulation| simulation.apply(1, 0, Op::Refund, 1));
+    assert!(found.contains("units are freed twice") && found.contains("540..=540"), "{found}");
+}
+
+#[test]
+fn finds_one_unit_that_is_never_returned() {
+    let found = violations(|simulation| simulation.apply(1, 0, Op::Debit, 1));
+    assert!(found.contains("units are lost"), "{found}");
+}
+
+#[test]
+fn finds_a_slot_that_is_freed_while_its_call_runs() {
+    let found = violations(|simulation| {
+        let ((process, local_ns), id) = (simulation.running(0), simulation.judge().account(0).id);
+        process.limiter.settle_reservation(local_ns, id, &Settlement::Release).unwrap();
+    });
+    assert!(found.contains("a slot is freed too early"), "{found}");
+}
+
+#[test]
+fn finds_a_slot_that_belongs_to_no_call() {
+    let found = violations(|simulation| {
+        let ((process, local_ns), key) = (simulation.running(0), KeyRequest::new(0, 0));
+        let options = ReserveOptions { ttl: Some(Duration::from_secs(3)), ..Default::default() };
+        process.limiter.reserve(local_ns, &[key.costing(1)], &options).unwrap();
+    });
+    assert!(found.contains("a slot is lost"), "{found}");
+}
+
+/// A slot that a delayed release had freed by mistake stayed missing.
+#[test]
+fn a_node_restores_a_slot_from_its_record() {
+    violations(|simulation| {
+        let ((process, ns), bucket) = (simulation.running(1), simulation.judge().slots_of(0));
+        process
+            .limiter
+            .replica()
+            .receive_backlog(ns, &[Sum { bucket, ticks: -1, when: When::At { ns } }]);
+        assert_eq!(simulation.used(1, bucket, 40), 0);
+        simulation.run_to(simulation.now_ns + SECOND);
+        assert_eq!(simulation.used(1, bucket, 40), 1);
+    });
+}
+
+#[test]
+fn a_seed_names_one_run() {
+    let [first, again] = [7; 2].map(|seed| Simulation::run(scenario(seed)).unwrap());
+    assert_eq!((first.fingerprint, first.gateways), (again.fingerprint, again.gateways));
+}

@@ -1,0 +1,57 @@
+//! Reservations and concurrency limits under faults. `scripts/long gateways` runs 1,000 seeds.
+
+use std::ops::Range;
+
+use sim::gateway::search;
+
+fn assert_hold(seeds: Range<u64>) {
+    let mut lines = Vec::new();
+    let failed = search(seeds, |line| lines.push(line.to_owned())).unwrap();
+    assert_eq!(failed, 0, "see `rlnode-sim replay gateways SEED`: {lines:#?}");
+}
+
+fn assert_each_holds(seeds: &[u64]) {
+    seeds.iter().for_each(|seed| assert_hold(*seed..seed + 1));
+}
+
+#[test]
+fn no_unit_and_no_slot_is_lost_or_freed_twice() {
+    assert_hold(0..132);
+}
+
+/// The seeds that show the known shortfalls of docs/simulation.md.
+const SHORTFALLS: [u64; 1] = [697];
+
+#[test]
+#[ignore = "takes a minute; run `scripts/long gateways`"]
+fn a_thousand_seeds_show_only_the_known_shortfalls() {
+    let mut first = 0;
+    for end in SHORTFALLS.into_iter().chain([1_000]) {
+        assert_hold(first..end);
+        first = end + 1;
+    }
+}
+
+/// A renewal that overtook its record kept the reservation open for a minute, without a slot.
+#[test]
+fn a_renewal_never_outlasts_the_lease() {
+    assert_each_holds(&[33, 39]);
+}
+
+/// The keeper's expiry moved the record behind the transfer that had yet to pass on its commit.
+#[test]
+fn a_commit_during_a_partition_reaches_a_keeper_that_has_expired_it() {
+    assert_each_holds(&[169, 213]);
+}
+
+/// A partition set another call's slot apart in place of a freed one, and gave it that one's time.
+#[test]
+fn a_partition_keeps_the_time_of_each_slot() {
+    assert_each_holds(&[137, 334]);
+}
+
+/// Delayed releases freed neighbouring slots, and the log of a busy key stayed short of one.
+#[test]
+fn a_busy_key_keeps_the_slots_of_its_long_calls() {
+    assert_each_holds(&[56, 173, 230]);
+}
