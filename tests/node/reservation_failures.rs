@@ -1,17 +1,23 @@
 //! The ways in which limiters fail at calls whose cost is known afterwards, on one node and on three.
 
+use std::collections::VecDeque;
 use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use limiter::{ReservationId, ReserveOptions, Settlement};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use wire::{RequestWriter, ServerFrame, WriteError};
 
 use crate::storage::{STORAGE, await_saved};
 use crate::support::algorithm::Algorithm;
 use crate::support::fleet::{await_all_reachable, await_connected, await_isolated};
 use crate::support::http::HttpConnection;
 use crate::support::time::{PATIENCE, Stopwatch};
-use crate::support::{Config, Fixture, Fleet, Node, pause, wait_until};
+use crate::support::{
+    Config, Fixture, Fleet, Listener, Node, NodeClient, check, pause, wait_until,
+};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 /// Long enough for several sync rounds.
@@ -257,4 +263,51 @@ fn an_idle_node_returns_an_expired_estimate_in_time() {
         reserve_on(&mut nodes[0].connection(), &short).expect("room");
         await_staying(nodes, &[9_000]);
     });
+}
+
+/// Sends the one record that `write` adds, and returns the id in its answer.
+fn exchange(
+    client: &mut NodeClient,
+    write: impl FnOnce(&mut RequestWriter<'_>) -> Result<(), WriteError>,
+) -> Option<ReservationId> {
+    let mut frame = Vec::new();
+    let mut writer = RequestWriter::new(&mut frame, 1);
+    write(&mut writer).expect("the record fits");
+    writer.finish();
+    client.send(&frame).expect("the frame is sent");
+    let reply = client.receive().expect("the frame is answered");
+    let Ok(ServerFrame::Reply(reply)) = wire::decode_reply(&reply) else { panic!("no reply") };
+    reply.answers().next()?.expect("a decision").reservation().map(|it| it.id)
+}
+
+/// The old process once kept expiring reservations, and its buckets overwrote the new one's refunds.
+#[test]
+fn restarts_between_expiries_lose_no_refund() {
+    let limits = budget(Algorithm::FixedWindow) + "on_expiry = \"return\"\n";
+    let mut node = Node::start(&Config::new(&limits));
+    let (mut client, is_done) = (node.client(Listener::Stream), &AtomicBool::new(false));
+    let tokens = |units| check("", "alice").with_unit_cost(b"tokens", units);
+    let short = ReserveOptions { ttl: Some(Duration::from_millis(50)), ..Default::default() };
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let mut open = VecDeque::new();
+            while !is_done.load(Ordering::Relaxed) {
+                exchange(&mut client, |frame| frame.reserve(&tokens(1), &short, None));
+                let options = ReserveOptions::default();
+                open.extend(exchange(&mut client, |it| it.reserve(&tokens(100), &options, None)));
+                for id in open.drain(..open.len().saturating_sub(20)) {
+                    exchange(&mut client, |frame| frame.settle(id, &Settlement::Release));
+                }
+            }
+            for id in open {
+                exchange(&mut client, |frame| frame.settle(id, &Settlement::Release));
+            }
+        });
+        for _ in 0..6 {
+            pause(QUIET / 5);
+            node.restart();
+        }
+        is_done.store(true, Ordering::Relaxed);
+    });
+    await_left(&[node], &[10_000]);
 }

@@ -25,7 +25,7 @@
 //! | `preamble` | frames that belong to a later frame |
 //! | `handshake` | new and duplicate connections |
 //! | `stored` | the merge of the usage that restarted nodes have stored |
-//! | `reservations` | the records of reservations, and their succession |
+//! | `reservations` | the exchange of reservations, and who keeps them |
 //! | `limits`, `commands`, `clock` | the peers' limits; bans and key overrides; wall clock skew |
 //! | `membership` | members, their links, and how much of their usage has arrived |
 //! | `greeting` | the validation of a hello |

@@ -1,68 +1,170 @@
 //! Replicates the records of reservations, and decides when this node takes over those without a
 //! keeper. The limiter applies them, and their usage travels in ordinary batches.
 //!
-//! A node sends all records when a link begins, and then the changes that it makes itself.
+//! A node sends its ledger when a link begins, and then the changes that it makes itself. A large
+//! ledger flows in the background, as fast as the peer merges it.
 
-use limiter::{LedgerReader, ReservationRecord, member_id};
-use wire::peer::{ReservationsFrame, write_reservations};
+use limiter::{BookingStage, LedgerPart, LedgerReader, Members, ReservationRecord, member_id};
+use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
 
-use crate::Channel;
+use crate::config::MS;
 use crate::context::NodeContext;
-use crate::membership::Membership;
-use crate::output::encode;
+use crate::membership::{Membership, PerLink};
+use crate::output::{LinkRefusal, encode};
 
-/// Takes over the reservations of earlier processes and of removed members.
+/// A transfer pauses while the peer has this many parts to merge, so that batches stay prompt.
+const OPEN_PARTS_MAX: usize = 4;
+/// This many parts of ended reservations go at once. They precede the backlog with their refunds.
+const FIRST_PARTS_MAX: usize = 16;
+/// Slots are restored this long after a member returns. Until then, a record from a third node may
+/// be ahead of its keeper's usage.
+const RESTORE_AFTER_NS: u64 = 300 * MS;
+
 #[derive(Debug)]
-pub(crate) struct Succession {
+pub(crate) struct LedgerExchange {
+    transfers: PerLink<LedgerTransfer>,
     /// Whether some record may lack a keeper. A starting node may have loaded such records.
     has_orphans: bool,
+    /// When the limiter next restores its slots from the records.
+    restore_at_ns: u64,
 }
 
-impl Succession {
+#[derive(Debug, Default)]
+struct LedgerTransfer {
+    /// Where the next part starts. `None` means that this node has nothing more to send.
+    from: Option<LedgerPart>,
+    open_parts: usize,
+    is_receiving: bool,
+}
+
+impl LedgerExchange {
     pub(crate) fn new() -> Self {
-        Self { has_orphans: true }
+        Self { transfers: PerLink::default(), has_orphans: true, restore_at_ns: 0 }
+    }
+
+    /// Begins the transfer. Its first part precedes the resync, so a reachable peer knows of it.
+    pub(crate) fn add_link(&mut self, cx: &mut NodeContext, members: &Membership, peer: u8) {
+        let (counts, mut transfer) = (cx.limiter.reservation_counts(), LedgerTransfer::default());
+        transfer.from = (counts.open + counts.ended > 0).then_some(LedgerPart::START);
+        while let Some(from) = transfer.from.filter(|from| !from.is_at_open())
+            && transfer.open_parts < FIRST_PARTS_MAX
+        {
+            transfer.send_part(cx, members, peer, from);
+        }
+        self.transfers.insert(peer, transfer);
+        self.restore_at_ns = cx.now_ns;
+    }
+
+    pub(crate) fn remove_links(&mut self, peers: Members) {
+        self.transfers.remove(peers);
     }
 
     pub(crate) fn handle_frame(
         &mut self,
-        cx: &NodeContext,
+        cx: &mut NodeContext,
         members: &Membership,
+        peer: u8,
         frame: ReservationsFrame,
-    ) {
-        let (peers, records) = (peer_ids(members), frame.records(cx.now_ns));
+    ) -> Result<(), LinkRefusal> {
+        let (step, peers) = (frame.step, peer_ids(members));
+        let records = frame.records(cx.now_ns);
         self.has_orphans |= cx.limiter.ledger().merge(cx.now_ns, records, |it| peers.contains(&it));
-    }
-
-    /// Notes that the members have changed. If some were forgotten, their last records may have
-    /// reached only part of the cluster.
-    pub(crate) fn handle_removed(
-        &mut self,
-        cx: &NodeContext,
-        members: &Membership,
-        has_left: bool,
-    ) {
-        self.has_orphans = true;
-        if !has_left {
-            let peers = peer_ids(members);
-            cx.limiter.ledger().announce_orphans(cx.now_ns, |it| peers.contains(&it));
+        let transfer = &mut self.transfers[peer];
+        match step {
+            LedgerStep::Changes => {}
+            LedgerStep::Part => {
+                transfer.is_receiving = true;
+                send_step(cx, members, peer, LedgerStep::Taken, &[]);
+            }
+            LedgerStep::End => transfer.is_receiving = false,
+            LedgerStep::Taken => {
+                let open_parts = transfer.open_parts.checked_sub(1);
+                transfer.open_parts = open_parts
+                    .ok_or_else(|| LinkRefusal::malformed("no part of the ledger is open"))?;
+                while let Some(from) =
+                    transfer.from.filter(|_| transfer.open_parts < OPEN_PARTS_MAX)
+                {
+                    transfer.send_part(cx, members, peer, from);
+                }
+            }
         }
+        Ok(())
     }
 
-    /// Takes over once all members are reachable and `is_stable`. This node then has the records of
-    /// all, and they agree on the members, so exactly one continues where the last keeper stopped.
+    /// Passes on the records of removed members, whose last changes may have reached only some.
+    pub(crate) fn handle_removed(&mut self, cx: &NodeContext, members: &Membership) {
+        self.has_orphans = true;
+        let peers = peer_ids(members);
+        cx.limiter.ledger().announce_orphans(cx.now_ns, |it| peers.contains(&it));
+    }
+
+    /// Acts while this node has the ledgers and the usage of all members. It restores the slots from
+    /// the records. Once the membership `is_stable`, it also takes over: exactly one node then
+    /// continues where the last keeper stopped.
     pub(crate) fn poll(&mut self, cx: &NodeContext, members: &Membership, is_stable: bool) {
-        if self.has_orphans && is_stable && members.is_whole() {
+        let is_settled = cx.elapsed_ns(members.changed_ns()) >= RESTORE_AFTER_NS;
+        let restores = is_settled && cx.now_ns >= self.restore_at_ns;
+        let adopts = self.has_orphans && is_stable;
+        let has_all =
+            || members.is_whole() && self.transfers.select(|it| it.is_receiving).is_empty();
+        if !((restores || adopts) && has_all()) {
+            return;
+        }
+        let ledger = cx.limiter.ledger();
+        if restores {
+            self.restore_at_ns = cx.now_ns.saturating_add(ledger.restore_slots(cx.now_ns));
+        }
+        if adopts {
             self.has_orphans = false;
-            cx.limiter.ledger().adopt(cx.now_ns, &peer_ids(members));
+            ledger.adopt(cx.now_ns, &peer_ids(members));
         }
     }
 }
 
-/// Sends a new peer all records. They precede the resync, so a reachable peer has them.
-pub(crate) fn send_all(cx: &mut NodeContext, members: &Membership, peer: u8) {
-    let (records, now_ns) = (cx.limiter.ledger().records(LedgerReader::Peers), cx.now_ns);
-    let write = |out: &mut Vec<u8>, records: &[_]| write_reservations(out, now_ns, records);
-    cx.outbox.send_list(members.link(peer).id, Channel::Ordered, &records, write);
+impl LedgerTransfer {
+    fn send_part(
+        &mut self,
+        cx: &mut NodeContext,
+        members: &Membership,
+        peer: u8,
+        from: LedgerPart,
+    ) {
+        let (receiver, peers) = (member_id(&members.name(peer)), peer_ids(members));
+        // Most records are settled. Those of a third member come from that member.
+        let is_wanted = |ReservationRecord { booking, .. }: &ReservationRecord| {
+            booking.stage != BookingStage::Settled
+                || booking.keeper == receiver
+                || !peers.contains(&booking.keeper)
+        };
+        let mut records = Vec::new();
+        self.from =
+            cx.limiter.ledger().read_part(LedgerReader::Peers, from, is_wanted, &mut records);
+        let mut rest = &records[..];
+        loop {
+            rest = &rest[send_step(cx, members, peer, LedgerStep::Part, rest)..];
+            self.open_parts += 1;
+            if rest.is_empty() {
+                break;
+            }
+        }
+        if self.from.is_none() {
+            send_step(cx, members, peer, LedgerStep::End, &[]);
+        }
+    }
+}
+
+/// Sends one frame, and returns how many of `records` it has.
+fn send_step(
+    cx: &mut NodeContext,
+    members: &Membership,
+    peer: u8,
+    step: LedgerStep,
+    records: &[ReservationRecord],
+) -> usize {
+    let (now_ns, mut written) = (cx.now_ns, 0);
+    cx.outbox
+        .send(members.link(peer).id, |out| written = write_ledger_step(out, step, now_ns, records));
+    written
 }
 
 /// Sends the changed records. They must precede every batch, which may have their refunds.

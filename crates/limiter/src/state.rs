@@ -57,6 +57,8 @@ pub(crate) struct LimiterState {
     pin: RecursiveRwLock<()>,
     /// Only one reload runs at a time.
     reloading: Mutex<()>,
+    /// Whether the capacity of the shards allows for buckets of the per-request limit.
+    has_per_request_space: AtomicBool,
     bans: ArcSwap<Bans>,
     has_bans: AtomicBool,
     pub(crate) names: Names,
@@ -78,6 +80,7 @@ impl LimiterState {
         let store = Store::new(config.memory_bytes, config.entries_max, &plan, cluster);
         let (space, names) = (store.space_for(&plan), Names::default());
         Self {
+            has_per_request_space: AtomicBool::new(plan.uses_per_request()),
             plan: ArcSwap::from_pointee(ActivePlan::first(plan, space, &names)),
             generation: AtomicU64::new(0),
             pin: RecursiveRwLock::new(()),
@@ -116,7 +119,11 @@ impl LimiterState {
     pub(crate) fn reload(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
         let _reloading = self.reloading.lock();
         // With tens of thousands of limits this takes long, so replication continues meanwhile.
-        let (old, space) = (self.plan(), self.store.space_for(&plan));
+        let old = self.plan();
+        if old.uses_per_request() {
+            plan.mark_per_request_used();
+        }
+        let (uses_per_request, space) = (plan.uses_per_request(), self.store.space_for(&plan));
         let (new, replaced) = old.next(plan, space, &self.names)?;
         if let Some(sync) = &self.sync {
             let kept = old.rules().iter().filter_map(|rule| {
@@ -124,6 +131,24 @@ impl LimiterState {
             });
             sync.larger.handle_reload(now_ns, kept);
         }
+        self.activate(now_ns, new);
+        self.has_per_request_space.store(uses_per_request, Ordering::Relaxed);
+        Ok(replaced)
+    }
+
+    /// Sets memory aside for the per-request limit, once it has had its first request.
+    pub(crate) fn make_space_on_demand(&self, now_ns: u64) {
+        if !self.has_per_request_space.load(Ordering::Relaxed)
+            && self.plan().uses_per_request()
+            && let Some(_reloading) = self.reloading.try_lock()
+        {
+            let plan = self.plan();
+            self.has_per_request_space.store(plan.uses_per_request(), Ordering::Relaxed);
+            self.activate(now_ns, plan.with_space(self.store.space_for(&plan)));
+        }
+    }
+
+    fn activate(&self, now_ns: u64, new: ActivePlan) {
         let (new, _exclusive) = (Arc::new(new), self.pin.write());
         self.plan.store(Arc::clone(&new));
         self.generation.store(new.generation, Ordering::Relaxed);
@@ -132,7 +157,6 @@ impl LimiterState {
             sync.forget_debts(new.removed());
             sync.larger.forget(new.removed());
         }
-        Ok(replaced)
     }
 
     pub(crate) fn set_bans(&self, bans: Bans) {

@@ -87,7 +87,9 @@ impl ClusterNode {
                 }
             }
             PeerFrame::Acts(commands) => commands::apply(cx, commands),
-            PeerFrame::Reservations(frame) => self.succession.handle_frame(cx, members, frame),
+            PeerFrame::Reservations(frame) => {
+                self.ledgers.handle_frame(cx, members, peer, frame)?
+            }
             PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),
             PeerFrame::Leave => self.remove_members(Members::only(peer), true),
             PeerFrame::Forget { name } => {

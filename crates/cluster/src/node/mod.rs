@@ -27,7 +27,7 @@ use crate::membership::{Membership, Peer, forget};
 use crate::output::{Effect, Outbox};
 use crate::preamble::Preambles;
 use crate::replication::Replication;
-use crate::reservations::Succession;
+use crate::reservations::LedgerExchange;
 use crate::resync::Resyncs;
 use crate::stored::{Restored, StoredUsage};
 use crate::{Cause, Counts, ForgetError, NodeSettings, PeerState, PeerStatus, Readiness, Status};
@@ -46,7 +46,7 @@ pub(crate) struct ClusterNode {
     replication: Replication,
     flushes: FlushSchedule,
     comparison: LevelComparison,
-    succession: Succession,
+    ledgers: LedgerExchange,
     resyncs: Resyncs,
     formation: Formation,
     joining: Joining,
@@ -74,7 +74,7 @@ impl ClusterNode {
             replication: Replication::default(),
             flushes: FlushSchedule::new(&cx),
             comparison: LevelComparison::default(),
-            succession: Succession::new(),
+            ledgers: LedgerExchange::new(),
             resyncs: Resyncs::default(),
             formation: Formation::default(),
             joining: Joining::new(now_ns),
@@ -158,7 +158,7 @@ impl ClusterNode {
             self.lose_slow_peers();
             let Self { cx, members, replication, .. } = self;
             let is_stable = replication.is_stable(cx, members) && !self.lifecycle.is_leaving();
-            self.succession.poll(cx, members, is_stable);
+            self.ledgers.poll(cx, members, is_stable);
             self.flushes.poll(cx, members, replication);
             if !self.lifecycle.is_leaving() && self.comparison.poll(cx, members, replication) {
                 self.restart_join();

@@ -15,7 +15,7 @@ use wire::peer::{Cursor, Done, SnapshotHead, write_done};
 use super::ClusterNode;
 use crate::greeting::Greeting;
 use crate::handshake::NewLink;
-use crate::{Cause, LinkId, Note, reservations};
+use crate::{Cause, LinkId, Note};
 
 impl ClusterNode {
     /// Links a peer that has received this node's usage up to `received`.
@@ -44,7 +44,7 @@ impl ClusterNode {
             cx.outbox.send(new.id, |out| write_done(out, Done { cursor }));
         }
         self.commands.send_changes(cx, members);
-        reservations::send_all(cx, members, peer);
+        self.ledgers.add_link(cx, members, peer);
         self.stored.add_link(cx, members, peer);
         if is_synced && !self.stored.sending().contains(peer) {
             self.resyncs.begin(cx, members, replication, peer);
@@ -114,7 +114,7 @@ impl ClusterNode {
     pub(super) fn remove_members(&mut self, peers: Members, left: bool) {
         if !peers.is_empty() {
             self.members.forget(&mut self.cx, peers, left);
-            self.drop_member_state(peers, left);
+            self.drop_member_state(peers);
             self.promote_resynced();
         }
     }
@@ -126,7 +126,7 @@ impl ClusterNode {
             Some(Members::EMPTY) => {
                 self.cx.limiter.replica().grow(self.cx.now_ns, &self.members.view());
             }
-            Some(removed) => self.drop_member_state(removed, false),
+            Some(removed) => self.drop_member_state(removed),
         }
     }
 
@@ -149,8 +149,8 @@ impl ClusterNode {
         self.replication.prepare_for_snapshot();
     }
 
-    fn drop_member_state(&mut self, removed: Members, left: bool) {
-        self.succession.handle_removed(&self.cx, &self.members, left);
+    fn drop_member_state(&mut self, removed: Members) {
+        self.ledgers.handle_removed(&self.cx, &self.members);
         self.replication.handle_removed(&mut self.cx, &self.members, removed);
         self.resyncs.handle_removed(removed);
         self.drop_link_state(removed);
@@ -160,6 +160,7 @@ impl ClusterNode {
         self.limits.remove_links(peers);
         self.commands.remove_links(peers);
         self.clocks.remove_links(peers);
+        self.ledgers.remove_links(peers);
         self.stored.remove_links(peers);
         self.preambles.remove_links(peers);
         self.resyncs.remove_links(peers);

@@ -13,6 +13,7 @@ mod network;
 mod parameters;
 mod partitions;
 mod reloads;
+mod reservations;
 mod resets;
 mod restarts;
 mod stored;

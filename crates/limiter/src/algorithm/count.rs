@@ -315,8 +315,8 @@ impl Counter {
         matches!(self, Self::Log(log) if log.has_slots())
     }
 
-    /// How far from `when` the slot lies that a release of that time would free, if any.
-    pub(crate) fn slot_distance_ns(
+    /// The time of the slot that a release of the time `when` would free, if any.
+    pub(crate) fn nearest_slot_ns(
         &self,
         count: Option<&Count>,
         when: When,
@@ -326,7 +326,7 @@ impl Counter {
         else {
             return None;
         };
-        algorithm.nearest_slot(log, ns, now.ns).map(|(distance_ns, _)| distance_ns)
+        algorithm.nearest_slot_ns(log, ns, now.ns)
     }
 
     /// Whether local usage at `a` and `b` may share a delta.
@@ -334,9 +334,10 @@ impl Counter {
         self.is_same_slice(a, b, DELTA_SLICES)
     }
 
-    /// Whether usage at `a` and `b` may share a backlog entry.
+    /// Whether usage at `a` and `b` may share a backlog entry. A release finds its slot by its time,
+    /// so slots merge no further than in a delta.
     pub(crate) fn shares_backlog_entry(&self, a: When, b: When) -> bool {
-        self.is_same_slice(a, b, BACKLOG_SLICES)
+        self.is_same_slice(a, b, if self.has_slots() { DELTA_SLICES } else { BACKLOG_SLICES })
     }
 
     fn is_same_slice(&self, a: When, b: When, parts: u64) -> bool {

@@ -140,6 +140,11 @@ impl SlidingLog {
         nearest.filter(|(distance_ns, _)| *distance_ns < left_ns)
     }
 
+    /// The time of the slot that [`Self::nearest_slot`] finds.
+    pub(crate) fn nearest_slot_ns(&self, log: &Log, at_ns: u64, now_ns: u64) -> Option<u64> {
+        self.nearest_slot(log, at_ns, now_ns).map(|(_, index)| log.times[index])
+    }
+
     /// Groups the unexpired units into slices of `slice_ns`, oldest first. Yields each group's
     /// latest time and size.
     pub(crate) fn groups<'l>(

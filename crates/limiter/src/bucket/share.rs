@@ -97,6 +97,11 @@ impl Share {
         self.has_free(cost) && self.unseen + cost <= self.allowance
     }
 
+    /// The most units that this node may spend without a reservation.
+    pub(crate) fn spendable(&self, parameters: &Parameters) -> u64 {
+        whole_units(parameters, (self.available - self.reserved).min(self.allowance - self.unseen))
+    }
+
     pub(super) fn has_reservation(&self) -> bool {
         self.reservation.is_some()
     }

@@ -3,32 +3,38 @@
 use super::intent::{Intent, RuleMatch};
 use super::lane::{Counting, RuleLane};
 use super::stages::Stages;
+use crate::bucket::LocalBucket;
 use crate::counters::RuleEvent;
-use crate::model::{BucketHold, BucketId, Op, Spend, SpendKind, Verdict, When};
+use crate::model::{BucketHold, BucketId, Op, Spend, SpendKind, Terms, Verdict, When};
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
 use crate::store::LockedShard;
 
 /// Describes what `lane` has just spent. Its shard has stayed locked since.
 pub(super) fn hold_of(
+    stages: Stages<'_, '_>,
     lane: &RuleLane<'_>,
     shard: &mut LockedShard<'_>,
     verdict: &Verdict<'_>,
 ) -> BucketHold {
-    let is_counted = matches!(lane.counting, Counting::Local | Counting::Replicated(_));
-    let when = match lane.bucket.parameters().or(lane.matched.rule.parameters()) {
-        _ if !is_counted || lane.committed == 0 => When::Untimed,
-        Some(parameters) if parameters.counter().is_some() => {
-            shard.with(lane.bucket.id, |shard, open| shard.local(open).when())
-        }
-        _ => When::At { ns: shard.now.ns.saturating_add(verdict.reset_after.to_ns()) },
+    let rule = lane.matched.rule;
+    let refilled = When::At { ns: shard.now.ns.saturating_add(verdict.reset_after.to_ns()) };
+    let is_level = rule.parameters().is_none_or(|it| it.level().is_some());
+    let when = match lane.counting {
+        _ if lane.committed == 0 => When::Untimed,
+        _ if is_level => refilled,
+        Counting::Overflow { .. } => in_overflow(stages, shard, rule, lane.terms, |it| it.when())
+            .expect("only the per-request limit can lose its overflow bucket"),
+        _ => shard.with(lane.bucket.id, |shard, open| shard.local(open).when()),
     };
+    let weight = if let Counting::Overflow { weight } = lane.counting { weight } else { 0 };
     BucketHold {
-        rule: lane.matched.rule.id,
+        rule: rule.id,
         hash: lane.bucket.id.hash,
         granted: lane.matched.cost,
         is_charged: lane.denial.is_none(),
         when,
+        overflow_weight: u8::try_from(weight).expect("there are at most 64 members"),
         terms: lane.terms.map(Box::new),
     }
 }
@@ -42,52 +48,77 @@ pub(crate) struct HoldChange {
     pub(crate) debited: u64,
 }
 
-/// Applies `change` to the bucket of `hold`. Returns where the debited units count.
+/// Applies `change` to the bucket of `hold`. Returns [`BucketHold::when`] and
+/// [`BucketHold::overflow_weight`] of the debited units.
 pub(crate) fn change(
     state: &LimiterState,
     plan: &PinnedPlan<'_>,
     now_ns: u64,
     (rule, hold): (&Rule, &BucketHold),
     HoldChange { returned, debited }: HoldChange,
-) -> When {
+) -> (When, u8) {
     let stages = Stages { state, plan, now_ns };
-    let id = BucketId { slot: rule.slot, hash: hold.hash };
-    let mut shards = [plan.lock(now_ns, id.hash)];
-    let units = if returned > 0 { give_back(&mut shards[0], id, returned, hold.when) } else { 0 };
+    let mut shards = [plan.lock(now_ns, hold.hash)];
+    let units = give_back(stages, &mut shards[0], (rule, hold), returned);
     let at_ns = shards[0].now.ns;
 
-    let matched = RuleMatch { rule, hash: Some(id.hash), cost: debited, is_reserved: false };
-    let (mut lanes, mut when) = ([RuleLane::new(matched)], When::Untimed);
+    let matched = RuleMatch { rule, hash: Some(hold.hash), cost: debited, is_reserved: false };
+    let (mut lanes, mut place) = ([RuleLane::new(matched)], (When::Untimed, 0));
     if debited > 0 {
-        let intent =
-            Intent { op: Op::Debit, terms: hold.terms.as_deref().copied(), ..Intent::CHECK };
+        lanes[0].terms = hold.terms.as_deref().copied();
+        let intent = Intent { op: Op::Debit, is_settlement: true, ..Intent::CHECK };
         let mut verdict = None;
         let report = &mut |it| verdict = Some(it);
         let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, false, report);
         debug_assert!(ticket.is_none(), "a debit is never deferred");
-        when = hold_of(&lanes[0], &mut shards[0], &verdict.expect("one rule reports")).when;
+        let new = hold_of(stages, &lanes[0], &mut shards[0], &verdict.expect("one rule reports"));
+        place = (new.when, new.overflow_weight);
     }
     stages.unlock(Op::Debit, &lanes, shards);
 
     if units > 0 {
         rule.counters().add(RuleEvent::Refund, 1);
         if let Some(witness) = &state.witness {
-            let (slot, hash, kind) = (id.slot, id.hash, SpendKind::Refund);
+            let (slot, hash, kind) = (rule.slot, hold.hash, SpendKind::Refund);
             witness.handle_spend(Spend { at_ns, slot, hash, kind, units });
         }
     }
-    when
+    place
 }
 
-fn give_back(shard: &mut LockedShard<'_>, id: BucketId, units: u64, when: When) -> u64 {
-    let returned = if shard.members() > 1 {
-        shard.with_room(id, 0, |bucket| bucket.give_back(units, when))
+/// Returns up to `units` of `hold`, and says how many.
+fn give_back(
+    stages: Stages<'_, '_>,
+    shard: &mut LockedShard<'_>,
+    (rule, hold): (&Rule, &BucketHold),
+    units: u64,
+) -> u64 {
+    let (id, weight) = (BucketId { slot: rule.slot, hash: hold.hash }, hold.overflow_weight.into());
+    let returned = if units == 0 {
+        None
+    } else if weight > 0 {
+        in_overflow(stages, shard, rule, hold.terms.as_deref().copied(), |bucket| {
+            bucket.give_back(units.saturating_mul(weight), hold.when) / weight
+        })
+    } else if shard.members() > 1 {
+        shard.with_room(id, 0, |bucket| bucket.give_back(units, hold.when))
     } else {
         shard.with(id, |shard, open| {
             open.parameters()?;
-            Some(shard.local(open).give_back(units, when))
+            Some(shard.local(open).give_back(units, hold.when))
         })
     };
     // A bucket without parameters counts nothing.
     returned.unwrap_or(0)
+}
+
+fn in_overflow<R>(
+    stages: Stages<'_, '_>,
+    shard: &LockedShard<'_>,
+    rule: &Rule,
+    terms: Option<Terms>,
+    act: impl FnOnce(&mut LocalBucket<'_>) -> R,
+) -> Option<R> {
+    let mut buckets = stages.state.store.lock_overflow();
+    buckets.bucket(stages.plan, rule, terms, shard.now).as_mut().map(act)
 }

@@ -15,6 +15,8 @@ pub(super) struct Intent {
     pub(super) may_defer: bool,
     /// The check was deferred before, so its demand is already recorded.
     pub(super) is_retry: bool,
+    /// The debit belongs to a call that has passed, so it counts even if an operator denies the key.
+    pub(super) is_settlement: bool,
     pub(super) terms: Option<Terms>,
 }
 
@@ -25,13 +27,14 @@ impl Intent {
         details: false,
         may_defer: false,
         is_retry: false,
+        is_settlement: false,
         terms: None,
     };
 
     #[inline]
     pub(super) fn of(request: &Request<'_>, may_defer: bool) -> Self {
         let Request { op, details, terms, .. } = *request;
-        Self { op, is_peek: request.is_peek(), details, may_defer, is_retry: false, terms }
+        Self { op, is_peek: request.is_peek(), details, may_defer, terms, ..Self::CHECK }
     }
 
     /// Debits, refunds and resets always apply.

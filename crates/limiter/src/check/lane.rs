@@ -105,7 +105,8 @@ impl<'p> RuleLane<'p> {
         }
         let (shard, intent) = (&mut request.shards[self.shard], request.intent);
         self.look_up(shard);
-        if self.follow_operator() {
+        let is_denied = || matches!(self.bucket.record.own.as_deref(), Some(Allowance::Deny));
+        if !(intent.is_settlement && is_denied()) && self.follow_operator() {
             return;
         }
         if let Some(terms) = self.terms(intent).filter(|terms| self.bucket.terms() != Some(*terms))

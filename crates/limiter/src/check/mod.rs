@@ -10,6 +10,7 @@ pub(crate) mod holds;
 mod intent;
 mod lane;
 mod plain;
+mod range;
 mod refusal;
 pub(crate) mod reserve;
 pub(crate) mod service_limits;

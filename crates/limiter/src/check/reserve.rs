@@ -9,20 +9,20 @@ use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::holds::hold_of;
 use super::intent::Intent;
-use super::lane::{LockedRequest, RuleLane, UNKNOWN_WAIT};
+use super::lane::{RuleLane, UNKNOWN_WAIT};
+use super::range::RangeCut;
 use super::stages::{RuleLanes, Stages};
 use super::ticket::Ticket;
 use super::verdicts::Verdicts;
-use super::why::find_counting;
 use crate::counters::LimiterEvent;
 use crate::ledger::NewReservation;
 use crate::model::{
     BucketId, COSTS_MAX, Costs, Decision, Reason, Request, RequestError, Reservation,
-    ReserveOptions, Reserved, Terms, Unmatched, Verdict, Wait, validate_costs,
+    ReserveOptions, Reserved, Terms, Unmatched, Verdict, validate_costs,
 };
-use crate::plan::{Listing, unit_id};
+use crate::plan::{Listing, Rule, unit_id};
 use crate::state::LimiterState;
-use crate::store::{LockedShard, LockedShards};
+use crate::store::LockedShards;
 
 /// The result of a reservation that may be deferred.
 #[derive(Debug)]
@@ -61,6 +61,8 @@ struct WantedUnits {
     /// The costs of the first request, cut to what is left.
     granted: ArrayVec<(u64, u64), COSTS_MAX>,
     minimums: ArrayVec<(u64, u64), COSTS_MAX>,
+    /// The hashes of the buckets that no settlement may change.
+    unsettled: Vec<u64>,
 }
 
 pub(crate) fn check<'l>(
@@ -80,7 +82,8 @@ pub(crate) fn check<'l>(
 
     let by_id = |costs: &Costs<'_>| costs.iter().map(|(unit, it)| (unit_id(unit), *it)).collect();
     let granted = requests.first().map(|first| by_id(&first.costs)).unwrap_or_default();
-    let wanted = WantedUnits { ttl: options.ttl, granted, minimums: by_id(&options.min_costs) };
+    let (minimums, unsettled) = (by_id(&options.min_costs), unsettled(requests, &parts, &rules));
+    let wanted = WantedUnits { ttl: options.ttl, granted, minimums, unsettled };
     let mut listed = None;
     for part in &parts {
         if let DecidedBy::Listing(listing) = part {
@@ -106,6 +109,23 @@ pub(crate) fn check<'l>(
     rules.matches.iter_mut().filter(|it| it.rule.has_slots()).for_each(|it| it.cost = 1);
     let details = requests.first().is_some_and(|first| first.details);
     Ok(decide(stages, Intent { details, may_defer, ..Intent::CHECK }, rules, wanted))
+}
+
+/// The buckets of several requests that count another unit than their request's first. A commit
+/// names only units, so the cost of one request would otherwise reach the limits of another.
+fn unsettled(requests: &[Request<'_>], parts: &[DecidedBy], rules: &GatheredRules<'_>) -> Vec<u64> {
+    if requests.len() < 2 {
+        return Vec::new();
+    }
+    let is_settled = |at: usize, rule: &Rule| {
+        requests.iter().zip(parts).any(|(request, part)| {
+            let unit = unit_id(request.costs.first().map_or(&[], |(unit, _)| unit));
+            matches!(part, DecidedBy::Rules(own) if own.contains(&at)) && rule.unit_id == unit
+        })
+    };
+    let others = rules.matches.iter().enumerate();
+    let others = others.filter(|(at, it)| !it.rule.has_slots() && !is_settled(*at, it.rule));
+    others.filter_map(|(_, it)| it.hash).collect()
 }
 
 /// Like [`deferred::retry`].
@@ -140,10 +160,8 @@ fn decide<'l: 'p, 'p>(
     let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
     rules.lock(stages, &mut lanes, &mut shards).expect("the plan is pinned");
     for (unit, minimum) in &wanted.minimums {
-        let most = units_left(stages, &lanes, &mut shards, *unit).max(*minimum);
-        for lane in lanes.iter_mut().filter(|lane| counts(lane, *unit)) {
-            cut(lane, &mut shards, most);
-        }
+        let range = &mut RangeCut { stages, lanes: &mut lanes, shards: &mut shards, unit: *unit };
+        let most = range.fit(*minimum, intent.may_defer);
         let granted = wanted.granted.iter_mut().filter(|(of, _)| of == unit);
         granted.for_each(|(_, units)| *units = most.min(*units));
     }
@@ -153,10 +171,10 @@ fn decide<'l: 'p, 'p>(
     let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, false, report);
     let mut new = NewReservation::default();
     if !lanes.iter().any(RuleLane::refuses) {
-        for (lane, verdict) in lanes.iter().zip(&all).filter(|(it, _)| it.matched.hash.is_some()) {
-            new.add(lane.bucket.id, hold_of(lane, &mut shards[lane.shard], verdict));
-            if lane.matched.rule.has_slots() && !verdict.shadow && verdict.window != Wait::ZERO {
-                new.limit_ttl(verdict.window.to_ns());
+        let is_held = |hash| !wanted.unsettled.contains(&hash);
+        for (lane, verdict) in lanes.iter().zip(&all) {
+            if lane.matched.hash.is_some_and(is_held) {
+                new.add(lane.matched.rule, hold_of(stages, lane, &mut shards[lane.shard], verdict));
             }
         }
     }
@@ -169,42 +187,6 @@ fn decide<'l: 'p, 'p>(
     all.into_iter().for_each(|verdict| verdicts.add(verdict));
     let decision = stages.answer(&intent, verdicts);
     if decision.verdict.allowed { grant(stages, decision, new, &wanted) } else { denied(decision) }
-}
-
-fn counts(lane: &RuleLane<'_>, unit: u64) -> bool {
-    lane.matched.rule.unit_id == unit && !lane.matched.rule.has_slots()
-}
-
-/// The fewest units that any enforced limit of `unit` has left.
-fn units_left<'l: 'p, 'p>(
-    Stages { state, plan, .. }: Stages<'l, 'p>,
-    lanes: &[RuleLane<'p>],
-    shards: &mut [LockedShard<'p>],
-    unit: u64,
-) -> u64 {
-    let intent = &Intent::CHECK;
-    let locked = &mut LockedRequest { state, plan, intent, shards, overflow: None };
-    let enforced = lanes.iter().filter(|lane| counts(lane, unit) && !lane.matched.rule.shadow);
-    let left = enforced.filter_map(|lane| {
-        let mut probe = RuleLane::new(lane.matched);
-        (probe.shard, probe.terms) = (lane.shard, lane.terms);
-        find_counting(&mut probe, locked, lane.terms.is_some());
-        let reading = probe.read(locked);
-        probe.close(locked);
-        reading.map(|it| it.remaining)
-    });
-    left.min().unwrap_or(u64::MAX)
-}
-
-/// Lowers the cost of `lane` to `most`. A share reservation for the old cost no longer fits.
-fn cut(lane: &mut RuleLane<'_>, shards: &mut [LockedShard<'_>], most: u64) {
-    let cost = lane.matched.cost;
-    if cost > most {
-        lane.matched.cost = most;
-        if std::mem::take(&mut lane.matched.is_reserved) {
-            shards[lane.shard].with_replicated(lane.bucket.id, |it| it.release(cost));
-        }
-    }
 }
 
 fn grant<'l>(

@@ -3,7 +3,8 @@
 use crate::check::holds::{self, HoldChange};
 use crate::ledger::{LedgerEntry, LedgerTable};
 use crate::model::{
-    BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationRecord, When,
+    BookingStage, BucketHold, BucketId, Closing, OnExpiry, ReservationExpiry, ReservationRecord,
+    When,
 };
 use crate::plan::Rule;
 use crate::state::{LimiterState, PinnedPlan};
@@ -21,7 +22,7 @@ impl<'a> Bookkeeper<'a> {
     /// Does what is due for `entry` if this process keeps it. Returns whether the record changed.
     pub(super) fn catch_up(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) -> bool {
         let record = &mut entry.record;
-        if !entry.is_kept || record.booking.stage == BookingStage::Settled {
+        if !entry.is_kept || ledger.is_retired || record.booking.stage == BookingStage::Settled {
             return false;
         }
         if record.closing.is_some() {
@@ -66,18 +67,20 @@ impl<'a> Bookkeeper<'a> {
 
     /// Moves each slot to now, where its lease begins again.
     fn renew(self, ledger: &mut LedgerTable, record: &mut ReservationRecord) {
+        let max_ns = record.ttl_max_ns(self.plan);
         let (booking, expiry) = (&mut record.booking, &mut record.expiry);
         for (rule, hold) in self.with_rules(&mut booking.holds) {
             if rule.has_slots() && hold.is_charged {
-                hold.when =
-                    self.change(ledger, (rule, hold), HoldChange { returned: 1, debited: 1 });
+                let change = HoldChange { returned: 1, debited: 1 };
+                (hold.when, hold.overflow_weight) = self.change(ledger, (rule, hold), change);
             }
         }
-        // A node that had not seen the reservation could not cut the time to its lease.
-        if expiry.ttl_ns > booking.ttl_max_ns {
-            expiry.at_ns = expiry.at_ns.min(self.now_ns.saturating_add(booking.ttl_max_ns));
-            (expiry.ttl_ns, expiry.version) =
-                (booking.ttl_max_ns, expiry.version.saturating_add(1));
+        // The renewing node may not have seen the reservation, or may have another lease.
+        let latest_ns = self.now_ns.saturating_add(max_ns);
+        if expiry.ttl_ns > max_ns {
+            let version = expiry.version.saturating_add(1);
+            *expiry =
+                ReservationExpiry { version, at_ns: expiry.at_ns.min(latest_ns), ttl_ns: max_ns };
         }
         booking.renewed = expiry.version;
     }
@@ -100,7 +103,7 @@ impl<'a> Bookkeeper<'a> {
         ledger: &mut LedgerTable,
         hold: (&Rule, &BucketHold),
         change: HoldChange,
-    ) -> When {
+    ) -> (When, u8) {
         ledger.feeds.add_bucket(BucketId { slot: hold.0.slot(), hash: hold.1.hash });
         holds::change(self.state, self.plan, self.now_ns, hold, change)
     }

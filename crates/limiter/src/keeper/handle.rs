@@ -1,12 +1,16 @@
 //! Passes the records of reservations to peers, the storage and the next process, and takes them back.
 
 use super::booking::Bookkeeper;
+use super::slots;
 use crate::ledger::{ChangeOrigin, LedgerEntry, LedgerTable};
 use crate::model::{
-    BookingStage, BucketId, LedgerReader, ReservationId, ReservationRecord, SaveScope, When,
+    BookingStage, BucketId, LedgerPart, LedgerReader, ReservationRecord, SaveScope, When,
     rendezvous,
 };
 use crate::state::LimiterState;
+
+/// A scan reads this many records under the lock, so requests wait well below a millisecond.
+const PART_RECORDS: usize = 1_024;
 
 /// Reads and merges the records of reservations. See [`crate::Limiter::ledger`].
 ///
@@ -28,12 +32,30 @@ impl LedgerHandle<'_> {
         *self.0.ledger.lock().feeds.of(reader) = None;
     }
 
-    /// Returns every record, except those that [`Self::take_new`] has yet to give to `reader`.
+    /// Reads the next part of the ledger, and appends the records that it wants to `out`. It
+    /// skips those that [`Self::take_new`] has yet to give to `reader`. Returns where to resume.
+    pub fn read_part(
+        self,
+        reader: LedgerReader,
+        from: LedgerPart,
+        is_wanted: impl Fn(&ReservationRecord) -> bool,
+        out: &mut Vec<ReservationRecord>,
+    ) -> Option<LedgerPart> {
+        let ledger = self.0.ledger.lock();
+        ledger.scan(from, PART_RECORDS, |LedgerEntry { record, .. }| {
+            if is_wanted(record) && !ledger.feeds.is_new(reader, record.id) {
+                out.push(record.clone());
+            }
+        })
+    }
+
+    /// Reads all parts.
     pub fn records(self, reader: LedgerReader) -> Vec<ReservationRecord> {
-        let mut ledger = self.0.ledger.lock();
-        let new = ledger.feeds.of(reader).as_ref().map(|it| it.new.clone()).unwrap_or_default();
-        let records = ledger.iter().map(|entry| &entry.record);
-        records.filter(|record| !new.contains(&record.id)).cloned().collect()
+        let (mut from, mut records) = (Some(LedgerPart::START), Vec::new());
+        while let Some(part) = from {
+            from = self.read_part(reader, part, |_| true, &mut records);
+        }
+        records
     }
 
     /// Takes the reservations that this node has granted since the last call.
@@ -103,11 +125,28 @@ impl LedgerHandle<'_> {
         self.merge(now_ns, records, |_| false);
     }
 
+    /// Makes a member count a slot for each open reservation, until the end of its lease. This frees
+    /// no slot. Returns the time until the next call is due, in ns.
+    ///
+    /// The member must have the records and the usage of all others.
+    pub fn restore_slots(self, now_ns: u64) -> u64 {
+        slots::restore(self.0, now_ns, PART_RECORDS)
+    }
+
+    /// Stops or resumes all settling and expiring on a standalone node, whose successor has the
+    /// records. The successor would otherwise get buckets that lack its own refunds. A member's
+    /// successor waits until this process has left, so a member continues.
+    pub fn set_retired(self, is_retired: bool) {
+        let mut ledger = self.0.ledger.lock();
+        ledger.is_retired = is_retired && ledger.member.is_none();
+    }
+
     /// Sends the peers all records whose keeper is not a member, because the one that takes them
     /// over may have missed the keeper's last words.
     pub fn announce_orphans(self, now_ns: u64, is_peer: impl Fn(u64) -> bool) {
-        let mut ledger = self.0.ledger.lock();
-        for id in select(&ledger, |entry| is_orphan(entry, &is_peer)) {
+        let orphans = self.0.ledger.lock().select(|entry| is_orphan(entry, &is_peer));
+        for id in orphans {
+            let mut ledger = self.0.ledger.lock();
             if let Some(entry) = ledger.take(now_ns, id) {
                 ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
             }
@@ -120,16 +159,18 @@ impl LedgerHandle<'_> {
     /// A member must have the records of all `peers`, which are all other members.
     pub fn adopt(self, now_ns: u64, peers: &[u64]) {
         let plan = self.0.pin();
-        let (keeper, mut ledger) =
-            (Bookkeeper { state: self.0, plan: &plan, now_ns }, self.0.ledger.lock());
-        let me = ledger.keeper();
+        let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };
+        let me = self.0.ledger.lock().keeper();
         let is_heir = |ReservationRecord { id, booking, .. }: &ReservationRecord| {
             let tag = id.to_bytes().last_chunk().copied().map(u64::from_le_bytes);
             let rank = |member| (rendezvous(member, tag.expect("an id has 16 bytes")), member);
             booking.keeper == me || peers.iter().all(|peer| rank(*peer) < rank(me))
         };
         let is_peer = |member| peers.contains(&member);
-        for id in select(&ledger, |entry| is_orphan(entry, is_peer) && is_heir(&entry.record)) {
+        let is_mine = |entry: &LedgerEntry| is_orphan(entry, is_peer) && is_heir(&entry.record);
+        let orphans = self.0.ledger.lock().select(is_mine);
+        for id in orphans {
+            let mut ledger = self.0.ledger.lock();
             let Some(mut entry) = ledger.take(now_ns, id) else { continue };
             let booking = &mut entry.record.booking;
             (booking.keeper, booking.revision) = (me, booking.revision.saturating_add(1));
@@ -160,9 +201,13 @@ fn merged(
     // The sender may be about to take over, and must know what the last keeper has done.
     let is_outdated =
         record.booking.stage != BookingStage::Unseen && record.progress() < entry.record.progress();
+    let (closing, version) = (record.closing.clone(), record.expiry.version);
     let has_changed = entry.record.merge(record);
+    // A change moves the entry, perhaps behind a scan that had yet to pass on its settlement.
+    let has_settlement = entry.record.booking.stage != BookingStage::Settled
+        && (entry.record.closing != closing || entry.record.expiry.version > version);
     entry.is_kept &= entry.record.booking.keeper == ledger.keeper();
-    let change = match (is_outdated, has_changed) {
+    let change = match (is_outdated || (has_changed && has_settlement), has_changed) {
         (true, _) => Some(ChangeOrigin::Here),
         (false, true) => Some(ChangeOrigin::Elsewhere),
         (false, false) => None,
@@ -176,8 +221,4 @@ fn is_orphan(entry: &LedgerEntry, is_peer: impl Fn(u64) -> bool) -> bool {
     matches!(booking.stage, BookingStage::Open | BookingStage::Expired)
         && !entry.is_kept
         && !is_peer(booking.keeper)
-}
-
-fn select(ledger: &LedgerTable, is_wanted: impl Fn(&LedgerEntry) -> bool) -> Vec<ReservationId> {
-    ledger.iter().filter(|entry| is_wanted(entry)).map(|entry| entry.record.id).collect()
 }

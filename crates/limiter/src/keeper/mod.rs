@@ -6,6 +6,7 @@
 
 mod booking;
 mod handle;
+mod slots;
 
 pub use handle::LedgerHandle;
 
@@ -15,6 +16,7 @@ use crate::model::{
     Booking, BookingStage, RequestError, ReservationExpiry, ReservationId, ReservationRecord,
     SettleOutcome, Settled, Settlement, Wait, validate_costs,
 };
+use crate::plan::Rule;
 use crate::state::LimiterState;
 
 /// One call ends at most this many reservations, which takes less than a millisecond.
@@ -38,7 +40,7 @@ pub(crate) fn settle(
         return Ok(Settled { outcome: SettleOutcome::Unknown, ttl: Wait::ZERO });
     };
     let has_expired = keeper.catch_up(&mut ledger, &mut entry);
-    let outcome = entry.record.note(state.store.now(now_ns), ledger.keeper(), settlement);
+    let outcome = entry.record.note(&plan, state.store.now(now_ns), ledger.keeper(), settlement);
     keeper.catch_up(&mut ledger, &mut entry);
 
     let (is_kept, is_renewed) =
@@ -78,6 +80,16 @@ pub(crate) fn expire(state: &LimiterState, now_ns: u64) {
 pub(crate) fn sweep(state: &LimiterState, now_ns: u64) {
     expire(state, now_ns);
     state.ledger.lock().forget_overdue(now_ns, EXPIRIES_MAX);
+}
+
+/// Drops the holds in limits that a reload has removed. If such a limit returns, its buckets belong
+/// to other calls.
+pub(crate) fn handle_reload(state: &LimiterState) {
+    let plan = state.pin();
+    if plan.removed().next().is_some() {
+        let counts = |rule: &Rule| rule.parameters().is_some() || rule.is_carried();
+        state.ledger.lock().retain_holds(|hold| plan.rule_by_id(hold.rule).is_some_and(counts));
+    }
 }
 
 /// See [`crate::Limiter::remember_once`].

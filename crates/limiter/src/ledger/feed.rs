@@ -27,6 +27,14 @@ impl LedgerFeeds {
         &mut self.feeds[reader as usize]
     }
 
+    pub(crate) fn is_new(&self, reader: LedgerReader, id: ReservationId) -> bool {
+        self.feeds[reader as usize].as_ref().is_some_and(|feed| feed.new.contains(&id))
+    }
+
+    pub(super) fn has_change(&self, id: ReservationId) -> bool {
+        self.feeds.iter().flatten().any(|feed| feed.changed.contains(&id))
+    }
+
     pub(super) fn has_any_for_peers(&self) -> bool {
         self.peers().is_some_and(|it| {
             !it.new.is_empty() || !it.changed.is_empty() || !self.buckets.is_empty()
@@ -47,6 +55,15 @@ impl LedgerFeeds {
                 feed.new.remove(&id);
                 feed.changed.insert(id);
             }
+        }
+    }
+
+    /// Lets the peers get a changed record after the usage, like a new one. It must be open.
+    pub(super) fn follow_usage(&mut self, id: ReservationId) {
+        if let Some(feed) = self.of(LedgerReader::Peers)
+            && feed.changed.remove(&id)
+        {
+            feed.new.insert(id);
         }
     }
 

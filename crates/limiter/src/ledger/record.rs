@@ -9,7 +9,7 @@ use crate::model::{
     BookingStage, BucketHold, BucketId, Closing, DEFAULT_TTL, HOLDS_MAX, REMEMBERED_FOR,
     ReservationExpiry, ReservationRecord, SettleOutcome, Settlement, TTL_MAX,
 };
-use crate::plan::unit_id;
+use crate::plan::{ActivePlan, Rule, unit_id};
 
 /// What an admitted reservation has spent.
 #[derive(Debug, Default)]
@@ -21,15 +21,12 @@ pub(crate) struct NewReservation {
 }
 
 impl NewReservation {
-    pub(crate) fn add(&mut self, bucket: BucketId, hold: BucketHold) {
+    pub(crate) fn add(&mut self, rule: &Rule, hold: BucketHold) {
         if self.holds.len() < HOLDS_MAX {
-            self.buckets.push(bucket);
+            self.lease_ns = self.lease_ns.into_iter().chain(rule.enforced_lease_ns()).min();
+            self.buckets.push(BucketId { slot: rule.slot(), hash: hold.hash });
             self.holds.push(hold);
         }
-    }
-
-    pub(crate) fn limit_ttl(&mut self, lease_ns: u64) {
-        self.lease_ns = Some(self.lease_ns.map_or(lease_ns, |it| it.min(lease_ns)));
     }
 }
 
@@ -52,9 +49,26 @@ impl ReservationRecord {
         self.booking.stage == BookingStage::Open
     }
 
+    /// The longest time to live: the shortest lease that its slots have in `plan`.
+    pub(crate) fn ttl_max_ns(&self, plan: &ActivePlan) -> u64 {
+        let rules = self.booking.holds.iter().filter_map(|hold| plan.rule_by_id(hold.rule));
+        rules.filter_map(Rule::enforced_lease_ns).fold(ns(TTL_MAX), u64::min)
+    }
+
+    /// When the reservation last changed, as far as its record tells.
+    pub(super) fn changed_ns(&self) -> u64 {
+        let ReservationExpiry { at_ns, ttl_ns, .. } = self.expiry;
+        if self.booking.stage == BookingStage::Expired {
+            at_ns
+        } else {
+            at_ns.saturating_sub(ttl_ns)
+        }
+    }
+
     /// Notes `settlement` for the keeper. The low bits of `member` tag a renewal.
     pub(crate) fn note(
         &mut self,
+        plan: &ActivePlan,
         now: Now,
         member: u64,
         settlement: &Settlement<'_>,
@@ -77,21 +91,20 @@ impl ReservationRecord {
                 SettleOutcome::Ok
             }
             Settlement::Renew(ttl) => {
-                self.renew(now, member, *ttl);
+                self.renew(now, member, *ttl, self.ttl_max_ns(plan));
                 SettleOutcome::Ok
             }
         }
     }
 
-    fn renew(&mut self, now: Now, member: u64, ttl: Option<Duration>) {
-        let (default_ns, max_ns) = match self.booking.stage {
-            BookingStage::Unseen => (ns(DEFAULT_TTL), ns(TTL_MAX)),
-            _ => (self.expiry.ttl_ns, self.booking.ttl_max_ns),
-        };
+    fn renew(&mut self, now: Now, member: u64, ttl: Option<Duration>, max_ns: u64) {
+        let is_unseen = self.booking.stage == BookingStage::Unseen;
+        let default_ns = if is_unseen { ns(DEFAULT_TTL) } else { self.expiry.ttl_ns };
         let ttl_ns = cut_ttl_ns(ttl, default_ns, max_ns);
         let time = (now.unix_ns / 1_000_000).max((self.expiry.version >> 16) + 1);
         // An earlier expiry would make this copy forgotten before the older ones.
-        let at_ns = self.expiry.at_ns.max(now.ns.saturating_add(ttl_ns));
+        let left_ns = self.expiry.at_ns.saturating_sub(now.ns).clamp(ttl_ns, max_ns);
+        let at_ns = now.ns.saturating_add(left_ns);
         self.expiry =
             ReservationExpiry { version: (time << 16) | (member & 0xffff), at_ns, ttl_ns };
     }
@@ -116,7 +129,8 @@ impl ReservationRecord {
             self.expiry = other.expiry;
         }
         // A node that renews an unseen reservation does not know how long it lasts anyway.
-        if self.expiry.version > 0 && mine.0.min(theirs.0) == BookingStage::Unseen {
+        let renewed_stage = if has_newer_expiry { theirs.0 } else { mine.0 };
+        if self.expiry.version > 0 && renewed_stage == BookingStage::Unseen {
             self.expiry.at_ns = latest_ns;
         }
         if has_better_closing {

@@ -1,6 +1,7 @@
 //! Stores the records, orders them by time, and bounds their number.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::time::Duration;
 
 use hashbrown::HashMap;
@@ -10,9 +11,13 @@ use super::ids::IdIssuer;
 use super::record::{NewReservation, cut_ttl_ns, ns};
 use crate::algorithm::Now;
 use crate::model::{
-    Booking, BookingStage, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, LedgerReader, ReservationCounts,
-    ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX, Wait,
+    Booking, BookingStage, BucketHold, DEFAULT_RESERVATIONS_MAX, DEFAULT_TTL, LedgerPart,
+    LedgerReader, ReservationCounts, ReservationExpiry, ReservationId, ReservationRecord, TTL_MAX,
+    Wait,
 };
+
+/// The most ended reservations beyond the bound that wait for a reader, such as a stalled disk.
+const UNREAD_MAX: u64 = 100_000;
 
 #[derive(Debug)]
 pub(crate) struct LedgerTable {
@@ -21,9 +26,11 @@ pub(crate) struct LedgerTable {
     entries: HashMap<ReservationId, Box<LedgerEntry>>,
     /// The open reservations, by the time at which this node must act on them.
     open: BTreeSet<(u64, ReservationId)>,
-    /// All others, by the time at which they ended or became known here.
+    /// All others, by the time at which they ended.
     ended: BTreeSet<(u64, ReservationId)>,
     ids: IdIssuer,
+    /// The next process is the keeper now. See [`crate::LedgerHandle::set_retired`].
+    pub(crate) is_retired: bool,
     pub(crate) feeds: LedgerFeeds,
     /// `open` and `ended` are filled in on reading.
     pub(crate) counts: ReservationCounts,
@@ -35,8 +42,8 @@ pub(crate) struct LedgerEntry {
     /// Whether this process is the keeper. The record's name of the keeper does not tell: an
     /// earlier process of that name may have done more than this one has heard yet.
     pub(crate) is_kept: bool,
-    /// The entry's time in `open` or `ended`.
-    place_ns: u64,
+    /// The entry's time in `open` or `ended`, once it has been there.
+    place_ns: Option<u64>,
 }
 
 /// Where a change of a record comes from.
@@ -50,7 +57,7 @@ pub(crate) enum ChangeOrigin {
 
 impl LedgerEntry {
     pub(crate) fn new(record: ReservationRecord) -> Box<Self> {
-        Box::new(Self { record, is_kept: false, place_ns: 0 })
+        Box::new(Self { record, is_kept: false, place_ns: None })
     }
 }
 
@@ -64,6 +71,7 @@ impl LedgerTable {
             open: BTreeSet::new(),
             ended: BTreeSet::new(),
             ids: IdIssuer::new(secret),
+            is_retired: false,
             feeds,
             counts: ReservationCounts {
                 max: DEFAULT_RESERVATIONS_MAX as u64,
@@ -90,7 +98,7 @@ impl LedgerTable {
         let stage = BookingStage::Open;
         let mut entry = LedgerEntry::new(ReservationRecord {
             id,
-            booking: Booking { stage, revision: 0, keeper, renewed: 0, ttl_max_ns, holds },
+            booking: Booking { stage, revision: 0, keeper, renewed: 0, holds },
             expiry: ReservationExpiry { version: 0, at_ns: now.ns.saturating_add(ttl_ns), ttl_ns },
             closing: None,
         });
@@ -106,7 +114,7 @@ impl LedgerTable {
     pub(crate) fn take(&mut self, now_ns: u64, id: ReservationId) -> Option<Box<LedgerEntry>> {
         let entry = self.entries.remove(&id)?;
         let order = if entry.record.is_open() { &mut self.open } else { &mut self.ended };
-        order.remove(&(entry.place_ns, id));
+        order.remove(&(entry.place_ns.expect("a stored entry has a place"), id));
         if entry.record.forgotten_ns() <= now_ns {
             self.feeds.remove(id);
             return None;
@@ -124,16 +132,32 @@ impl LedgerTable {
         let (id, is_open) = (entry.record.id, entry.record.is_open());
         if let Some(origin) = change {
             self.feeds.add_change(id, is_open, origin == ChangeOrigin::Here);
+            if is_open && entry.is_kept {
+                // A peer that restores its slots must not find a renewal before the slot has moved.
+                self.feeds.follow_usage(id);
+            }
         }
-        entry.place_ns = match (is_open, entry.is_kept) {
-            (true, true) => entry.record.expiry.at_ns,
-            (true, false) => entry.record.forgotten_ns(),
-            (false, _) if change.is_some() => now_ns,
-            (false, _) => entry.place_ns,
+        let place_ns = match (is_open, entry.place_ns) {
+            (true, _) if entry.is_kept => entry.record.expiry.at_ns,
+            (true, _) => entry.record.forgotten_ns(),
+            // A whole ledger arrives at once, and must keep its order.
+            (false, None) => entry.record.changed_ns().min(now_ns),
+            (false, Some(place_ns)) => change.map_or(place_ns, |_| now_ns),
         };
-        if is_open { &mut self.open } else { &mut self.ended }.insert((entry.place_ns, id));
+        entry.place_ns = Some(place_ns);
+        if is_open { &mut self.open } else { &mut self.ended }.insert((place_ns, id));
         self.entries.insert(id, entry);
-        if self.ended.len() as u64 > self.counts.max {
+        // Two for one, so that a surplus shrinks.
+        self.evict();
+        self.evict();
+    }
+
+    /// Forgets the oldest ended reservation if there are too many. A reader that never learns of
+    /// its end would reopen it, so it may stay for the readers.
+    fn evict(&mut self) {
+        let surplus = (self.ended.len() as u64).saturating_sub(self.counts.max);
+        let is_read = |(_, id): &(u64, ReservationId)| !self.feeds.has_change(*id);
+        if surplus > UNREAD_MAX || (surplus > 0 && self.ended.first().is_some_and(is_read)) {
             self.forget_oldest();
             self.counts.evicted += 1;
         }
@@ -164,14 +188,49 @@ impl LedgerTable {
         &self.entries[&id]
     }
 
-    /// All entries, in an order that does not depend on the hash table. Ended ones come oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &LedgerEntry> {
-        self.open.iter().chain(&self.ended).map(|(_, id)| self.get(*id))
+    pub(crate) fn find(&self, id: ReservationId) -> Option<&LedgerEntry> {
+        self.entries.get(&id).map(Box::as_ref)
+    }
+
+    /// Passes up to `max` entries from `from` on to `visit`, and returns where to resume. A scan
+    /// stops between the ended reservations and the open ones.
+    pub(crate) fn scan(
+        &self,
+        from: LedgerPart,
+        max: usize,
+        mut visit: impl FnMut(&LedgerEntry),
+    ) -> Option<LedgerPart> {
+        let order = if from.is_open { &self.open } else { &self.ended };
+        let end = from.before.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut rest = order.range((Bound::Unbounded, end)).rev();
+        let last = rest.by_ref().take(max).inspect(|(_, id)| visit(self.get(*id))).last();
+        match (rest.next(), from.is_open) {
+            (Some(_), _) => Some(LedgerPart { before: last.copied(), ..from }),
+            (None, false) => Some(LedgerPart::OPEN),
+            (None, true) => None,
+        }
+    }
+
+    /// The ids of the entries that `is_wanted` picks, in an order that does not depend on hashing.
+    pub(crate) fn select(&self, is_wanted: impl Fn(&LedgerEntry) -> bool) -> Vec<ReservationId> {
+        let wanted = self.entries.values().filter(|entry| is_wanted(entry));
+        let mut ids: Vec<_> = wanted.map(|entry| entry.record.id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Keeps only the holds that `counts` accepts.
+    pub(crate) fn retain_holds(&mut self, counts: impl Fn(&BucketHold) -> bool) {
+        for holds in self.entries.values_mut().map(|entry| &mut entry.record.booking.holds) {
+            if !holds.iter().all(&counts) {
+                *holds = std::mem::take(holds).into_iter().filter(&counts).collect();
+            }
+        }
     }
 
     /// The open reservation that expires or is forgotten next, and when.
     pub(crate) fn next_due(&self) -> Option<(u64, ReservationId)> {
-        self.open.first().copied()
+        self.open.first().copied().filter(|_| !self.is_retired)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -35,8 +35,6 @@ pub struct Booking {
     pub keeper: u64,
     /// The [`ReservationExpiry::version`] for which the slots were last extended.
     pub renewed: u64,
-    /// The longest time to live: the shortest lease of its slots.
-    pub ttl_max_ns: u64,
     /// What it has in each bucket. A settled reservation has nothing.
     pub holds: Box<[BucketHold]>,
 }
@@ -91,6 +89,9 @@ pub struct BucketHold {
     /// Where the units count: their window, or their time in a log. For a token or leaky bucket it
     /// is the time at which they have refilled. [`When::Untimed`] means that none can be returned.
     pub when: When,
+    /// If the units are in the keeper's overflow bucket, the weight of each. Otherwise 0. That
+    /// bucket ends with its process, so other processes get such a hold without `when`.
+    pub overflow_weight: u8,
     /// The parameters, if the bucket belongs to the per-request limit.
     pub terms: Option<Box<Terms>>,
 }
@@ -104,4 +105,24 @@ pub enum LedgerReader {
     Storage,
     /// The process that replaces this one.
     Successor,
+}
+
+/// A cursor for scanning the ledger. The ended reservations come first, from the newest on, and
+/// then the open ones. A scan may miss a record that changes meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LedgerPart {
+    pub(crate) is_open: bool,
+    pub(crate) before: Option<(u64, ReservationId)>,
+}
+
+impl LedgerPart {
+    /// The start of the ledger.
+    pub const START: Self = Self { is_open: false, before: None };
+    /// The first part of the open reservations.
+    pub(crate) const OPEN: Self = Self { is_open: true, before: None };
+
+    /// Returns whether only open reservations are left.
+    pub fn is_at_open(self) -> bool {
+        self.is_open
+    }
 }

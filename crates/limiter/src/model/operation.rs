@@ -91,7 +91,8 @@ pub enum OperationError {
     NoLimit,
     /// [`OPERATIONS_MAX`] bans or key overrides are already active.
     Full,
-    /// The parameters are invalid or use another algorithm. The message says how to fix them.
+    /// The parameters are invalid or use another algorithm, or the command does not suit the limit.
+    /// The message says how to fix them.
     Quota(String),
     /// The node does not have the cluster's usage yet.
     Starting,

@@ -20,7 +20,7 @@ pub const DEFAULT_RESERVATIONS_MAX: usize = 200_000;
 
 /// Names a reservation on every node of a cluster. As text it has 32 hexadecimal digits.
 ///
-/// An id cannot be guessed, and it is all that a caller needs to settle the reservation.
+/// An id ends with a keyed hash of 48 bits, so it is impractical to guess. It is all that a caller needs to settle the reservation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ReservationId([u8; 16]);
 

@@ -18,11 +18,16 @@ pub(super) fn grant(
 ) -> Result<Operated, OperationError> {
     request.validate().map_err(OperationError::Request)?;
     let (plan, mut buffer) = (state.pin(), Matched::new());
-    // Only its reservation frees a slot.
-    let rules = plan.matched(request, &mut buffer).filter(|rule| !rule.has_slots());
-    let rules = rules.chain(plan.per_request());
+    let rules = plan.matched(request, &mut buffer).chain(plan.per_request());
     let (mut operated, mut lacks_room) = (Operated::default(), false);
     for rule in rules.filter(|rule| limit.is_none_or(|name| plan.has_name(rule, name))) {
+        if rule.has_slots() {
+            let Some(name) = limit else { continue };
+            return Err(OperationError::Quota(format!(
+                "`{name}` is a concurrency limit, and only a reservation's own id or its lease \
+                 frees a slot; override the key to give it more"
+            )));
+        }
         let Ok((hash, _)) = state.hasher.hash(rule.id, &rule.template, request) else { continue };
         let (id, mut shard) = (BucketId { slot: rule.slot, hash }, plan.lock(now_ns, hash));
         let (result, at_ns) = (grant_to(&mut shard, id, units), shard.now.ns);

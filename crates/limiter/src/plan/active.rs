@@ -91,6 +91,13 @@ impl ActivePlan {
         Ok((Self { plan, generation, horizon_ns, space, changes, slots }, replaced))
     }
 
+    /// The successor of this plan that differs only in the capacity of the shards.
+    pub(crate) fn with_space(&self, space: Space) -> Self {
+        let (plan, generation) = (Arc::clone(&self.plan), self.generation + 1);
+        let (changes, slots) = (HashMap::new(), OnceLock::new());
+        Self { plan, generation, horizon_ns: self.horizon_ns, space, changes, slots }
+    }
+
     /// The rule with this [`Rule::id`].
     pub(crate) fn rule_by_id(&self, id: u64) -> Option<&Rule> {
         let slots = || self.rules().iter().map(|rule| (rule.id, rule.slot)).collect();

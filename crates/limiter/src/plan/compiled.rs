@@ -1,6 +1,7 @@
 //! The plan: an immutable set of compiled limits.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::compile::{PlanError, compile, per_request_rule};
 use super::lists::CompiledLists;
@@ -20,6 +21,8 @@ pub struct Plan {
     matcher: Matcher,
     unmatched: Unmatched,
     per_request: Option<RuleIndex>,
+    /// The per-request limit has no memory yet. See [`Self::with_carried_on_demand`].
+    is_per_request_idle: AtomicBool,
     /// The allow and ban lists, unless both are empty.
     pub(crate) lists: Option<Box<CompiledLists>>,
     /// Computed on first use.
@@ -42,6 +45,7 @@ impl Plan {
             matcher,
             unmatched,
             per_request: None,
+            is_per_request_idle: AtomicBool::new(false),
             lists: None,
             fingerprint: OnceLock::new(),
         })
@@ -62,6 +66,28 @@ impl Plan {
             self.per_request = Some(index);
         }
         self
+    }
+
+    /// Like [`Self::with_carried`], for a limiter that may never get such a request. The store sets
+    /// memory aside for its buckets only at the first [sweep](crate::Limiter::sweep) after one.
+    #[must_use]
+    pub fn with_carried_on_demand(self) -> Self {
+        let is_new = self.per_request.is_none();
+        let plan = self.with_carried();
+        plan.is_per_request_idle.fetch_or(is_new, Ordering::Relaxed);
+        plan
+    }
+
+    /// Whether the store must have memory for buckets of the per-request limit.
+    pub(crate) fn uses_per_request(&self) -> bool {
+        self.per_request.is_some() && !self.is_per_request_idle.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn mark_per_request_used(&self) {
+        // Reading first keeps the cache line shared between the threads.
+        if self.is_per_request_idle.load(Ordering::Relaxed) {
+            self.is_per_request_idle.store(false, Ordering::Relaxed);
+        }
     }
 
     /// Adds allow and ban lists, which take precedence over all limits. A key wins over a network,

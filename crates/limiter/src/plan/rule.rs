@@ -124,6 +124,14 @@ impl Rule {
         matches!(self.quota, Quota::Concurrency { .. })
     }
 
+    /// The lease, if this is a concurrency limit that is enforced.
+    pub(crate) fn enforced_lease_ns(&self) -> Option<u64> {
+        match self.quota {
+            Quota::Concurrency { lease_ns, .. } if !self.shadow => Some(lease_ns),
+            _ => None,
+        }
+    }
+
     /// Returns what the rule does with the estimate of a reservation that expires.
     pub fn on_expiry(&self) -> OnExpiry {
         self.on_expiry

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use super::handle::Replica;
+use crate::algorithm::Counter;
 use crate::bucket::{GroupView, HotState, ReplicatedBucket, saturated};
 use crate::model::{BucketId, Loss, Members, View, When};
 use crate::store::{LockedShard, LockedShards};
@@ -154,9 +155,15 @@ fn set_apart(
 ) {
     let parameters = bucket.parameters;
     if let Some(counter) = parameters.counter() {
-        let moved = parameters.ticks(bucket.take(counter, when, saturated(units).unsigned_abs()));
-        if !bucket.add_unreplicated(moved, when) {
-            bucket.lower(moved, when);
+        let units = saturated(units).unsigned_abs();
+        if !counter.has_slots() {
+            return move_count(bucket, counter, when, units);
+        }
+        // The slot may be free again. The nearest is then another call's, and must keep its time.
+        for _ in 0..units {
+            let nearest = counter.nearest_slot_ns(bucket.usage.spent.count(), when, bucket.now);
+            let Some(ns) = nearest else { break };
+            move_count(bucket, counter, When::At { ns }, 1);
         }
         return;
     }
@@ -174,6 +181,14 @@ fn set_apart(
         && unpaid(certain) < certain
     {
         unreplicated.shrink_backlog(peers, unpaid(certain), certain);
+    }
+}
+
+/// Moves up to `units` of the time `when` from a common window or log to the unreplicated usage.
+fn move_count(bucket: &mut ReplicatedBucket<'_>, counter: &Counter, when: When, units: u64) {
+    let moved = bucket.parameters.ticks(bucket.take(counter, when, units));
+    if !bucket.add_unreplicated(moved, when) {
+        bucket.lower(moved, when);
     }
 }
 

@@ -298,6 +298,7 @@ impl<'s> LockedShard<'s> {
     /// Gives an open bucket of the per-request limit the valid parameters `terms`. Without room for
     /// them and for a level, it keeps those that it has, if any.
     pub(crate) fn set_terms(&mut self, bucket: &mut OpenBucket<'_>, terms: Terms) {
+        self.plan.mark_per_request_used();
         let known = self.shard.own.as_ref().and_then(|own| own.find(terms));
         let mut growth =
             if bucket.record.usage.spent.is_nothing() { Footprint::LEVEL } else { Footprint::NONE };

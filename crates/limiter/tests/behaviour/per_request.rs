@@ -347,3 +347,24 @@ fn why_reports_a_per_request_bucket() {
     }
     assert_eq!(passes(&limiter, START, "k", terms, 9), 6);
 }
+
+#[test]
+fn a_limit_on_demand_takes_no_memory_before_its_first_request_and_keeps_it_after_a_reload() {
+    let plain =
+        || Plan::compile(vec![Limit::new("l", bucket(5, 1, DAY))], Unmatched::Allow).unwrap();
+    let start = |plan| Limiter::new(plan, StoreConfig::new(256 << 20, [5; 16]));
+    let [without, with] = [plain(), plain().with_carried()].map(|it| start(it).usage().entries_max);
+    let limiter = start(plain().with_carried_on_demand());
+    submit(&limiter, START, &Request::check(b"", b"alice"));
+    limiter.sweep(START, 0);
+    assert_eq!(limiter.usage().entries_max, without);
+
+    call(&limiter, START, "bob", throttle(4, 1, 3_600));
+    limiter.sweep(START, 0);
+    let shrunk = limiter.usage().entries_max;
+    assert!(shrunk <= with && shrunk > with / 100 * 99 && with < without, "{shrunk} {with}");
+    limiter.replace(START, plain().with_carried_on_demand()).unwrap();
+    assert_eq!(limiter.usage().entries_max, shrunk);
+    assert_eq!(submit(&limiter, START, &Request::check(b"", b"alice")).remaining, Some(3));
+    assert_eq!(call(&limiter, START, "bob", throttle(4, 1, 3_600)).remaining, Some(3));
+}

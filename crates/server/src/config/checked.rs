@@ -49,8 +49,8 @@ pub const MEMORY_BYTES_MIN: u64 = 1 << 20;
 pub const MEMORY_BYTES_MAX: u64 = 64 << 30;
 /// The maximum of `memory.max_entries`. It exceeds any memory, so a larger value is a typo.
 pub const ENTRIES_MAX: u64 = 1_000_000_000_000;
-/// The maximum of `memory.reservations`. Every node keeps all of them, in gigabytes at this bound.
-pub const RESERVATIONS_MAX: u64 = 10_000_000;
+/// The maximum of `memory.reservations`. Every node keeps all of them, in a gigabyte at this bound.
+pub const RESERVATIONS_MAX: u64 = 1_000_000;
 
 /// The error message for a file without limits.
 const MINIMAL_FILE: &str = "there is no limit in it; a file needs one at least, such as\n\n\

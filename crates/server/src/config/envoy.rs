@@ -43,7 +43,7 @@ pub(super) fn read_mappings(
 /// without room stays valid, because the Envoy listener works without that limit.
 pub(super) fn with_descriptor_limits(plan: Plan) -> (Plan, Option<String>) {
     let is_taken = plan.limits().iter().any(|limit| limit.name == CARRIED);
-    let plan = if is_taken { plan } else { plan.with_carried() };
+    let plan = if is_taken { plan } else { plan.with_carried_on_demand() };
     let warning = (!plan.rules().iter().any(Rule::is_carried)).then(|| {
         format!(
             "the Envoy listener ignores the `limit` of descriptors; to use it, have fewer than \

@@ -508,6 +508,7 @@ mod tests {
             lines.iter().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
         let names: BTreeSet<&str> = types.iter().map(|(name, _)| *name).collect();
         let mut all = documented("## Node");
+        all.extend(documented("## Reservations"));
         all.extend(documented("## Storage"));
         all.extend(documented("## Audit"));
         all.extend(documented("## Cluster"));

@@ -34,7 +34,7 @@ pub use credit::{CREDITS_MAX, CreditsFrame, CreditsOf, write_credits};
 pub use error::{PeerFrameError, PeerWriteError};
 pub use frame::{PeerDecoded, PeerFrame, decode_peer, peer_frame_length};
 pub use limits::{LIMITS_PART_MAX, LimitsFrame, TermsFrame, write_limits, write_terms};
-pub use reservations::{ReservationsFrame, write_reservations};
+pub use reservations::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
 pub use resync::{ResyncFrame, ResyncSums, write_resync};
 pub use signal::{write_ack, write_clock, write_forget, write_leave, write_ping, write_resync_ack};
 pub use snapshot::{SnapshotChunk, SnapshotHead, Standings, write_snapshot_chunk};

@@ -21,6 +21,9 @@ const WRITTEN_NS: u64 = 1 << 63;
 const STAGES: [BookingStage; 4] =
     [BookingStage::Unseen, BookingStage::Open, BookingStage::Expired, BookingStage::Settled];
 
+const STEPS: [LedgerStep; 4] =
+    [LedgerStep::Changes, LedgerStep::Part, LedgerStep::End, LedgerStep::Taken];
+
 const UNCLOSED: u8 = 0;
 const RELEASE: u8 = 1;
 /// Plus the number of costs.
@@ -31,15 +34,32 @@ const AT_TIME: u8 = 2;
 const IS_CHARGED: u8 = 4;
 const HAS_TERMS: u8 = 8;
 
+/// Why a frame of reservations is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LedgerStep {
+    /// Its records have changed.
+    Changes,
+    /// It is a part of the sender's whole ledger, and asks for [`Self::Taken`].
+    Part,
+    /// No part follows.
+    End,
+    /// The sender has merged one more part.
+    Taken,
+}
+
 /// Records of reservations, whose times the receiver has yet to put on its clock.
 #[derive(Clone, Debug)]
-pub struct ReservationsFrame(Vec<ReservationRecord>);
+pub struct ReservationsFrame {
+    /// Why the frame is sent.
+    pub step: LedgerStep,
+    records: Vec<ReservationRecord>,
+}
 
 impl ReservationsFrame {
     /// Returns the records for a frame that was written at `written_ns` on the receiver's clock.
     pub fn records(mut self, written_ns: u64) -> Vec<ReservationRecord> {
         let date = |ns: &mut u64| *ns = written_ns.saturating_add_signed(distance(*ns, WRITTEN_NS));
-        for record in &mut self.0 {
+        for record in &mut self.records {
             date(&mut record.expiry.at_ns);
             for hold in &mut record.booking.holds {
                 if let When::At { ns } = &mut hold.when {
@@ -47,13 +67,24 @@ impl ReservationsFrame {
                 }
             }
         }
-        self.0
+        self.records
     }
 }
 
 /// Appends a frame with as many of `records` as fit at `now_ns`, and returns their count.
 pub fn write_reservations(out: &mut Vec<u8>, now_ns: u64, records: &[ReservationRecord]) -> usize {
+    write_ledger_step(out, LedgerStep::Changes, now_ns, records)
+}
+
+/// Like [`write_reservations`], for any step.
+pub fn write_ledger_step(
+    out: &mut Vec<u8>,
+    step: LedgerStep,
+    now_ns: u64,
+    records: &[ReservationRecord],
+) -> usize {
     let (mut frame, mut written) = (PeerFrameWriter::new(out, FrameType::Reservations), 0);
+    frame.out().push(step as u8);
     while written < records.len() && frame.remaining() >= ENTRY_BYTES_MAX {
         let out = frame.out();
         let start = out.len();
@@ -72,8 +103,8 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
     out.extend_from_slice(&id.to_bytes());
     out.push(booking.stage as u8);
     out.extend_from_slice(&booking.keeper.to_le_bytes());
-    let Booking { revision, renewed, ttl_max_ns, .. } = *booking;
-    for number in [revision.into(), renewed, ttl_max_ns, expiry.version, expiry.ttl_ns] {
+    let Booking { revision, renewed, .. } = *booking;
+    for number in [revision.into(), renewed, expiry.version, expiry.ttl_ns] {
         varint::append(out, number);
     }
     varint::append_signed(out, distance(expiry.at_ns, now_ns));
@@ -93,17 +124,18 @@ fn append(out: &mut Vec<u8>, now_ns: u64, record: &ReservationRecord) {
 }
 
 fn append_hold(out: &mut Vec<u8>, now_ns: u64, hold: &BucketHold) {
+    let when = if hold.overflow_weight == 0 { hold.when } else { When::Untimed };
     let flag = |is_set, flag| if is_set { flag } else { 0 };
     out.push(
-        flag(matches!(hold.when, When::Window { .. }), IN_WINDOW)
-            | flag(matches!(hold.when, When::At { .. }), AT_TIME)
+        flag(matches!(when, When::Window { .. }), IN_WINDOW)
+            | flag(matches!(when, When::At { .. }), AT_TIME)
             | flag(hold.is_charged, IS_CHARGED)
             | flag(hold.terms.is_some(), HAS_TERMS),
     );
     out.extend_from_slice(&hold.rule.to_le_bytes());
     out.extend_from_slice(&hold.hash.to_le_bytes());
     varint::append(out, hold.granted);
-    match hold.when {
+    match when {
         When::Untimed => {}
         When::Window { start_ms, length_ms } => {
             varint::append(out, start_ms);
@@ -124,25 +156,27 @@ fn distance(at_ns: u64, now_ns: u64) -> i64 {
 /// Decodes the records. Skips the trailing fields of each.
 pub(super) fn read(payload: &[u8]) -> Result<ReservationsFrame, PayloadError> {
     let (mut cursor, mut records) = (ByteReader::new(payload), Vec::new());
+    let step = cursor.u8().and_then(|step| STEPS.get(usize::from(step)));
+    let step = *step.ok_or(PayloadError::Malformed)?;
     while cursor.len() > 0 {
         let record = cursor.sized().and_then(|mut entry| read_record(&mut entry));
         let record = record.ok_or(PayloadError::Malformed)?;
         // A record must not stay for longer than any that this node grants.
         let left_ns = distance(record.expiry.at_ns, WRITTEN_NS).max(0).unsigned_abs();
-        let longest_ns = left_ns.max(record.expiry.ttl_ns).max(record.booking.ttl_max_ns);
+        let longest_ns = left_ns.max(record.expiry.ttl_ns);
         if u128::from(longest_ns) > 2 * TTL_MAX.as_nanos() {
             return Err(PayloadError::Bound);
         }
         records.push(record);
     }
-    Ok(ReservationsFrame(records))
+    Ok(ReservationsFrame { step, records })
 }
 
 fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
     let id = ReservationId::from_bytes(entry.bytes(16)?.try_into().ok()?);
     let (stage, keeper) = (*STAGES.get(usize::from(entry.u8()?))?, entry.u64()?);
     let revision = u32::try_from(varint::read(entry)?).ok()?;
-    let (renewed, ttl_max_ns) = (varint::read(entry)?, varint::read(entry)?);
+    let renewed = varint::read(entry)?;
     let (version, ttl_ns) = (varint::read(entry)?, varint::read(entry)?);
     let expiry = ReservationExpiry { version, ttl_ns, at_ns: read_time(entry)? };
     let closing = match entry.u8()? {
@@ -156,7 +190,7 @@ fn read_record(entry: &mut ByteReader<'_>) -> Option<ReservationRecord> {
     };
     let count = varint::read(entry).filter(|count| *count <= HOLDS_MAX as u64)?;
     let holds = (0..count).map(|_| read_hold(entry)).collect::<Option<_>>()?;
-    let booking = Booking { stage, revision, keeper, renewed, ttl_max_ns, holds };
+    let booking = Booking { stage, revision, keeper, renewed, holds };
     Some(ReservationRecord { id, booking, expiry, closing })
 }
 
@@ -175,7 +209,8 @@ fn read_hold(entry: &mut ByteReader<'_>) -> Option<BucketHold> {
         terms =
             Some(Box::new(Terms { burst, rate: Rate { count, period_ns: varint::read(entry)? } }));
     }
-    Some(BucketHold { rule, hash, granted, is_charged: flags & IS_CHARGED != 0, when, terms })
+    let is_charged = flags & IS_CHARGED != 0;
+    Some(BucketHold { rule, hash, granted, is_charged, when, overflow_weight: 0, terms })
 }
 
 fn read_time(entry: &mut ByteReader<'_>) -> Option<u64> {

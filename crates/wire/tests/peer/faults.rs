@@ -39,7 +39,7 @@ fn every_prefix_with_a_fixed_length_is_malformed() {
             if let Some(deltas) = deltas {
                 let PeerFrame::Batch(batch) = frame(&prefix) else { panic!("no batch") };
                 assert_eq!(batch.deltas(NOW_NS).len(), deltas);
-            } else if (vector, cut) == (vectors::RESERVATIONS, 8) {
+            } else if (vector, cut) == (vectors::RESERVATIONS, 9) {
                 assert!(matches!(frame(&prefix), PeerFrame::Reservations(_)), "an empty list");
             } else {
                 assert_eq!(

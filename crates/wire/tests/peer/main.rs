@@ -13,8 +13,8 @@ use limiter::{Bucket, Delta, Standing, Sum, When};
 use wire::peer::{
     BatchWriter, Hello, LimitNumbers, PeerDecoded, PeerFrame, PeerFrameError, Position,
     SnapshotHead, StoredFrame, decode_peer, write_ack, write_acts, write_answer, write_clock,
-    write_credits, write_done, write_forget, write_hello, write_leave, write_limits, write_ping,
-    write_refused, write_reservations, write_resync, write_resync_ack, write_snapshot_chunk,
+    write_credits, write_done, write_forget, write_hello, write_leave, write_ledger_step,
+    write_limits, write_ping, write_refused, write_resync, write_resync_ack, write_snapshot_chunk,
     write_snapshot_request, write_stored_end, write_stored_part, write_stored_taken, write_terms,
     write_timed_standings, write_timed_sums,
 };
@@ -96,7 +96,7 @@ fn rewritten(frame: &PeerFrame<'_>) -> Vec<u8> {
         PeerFrame::Reservations(frame) => {
             // In the middle of the clock's range, no time saturates.
             let records = frame.clone().records(1 << 63);
-            assert_eq!(write_reservations(&mut out, 1 << 63, &records), records.len());
+            assert_eq!(write_ledger_step(&mut out, frame.step, 1 << 63, &records), records.len());
         }
         PeerFrame::Clock { unix_ms } => write_clock(&mut out, *unix_ms),
     }

@@ -21,6 +21,7 @@ fn record(now_ns: u64) -> ReservationRecord {
         granted,
         is_charged: true,
         when,
+        overflow_weight: 0,
         terms: terms.map(Box::new),
     };
     let earlier = When::At { ns: now_ns - 10 * SECOND };
@@ -31,7 +32,6 @@ fn record(now_ns: u64) -> ReservationRecord {
             revision: 2,
             keeper: 7,
             renewed: 0,
-            ttl_max_ns: 60 * SECOND,
             holds: [hold(1, 1_000, window, None), hold(3, 1, earlier, Some(terms))].into(),
         },
         expiry: ReservationExpiry { version: 0, at_ns: now_ns + 20 * SECOND, ttl_ns: 30 * SECOND },

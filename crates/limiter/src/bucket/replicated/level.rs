@@ -8,6 +8,7 @@ use crate::bucket::parameters::Parameters;
 use crate::bucket::peers::ShardPeers;
 use crate::bucket::record::BucketUsage;
 use crate::bucket::share::Share;
+use crate::bucket::spent::Spent;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
 use crate::bucket::unreplicated::{Deduction, Unreplicated};
@@ -201,10 +202,27 @@ impl ReplicatedBucket<'_> {
     /// Whether the slot that was taken at `when` is one that all members have. If its release freed
     /// a newer slot instead, that call would lose its slot before the end of its lease.
     pub(super) fn is_common_slot(&self, counter: &Counter, when: When) -> bool {
-        let distance_ns =
-            |count| counter.slot_distance_ns(count, when, self.now).unwrap_or(u64::MAX);
+        let When::At { ns } = when else { return false };
+        let distance_ns = |count| {
+            counter.nearest_slot_ns(count, when, self.now).map_or(u64::MAX, |it| it.abs_diff(ns))
+        };
         counter.has_slots()
             && distance_ns(self.usage.spent.count()) < distance_ns(self.unreplicated_count())
+    }
+
+    /// Makes the common log count a slot for each of the ascending `times`, and none that is older.
+    pub(crate) fn cover_slots(&mut self, times: &[When]) {
+        let (parameters, now) = (self.parameters, self.now);
+        let Some(counter) = parameters.counter().filter(|it| it.has_slots()) else { return };
+        let mut count = counter.fresh(now);
+        for when in times.iter().filter(|when| counter.counts(None, **when, now)) {
+            counter.add(&mut count, *when, 1, now);
+        }
+        let lacking = counter.missing(Some(&count), now).saturating_sub(self.missing());
+        if self.has_room(self.usage.spent.growth(parameters, lacking)) {
+            self.usage.spent =
+                Spent::Count(count).larger(self.usage.spent.clone(), parameters, now);
+        }
     }
 
     /// Lowers the common level by `ticks`, or raises it if they are negative. It stays between full

@@ -5,6 +5,7 @@ use super::level::ReplicatedBucket;
 use crate::algorithm::{Algorithm, Counter, Now};
 use crate::bucket::local::{BucketDenial, BucketReading, Committed};
 use crate::bucket::share::Share;
+use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::saturated;
 use crate::model::{Op, Reason, Wait, When};
 
@@ -107,7 +108,11 @@ impl ReplicatedBucket<'_> {
     /// Like [`LocalBucket::give_back`](crate::bucket::LocalBucket::give_back). It returns nothing
     /// if the shard has too many hot buckets.
     pub(crate) fn give_back(&mut self, units: u64, when: When) -> u64 {
-        if when == When::Untimed || !self.still_counts(when) || self.heat().is_none() {
+        if when == When::Untimed || !self.still_counts(when) {
+            return 0;
+        }
+        if self.heat().is_none() {
+            self.peers.sync.count(SyncEvent::RowsFull);
             return 0;
         }
         let returned = if let Some(counter) = self.parameters.counter() {

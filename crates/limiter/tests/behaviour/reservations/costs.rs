@@ -9,7 +9,7 @@ use super::{
     call, commit, every_algorithm, in_tokens, lasting, left, release, reserve, reserve_many,
     reserve_with, spend,
 };
-use crate::support::{HOUR, MS, SECOND, START, bucket, limiter};
+use crate::support::{HOUR, MS, SECOND, START, at, bucket, limiter};
 
 fn budget(quota: Quota) -> Limiter {
     limiter(vec![in_tokens("tokens", quota)])
@@ -180,4 +180,40 @@ fn a_reload_keeps_reservations_and_skips_removed_limits() {
     limiter.replace(START, plan.unwrap()).unwrap();
     commit(&limiter, START, reservation.id, 100);
     assert_eq!(left(&limiter, START), [50, 1_900]);
+}
+
+#[test]
+fn a_key_that_an_operator_denies_still_pays_for_its_open_calls() {
+    let limiter = limiter(vec![daily("day", 1_000)]);
+    let id = reserve(&limiter, START, 10).unwrap();
+    let (request, limit) = (call(0), "day");
+    let deny = Operation::Override { request: call(0), limit, quota: Quota::Deny, for_ns: None };
+    limiter.operate(START, &deny).unwrap();
+    commit(&limiter, START, id, 100);
+    limiter.operate(START, &Operation::EndOverride { request, limit }).unwrap();
+    assert_eq!(left(&limiter, START), [900]);
+}
+
+#[test]
+fn the_cost_of_one_request_does_not_reach_the_limits_of_another() {
+    let on = |endpoint, limit| Limit { selector: at(endpoint), ..limit };
+    let calls = |name| Limit::new(name, bucket(500, 1, HOUR));
+    let limiter = limiter(vec![
+        on("a", daily("tokens", 1_000)),
+        on("a", calls("of-a")),
+        on("b", calls("of-b")),
+    ]);
+    let requests = [
+        Request::check(b"a", b"alice").with_unit_cost(b"tokens", 100).with_cost(0),
+        Request::check(b"b", b"alice").with_cost(100),
+    ];
+    let id = limiter.reserve(START, &requests, &lasting(5)).unwrap().reservation.unwrap().id;
+    let costs = call(40).with_cost(40).costs;
+    limiter.settle_reservation(START, id, &limiter::Settlement::Commit(costs)).unwrap();
+    let left = requests.map(|it| {
+        let peek = Request { details: true, ..it.with_op(limiter::Op::Peek) };
+        let details = limiter.decide(START, &peek).unwrap().details;
+        details.iter().map(|it| it.remaining.unwrap()).collect::<Vec<_>>()
+    });
+    assert_eq!(left, [vec![960, 500], vec![460]]);
 }

@@ -117,3 +117,42 @@ fn threads_that_settle_the_same_reservations_return_each_once() {
     });
     assert_eq!((accepted.iter().sum::<usize>(), left(&limiter, START)), (500, vec![500]));
 }
+
+#[test]
+fn an_ended_reservation_stays_until_the_storage_has_read_it() {
+    let limiter = daily();
+    limiter.set_reservations_max(1);
+    limiter.ledger().track(LedgerReader::Storage);
+    let settle_one = |ns| release(&limiter, ns, reserve(&limiter, ns, 1).unwrap());
+    (0..5).for_each(|ns| assert!(settle_one(START + ns).is_accepted()));
+    assert_eq!(limiter.ledger().take_changed(LedgerReader::Storage).len(), 5);
+    settle_one(START + 5);
+    settle_one(START + 6);
+    assert_eq!(limiter.reservation_counts().ended, 2);
+}
+
+#[test]
+fn the_next_process_forgets_the_oldest_first() {
+    let (old, new) = (daily(), daily());
+    let ids = [0, 1, 2].map(|ns| reserve(&old, START + ns, 1).unwrap());
+    ids.iter().for_each(|id| assert!(release(&old, START + 3, *id).is_accepted()));
+    new.set_reservations_max(2);
+    for (ns, record) in (4..).zip(old.ledger().records(LedgerReader::Successor)) {
+        new.ledger().load(START + ns, vec![record], SaveScope::All);
+    }
+    let is_known = ids.map(|id| release(&new, START + 9, id) == SettleOutcome::Repeated);
+    assert_eq!(is_known, [false, true, true]);
+}
+
+#[test]
+fn a_retired_process_changes_no_bucket() {
+    let limiter = daily();
+    let id = reserve(&limiter, START, 100).unwrap();
+    limiter.ledger().set_retired(true);
+    assert_eq!(limiter.next_expiry_ns(), None);
+    commit(&limiter, START, id, 40);
+    assert_eq!(left(&limiter, START), [900]);
+    limiter.ledger().set_retired(false);
+    limiter.sweep(START + 60 * SECOND, 0);
+    assert_eq!(left(&limiter, START + 60 * SECOND), [960]);
+}

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use limiter::{
-    Limit, Limiter, Op, Operation, Plan, Quota, Reason, SettleOutcome, Settlement, Unmatched, Wait,
+    Limit, Limiter, Op, Operation, Plan, Quota, Reason, Request, SettleOutcome, Settlement,
+    Unmatched, Wait, WhenFull,
 };
 
 use super::{call, commit, in_tokens, lasting, left, release, reserve, reserve_many, reserve_with};
-use crate::support::{DAY, SECOND, START, bucket, limiter, per_key, submit};
+use crate::support::{DAY, SECOND, START, bounded, bucket, limiter, per_key, submit};
 
 const LEASE: u64 = 30 * SECOND;
 
@@ -102,6 +103,8 @@ fn no_other_operation_takes_or_frees_a_slot() {
         assert_eq!(left(&limiter, START), [1], "{op:?}");
     }
     limiter.operate(START, &Operation::Reset { request: call(0), limit: None }).unwrap();
+    let named = limiter.operate(START, &Operation::Reset { request: call(0), limit: Some("l") });
+    assert!(named.unwrap_err().to_string().contains("is a concurrency limit"));
     reserve(&limiter, START, 0).unwrap();
     assert_eq!(submit(&limiter, START, &call(0)).reason, Reason::Limit);
 }
@@ -126,4 +129,43 @@ fn refuses_invalid_concurrency_limits() {
     assert!(error(leased(999_999)).contains("lease"));
     assert!(error(leased(DAY + 1)).contains("lease"));
     assert!(error(in_tokens("l", slots(1))).contains("counts calls"));
+}
+
+#[test]
+fn a_renewal_follows_the_lease_of_a_reload() {
+    let limiter = per_key(slots(1));
+    let id = reserve(&limiter, START, 0).unwrap();
+    let shorter = Limit::new("l", Quota::Concurrency { limit: 1, lease_ns: SECOND });
+    limiter.replace(START, Plan::compile(vec![shorter], Unmatched::Allow).unwrap()).unwrap();
+    assert_eq!(renew(&limiter, START + 1, id), (SettleOutcome::Ok, Wait::from_ns(SECOND)));
+    assert_eq!(reserve(&limiter, START + SECOND, 0), None);
+    assert_eq!(renew(&limiter, START + SECOND + 1, id).0, SettleOutcome::Expired);
+}
+
+#[test]
+fn a_limit_that_was_removed_and_added_again_knows_no_old_id() {
+    let limiter = per_key(slots(1));
+    let old = reserve(&limiter, START, 0).unwrap();
+    for limits in [vec![], vec![Limit::new("l", slots(1))]] {
+        limiter.replace(START, Plan::compile(limits, Unmatched::Allow).unwrap()).unwrap();
+    }
+    reserve(&limiter, START + 1, 0).unwrap();
+    release(&limiter, START + 2, old);
+    assert_eq!(left(&limiter, START + 2), [0]);
+}
+
+#[test]
+fn slots_and_units_return_to_the_overflow_bucket() {
+    for quota in super::every_algorithm(1_000) {
+        let limits = vec![Limit::new("slots", slots(2)), in_tokens("t", quota.clone())];
+        let limiter = bounded(limits, 2, WhenFull::Overflow);
+        let other = Request::check(b"", b"bob").with_unit_cost(b"tokens", 1);
+        limiter.reserve(START, &[other], &lasting(30)).unwrap();
+        let ids = reserve_many(&limiter, START, 400, 3);
+        assert_eq!((ids.len(), limiter.usage().entries), (2, 2));
+        renew(&limiter, START + 1, ids[0]);
+        commit(&limiter, START + 2, ids[0], 10);
+        release(&limiter, START + 2, ids[1]);
+        assert_eq!(left(&limiter, START + 2), [2, 990], "{quota:?}");
+    }
 }

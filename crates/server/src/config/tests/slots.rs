@@ -115,10 +115,10 @@ fn the_number_of_reservations_is_bounded_on_both_sides() {
     let with = |value: &str| format!("{ONE_LIMIT}[memory]\nreservations = {value}\n");
     assert_eq!(accepted(ONE_LIMIT).memory.reservations, DEFAULT_RESERVATIONS_MAX);
     assert_eq!(accepted(&with("1")).memory.reservations, 1);
-    assert_eq!(accepted(&with("10_000_000")).memory.reservations, 10_000_000);
-    for value in ["0", "10_000_001"] {
+    assert_eq!(accepted(&with("1_000_000")).memory.reservations, 1_000_000);
+    for value in ["0", "1_000_001"] {
         let (_, message) = only_error(&with(value));
-        assert!(message.ends_with("for `reservations`; write 1 to 10000000"), "{message}");
+        assert!(message.ends_with("for `reservations`; write 1 to 1000000"), "{message}");
     }
 }
 

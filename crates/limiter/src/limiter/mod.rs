@@ -1,19 +1,19 @@
 //! The public handle. Each method hands over to the module that does the work.
 
+mod reservations;
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::bucket::SyncState;
-use crate::check::reserve::{self, ReserveAnswer, ReserveTicket};
 use crate::check::service_limits::{self, ServiceLimit};
 use crate::check::why::{self, Why};
 use crate::check::{Answer, Ticket, batch, deferred, stages, together};
 use crate::counters::{Counts, LimiterEvent};
-use crate::keeper::{self, LedgerHandle};
+use crate::keeper;
 use crate::model::{
     BucketId, BucketState, Decision, Freshness, Operated, Operation, OperationError, Quota,
-    Request, RequestError, ReservationCounts, ReservationId, ReserveOptions, Reserved, Settled,
-    Settlement, ShareCounts, Witness,
+    Request, RequestError, ShareCounts, Witness,
 };
 use crate::operator::{self, Act, ActiveCommands, Banned, Overridden};
 use crate::plan::{Plan, ReplaceError, Replaced};
@@ -79,6 +79,7 @@ impl Limiter {
     pub fn replace(&self, now_ns: u64, plan: Plan) -> Result<Replaced, ReplaceError> {
         let replaced = self.state.reload(now_ns, plan)?;
         self.commands.reapply(&self.state, now_ns);
+        keeper::handle_reload(&self.state);
         Ok(replaced)
     }
 }
@@ -212,95 +213,6 @@ fn decided(answer: Answer<'_>) -> Decision<'_> {
     }
 }
 
-/// # Reservations
-impl Limiter {
-    /// Decides `requests` like one check. If it passes, its costs stay reserved until
-    /// [`Limiter::settle_reservation`] or their expiry, and it has a slot in each concurrency limit.
-    ///
-    /// Several requests describe one call, as the descriptors of a gateway do. They get one decision
-    /// and one id. This never waits, like [`Limiter::decide`].
-    ///
-    /// # Errors
-    /// Fails without changing anything if a request or a minimum violates a bound.
-    pub fn reserve(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-        options: &ReserveOptions<'_>,
-    ) -> Result<Reserved<'_>, RequestError> {
-        match self.check_reserve(now_ns, requests, options, false)? {
-            ReserveAnswer::Decided(reserved) => Ok(reserved),
-            ReserveAnswer::Deferred(_) => unreachable!("the reservation may not be deferred"),
-        }
-    }
-
-    /// Like [`Limiter::reserve`], but may defer the reservation as [`Limiter::check`] does.
-    ///
-    /// # Errors
-    /// See [`Limiter::reserve`].
-    pub fn check_reserve(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-        options: &ReserveOptions<'_>,
-        may_defer: bool,
-    ) -> Result<ReserveAnswer<'_>, RequestError> {
-        keeper::expire(&self.state, now_ns);
-        reserve::check(&self.state, now_ns, requests, options, may_defer)
-    }
-
-    /// Like [`Limiter::retry`], for a deferred reservation.
-    pub fn retry_reserve(
-        &self,
-        now_ns: u64,
-        ticket: ReserveTicket,
-        is_last: bool,
-    ) -> ReserveAnswer<'_> {
-        reserve::retry(&self.state, now_ns, ticket, !is_last)
-    }
-
-    /// Cancels a deferred reservation without spending anything.
-    pub fn abandon_reserve(&self, now_ns: u64, ticket: ReserveTicket) {
-        reserve::abandon(&self.state, now_ns, ticket);
-    }
-
-    /// Commits, releases or renews the reservation `id`, which any member may have granted.
-    /// Repeating a call is safe.
-    ///
-    /// # Errors
-    /// Fails without changing anything if a cost's unit is too long or named twice.
-    pub fn settle_reservation(
-        &self,
-        now_ns: u64,
-        id: ReservationId,
-        settlement: &Settlement<'_>,
-    ) -> Result<Settled, RequestError> {
-        keeper::settle(&self.state, now_ns, id, settlement)
-    }
-
-    /// Returns whether `name` is new, and remembers it like an ended reservation. Peers learn of it
-    /// in the next sync round. This makes a debit safe to repeat.
-    pub fn remember_once(&self, now_ns: u64, name: &[u8]) -> bool {
-        keeper::remember_once(&self.state, now_ns, name)
-    }
-
-    /// Bounds the open reservations that this limiter knows, and separately the ended ones. The
-    /// default is [`DEFAULT_RESERVATIONS_MAX`](crate::DEFAULT_RESERVATIONS_MAX).
-    pub fn set_reservations_max(&self, max: usize) {
-        self.state.ledger.lock().counts.max = max as u64;
-    }
-
-    /// Returns the number of reservations, and their counters since startup.
-    pub fn reservation_counts(&self) -> ReservationCounts {
-        self.state.ledger.lock().read_counts()
-    }
-
-    /// Returns the handle that replicates, saves and loads the reservations.
-    pub fn ledger(&self) -> LedgerHandle<'_> {
-        LedgerHandle(&self.state)
-    }
-}
-
 /// # Upkeep and statistics
 impl Limiter {
     /// Drops the idle entries among the next `buckets` buckets, resuming where the last call
@@ -308,6 +220,7 @@ impl Limiter {
     /// [`Limiter::sweep_round`].
     pub fn sweep(&self, now_ns: u64, buckets: usize) {
         self.commands.expire(&self.state, now_ns);
+        self.state.make_space_on_demand(now_ns);
         keeper::sweep(&self.state, now_ns);
         let expired = self.state.store.sweep(now_ns, buckets, &self.state.pin());
         self.state.counters.add(LimiterEvent::Expired, expired);

@@ -1,5 +1,7 @@
 //! The public handle of a member.
 
+mod reservations;
+
 use std::fmt;
 use std::net::UdpSocket;
 use std::ops::ControlFlow;
@@ -11,7 +13,6 @@ use std::time::Duration;
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Plan, Request, RequestError,
-    ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, Settled, Settlement,
     StoreConfig, Ticket, Witness,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -302,81 +303,6 @@ impl Member {
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
         settle::settle(&self.0.shared, &self.0.waiters, ticket, max_wait)
-    }
-
-    /// Reserves the costs of `request` and a slot in each concurrency limit. It waits like
-    /// [`Member::acquire`]. See [`Limiter::reserve`].
-    ///
-    /// # Errors
-    /// See [`CheckError`].
-    pub async fn reserve(
-        &self,
-        request: &Request<'_>,
-        options: &ReserveOptions<'_>,
-        max_wait: Duration,
-    ) -> Result<Reserved<'_>, CheckError> {
-        self.started()?;
-        let (now_ns, requests) = ((self.0.shared.clock.now_ns)(), std::slice::from_ref(request));
-        let answer = self.check_reserve(now_ns, requests, options, !max_wait.is_zero());
-        match answer.map_err(CheckError::Request)? {
-            ReserveAnswer::Decided(reserved) => Ok(reserved),
-            ReserveAnswer::Deferred(ticket) => Ok(self.await_reserve(ticket, max_wait).await),
-        }
-    }
-
-    /// Like [`Member::check`], for a reservation. See [`Limiter::check_reserve`].
-    ///
-    /// # Errors
-    /// Fails without changing anything if a request violates a bound.
-    pub fn check_reserve(
-        &self,
-        now_ns: u64,
-        requests: &[Request<'_>],
-        options: &ReserveOptions<'_>,
-        may_defer: bool,
-    ) -> Result<ReserveAnswer<'_>, RequestError> {
-        let answer = self.limiter().check_reserve(now_ns, requests, options, may_defer);
-        self.0.shared.wake_if_wanted();
-        answer
-    }
-
-    /// Like [`Member::settle`], for a deferred reservation.
-    pub fn await_reserve(
-        &self,
-        ticket: ReserveTicket,
-        max_wait: Duration,
-    ) -> impl Future<Output = Reserved<'_>> + Send {
-        settle::settle(&self.0.shared, &self.0.waiters, ticket, max_wait)
-    }
-
-    /// Commits, releases or renews a reservation that any member has granted. It never waits, and
-    /// repeating it is safe.
-    ///
-    /// # Errors
-    /// See [`CheckError`].
-    pub fn settle_reservation(
-        &self,
-        id: ReservationId,
-        settlement: &Settlement<'_>,
-    ) -> Result<Settled, CheckError> {
-        self.started()?;
-        let now_ns = (self.0.shared.clock.now_ns)();
-        self.settle_reservation_at(now_ns, id, settlement).map_err(CheckError::Request)
-    }
-
-    /// Like [`Member::settle_reservation`], at `now_ns` and also while the node is starting.
-    ///
-    /// # Errors
-    /// Fails without changing anything if a cost is invalid.
-    pub fn settle_reservation_at(
-        &self,
-        now_ns: u64,
-        id: ReservationId,
-        settlement: &Settlement<'_>,
-    ) -> Result<Settled, RequestError> {
-        let settled = self.limiter().settle_reservation(now_ns, id, settlement);
-        self.0.shared.wake_if_wanted();
-        settled
     }
 
     /// Returns whether the node is ready for checks.

@@ -1,0 +1,81 @@
+//! Cuts the estimate of a reservation to what its buckets can grant.
+
+use super::intent::Intent;
+use super::lane::{Counting, LockedRequest, RuleLane};
+use super::stages::Stages;
+use super::why::find_counting;
+use crate::store::LockedShard;
+
+/// The locked buckets of a reservation that has a minimum in one unit.
+pub(super) struct RangeCut<'a, 'l, 'p> {
+    pub(super) stages: Stages<'l, 'p>,
+    pub(super) lanes: &'a mut [RuleLane<'p>],
+    pub(super) shards: &'a mut [LockedShard<'p>],
+    pub(super) unit: u64,
+}
+
+impl<'l: 'p, 'p> RangeCut<'_, 'l, 'p> {
+    /// Lowers the costs in the unit to what is left, but not below `minimum`. Returns that bound.
+    pub(super) fn fit(&mut self, minimum: u64, may_defer: bool) -> u64 {
+        let left = self.least(|probe, locked| probe.read(locked).map(|it| it.remaining));
+        let most = left.max(minimum);
+        self.cut(most);
+        // A member that cannot wait for more grants what its share covers.
+        let is_stuck = |probe: &mut RuleLane<'p>, locked: &mut LockedRequest<'_, 'p>| {
+            probe.test(locked);
+            (probe.is_short() && !(may_defer && probe.is_worth_waiting())).then_some(0)
+        };
+        if self.least(is_stuck) > 0 {
+            return most;
+        }
+        self.release_shares(|cost| cost > minimum);
+        let spendable = self.least(|probe, _| match (&probe.counting, probe.bucket.parameters()) {
+            (Counting::Replicated(share), Some(parameters)) => Some(share.spendable(parameters)),
+            _ => None,
+        });
+        let most = spendable.clamp(minimum, most);
+        self.cut(most);
+        most
+    }
+
+    /// The least value that `read` gives for an enforced limit of the unit. It changes no bucket.
+    fn least(
+        &mut self,
+        read: impl Fn(&mut RuleLane<'p>, &mut LockedRequest<'_, 'p>) -> Option<u64>,
+    ) -> u64 {
+        let (Stages { state, plan, .. }, intent) = (self.stages, &Intent::CHECK);
+        let locked =
+            &mut LockedRequest { state, plan, intent, shards: self.shards, overflow: None };
+        let lanes = self.lanes.iter().filter(|it| counts(it, self.unit) && !it.matched.rule.shadow);
+        let values = lanes.filter_map(|lane| {
+            let mut probe = RuleLane::new(lane.matched);
+            (probe.shard, probe.terms) = (lane.shard, lane.terms);
+            find_counting(&mut probe, locked, lane.terms.is_some());
+            let value = read(&mut probe, locked);
+            probe.close(locked);
+            value
+        });
+        values.min().unwrap_or(u64::MAX)
+    }
+
+    fn cut(&mut self, most: u64) {
+        self.release_shares(|cost| cost > most);
+        for lane in self.lanes.iter_mut().filter(|it| counts(it, self.unit)) {
+            lane.matched.cost = lane.matched.cost.min(most);
+        }
+    }
+
+    /// Ends the share reservations for the costs that `will_change`.
+    fn release_shares(&mut self, will_change: impl Fn(u64) -> bool) {
+        for lane in self.lanes.iter_mut().filter(|it| counts(it, self.unit)) {
+            let cost = lane.matched.cost;
+            if will_change(cost) && std::mem::take(&mut lane.matched.is_reserved) {
+                self.shards[lane.shard].with_replicated(lane.bucket.id, |it| it.release(cost));
+            }
+        }
+    }
+}
+
+fn counts(lane: &RuleLane<'_>, unit: u64) -> bool {
+    lane.matched.rule.unit_id == unit && !lane.matched.rule.has_slots()
+}
