@@ -216,7 +216,7 @@ class _Driver:
 
     def _usable_link(self, route: Route) -> _Link | None:
         link = self._links.get(route)
-        return link if link and not link.is_retired else None
+        return link if link and not link.is_paused else None
 
     async def _resolve(self, exchange: Exchange) -> str | None:
         """Gives the resolver half of the wait. A slower lookup goes on, and serves a later call."""
@@ -237,7 +237,7 @@ class _Link:
     """A connection with any number of frames in flight."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, channel: Channel) -> None:
-        self.is_retired = False
+        self.is_paused = False
         self._loop = loop
         self._channel = channel
         self._fd = channel.socket.fileno()
@@ -272,7 +272,7 @@ class _Link:
 
     def retire(self) -> None:
         """Takes no more frames, and closes the socket after the last one in flight."""
-        self.is_retired = True
+        self.is_paused = True
         if not self._waiting or self._loop.is_closed():
             self._close("lost")
 
@@ -336,11 +336,11 @@ class _Link:
         self._unsent.pop(frame_id, None)
         if not reply.done() and not self._loop.is_closed():
             reply.set_result(outcome)
-        if self.is_retired and not self._waiting:
+        if self.is_paused and not self._waiting:
             self._close("lost")
 
     def _close(self, silence: Silence) -> None:
-        self.is_retired = True
+        self.is_paused = True
         if self._channel.socket.fileno() < 0:
             return
         if not self._loop.is_closed():

@@ -4,7 +4,10 @@
 //! A node sends its ledger when a link begins, and then the changes that it makes itself. A large
 //! ledger flows in the background, as fast as the peer merges it.
 
-use limiter::{BookingStage, LedgerPart, LedgerReader, Members, ReservationRecord, member_id};
+use limiter::{
+    BookingStage, LedgerPart, LedgerReader, Members, ReservationId, ReservationRecord,
+    SlotRestoration, member_id,
+};
 use wire::peer::{LedgerStep, ReservationsFrame, write_ledger_step, write_reservations};
 
 use crate::config::MS;
@@ -16,6 +19,9 @@ use crate::output::{LinkRefusal, encode};
 const OPEN_PARTS_MAX: usize = 4;
 /// This many parts of ended reservations go at once. They precede the backlog with their refunds.
 const FIRST_PARTS_MAX: usize = 16;
+/// A takeover proceeds in steps, because 100,000 reservations at once would look like a failure.
+const ADOPTIONS_MAX: usize = 1_024;
+const ADOPTION_PAUSE_NS: u64 = 20 * MS;
 /// Slots are restored this long after a member returns. Until then, a record from a third node may
 /// be ahead of its keeper's usage.
 const RESTORE_AFTER_NS: u64 = 300 * MS;
@@ -25,8 +31,12 @@ pub(crate) struct LedgerExchange {
     transfers: PerLink<LedgerTransfer>,
     /// Whether some record may lack a keeper. A starting node may have loaded such records.
     has_orphans: bool,
+    /// The reservations that this node has yet to take over, and when it takes the next of them.
+    inheritance: Vec<ReservationId>,
+    adopt_at_ns: u64,
     /// When the limiter next restores its slots from the records.
     restore_at_ns: u64,
+    restoration: SlotRestoration,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +49,14 @@ struct LedgerTransfer {
 
 impl LedgerExchange {
     pub(crate) fn new() -> Self {
-        Self { transfers: PerLink::default(), has_orphans: true, restore_at_ns: 0 }
+        Self {
+            transfers: PerLink::default(),
+            has_orphans: true,
+            inheritance: Vec::new(),
+            adopt_at_ns: 0,
+            restore_at_ns: 0,
+            restoration: SlotRestoration::default(),
+        }
     }
 
     /// Begins the transfer. Its first part precedes the resync, so a reachable peer knows of it.
@@ -98,13 +115,21 @@ impl LedgerExchange {
         cx.limiter.ledger().announce_orphans(cx.now_ns, |it| peers.contains(&it));
     }
 
+    /// Returns when a takeover or a pass over the slots continues. Any poll may begin one.
+    pub(crate) fn due_ns(&self, now_ns: u64) -> Option<u64> {
+        let adopt_ns = (!self.inheritance.is_empty()).then_some(self.adopt_at_ns);
+        let restore_ns = self.restoration.is_running().then_some(self.restore_at_ns);
+        adopt_ns.into_iter().chain(restore_ns).filter(|at_ns| *at_ns > now_ns).min()
+    }
+
     /// Acts while this node has the ledgers and the usage of all members. It restores the slots from
     /// the records. Once the membership `is_stable`, it also takes over: exactly one node then
     /// continues where the last keeper stopped.
     pub(crate) fn poll(&mut self, cx: &NodeContext, members: &Membership, is_stable: bool) {
         let is_settled = cx.elapsed_ns(members.changed_ns()) >= RESTORE_AFTER_NS;
         let restores = is_settled && cx.now_ns >= self.restore_at_ns;
-        let adopts = self.has_orphans && is_stable;
+        let has_work = self.has_orphans || !self.inheritance.is_empty();
+        let adopts = has_work && is_stable && cx.now_ns >= self.adopt_at_ns;
         let has_all =
             || members.is_whole() && self.transfers.select(|it| it.is_receiving).is_empty();
         if !((restores || adopts) && has_all()) {
@@ -112,11 +137,18 @@ impl LedgerExchange {
         }
         let ledger = cx.limiter.ledger();
         if restores {
-            self.restore_at_ns = cx.now_ns.saturating_add(ledger.restore_slots(cx.now_ns));
+            let pause_ns = ledger.restore_slots(cx.now_ns, &mut self.restoration);
+            self.restore_at_ns = cx.now_ns.saturating_add(pause_ns);
         }
         if adopts {
-            self.has_orphans = false;
-            ledger.adopt(cx.now_ns, &peer_ids(members));
+            let peers = peer_ids(members);
+            // Each search reads the whole ledger, so a takeover in progress ends first.
+            if self.inheritance.is_empty() {
+                (self.inheritance, self.has_orphans) = (ledger.inheritance(&peers), false);
+            }
+            let first = self.inheritance.len().saturating_sub(ADOPTIONS_MAX);
+            ledger.adopt(cx.now_ns, &peers, &self.inheritance.split_off(first));
+            self.adopt_at_ns = cx.now_ns.saturating_add(ADOPTION_PAUSE_NS);
         }
     }
 }

@@ -49,7 +49,7 @@ pub use check::why::{Applied, Counted, LimitWhy, Why};
 pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket};
 pub use counters::{Counts, RuleCounts};
 pub use jiff::civil::Weekday;
-pub use keeper::LedgerHandle;
+pub use keeper::{LedgerHandle, SlotRestoration};
 pub use limiter::{Limiter, Usage};
 pub use model::*;
 pub use operator::{About, Act, Banned, Given, Holds, Overridden};

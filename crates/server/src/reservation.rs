@@ -98,7 +98,7 @@ impl Node {
     /// that with its peers.
     pub(crate) fn adopt_reservations(&self) {
         if let Engine::Standalone(limiter) = self.engine() {
-            limiter.ledger().adopt(self.clock().now_ns(), &[]);
+            limiter.ledger().adopt_all(self.clock().now_ns());
             self.expiries().handle_change(limiter);
         }
     }

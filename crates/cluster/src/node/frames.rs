@@ -88,7 +88,7 @@ impl ClusterNode {
             }
             PeerFrame::Acts(commands) => commands::apply(cx, commands),
             PeerFrame::Reservations(frame) => {
-                self.ledgers.handle_frame(cx, members, peer, frame)?
+                self.ledgers.handle_frame(cx, members, peer, frame)?;
             }
             PeerFrame::Clock { unix_ms } => self.clocks.handle_reading(cx.now_ns, peer, unix_ms),
             PeerFrame::Leave => self.remove_members(Members::only(peer), true),

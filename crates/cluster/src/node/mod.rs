@@ -189,6 +189,7 @@ impl ClusterNode {
             forget::due_ns(cx, members).filter(|_| is_synced),
             self.resyncs.due_ns(cx.now_ns, members),
             self.snapshots.due_ns(),
+            self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
             self.replication.credits().due_ns(),
             self.lifecycle.due_ns(cx.now_ns, members),

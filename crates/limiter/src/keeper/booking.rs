@@ -22,7 +22,7 @@ impl<'a> Bookkeeper<'a> {
     /// Does what is due for `entry` if this process keeps it. Returns whether the record changed.
     pub(super) fn catch_up(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) -> bool {
         let record = &mut entry.record;
-        if !entry.is_kept || ledger.is_retired || record.booking.stage == BookingStage::Settled {
+        if !entry.is_kept || ledger.is_paused || record.booking.stage == BookingStage::Settled {
             return false;
         }
         if record.closing.is_some() {

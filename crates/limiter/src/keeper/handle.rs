@@ -1,11 +1,11 @@
 //! Passes the records of reservations to peers, the storage and the next process, and takes them back.
 
 use super::booking::Bookkeeper;
-use super::slots;
+use super::slots::SlotRestoration;
 use crate::ledger::{ChangeOrigin, LedgerEntry, LedgerTable};
 use crate::model::{
-    BookingStage, BucketId, LedgerPart, LedgerReader, ReservationRecord, SaveScope, When,
-    rendezvous,
+    BookingStage, BucketId, LedgerPart, LedgerReader, ReservationId, ReservationRecord, SaveScope,
+    When, rendezvous,
 };
 use crate::state::LimiterState;
 
@@ -126,19 +126,19 @@ impl LedgerHandle<'_> {
     }
 
     /// Makes a member count a slot for each open reservation, until the end of its lease. This frees
-    /// no slot. Returns the time until the next call is due, in ns.
+    /// no slot. Each call does a bounded step, and returns the nanoseconds until the next is due.
     ///
     /// The member must have the records and the usage of all others.
-    pub fn restore_slots(self, now_ns: u64) -> u64 {
-        slots::restore(self.0, now_ns, PART_RECORDS)
+    pub fn restore_slots(self, now_ns: u64, progress: &mut SlotRestoration) -> u64 {
+        progress.step(self.0, now_ns)
     }
 
-    /// Stops or resumes all settling and expiring on a standalone node, whose successor has the
-    /// records. The successor would otherwise get buckets that lack its own refunds. A member's
-    /// successor waits until this process has left, so a member continues.
-    pub fn set_retired(self, is_retired: bool) {
+    /// Stops or resumes all settling and expiring on a standalone node. Only one of the two
+    /// processes of a restart may do that, or its buckets would overwrite the other's refunds. A
+    /// member's successor waits until this process has left, so a member is not affected.
+    pub fn set_paused(self, is_paused: bool) {
         let mut ledger = self.0.ledger.lock();
-        ledger.is_retired = is_retired && ledger.member.is_none();
+        ledger.is_paused = is_paused && ledger.member.is_none();
     }
 
     /// Sends the peers all records whose keeper is not a member, because the one that takes them
@@ -153,33 +153,50 @@ impl LedgerHandle<'_> {
         }
     }
 
-    /// Makes this process the keeper of the records that an earlier process of this node kept, and
-    /// of its part of those whose keeper is not among `peers`. It applies what is due for them.
+    /// Returns the reservations that this process must take over: those that an earlier process of
+    /// this node kept, and its part of those whose keeper is not among `peers`.
     ///
     /// A member must have the records of all `peers`, which are all other members.
-    pub fn adopt(self, now_ns: u64, peers: &[u64]) {
+    pub fn inheritance(self, peers: &[u64]) -> Vec<ReservationId> {
+        let ledger = self.0.ledger.lock();
+        ledger.select(|entry| is_inherited(entry, ledger.keeper(), peers))
+    }
+
+    /// Makes this process the keeper of those `ids` that are still in its [`Self::inheritance`], and
+    /// applies what is due for them.
+    pub fn adopt(self, now_ns: u64, peers: &[u64], ids: &[ReservationId]) {
         let plan = self.0.pin();
         let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };
-        let me = self.0.ledger.lock().keeper();
-        let is_heir = |ReservationRecord { id, booking, .. }: &ReservationRecord| {
-            let tag = id.to_bytes().last_chunk().copied().map(u64::from_le_bytes);
-            let rank = |member| (rendezvous(member, tag.expect("an id has 16 bytes")), member);
-            booking.keeper == me || peers.iter().all(|peer| rank(*peer) < rank(me))
-        };
-        let is_peer = |member| peers.contains(&member);
-        let is_mine = |entry: &LedgerEntry| is_orphan(entry, is_peer) && is_heir(&entry.record);
-        let orphans = self.0.ledger.lock().select(is_mine);
-        for id in orphans {
+        for id in ids {
             let mut ledger = self.0.ledger.lock();
-            let Some(mut entry) = ledger.take(now_ns, id) else { continue };
-            let booking = &mut entry.record.booking;
-            (booking.keeper, booking.revision) = (me, booking.revision.saturating_add(1));
-            entry.is_kept = true;
-            keeper.catch_up(&mut ledger, &mut entry);
-            ledger.counts.adopted += 1;
-            ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
+            let me = ledger.keeper();
+            if ledger.find(*id).is_some_and(|entry| is_inherited(entry, me, peers))
+                && let Some(mut entry) = ledger.take(now_ns, *id)
+            {
+                let booking = &mut entry.record.booking;
+                // A standalone node's previous process may still send a newer revision.
+                let step = u32::from(ledger.member.is_some());
+                (booking.keeper, booking.revision) = (me, booking.revision.saturating_add(step));
+                entry.is_kept = true;
+                keeper.catch_up(&mut ledger, &mut entry);
+                ledger.counts.adopted += 1;
+                ledger.put(now_ns, entry, Some(ChangeOrigin::Here));
+            }
         }
     }
+
+    /// Makes a standalone node the keeper of all its records.
+    pub fn adopt_all(self, now_ns: u64) {
+        self.adopt(now_ns, &[], &self.inheritance(&[]));
+    }
+}
+
+/// Whether `entry` is an orphan that falls to the member `me`. The others rank by its id.
+fn is_inherited(entry: &LedgerEntry, me: u64, peers: &[u64]) -> bool {
+    let tag = entry.record.id.to_bytes().last_chunk().copied().map(u64::from_le_bytes);
+    let rank = |member| (rendezvous(member, tag.expect("an id has 16 bytes")), member);
+    is_orphan(entry, |member| peers.contains(&member))
+        && (entry.record.booking.keeper == me || peers.iter().all(|peer| rank(*peer) < rank(me)))
 }
 
 /// Takes the entry of `record` out of the ledger and merges the two. `None` drops the record.

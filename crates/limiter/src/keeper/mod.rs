@@ -9,6 +9,7 @@ mod handle;
 mod slots;
 
 pub use handle::LedgerHandle;
+pub use slots::SlotRestoration;
 
 use self::booking::Bookkeeper;
 use crate::ledger::{ChangeOrigin, LedgerEntry};

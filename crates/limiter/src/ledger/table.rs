@@ -29,8 +29,8 @@ pub(crate) struct LedgerTable {
     /// All others, by the time at which they ended.
     ended: BTreeSet<(u64, ReservationId)>,
     ids: IdIssuer,
-    /// The next process is the keeper now. See [`crate::LedgerHandle::set_retired`].
-    pub(crate) is_retired: bool,
+    /// The other process of a restart is the keeper. See [`crate::LedgerHandle::set_paused`].
+    pub(crate) is_paused: bool,
     pub(crate) feeds: LedgerFeeds,
     /// `open` and `ended` are filled in on reading.
     pub(crate) counts: ReservationCounts,
@@ -71,7 +71,7 @@ impl LedgerTable {
             open: BTreeSet::new(),
             ended: BTreeSet::new(),
             ids: IdIssuer::new(secret),
-            is_retired: false,
+            is_paused: false,
             feeds,
             counts: ReservationCounts {
                 max: DEFAULT_RESERVATIONS_MAX as u64,
@@ -230,7 +230,7 @@ impl LedgerTable {
 
     /// The open reservation that expires or is forgotten next, and when.
     pub(crate) fn next_due(&self) -> Option<(u64, ReservationId)> {
-        self.open.first().copied().filter(|_| !self.is_retired)
+        self.open.first().copied().filter(|_| !self.is_paused)
     }
 
     pub(crate) fn is_full(&self) -> bool {

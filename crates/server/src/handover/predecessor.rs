@@ -64,7 +64,8 @@ impl Predecessor {
         if !self.has_same_secret(node) {
             tracing::warn!("the secret has changed, so usage and key overrides start afresh");
         }
-        let mut passes = 0;
+        let (mut passes, ledger) = (0, node.limiter().ledger());
+        ledger.set_paused(true);
         loop {
             match self.receive(node, LoadMode::Replace).await? {
                 HandoverStep::CatchUp => {
@@ -73,9 +74,12 @@ impl Predecessor {
                     if passes == 2 && node.storage().is_some() {
                         storage::track(node.limiter());
                     }
+                    // Little is then left to adopt while the clients wait.
+                    node.adopt_reservations();
                     self.channel.send(&HandoverStep::CaughtUp, None).await?;
                 }
                 HandoverStep::TakeOver => {
+                    ledger.set_paused(false);
                     node.adopt_reservations();
                     return Ok(());
                 }

@@ -100,7 +100,7 @@ fn the_next_process_settles_what_is_open_and_returns_only_units_that_were_saved(
     spend(&new, START, 300);
     assert_eq!(commit(&new, START, ids[1], 40), SettleOutcome::Pending);
     assert_eq!(left(&new, START), [600, 700]);
-    new.ledger().adopt(START, &[]);
+    new.ledger().adopt_all(START);
     assert_eq!(release(&new, START, ids[0]), SettleOutcome::Repeated);
     assert_eq!(left(&new, START), [660, 700]);
 }
@@ -145,14 +145,14 @@ fn the_next_process_forgets_the_oldest_first() {
 }
 
 #[test]
-fn a_retired_process_changes_no_bucket() {
+fn a_paused_keeper_changes_no_bucket() {
     let limiter = daily();
     let id = reserve(&limiter, START, 100).unwrap();
-    limiter.ledger().set_retired(true);
+    limiter.ledger().set_paused(true);
     assert_eq!(limiter.next_expiry_ns(), None);
     commit(&limiter, START, id, 40);
     assert_eq!(left(&limiter, START), [900]);
-    limiter.ledger().set_retired(false);
+    limiter.ledger().set_paused(false);
     limiter.sweep(START + 60 * SECOND, 0);
     assert_eq!(left(&limiter, START + 60 * SECOND), [960]);
 }
