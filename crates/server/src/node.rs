@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use limiter::{Freshness, Limiter, Wait};
+use limiter::{Decision, Freshness, Limiter, Wait};
 
 use crate::admin::Admin;
 use crate::audit::AuditHandle;
@@ -331,6 +331,22 @@ impl Node {
     /// Sets the readiness. A node still reports `Starting` until it has the cluster's usage.
     pub fn set_readiness(&self, readiness: NodeReadiness) {
         self.readiness.store(readiness as u8, Ordering::Release);
+    }
+
+    /// Logs a denial. Operators select these lines by this module's name.
+    pub(crate) fn log_denial(&self, listener: ListenerKind, decision: &Decision<'_>, key: &[u8]) {
+        tracing::debug!(
+            door = listener.as_str(),
+            limit = decision.verdict.limit_name,
+            reason = decision.verdict.reason.as_str(),
+            key = %self.shown_key(key),
+            "denied"
+        );
+    }
+
+    /// Copies `key` if [`Self::log_denial`] will need it.
+    pub(crate) fn key_for_log(key: &[u8]) -> Vec<u8> {
+        if tracing::enabled!(tracing::Level::DEBUG) { key.to_vec() } else { Vec::new() }
     }
 
     /// `key` as logs may show it.

@@ -132,16 +132,6 @@ impl Node {
         }
     }
 
-    pub(crate) fn log_denial(&self, listener: ListenerKind, decision: &Decision<'_>, key: &[u8]) {
-        tracing::debug!(
-            door = listener.as_str(),
-            limit = decision.verdict.limit_name,
-            reason = decision.verdict.reason.as_str(),
-            key = %self.shown_key(key),
-            "denied"
-        );
-    }
-
     /// Counts a check that was not decided.
     pub(crate) fn count_undecided(&self, listener: ListenerKind, fault: ListenerFault) {
         self.counters().count_check(listener, CheckOutcome::Error);
@@ -170,8 +160,7 @@ impl<'n> DeferredGuard<'n> {
         bucket: BucketId,
         key: &[u8],
     ) -> Self {
-        // Only the debug log needs the key, so avoid the copy otherwise.
-        let key = if tracing::enabled!(tracing::Level::DEBUG) { key.to_vec() } else { Vec::new() };
+        let key = Node::key_for_log(key);
         Self { node, listener, key: Some(key), _waiter: node.waiting().enter(bucket) }
     }
 
