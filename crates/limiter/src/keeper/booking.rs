@@ -22,7 +22,13 @@ impl<'a> Bookkeeper<'a> {
     /// Does what is due for `entry` if this process keeps it. Returns whether the record changed.
     pub(super) fn catch_up(self, ledger: &mut LedgerTable, entry: &mut LedgerEntry) -> bool {
         let record = &mut entry.record;
-        if !entry.is_kept || ledger.is_paused || record.booking.stage == BookingStage::Settled {
+        if !entry.is_kept || record.booking.stage == BookingStage::Settled {
+            return false;
+        }
+        if let Some(postponed) = &mut ledger.paused {
+            if record.closing.is_some() || record.expiry.version > record.booking.renewed {
+                postponed.insert(record.id);
+            }
             return false;
         }
         if record.closing.is_some() {

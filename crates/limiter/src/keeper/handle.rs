@@ -133,12 +133,27 @@ impl LedgerHandle<'_> {
         progress.step(self.0, now_ns)
     }
 
-    /// Stops or resumes all settling and expiring on a standalone node. Only one of the two
-    /// processes of a restart may do that, or its buckets would overwrite the other's refunds. A
-    /// member's successor waits until this process has left, so a member is not affected.
-    pub fn set_paused(self, is_paused: bool) {
+    /// Stops all settling and expiring on a standalone node. Only one of the two processes of a
+    /// restart may do that, or its buckets would overwrite the other's refunds. A member's successor
+    /// waits until this process has left, so a member is not affected.
+    pub fn pause(self) {
         let mut ledger = self.0.ledger.lock();
-        ledger.is_paused = is_paused && ledger.member.is_none();
+        if ledger.member.is_none() {
+            ledger.paused.get_or_insert_default();
+        }
+    }
+
+    /// Ends a [pause](Self::pause), and applies the settlements that were noted meanwhile.
+    pub fn resume(self, now_ns: u64) {
+        let plan = self.0.pin();
+        let keeper = Bookkeeper { state: self.0, plan: &plan, now_ns };
+        let mut ledger = self.0.ledger.lock();
+        for id in ledger.paused.take().into_iter().flatten() {
+            if let Some(mut entry) = ledger.take(now_ns, id) {
+                let has_changed = keeper.catch_up(&mut ledger, &mut entry);
+                ledger.put(now_ns, entry, has_changed.then_some(ChangeOrigin::Here));
+            }
+        }
     }
 
     /// Sends the peers all records whose keeper is not a member, because the one that takes them

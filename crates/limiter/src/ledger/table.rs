@@ -29,8 +29,9 @@ pub(crate) struct LedgerTable {
     /// All others, by the time at which they ended.
     ended: BTreeSet<(u64, ReservationId)>,
     ids: IdIssuer,
-    /// The other process of a restart is the keeper. See [`crate::LedgerHandle::set_paused`].
-    pub(crate) is_paused: bool,
+    /// While the other process of a restart is the keeper: the reservations with a settlement that
+    /// waits for this one. See [`crate::LedgerHandle::pause`].
+    pub(crate) paused: Option<BTreeSet<ReservationId>>,
     pub(crate) feeds: LedgerFeeds,
     /// `open` and `ended` are filled in on reading.
     pub(crate) counts: ReservationCounts,
@@ -71,7 +72,7 @@ impl LedgerTable {
             open: BTreeSet::new(),
             ended: BTreeSet::new(),
             ids: IdIssuer::new(secret),
-            is_paused: false,
+            paused: None,
             feeds,
             counts: ReservationCounts {
                 max: DEFAULT_RESERVATIONS_MAX as u64,
@@ -230,7 +231,7 @@ impl LedgerTable {
 
     /// The open reservation that expires or is forgotten next, and when.
     pub(crate) fn next_due(&self) -> Option<(u64, ReservationId)> {
-        self.open.first().copied().filter(|_| !self.is_paused)
+        self.open.first().copied().filter(|_| self.paused.is_none())
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -65,7 +65,7 @@ impl Predecessor {
             tracing::warn!("the secret has changed, so usage and key overrides start afresh");
         }
         let (mut passes, ledger) = (0, node.limiter().ledger());
-        ledger.set_paused(true);
+        ledger.pause();
         loop {
             match self.receive(node, LoadMode::Replace).await? {
                 HandoverStep::CatchUp => {
@@ -79,7 +79,7 @@ impl Predecessor {
                     self.channel.send(&HandoverStep::CaughtUp, None).await?;
                 }
                 HandoverStep::TakeOver => {
-                    ledger.set_paused(false);
+                    ledger.resume(clock::node_ns());
                     node.adopt_reservations();
                     return Ok(());
                 }

@@ -111,7 +111,7 @@ impl<'n> Successor<'n> {
 
     /// Sends the last changes, and waits until the new process serves. The listeners are paused.
     pub(crate) async fn take_over(&mut self) -> io::Result<()> {
-        self.limiter.ledger().set_paused(true);
+        self.limiter.ledger().pause();
         let switch = async {
             self.send_changes().await?;
             self.channel.send(&HandoverStep::TakeOver, None).await?;
@@ -183,7 +183,7 @@ impl Drop for Successor<'_> {
             let _ = self.child.wait();
             self.limiter.saver().untrack(clock::node_ns(), SaveScope::All);
             self.limiter.ledger().untrack(LedgerReader::Successor);
-            self.limiter.ledger().set_paused(false);
+            self.limiter.ledger().resume(clock::node_ns());
         }
     }
 }

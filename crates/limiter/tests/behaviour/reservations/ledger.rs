@@ -145,14 +145,13 @@ fn the_next_process_forgets_the_oldest_first() {
 }
 
 #[test]
-fn a_paused_keeper_changes_no_bucket() {
+fn a_paused_keeper_changes_no_bucket_until_it_resumes() {
     let limiter = daily();
     let id = reserve(&limiter, START, 100).unwrap();
-    limiter.ledger().set_paused(true);
+    limiter.ledger().pause();
     assert_eq!(limiter.next_expiry_ns(), None);
     commit(&limiter, START, id, 40);
     assert_eq!(left(&limiter, START), [900]);
-    limiter.ledger().set_paused(false);
-    limiter.sweep(START + 60 * SECOND, 0);
-    assert_eq!(left(&limiter, START + 60 * SECOND), [960]);
+    limiter.ledger().resume(START);
+    assert_eq!(left(&limiter, START), [960]);
 }
