@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::downloaded;
 use crate::client_contract::{Adapter, Contract, assert_has, one};
 use crate::examples::{WebExample, node};
-use crate::support::fleet::{await_left, left};
+use crate::support::fleet::await_left;
 use crate::support::http::request_bytes;
 use crate::support::network::command_on;
 use crate::support::process::{self, Background};
@@ -148,7 +148,8 @@ fn a_commit_reaches_the_next_node_and_charges_once(open: OpenAdapter<'_>) {
     nodes[0].signal(Signal::CONT);
     assert_has(&settled, json!({"outcome": "pending", "accepted": true}));
     await_left(&nodes[1], "k", 960);
-    assert_eq!(left(&nodes[0], "k"), 960);
+    // The resumed node reports its partition quota until it has reached its peer again.
+    await_left(&nodes[0], "k", 960);
 }
 
 fn is_node_client_built() -> bool {
