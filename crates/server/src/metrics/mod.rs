@@ -390,7 +390,11 @@ mod tests {
     fn every_series_starts_at_zero() {
         let lines = lines(&Node::with_burst(1));
         for expected in [
-            "rlnode_build_info{version=\"0.1.0\",node=\"test\"} 1",
+            concat!(
+                "rlnode_build_info{version=\"",
+                env!("CARGO_PKG_VERSION"),
+                "\",node=\"test\"} 1"
+            ),
             "rlnode_decisions_total{limit=\"per-key\",outcome=\"denied\"} 0",
             "rlnode_units_total{limit=\"per-key\"} 0",
             "rlnode_unmatched_total 0",
