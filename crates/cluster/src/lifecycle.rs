@@ -1,6 +1,6 @@
 //! The node's own state as its clients see it: readiness, freshness and leaving.
 
-use limiter::Freshness;
+use limiter::{Freshness, RoundTrip};
 use wire::peer::write_leave;
 
 use crate::Readiness;
@@ -16,8 +16,6 @@ const READY_WAIT_NS: u64 = 2 * SECOND;
 /// Decisions are stale if a reachable peer is silent for this long, and for two sync intervals.
 /// Pings arrive every 100 ms, and one may be late.
 const STALE_NS: u64 = 250 * MS;
-/// The time that a process on a busy machine may need to react to a frame.
-const SCHEDULING_DELAY_NS: u64 = 3 * MS;
 /// How long a leaving node tries to replicate its remaining usage.
 const LEAVE_TIMEOUT_NS: u64 = SECOND;
 const LEAVE_POLL_NS: u64 = 10 * MS;
@@ -104,16 +102,18 @@ impl Lifecycle {
         sender: &BatchSender,
         is_synced: bool,
     ) {
-        let (mut silent_ns, mut rtt_ns, mut all_read_reservations) = (0, 0, true);
+        let (mut silent_ns, mut all_read_reservations) = (0, true);
+        let mut slowest = RoundTrip::default();
         for (peer, link) in members.links().filter(|(peer, _)| members.reachable().contains(*peer))
         {
             silent_ns = silent_ns.max(cx.elapsed_ns(link.heard_ns));
-            rtt_ns = rtt_ns.max(sender.estimated_rtt_ns(peer));
+            let RoundTrip { least_ns, smoothed_ns } = sender.round_trip(peer);
+            slowest.least_ns = slowest.least_ns.max(least_ns);
+            slowest.smoothed_ns = slowest.smoothed_ns.max(smoothed_ns);
             all_read_reservations &= link.greeting.reads_reservations;
         }
         cx.limiter.sync_state().set_keeps_units(all_read_reservations);
-        // The margin keeps a client that obeys `retry_after` from returning too early.
-        cx.limiter.sync_state().set_round_trip(rtt_ns + rtt_ns / 2 + SCHEDULING_DELAY_NS);
+        cx.limiter.sync_state().set_round_trip(slowest);
         let freshness = if !is_synced {
             (Freshness::Starting, 0)
         } else if !members.is_whole() {

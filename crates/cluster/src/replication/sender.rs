@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limiter::{Delta, Members, When};
+use limiter::{Delta, Members, RoundTrip, When};
 use wire::peer::{BATCH_DELTAS_MAX, BatchWriter, RESYNC_SUMS_MAX, write_resync, write_timed_sums};
 
 use super::credit::Credits;
@@ -30,7 +30,8 @@ struct PeerAcks {
     acked: u64,
     /// The smoothed time from a batch to its acknowledgement, once measured.
     rtt_ns: Option<u64>,
-    handshake_rtt_ns: u64,
+    /// The shortest such time, or that of the handshake.
+    least_rtt_ns: u64,
     /// Present if the peer cannot decode reservations.
     prepaid: Option<Prepaid>,
 }
@@ -58,10 +59,14 @@ impl BatchSender {
         self.peers[peer].rtt_ns
     }
 
-    /// Like [`BatchSender::rtt_ns`], but starts with the round trip of the handshake.
-    pub(crate) fn estimated_rtt_ns(&self, peer: u8) -> u64 {
-        let acks = &self.peers[peer];
-        acks.rtt_ns.unwrap_or(acks.handshake_rtt_ns)
+    /// Returns the round trip to `peer`. Until a batch is acknowledged, the handshake gives an
+    /// estimate but no lower bound, because nodes are busy when they start.
+    pub(crate) fn round_trip(&self, peer: u8) -> RoundTrip {
+        let PeerAcks { rtt_ns, least_rtt_ns, .. } = self.peers[peer];
+        match rtt_ns {
+            Some(smoothed_ns) => RoundTrip { least_ns: least_rtt_ns, smoothed_ns },
+            None => RoundTrip { least_ns: 0, smoothed_ns: least_rtt_ns },
+        }
     }
 
     /// Returns the slowest peer if the log exceeds its bound.
@@ -80,7 +85,8 @@ impl BatchSender {
 
     pub(super) fn add_link(&mut self, members: &Membership, peer: u8, handshake_rtt_ns: u64) {
         let prepaid = (!members.link(peer).greeting.reads_reservations).then(Prepaid::default);
-        let acks = PeerAcks { acked: self.next_seq, rtt_ns: None, handshake_rtt_ns, prepaid };
+        let (acked, least_rtt_ns) = (self.next_seq, handshake_rtt_ns);
+        let acks = PeerAcks { acked, rtt_ns: None, least_rtt_ns, prepaid };
         self.peers.insert(peer, acks);
     }
 
@@ -194,6 +200,7 @@ impl BatchSender {
             // Each sample weighs one eighth, as in TCP.
             let smoothed = |old_ns: u64| old_ns - old_ns / 8 + sample_ns / 8;
             acks.rtt_ns = Some(acks.rtt_ns.map_or(sample_ns, smoothed));
+            acks.least_rtt_ns = acks.least_rtt_ns.min(sample_ns);
         }
         self.settle(cx, members);
     }

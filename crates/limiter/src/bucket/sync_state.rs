@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::larger::LargerParameters;
 use super::parameters::Parameters;
-use crate::model::{BucketId, Freshness, ShareCounts, Slot, Wait};
+use crate::model::{BucketId, Freshness, RoundTrip, ShareCounts, Slot, Wait};
 
 /// The values that a member's checks and its sync thread exchange.
 #[derive(Debug)]
@@ -31,8 +31,9 @@ pub struct SyncState {
     exchange_ns: AtomicU64,
     /// The earliest time of the next early flush.
     early_from_ns: AtomicU64,
-    /// The acknowledgement time of the slowest peer.
-    round_trip_ns: AtomicU64,
+    /// The two parts of the [`RoundTrip`].
+    least_ns: AtomicU64,
+    smoothed_ns: AtomicU64,
     /// The end of the sync thread's lease.
     alive_until_ns: AtomicU64,
     /// Freshness in the upper half, age in milliseconds in the lower.
@@ -72,7 +73,8 @@ impl SyncState {
             keeps_units: AtomicBool::new(true),
             exchange_ns: AtomicU64::new(0),
             early_from_ns: AtomicU64::new(0),
-            round_trip_ns: AtomicU64::new(0),
+            least_ns: AtomicU64::new(0),
+            smoothed_ns: AtomicU64::new(0),
             alive_until_ns: AtomicU64::new(u64::MAX),
             freshness: AtomicU64::new((Freshness::Starting as u64) << 32),
             events: Default::default(),
@@ -155,13 +157,21 @@ impl SyncState {
     }
 
     fn plus_round_trip(&self, wait_ns: u64) -> Wait {
-        Wait::from_ns(wait_ns.saturating_add(self.round_trip_ns.load(Ordering::Relaxed)))
+        Wait::from_ns(wait_ns.saturating_add(self.round_trip().with_margin_ns()))
     }
 
-    /// Sets the acknowledgement time of the slowest reachable peer. It extends `retry_after` for
-    /// clients that must wait for an acknowledgement.
-    pub fn set_round_trip(&self, ns: u64) {
-        self.round_trip_ns.store(ns, Ordering::Relaxed);
+    /// Returns the round trip to the slowest reachable peer.
+    pub fn round_trip(&self) -> RoundTrip {
+        RoundTrip {
+            least_ns: self.least_ns.load(Ordering::Relaxed),
+            smoothed_ns: self.smoothed_ns.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Sets that round trip. It extends `retry_after` for clients that need an acknowledgement.
+    pub fn set_round_trip(&self, round_trip: RoundTrip) {
+        self.least_ns.store(round_trip.least_ns, Ordering::Relaxed);
+        self.smoothed_ns.store(round_trip.smoothed_ns, Ordering::Relaxed);
     }
 
     /// Returns the time set by [`Self::set_exchange`].

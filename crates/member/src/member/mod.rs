@@ -13,7 +13,7 @@ use std::time::Duration;
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Plan, Request, RequestError,
-    StoreConfig, Ticket, Witness,
+    RoundTrip, StoreConfig, Ticket, Witness,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -303,6 +303,20 @@ impl Member {
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
         settle::settle(&self.0.shared, &self.0.waiters, ticket, max_wait)
+    }
+
+    /// Returns the measured round trip to the slowest reachable peer. This is cheap enough to call
+    /// for every check.
+    #[must_use]
+    pub fn round_trip(&self) -> RoundTrip {
+        self.limiter().sync_state().round_trip()
+    }
+
+    /// Returns the `max_wait` that this cluster needs at its current distance and load. A check
+    /// that gets it is not denied merely because the peers are far away.
+    #[must_use]
+    pub fn wait_needed(&self) -> Duration {
+        Duration::from_nanos(self.round_trip().wait_needed_ns())
     }
 
     /// Returns whether the node is ready for checks.
