@@ -14,14 +14,11 @@ use limiter::{Bucket, Delta, StorePart};
 use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::membership::Membership;
-use crate::replication::{IncomingBatch, Replication, STABLE_AFTER_NS};
+use crate::replication::{IncomingBatch, Replication};
 
 const STEP_EVERY_NS: u64 = 200 * MS;
 /// The levels per step. That makes 20,000 levels, or 400 kB, per second and peer.
 const STEP_LEVELS_MAX: usize = 4_096;
-/// A bucket is quiet after this long without usage. By then, a sender has either reached all of its
-/// peers or lost one.
-const QUIET_NS: u64 = SECOND;
 const RETRY_EVERY_NS: u64 = SECOND;
 /// The maximum number of buckets to retry. Further ones wait for the next membership change.
 const WAITING_MAX: usize = 65_536;
@@ -61,13 +58,13 @@ impl LevelComparison {
             return false;
         }
         self.step_at_ns = cx.now_ns + STEP_EVERY_NS;
-        self.granted_ns.retain(|_, at_ns| cx.elapsed_ns(*at_ns) < QUIET_NS);
+        self.granted_ns.retain(|_, at_ns| cx.elapsed_ns(*at_ns) < cx.timeouts.quiet_ns());
         if !members.is_whole() || members.size() == 1 {
             return false;
         }
         if replication.may_double_count() {
             let turn = members.names().iter().filter(|name| **name < cx.config.node).count() as u64;
-            return cx.elapsed_ns(members.changed_ns()) > STABLE_AFTER_NS + turn * TURN_NS;
+            return cx.elapsed_ns(members.changed_ns()) > cx.timeouts.stable_ns() + turn * TURN_NS;
         }
         if replication.is_stable(cx, members) {
             let mut levels = self.next_levels(cx, members);
@@ -154,10 +151,10 @@ impl LevelComparison {
             return;
         }
         let buckets = levels.iter().map(|level| level.bucket);
-        let unused =
-            replication.received().unused_since(cx.now_ns.saturating_sub(QUIET_NS), buckets);
+        let since_ns = cx.now_ns.saturating_sub(cx.timeouts.quiet_ns());
+        let unused = replication.received().unused_since(since_ns, buckets);
         levels.retain(|&Delta { bucket, .. }| {
-            let is_quiet = unused.contains(&bucket) && !self.has_recent_grant(cx.now_ns, bucket);
+            let is_quiet = unused.contains(&bucket) && !self.has_grant_after(since_ns, bucket);
             if is_quiet {
                 on_quiet(&mut self.waiting, bucket);
             } else {
@@ -175,9 +172,9 @@ impl LevelComparison {
         }
     }
 
-    fn has_recent_grant(&self, now_ns: u64, bucket: Bucket) -> bool {
+    fn has_grant_after(&self, since_ns: u64, bucket: Bucket) -> bool {
         let granted_ns = self.granted_ns.get(&bucket).copied().max(self.overflowed_ns);
-        granted_ns.is_some_and(|at_ns| now_ns.saturating_sub(at_ns) < QUIET_NS)
+        granted_ns.is_some_and(|at_ns| at_ns > since_ns)
     }
 
     fn retry_later(&mut self, bucket: Bucket) {
@@ -214,13 +211,10 @@ mod tests {
     fn a_grant_delays_its_own_bucket_and_too_many_delay_all() {
         let mut comparison = LevelComparison::default();
         let bucket = |hash| Bucket { slot: 0, hash };
-        (1..=WAITING_MAX as u64).for_each(|hash| comparison.record_grant(0, bucket(hash)));
-        assert_eq!([0, 1].map(|hash| comparison.has_recent_grant(0, bucket(hash))), [false, true]);
-        comparison.record_grant(0, bucket(u64::MAX));
-        assert_eq!(
-            [0, QUIET_NS].map(|ns| comparison.has_recent_grant(ns, bucket(0))),
-            [true, false]
-        );
+        (1..=WAITING_MAX as u64).for_each(|hash| comparison.record_grant(1, bucket(hash)));
+        assert_eq!([0, 1].map(|hash| comparison.has_grant_after(0, bucket(hash))), [false, true]);
+        comparison.record_grant(1, bucket(u64::MAX));
+        assert_eq!([0, 1].map(|ns| comparison.has_grant_after(ns, bucket(0))), [true, false]);
     }
 
     #[test]

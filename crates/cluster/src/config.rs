@@ -10,7 +10,7 @@ pub struct NodeSettings {
     pub node: String,
     /// The cluster's name. Nodes of another cluster are refused.
     pub cluster: String,
-    /// The node's region, for display only. It may be empty.
+    /// The node's region, which may be empty. A joining node prefers a snapshot from its own.
     pub region: String,
     /// The cluster's secret. It never leaves the node: peers see a digest.
     pub secret: [u8; 16],
@@ -26,6 +26,11 @@ pub struct NodeSettings {
     /// nanoseconds. A shorter time gives the survivors the full limit sooner. A longer time keeps
     /// the partition quotas exact through longer partitions.
     pub forget_after_ns: u64,
+    /// How long a peer may be silent, or leave a batch unacknowledged, before it is lost, in
+    /// nanoseconds. A longer time survives more packet loss, and notices a partition later. It is
+    /// clamped to the range from [`crate::DEFAULT_FAILURE_TIMEOUT_NS`] to
+    /// [`crate::FAILURE_TIMEOUT_NS_MAX`].
+    pub failure_timeout_ns: u64,
 }
 
 /// Omits the secret.
@@ -39,6 +44,7 @@ impl fmt::Debug for NodeSettings {
             .field("expect", &self.expect)
             .field("ready_early", &self.ready_early)
             .field("forget_after_ns", &self.forget_after_ns)
+            .field("failure_timeout_ns", &self.failure_timeout_ns)
             .finish_non_exhaustive()
     }
 }
@@ -69,6 +75,3 @@ impl Identity {
 
 pub(crate) const MS: u64 = 1_000_000;
 pub(crate) const SECOND: u64 = 1_000 * MS;
-/// A peer is lost if it is silent, or leaves a batch unacknowledged, for this long. A busy machine
-/// responds sooner, and a partition goes unnoticed for only a fraction of a second's usage.
-pub(crate) const FAILURE_TIMEOUT_NS: u64 = 500 * MS;

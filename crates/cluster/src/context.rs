@@ -5,11 +5,13 @@ use std::sync::Arc;
 use limiter::Limiter;
 
 use crate::output::Outbox;
+use crate::timeouts::PeerTimeouts;
 use crate::{Counts, NodeSettings};
 
 #[derive(Debug)]
 pub(crate) struct NodeContext {
     pub(crate) config: NodeSettings,
+    pub(crate) timeouts: PeerTimeouts,
     /// The random, nonzero id of this run of the node.
     pub(crate) incarnation: u64,
     pub(crate) limiter: Arc<Limiter>,

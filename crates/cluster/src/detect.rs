@@ -3,22 +3,19 @@
 use limiter::Members;
 
 use crate::Cause;
-use crate::config::{FAILURE_TIMEOUT_NS, MS, SECOND};
+use crate::config::SECOND;
 use crate::membership::{Membership, PROBATION_NS, PeerLink};
 use crate::replication::BatchSender;
 use crate::resync::Resyncs;
+use crate::timeouts::PeerTimeouts;
 
-/// When one peer fails, so do all peers that have been silent for this long. That makes one
-/// partition instead of two.
-const SUSPECT_AFTER_NS: u64 = 250 * MS;
-/// A synced peer must become reachable within this time, which allows for a probation on its side.
-const RESYNC_TIMEOUT_NS: u64 = PROBATION_NS + 2 * SECOND;
 /// A joining peer must load its snapshot within this time.
 const JOIN_TIMEOUT_NS: u64 = 30 * SECOND;
 
 /// Derives the peers' deadlines from the state of other components.
 #[derive(Debug)]
 pub(crate) struct FailureDetector<'n> {
+    pub(crate) timeouts: PeerTimeouts,
     pub(crate) members: &'n Membership,
     pub(crate) sender: &'n BatchSender,
     pub(crate) resyncs: &'n Resyncs,
@@ -36,7 +33,8 @@ impl FailureDetector<'_> {
             (now_ns > deadline_ns).then_some((peer, cause))
         });
         let (first, cause) = overdue.next()?;
-        let suspects = silent_peers(self.members, now_ns, SUSPECT_AFTER_NS);
+        // Suspects fail with it, which makes one partition instead of two.
+        let suspects = silent_peers(self.members, now_ns, self.timeouts.suspect_ns());
         Some((overdue.map(|(peer, _)| peer).fold(suspects.with(first), Members::with), cause))
     }
 
@@ -46,9 +44,10 @@ impl FailureDetector<'_> {
 
     /// Returns the time after which `peer` fails unless something arrives, and the cause.
     fn deadline(&self, peer: u8, link: &PeerLink) -> (u64, Cause) {
-        let silent = (link.heard_ns + FAILURE_TIMEOUT_NS, Cause::Silent);
+        let failure_ns = self.timeouts.failure_ns();
+        let silent = (link.heard_ns + failure_ns, Cause::Silent);
         let (_, oldest_ns) = self.sender.unacknowledged(peer);
-        let ack_ns = oldest_ns.map(|sent_ns| sent_ns.max(link.since_ns) + FAILURE_TIMEOUT_NS);
+        let ack_ns = oldest_ns.map(|sent_ns| sent_ns.max(link.since_ns) + failure_ns);
         let others = [
             ack_ns.map(|at_ns| (at_ns, Cause::Unacknowledged)),
             self.resync_deadline_ns(peer, link).map(|at_ns| (at_ns, Cause::Uncounted)),
@@ -60,17 +59,19 @@ impl FailureDetector<'_> {
         if self.members.reachable().contains(peer) {
             return None;
         }
+        // The peer may have put this node on probation.
+        let resync_ns = PROBATION_NS + self.timeouts.resync_ns();
         let peer_synced_ns = self.resyncs.synced_ns(peer);
         let Some(synced_ns) = self.synced_ns else {
             // A joining node reaches no peer, but it needs the resync of every synced one.
             let is_awaited = peer_synced_ns.is_some() && self.resyncs.batches_start(peer).is_none();
-            return is_awaited.then_some(link.since_ns.max(self.stored_ns) + RESYNC_TIMEOUT_NS);
+            return is_awaited.then_some(link.since_ns.max(self.stored_ns) + resync_ns);
         };
         let deadline_ns = match peer_synced_ns {
-            Some(since_ns) => since_ns.max(link.probation_until_ns) + RESYNC_TIMEOUT_NS,
+            Some(since_ns) => since_ns.max(link.probation_until_ns) + resync_ns,
             None => link.since_ns.max(self.stored_ns) + JOIN_TIMEOUT_NS,
         };
-        Some(deadline_ns.max(synced_ns.max(self.stored_ns) + RESYNC_TIMEOUT_NS))
+        Some(deadline_ns.max(synced_ns.max(self.stored_ns) + resync_ns))
     }
 }
 

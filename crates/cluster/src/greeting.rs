@@ -163,6 +163,7 @@ mod tests {
             expect: 1,
             ready_early: false,
             forget_after_ns: 1,
+            failure_timeout_ns: 1,
         }
     }
 

@@ -13,7 +13,7 @@ use wire::peer::{
     write_answer, write_hello,
 };
 
-use crate::config::{FAILURE_TIMEOUT_NS, MS, SECOND};
+use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::greeting::{self, FORMED_ALONE, Greeting, READS_RESERVATIONS};
 use crate::limits::LimitTables;
@@ -22,12 +22,11 @@ use crate::output::LinkRefusal;
 use crate::stored::StoredUsage;
 use crate::{Channel, Identity, LinkId};
 
-/// The timeout of a handshake, which restarts at the hello. It allows for busy machines.
+/// The timeout of a handshake, which restarts at the hello. It allows for busy machines, and
+/// for several round trips between any two regions.
 const HANDSHAKE_TIMEOUT_NS: u64 = 2 * SECOND;
 /// The maximum number of concurrent handshakes: two for each member, and some for strangers.
 pub(crate) const HANDSHAKES_MAX: usize = 256;
-/// A link that is silent for this long has missed two pings, and yields to a new connection.
-const YIELD_AFTER_NS: u64 = 250 * MS;
 
 /// The connections whose handshake is in progress.
 #[derive(Debug, Default)]
@@ -242,7 +241,7 @@ impl Handshakes {
     /// reached a process that has exited, and must not block its successor.
     fn is_dialing(&self, cx: &NodeContext, name: &str) -> bool {
         self.0.values().any(|pending| {
-            let is_recent = cx.elapsed_ns(pending.since_ns) < FAILURE_TIMEOUT_NS;
+            let is_recent = cx.elapsed_ns(pending.since_ns) < cx.timeouts.failure_ns();
             pending.dialed && is_recent && pending.certified_name() == name
         })
     }
@@ -354,13 +353,13 @@ impl OwnState<'_> {
         let Some(old) = self.members.link_to(&greeting.node) else { return Ok(false) };
         let silent_ns = cx.elapsed_ns(old.heard_ns);
         if old.greeting.incarnation != greeting.incarnation {
-            if silent_ns < FAILURE_TIMEOUT_NS {
+            if silent_ns < cx.timeouts.failure_ns() {
                 return Err(greeting::duplicate_name(&greeting.node));
             }
         } else if has_priority {
             // The new handshake may still fail, so the old link stays until it is complete.
             return Ok(false);
-        } else if silent_ns < YIELD_AFTER_NS {
+        } else if silent_ns < cx.timeouts.suspect_ns() {
             return Err(LinkRefusal::new(RefusalReason::Busy, "linked already"));
         }
         Ok(true)

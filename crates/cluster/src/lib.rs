@@ -30,7 +30,7 @@
 //! | `membership` | members, their links, and how much of their usage has arrived |
 //! | `greeting` | the validation of a hello |
 //! | `context`, `output` | the time, the limiter and the outbox, which all components use |
-//! | `config`, `status`, `notes`, [`found`] | plain data |
+//! | `config`, `timeouts`, `status`, `notes`, [`found`] | plain data |
 
 mod clock;
 mod cluster;
@@ -59,6 +59,7 @@ mod status;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 pub use clock::SKEW_MAX_MS;
 pub use cluster::Cluster;
@@ -71,3 +72,4 @@ pub use notes::{Cause, Note};
 pub use output::{Channel, Output};
 pub use status::{Counts, PeerState, PeerStatus, Readiness, Refusals, Status};
 pub use stored::Restored;
+pub use timeouts::{DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX};

@@ -4,18 +4,13 @@ use limiter::{Freshness, RoundTrip};
 use wire::peer::write_leave;
 
 use crate::Readiness;
-use crate::config::{FAILURE_TIMEOUT_NS, MS, SECOND};
+use crate::config::{MS, SECOND};
 use crate::context::NodeContext;
 use crate::membership::Membership;
 use crate::output::{Effect, encode};
 use crate::replication::BatchSender;
 use crate::resync::Resyncs;
 
-/// How long a starting node waits for a linked peer to become reachable.
-const READY_WAIT_NS: u64 = 2 * SECOND;
-/// Decisions are stale if a reachable peer is silent for this long, and for two sync intervals.
-/// Pings arrive every 100 ms, and one may be late.
-const STALE_NS: u64 = 250 * MS;
 /// How long a leaving node tries to replicate its remaining usage.
 const LEAVE_TIMEOUT_NS: u64 = SECOND;
 const LEAVE_POLL_NS: u64 = 10 * MS;
@@ -75,9 +70,9 @@ impl Lifecycle {
 
     /// Shows the limiter that the node is running. Returns whether the last lease had expired.
     pub(crate) fn renew_lease(&mut self, cx: &NodeContext) -> bool {
-        let has_stalled = cx.elapsed_ns(self.ran_ns) > FAILURE_TIMEOUT_NS;
+        let has_stalled = cx.elapsed_ns(self.ran_ns) > cx.timeouts.failure_ns();
         self.ran_ns = self.ran_ns.max(cx.now_ns);
-        cx.limiter.sync_state().set_alive_until(cx.now_ns.saturating_add(FAILURE_TIMEOUT_NS));
+        cx.limiter.sync_state().set_alive_until(cx.now_ns.saturating_add(cx.timeouts.failure_ns()));
         has_stalled
     }
 
@@ -88,7 +83,7 @@ impl Lifecycle {
         members: &Membership,
         resyncs: &Resyncs,
     ) {
-        let is_late = |peer| cx.elapsed_ns(members.link(peer).since_ns) > READY_WAIT_NS;
+        let is_late = |peer| cx.elapsed_ns(members.link(peer).since_ns) > cx.timeouts.resync_ns();
         if !self.is_ready && resyncs.synced().minus(members.reachable()).iter().all(is_late) {
             self.become_ready(cx);
         }
@@ -118,7 +113,9 @@ impl Lifecycle {
             (Freshness::Starting, 0)
         } else if !members.is_whole() {
             (Freshness::Split, silent_ns / MS)
-        } else if silent_ns > cx.config.sync_interval_ns.saturating_mul(2).max(STALE_NS) {
+        } else if silent_ns
+            > cx.config.sync_interval_ns.saturating_mul(2).max(cx.timeouts.suspect_ns())
+        {
             (Freshness::Stale, silent_ns / MS)
         } else {
             (Freshness::Synced, 0)
@@ -149,8 +146,9 @@ impl Lifecycle {
         }
     }
 
-    pub(crate) fn due_ns(&self, now_ns: u64, members: &Membership) -> Option<u64> {
-        let waits = members.links().map(|(_, link)| link.since_ns + READY_WAIT_NS + 1);
+    pub(crate) fn due_ns(&self, cx: &NodeContext, members: &Membership) -> Option<u64> {
+        let now_ns = cx.now_ns;
+        let waits = members.links().map(|(_, link)| link.since_ns + cx.timeouts.resync_ns() + 1);
         let leave_ns = self.is_leaving().then_some(now_ns + LEAVE_POLL_NS);
         waits.filter(|end_ns| !self.is_ready && *end_ns > now_ns).chain(leave_ns).min()
     }

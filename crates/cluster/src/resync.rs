@@ -6,14 +6,9 @@
 use limiter::Members;
 use wire::peer::{ResyncFrame, write_resync_ack};
 
-use crate::config::MS;
 use crate::context::NodeContext;
 use crate::membership::{Membership, PerLink};
 use crate::replication::Replication;
-
-/// How long resynced peers wait for the other missing members. Promoted one by one, they would
-/// raise the group's quota before it has the usage of the others.
-const GATHER_NS: u64 = 300 * MS;
 
 #[derive(Debug, Default)]
 pub(crate) struct Resyncs {
@@ -170,7 +165,7 @@ impl Resyncs {
         let ready = resynced.minus(members.reachable());
         if is_synced && !ready.is_empty() && members.reached() + ready.len() < members.size() {
             let since_ns = *self.gathering_since_ns.get_or_insert(cx.now_ns);
-            if cx.elapsed_ns(since_ns) < GATHER_NS {
+            if cx.elapsed_ns(since_ns) < cx.timeouts.gather_resyncs_ns() {
                 return None;
             }
         }
@@ -178,9 +173,10 @@ impl Resyncs {
         is_synced.then_some(ready)
     }
 
-    pub(crate) fn due_ns(&self, now_ns: u64, members: &Membership) -> Option<u64> {
+    pub(crate) fn due_ns(&self, cx: &NodeContext, members: &Membership) -> Option<u64> {
         let probations = members.links().map(|(_, link)| link.probation_until_ns);
-        let gathered_ns = self.gathering_since_ns.map(|since_ns| since_ns + GATHER_NS);
-        probations.filter(|until_ns| *until_ns > now_ns).chain(gathered_ns).min()
+        let gathered_ns =
+            self.gathering_since_ns.map(|since_ns| since_ns + cx.timeouts.gather_resyncs_ns());
+        probations.filter(|until_ns| *until_ns > cx.now_ns).chain(gathered_ns).min()
     }
 }

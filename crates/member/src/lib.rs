@@ -28,6 +28,9 @@ pub mod transport;
 pub use cluster::Restored;
 pub use limiter;
 pub use member::{CheckError, ForgetFailure, Member};
-pub use settings::{Clock, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL, Settings, StartError};
+pub use settings::{
+    Clock, DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL,
+    FAILURE_TIMEOUT_MAX, Settings, StartError, StartOptions,
+};
 pub use status::{AddressState, AddressStatus, GossipStatus, Status};
 pub use sync::RenewError;

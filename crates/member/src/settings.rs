@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
 use std::time::Duration;
 
+use limiter::Witness;
 use rustix::time::ClockId;
 
 use crate::tls::{CredentialsError, Identity, TlsFiles};
@@ -40,7 +42,7 @@ pub struct Settings {
     pub node: String,
     /// The cluster's name. Nodes of another cluster are refused.
     pub cluster: String,
-    /// The node's region, for display only. It may be empty.
+    /// The node's region, which may be empty. A joining node prefers a snapshot from its own.
     pub region: String,
     /// The address on which this node accepts and dials peers. Port 0 picks a free port.
     pub listen: SocketAddr,
@@ -90,6 +92,33 @@ impl Settings {
     }
 }
 
+/// Further choices for [`crate::Member::start_with_options`]. Change the fields of the default.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// How long a peer may be silent, or leave a batch unacknowledged, before it is lost. Between
+    /// regions, use ten round trips. A longer time notices a partition later.
+    ///
+    /// It is clamped to the range from [`DEFAULT_FAILURE_TIMEOUT`] to [`FAILURE_TIMEOUT_MAX`]. Give
+    /// all members the same value, because the shorter of two values ends their link.
+    pub failure_timeout: Duration,
+    /// An observer that is notified of all local usage.
+    pub witness: Option<Arc<dyn Witness>>,
+    /// A socket on which the member starts paused, as in [`crate::Member::start_paused`].
+    pub paused_on: Option<UdpSocket>,
+}
+
+impl Default for StartOptions {
+    fn default() -> Self {
+        Self { failure_timeout: DEFAULT_FAILURE_TIMEOUT, witness: None, paused_on: None }
+    }
+}
+
+/// The default of [`StartOptions::failure_timeout`], and its minimum.
+pub const DEFAULT_FAILURE_TIMEOUT: Duration =
+    Duration::from_nanos(cluster::DEFAULT_FAILURE_TIMEOUT_NS);
+/// The maximum of [`StartOptions::failure_timeout`].
+pub const FAILURE_TIMEOUT_MAX: Duration = Duration::from_nanos(cluster::FAILURE_TIMEOUT_NS_MAX);
 /// The default of [`Settings::sync_interval`].
 pub const DEFAULT_SYNC_INTERVAL: Duration = Duration::from_millis(200);
 /// The default of [`Settings::forget_after`].

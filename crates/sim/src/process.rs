@@ -131,6 +131,7 @@ fn config(scenario: &Scenario, node: usize) -> NodeSettings {
         expect: scenario.nodes,
         ready_early: false,
         forget_after_ns: scenario.forget_after_ns,
+        failure_timeout_ns: cluster::DEFAULT_FAILURE_TIMEOUT_NS,
     }
 }
 

@@ -9,21 +9,19 @@ use limiter::{Bucket, LoadMode, Members, Standing, Sum};
 use wire::peer::{Cursor, Position, SnapshotHead, SnapshotRequest, write_snapshot_request};
 
 use super::coverage::Coverage;
-use super::serve::{SERVER_TIMEOUT_NS, count_buckets};
-use crate::config::{MS, SECOND};
+use super::serve::count_buckets;
+use crate::config::MS;
 use crate::context::NodeContext;
 use crate::greeting::Greeting;
 use crate::membership::Membership;
 use crate::preamble::CreditNotice;
+use crate::replication::BatchSender;
 use crate::resync::Resyncs;
 
 const REQUEST_EVERY_NS: u64 = 20 * MS;
-/// How long the node waits for links to the members that its peers list. That allows three dials,
-/// and some members may be down.
-const GATHER_NS: u64 = 600 * MS;
-/// After this long the node accepts a snapshot that lacks some batches. Drift correction repairs
-/// the levels later.
-const INSIST_NS: u64 = SECOND;
+/// Each transfer that stalls gives the next more time, up to this factor. A slow link would
+/// otherwise never deliver a chunk in time.
+const PATIENCE_MAX: u64 = 8;
 /// The maximum number of chunks. It allows for one chunk per shard of the server's store.
 const CHUNKS_MAX: usize = 65_536;
 
@@ -51,6 +49,8 @@ pub(super) struct SnapshotTransfer {
     own_usage: Option<HashMap<Bucket, Vec<Sum>>>,
     /// When the transfer began, or its last chunk arrived.
     progress_ns: u64,
+    /// The number of transfers that stalled before this one.
+    stalls: u64,
     requested_ns: u64,
 }
 
@@ -85,6 +85,7 @@ impl SnapshotDownload {
         cx: &mut NodeContext,
         members: &Membership,
         resyncs: &Resyncs,
+        sender: &BatchSender,
     ) -> bool {
         let synced = resyncs.synced();
         if synced.is_empty() {
@@ -92,10 +93,11 @@ impl SnapshotDownload {
             return false;
         }
         let since_ns = *self.gather_since_ns.get_or_insert(cx.now_ns);
-        let has_gathered = cx.elapsed_ns(since_ns) >= GATHER_NS || has_all_links(members, synced);
+        let has_gathered = cx.elapsed_ns(since_ns) >= cx.timeouts.gather_links_ns()
+            || has_all_links(members, synced);
         if has_gathered
             && synced.minus(resyncs.received()).is_empty()
-            && let Some(server) = self.next_request(cx, synced)
+            && let Some(server) = self.next_request(cx, members, sender, synced)
         {
             self.first_request_ns.get_or_insert(cx.now_ns);
             let request = SnapshotRequest { positions: self.required(cx, members, resyncs) };
@@ -109,11 +111,12 @@ impl SnapshotDownload {
     /// Returns `None` if no linked peer could serve a snapshot.
     pub(super) fn due_ns(
         &self,
-        now_ns: u64,
+        cx: &NodeContext,
         members: &Membership,
         resyncs: &Resyncs,
     ) -> Option<u64> {
-        let gathered_ns = self.gather_since_ns? + GATHER_NS;
+        let now_ns = cx.now_ns;
+        let gathered_ns = self.gather_since_ns? + cx.timeouts.gather_links_ns();
         let mut due_ns =
             self.transfer.as_ref().map_or(now_ns, |it| it.requested_ns + REQUEST_EVERY_NS);
         if !has_all_links(members, resyncs.synced()) {
@@ -185,12 +188,20 @@ impl SnapshotDownload {
     }
 
     /// Returns the peer that gets a request now, if any. A silent server is replaced.
-    fn next_request(&mut self, cx: &NodeContext, synced: Members) -> Option<u8> {
+    fn next_request(
+        &mut self,
+        cx: &NodeContext,
+        members: &Membership,
+        sender: &BatchSender,
+        synced: Members,
+    ) -> Option<u8> {
         if let Some(transfer) = &mut self.transfer {
             if cx.elapsed_ns(transfer.requested_ns) < REQUEST_EVERY_NS {
                 return None;
             }
-            if cx.elapsed_ns(transfer.progress_ns) < SERVER_TIMEOUT_NS {
+            let chunk_ns = cx.timeouts.chunk_ns(sender.round_trip(transfer.server).smoothed_ns);
+            let patience = (transfer.stalls + 1).min(PATIENCE_MAX);
+            if cx.elapsed_ns(transfer.progress_ns) < patience * chunk_ns {
                 if !transfer.coverage.is_empty() {
                     return None;
                 }
@@ -198,26 +209,37 @@ impl SnapshotDownload {
                 return Some(transfer.server);
             }
         }
-        // Prefer the former group, because this node knows exactly how much of its usage they have.
-        // Any other peer may have received a part of it through a third node.
-        let former = self.former_group.iter().flat_map(BTreeMap::keys).copied();
-        let preferred: Members = former.filter(|peer| synced.contains(*peer)).collect();
-        let candidates = if preferred.is_empty() { synced } else { preferred };
-        let previous = self.transfer.as_ref().map(|transfer| transfer.server);
-        let next = candidates.iter().find(|peer| Some(*peer) > previous);
-        let server = next.or(candidates.iter().next()).expect("a synced peer is linked");
+        let server = self.next_server(cx, members, synced);
         self.transfer = Some(SnapshotTransfer {
             server,
             progress_ns: cx.now_ns,
+            stalls: self.transfer.as_ref().map_or(0, |stalled| stalled.stalls + 1),
             requested_ns: cx.now_ns,
             ..SnapshotTransfer::default()
         });
         Some(server)
     }
 
+    /// Returns the `synced` peers in turn, beginning with those of this node's region.
+    fn next_server(&self, cx: &NodeContext, members: &Membership, synced: Members) -> u8 {
+        // Prefer the former group, because this node knows exactly how much of its usage they have.
+        // Any other peer may have received a part of it through a third node.
+        let former = self.former_group.iter().flat_map(BTreeMap::keys).copied();
+        let preferred: Members = former.filter(|peer| synced.contains(*peer)).collect();
+        let candidates = if preferred.is_empty() { synced } else { preferred };
+        let rank = |peer: u8| (members.link(peer).greeting.region != cx.config.region, peer);
+        let previous = self.transfer.as_ref().map(|transfer| rank(transfer.server));
+        let turns = candidates.iter().map(rank).map(|rank| (Some(rank) <= previous, rank));
+        let (_, (_, server)) = turns.min().expect("a synced peer is linked");
+        server
+    }
+
     /// Returns the usage that the snapshot must include: each synced peer's, up to its link.
     fn required(&self, cx: &NodeContext, members: &Membership, resyncs: &Resyncs) -> Vec<Position> {
-        if self.first_request_ns.is_some_and(|at_ns| cx.elapsed_ns(at_ns) >= INSIST_NS) {
+        if self
+            .first_request_ns
+            .is_some_and(|at_ns| cx.elapsed_ns(at_ns) >= cx.timeouts.insist_ns())
+        {
             return Vec::new();
         }
         let position = |peer| Position {

@@ -185,7 +185,7 @@ impl Joining {
         replication: &mut Replication,
     ) -> bool {
         let Some(attempt) = &mut self.attempt else { return false };
-        if attempt.download.poll(cx, members, resyncs) {
+        if attempt.download.poll(cx, members, resyncs, replication.sender()) {
             attempt.since_ns = cx.now_ns;
             return false;
         }
@@ -210,7 +210,7 @@ impl Joining {
         formation: &Formation,
     ) -> Option<u64> {
         let attempt = self.attempt.as_ref()?;
-        let download_ns = attempt.download.due_ns(cx.now_ns, members, resyncs);
+        let download_ns = attempt.download.due_ns(cx, members, resyncs);
         download_ns.or_else(|| Some(formation.due_ns(attempt.group(cx, members))))
     }
 

@@ -16,8 +16,6 @@ use crate::membership::Membership;
 use crate::replication::Replication;
 use crate::{Channel, LinkId};
 
-/// A joining node tries another server after this long without a chunk.
-pub(super) const SERVER_TIMEOUT_NS: u64 = 200 * MS;
 /// The maximum number of concurrent snapshots. Each takes bandwidth and locks the store's shards.
 const UPLOADS_MAX: usize = 2;
 /// The pause between chunks, which leaves time for batches.
@@ -52,7 +50,10 @@ impl SnapshotServer {
         required: Vec<Position>,
     ) {
         // A finished upload stays for a while, because a repeated request may cross its chunks.
-        self.uploads.retain(|it| it.from.is_some() || cx.elapsed_ns(it.due_ns) < SERVER_TIMEOUT_NS);
+        self.uploads.retain(|it| {
+            let round_trip_ns = replication.sender().round_trip(it.peer).smoothed_ns;
+            it.from.is_some() || cx.elapsed_ns(it.due_ns) < cx.timeouts.chunk_ns(round_trip_ns)
+        });
         if self.uploads.iter().any(|upload| upload.peer == peer && upload.required == required) {
             return;
         }

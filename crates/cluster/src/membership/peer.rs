@@ -6,8 +6,6 @@ use crate::LinkId;
 use crate::config::SECOND;
 use crate::greeting::Greeting;
 
-/// A link that is lost sooner than this is a flap.
-const FLAP_NS: u64 = SECOND;
 /// This many flaps within [`FLAP_WINDOW_NS`] put the peer's next link on probation.
 const FLAPS_MAX: usize = 3;
 const FLAP_WINDOW_NS: u64 = 30 * SECOND;
@@ -62,9 +60,10 @@ impl Peer {
             Some(PeerLink { id, greeting, since_ns: now_ns, heard_ns: now_ns, probation_until_ns });
     }
 
-    pub(super) fn close_link(&mut self, now_ns: u64) -> PeerLink {
+    /// A link that is lost within `flap_ns` is a flap.
+    pub(super) fn close_link(&mut self, now_ns: u64, flap_ns: u64) -> PeerLink {
         let link = self.link.take().expect("the peer is linked");
-        if now_ns.saturating_sub(link.since_ns) < FLAP_NS {
+        if now_ns.saturating_sub(link.since_ns) < flap_ns {
             self.flaps_ns.push(now_ns);
             if self.flaps_ns.len() > FLAPS_MAX {
                 self.flaps_ns.remove(0);

@@ -15,7 +15,7 @@ use wire::peer::write_forget;
 use crate::clock::SkewMonitor;
 use crate::commands::CommandFeed;
 use crate::compare::LevelComparison;
-use crate::config::{FAILURE_TIMEOUT_NS, MS};
+use crate::config::MS;
 use crate::context::NodeContext;
 use crate::detect::{FailureDetector, silent_peers};
 use crate::flush::{FlushSchedule, collect_urgent};
@@ -30,6 +30,7 @@ use crate::replication::Replication;
 use crate::reservations::LedgerExchange;
 use crate::resync::Resyncs;
 use crate::stored::{Restored, StoredUsage};
+use crate::timeouts::PeerTimeouts;
 use crate::{Cause, Counts, ForgetError, NodeSettings, PeerState, PeerStatus, Readiness, Status};
 
 /// A node without its deferred checks.
@@ -62,7 +63,8 @@ impl ClusterNode {
         now_ns: u64,
     ) -> Self {
         let (outbox, counts) = (Outbox::default(), Counts::default());
-        let mut cx = NodeContext { config, incarnation, limiter, now_ns, outbox, counts };
+        let timeouts = PeerTimeouts::new(config.failure_timeout_ns);
+        let mut cx = NodeContext { config, timeouts, incarnation, limiter, now_ns, outbox, counts };
         Self {
             members: Membership::new(&cx.config.node, cx.config.expect, now_ns),
             limits: LimitTables::new(&cx.limiter),
@@ -71,7 +73,7 @@ impl ClusterNode {
             stored: StoredUsage::default(),
             handshakes: Handshakes::default(),
             preambles: Preambles::default(),
-            replication: Replication::default(),
+            replication: Replication::new(timeouts),
             flushes: FlushSchedule::new(&cx),
             comparison: LevelComparison::default(),
             ledgers: LedgerExchange::new(),
@@ -104,7 +106,8 @@ impl ClusterNode {
         self.limits.refresh(&mut self.cx, &self.members);
         if has_stalled {
             // The peers have probably given up on this node, whatever their queued frames say.
-            self.lose(silent_peers(&self.members, now_ns, FAILURE_TIMEOUT_NS), Cause::Stalled);
+            let silent = silent_peers(&self.members, now_ns, self.cx.timeouts.failure_ns());
+            self.lose(silent, Cause::Stalled);
         }
         true
     }
@@ -187,12 +190,12 @@ impl ClusterNode {
             self.stored.due_ns(cx.now_ns),
             join_ns.filter(|_| self.stored.busy().is_empty()),
             forget::due_ns(cx, members).filter(|_| is_synced),
-            self.resyncs.due_ns(cx.now_ns, members),
+            self.resyncs.due_ns(cx, members),
             self.snapshots.due_ns(),
             self.ledgers.due_ns(cx.now_ns),
             self.clocks.due_ns(),
             self.replication.credits().due_ns(),
-            self.lifecycle.due_ns(cx.now_ns, members),
+            self.lifecycle.due_ns(cx, members),
         ];
         let due_ns = deadlines.into_iter().flatten().fold(self.flushes.due_ns(is_synced), u64::min);
         // A deadline always lies ahead, so that a virtual clock advances.
@@ -201,6 +204,7 @@ impl ClusterNode {
 
     fn detector(&self) -> FailureDetector<'_> {
         FailureDetector {
+            timeouts: self.cx.timeouts,
             members: &self.members,
             sender: self.replication.sender(),
             resyncs: &self.resyncs,

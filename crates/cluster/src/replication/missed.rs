@@ -108,7 +108,6 @@ pub(super) fn mark_replicated(sent: &mut SentLog, received: &mut ReceivedLog) {
 mod tests {
     use limiter::Delta;
 
-    use super::super::received::RETENTION_NS;
     use super::*;
 
     const INCARNATION: u64 = 7;
@@ -233,8 +232,9 @@ mod tests {
     }
 
     #[test]
-    fn received_batches_expire() {
-        let mut received = ReceivedLog::default();
+    fn received_batches_expire_after_three_failure_timeouts() {
+        const RETENTION_NS: u64 = 3_000_000_000;
+        let mut received = ReceivedLog::new(crate::timeouts::PeerTimeouts::new(RETENTION_NS / 3));
         received.push(0, id(1, 0), &[delta(1, 1)], false);
         received.push(RETENTION_NS, id(1, 1), &[delta(1, 1)], false);
         assert_eq!(received.iter().count(), 2);

@@ -18,15 +18,12 @@ use self::missed::{LossEvidence, MissedUsage, mark_replicated, unknown_units};
 pub(crate) use self::received::BatchId;
 use self::received::ReceivedLog;
 pub(crate) use self::sender::BatchSender;
-use crate::config::{FAILURE_TIMEOUT_NS, SECOND};
 use crate::context::NodeContext;
 use crate::limits::SlotMap;
 use crate::membership::{LostPeers, Membership};
 use crate::preamble::CreditNotice;
+use crate::timeouts::PeerTimeouts;
 use crate::{Cause, reservations};
-
-/// Levels of different nodes are comparable once the membership is unchanged for this long.
-pub(crate) const STABLE_AFTER_NS: u64 = 2 * SECOND;
 
 #[derive(Debug, Default)]
 pub(crate) struct Replication {
@@ -50,6 +47,10 @@ pub(crate) struct IncomingBatch {
 }
 
 impl Replication {
+    pub(crate) fn new(timeouts: PeerTimeouts) -> Self {
+        Self { received: ReceivedLog::new(timeouts), ..Self::default() }
+    }
+
     pub(crate) fn sender(&self) -> &BatchSender {
         &self.sender
     }
@@ -72,7 +73,7 @@ impl Replication {
 
     /// Returns whether this node's levels are comparable with those of its peers.
     pub(crate) fn is_stable(&self, cx: &NodeContext, members: &Membership) -> bool {
-        !self.may_double_count && cx.elapsed_ns(members.changed_ns()) > STABLE_AFTER_NS
+        !self.may_double_count && cx.elapsed_ns(members.changed_ns()) > cx.timeouts.stable_ns()
     }
 
     /// Sends local usage to every linked peer. Returns whether there was any.
@@ -340,7 +341,7 @@ impl Replication {
         cx.limiter.replica().strand_reservations(cx.now_ns, lost.peers);
         // A peer that closes the link may have timed out on this whole group, and missed its
         // batches for that long. If it did receive them, the doubt only costs a little refill.
-        let doubt_ns = if lost.cause == Cause::Closed { FAILURE_TIMEOUT_NS } else { 0 };
+        let doubt_ns = if lost.cause == Cause::Closed { cx.timeouts.failure_ns() } else { 0 };
         let evidence = LossEvidence {
             incarnation: cx.incarnation,
             lost: &self.sender.acked_by(lost.peers).collect::<Vec<_>>(),

@@ -4,10 +4,8 @@ use std::collections::{HashSet, VecDeque};
 
 use limiter::{Bucket, Delta, When};
 
-use crate::config::MS;
+use crate::timeouts::PeerTimeouts;
 
-/// How long a batch stays in the log. This exceeds the time to detect a failure.
-pub(super) const RETENTION_NS: u64 = 1_500 * MS;
 /// Above this many entries the oldest batches are dropped. They take 17 MB for token buckets, and
 /// about 64 MB for sliding logs.
 const ENTRIES_MAX: usize = 1_400_000;
@@ -22,12 +20,17 @@ pub(crate) struct BatchId {
 
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedLog {
+    timeouts: PeerTimeouts,
     batches: VecDeque<LoggedBatch>,
     entries: usize,
     bytes: usize,
 }
 
 impl ReceivedLog {
+    pub(super) fn new(timeouts: PeerTimeouts) -> Self {
+        Self { timeouts, ..Self::default() }
+    }
+
     pub(super) fn push(
         &mut self,
         at_ns: u64,
@@ -47,8 +50,9 @@ impl ReceivedLog {
 
     /// Drops the batches that are too old or exceed the bound.
     pub(super) fn expire(&mut self, now_ns: u64) {
+        let retention_ns = self.timeouts.retention_ns();
         while let Some(old) = self.batches.pop_front_if(|batch| {
-            self.entries > ENTRIES_MAX || now_ns.saturating_sub(batch.at_ns) > RETENTION_NS
+            self.entries > ENTRIES_MAX || now_ns.saturating_sub(batch.at_ns) > retention_ns
         }) {
             self.entries -= old.weight();
             self.bytes -= old.bytes();

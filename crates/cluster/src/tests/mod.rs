@@ -12,6 +12,7 @@ mod membership;
 mod network;
 mod parameters;
 mod partitions;
+mod regions;
 mod reloads;
 mod reservations;
 mod resets;

@@ -1,5 +1,5 @@
-//! A lossless network in virtual time. Each frame arrives after a millisecond and in the order of
-//! its channel, unless the two nodes are partitioned.
+//! A network in virtual time. Each frame arrives in the order of its channel, unless the two nodes
+//! are partitioned. It takes a millisecond within a region, and longer between regions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -9,6 +9,7 @@ use limiter::{
     Answer, Counted, Limit, Limiter, Op, Operated, Operation, OperationError, Plan, Quota, Rate,
     Request, ShareConfig, StoreConfig, Ticket, Unmatched, WhenFull,
 };
+use rng::Rng;
 use wire::peer::RefusalReason;
 
 use crate::config::{MS, SECOND};
@@ -19,6 +20,8 @@ use crate::{
 
 /// The transit time of a frame.
 pub(super) const DELAY_NS: u64 = MS;
+/// The round trip between two regions.
+const FAR_NS: u64 = 150 * MS;
 /// The resolution of virtual time.
 const STEP_NS: u64 = MS / 4;
 const PING_NS: u64 = 100 * MS;
@@ -40,6 +43,7 @@ pub(super) fn config(name: &str, expect: usize) -> NodeSettings {
         expect,
         ready_early: false,
         forget_after_ns: 60 * SECOND,
+        failure_timeout_ns: crate::DEFAULT_FAILURE_TIMEOUT_NS,
     }
 }
 
@@ -143,7 +147,35 @@ struct Connection {
     closed: [bool; 2],
 }
 
+/// The links between regions.
+pub(super) struct LongLinks {
+    regions: BTreeMap<&'static str, String>,
+    /// The percentage of packets that are lost.
+    pub(super) loss_percent: u64,
+    /// The time that a chunk of a snapshot needs on top of the delay.
+    pub(super) bulk_ns: u64,
+    rng: Rng,
+}
+
+impl LongLinks {
+    /// Returns the transit time of one frame. A lost packet is sent again after somewhat more than
+    /// a round trip, and that time doubles with each further loss, as in RFC 9002.
+    fn delay_ns(&mut self, [a, b]: [&str; 2], channel: Channel) -> u64 {
+        if self.regions[a] == self.regions[b] {
+            return DELAY_NS;
+        }
+        let mut delay_ns = FAR_NS / 2 + if channel == Channel::Bulk { self.bulk_ns } else { 0 };
+        let mut retry_ns = FAR_NS * 5 / 4;
+        while self.rng.below(100) < self.loss_percent {
+            delay_ns += retry_ns;
+            retry_ns *= 2;
+        }
+        delay_ns
+    }
+}
+
 pub(super) struct Network {
+    pub(super) far: LongLinks,
     pub(super) now_ns: u64,
     pub(super) nodes: BTreeMap<&'static str, TestNode>,
     connections: BTreeMap<u64, Connection>,
@@ -168,6 +200,12 @@ pub(super) struct Network {
 impl Network {
     pub(super) fn new() -> Self {
         Self {
+            far: LongLinks {
+                regions: BTreeMap::new(),
+                loss_percent: 0,
+                bulk_ns: 0,
+                rng: Rng::new(1),
+            },
             now_ns: START_NS,
             nodes: BTreeMap::new(),
             connections: BTreeMap::new(),
@@ -207,6 +245,7 @@ impl Network {
 
     pub(super) fn start(&mut self, name: &'static str, config: NodeSettings, limits: Vec<Limit>) {
         self.incarnations += 1;
+        self.far.regions.insert(name, config.region.clone());
         let mut node = TestNode::new(config, limits, self.incarnations, self.now_ns);
         if let Some(off_ms) = self.walls.get(name) {
             node.read_wall(self.now_ns, *off_ms);
@@ -490,10 +529,10 @@ impl Network {
     }
 
     fn ping(&mut self, name: &'static str) {
-        let at_ns = self.now_ns + DELAY_NS;
         for connection in self.connections.values_mut() {
             for end in [0, 1] {
                 if connection.ends[1 - end] == name && !connection.closed[1 - end] {
+                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends, Channel::Ordered);
                     connection.queues[end][0].push_back((at_ns, Item::Ping));
                 }
             }
@@ -534,13 +573,13 @@ impl Network {
     }
 
     fn drain(&mut self, name: &'static str) {
-        let at_ns = self.now_ns + DELAY_NS;
         while let Some(output) = self.nodes.get_mut(name).unwrap().cluster.output() {
             let node = self.nodes.get_mut(name).unwrap();
             match output {
                 Output::Send { link, channel, frame } => {
                     let Some(connection) = self.connections.get_mut(&link.0) else { continue };
                     let end = usize::from(connection.ends[0] == name);
+                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends, channel);
                     let channel = usize::from(channel == Channel::Bulk);
                     connection.queues[end][channel].push_back((at_ns, Item::Frame(frame)));
                 }
@@ -554,6 +593,7 @@ impl Network {
                         node.cluster.found_stranger(self.now_ns, address, Some(to), mismatch);
                     }
                     connection.closed[1 - end] = true;
+                    let at_ns = self.now_ns + self.far.delay_ns(connection.ends, Channel::Ordered);
                     connection.queues[end][0].push_back((at_ns, Item::Close));
                 }
                 Output::Wake(ticket) => match node.limiter.retry(self.now_ns, ticket, false) {

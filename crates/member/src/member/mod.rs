@@ -17,12 +17,10 @@ use limiter::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::settings::{Clock, Settings, StartError};
+use crate::settings::{Clock, Settings, StartError, StartOptions};
 use crate::settle;
 use crate::status::Status;
-use crate::sync::{
-    self, AckWaiter, MemberShared, OwnedGrant, PausedStart, RenewError, SyncCommand,
-};
+use crate::sync::{self, AckWaiter, MemberShared, OwnedGrant, RenewError, SyncCommand};
 use crate::tls::Credentials;
 
 /// A running cluster member. Cloning it is cheap.
@@ -126,7 +124,8 @@ impl Member {
         clock: Clock,
         witness: Option<Arc<dyn Witness>>,
     ) -> Result<Self, StartError> {
-        Self::launch(settings, plan, store, clock, witness, None)
+        let options = StartOptions { witness, ..StartOptions::default() };
+        Self::start_with_options(settings, plan, store, clock, options)
     }
 
     /// Like [`Member::start_with`], on a socket from [`crate::transport::bind_peer_socket`]. The
@@ -143,7 +142,8 @@ impl Member {
         witness: Option<Arc<dyn Witness>>,
         socket: UdpSocket,
     ) -> Result<Self, StartError> {
-        Self::launch(settings, plan, store, clock, witness, Some(socket))
+        let options = StartOptions { witness, paused_on: Some(socket), ..StartOptions::default() };
+        Self::start_with_options(settings, plan, store, clock, options)
     }
 
     /// Lets a paused member join its cluster. Only the first call has an effect.
@@ -153,21 +153,23 @@ impl Member {
         }
     }
 
-    fn launch(
+    /// Like [`Member::start`], with `options` such as the failure timeout.
+    ///
+    /// # Errors
+    /// See [`Member::start`].
+    pub fn start_with_options(
         settings: Settings,
         plan: Plan,
         store: StoreConfig,
         clock: Clock,
-        witness: Option<Arc<dyn Witness>>,
-        socket: Option<UdpSocket>,
+        options: StartOptions,
     ) -> Result<Self, StartError> {
         let (resume, resumed) = blocking::sync_channel(1);
-        let paused = socket.map(|socket| PausedStart { socket, resumed });
-        let resume = paused.is_some().then_some(resume);
+        let resume = options.paused_on.is_some().then_some(resume);
         let (commands, commands_rx) = mpsc::channel(sync::COMMANDS_MAX);
         let (waiters, waiters_rx) = mpsc::channel(sync::WAITERS_MAX);
         let inbox = sync::SyncInbox { commands: commands_rx, waiters: waiters_rx };
-        let (shared, thread) = sync::start(settings, plan, store, witness, clock, inbox, paused)?;
+        let (shared, thread) = sync::start(settings, plan, store, clock, options, inbox, resumed)?;
         Ok(Self(Arc::new(MemberInner {
             shared,
             commands,

@@ -21,6 +21,7 @@ use std::net::UdpSocket;
 use std::sync::Arc;
 use std::sync::mpsc as blocking;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use cluster::{Cluster, Restored};
 use limiter::{Limiter, Plan, ShareConfig, StoreConfig, Witness};
@@ -32,7 +33,9 @@ pub use self::renewal::RenewError;
 use self::resolve::{PeerLookup, resolve};
 use self::run::SyncLoop;
 use crate::alarm::Alarm;
-use crate::settings::{Clock, Settings, StartError};
+use crate::settings::{
+    Clock, DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX, Settings, StartError, StartOptions,
+};
 use crate::tls::Credentials;
 use crate::transport::{CONNECTIONS_MAX, EVENTS_MAX, Endpoint, EndpointConfig, bind_peer_socket};
 
@@ -45,19 +48,12 @@ pub(crate) struct SyncInbox {
     pub(crate) waiters: mpsc::Receiver<AckWaiter>,
 }
 
-/// What a member needs to start paused.
-#[derive(Debug)]
-pub(crate) struct PausedStart {
-    pub(crate) socket: UdpSocket,
-    /// The thread touches no socket until this delivers.
-    pub(crate) resumed: blocking::Receiver<Restored>,
-}
-
 /// Each deferred check is woken through its own channel.
 type StateMachine = Cluster<oneshot::Sender<()>>;
 
 struct SyncThreadArgs {
     settings: Settings,
+    failure_timeout: Duration,
     plan: Plan,
     store: StoreConfig,
     witness: Option<Arc<dyn Witness>>,
@@ -67,16 +63,19 @@ struct SyncThreadArgs {
     socket: UdpSocket,
 }
 
-/// Starts the thread, and waits until the port is bound and the names are looked up.
+/// Starts the thread, and waits until the port is bound and the names are looked up. A paused
+/// member touches no socket until `resumed` delivers.
 pub(crate) fn start(
     settings: Settings,
     plan: Plan,
     mut store: StoreConfig,
-    witness: Option<Arc<dyn Witness>>,
     clock: Clock,
+    options: StartOptions,
     inbox: SyncInbox,
-    paused: Option<PausedStart>,
+    resumed: blocking::Receiver<Restored>,
 ) -> Result<(Arc<MemberShared>, JoinHandle<()>), StartError> {
+    let StartOptions { failure_timeout, witness, paused_on } = options;
+    let failure_timeout = failure_timeout.clamp(DEFAULT_FAILURE_TIMEOUT, FAILURE_TIMEOUT_MAX);
     let credentials = Credentials::load(&settings.tls)?;
     if !credentials.identity().permits(&settings.node) {
         let certificate = credentials.identity().clone();
@@ -87,12 +86,21 @@ pub(crate) fn start(
     }
     store.secret = credentials.secret().bytes();
     let incarnation = random_incarnation()?;
-    let (socket, resumed) = match paused {
-        Some(PausedStart { socket, resumed }) => (socket, Some(resumed)),
+    let (socket, resumed) = match paused_on {
+        Some(socket) => (socket, Some(resumed)),
         None => (bind_peer_socket(settings.listen)?, None),
     };
-    let start =
-        SyncThreadArgs { settings, plan, store, witness, clock, credentials, incarnation, socket };
+    let start = SyncThreadArgs {
+        settings,
+        failure_timeout,
+        plan,
+        store,
+        witness,
+        clock,
+        credentials,
+        incarnation,
+        socket,
+    };
     let (report, reported) = blocking::sync_channel(1);
     let thread = thread::Builder::new()
         .name(THREAD_NAME.to_owned())
@@ -156,8 +164,17 @@ async fn begin(
     start: SyncThreadArgs,
     inbox: SyncInbox,
 ) -> Result<(Arc<MemberShared>, SyncLoop), StartError> {
-    let SyncThreadArgs { settings, plan, store, witness, clock, credentials, incarnation, socket } =
-        start;
+    let SyncThreadArgs {
+        settings,
+        failure_timeout,
+        plan,
+        store,
+        witness,
+        clock,
+        credentials,
+        incarnation,
+        socket,
+    } = start;
     let resolved = resolve(settings.peers.clone()).await;
     let (events_sender, events) = mpsc::channel(EVENTS_MAX);
     let config = EndpointConfig {
@@ -166,8 +183,8 @@ async fn begin(
         connections_max: CONNECTIONS_MAX,
         now: clock.now_ns,
     };
-    let endpoint = Endpoint::on_socket(socket, &config, events_sender)?;
-    let config = cluster_config(&settings, &store, &resolved, &endpoint);
+    let endpoint = Endpoint::on_socket(socket, &config, failure_timeout, events_sender)?;
+    let config = cluster_config(&settings, failure_timeout, &store, &resolved, &endpoint);
     let share = ShareConfig {
         sync_interval_ns: config.sync_interval_ns,
         view: StateMachine::initial_view(&config),
@@ -203,11 +220,12 @@ async fn begin(
 
 fn cluster_config(
     settings: &Settings,
+    failure_timeout: Duration,
     store: &StoreConfig,
     resolved: &PeerLookup,
     endpoint: &Endpoint,
 ) -> cluster::NodeSettings {
-    let ns = |time: std::time::Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+    let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     cluster::NodeSettings {
         node: settings.node.clone(),
         cluster: settings.cluster.clone(),
@@ -219,6 +237,7 @@ fn cluster_config(
         }),
         ready_early: settings.ready_early,
         forget_after_ns: ns(settings.forget_after),
+        failure_timeout_ns: ns(failure_timeout),
     }
 }
 

@@ -7,9 +7,9 @@ use quinn::{
     AckFrequencyConfig, EndpointConfig, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt,
 };
 
-/// The cluster declares a silent peer lost after half a second. This timeout cleans up the
-/// remaining connection, and also bounds a handshake.
-const IDLE_TIMEOUT_MS: u32 = 3_000;
+/// A connection is idle after this many failure timeouts. The cluster has lost the peer long before,
+/// so this only cleans up. Two peers use the shorter of their idle times.
+const IDLE_FAILURE_TIMEOUTS: u32 = 6;
 
 /// The window fits the largest frame, so that a frame never waits for the reader twice.
 pub(super) const STREAM_WINDOW: u32 = 4 << 20;
@@ -51,7 +51,8 @@ pub(super) fn endpoint() -> EndpointConfig {
 }
 
 /// Returns the parameters for both incoming and outgoing connections.
-pub(super) fn transport() -> Arc<TransportConfig> {
+pub(super) fn transport(failure_timeout: Duration) -> Arc<TransportConfig> {
+    let idle = IdleTimeout::try_from(failure_timeout * IDLE_FAILURE_TIMEOUTS);
     let mut ack_frequency = AckFrequencyConfig::default();
     ack_frequency.max_ack_delay(Some(ACK_DELAY_MAX));
     let mut mtu_discovery = MtuDiscoveryConfig::default();
@@ -59,7 +60,7 @@ pub(super) fn transport() -> Arc<TransportConfig> {
 
     let mut config = TransportConfig::default();
     config
-        .max_idle_timeout(Some(IdleTimeout::from(VarInt::from_u32(IDLE_TIMEOUT_MS))))
+        .max_idle_timeout(Some(idle.expect("a failure timeout is a few seconds")))
         // Each link sends its own ping every 100 ms.
         .keep_alive_interval(None)
         .max_concurrent_bidi_streams(VarInt::from_u32(BIDI_STREAMS_MAX))

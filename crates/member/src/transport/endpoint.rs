@@ -28,6 +28,7 @@ use super::link::{self, CloseCode, Link, canonical};
 use super::runtime::QuicRuntime;
 use super::socket;
 use crate::alarm::Alarm;
+use crate::settings::DEFAULT_FAILURE_TIMEOUT;
 use crate::tls::{Credentials, Identity, TlsDialer, certificate_identity};
 
 /// A member's connection limit. A mesh of 64 members needs one connection per peer, and briefly two
@@ -95,6 +96,7 @@ enum EndpointCommand {
 #[derive(Debug)]
 pub struct Endpoint {
     local: SocketAddr,
+    transport: Arc<TransportConfig>,
     counts: Arc<Counts>,
     heartbeat: Heartbeat,
     commands: mpsc::Sender<EndpointCommand>,
@@ -111,13 +113,14 @@ impl Endpoint {
         config: &EndpointConfig<'_>,
         events: mpsc::Sender<Event>,
     ) -> Result<Self, BindError> {
-        Self::on_socket(bind_peer_socket(config.listen)?, config, events)
+        Self::on_socket(bind_peer_socket(config.listen)?, config, DEFAULT_FAILURE_TIMEOUT, events)
     }
 
     /// Like [`Self::bind`], on a socket from [`bind_peer_socket`].
     pub(crate) fn on_socket(
         socket: UdpSocket,
         config: &EndpointConfig<'_>,
+        failure_timeout: Duration,
         events: mpsc::Sender<Event>,
     ) -> Result<Self, BindError> {
         let fault = |error| BindError { address: config.listen, error };
@@ -125,7 +128,8 @@ impl Endpoint {
         let runtime = Arc::new(QuicRuntime);
         let socket = socket::wrap(socket, runtime.as_ref(), &counts).map_err(fault)?;
         let local = socket.local_addr().map_err(fault)?;
-        let (quic, server) = (config::endpoint(), server_config(config.credentials));
+        let transport = config::transport(failure_timeout);
+        let (quic, server) = (config::endpoint(), server_config(config.credentials, &transport));
         let endpoint =
             quinn::Endpoint::new_with_abstract_socket(quic, Some(server), socket, runtime)
                 .map_err(fault)?;
@@ -133,7 +137,7 @@ impl Endpoint {
         let (heartbeat, alarm) = (Heartbeat::new((config.now)()), Alarm::new().map_err(fault)?);
         let context = ConnectionContext {
             client: config.credentials.client(),
-            transport: config::transport(),
+            transport: Arc::clone(&transport),
             events: EventSender::new(events),
             counts: Arc::clone(&counts),
             heartbeat: heartbeat.clone(),
@@ -143,7 +147,7 @@ impl Endpoint {
         };
         let (commands, receiver) = mpsc::channel(COMMANDS_MAX);
         let task = tokio::spawn(drive(endpoint, receiver, alarm, context));
-        Ok(Self { local, counts, heartbeat, commands, task })
+        Ok(Self { local, transport, counts, heartbeat, commands, task })
     }
 
     /// The address that was bound.
@@ -178,8 +182,8 @@ impl Endpoint {
     /// Uses `credentials` for new connections. Established connections stay open. Returns `false`,
     /// and changes nothing, if the command queue is full.
     pub(crate) fn renew(&self, credentials: &Credentials) -> bool {
-        let command =
-            EndpointCommand::Renew(credentials.client().into(), server_config(credentials));
+        let server = server_config(credentials, &self.transport);
+        let command = EndpointCommand::Renew(credentials.client().into(), server);
         self.commands.try_send(command).is_ok()
     }
 
@@ -192,9 +196,9 @@ impl Endpoint {
     }
 }
 
-fn server_config(credentials: &Credentials) -> ServerConfig {
+fn server_config(credentials: &Credentials, transport: &Arc<TransportConfig>) -> ServerConfig {
     let mut server = ServerConfig::with_crypto(credentials.server());
-    server.transport_config(config::transport()).migration(false);
+    server.transport_config(Arc::clone(transport)).migration(false);
     server
 }
 

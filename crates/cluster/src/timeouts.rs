@@ -1,0 +1,107 @@
+//! The timeouts that follow from the failure timeout.
+//!
+//! A network that needs longer to deliver a frame also needs longer for every step that waits for
+//! one. Each timeout is therefore a fixed multiple of that one setting.
+//!
+//! Peers need not agree on it. The side with the shorter timeout closes the link, and the handshake
+//! of the next link states exactly which usage each side has.
+
+use crate::config::{MS, SECOND};
+
+/// The default failure timeout, which is also the shortest. Pings arrive every 100 ms. A busy
+/// machine responds sooner, and a partition goes unnoticed for a fraction of a second's usage.
+pub const DEFAULT_FAILURE_TIMEOUT_NS: u64 = 500 * MS;
+/// The longest failure timeout. A node remembers a grant for only a little longer, and must still
+/// know it when it loses a peer.
+pub const FAILURE_TIMEOUT_NS_MAX: u64 = 3 * SECOND;
+
+/// A new QUIC connection starts slowly, and needs this many round trips for a request and a chunk.
+const CHUNK_ROUND_TRIPS: u64 = 6;
+
+/// A failure timeout within its range.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerTimeouts(u64);
+
+impl Default for PeerTimeouts {
+    fn default() -> Self {
+        Self(DEFAULT_FAILURE_TIMEOUT_NS)
+    }
+}
+
+impl PeerTimeouts {
+    pub(crate) fn new(failure_ns: u64) -> Self {
+        Self(failure_ns.clamp(DEFAULT_FAILURE_TIMEOUT_NS, FAILURE_TIMEOUT_NS_MAX))
+    }
+
+    /// A peer is lost if it is silent, or leaves a batch unacknowledged, for this long.
+    pub(crate) fn failure_ns(self) -> u64 {
+        self.0
+    }
+
+    /// A peer that is silent for this long has missed at least two pings. It makes decisions stale,
+    /// fails together with any other peer, and its link yields to a new connection.
+    pub(crate) fn suspect_ns(self) -> u64 {
+        self.0 / 2
+    }
+
+    /// A link that is lost sooner than this is a flap.
+    pub(crate) fn flap_ns(self) -> u64 {
+        2 * self.0
+    }
+
+    /// A bucket is quiet after this long without usage. By then, a sender has either reached all of
+    /// its peers or lost one.
+    pub(crate) fn quiet_ns(self) -> u64 {
+        2 * self.0
+    }
+
+    /// How long a received batch stays in the log. This exceeds the time to detect a failure.
+    pub(crate) fn retention_ns(self) -> u64 {
+        3 * self.0
+    }
+
+    /// Levels of different nodes are comparable once the membership is unchanged for this long.
+    pub(crate) fn stable_ns(self) -> u64 {
+        4 * self.0
+    }
+
+    /// A synced peer must become reachable within this time of its link or its probation. A
+    /// starting node waits no longer for it.
+    pub(crate) fn resync_ns(self) -> u64 {
+        4 * self.0
+    }
+
+    /// How long resynced peers wait for the other missing members. Promoted one by one, they would
+    /// raise the group's quota before it has the usage of the others.
+    pub(crate) fn gather_resyncs_ns(self) -> u64 {
+        self.0 * 3 / 5
+    }
+
+    /// How long a joining node waits for links to the members that its peers list. That allows at
+    /// least three dials, and some members may be down.
+    pub(crate) fn gather_links_ns(self) -> u64 {
+        self.0 * 6 / 5
+    }
+
+    /// After this long a joining node accepts a snapshot that lacks some batches. Drift correction
+    /// repairs the levels later.
+    pub(crate) fn insist_ns(self) -> u64 {
+        2 * self.0
+    }
+
+    /// The time for a chunk of a snapshot to arrive from a peer at this round trip.
+    pub(crate) fn chunk_ns(self, round_trip_ns: u64) -> u64 {
+        self.0 * 2 / 5 + CHUNK_ROUND_TRIPS * round_trip_ns
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_outside_the_range_becomes_its_nearest_end() {
+        let clamped = [0, SECOND, u64::MAX].map(|ns| PeerTimeouts::new(ns).failure_ns());
+        assert_eq!(clamped, [500 * MS, SECOND, 3 * SECOND]);
+    }
+}
