@@ -9,6 +9,7 @@ use sim::SimAlgorithm;
 
 use crate::abuse::AbuseOptions;
 use crate::added::{GatewayKind, RequestRate, Stage};
+use crate::fleet::FleetBenchOptions;
 use crate::idle::IdleOptions;
 use crate::in_process::InProcessOptions;
 use crate::keys::KEYS_MAX;
@@ -80,6 +81,8 @@ pub(crate) enum Command {
     Flood(FloodOptions),
     /// Overshoot and utilisation of a cluster under various workloads and faults
     Overshoot(Box<OvershootOptions>),
+    /// Needless denials, overshoot and cost of a cluster under many keys
+    Fleet(FleetBenchOptions),
     /// Bandwidth, CPU and delay of replication
     Sync(SyncOptions),
     /// The latency that a check adds to a request through nginx or Envoy

@@ -10,6 +10,7 @@ mod clock;
 mod convert;
 mod driver;
 mod error;
+mod fleet;
 mod flood;
 mod growth;
 mod http;
@@ -22,6 +23,7 @@ mod memory;
 mod overshoot;
 mod picture;
 mod pin;
+mod playback;
 mod process;
 mod procfs;
 mod report;
@@ -115,6 +117,11 @@ fn run(command: Command) -> Result<BenchOutcome, BenchError> {
             let overshoot = overshoot::run(&options)?;
             let text = if options.json { overshoot.to_json()? } else { overshoot.to_string() };
             Ok(BenchOutcome { text, holds: overshoot.counts() })
+        }
+        Command::Fleet(options) => {
+            let fleet = fleet::run(&options)?;
+            let text = if options.json { report::to_json(&fleet)? } else { fleet.to_string() };
+            Ok(BenchOutcome { text, holds: fleet.holds() })
         }
         Command::Sync(options) => {
             let sync = sync::run(&options)?;

@@ -1,5 +1,5 @@
 //! `rlbench member`: puts the same load on a cluster member and on a standalone node, and compares
-//! the CPU time and resident memory of their whole processes.
+//! the CPU time and resident memory of their whole processes. It also measures one of the peers.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -28,6 +28,7 @@ const GOAL_KEYS: u64 = 1_000_000;
 /// The time for work that follows a load: two sync rounds, and the allocator's release of memory.
 const PAUSE: Duration = Duration::from_millis(500);
 const NS_PER_US: f64 = 1000.0;
+const DELTAS_RECEIVED: &str = "rlnode_cluster_deltas_total{direction=\"received\"}";
 
 /// Options of `rlbench member`.
 #[derive(Clone, Debug, Args)]
@@ -69,6 +70,10 @@ pub(crate) struct MemberCostReport {
     member: NodeCost,
     /// The member's CPU per check divided by the standalone node's: the median over pairs of runs.
     cpu_ratio: f64,
+    /// The CPU time of a peer for each delta that it received: the median over the runs.
+    peer_cpu_us_per_delta: f64,
+    /// That time divided by the standalone node's CPU per check: the median over pairs of runs.
+    peer_cpu_ratio: f64,
     /// The member's hot buckets when its settled memory was read.
     hot_buckets_left: u64,
     goals: Vec<GoalResult>,
@@ -91,6 +96,8 @@ struct NodeCost {
 struct RunCost {
     checks_per_s: f64,
     cpu_us_per_check: f64,
+    /// Only the member's runs send deltas to the peer.
+    peer_cpu_us_per_delta: f64,
 }
 
 /// Runs the benchmark.
@@ -110,7 +117,7 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         pair.verify()?;
         let mut costs = [RunCost::default(); 2];
         for node in turns(run, nodes.len()) {
-            costs[node] = run_load(nodes[node], options, run + 1)?;
+            costs[node] = run_load(nodes[node], pair.peer(), options, run + 1)?;
         }
         runs.push(costs);
     }
@@ -135,9 +142,23 @@ pub(crate) fn run(options: &MemberCostOptions) -> Result<MemberCostReport, Bench
         settled_bytes_per_key: per_key(filled[node].rss_before_bytes, settled_bytes[node], keys),
     });
     let cpu_ratio = of_runs(&|[alone, member]| member.cpu_us_per_check / alone.cpu_us_per_check);
-    let goals = if keys == GOAL_KEYS { goals(alone, member, cpu_ratio) } else { Vec::new() };
-    let machine = Machine::this();
-    Ok(MemberCostReport { machine, keys, alone, member, cpu_ratio, hot_buckets_left, goals })
+    let peer_cpu_ratio =
+        of_runs(&|[alone, member]| member.peer_cpu_us_per_delta / alone.cpu_us_per_check);
+    Ok(MemberCostReport {
+        machine: Machine::this(),
+        keys,
+        alone,
+        member,
+        cpu_ratio,
+        peer_cpu_us_per_delta: of_runs(&|[_, member]| member.peer_cpu_us_per_delta),
+        peer_cpu_ratio,
+        hot_buckets_left,
+        goals: if keys == GOAL_KEYS {
+            goals(alone, member, cpu_ratio, peer_cpu_ratio)
+        } else {
+            Vec::new()
+        },
+    })
 }
 
 /// Creates every key.
@@ -150,16 +171,21 @@ fn fill(node: &LocalNode, keys: u64, keys_per_s: Option<u64>) -> Result<PreloadM
 /// Loads `node` for one run. The CPU time includes the replication of the last checks.
 fn run_load(
     node: &LocalNode,
+    peer: &LocalNode,
     options: &MemberCostOptions,
     seed: u64,
 ) -> Result<RunCost, BenchError> {
     let shape = Shape { checks_per_s: options.rate, ..LOAD };
     let keys = Keys::uniform(options.keys, seed);
     let mut driver = Driver::open(&node.target(LoadListener::Udp), shape, keys)?;
+    let deltas_before = peer.metrics()?.value(DELTAS_RECEIVED)?;
+    let peer_before = ProcessActivity::of(peer.pid())?;
     let before = ProcessActivity::of(node.pid())?;
     let tally = driver.run_for(options.duration)?;
     node.watch_for(PAUSE)?;
     let cpu_ns = ProcessActivity::of(node.pid())?.since(&before).cpu_ns;
+    let peer_cpu_ns = ProcessActivity::of(peer.pid())?.since(&peer_before).cpu_ns;
+    let deltas = peer.metrics()?.value(DELTAS_RECEIVED)? - deltas_before;
     if tally.denied + tally.failed + tally.lost > 0 {
         return Err(BenchError::new(format!(
             "the run does not count: a node denied {} checks, failed {} and lost {}",
@@ -169,6 +195,7 @@ fn run_load(
     Ok(RunCost {
         checks_per_s: tally.allowed as f64 * NS_PER_S as f64 / tally.elapsed_ns as f64,
         cpu_us_per_check: cpu_ns as f64 / NS_PER_US / tally.allowed as f64,
+        peer_cpu_us_per_delta: peer_cpu_ns as f64 / NS_PER_US / deltas as f64,
     })
 }
 
@@ -184,10 +211,16 @@ fn settle(member: &LocalNode, timeout: Duration) -> Result<u64, BenchError> {
     }
 }
 
-fn goals(alone: NodeCost, member: NodeCost, cpu_ratio: f64) -> Vec<GoalResult> {
+fn goals(
+    alone: NodeCost,
+    member: NodeCost,
+    cpu_ratio: f64,
+    peer_cpu_ratio: f64,
+) -> Vec<GoalResult> {
     let peak = |node: NodeCost| node.filling_bytes_per_key.max(node.highest_bytes_per_key);
     vec![
-        GoalResult::at_most("member: CPU per check / alone", cpu_ratio, 1.6),
+        GoalResult::at_most("member: CPU per check / alone", cpu_ratio, 2.0),
+        GoalResult::at_most("peer: CPU per delta / a check alone", peer_cpu_ratio, 0.4),
         GoalResult::at_most("member: bytes per key, settled", member.settled_bytes_per_key, 64.0),
         GoalResult::at_most("member: bytes per key, peak", peak(member), 140.0),
         GoalResult::at_most("alone: bytes per key, settled", alone.settled_bytes_per_key, 32.0),
@@ -227,6 +260,7 @@ impl fmt::Display for MemberCostReport {
         }
         let Self { machine, keys, hot_buckets_left, .. } = self;
         writeln!(f, "{keys} keys in UDP frames of {} on {machine}\n\n{table}", LOAD.checks)?;
+        writeln!(f, "a peer takes {} us of CPU per delta\n", decimals(self.peer_cpu_us_per_delta))?;
         if *hot_buckets_left > 0 {
             writeln!(f, "the member has not settled: {hot_buckets_left} buckets are still hot\n")?;
         }

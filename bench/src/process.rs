@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
-use std::net::{TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -258,8 +258,14 @@ pub(crate) fn free_tcp_port() -> Result<u16, BenchError> {
 
 /// Finds a UDP port on loopback that is currently free.
 pub(crate) fn free_udp_port() -> Result<u16, BenchError> {
-    let port = UdpSocket::bind(("127.0.0.1", 0)).and_then(|socket| socket.local_addr());
-    port.map(|address| address.port()).map_err(|error| BenchError::because("no free port", error))
+    reserve_udp_port().map(|(_, address)| address.port())
+}
+
+/// Binds a UDP port on loopback, which is free again once the socket is dropped.
+pub(crate) fn reserve_udp_port() -> Result<(UdpSocket, SocketAddr), BenchError> {
+    let bound = UdpSocket::bind(("127.0.0.1", 0))
+        .and_then(|socket| socket.local_addr().map(|address| (socket, address)));
+    bound.map_err(|error| BenchError::because("no free port", error))
 }
 
 /// Calls `free` until it has found `count` distinct ports.

@@ -35,6 +35,7 @@ fn compares_a_loaded_member_with_a_standalone_node() {
     assert_positive(&report, &["alone", "member"], "checks_per_s");
     assert_positive(&report, &["alone", "member"], "cpu_us_per_check");
     assert_positive(&report, &["member"], "highest_bytes_per_key");
+    assert!(report["peer_cpu_ratio"].as_f64() > Some(0.0), "{report:#}");
     assert_eq!(report["goals"], Value::Array(Vec::new()), "the goals need a million keys");
 }
 

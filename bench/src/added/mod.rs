@@ -51,6 +51,7 @@ pub(crate) fn run(options: &AddedOptions) -> Result<AddedReport, BenchError> {
         pins: None,
         program: options.rlnode.as_deref(),
         nodes: NODES,
+        round_trip: Duration::ZERO,
         memory_mib: MEMORY_MIB,
         cluster: CLUSTER,
         limits: &stage::limits(),

@@ -7,10 +7,10 @@ use lab::worst_window::{DecisionInterval, RateBound, WindowSearch};
 use serde::Serialize;
 use sim::SimAlgorithm;
 
-use super::generator::FrameRecord;
-use super::schedule::{LimitParameters, ScheduledFrame, WorkloadSpec};
+use super::schedule::{LimitParameters, WorkloadSpec};
 use crate::clock::NS_PER_S;
 use crate::convert::to_usize;
+use crate::playback::{FrameRecord, ScheduledFrame};
 
 /// Window lengths that are reported separately, in seconds.
 const FIXED_S: [u64; 3] = [1, 10, 60];
@@ -200,10 +200,10 @@ fn most_within(units: &[DecisionInterval], length_ns: u64) -> u64 {
 mod tests {
     use rng::Rng;
 
-    use super::super::connection::CheckOutcomes;
     use super::super::workload::Workload;
     use super::*;
     use crate::clock::NS_PER_MS;
+    use crate::playback::CheckOutcomes;
 
     fn spec(per_s: u64, burst: u64) -> WorkloadSpec {
         let limit = LimitParameters { per_s, burst };
@@ -212,7 +212,7 @@ mod tests {
     }
 
     fn frame(key: u64) -> ScheduledFrame {
-        ScheduledFrame { at_ns: 0, node: 0, key, checks: 9, burst: None }
+        ScheduledFrame { at_ns: 0, node: 0, key, checks: 9, cost: 1, burst: None }
     }
 
     fn seen(from_ms: u64, to_ms: u64, allowed: u64) -> FrameRecord {

@@ -1,8 +1,7 @@
 //! Measures fairness between nodes and the longest starvation of a node.
 
-use super::generator::FrameRecord;
-use super::schedule::ScheduledFrame;
 use crate::clock::NS_PER_S;
+use crate::playback::{FrameRecord, ScheduledFrame};
 
 /// A longer gap between a node's requests ends its starvation.
 const DEMAND_GAP_NS: u64 = NS_PER_S / 4;
@@ -71,9 +70,9 @@ pub(super) fn starvation_ns(
 
 #[cfg(test)]
 mod tests {
-    use super::super::connection::CheckOutcomes;
     use super::*;
     use crate::clock::NS_PER_MS;
+    use crate::playback::CheckOutcomes;
 
     fn close(one: Option<f64>, other: f64) -> bool {
         one.is_some_and(|one| (one - other).abs() < 1e-9)
@@ -98,10 +97,8 @@ mod tests {
 
     /// Each row is a frame: node, time in milliseconds, admitted, admitted by the central limiter.
     fn starved_ms(lines: &[(usize, u64, u64, u64)]) -> u64 {
-        let frames: Vec<_> = lines
-            .iter()
-            .map(|&(node, ..)| ScheduledFrame { at_ns: 0, node, key: 0, checks: 1, burst: None })
-            .collect();
+        let frames: Vec<_> =
+            lines.iter().map(|&(node, ..)| ScheduledFrame::single(0, node, 0)).collect();
         let seen: Vec<_> = lines
             .iter()
             .map(|&(_, at_ms, allowed, _)| FrameRecord {

@@ -123,7 +123,11 @@ impl OvershootNodes {
     pub(super) fn cluster(config: &NodesConfig<'_>) -> Result<Self, BenchError> {
         let folder = Folder::new()?;
         let peers = loopback(&ports(config.members, free_udp_port)?);
-        let relay = if config.faults.needs_relay() { Some(relay(config, &peers)?) } else { None };
+        let relay = config
+            .faults
+            .needs_relay()
+            .then(|| server::start_relay(config.seed, &peers, config.faults.link))
+            .transpose()?;
         let fronts: Vec<_> = (0..config.members)
             .map(|node| relay.as_ref().map_or(peers[node], |relay| relay.front(node)))
             .collect();
@@ -312,18 +316,6 @@ impl CounterSnapshot {
         }
         sum
     }
-}
-
-/// Starts a relay in front of the nodes at `peers`, with the configured link profile.
-fn relay(config: &NodesConfig<'_>, peers: &[SocketAddr]) -> Result<Relay, BenchError> {
-    let relay = Relay::start(config.seed, peers)
-        .map_err(|error| BenchError::because("cannot start the relay", error))?;
-    for from in 0..peers.len() {
-        for to in (0..peers.len()).filter(|&to| to != from) {
-            relay.set_profile(from, to, config.faults.link);
-        }
-    }
-    Ok(relay)
 }
 
 /// Addresses on loopback with these ports.

@@ -6,15 +6,14 @@ use serde::Serialize;
 use super::central::CentralLimiter;
 use super::excess::OvershootFigures;
 use super::fairness::{jain, starvation_ns};
-use super::generator::FrameRecord;
-use super::schedule::{ScheduledFrame, WorkloadSpec, keys};
+use super::schedule::{WorkloadSpec, keys};
 use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
 use crate::driver::TimeHistogram;
+use crate::playback::{FrameRecord, ScheduledFrame, SendFigures};
+use crate::report::{ms, percent};
 
-/// A frame counts as late if it is sent more than this after its due time.
-const LATE_NS: u64 = 5 * NS_PER_MS;
 /// A slower reply counts as a wait. An immediate reply takes a few tenths of this.
 const WAITED_NS: u64 = NS_PER_MS;
 
@@ -35,25 +34,6 @@ pub(super) struct RunFigures {
     pub(super) nodes: Vec<NodeChecks>,
     /// Checks that were decided while members were missing.
     pub(super) apart: u64,
-}
-
-/// How well the generator kept to the schedule. Counts are in checks.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct SendFigures {
-    /// Scheduled.
-    pub(super) asked: u64,
-    /// Sent within 5 ms of when they were due.
-    pub(super) in_time: u64,
-    /// Never sent.
-    pub(super) unsent: u64,
-    /// Sent, and not answered.
-    pub(super) unanswered: u64,
-    /// Answered with an error.
-    pub(super) failed: u64,
-    /// The median send delay.
-    pub(super) late_p50_ms: f64,
-    pub(super) late_p99_ms: f64,
-    pub(super) late_max_ms: f64,
 }
 
 /// Compares the admitted checks with an exact central limiter, which gets the answered requests at
@@ -138,7 +118,7 @@ impl RunFigures {
         let central = central(spec, unix_ns, frames, seen);
         let nodes = nodes(spec, frames, seen, &central);
         Self {
-            sending: sending(frames, seen),
+            sending: SendFigures::of(frames, seen),
             excess: OvershootFigures::of(spec, unix_ns, frames, seen),
             usage: usage(spec, frames, seen, &central, &nodes),
             waits: waits(seen),
@@ -176,26 +156,6 @@ fn is_answered(seen: &FrameRecord) -> bool {
 
 fn decided(seen: &FrameRecord) -> u64 {
     seen.answered.allowed + seen.answered.denied
-}
-
-fn sending(frames: &[ScheduledFrame], seen: &[FrameRecord]) -> SendFigures {
-    let mut late = TimeHistogram::new();
-    let mut sending = SendFigures::default();
-    for (frame, seen) in frames.iter().zip(seen) {
-        sending.asked += frame.checks;
-        sending.failed += seen.answered.failed;
-        match seen.sent_ns {
-            None => sending.unsent += frame.checks,
-            Some(sent_ns) => {
-                let late_ns = sent_ns.saturating_sub(frame.at_ns);
-                late.record(late_ns);
-                sending.in_time += if late_ns <= LATE_NS { frame.checks } else { 0 };
-                sending.unanswered += if seen.received_ns.is_none() { frame.checks } else { 0 };
-            }
-        }
-    }
-    let [late_p50_ms, late_p99_ms, late_max_ms] = [0.5, 0.99, 1.0].map(|q| ms(late.at(q)));
-    SendFigures { late_p50_ms, late_p99_ms, late_max_ms, ..sending }
 }
 
 fn nodes(
@@ -302,20 +262,11 @@ fn spreads(frames: &[ScheduledFrame], seen: &[FrameRecord]) -> Vec<BurstTiming> 
     numbers.into_iter().filter_map(spread).collect()
 }
 
-fn ms(ns: u64) -> f64 {
-    ns as f64 / NS_PER_MS as f64
-}
-
-/// `part` in percent of `whole`, or 100 if `whole` is 0.
-fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 100.0 } else { part as f64 * 100.0 / whole as f64 }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::connection::CheckOutcomes;
     use super::super::schedule::LimitParameters;
     use super::*;
+    use crate::playback::CheckOutcomes;
     use sim::SimAlgorithm;
 
     fn spec(workload: Workload) -> WorkloadSpec {
@@ -325,7 +276,7 @@ mod tests {
     }
 
     fn frame(node: usize, at_ms: u64, checks: u64) -> ScheduledFrame {
-        ScheduledFrame { at_ns: at_ms * NS_PER_MS, node, key: 0, checks, burst: None }
+        ScheduledFrame { at_ns: at_ms * NS_PER_MS, node, key: 0, checks, cost: 1, burst: None }
     }
 
     fn seen(sent_ms: u64, received_ms: u64, allowed: u64, denied: u64) -> FrameRecord {

@@ -3,13 +3,11 @@
 //! compared limiter gets the same requests.
 
 mod central;
-mod connection;
 mod contender;
 mod excess;
 mod fairness;
 mod faults;
 mod fleet;
-mod generator;
 mod measure;
 mod options;
 mod picture;
@@ -27,14 +25,14 @@ pub(crate) use report::OvershootReport;
 
 use crate::clock::{self, NS_PER_MS};
 use crate::error::BenchError;
-use connection::{NodeConnection, RequestNames};
+use crate::playback::{self, NodeConnection, RequestNames, ScheduledFrame};
 use contender::{Contender, exchange};
 use faults::InjectedFaults;
 use fleet::NodesConfig;
 use measure::RunFigures;
 use picture::Picture;
 use report::{ContenderRuns, OvershootMethod, OvershootRun, RunData, Skipped};
-use schedule::{ScheduledFrame, WorkloadSpec, draw};
+use schedule::{WorkloadSpec, draw};
 
 /// The delay between connecting and the start of the schedule.
 const LEAD_NS: u64 = 50 * NS_PER_MS;
@@ -121,7 +119,7 @@ impl Bench<'_> {
         let (started_ns, unix_ns) = (now_ns + LEAD_NS + lead_ns, unix_ns + lead_ns);
         let (seen, performed) = thread::scope(|scope| {
             let performing = scope.spawn(|| contender.perform(&steps, started_ns));
-            let seen = generator::run(frames, &mut connections, &naming, started_ns);
+            let seen = playback::run(frames, &mut connections, &naming, started_ns);
             (seen, performing.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
         });
         performed?;
@@ -147,6 +145,6 @@ impl Bench<'_> {
             Contender::Given(_) => format!("{prefix}{}-{run}-", clock::unix_ms()),
             _ => format!("{prefix}{run}-"),
         };
-        RequestNames { endpoint: self.options.endpoint.clone(), prefix }
+        RequestNames { endpoint: self.options.endpoint.clone(), prefix, max_wait_us: None }
     }
 }

@@ -6,9 +6,10 @@ use lab::svg::{INK, PALE_INK, Svg};
 
 use super::measure::central;
 use super::report::{ContenderRuns, OvershootRun};
-use super::schedule::{LimitParameters, ScheduledFrame, WorkloadSpec};
+use super::schedule::{LimitParameters, WorkloadSpec};
 use crate::clock::NS_PER_S;
 use crate::picture::{BAR_NS, Panel, Text, draw_legend, step_of, steps};
+use crate::playback::ScheduledFrame;
 
 const WIDTH: u32 = 860;
 /// Height of title, subtitle and legend.
@@ -209,13 +210,12 @@ fn line(panel: &Panel, points: &[u64]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::connection::CheckOutcomes;
-    use super::super::generator::FrameRecord;
     use super::super::measure::RunFigures;
     use super::super::report::RunData;
     use super::super::schedule::draw;
     use super::super::workload::Workload;
     use super::*;
+    use crate::playback::{CheckOutcomes, FrameRecord};
     use sim::SimAlgorithm;
 
     fn spec() -> WorkloadSpec {

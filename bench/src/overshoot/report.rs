@@ -4,7 +4,6 @@ use serde::Serialize;
 
 use super::faults::InjectedFaults;
 use super::fleet::ReplicationCounters;
-use super::generator::FrameRecord;
 use super::measure::RunFigures;
 use super::options::OvershootOptions;
 use super::schedule::{LimitParameters, WorkloadSpec};
@@ -12,6 +11,7 @@ use super::workload::Workload;
 use crate::clock::NS_PER_MS;
 use crate::convert::to_ns;
 use crate::error::BenchError;
+use crate::playback::FrameRecord;
 use crate::procfs::Machine;
 use crate::report;
 
@@ -116,7 +116,7 @@ impl OvershootRun {
             });
         }
         let sending = &figures.sending;
-        let missing = sending.unsent + sending.unanswered + sending.failed;
+        let missing = sending.undecided();
         let is_silent = missing > 0 && !may_partition;
         if missing > 0 {
             let how = format!("{missing} of {} checks have no answer", sending.asked);
@@ -127,13 +127,7 @@ impl OvershootRun {
                 false => format!("does not count: {how}"),
             });
         }
-        if sending.in_time * 100 < sending.asked * 95 {
-            let percent = sending.in_time as f64 * 100.0 / sending.asked.max(1) as f64;
-            remarks.push(format!(
-                "the machine was too slow for this load: {percent:.0} % of the checks were sent \
-                 within 5 ms of their due time"
-            ));
-        }
+        remarks.extend(sending.delay_remark());
         Self {
             seed,
             counts: (!is_split || may_partition) && !is_silent,

@@ -12,6 +12,7 @@ use super::workload::Workload;
 use crate::clock::{NS_PER_MS, NS_PER_S};
 use crate::convert::to_usize;
 use crate::keys::draw_below;
+use crate::playback::ScheduledFrame;
 
 /// The most checks per frame. Bursts use full frames.
 const FRAME_CHECKS_MAX: u64 = 64;
@@ -55,21 +56,6 @@ pub(crate) struct WorkloadSpec {
     pub(crate) load_permille: u64,
     /// The length of a run; at least 1.
     pub(crate) seconds: u64,
-}
-
-/// One frame of a schedule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ScheduledFrame {
-    /// The due time, counted from the start of the run.
-    pub(crate) at_ns: u64,
-    /// Index of the node.
-    pub(crate) node: usize,
-    /// Number of the key, from 0 on.
-    pub(crate) key: u64,
-    /// Checks in it; at least 1.
-    pub(crate) checks: u64,
-    /// The number of the frame's burst, if any.
-    pub(crate) burst: Option<u64>,
 }
 
 /// Draws a schedule, sorted by due time.
@@ -175,13 +161,8 @@ impl ScheduleBuilder<'_> {
             let next_ns = from_ns.saturating_add(due_ns(number));
             let drawn_ns = at_ns + draw_below(&mut self.rng, next_ns - at_ns);
             if drawn_ns < to_ns {
-                self.frames.push(ScheduledFrame {
-                    at_ns: drawn_ns,
-                    node,
-                    key: 0,
-                    checks,
-                    burst: None,
-                });
+                self.frames
+                    .push(ScheduledFrame { checks, ..ScheduledFrame::single(drawn_ns, node, 0) });
             }
             at_ns = next_ns;
         }
@@ -235,6 +216,7 @@ impl ScheduleBuilder<'_> {
                     node,
                     key: 0,
                     checks,
+                    cost: 1,
                     burst: Some(self.bursts),
                 });
             }
@@ -253,8 +235,7 @@ impl ScheduleBuilder<'_> {
             let drawn_ns = at_ns + draw_below(&mut self.rng, every_ns / 4);
             if sneak > 0 {
                 for node in 0..self.spec.members {
-                    let before =
-                        ScheduledFrame { at_ns: drawn_ns, node, key: 0, checks: 1, burst: None };
+                    let before = ScheduledFrame::single(drawn_ns, node, 0);
                     self.frames.extend(std::iter::repeat_n(before, to_usize(sneak)));
                 }
             }
@@ -285,7 +266,7 @@ impl ScheduleBuilder<'_> {
         for (key, at_ns) in (0..).zip((LEAD_NS..end_ns).step_by(to_usize(every_ns).max(1))) {
             let at_ns = at_ns + draw_below(&mut self.rng, every_ns.max(1));
             let node = self.any_node();
-            let call = ScheduledFrame { at_ns, node, key, checks: 1, burst: None };
+            let call = ScheduledFrame::single(at_ns, node, key);
             self.frames.extend(std::iter::repeat_n(call, PAGE_CALLS));
         }
     }

@@ -8,7 +8,7 @@ mod text;
 use serde::Serialize;
 
 pub(crate) use goal::{GoalResult, write_goals};
-pub(crate) use statistics::median;
+pub(crate) use statistics::{median, ms, percent};
 pub(crate) use table::{ReportTable, decimals};
 
 use crate::cli::LoadOptions;

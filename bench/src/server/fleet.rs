@@ -1,20 +1,21 @@
 //! Runs a cluster of node processes on loopback, with one configuration file and certificates from
-//! `rlnode cert`. Each node can be paused and resumed.
+//! `rlnode cert`. Each node can be paused and resumed, and a relay can delay their traffic.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use relay::{LinkProfile, Relay};
 use rustix::process::Pid;
 
-use super::node::{self, ClusterExcerpt, NodeListeners};
+use super::node::{self, ClusterExcerpt, MetricsText, NodeListeners};
 use super::{GivenNode, LoadListener, NodeConfig, Server, StatusExcerpt};
 use crate::clock;
 use crate::driver::LoadTarget;
 use crate::error::BenchError;
 use crate::pin::{CpuList, Pins};
-use crate::process::{Folder, Process, free_udp_port, ports};
+use crate::process::{Folder, Process, reserve_udp_port};
 use crate::procfs;
 
 /// How long all nodes may take until each reaches all others.
@@ -31,6 +32,8 @@ pub(crate) struct LocalClusterConfig<'c> {
     pub(crate) pins: Option<&'c Pins>,
     /// Nodes, at least 1.
     pub(crate) nodes: usize,
+    /// The round trip between any two nodes. If it is zero, they need no relay.
+    pub(crate) round_trip: Duration,
     /// Each node's memory cap, in MiB.
     pub(crate) memory_mib: u64,
     /// Further lines of `[cluster]`.
@@ -44,6 +47,7 @@ pub(crate) struct LocalClusterConfig<'c> {
 pub(crate) struct LocalCluster {
     nodes: Vec<LocalNode>,
     program: PathBuf,
+    relay: Option<Relay>,
     /// Declared after the nodes, so that it is removed after they exit.
     folder: Folder,
 }
@@ -65,18 +69,7 @@ impl LocalCluster {
         let program = node::program(config.program)?;
         let names: Vec<String> = (1..=config.nodes).map(node_name).collect();
         certify(&program, folder.path(), &names)?;
-        let nodes: Vec<NodeAddresses> = names
-            .into_iter()
-            .zip(ports(config.nodes, free_udp_port)?)
-            .map(|(name, port)| {
-                let listeners = NodeListeners::free(folder.path(), &name)?;
-                Ok(NodeAddresses {
-                    name,
-                    listeners,
-                    peer: SocketAddr::from(([127, 0, 0, 1], port)),
-                })
-            })
-            .collect::<Result<_, BenchError>>()?;
+        let (nodes, relay) = reserve_addresses(&folder, names, config.round_trip)?;
         folder.write(FILE, &file_text(config, &nodes))?;
         let start = |(index, node): (usize, NodeAddresses)| {
             let cpus = config.pins.map(|pins| if index == 0 { &pins.server } else { &pins.client });
@@ -86,7 +79,7 @@ impl LocalCluster {
         let nodes: Vec<_> =
             nodes.into_iter().enumerate().map(start).collect::<Result<_, BenchError>>()?;
         nodes.iter().try_for_each(LocalNode::wait_until_ready)?;
-        let fleet = Self { nodes, program, folder };
+        let fleet = Self { nodes, program, relay, folder };
         fleet.wait_until_formed()?;
         Ok(fleet)
     }
@@ -94,6 +87,13 @@ impl LocalCluster {
     /// The nodes, in the order of their names.
     pub(crate) fn nodes(&self) -> &[LocalNode] {
         &self.nodes
+    }
+
+    /// The datagrams that the nodes have sent to each other, if a relay counts them.
+    pub(crate) fn datagrams(&self) -> Option<u64> {
+        let (relay, nodes) = (self.relay.as_ref()?, self.nodes.len());
+        let sent_by = |from| (0..nodes).map(move |to| relay.counts(from, to).forwarded);
+        Some((0..nodes).flat_map(sent_by).sum())
     }
 
     /// Waits until each node reaches all others.
@@ -198,7 +198,15 @@ impl LocalNode {
     /// # Errors
     /// Fails if the node does not answer.
     pub(crate) fn accepted(&self, listener: &str) -> Result<u64, BenchError> {
-        self.listeners.accepted(listener)
+        self.metrics()?.value(&format!("rlnode_connections_accepted_total{{door=\"{listener}\"}}"))
+    }
+
+    /// Reads the node's metrics.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub(crate) fn metrics(&self) -> Result<MetricsText, BenchError> {
+        self.listeners.metrics()
     }
 
     /// CPU time used so far, in nanoseconds.
@@ -245,8 +253,56 @@ impl LocalNode {
 struct NodeAddresses {
     name: String,
     listeners: NodeListeners,
-    /// The address that peers dial.
+    /// The address at which the node listens for its peers.
     peer: SocketAddr,
+    /// The address that peers dial: `peer`, or the relay's front for it.
+    front: SocketAddr,
+}
+
+/// Picks the addresses of the nodes, and starts the relay if they need one.
+fn reserve_addresses(
+    folder: &Folder,
+    names: Vec<String>,
+    round_trip: Duration,
+) -> Result<(Vec<NodeAddresses>, Option<Relay>), BenchError> {
+    // The sockets stay open until the end, or else a large cluster would get some port twice.
+    let (mut sockets, mut nodes) = (Vec::new(), Vec::new());
+    for name in names {
+        let ((udp_socket, udp), (peer_socket, peer)) = (reserve_udp_port()?, reserve_udp_port()?);
+        sockets.extend([udp_socket, peer_socket]);
+        let listeners = NodeListeners { udp, ..NodeListeners::free(folder.path(), &name)? };
+        nodes.push(NodeAddresses { name, listeners, peer, front: peer });
+    }
+    if round_trip.is_zero() {
+        return Ok((nodes, None));
+    }
+    let peers: Vec<_> = nodes.iter().map(|node| node.peer).collect();
+    let link = LinkProfile { delay: round_trip / 2, ..LinkProfile::default() };
+    // A fixed delay draws no random numbers, so any seed will do.
+    let relay = start_relay(0, &peers, link)?;
+    for (index, node) in nodes.iter_mut().enumerate() {
+        node.front = relay.front(index);
+    }
+    Ok((nodes, Some(relay)))
+}
+
+/// Starts a relay in front of the nodes at `peers`, with the profile `link` in every direction.
+///
+/// # Errors
+/// Fails if the relay gets no socket or thread.
+pub(crate) fn start_relay(
+    seed: u64,
+    peers: &[SocketAddr],
+    link: LinkProfile,
+) -> Result<Relay, BenchError> {
+    let relay = Relay::start(seed, peers)
+        .map_err(|error| BenchError::because("cannot start the relay", error))?;
+    for from in 0..peers.len() {
+        for to in (0..peers.len()).filter(|&to| to != from) {
+            relay.set_profile(from, to, link);
+        }
+    }
+    Ok(relay)
 }
 
 fn node_name(number: usize) -> String {
@@ -267,7 +323,7 @@ fn spawn(
 
 /// The configuration that all nodes share.
 fn file_text(config: &LocalClusterConfig<'_>, nodes: &[NodeAddresses]) -> String {
-    let peers: Vec<String> = nodes.iter().map(|node| format!("'{}'", node.peer)).collect();
+    let peers: Vec<String> = nodes.iter().map(|node| format!("'{}'", node.front)).collect();
     // Single quotes make TOML literal strings, which need no escaping.
     let mut text = format!(
         "[listen]\nunix = '{{node}}.sock'\n\n[memory]\nmax = '{}MiB'\n\n[cluster]\nname = 'bench'\n\
@@ -276,10 +332,12 @@ fn file_text(config: &LocalClusterConfig<'_>, nodes: &[NodeAddresses]) -> String
         peers.join(", "),
         config.cluster,
     );
-    for NodeAddresses { name, listeners, peer } in nodes {
+    for NodeAddresses { name, listeners, peer, front } in nodes {
+        let advertise =
+            if front == peer { String::new() } else { format!(", advertise = '{front}'") };
         text += &format!(
             "\n[node.{name}]\nlisten = {{ udp = '{}', http = '{}', envoy = '{}' }}\n\
-             cluster = {{ listen = '{peer}' }}\n",
+             cluster = {{ listen = '{peer}'{advertise} }}\n",
             listeners.udp, listeners.http, listeners.envoy
         );
     }
@@ -326,11 +384,13 @@ mod tests {
                 unix: "unused".into(),
             },
             peer: SocketAddr::from(([127, 0, 0, 1], number + 20)),
+            front: SocketAddr::from(([127, 0, 0, 1], if number == 1 { 41 } else { 22 })),
         };
         let config = LocalClusterConfig {
             program: None,
             pins: None,
             nodes: 2,
+            round_trip: Duration::ZERO,
             memory_mib: 64,
             cluster: "forget_after = '1h'\n",
             limits: "[[limit]]\nname = 'l'\nrate = '1/h'\n",
@@ -338,12 +398,12 @@ mod tests {
         assert_eq!(
             file_text(&config, &[node(1), node(2)]),
             "[listen]\nunix = '{node}.sock'\n\n[memory]\nmax = '64MiB'\n\n\
-             [cluster]\nname = 'bench'\npeers = ['127.0.0.1:21', '127.0.0.1:22']\n\
+             [cluster]\nname = 'bench'\npeers = ['127.0.0.1:41', '127.0.0.1:22']\n\
              tls = { ca = 'ca.pem', cert = '{node}.pem', key = '{node}.key' }\n\
              forget_after = '1h'\n\n\
              [node.node-1]\n\
              listen = { udp = '127.0.0.1:1', http = '127.0.0.1:11', envoy = '127.0.0.1:31' }\n\
-             cluster = { listen = '127.0.0.1:21' }\n\n\
+             cluster = { listen = '127.0.0.1:21', advertise = '127.0.0.1:41' }\n\n\
              [node.node-2]\n\
              listen = { udp = '127.0.0.1:2', http = '127.0.0.1:12', envoy = '127.0.0.1:32' }\n\
              cluster = { listen = '127.0.0.1:22' }\n\n\

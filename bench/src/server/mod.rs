@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use rustix::process::Pid;
 use serde::Serialize;
 
-pub(crate) use fleet::{LocalCluster, LocalClusterConfig, LocalNode};
+pub(crate) use fleet::{LocalCluster, LocalClusterConfig, LocalNode, start_relay};
 pub(crate) use node::{ClusterExcerpt, GivenNode, NodeConfig, StatusExcerpt, program};
 pub(crate) use pair::NodePair;
 

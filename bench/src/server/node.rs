@@ -72,6 +72,21 @@ pub(crate) struct ClusterExcerpt {
     pub(crate) rows_full: u64,
 }
 
+/// A node's metrics at one moment, as Prometheus text.
+#[derive(Debug)]
+pub(crate) struct MetricsText(String);
+
+impl MetricsText {
+    /// The value of an integer series, which is a name with its labels.
+    ///
+    /// # Errors
+    /// Fails if the node does not report the series.
+    pub(crate) fn value(&self, series: &str) -> Result<u64, BenchError> {
+        sample(&self.0, series)
+            .ok_or_else(|| BenchError::new(format!("the node's metrics have no `{series}`")))
+    }
+}
+
 /// The listeners of a node that the bench started.
 #[derive(Debug)]
 pub(super) struct NodeListeners {
@@ -123,12 +138,10 @@ impl NodeListeners {
         serde_json::from_str(&body).map_err(|error| fail(error.to_string()))
     }
 
-    /// Counts the connections accepted since the start at the listener with this metric label.
-    pub(super) fn accepted(&self, listener: &str) -> Result<u64, BenchError> {
-        let fail = |cause: String| BenchError::because("cannot read the node's metrics", cause);
-        let (_, text) = http_get(self.http, "/metrics").map_err(|e| fail(e.to_string()))?;
-        let series = format!("rlnode_connections_accepted_total{{door=\"{listener}\"}}");
-        sample(&text, &series).ok_or_else(|| fail(format!("there is no `{series}`")))
+    pub(super) fn metrics(&self) -> Result<MetricsText, BenchError> {
+        let (_, text) = http_get(self.http, "/metrics")
+            .map_err(|error| BenchError::because("cannot read the node's metrics", error))?;
+        Ok(MetricsText(text))
     }
 
     /// Returns the nanoseconds from the start of `process` to its first decision over UDP.
@@ -223,8 +236,7 @@ pub(crate) fn program(named: Option<&Path>) -> Result<PathBuf, BenchError> {
 
 /// Finds the value of `series` in Prometheus text.
 fn sample(text: &str, series: &str) -> Option<u64> {
-    let value = text.lines().find_map(|line| line.strip_prefix(series))?;
-    value.trim_start().parse().ok()
+    text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '))?.parse().ok()
 }
 
 /// One listener of a running node, given with `--addr`.
@@ -342,7 +354,8 @@ mod tests {
 
     #[test]
     fn finds_the_value_of_a_series() {
-        let text = "# TYPE x counter\nseries{door=\"http\"} 12\nother 3\n";
+        let text = "# TYPE x counter\nseries{door=\"http\"} 12\nother_max 9\nother 3\n";
+        assert_eq!(sample(text, "other"), Some(3));
         assert_eq!(sample(text, "series{door=\"http\"}"), Some(12));
         assert_eq!(sample(text, "missing"), None);
         assert_eq!(sample("other x\n", "other"), None);

@@ -1,6 +1,7 @@
 //! Runs a standalone node next to a cluster, to compare it with one of the members.
 
 use std::path::Path;
+use std::time::Duration;
 
 use super::{
     ClusterExcerpt, DEFAULT_MEMORY_MIB, LoadLimit, LocalCluster, LocalClusterConfig, LocalNode,
@@ -52,6 +53,7 @@ impl<'c> NodePair<'c> {
             program,
             pins,
             nodes: MEMBERS,
+            round_trip: Duration::ZERO,
             memory_mib,
             cluster: "",
             limits: &(limit.to_toml() + limits),

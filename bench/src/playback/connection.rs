@@ -1,4 +1,4 @@
-//! A connection to one node of a contender. It sends frames and matches replies to them; the
+//! A connection to one node. It sends frames and matches replies to them; the
 //! generator decides when.
 
 use std::collections::VecDeque;
@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use wire::{RequestWriter, ServerFrame, decode_reply};
 
+use super::ScheduledFrame;
 use crate::clock;
 use crate::driver::codec::Codec;
 use crate::driver::codec::resp::{Reply, read_reply};
@@ -21,33 +22,35 @@ const NS_PER_US: u64 = 1000;
 
 /// The outcomes of one frame's checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct CheckOutcomes {
+pub(crate) struct CheckOutcomes {
     /// The frame's index in the schedule.
-    pub(super) index: usize,
+    pub(crate) index: usize,
     /// Checks allowed.
-    pub(super) allowed: u64,
+    pub(crate) allowed: u64,
     /// Checks denied.
-    pub(super) denied: u64,
+    pub(crate) denied: u64,
     /// Checks answered with an error.
-    pub(super) failed: u64,
+    pub(crate) failed: u64,
     /// Checks denied because the node's share was used up.
-    pub(super) share: u64,
+    pub(crate) share: u64,
     /// Checks that were decided while members were missing, or by a node that has no peers.
-    pub(super) apart: u64,
+    pub(crate) apart: u64,
 }
 
-/// The endpoint and key prefix of a run's checks.
+/// What all checks of a run have in common.
 #[derive(Clone, Debug)]
-pub(super) struct RequestNames {
+pub(crate) struct RequestNames {
     /// The endpoint.
-    pub(super) endpoint: String,
+    pub(crate) endpoint: String,
     /// A key is this prefix followed by a number.
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
+    /// How long a node may defer a check. `None` means the node's default.
+    pub(crate) max_wait_us: Option<u32>,
 }
 
 /// A connection to one node.
 #[derive(Debug)]
-pub(super) struct NodeConnection {
+pub(crate) struct NodeConnection {
     socket: OwnedFd,
     address: ServerAddress,
     codec: Codec,
@@ -64,7 +67,7 @@ impl NodeConnection {
     ///
     /// # Errors
     /// Fails if the connection cannot be established.
-    pub(super) fn open(to: &LoadTarget) -> Result<Self, BenchError> {
+    pub(crate) fn open(to: &LoadTarget) -> Result<Self, BenchError> {
         Ok(Self {
             socket: to.address.connect(REPLY_TIMEOUT)?,
             address: to.address.clone(),
@@ -77,21 +80,19 @@ impl NodeConnection {
     }
 
     /// The socket, for polling.
-    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+    pub(crate) fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
-    /// Sends a frame with `checks` checks of one key. Returns `false` if the socket did not accept
-    /// it.
+    /// Sends the frame with this index. Returns `false` if the socket did not accept it.
     ///
     /// # Errors
     /// Fails if the socket fails, or the checks do not fit into a frame.
-    pub(super) fn send_frame(
+    pub(crate) fn send_frame(
         &mut self,
         index: usize,
         naming: &RequestNames,
-        key: u64,
-        checks: u64,
+        &ScheduledFrame { key, checks, cost, .. }: &ScheduledFrame,
     ) -> Result<bool, BenchError> {
         let key = format!("{}{key}", naming.prefix);
         match &self.codec {
@@ -108,9 +109,10 @@ impl NodeConnection {
             Codec::Frame { is_padded } => {
                 self.outbox.clear();
                 let mut frame = RequestWriter::new(&mut self.outbox, index as u64);
+                let request = Request::check(naming.endpoint.as_bytes(), key.as_bytes());
+                let request = if cost == 1 { request } else { request.with_cost(cost) };
                 for _ in 0..checks {
-                    let request = Request::check(naming.endpoint.as_bytes(), key.as_bytes());
-                    frame.check(&request, None).map_err(|_| {
+                    frame.check(&request, naming.max_wait_us).map_err(|_| {
                         BenchError::new("the endpoint or the key is too long for a frame")
                     })?;
                 }
@@ -141,7 +143,7 @@ impl NodeConnection {
     ///
     /// # Errors
     /// Fails if the socket fails.
-    pub(super) fn flush(&mut self) -> Result<(), BenchError> {
+    pub(crate) fn flush(&mut self) -> Result<(), BenchError> {
         while self.has_unsent() {
             match send(&self.socket, &self.outbox, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(sent) => drop(self.outbox.drain(..sent)),
@@ -154,7 +156,7 @@ impl NodeConnection {
     }
 
     /// Whether a stream socket has pending output.
-    pub(super) fn has_unsent(&self) -> bool {
+    pub(crate) fn has_unsent(&self) -> bool {
         !self.address.keeps_messages() && !self.outbox.is_empty()
     }
 
@@ -162,7 +164,7 @@ impl NodeConnection {
     ///
     /// # Errors
     /// Fails if the socket fails or a stream delivers a malformed reply.
-    pub(super) fn receive(
+    pub(crate) fn receive(
         &mut self,
         mut take: impl FnMut(CheckOutcomes),
     ) -> Result<(), BenchError> {
@@ -267,7 +269,11 @@ mod tests {
     use crate::driver::codec::BucketScript;
 
     fn naming() -> RequestNames {
-        RequestNames { endpoint: "GET /".into(), prefix: "run-1-".into() }
+        RequestNames { endpoint: "GET /".into(), prefix: "run-1-".into(), max_wait_us: Some(9) }
+    }
+
+    fn scheduled(key: u64, checks: u64, cost: u64) -> ScheduledFrame {
+        ScheduledFrame { checks, cost, ..ScheduledFrame::single(0, 0, key) }
     }
 
     /// Waits for at least one reply, which the server has already sent.
@@ -287,12 +293,16 @@ mod tests {
             codec: Codec::Frame { is_padded: false },
         };
         let mut connection = NodeConnection::open(&to).unwrap();
-        assert!(connection.send_frame(7, &naming(), 3, 2).unwrap());
+        assert!(connection.send_frame(7, &naming(), &scheduled(3, 2, 40)).unwrap());
         let mut bytes = [0; 2048];
         let (length, sender) = server.recv_from(&mut bytes).unwrap();
         let frame = wire::RequestFrame::decode(&bytes[..length]).unwrap();
-        let requests: Vec<_> = frame.checks().map(|check| check.unwrap().request.key).collect();
-        assert_eq!(requests, [b"run-1-3", b"run-1-3"]);
+        assert_eq!(frame.checks().count(), 2);
+        for check in frame.checks().map(Result::unwrap) {
+            let expected = Request::check(b"GET /", b"run-1-3").with_cost(40);
+            assert_eq!(format!("{:?}", check.request), format!("{expected:?}"));
+            assert_eq!(check.max_wait_us, Some(9));
+        }
         // The connection ignores a stray datagram.
         server.send_to(b"hello", sender).unwrap();
         let mut reply = Vec::new();
@@ -315,8 +325,8 @@ mod tests {
         let mut connection = NodeConnection::open(&to).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         assert!(
-            connection.send_frame(4, &naming(), 0, 2).unwrap()
-                && connection.send_frame(5, &naming(), 0, 1).unwrap()
+            connection.send_frame(4, &naming(), &scheduled(0, 2, 1)).unwrap()
+                && connection.send_frame(5, &naming(), &scheduled(0, 1, 1)).unwrap()
         );
         assert!(server.read(&mut [0; 4096]).unwrap() > 0);
         server.write_all(b"*3\r\n:1\r\n:4\r\n:0\r\n*3\r\n:0\r\n:0\r\n:5\r\n*3\r\n:1").unwrap();

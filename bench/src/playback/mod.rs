@@ -1,10 +1,14 @@
-//! The load generator. One thread sends each scheduled frame when it is due and records the replies
+//! Plays a schedule as an open loop. One thread sends each scheduled frame when it is due and records the replies
 //! with their times. It does not evaluate them.
+
+mod connection;
+mod sending;
 
 use rustix::event::{PollFd, PollFlags, poll};
 
-use super::connection::{CheckOutcomes, NodeConnection, RequestNames};
-use super::schedule::ScheduledFrame;
+pub(crate) use connection::{CheckOutcomes, NodeConnection, RequestNames};
+pub(crate) use sending::SendFigures;
+
 use crate::clock::{self, NS_PER_MS, NS_PER_S};
 use crate::error::BenchError;
 
@@ -17,15 +21,39 @@ const GIVE_UP_NS: u64 = NS_PER_S;
 /// An arbitrary bound on one sleep.
 const SLEEP_NS_MAX: u64 = 100 * NS_PER_MS;
 
+/// One frame of a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ScheduledFrame {
+    /// The due time, counted from the start of the run.
+    pub(crate) at_ns: u64,
+    /// Index of the node.
+    pub(crate) node: usize,
+    /// Number of the key, from 0 on.
+    pub(crate) key: u64,
+    /// Checks in it; at least 1.
+    pub(crate) checks: u64,
+    /// The cost of each check; at least 1. Redis supports only 1.
+    pub(crate) cost: u64,
+    /// The number of the frame's burst, if any.
+    pub(crate) burst: Option<u64>,
+}
+
+impl ScheduledFrame {
+    /// A frame with one check of one unit.
+    pub(crate) fn single(at_ns: u64, node: usize, key: u64) -> Self {
+        Self { at_ns, node, key, checks: 1, cost: 1, burst: None }
+    }
+}
+
 /// The record of one frame. Times count from the start of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct FrameRecord {
+pub(crate) struct FrameRecord {
     /// The time just before sending, if the frame was sent.
-    pub(super) sent_ns: Option<u64>,
+    pub(crate) sent_ns: Option<u64>,
     /// The time just after receiving the reply, if one arrived.
-    pub(super) received_ns: Option<u64>,
+    pub(crate) received_ns: Option<u64>,
     /// The outcomes in the reply.
-    pub(super) answered: CheckOutcomes,
+    pub(crate) answered: CheckOutcomes,
 }
 
 /// Sends `frames` over one connection per node, starting at `started_ns`. Returns one record per
@@ -33,7 +61,7 @@ pub(super) struct FrameRecord {
 ///
 /// # Errors
 /// Fails if a connection fails.
-pub(super) fn run(
+pub(crate) fn run(
     frames: &[ScheduledFrame],
     connections: &mut [NodeConnection],
     naming: &RequestNames,
@@ -47,7 +75,7 @@ pub(super) fn run(
         while let Some(frame) = frames.get(next).filter(|frame| started_ns + frame.at_ns <= now_ns)
         {
             let sent_ns = clock::now_ns();
-            if connections[frame.node].send_frame(next, naming, frame.key, frame.checks)? {
+            if connections[frame.node].send_frame(next, naming, frame)? {
                 seen[next].sent_ns = Some(sent_ns.saturating_sub(started_ns));
                 (open, sent_last_ns) = (open + 1, sent_ns);
                 next += 1;
@@ -62,17 +90,15 @@ pub(super) fn run(
             }
             now_ns = sent_ns;
         }
-        for connection in connections.iter_mut() {
-            open -= take_answers(connection, &mut seen, frames, started_ns)?;
-        }
         now_ns = clock::now_ns();
         let due_ns = match frames.get(next) {
             Some(frame) => started_ns + frame.at_ns,
             None if open == 0 || now_ns > sent_last_ns + LINGER_NS => return Ok(seen),
             None => sent_last_ns + LINGER_NS,
         };
-        if in_a_row < SENDS_IN_A_ROW {
-            sleep(connections, due_ns.saturating_sub(now_ns));
+        // Reading only the ready sockets keeps the cost of a frame low with many nodes.
+        for node in wait_for_ready(connections, due_ns.saturating_sub(now_ns)) {
+            open -= take_answers(&mut connections[node], &mut seen, frames, started_ns)?;
         }
     }
 }
@@ -104,8 +130,9 @@ fn take_answers(
     Ok(closed)
 }
 
-/// Sleeps until something can be received or sent, or for `ns` at most.
-fn sleep(connections: &[NodeConnection], ns: u64) {
+/// Sleeps until something can be received or sent, or for `ns` at most. Returns the indices of the
+/// connections that are ready.
+fn wait_for_ready(connections: &[NodeConnection], ns: u64) -> Vec<usize> {
     let mut ends: Vec<_> = connections
         .iter()
         .map(|connection| {
@@ -116,4 +143,5 @@ fn sleep(connections: &[NodeConnection], ns: u64) {
         .collect();
     // An interruption is handled like a timeout: the caller tries again.
     let _ = poll(&mut ends, Some(&clock::timespec(ns.min(SLEEP_NS_MAX))));
+    (0..ends.len()).filter(|&node| !ends[node].revents().is_empty()).collect()
 }

@@ -1,0 +1,86 @@
+//! `rlbench fleet`: measures needless denials, overshoot and cost of real nodes under many keys.
+//!
+//! `traffic` draws the checks, `judge` evaluates the answers, `cost` reads the nodes' counters, and
+//! `report` and `text` present the results. Only this module starts nodes and sends checks.
+
+mod cost;
+mod judge;
+mod options;
+mod report;
+mod text;
+mod traffic;
+
+use std::path::Path;
+
+pub(crate) use options::FleetBenchOptions;
+pub(crate) use report::FleetBenchReport;
+
+use crate::clock::{self, NS_PER_MS};
+use crate::error::BenchError;
+use crate::load::turns;
+use crate::playback::{self, NodeConnection, RequestNames};
+use crate::server::{self, DEFAULT_MEMORY_MIB, LoadListener, LocalCluster, LocalClusterConfig};
+use cost::ClusterReading;
+use judge::ClientFigures;
+use options::FleetBenchCase;
+use report::{FleetBenchRun, ProgramRuns};
+use traffic::TrafficSchedule;
+
+/// The quiet time before the first check, in which a new cluster finishes its start.
+const LEAD_NS: u64 = 100 * NS_PER_MS;
+
+/// Runs every case on every program.
+///
+/// # Errors
+/// Fails if a run is too large, or if a node does not start, exits or does not report its metrics.
+pub(crate) fn run(options: &FleetBenchOptions) -> Result<FleetBenchReport, BenchError> {
+    let cases = options.cases().map_err(BenchError::new)?;
+    let mut programs =
+        vec![ProgramRuns::new("rlnode", server::program(options.rlnode.as_deref())?)];
+    if let Some(before) = &options.before {
+        programs.push(ProgramRuns::new("before", server::program(Some(before))?));
+    }
+    for run in 0..options.runs {
+        for (number, case) in (run..).zip(&cases) {
+            let schedule = TrafficSchedule::draw(&case.traffic, options.seed.wrapping_add(run));
+            for index in turns(number, programs.len()) {
+                let program = &mut programs[index];
+                program.runs.push(measure(&program.path, case, &schedule)?);
+            }
+        }
+    }
+    Ok(FleetBenchReport::new(options, programs))
+}
+
+/// Plays `schedule` on a new cluster, so that no run inherits hot buckets or a spent flush budget.
+fn measure(
+    program: &Path,
+    case: &FleetBenchCase,
+    schedule: &TrafficSchedule,
+) -> Result<FleetBenchRun, BenchError> {
+    let cluster = LocalCluster::start(&LocalClusterConfig {
+        program: Some(program),
+        pins: None,
+        nodes: case.traffic.members,
+        round_trip: case.round_trip,
+        memory_mib: DEFAULT_MEMORY_MIB,
+        cluster: "",
+        limits: &format!("[[limit]]\nname = 'fleet'\nrate = '{}'\n", case.limit.text),
+    })?;
+    let version = cluster.nodes()[0].status()?.version;
+    let targets = cluster.nodes().iter().map(|node| node.target(LoadListener::Udp));
+    let mut connections: Vec<_> =
+        targets.map(|target| NodeConnection::open(&target)).collect::<Result<_, _>>()?;
+    let naming = RequestNames {
+        endpoint: "GET /".into(),
+        prefix: "fleet-".into(),
+        max_wait_us: case.max_wait_us,
+    };
+    clock::wait_until(clock::now_ns() + LEAD_NS);
+    let before = ClusterReading::of(&cluster)?;
+    let seen = playback::run(&schedule.frames, &mut connections, &naming, clock::now_ns())?;
+    let after = ClusterReading::of(&cluster)?;
+    let clients = ClientFigures::of(case.limit.rate, schedule, &seen);
+    let nodes = after.since(&before, clients.decided);
+    Ok(FleetBenchRun::new(case, version, clients, nodes))
+}
