@@ -1,7 +1,7 @@
 """Measures rlnode and writes docs/figures.md.
 
 Needs release binaries, redis-server, nginx, valgrind, npm and a quiet Linux machine.
-All sections take about 30 minutes. A section without stored results keeps its text.
+All sections take about 35 minutes. A section without stored results keeps its text.
 Exits with 1 if the page lacks a required measurement.
 """
 
@@ -10,7 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from . import accuracy, build, clients, cost, performance, simulation
+from . import accuracy, build, clients, cost, fleet, performance, simulation
 from .page import NOT_MEASURED, ExistingPage, Reader, Section, paragraph
 from .runner import ROOT, Runner, Store, log
 
@@ -19,6 +19,7 @@ SECTIONS = [
     *clients.SECTIONS,
     *cost.SECTIONS,
     *accuracy.SECTIONS,
+    *fleet.SECTIONS,
     *simulation.SECTIONS,
     *build.SECTIONS,
 ]

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from .page import Json, Reader, Section, table
+from .page import Json, Reader, Section, cell, table
 
 CORE = "rlbench core"
 INSTRUCTIONS = "rlbench instructions"
@@ -80,6 +80,8 @@ def member(report: Json) -> str:
         }
         for node, label in NODES.items()
     )
+    peer_us = cell(report["peer_cpu_us_per_delta"])
+    costs += f"\n\nA peer takes {peer_us} µs of CPU for each delta that it receives."
     if hot := report["hot_buckets_left"]:
         costs += f"\n\nThe member had not settled: {hot:,} buckets were still hot."
     return with_goals(report, costs)
