@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
+use crate::issued::Issued;
 use crate::node::{Node, command, run, write_private};
 use crate::pattern;
 use crate::promise::{Promises, data, text};
@@ -54,11 +55,13 @@ fn assert_run(file: &str) {
         write_private(&folder.join(name), text);
     }
     let fill_in = |text: &String| node.as_ref().map_or(text.clone(), |node| node.fill_in(text));
+    let mut issued = Issued::default();
     for line in commands {
-        let words: Vec<_> = line.line.iter().map(fill_in).collect();
+        let words: Vec<_> = line.line.iter().map(|word| issued.fill_in(&fill_in(word))).collect();
         let mut command = command(folder, &words.iter().map(String::as_str).collect::<Vec<_>>());
         command.envs(line.environment.iter().map(|(name, value)| (name, fill_in(value))));
         let ended = finish(command);
+        issued.note_text(&ended.stdout);
         let mut faults = Vec::new();
         if ended.code != Some(line.exit) {
             faults.push(format!("exit {:?}, not {}: {}", ended.code, line.exit, ended.stderr));
@@ -88,6 +91,16 @@ fn operators_act_as_they_did() {
 #[test]
 fn files_are_read_and_made_as_they_were() {
     assert_run("commands/files.toml");
+}
+
+#[test]
+fn reservations_are_made_and_settled_as_they_were() {
+    assert_run("commands/reservations.toml");
+}
+
+#[test]
+fn first_files_certificates_and_traces_are_as_they_were() {
+    assert_run("commands/setup.toml");
 }
 
 /// Every option stands in the help of its command, every command in the manual and the completions.

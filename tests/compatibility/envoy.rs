@@ -6,6 +6,7 @@ use prost::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::issued::Issued;
 use crate::node::Node;
 use crate::pattern;
 use crate::promise::{Promises, data};
@@ -33,6 +34,11 @@ struct Call {
     hits: u32,
     /// The service is asked for its health instead.
     health: Option<String>,
+    /// A method of Kuadrant's service is called instead. `hits` is the amount of a `Reserve` or `Commit`.
+    kuadrant: Option<String>,
+    ttl_s: Option<u64>,
+    #[serde(default)]
+    reservation_id: String,
     /// The reply as a pattern; `{"status": N}` is the status of gRPC where there is none.
     reply: String,
 }
@@ -44,6 +50,8 @@ struct Asked {
     hits: Option<u64>,
     #[serde(default)]
     is_negative: bool,
+    /// Requests per unit, and the number of the unit.
+    limit: Option<(u32, i32)>,
 }
 
 /// The messages as Envoy has them, by the numbers of their fields.
@@ -62,6 +70,8 @@ mod messages {
     pub(super) struct Descriptor {
         #[prost(message, repeated, tag = "1")]
         pub(super) entries: Vec<Text>,
+        #[prost(message, optional, tag = "2")]
+        pub(super) limit: Option<RateLimit>,
         /// `google.protobuf.UInt64Value`.
         #[prost(message, optional, tag = "3")]
         pub(super) hits_addend: Option<Number>,
@@ -118,11 +128,42 @@ mod messages {
         #[prost(string, tag = "3")]
         pub(super) name: String,
     }
+
+    /// Kuadrant's messages. A request begins with the domain and the descriptors, like Envoy's.
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub(super) struct ReserveRest {
+        #[prost(uint64, tag = "3")]
+        pub(super) amount: u64,
+        #[prost(message, optional, tag = "4")]
+        pub(super) ttl: Option<Number>,
+    }
+
+    #[derive(Clone, PartialEq, prost::Message, serde::Serialize)]
+    pub(super) struct ReserveResponse {
+        #[prost(int32, tag = "1")]
+        pub(super) code: i32,
+        #[prost(string, optional, tag = "2")]
+        pub(super) reservation_id: Option<String>,
+        #[prost(uint64, tag = "3")]
+        pub(super) reserved_amount: u64,
+    }
+
+    #[derive(Clone, PartialEq, prost::Message)]
+    pub(super) struct CommitRest {
+        #[prost(string, tag = "3")]
+        pub(super) reservation_id: String,
+        #[prost(uint64, tag = "4")]
+        pub(super) actual_amount: u64,
+    }
 }
 
-use messages::{Descriptor, Number, RateLimitRequest, RateLimitResponse, Text};
+use messages::{
+    CommitRest, Descriptor, Number, RateLimit, RateLimitRequest, RateLimitResponse,
+    ReserveResponse, ReserveRest, Text,
+};
 
 const ASK: &str = "/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit";
+const KUADRANT: &str = "/kuadrant.service.ratelimit.v1.RateLimitService";
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 /// A message has five bytes before it.
 const PREFIX_BYTES: usize = 5;
@@ -133,12 +174,13 @@ impl Call {
         let stream = tokio::net::TcpStream::connect(node.address("envoy")).await;
         let (client, connection) = h2::client::handshake(stream.expect("the node listens")).await?;
         let connection = tokio::spawn(connection);
-        let (path, message) = match &self.health {
-            Some(service) => {
+        let (path, message) = match (&self.health, &self.kuadrant) {
+            (Some(service), _) => {
                 let service = Text { key: service.clone(), value: String::new() };
-                (HEALTH, service.encode_to_vec())
+                (HEALTH.to_owned(), service.encode_to_vec())
             }
-            None => (ASK, self.message().encode_to_vec()),
+            (None, Some(method)) => (format!("{KUADRANT}/{method}"), self.kuadrant_message(method)),
+            (None, None) => (ASK.to_owned(), self.message().encode_to_vec()),
         };
         let request = http::Request::post(format!("http://node{path}"))
             .header("content-type", "application/grpc")
@@ -161,9 +203,24 @@ impl Call {
             (Some(0), Some(_)) => {
                 json!({ "health": Number::decode(message).expect("a state").value })
             }
-            (Some(0), None) => shown(RateLimitResponse::decode(message).expect("a response")),
+            (Some(0), None) => match self.kuadrant.as_deref() {
+                Some("Reserve") => json!(ReserveResponse::decode(message).expect("a response")),
+                Some("Commit") => json!({ "released": bool::decode(message).expect("a response") }),
+                _ => shown(RateLimitResponse::decode(message).expect("a response")),
+            },
             (status, _) => json!({ "status": status }),
         })
+    }
+
+    fn kuadrant_message(&self, method: &str) -> Vec<u8> {
+        let (amount, reservation_id) = (self.hits.into(), self.reservation_id.clone());
+        let ttl = self.ttl_s.map(|value| Number { value });
+        let rest = match method {
+            "Reserve" => ReserveRest { amount, ttl }.encode_to_vec(),
+            "Commit" => CommitRest { reservation_id, actual_amount: amount }.encode_to_vec(),
+            _ => return self.message().encode_to_vec(),
+        };
+        [RateLimitRequest { hits_addend: 0, ..self.message() }.encode_to_vec(), rest].concat()
     }
 
     fn message(&self) -> RateLimitRequest {
@@ -172,6 +229,11 @@ impl Call {
         let descriptor = |it: &Asked| Descriptor {
             entries: it.entries.iter().map(entry).collect(),
             hits_addend: it.hits.map(|value| Number { value }),
+            limit: it.limit.map(|(requests_per_unit, unit)| RateLimit {
+                requests_per_unit,
+                unit,
+                name: String::new(),
+            }),
             is_negative_hits: it.is_negative,
         };
         let descriptors = self.descriptors.iter().map(descriptor).collect();
@@ -215,6 +277,11 @@ fn paths_with_a_query_are_matched_as_they_were() {
     assert_answered("envoy/paths.toml");
 }
 
+#[test]
+fn kuadrant_and_limits_in_descriptors_are_answered_as_they_were() {
+    assert_answered("envoy/kuadrant.toml");
+}
+
 #[track_caller]
 fn assert_answered(file: &str) {
     let Calls { loss, file, calls } = data(file);
@@ -222,11 +289,16 @@ fn assert_answered(file: &str) {
     let mut promises = Promises::new(&loss);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    for call in calls {
+    let mut issued = Issued::default();
+    for mut call in calls {
+        call.reservation_id = issued.fill_in(&call.reservation_id);
         let expected = serde_json::from_str(&call.reply).expect("a pattern of JSON");
         let asked = async { tokio::time::timeout(PATIENCE, call.ask(&node)).await };
         let faults = match runtime.block_on(asked) {
-            Ok(Ok(reply)) => pattern::faults(&expected, &reply),
+            Ok(Ok(reply)) => {
+                issued.note(&reply);
+                pattern::faults(&expected, &reply)
+            }
             Ok(Err(error)) => vec![format!("no reply: {error}")],
             Err(_) => vec!["no reply".to_owned()],
         };

@@ -1,5 +1,5 @@
 //! Clients that speak the local frame: what they send, byte by byte, over UDP and both unix sockets, and
-//! what they read. The reader here is one of the first release: it skips what it does not know.
+//! what they read. The reader here is one of release 0.2.0: it skips what it does not know.
 
 use std::io::{Read, Write};
 use std::net::UdpSocket;
@@ -9,8 +9,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
 
+use crate::issued::Issued;
 use crate::node::Node;
 use crate::pattern;
+use crate::peers::reader::Fields;
 use crate::promise::{Promises, data};
 use crate::support::PATIENCE;
 
@@ -81,10 +83,11 @@ impl Listener {
     }
 }
 
-fn bytes_of(hex: &str) -> Vec<u8> {
+pub(crate) fn bytes_of(hex: &str) -> Vec<u8> {
     let digits =
         hex.lines().flat_map(|line| line.split('#').next().unwrap_or("").split_whitespace());
-    digits.map(|byte| u8::from_str_radix(byte, 16).expect("two digits")).collect()
+    let pairs = digits.flat_map(|word| (0..word.len()).step_by(2).map(|at| &word[at..at + 2]));
+    pairs.map(|byte| u8::from_str_radix(byte, 16).expect("two digits")).collect()
 }
 
 /// The little-endian number of `size` bytes at `at`.
@@ -113,9 +116,9 @@ fn read(frame: &[u8]) -> Value {
     assert_eq!(kind, 2, "kind of {frame:x?}");
     let mut at = HEADER_BYTES;
     let answers = (0..number(frame, 18, 2)).map(|_| {
-        let record = &frame[at..];
-        at += usize::try_from(number(record, 0, 2)).expect("16 bits");
-        read_record(record)
+        let start = at;
+        at += usize::try_from(number(frame, start, 2)).expect("16 bits");
+        read_record(&frame[start..at])
     });
     json!({ "id": id, "answers": answers.collect::<Vec<_>>() })
 }
@@ -123,6 +126,10 @@ fn read(frame: &[u8]) -> Value {
 fn read_record(record: &[u8]) -> Value {
     if record[2] != 0 {
         return json!({ "status": record[2] });
+    }
+    if record[3] & 8 != 0 {
+        let (outcome, ttl_ms) = (record[64], number(record, 65, 4));
+        return json!({ "accepted": record[3] & 1 != 0, "outcome": outcome, "ttl_ms": ttl_ms });
     }
     let name_bytes = usize::from(record[6]);
     let mut at = 64 + name_bytes;
@@ -141,8 +148,20 @@ fn read_record(record: &[u8]) -> Value {
             "limit_name": text(detail, 48, usize::from(detail[4])),
         })
     });
+    let details: Vec<_> = details.collect();
+    let mut rest = Fields::of(record, at);
+    let reservation = (record[3] & 4 != 0).then(|| {
+        let id: String = (0..16).map(|_| format!("{:02x}", rest.fixed(1))).collect();
+        let ttl_ms = rest.fixed(4);
+        let granted: Vec<_> = (0..rest.fixed(1)).map(|_| rest.fixed(8)).collect();
+        json!({ "id": id, "ttl_ms": ttl_ms, "granted": granted })
+    });
+    // Without a request for header values, these bytes may be a later release's.
+    let headers = [(); 2].map(|()| rest.short_text());
     json!({
-        "details": details.collect::<Vec<_>>(),
+        "details": details,
+        "reservation": reservation,
+        "headers": headers,
         "allowed": record[3] & 1 != 0,
         "details_cut": record[3] & 2 != 0,
         "reason": record[4],
@@ -160,13 +179,24 @@ fn read_record(record: &[u8]) -> Value {
 
 #[track_caller]
 fn assert_answered_over(listener: Listener) {
-    let Frames { loss, file, frames } = data("frames/frames.toml");
+    assert_answered("frames/frames.toml", listener);
+    assert_answered("frames/reservations.toml", listener);
+}
+
+#[track_caller]
+fn assert_answered(file: &str, listener: Listener) {
+    let Frames { loss, file, frames } = data(file);
+    let mut issued = Issued::default();
     let node = Node::start(&file);
     let mut promises = Promises::new(&loss);
     for Frame { promise, ask, answer } in frames {
         let expected = serde_json::from_str(&answer).expect("a pattern of JSON");
-        let faults = match listener.ask(&node, &bytes_of(&ask)) {
-            Ok(frame) => pattern::faults(&expected, &read(&frame)),
+        let faults = match listener.ask(&node, &bytes_of(&issued.fill_in(&ask))) {
+            Ok(frame) => {
+                let found = read(&frame);
+                issued.note(&found);
+                pattern::faults(&expected, &found)
+            }
             Err(error) => vec![format!("no answer: {error}")],
         };
         promises.check(&format!("{promise} (over {listener:?})"), &faults);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::issued::Issued;
 use crate::node::Node;
 use crate::pattern;
 use crate::promise::{Promises, data, text};
@@ -35,7 +36,7 @@ struct OneNode {
 /// A request, and what is promised of its answer.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Exchange {
+pub(crate) struct Exchange {
     promise: String,
     /// Method and target.
     ask: String,
@@ -57,14 +58,25 @@ struct Exchange {
 }
 
 impl Exchange {
-    fn faults(&self, node: &Node) -> Vec<String> {
+    /// Runs `exchanges` in their order.
+    pub(crate) fn check_all(exchanges: &[Self], node: &Node, promises: &mut Promises) {
+        let mut issued = Issued::default();
+        for exchange in exchanges {
+            let told = format!("{} (`{}`)", exchange.promise, exchange.ask);
+            promises.check(&told, &exchange.faults(node, &mut issued));
+        }
+    }
+
+    fn faults(&self, node: &Node, issued: &mut Issued) -> Vec<String> {
         let (method, target) = self.ask.split_once(' ').expect("a method and a target");
         let headers: Vec<_> = self.headers.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         let mut connection = match self.over_tcp {
             true => HttpConnection::tcp(node.address("http")).expect("the node listens"),
             false => node.http(),
         };
-        let answer = connection.request(method, target, &headers, self.body.as_bytes());
+        let body = issued.fill_in(&self.body);
+        let answer = connection.request(method, target, &headers, body.as_bytes());
+        issued.note_text(&answer.text());
         let mut faults = Vec::new();
         if answer.status != self.status {
             faults.push(format!("the status is {}, not {}", answer.status, self.status));
@@ -102,10 +114,7 @@ fn assert_answered(file: &str) {
     let mut promises = Promises::new(&loss);
     for OneNode { file, beside, exchanges } in nodes {
         let node = Node::start_beside(&file, &beside);
-        for exchange in exchanges {
-            let told = format!("{} (`{}`)", exchange.promise, exchange.ask);
-            promises.check(&told, &exchange.faults(&node));
-        }
+        Exchange::check_all(&exchanges, &node, &mut promises);
     }
     promises.assert_kept();
 }
@@ -128,6 +137,16 @@ fn operators_are_answered_as_they_were() {
 #[test]
 fn the_node_tells_of_itself_as_it_did() {
     assert_answered("http/node.toml");
+}
+
+#[test]
+fn reservations_are_answered_as_they_were() {
+    assert_answered("http/reservations.toml");
+}
+
+#[test]
+fn paths_and_addresses_are_read_as_they_were() {
+    assert_answered("http/spellings.toml");
 }
 
 /// Clients that were made from the description find all that it had.

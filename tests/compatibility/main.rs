@@ -1,4 +1,4 @@
-//! What the first release offers to its users, run unchanged against the current tree.
+//! What the releases 0.1.0 and 0.2.0 offer to their users, run unchanged against the current tree.
 //!
 //! A later change adds to this test. It never changes or removes what is here: see README.md.
 
@@ -7,7 +7,9 @@ mod cluster;
 mod commands;
 mod envoy;
 mod frames;
+mod handover;
 mod http;
+mod issued;
 mod metrics;
 mod node;
 mod pattern;
@@ -16,6 +18,7 @@ mod programs;
 mod promise;
 mod redis;
 mod running;
+mod saved;
 mod settings;
 mod storage;
 mod support;

@@ -79,11 +79,33 @@ impl Node {
 
     /// The same by a command that becomes the program.
     #[track_caller]
-    pub(crate) fn spawn_by(mut command: Command, folder: &Arc<TempDir>, name: &str) -> Self {
+    pub(crate) fn spawn_by(command: Command, folder: &Arc<TempDir>, name: &str) -> Self {
+        Self::spawn_with_input(command, Stdio::null(), folder, name)
+    }
+
+    /// The same with a standard input.
+    #[track_caller]
+    pub(crate) fn spawn_with_input(
+        mut command: Command,
+        input: Stdio,
+        folder: &Arc<TempDir>,
+        name: &str,
+    ) -> Self {
         command.args(["--config", "cluster.toml", "--node", name]);
+        Self::spawn_as_given(command, input, folder, name)
+    }
+
+    /// The same without further arguments.
+    #[track_caller]
+    pub(crate) fn spawn_as_given(
+        mut command: Command,
+        input: Stdio,
+        folder: &Arc<TempDir>,
+        name: &str,
+    ) -> Self {
         command.current_dir(folder.path()).env("TMPDIR", folder.path());
         let log = fs::File::create(folder.path().join(format!("{name}.log"))).expect("a file");
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        command.stdin(input).stdout(Stdio::null()).stderr(log);
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         let (folder, name) = (Arc::clone(folder), name.to_owned());
         Self { child, folder, name, addresses: BTreeMap::new() }
@@ -150,11 +172,11 @@ impl Node {
         response.text()
     }
 
-    /// `text` with the addresses of this node in place of `{udp}`, `{http}`, `{sock}`, `{seq}`.
+    /// `text` with the addresses of this node in place of `{udp}`, `{http}`, `{redis}`, `{envoy}`, `{sock}`, `{seq}`.
     #[track_caller]
     pub(crate) fn fill_in(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for word in ["udp", "http"] {
+        for word in ["udp", "http", "redis", "envoy"] {
             if text.contains(&format!("{{{word}}}")) {
                 text = text.replace(&format!("{{{word}}}"), &self.address(word).to_string());
             }

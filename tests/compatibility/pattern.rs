@@ -1,4 +1,4 @@
-//! Comparing an answer with one of the first release: nothing is gone, nothing has another type.
+//! Comparing an answer with one of a release: nothing is gone, nothing has another type.
 //!
 //! An expected text in angle brackets stands for any value of a type: `<number>`, `<text>`, `<bool>`,
 //! `<list>`, `<object>`; with `?`, as in `<number?>`, also for null; `<5..9>` for a number from 5 to 9,

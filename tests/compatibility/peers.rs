@@ -1,15 +1,17 @@
-//! The nodes of a cluster are updated one after another, so a node must understand one of the first release,
+//! The nodes of a cluster are updated one after another, so a node must understand one of an earlier release,
 //! and be understood by it. No binary of that release runs here: [`old_node`] says what it would say, and
 //! [`reader`] reads what it would read.
 
 mod old_node;
-mod reader;
+pub(crate) mod reader;
 
-use old_node::{ACK, BATCH, HELLO, OldNode, SNAPSHOT_CHUNK, number, written};
-use reader::{Hello, missing, spent};
+use old_node::{ACK, BATCH, HELLO, OldNode, RESERVATIONS, SNAPSHOT_CHUNK, STORED, number, written};
+use reader::{Hello, additions, missing, spent};
 
+use crate::frames::bytes_of;
 use crate::node::Node;
 use crate::promise::{Promises, text};
+use crate::saved::Records;
 use crate::support::{PATIENCE, wait_until};
 
 const LOSS: &str =
@@ -55,7 +57,7 @@ fn old_and_new_nodes_tell_each_other_what_they_let_through() {
     let body = b"{\"key\":\"alice\",\"cost\":5}";
     assert_eq!(new.http().request("POST", "/v1/check", &[], body).json()["allowed"], true);
     wait_until("the new node tells what it let through", PATIENCE, || {
-        old.heard(BATCH).iter().map(|batch| spent(batch, ALICE)).sum::<i64>() == 5
+        old.heard(BATCH).iter().map(|batch| spent(batch, ALICE, 0b111)).sum::<i64>() == 5
     });
 
     old.say("peers/request.hex");
@@ -78,6 +80,50 @@ fn a_new_node_takes_over_the_counts_of_an_old_one() {
     let old = OldNode::start("peers/answer_synced.hex");
     let new = old.start_new_node();
     wait_until("the new node knows what was used", PATIENCE, || level(&new) == Some(60));
+    promises.assert_kept();
+}
+
+/// Release 0.2.0 added stored usage, reserved units in a delta, and reservations.
+#[test]
+fn a_node_of_0_2_0_shares_stored_usage_and_reservations() {
+    let mut promises = Promises::new(LOSS);
+    let old = OldNode::start_with(
+        "peers/answer_0.2.0.hex",
+        &["peers/stored_part.hex", "peers/stored_end.hex"],
+    );
+    let new = old.start_new_node();
+    let found = additions(&old.heard(HELLO)[0]);
+    let fault = (found != Some((true, 0, false))).then(|| format!("its additions are {found:?}"));
+    promises.check("the hello has the capability and the fields of 0.2.0", fault.as_slice());
+
+    let is_taken = || old.heard(STORED).iter().any(|frame| frame[8..] == [2]);
+    wait_until("the new node confirms the stored usage", PATIENCE, is_taken);
+    // The snapshot of the old node has 40 units, and the larger usage stays.
+    assert_eq!(level(&new), Some(50), "the new node starts with the stored usage");
+    old.say("peers/batch_reserved.hex");
+    wait_until("the new node reads a delta with reserved units", PATIENCE, || {
+        level(&new) == Some(47)
+    });
+
+    let body = br#"{"key": "alice", "cost": 5, "max_wait_ms": 1000}"#;
+    let answer = new.http().request("POST", "/v1/reserve", &[], body).json();
+    let id = answer["reservation"]["id"].as_str().unwrap_or_else(|| panic!("denied: {answer}"));
+    let told = || {
+        let mut records = Records::default();
+        old.heard(RESERVATIONS).iter().for_each(|frame| records.read(3, frame));
+        records.0.remove(&format!("the reservation {id}")).unwrap_or_default()
+    };
+    wait_until("the new node tells of its reservation", PATIENCE, || !told().is_empty());
+    let open =
+        format!("stage 1, 60000000000 ns, 5 in {ALICE:016x} of {PER_KEY:016x} with the flags 6");
+    let fault = (told() != open).then(told);
+    promises.check("an old node reads the record of a reservation", fault.as_slice());
+
+    old.send(bytes_of(&text("peers/release.hex").replace("{id}", id)).into());
+    wait_until("the new node applies a release that the old one got", PATIENCE, || {
+        let spent = old.heard(BATCH).into_iter().map(|batch| spent(&batch, ALICE, 0b1111));
+        told().starts_with("stage 3") && level(&new) == Some(47) && spent.sum::<i64>() == 0
+    });
     promises.assert_kept();
 }
 

@@ -1,15 +1,19 @@
-//! Programs that users wrote against the crates of the first release. They stand here as they were
+//! Programs that users wrote against the crates of a release. They stand here as they were
 //! written: a program that does not compile any more is a broken promise, also where the change is small.
 
 mod client_addresses;
 mod client_asynchronous;
 mod client_blocking;
 mod client_pacers;
+mod client_reservations;
 mod client_silence;
 mod client_words;
 mod limiter_algorithms;
 mod limiter_in_process;
+mod limiter_reservations;
 mod member_in_process;
+mod member_reservations;
+mod tower_layer;
 
 use crate::node::Node;
 

@@ -38,7 +38,7 @@ impl Drop for Promises {
     fn drop(&mut self) {
         if std::thread::panicking() {
             show(&format!(
-                "\nwhat users lose: {}\nThis worked in the first release. Make it work again, and do \
+                "\nwhat users lose: {}\nThis worked in an earlier release. Make it work again, and do \
                  not change the entry: see tests/compatibility/README.md.\n",
                 self.loss
             ));

@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::issued::Issued;
 use crate::node::Node;
 use crate::pattern;
 use crate::promise::{Promises, data};
@@ -24,19 +25,22 @@ struct Connections {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Connection {
+pub(crate) struct Connection {
     /// Over TCP; else by the unix socket, as the node's own user.
     #[serde(default)]
-    over_tcp: bool,
+    pub(crate) over_tcp: bool,
     /// In their order.
-    commands: Vec<Command>,
+    pub(crate) commands: Vec<Command>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Command {
+pub(crate) struct Command {
     promise: String,
     words: Vec<String>,
+    /// The words are sent as one line, as a person types them.
+    #[serde(default)]
+    is_inline: bool,
     /// The reply as a pattern: an error is `{"error": "its first word"}`.
     reply: String,
 }
@@ -102,21 +106,43 @@ fn receive(client: &mut Client) -> std::io::Result<Value> {
     })
 }
 
-#[test]
-fn redis_clients_are_answered_as_they_were() {
-    let Connections { loss, file, connections } = data("redis/commands.toml");
-    let node = Node::start(&file);
-    let mut promises = Promises::new(&loss);
-    for Connection { over_tcp, commands } in connections {
-        let mut client = connect(&node, over_tcp);
-        for Command { promise, words, reply } in commands {
+impl Connection {
+    pub(crate) fn check(self, node: &Node, promises: &mut Promises) {
+        let (mut client, mut issued) = (connect(node, self.over_tcp), Issued::default());
+        for Command { promise, words, is_inline, reply } in self.commands {
+            let words: Vec<_> = words.iter().map(|word| issued.fill_in(word)).collect();
             let expected = serde_json::from_str(&reply).expect("a pattern of JSON");
-            let faults = match send(&mut client, &words).and_then(|()| receive(&mut client)) {
-                Ok(reply) => pattern::faults(&expected, &reply),
-                Err(error) => vec![format!("no reply: {error}")],
+            let sent = match is_inline {
+                true => write!(client.get_mut(), "{}\r\n", words.join(" ")),
+                false => send(&mut client, &words),
             };
+            let faults =
+                match sent.and_then(|()| receive(&mut client)).inspect(|it| issued.note(it)) {
+                    Ok(reply) => pattern::faults(&expected, &reply),
+                    Err(error) => vec![format!("no reply: {error}")],
+                };
             promises.check(&format!("{promise} (`{}`)", words.join(" ")), &faults);
         }
+    }
+}
+
+#[test]
+fn redis_clients_are_answered_as_they_were() {
+    assert_answered("redis/commands.toml");
+}
+
+#[test]
+fn reservations_and_transactions_are_answered_as_they_were() {
+    assert_answered("redis/reservations.toml");
+}
+
+#[track_caller]
+fn assert_answered(file: &str) {
+    let Connections { loss, file, connections } = data(file);
+    let node = Node::start(&file);
+    let mut promises = Promises::new(&loss);
+    for connection in connections {
+        connection.check(&node, &mut promises);
     }
     promises.assert_kept();
 }

@@ -1,13 +1,16 @@
 //! A node that runs: what signals do, what it logs for machines, and what load balancers hear
 //! before it is ready.
 
-use rustix::process::Signal;
+use std::process::Stdio;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cluster::{SECRET, file_of, free_address};
 use crate::node::{Node, folder_with, run, write_file, write_private};
 use crate::pattern;
-use crate::promise::Promises;
+use crate::promise::{Promises, data};
 use crate::support::{HttpConnection, PATIENCE, rlnode, wait_until};
 
 /// A file with one limit of so many calls an hour.
@@ -44,6 +47,76 @@ fn signals_and_an_edited_file_do_what_they_did() {
     let ready = lines.iter().find(|line| line["message"] == "ready").unwrap_or(&Value::Null);
     let fields = json!({ "level": "INFO", "node": "n1", "limits": 1, "version": "<text>" });
     promises.check("fields stand beside the message", &pattern::faults(&fields, ready));
+    promises.assert_kept();
+}
+
+#[test]
+fn a_node_starts_from_flags_or_from_the_file_that_it_finds() {
+    let mut promises = Promises::new("people and containers that start a node without `--config`");
+    let flags = "--limit 5/h --burst 7 --unix n1.sock --udp 127.0.0.1:0 --http 127.0.0.1:0 \
+                 --redis 127.0.0.1:0 --envoy 127.0.0.1:0";
+    for (flags, listeners, limit) in [(flags, &["redis", "envoy"][..], 7), ("", &[], 5)] {
+        let mut command = rlnode(&["--node", "n1"]);
+        command.args(flags.split_whitespace());
+        let mut node = Node::spawn_as_given(command, Stdio::null(), &folder_with(&file(5)), "n1");
+        node.await_ready();
+        assert!(listeners.iter().all(|listener| node.address(listener).port() != 0));
+        let found = node.http().request("POST", "/v1/check", &[], br#"{"key": "a"}"#).json();
+        let expected =
+            json!({ "limit_name": "per-key", "limit": limit, "reset_after_ms": 720_000 });
+        promises.check(&format!("`rlnode {flags}`"), &pattern::faults(&expected, &found));
+    }
+    promises.assert_kept();
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Log {
+    loss: String,
+    file: String,
+    /// Commands for the node, in their order.
+    commands: Vec<String>,
+    /// Each is a pattern for some line of the log.
+    lines: Vec<String>,
+}
+
+#[test]
+fn the_log_has_the_targets_and_fields_that_it_had() {
+    let Log { loss, file, commands, lines } = data("logs/node.toml");
+    let mut promises = Promises::new(&loss);
+    let folder = folder_with(&file);
+    let command = rlnode(&["--log-format", "json", "--log", "info,rlnode::node=debug"]);
+    let mut node = Node::spawn_by(command, &folder, "n1");
+    node.await_ready();
+    for command in commands {
+        let words: Vec<_> = command.split(' ').chain(["--addr", "./n1.sock"]).collect();
+        assert_ne!(run(folder.path(), &words).code, Some(2), "{command}");
+    }
+    // The node logs the requests that it refuses.
+    node.http().get("/v1/auth?unknown=1");
+    for listener in ["redis", "envoy"] {
+        HttpConnection::unix(&node.path(listener))
+            .and_then(|mut stranger| {
+                stranger.send(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")?;
+                stranger.receive()
+            })
+            .expect_err("the listener does not speak HTTP/1.1");
+    }
+    let restart = run(folder.path(), &["restart", "--addr", "./n1.sock"]);
+    assert_eq!(restart.code, Some(0), "{restart:?}");
+    let successor = node.status()["process"]["id"].as_i64().and_then(|id| id.try_into().ok());
+    let successor = successor.and_then(Pid::from_raw).expect("the id of a process");
+    let code = node.wait();
+    kill_process(successor, Signal::KILL).expect("the node started it");
+    promises.check("a replaced process exits with 0", &pattern::faults(&json!(0), &json!(code)));
+
+    let log = node.log();
+    let found: Vec<Value> = log.lines().filter_map(|it| serde_json::from_str(it).ok()).collect();
+    for line in lines {
+        let expected = serde_json::from_str(&line).expect("a pattern of JSON");
+        let is_logged = found.iter().any(|it| pattern::faults(&expected, it).is_empty());
+        promises.check(&line, (!is_logged).then(|| format!("the log is\n{log}")).as_slice());
+    }
     promises.assert_kept();
 }
 

@@ -115,10 +115,20 @@ struct Defaults {
 /// The default ports are free in a network namespace, whatever else runs on the machine.
 #[test]
 fn what_a_file_leaves_out_has_the_default_that_it_had() {
+    assert_defaults("settings/defaults.toml");
+}
+
+#[test]
+fn the_settings_of_0_2_0_have_the_defaults_that_they_had() {
+    assert_defaults("settings/defaults-0.2.0.toml");
+}
+
+#[track_caller]
+fn assert_defaults(file: &str) {
     /// The name of the default socket, by which the node is found.
     const SOCKET: &str = "rlnode";
     let Some(network) = Network::open(1) else { return };
-    let Defaults { loss, left_out, written } = data("settings/defaults.toml");
+    let Defaults { loss, left_out, written } = data(file);
     let mut promises = Promises::new(&loss);
     let folder = folder_with(&left_out);
     write_private(&folder.path().join("secret.pem"), SECRET);

@@ -1,11 +1,18 @@
-//! A journal of format 1 (`storage/usage`), read as it was written.
+//! Journals of format 1. Release 0.2.0 wrote `storage/0.2.0/usage`, which has every kind of record.
 
 use std::fs;
 
+use serde::Deserialize;
 use serde_json::Value;
 
+use crate::http::Exchange;
 use crate::node::{Node, folder_with, run};
-use crate::promise::{Promises, folder, text};
+use crate::promise::{Promises, data, folder, text};
+use crate::support::time::unix_ms;
+use crate::{metrics, redis};
+
+/// The bytes of a frame before its payload.
+const HEAD_BYTES: usize = 80;
 
 #[test]
 fn a_journal_of_format_1_is_read_completely() {
@@ -34,4 +41,58 @@ fn a_journal_of_format_1_is_read_completely() {
     }
     promises.assert_kept();
     assert_eq!(node.status()["storage"]["damaged_files"], 0);
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Usage {
+    exchanges: Vec<Exchange>,
+    commands: Vec<redis::Command>,
+}
+
+/// Checks that `node` has the usage with which the recorded node of release 0.2.0 ended.
+pub(crate) fn check_usage(node: &Node, promises: &mut Promises) {
+    let Usage { exchanges, commands } = data("storage/0.2.0/usage.toml");
+    Exchange::check_all(&exchanges, node, promises);
+    redis::Connection { over_tcp: false, commands }.check(node, promises);
+}
+
+#[test]
+fn every_kind_of_record_of_0_2_0_is_read() {
+    const FILE: &str = "usage/counts-0000000000000001";
+    let mut promises = Promises::new("quotas, bans, key overrides and open reservations");
+    let place = folder_with(&text("storage/0.2.0/cluster.toml"));
+    let mut journal = fs::read(folder().join("storage/0.2.0").join(FILE)).expect("the journal");
+    journal.extend(idle_frame(&journal));
+    fs::create_dir(place.path().join("usage")).expect("a folder");
+    fs::write(place.path().join(FILE), journal).expect("a copy");
+    let mut node = Node::spawn(&place, "n1");
+    node.await_ready();
+    check_usage(&node, &mut promises);
+    promises.assert_kept();
+    metrics::assert_kept("metrics/storage.txt", &node.metrics());
+}
+
+/// A frame without records that dates the end of `journal` to now. Reservations last for a day at
+/// most, so the recorded ones would be gone otherwise.
+fn idle_frame(journal: &[u8]) -> Vec<u8> {
+    let (mut rest, mut frame) = (journal, Vec::new());
+    while let Some(head) = rest.first_chunk::<HEAD_BYTES>() {
+        frame = head.to_vec();
+        let length = u32::from_le_bytes([head[12], head[13], head[14], head[15]]);
+        rest = &rest[HEAD_BYTES + length as usize..];
+    }
+    let journal_ns = u64::from_le_bytes(frame[16..24].try_into().expect("eight bytes"));
+    // An empty list of buckets, from an unknown boot.
+    frame[10..16].copy_from_slice(&[1, 0, 0, 0, 0, 0]);
+    let times = [journal_ns + 1, 0, 0, unix_ms() * 1_000_000];
+    frame[16..48].copy_from_slice(times.map(u64::to_le_bytes).as_flattened());
+    let checksum = crc32(&frame[8..]);
+    frame[4..8].copy_from_slice(&checksum.to_le_bytes());
+    frame
+}
+
+fn crc32(bytes: &[u8]) -> u32 {
+    let shift = |crc: u32, _| (crc >> 1) ^ ((crc & 1) * 0xedb8_8320);
+    !bytes.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
 }

@@ -1,4 +1,4 @@
-//! A node of the first release in the cluster `shop`: what it says stands in `peers/*.hex`.
+//! A node of an earlier release in the cluster `shop`: what it says stands in `peers/*.hex`.
 //!
 //! The transport that carries it is the current one, and may change; the bytes never do.
 
@@ -18,6 +18,8 @@ use crate::node::{Node, folder_with, run, write_file, write_private};
 use crate::promise::text;
 
 /// Types of frames.
+pub(super) const STORED: u8 = 0x09;
+pub(super) const RESERVATIONS: u8 = 0x0a;
 pub(super) const HELLO: u8 = 0x80;
 const DONE: u8 = 0x82;
 pub(super) const BATCH: u8 = 0x84;
@@ -60,6 +62,12 @@ impl OldNode {
     /// Starts `b`, which says `answer` to a node that dials it.
     #[track_caller]
     pub(super) fn start(answer: &'static str) -> Self {
+        Self::start_with(answer, &[])
+    }
+
+    /// The same for a node that begins a link with the frames in the files `opening`.
+    #[track_caller]
+    pub(super) fn start_with(answer: &'static str, opening: &'static [&'static str]) -> Self {
         let folder = folder_with("");
         write_private(&folder.path().join("secret.pem"), SECRET);
         for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a", "--node", "b"]] {
@@ -79,7 +87,7 @@ impl OldNode {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let endpoint = runtime.block_on(async { Endpoint::bind(&config, sender) }).expect("a port");
         let talk = Arc::<Mutex<Talk>>::default();
-        runtime.spawn(play(answer, events, Arc::clone(&talk)));
+        runtime.spawn(play(answer, opening, events, Arc::clone(&talk)));
         Self { folder, talk, endpoint, _runtime: runtime }
     }
 
@@ -96,9 +104,14 @@ impl OldNode {
     /// Says what is written down in `file`.
     #[track_caller]
     pub(super) fn say(&self, file: &str) {
+        self.send(written(file));
+    }
+
+    #[track_caller]
+    pub(super) fn send(&self, frame: Bytes) {
         let talk = self.talk.lock().expect("nobody panics with the lock");
         let link = talk.link.as_ref().expect("the nodes are linked");
-        link.send(Channel::Ordered, written(file)).expect("the link stands");
+        link.send(Channel::Ordered, frame).expect("the link stands");
     }
 
     /// The frames of this type that it heard.
@@ -109,7 +122,12 @@ impl OldNode {
 }
 
 /// Answers the handshake, acknowledges what it is told, and gives its counts to whoever asks.
-async fn play(answer: &str, mut events: mpsc::Receiver<Event>, talk: Arc<Mutex<Talk>>) {
+async fn play(
+    answer: &str,
+    opening: &[&str],
+    mut events: mpsc::Receiver<Event>,
+    talk: Arc<Mutex<Talk>>,
+) {
     let of_number = |kind: u8, number: u64| {
         Bytes::from([&[kind, 0, 0, 0, 16, 0, 0, 0], &number.to_le_bytes()[..]].concat())
     };
@@ -118,6 +136,11 @@ async fn play(answer: &str, mut events: mpsc::Receiver<Event>, talk: Arc<Mutex<T
         match event {
             Event::Connected { link, .. } => talk.link = Some(link),
             Event::Frame { bytes, .. } => {
+                if let (DONE, Some(link)) = (bytes[0], &talk.link) {
+                    for file in opening {
+                        link.send(Channel::Ordered, written(file)).expect("the link stands");
+                    }
+                }
                 let reply = match bytes[0] {
                     HELLO => Some((Channel::Ordered, written(answer))),
                     DONE => Some((Channel::Ordered, written("peers/heal.hex"))),

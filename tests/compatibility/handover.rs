@@ -1,0 +1,355 @@
+//! `rlnode restart` between release 0.2.0 and the current tree, in both directions.
+//!
+//! `handover/` has recordings of real restarts. The tests first play their old process.
+//! For the other direction, they then play a new one, and must get back what they gave.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
+use std::mem::MaybeUninit;
+use std::net::{TcpListener, UdpSocket};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use rustix::time::ClockId;
+use serde_json::{Value, json};
+use socket2::{Domain, SockAddr, Socket, Type};
+use tempfile::TempDir;
+
+use crate::cluster::{SECRET, file_of, free_address};
+use crate::frames::bytes_of;
+use crate::node::{Node, folder_with, run, write_private};
+use crate::pattern;
+use crate::promise::{Promises, text};
+use crate::saved::Records;
+use crate::storage;
+use crate::support::{HttpConnection, PATIENCE, rlnode, wait_until};
+
+const LOSS: &str = "upgrades and rollbacks by `rlnode restart`: they fail, or lose usage";
+/// The kind of a message that is a step, in JSON.
+const STEP: u8 = 0;
+/// Where the process that a restart runs finds the test.
+const MEETING_SOCKET: &str = "meeting.sock";
+
+/// A line of the recording.
+enum Recorded {
+    Step(Value),
+    Usage(u8, Vec<u8>),
+    Reply(Value),
+}
+
+fn recording(lines: &str) -> Vec<Recorded> {
+    let step = |text| serde_json::from_str(text).expect("JSON");
+    let read = |line| match str::split_once(line, ' ').expect("a kind and a payload") {
+        ("<", reply) => Recorded::Reply(step(reply)),
+        ("0", sent) => Recorded::Step(step(sent)),
+        (kind, hex) => Recorded::Usage(kind.parse().expect("a kind"), bytes_of(hex)),
+    };
+    lines.lines().filter(|line| !line.starts_with('#')).map(read).collect()
+}
+
+/// The socket between the two processes.
+struct Channel(UnixStream);
+
+impl Channel {
+    fn new(socket: UnixStream) -> Self {
+        socket.set_read_timeout(Some(PATIENCE)).expect("a time");
+        Self(socket)
+    }
+
+    fn send(&self, kind: u8, payload: &[u8], socket: Option<BorrowedFd<'_>>) {
+        let length = u32::try_from(payload.len()).expect("short").to_le_bytes();
+        let bytes = [&length[..], &[kind], payload].concat();
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        if socket.is_some() {
+            control.push(SendAncillaryMessage::ScmRights(socket.as_slice()));
+        }
+        let sent = sendmsg(&self.0, &[IoSlice::new(&bytes)], &mut control, SendFlags::NOSIGNAL);
+        assert_eq!(sent, Ok(bytes.len()), "the other process takes the message");
+    }
+
+    fn send_step(&self, step: &Value, socket: Option<BorrowedFd<'_>>) {
+        self.send(STEP, step.to_string().as_bytes(), socket);
+    }
+
+    fn receive(&self) -> (u8, Vec<u8>, Option<OwnedFd>) {
+        let mut head = [0; 5];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let parts = &mut [IoSliceMut::new(&mut head)];
+        let received = recvmsg(&self.0, parts, &mut control, RecvFlags::CMSG_CLOEXEC);
+        let received = received.expect("the other process sends a message").bytes;
+        let socket = match control.drain().next() {
+            Some(RecvAncillaryMessage::ScmRights(mut sockets)) => sockets.next(),
+            _ => None,
+        };
+        (&self.0).read_exact(&mut head[received..]).expect("the other process is there");
+        let [length @ .., kind] = head;
+        let mut payload = vec![0; u32::from_le_bytes(length) as usize];
+        (&self.0).read_exact(&mut payload).expect("a whole message");
+        (kind, payload, socket)
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the messages have the time since boot")]
+fn boot_ns() -> u64 {
+    let time = rustix::time::clock_gettime(ClockId::Boottime);
+    time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs()
+}
+
+/// Binds the socket for a recorded role, and returns it with its address.
+fn bind(role: &Value, folder: &Path) -> (OwnedFd, String) {
+    let address = role["address"].as_str().expect("an address");
+    if !address.starts_with("127.0.0.1:") {
+        let kind = if role["listener"] == "seqpacket" { Type::SEQPACKET } else { Type::STREAM };
+        let socket = Socket::new(Domain::UNIX, kind, None).expect("a socket");
+        socket.bind(&SockAddr::unix(folder.join(address)).expect("a path")).expect("a free path");
+        socket.listen(16).and_then(|()| socket.set_nonblocking(true)).expect("a listener");
+        return (socket.into(), address.to_owned());
+    }
+    let socket: Socket = match role["listener"] == "udp" || role["listener"].is_null() {
+        true => UdpSocket::bind(address).expect("a port").into(),
+        false => TcpListener::bind(address).expect("a port").into(),
+    };
+    socket.set_nonblocking(true).expect("a socket");
+    let bound = socket.local_addr().ok().and_then(|it| it.as_socket()).expect("an address");
+    (socket.into(), bound.to_string())
+}
+
+/// Plays the old process for a node of the current tree. Returns the node, and the clients' ends of
+/// the connections by their listeners. The node's next restart runs the file `successor`.
+fn hand_over(
+    folder: &Arc<TempDir>,
+    name: &str,
+    recording: &[Recorded],
+) -> (Node, Vec<(Value, UnixStream)>) {
+    let (ours, theirs) = UnixStream::pair().expect("sockets");
+    let mut command = rlnode(&[]);
+    command.arg0(folder.path().join("successor")).env("RLNODE_HANDOVER", "1");
+    let mut node = Node::spawn_with_input(command, OwnedFd::from(theirs).into(), folder, name);
+    let (channel, mut clients, mut addresses) = (Channel::new(ours), Vec::new(), Vec::new());
+    let mut roles = BTreeSet::new();
+    for line in recording {
+        match line {
+            Recorded::Step(step) => {
+                let socket = if let Some(role) = step.get("socket") {
+                    let (socket, address) = bind(role, folder.path());
+                    // Release 0.2.0 has a UDP socket for each worker, all with one address.
+                    if !role["listener"].is_null() && roles.insert(role.to_string()) {
+                        addresses.push(address);
+                    }
+                    Some(socket)
+                } else if let Some(connection) = step.get("connection") {
+                    let (client, socket) = UnixStream::pair().expect("sockets");
+                    socket.set_nonblocking(true).expect("a socket");
+                    client.set_read_timeout(Some(PATIENCE)).expect("a time");
+                    clients.push((connection["listener"].clone(), client));
+                    Some(socket.into())
+                } else {
+                    None
+                };
+                channel.send_step(step, socket.as_ref().map(AsFd::as_fd));
+            }
+            Recorded::Usage(kind, list) => {
+                channel.send(*kind, &[&boot_ns().to_le_bytes()[..], list].concat(), None);
+            }
+            Recorded::Reply(expected) => {
+                let (kind, reply, _) = channel.receive();
+                let reply = String::from_utf8_lossy(&reply);
+                assert_eq!((kind, &*reply), (STEP, &*expected.to_string()), "{}", node.log());
+            }
+        }
+    }
+    node.await_ready();
+    let listeners = node.status()["doors"].to_string();
+    for address in addresses {
+        assert!(listeners.contains(&address), "{address} is not in use: {listeners}");
+    }
+    wait_until("the restart ends", PATIENCE, || node.status()["process"]["restarting"] == false);
+    (node, clients)
+}
+
+fn hand_over_standalone() -> (Node, Vec<(Value, UnixStream)>) {
+    let folder = folder_with(&text("storage/0.2.0/cluster.toml"));
+    hand_over(&folder, "n1", &recording(&text("handover/messages.txt")))
+}
+
+#[test]
+fn a_process_of_0_2_0_hands_over_to_this_one() {
+    let mut promises = Promises::new(LOSS);
+    let (node, clients) = hand_over_standalone();
+    storage::check_usage(&node, &mut promises);
+    assert_eq!(clients.len(), 3, "the recording has three connections");
+    for (listener, mut client) in clients {
+        // The HTTP client was idle. The others were in a request, that of Redis in a RESP3 transaction.
+        let (rest, expected): (&[u8], &[u8]) = match listener.as_str() {
+            Some("http") => (b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n", b"HTTP/1.1 200"),
+            Some("redis") => (
+                b"EC\r\nCLIENT GETNAME\r\nCLIENT SETNAME \"\"\r\nCLIENT GETNAME\r\n",
+                b"*1\r\n+PONG\r\n$3\r\napp\r\n+OK\r\n_\r\n",
+            ),
+            _ => (
+                b"\x23\0\0\0\x07\0\0\0\0\0\0\0\0\0\x01\0\x0f\0\x01\0\0\0\0\0\0\0\x01\0\0\0a",
+                b"RL\x01\x02",
+            ),
+        };
+        let mut found = vec![0; expected.len()];
+        let read = client.write_all(rest).and_then(|()| client.read_exact(&mut found));
+        let fault = (found != expected).then(|| format!("`{}`: {read:?}", found.escape_ascii()));
+        promises.check(&format!("a connection of {listener} continues"), fault.as_slice());
+    }
+    promises.assert_kept();
+}
+
+/// Requests a restart. Returns the socket that the new process gets, and one that keeps it running.
+fn begin_restart(node: &Node, operator: &mut HttpConnection) -> (Channel, UnixStream) {
+    let (script, this) = (node.folder().join("successor"), std::env::current_exe());
+    let test = "--ignored --exact handover::the_new_process_passes_its_input_to_the_test";
+    // Another process writes the script. One that is forked here could keep it open, and busy.
+    let line = format!("#!/bin/sh\nexec '{}' {test}\n", this.expect("a path").display());
+    fs::write(script.with_extension("txt"), line).expect("a file in our own folder");
+    let mut copy = std::process::Command::new("cp");
+    assert!(copy.arg(script.with_extension("txt")).arg(&script).status().expect("cp").success());
+    fs::set_permissions(script, fs::Permissions::from_mode(0o700)).expect("it is ours");
+
+    let meeting = UnixListener::bind(node.folder().join(MEETING_SOCKET)).expect("a socket");
+    meeting.set_nonblocking(true).expect("a socket");
+    operator.send(b"POST /v1/restart HTTP/1.1\r\nHost: a\r\n\r\n").expect("the node listens");
+    let mut process = None;
+    wait_until("the node runs its command line again", PATIENCE, || {
+        process = meeting.accept().ok();
+        process.is_some()
+    });
+    let process = Channel::new(process.expect("a connection").0);
+    let input = process.receive().2.expect("a socket");
+    (Channel::new(input.into()), process.0)
+}
+
+#[test]
+#[ignore = "a node runs it as its new process"]
+#[expect(clippy::disallowed_methods, reason = "the variable is part of the handover")]
+fn the_new_process_passes_its_input_to_the_test() {
+    let Ok(test) = UnixStream::connect(MEETING_SOCKET) else { return };
+    assert!(std::env::var_os("RLNODE_HANDOVER").is_some());
+    let test = Channel(test);
+    test.send(STEP, b"", Some(io::stdin().as_fd()));
+    // The process lasts until the test drops its end.
+    let _ = (&test.0).read(&mut [0]);
+}
+
+/// Plays a new process of release 0.2.0, which refuses every other step, order and kind of message.
+fn take_over(channel: &Channel) -> (Vec<Value>, Records) {
+    let (mut steps, mut records, mut phase) = (Vec::new(), Records::default(), "sockets");
+    while phase != "ended" {
+        let (kind, payload, socket) = channel.receive();
+        if kind != STEP {
+            assert_ne!(phase, "sockets", "usage follows the offer");
+            let (saved_ns, list) = payload.split_first_chunk().expect("a time");
+            let age_ns = boot_ns().checked_sub(u64::from_le_bytes(*saved_ns));
+            let is_recent = age_ns.is_some_and(|it| u128::from(it) < PATIENCE.as_nanos());
+            assert!(is_recent, "usage has the time since boot");
+            records.read(kind, list);
+            continue;
+        }
+        let step: Value = serde_json::from_slice(&payload).expect("JSON");
+        let name = step.as_str().or_else(|| Some(step.as_object()?.keys().next()?));
+        match (phase, name.expect("a step has a name"), socket.is_some()) {
+            ("sockets", "socket", true) | ("serving", "connection", true) => {}
+            ("sockets", "offer", _) => phase = "copying",
+            ("copying", "catch_up", _) => channel.send_step(&json!("caught_up"), None),
+            ("copying", "take_over", _) => {
+                channel.send_step(&json!("serving"), None);
+                phase = "serving";
+            }
+            ("serving", "end", _) => phase = "ended",
+            _ => panic!("release 0.2.0 refuses {step} in the phase `{phase}`"),
+        }
+        steps.push(step);
+    }
+    (steps, records)
+}
+
+/// Restarts `node`, which must send the steps and the usage of `recording` that it got.
+fn hand_back(node: &mut Node, recording: &[Recorded], promises: &mut Promises) {
+    let mut operator = node.http();
+    let (channel, _process) = begin_restart(node, &mut operator);
+    let (steps, records) = take_over(&channel);
+    let response = operator.receive().expect("a response").json();
+    let expected = json!({ "process": "<number>" });
+    promises.check("`POST /v1/restart`", &pattern::faults(&expected, &response));
+    promises.check("the old process exits", &pattern::faults(&json!(0), &json!(node.wait())));
+
+    let mut given = Records::default();
+    for line in recording {
+        match line {
+            Recorded::Step(step) => {
+                let mut step = step.clone();
+                if let Some(is_unshared) = step.pointer_mut("/end/is_unshared") {
+                    *is_unshared = "<bool>".into();
+                }
+                let is_sent = steps.iter().any(|it| pattern::faults(&step, it).is_empty());
+                let fault = (!is_sent).then(|| format!("it sends {}", json!(steps)));
+                promises.check(&format!("the step {step}"), fault.as_slice());
+            }
+            Recorded::Usage(kind, list) => given.read(*kind, list),
+            Recorded::Reply(_) => {}
+        }
+    }
+    promises.check("the new process gets all usage", &given.faults(&records));
+}
+
+#[test]
+fn this_process_hands_over_to_one_of_0_2_0() {
+    let mut promises = Promises::new(LOSS);
+    let (mut node, _clients) = hand_over_standalone();
+    wait_until("the node serves the connections", PATIENCE, || {
+        let (metrics, counts) = (node.metrics(), [("stream", 1), ("redis", 1), ("http", 2)]);
+        let line = |(listener, count)| format!("rlnode_connections{{door=\"{listener}\"}} {count}");
+        counts.map(line).iter().all(|line| metrics.contains(line))
+    });
+    hand_back(&mut node, &recording(&text("handover/messages.txt")), &mut promises);
+    promises.assert_kept();
+}
+
+/// The other member is absent, so the usage and the cluster's size can come only from the handover.
+#[test]
+fn a_member_takes_over_from_one_of_0_2_0_and_hands_back() {
+    let mut promises = Promises::new(LOSS);
+    let at = [free_address(), free_address()];
+    let folder = folder_with(&file_of(&at));
+    write_private(&folder.path().join("secret.pem"), SECRET);
+    for arguments in [&["cert", "init"][..], &["cert", "issue", "--node", "a"]] {
+        assert_eq!(run(folder.path(), arguments).code, Some(0), "{arguments:?}");
+    }
+    let recording = recording(&text("handover/member.txt").replace("{a}", &at[0]));
+    let (mut node, _) = hand_over(&folder, "a", &recording);
+    let why = node.http().get("/v1/why?key=alice").json();
+    let limit = json!({ "applied": { "bucket": { "level": 90 } } });
+    let expected = json!({ "cluster": { "members": 2 }, "limits": [limit] });
+    promises.check("the member has the usage", &pattern::faults(&expected, &why));
+    hand_back(&mut node, &recording, &mut promises);
+    promises.assert_kept();
+}
+
+#[test]
+fn a_new_process_says_why_it_cannot_start() {
+    let mut promises = Promises::new(LOSS);
+    let (ours, theirs) = UnixStream::pair().expect("sockets");
+    let mut command = rlnode(&[]);
+    command.env("RLNODE_HANDOVER", "1");
+    let input = OwnedFd::from(theirs).into();
+    let _node = Node::spawn_with_input(command, input, &folder_with("no TOML"), "n1");
+    let found = String::from_utf8(Channel::new(ours).receive().1).expect("text");
+    let faults = pattern::faults_of_text(r#"{"failed": {"error": "<text>"}}"#, &found);
+    promises.check("the step `failed`", &faults);
+    promises.assert_kept();
+}

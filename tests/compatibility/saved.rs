@@ -1,0 +1,113 @@
+//! Saved usage, as release 0.2.0 reads it in a journal, a handover and a peer frame.
+//!
+//! Each record becomes a line without its times, so that equal usage gives equal lines. A reader
+//! panics where that release refuses the bytes.
+
+use std::collections::BTreeMap;
+
+use crate::peers::reader::Fields;
+
+/// The latest record of each bucket, command and reservation, by its name.
+#[derive(Debug, Default)]
+pub(crate) struct Records(pub(crate) BTreeMap<String, String>);
+
+impl Records {
+    /// Reads a payload. Journals and handovers number the kinds alike.
+    pub(crate) fn read(&mut self, kind: u8, payload: &[u8]) {
+        match kind {
+            1 => self.read_buckets(Fields::of(payload, 0)),
+            2 => self.read_commands(body(payload, 0x07)),
+            3 => self.read_reservations(body(payload, 0x0a)),
+            _ => panic!("release 0.2.0 refuses the kind {kind}"),
+        }
+    }
+
+    /// The records that `found` lacks or has changed.
+    pub(crate) fn faults(&self, found: &Self) -> Vec<String> {
+        let changed = self.0.iter().filter(|(name, record)| found.0.get(*name) != Some(record));
+        let fault = |(name, record)| format!("{name} is {:?}, not {record}", found.0.get(name));
+        changed.map(fault).collect()
+    }
+
+    fn read_buckets(&mut self, mut list: Fields<'_>) {
+        let mut shapes = Vec::new();
+        while !list.is_empty() {
+            let shape = usize::try_from(list.varint()).expect("an index");
+            if shape == shapes.len() {
+                let (rule, kind, pair) = (list.fixed(8), list.fixed(1), list.varints(2));
+                let parameters = list.varints(if kind & 0x80 == 0 { 0 } else { 3 });
+                shapes.push((rule, kind & 0x7f, pair, parameters));
+            }
+            let (rule, kind, pair, parameters) = &shapes[shape];
+            let name = format!("the bucket {:016x} of {rule:016x}", list.fixed(8));
+            let units = match kind {
+                0 => {
+                    self.0.remove(&name);
+                    continue;
+                }
+                1 => vec![list.varint().div_ceil(pair[1])],
+                2 => list.varints(4).split_off(1),
+                3 => vec![(0..list.varint()).map(|_| list.varints(2)[1]).sum()],
+                _ => panic!("release 0.2.0 refuses the kind of bucket {kind}"),
+            };
+            self.0.insert(name, format!("kind {kind} {pair:?} {parameters:?}, units {units:?}"));
+        }
+    }
+
+    fn read_commands(&mut self, mut list: Fields<'_>) {
+        for _ in 0..list.fixed(2) {
+            let mut entry = list.entry();
+            let kind = entry.fixed(1);
+            let target_bytes = match kind {
+                1 => entry.varint(),
+                2 => 18,
+                3 => 16,
+                _ => continue,
+            };
+            let name = format!("the command {kind} for {:02x?}", entry.part(target_bytes));
+            let mut record = format!("version {}", entry.varint());
+            if entry.fixed(1) == 1 {
+                record += if entry.varint() == 0 { ", for good" } else { ", for a time" };
+                if kind == 3 {
+                    let key_bytes = entry.varint();
+                    let (key, tag) = (entry.part(key_bytes), entry.fixed(1));
+                    let count = [0, 0, 3, 2][usize::try_from(tag).expect("a byte")];
+                    record += &format!(", {key:02x?}, tag {tag} {:?}", entry.varints(count));
+                }
+            }
+            self.0.insert(name, record);
+        }
+        assert!(list.is_empty(), "release 0.2.0 refuses bytes after the commands");
+    }
+
+    fn read_reservations(&mut self, mut list: Fields<'_>) {
+        assert!(list.fixed(1) <= 3, "release 0.2.0 knows four steps");
+        while !list.is_empty() {
+            let mut entry = list.entry();
+            let id: String = (0..16).map(|_| format!("{:02x}", entry.fixed(1))).collect();
+            let (stage, _keeper, _versions) = (entry.fixed(1), entry.fixed(8), entry.varints(3));
+            let (ttl_ns, _expiry, closing) = (entry.varint(), entry.signed(), entry.fixed(1));
+            assert!(stage <= 3 && closing <= 6, "release 0.2.0 refuses {stage} and {closing}");
+            for _ in 2..closing {
+                let _cost = (entry.fixed(8), entry.varint());
+            }
+            let mut record = format!("stage {stage}, {ttl_ns} ns");
+            for _ in 0..entry.varint() {
+                let (flags, rule, hash) = (entry.fixed(1), entry.fixed(8), entry.fixed(8));
+                record += &format!(", {} in {hash:016x} of {rule:016x}", entry.varint());
+                for (bit, count) in [(1, 2), (2, 1), (8, 3)] {
+                    entry.varints(if flags & bit == 0 { 0 } else { count });
+                }
+                record += &format!(" with the flags {flags}");
+            }
+            self.0.insert(format!("the reservation {id}"), record);
+        }
+    }
+}
+
+/// The payload of a peer frame of the type `kind`.
+fn body(frame: &[u8], kind: u64) -> Fields<'_> {
+    let mut fields = Fields::of(frame, 0);
+    assert_eq!((fields.fixed(4), fields.fixed(4)), (kind, frame.len() as u64), "{frame:02x?}");
+    fields
+}
