@@ -51,6 +51,7 @@ mod protocol;
 mod queues;
 mod quota;
 mod redis;
+mod regions;
 mod reload;
 mod reload_peers;
 mod renewal;

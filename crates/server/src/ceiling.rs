@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use limiter::bound::{Circumstances, ceiling};
-use limiter::{Accuracy, Quota};
+use limiter::{Accuracy, Quota, RoundTrip};
 
-use crate::node::{DEFAULT_MAX_WAIT, MAX_WAIT_MAX};
+use crate::node::MAX_WAIT_MAX;
 
 /// The minimum assumed acknowledgement time, in microseconds. It is far above data centre latency,
 /// so that a brief load spike does not void the ceiling.
@@ -34,11 +34,22 @@ impl ClusterProfile {
         by_round_trip.max(ACKNOWLEDGED_WITHIN_US_MIN).div_ceil(1_000)
     }
 
+    /// The round trip, which is taken to be steady. An unknown one counts as zero.
+    pub fn round_trip(&self) -> RoundTrip {
+        let ns = self.round_trip_us.unwrap_or(0).saturating_mul(1_000);
+        RoundTrip { least_ns: ns, smoothed_ns: ns }
+    }
+
+    /// The longest time that a check without its own `max_wait` is deferred.
+    pub fn wait_needed(&self) -> Duration {
+        wait_needed(self.round_trip())
+    }
+
     /// Returns the most units above `burst + rate x t` that the cluster admits in any window of
     /// length t, or `None` unless `quota` is a token or leaky bucket.
     ///
     /// The bound applies while all members reach each other and acknowledge within
-    /// [`Self::acknowledged_within_ms`], and no check waits longer than [`DEFAULT_MAX_WAIT`].
+    /// [`Self::acknowledged_within_ms`], and no check waits longer than [`Self::wait_needed`].
     pub fn ceiling(&self, accuracy: Accuracy, quota: &Quota) -> Option<u64> {
         let (Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. }) = *quota
         else {
@@ -51,35 +62,15 @@ impl ClusterProfile {
             burst,
             sync_interval_ns: self.sync_interval_ns,
             acknowledged_within_ns: self.acknowledged_within_ms().saturating_mul(1_000_000),
-            held_ns: u64::try_from(DEFAULT_MAX_WAIT.as_nanos())
-                .expect("the default wait is a few milliseconds"),
+            held_ns: u64::try_from(self.wait_needed().as_nanos())
+                .expect("a wait is a second at most"),
         }))
     }
 }
 
-/// Returns the slowest peer and its round trip in microseconds.
-pub fn slowest<'p>(
-    round_trips: impl Iterator<Item = (&'p str, Option<u64>)>,
-) -> Option<(&'p str, u64)> {
-    round_trips.filter_map(|(peer, us)| Some((peer, us?))).max_by_key(|(_, us)| *us)
-}
-
-/// Returns a warning if the slowest peer cannot acknowledge within the default `max_wait`.
-pub fn latency_warning(slowest: Option<(&str, u64)>) -> Option<String> {
-    let (peer, round_trip_us) = slowest?;
-    // A deferred check needs a flush, a round trip and some margin: 2.5 round trips in all.
-    let needed = Duration::from_micros(round_trip_us.saturating_mul(5) / 2);
-    if needed <= DEFAULT_MAX_WAIT {
-        return None;
-    }
-    let wanted = (needed + DEFAULT_MAX_WAIT).min(MAX_WAIT_MAX).as_micros().div_ceil(1_000);
-    Some(format!(
-        "the round trip to `{peer}` takes {} ms, but a deferred check waits only {} ms by \
-         default, so it is denied too early with the reason `share`; let requests wait \
-         {wanted} ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits",
-        round_trip_us.div_ceil(1_000),
-        DEFAULT_MAX_WAIT.as_millis(),
-    ))
+/// Returns the wait of the callers that follow the network, at this round trip.
+pub fn wait_needed(round_trip: RoundTrip) -> Duration {
+    Duration::from_nanos(round_trip.wait_needed_ns()).min(MAX_WAIT_MAX)
 }
 
 #[cfg(test)]
@@ -115,7 +106,7 @@ mod tests {
             burst,
             sync_interval_ns: 200_000_000,
             acknowledged_within_ns: 80_000_000,
-            held_ns: 5_000_000,
+            held_ns: 130_000_000,
         };
         let actual = of(3, Some(20_000)).ceiling(Accuracy::Balanced, &HUNDRED_PER_HOUR);
         assert_eq!(actual, Some(ceiling(&circumstances)));
@@ -124,19 +115,8 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_peer_causes_a_warning_with_advice() {
-        let near = [("a", Some(400)), ("b", None), ("c", Some(2_000))];
-        assert_eq!(slowest(near.into_iter()), Some(("c", 2_000)));
-        assert_eq!(latency_warning(slowest(near.into_iter())), None);
-        assert_eq!(latency_warning(None), None);
-        let words = latency_warning(Some(("b", 8_000))).expect("it is far");
-        assert_eq!(
-            words,
-            "the round trip to `b` takes 8 ms, but a deferred check waits only 5 ms by \
-             default, so it is denied too early with the reason `share`; let requests wait \
-             25 ms (`max_wait`), or write `accuracy = \"fast\"`, which never waits"
-        );
-        let farthest = latency_warning(Some(("b", 3_000_000))).expect("it is far");
-        assert!(farthest.contains("let requests wait 1000 ms"), "{farthest}");
+    fn the_ceiling_allows_for_the_wait_that_the_distance_needs() {
+        let waits = [None, Some(150_000), Some(u64::MAX)].map(|us| of(3, us).wait_needed());
+        assert_eq!(waits, [50, 650, 1_000].map(Duration::from_millis));
     }
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Request, RequestError,
-    ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, Settled, Settlement,
-    Ticket,
+    ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, RoundTrip, Settled,
+    Settlement, Ticket,
 };
 use member::tls::Credentials;
 use member::{ForgetFailure, Member, RenewError, Restored};
 
-use crate::ceiling::{ClusterProfile, latency_warning, slowest};
+use crate::ceiling::ClusterProfile;
 use crate::refusals::{PeerRefusals, TransportRefusals};
 
 /// How long to wait for a fresh status from the replication thread before using its last one.
@@ -35,6 +35,10 @@ pub struct MemberStatus {
     pub forget_after_ns: u64,
     /// The time between two sync rounds, in nanoseconds.
     pub sync_interval_ns: u64,
+    /// How long a peer may be silent before it is lost, in nanoseconds.
+    pub failure_timeout_ns: u64,
+    /// The round trip to the slowest reachable peer.
+    pub round_trip: RoundTrip,
     /// Checks that could not be deferred because the channel to the replication thread was full.
     /// `cluster` counts those that the thread itself refused.
     pub deferrals_refused_early: u64,
@@ -47,7 +51,7 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    fn new(status: &member::Status, (forget_after_ns, sync_interval_ns): (u64, u64)) -> Self {
+    fn new(status: &member::Status, round_trip: RoundTrip, times: MemberTimes) -> Self {
         let transport = &status.transport;
         let early = TransportRefusals {
             authority: transport.authority,
@@ -57,8 +61,10 @@ impl MemberStatus {
         Self {
             cluster: status.cluster.clone(),
             refusals: PeerRefusals::new(&status.cluster.counts, early),
-            forget_after_ns,
-            sync_interval_ns,
+            forget_after_ns: times.forget_after_ns,
+            sync_interval_ns: times.sync_interval_ns,
+            failure_timeout_ns: times.failure_timeout_ns,
+            round_trip,
             deferrals_refused_early: status.holds_refused,
             certificate_ends_s: status.certificate_expiry.unix_s,
             unresolved: status.unresolved.clone(),
@@ -68,25 +74,29 @@ impl MemberStatus {
 
     /// Returns the properties of the cluster that a limit's ceiling depends on.
     pub fn cluster_profile(&self) -> ClusterProfile {
-        let round_trips = self.cluster.peers.iter().filter_map(|peer| peer.rtt_us);
         ClusterProfile {
             members: self.cluster.members,
             sync_interval_ns: self.sync_interval_ns,
-            round_trip_us: round_trips.max(),
+            round_trip_us: (self.cluster.reached > 1)
+                .then_some(self.round_trip.smoothed_ns / 1_000),
         }
-    }
-
-    /// Returns a warning if a peer's round trip is too long for deferred checks.
-    pub fn latency_warning(&self) -> Option<String> {
-        let peers = self.cluster.peers.iter();
-        let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));
-        latency_warning(slowest(named))
     }
 
     /// The total of checks that could not be deferred because too many were waiting.
     pub fn deferrals_refused(&self) -> u64 {
         self.deferrals_refused_early.saturating_add(self.cluster.counts.holds_refused)
     }
+}
+
+/// The times that a member was started with.
+#[derive(Clone, Copy, Debug)]
+pub struct MemberTimes {
+    /// How long a peer may be missing before it is forgotten, in nanoseconds.
+    pub forget_after_ns: u64,
+    /// The time between two sync rounds, in nanoseconds.
+    pub sync_interval_ns: u64,
+    /// How long a peer may be silent before it is lost, in nanoseconds.
+    pub failure_timeout_ns: u64,
 }
 
 /// Why a member was not forgotten. Nothing is changed.
@@ -118,10 +128,8 @@ pub enum Engine {
     Member {
         /// The member.
         member: Member,
-        /// How long a peer may be missing before it is forgotten, in nanoseconds.
-        forget_after_ns: u64,
-        /// The time between two sync rounds, in nanoseconds.
-        sync_interval_ns: u64,
+        /// Its settings, for the status.
+        times: MemberTimes,
     },
     /// A member whose peer a test controls.
     #[cfg(test)]
@@ -258,10 +266,10 @@ impl Engine {
     pub async fn member_status(&self) -> Option<MemberStatus> {
         match self {
             Self::Standalone(_) => None,
-            Self::Member { member, forget_after_ns, sync_interval_ns } => {
+            Self::Member { member, times } => {
                 let now = tokio::time::timeout(STATUS_TIMEOUT, member.status_now()).await;
                 let status = now.unwrap_or_else(|_| member.status());
-                Some(MemberStatus::new(&status, (*forget_after_ns, *sync_interval_ns)))
+                Some(MemberStatus::new(&status, member.round_trip(), *times))
             }
             #[cfg(test)]
             Self::Scripted(_) => Some(crate::scripted::sample()),

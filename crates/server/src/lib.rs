@@ -13,7 +13,7 @@
 //! | checks | [`listener`], [`frame`], [`node`], [`batch`], [`reservation`], [`engine`], [`waiting`] |
 //! | operator commands | [`admin`] authenticates them, [`operation`] executes them |
 //! | expiry | [`sweep`] |
-//! | cluster | [`certificate`], [`ceiling`], [`refusals`] |
+//! | cluster | [`certificate`], [`ceiling`], [`distance`], [`refusals`] |
 //! | metrics | [`metrics`], [`counters`], [`histogram`], [`labels`] |
 //! | other output | [`log`], [`audit`], [`display`] |
 //! | the host | [`clock`], [`environment`], the encodings of its files in [`text`] |
@@ -28,6 +28,7 @@ pub mod clock;
 pub mod config;
 pub mod counters;
 pub mod display;
+pub mod distance;
 pub mod engine;
 pub mod environment;
 pub mod frame;

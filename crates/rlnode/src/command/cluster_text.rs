@@ -7,8 +7,6 @@ use server::certificate::expiry_warning;
 use server::display;
 use server::listener::http::cluster_status::{ClusterStatusJson, PeerStatusJson};
 
-use super::explain::format_latency_warning;
-
 /// Refusals that occur in a healthy cluster: two nodes dial each other at once, or one stops.
 const EXPECTED_REFUSALS: [&str; 2] = ["busy", "leaving"];
 
@@ -38,8 +36,15 @@ pub(super) fn format_cluster(cluster: &ClusterStatusJson, unix_s: i64) -> String
     if let Some(advice) = &cluster.advice {
         let _ = writeln!(text, "** {advice}");
     }
-    if let Some(warning) = format_latency_warning(cluster) {
+    for warning in &cluster.warnings {
         let _ = writeln!(text, "** {warning}");
+    }
+    if let Some(round_trip_us) = cluster.round_trip_us {
+        let _ = writeln!(
+            text,
+            "wait: a deferred check needs up to {}, at a round trip of {round_trip_us} us",
+            display::wait(Some(Duration::from_millis(cluster.wait_needed_ms)))
+        );
     }
     let _ = writeln!(
         text,
@@ -139,16 +144,15 @@ refused: 3 for authority
 ** the certificate of this node expires in 1 day: renew it with `rlnode cert renew`, and reload
 ";
         assert_eq!(words, want);
-        let far = {
-            let mut sample = samples::cluster();
-            sample.peers[0].rtt_us = Some(8_000);
-            sample
+        let far = ClusterStatusJson {
+            round_trip_us: Some(150_000),
+            wait_needed_ms: 650,
+            warnings: vec!["too far".into()],
+            ..samples::cluster()
         };
         let words = format_cluster(&far, 1_700_000_000);
-        let warning = format_latency_warning(&far).expect("it is far");
-        assert!(warning.starts_with("the round trip to `a` takes 8 ms"), "{warning}");
-        assert!(words.contains(&format!("\n** {warning}\n")), "{words}");
-        assert_eq!(format_latency_warning(&samples::cluster()), None);
+        let want = "\n** too far\nwait: a deferred check needs up to 650 ms, at a round trip of 150000 us\n";
+        assert!(words.contains(want), "{words}");
         let skewed = |skew_ms: i64, clock_off: bool| {
             let mut sample = samples::cluster();
             sample.peers[0].skew_ms = Some(skew_ms);

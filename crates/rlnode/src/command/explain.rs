@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use server::ceiling::{latency_warning, slowest};
-use server::config::{self, ClusterMeasurement, Config};
+use clap::builder::RangedU64ValueParser;
+use server::config::{self, ClusterMeasurement, Config, MEMBERS_MAX, StatedCluster, parse_time};
 use server::display;
 use server::labels::ListenerKind;
-use server::listener::http::cluster_status::ClusterStatusJson;
 use server::listener::http::status::NodeStatusJson;
 
 use super::config_file::FILE_HELP;
@@ -32,6 +31,13 @@ pub(crate) struct ExplainArgs {
     /// sockets, if that node runs this configuration]
     #[arg(long, value_name = "ADDRESS")]
     addr: Option<String>,
+    /// Number of members to assume [default: that of the running node, else that of the file]
+    #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::new().range(1..=MEMBERS_MAX as u64))]
+    members: Option<usize>,
+    /// Slowest round trip between members to assume, such as 150ms [default: that of the running
+    /// node]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    round_trip: Option<u64>,
 }
 
 impl ExplainArgs {
@@ -52,9 +58,15 @@ impl ExplainArgs {
                 return Exit::Refused;
             }
         };
+        let round_trip_us = self.round_trip.map(|ns| ns.div_ceil(1_000));
+        let stated = StatedCluster { members: self.members, round_trip_us };
+        if config.cluster.is_none() && stated != StatedCluster::default() {
+            output.print_error(&"--members and --round-trip describe a cluster, but the file has no [cluster]; add one, or drop them");
+            return Exit::Refused;
+        }
         let status = fetch(self.addr.as_deref());
         let measured = status.as_ref().ok().and_then(|status| measured_by(status, &config));
-        match config::explain_measured(&config, self.limit.as_deref(), measured.as_ref()) {
+        match config::explain_measured(&config, self.limit.as_deref(), measured.as_ref(), stated) {
             Ok(text) => output.print_line(&text.trim_end()),
             Err(unknown) => {
                 output.print_error(&unknown);
@@ -73,7 +85,7 @@ impl ExplainArgs {
                 if !has_limits_of(&status, &config) {
                     output.print_line(&"  warning: its limits differ from those of this file");
                 }
-                if let Some(warning) = status.cluster.as_ref().and_then(format_latency_warning) {
+                for warning in status.cluster.iter().flat_map(|cluster| &cluster.warnings) {
                     output.print_line(&format_args!("  warning: {warning}"));
                 }
                 let wanted = |name: &str| {
@@ -125,15 +137,13 @@ fn measured_by(status: &NodeStatusJson, config: &Config) -> Option<ClusterMeasur
     Some(ClusterMeasurement {
         node: status.node.clone(),
         members: usize::try_from(cluster.members).ok()?,
-        round_trip_us: cluster.peers.iter().filter_map(|peer| peer.rtt_us).max(),
+        // An earlier release reports round trips only by peer.
+        round_trip_us: cluster.round_trip_us.or(cluster
+            .peers
+            .iter()
+            .filter_map(|peer| peer.rtt_us)
+            .max()),
     })
-}
-
-/// Returns a warning if a peer's round trip is too long for deferred checks.
-pub(super) fn format_latency_warning(cluster: &ClusterStatusJson) -> Option<String> {
-    let peers = cluster.peers.iter();
-    let named = peers.filter_map(|peer| Some((peer.name.as_deref()?, peer.rtt_us)));
-    latency_warning(slowest(named))
 }
 
 #[cfg(test)]

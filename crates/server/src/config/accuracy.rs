@@ -9,11 +9,10 @@ use super::value::{show_rate, show_time};
 use super::worst_found::{self, OvershootUnit};
 use crate::ceiling::ClusterProfile;
 use crate::display::count;
-use crate::node::DEFAULT_MAX_WAIT;
 
 /// Stands for a bound that needs the size of the cluster.
 const UNKNOWN_SIZE: &str = "depends on how many members there are, which the file does not say: \
-                            ask a running node (--addr), or set `expect`";
+                            ask a running node (--addr), give --members, or set `expect`";
 
 /// Facts about a cluster that a running node knows and the file does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +22,15 @@ pub struct ClusterMeasurement {
     /// The number of members, the node included.
     pub members: usize,
     /// The slowest smoothed round trip to a peer, if any has been measured.
+    pub round_trip_us: Option<u64>,
+}
+
+/// Facts about a cluster that the user states. They replace those of the file and of a running node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StatedCluster {
+    /// The number of members.
+    pub members: Option<usize>,
+    /// The slowest round trip between two members.
     pub round_trip_us: Option<u64>,
 }
 
@@ -38,15 +46,17 @@ pub(super) enum Deployment<'c> {
 }
 
 impl<'c> Deployment<'c> {
-    /// Prefers the size that a running node `measured` to the size in the file.
+    /// Prefers what the user `stated` to what a running node `measured`, and that to the file.
     pub(super) fn new(
         cluster: Option<&'c ClusterConfig>,
         measured: Option<&ClusterMeasurement>,
+        stated: StatedCluster,
     ) -> Self {
         let Some(cluster) = cluster else { return Self::Standalone };
-        let members = measured.map(|measured| measured.members).or(cluster.expected_members());
+        let members =
+            stated.members.or(measured.map(|it| it.members)).or(cluster.expected_members());
         members.map_or(Self::UnknownSize(cluster), |members| {
-            let round_trip_us = measured.and_then(|measured| measured.round_trip_us);
+            let round_trip_us = stated.round_trip_us.or(measured.and_then(|it| it.round_trip_us));
             let sync_interval_ns = cluster.sync_interval_ns();
             Self::Cluster(cluster, ClusterProfile { members, sync_interval_ns, round_trip_us })
         })
@@ -60,13 +70,21 @@ impl<'c> Deployment<'c> {
     }
 
     /// States the assumptions behind the bounds. Empty unless this is a cluster of known size.
-    pub(super) fn describe_assumptions(&self, measured: Option<&ClusterMeasurement>) -> String {
+    pub(super) fn describe_assumptions(
+        &self,
+        measured: Option<&ClusterMeasurement>,
+        stated: StatedCluster,
+    ) -> String {
         let Self::Cluster(cluster, profile) = self else { return String::new() };
         let source = match measured {
+            _ if stated.members.is_some() => "as --members says".into(),
             Some(measured) => format!("as node {} counts them", quoted(&measured.node)),
             None => "as the file says".into(),
         };
         let round_trip = match profile.round_trip_us {
+            Some(us) if stated.round_trip_us.is_some() => {
+                format!("a round trip of {}", show_time(u128::from(us) * 1_000, 1))
+            }
             Some(us) => format!("the slowest round trip {us} us"),
             None if measured.is_some() => "no round trip measured yet".into(),
             None => "no round trip measured, since no node was asked".into(),
@@ -77,7 +95,7 @@ impl<'c> Deployment<'c> {
             profile.members,
             show_time(cluster.member.sync_interval.as_nanos(), 1),
             profile.acknowledged_within_ms(),
-            DEFAULT_MAX_WAIT.as_millis(),
+            profile.wait_needed().as_millis(),
         )
     }
 }
@@ -88,8 +106,8 @@ pub(super) fn describe_mode(deployment: &Deployment<'_>, accuracy: Accuracy) -> 
         (Deployment::Standalone, Accuracy::Balanced) => "",
         (Deployment::Standalone, Accuracy::Fast) => "fast, once in a cluster",
         (_, Accuracy::Balanced) => {
-            "balanced: each member spends its share of what is left, and a check may wait some \
-             milliseconds for more, or for the last units"
+            "balanced: each member spends its share of what is left, and a check may wait for \
+             its peers to get more, or the last units"
         }
         (_, Accuracy::Fast) => {
             "fast: checks never wait, and each member may admit up to 8 extra units"
@@ -257,6 +275,8 @@ mod tests {
     const HUNDRED_PER_HOUR: Quota =
         Quota::TokenBucket { rate: Rate { count: 100, period_ns: 3_600_000_000_000 }, burst: 100 };
 
+    const UNSTATED: StatedCluster = StatedCluster { members: None, round_trip_us: None };
+
     fn measured(round_trip_us: Option<u64>) -> ClusterMeasurement {
         ClusterMeasurement { node: "a".into(), members: 3, round_trip_us }
     }
@@ -280,16 +300,16 @@ mod tests {
         }
         let unlimited = Limit::new("u", Quota::Unlimited);
         assert_eq!(render(&Deployment::Standalone, &unlimited, false), "");
-        assert_eq!(Deployment::new(None, None).describe_assumptions(None), "");
+        assert_eq!(Deployment::new(None, None, UNSTATED).describe_assumptions(None, UNSTATED), "");
         let one = cluster(Some(1));
-        let words = render(&Deployment::new(Some(&one), None), &limit, false);
+        let words = render(&Deployment::new(Some(&one), None, UNSTATED), &limit, false);
         assert_eq!(words, exact.replace("\n", ", while it is the only member\n"));
     }
 
     #[test]
     fn a_cluster_bound_states_its_assumptions() {
         let cluster = cluster(None);
-        let deployment = Deployment::new(Some(&cluster), Some(&measured(Some(8_000))));
+        let deployment = Deployment::new(Some(&cluster), Some(&measured(Some(8_000))), UNSTATED);
         for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
             let ceiling = ceiling(&deployment, accuracy);
@@ -336,7 +356,8 @@ mod tests {
         for (quota, single_node) in cases {
             let limit = Limit::new("l", quota);
             for is_short in [false, true] {
-                let render = |cluster| render(&Deployment::new(cluster, None), &limit, is_short);
+                let render =
+                    |cluster| render(&Deployment::new(cluster, None, UNSTATED), &limit, is_short);
                 let proven = format!("{:<13} {single_node}", "proven:");
                 assert_eq!(render(None), format!("{proven}\n"));
                 assert_eq!(render(Some(&one)), format!("{proven}, while it is the only member\n"));
@@ -351,7 +372,7 @@ mod tests {
     #[test]
     fn a_leaky_bucket_has_the_bounds_of_an_equal_token_bucket() {
         let three = cluster(Some(3));
-        let deployment = Deployment::new(Some(&three), None);
+        let deployment = Deployment::new(Some(&three), None, UNSTATED);
         let Quota::TokenBucket { rate, burst } = HUNDRED_PER_HOUR else { panic!("a bucket") };
         for queue in [false, true] {
             let leaky = Limit::new("l", Quota::LeakyBucket { rate, burst, queue });
@@ -363,7 +384,7 @@ mod tests {
     #[test]
     fn proven_bounds_and_search_results_have_separate_labels() {
         let cluster = cluster(Some(3));
-        let deployment = Deployment::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let labels = |accuracy, is_short| {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
             let lines = describe_accuracy(&deployment, &limit, &HUNDRED_PER_HOUR, is_short);
@@ -386,7 +407,7 @@ mod tests {
     #[test]
     fn no_mode_is_named_that_the_file_refuses() {
         let cluster = cluster(Some(3));
-        let deployment = Deployment::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         for accuracy in [Accuracy::Balanced, Accuracy::Fast] {
             let limit = Limit { accuracy, ..Limit::new("l", HUNDRED_PER_HOUR) };
             for is_short in [false, true] {
@@ -400,7 +421,7 @@ mod tests {
     #[test]
     fn claims_no_partition_bound_if_an_isolated_member_allows_everything() {
         let cluster = cluster(Some(3));
-        let deployment = Deployment::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let when_isolated = WhenIsolated::Allow;
         let limit = Limit { when_isolated, ..Limit::new("l", HUNDRED_PER_HOUR) };
         let words = render(&deployment, &limit, false);
@@ -412,16 +433,17 @@ mod tests {
     #[test]
     fn the_assumptions_name_their_source() {
         let three = cluster(Some(3));
-        let by_file = Deployment::new(Some(&three), None).describe_assumptions(None);
+        let by_file =
+            Deployment::new(Some(&three), None, UNSTATED).describe_assumptions(None, UNSTATED);
         assert_eq!(
             by_file,
             "Bounds are for 3 members, as the file says, `sync_interval` 200 ms, no round trip \
              measured, since no node was asked:\nmembers are assumed to acknowledge within 20 ms, \
-             and checks to wait for 5 ms at most.\n"
+             and checks to wait for 50 ms at most.\n"
         );
         let measured = measured(Some(400));
-        let by_node =
-            Deployment::new(Some(&three), Some(&measured)).describe_assumptions(Some(&measured));
+        let by_node = Deployment::new(Some(&three), Some(&measured), UNSTATED)
+            .describe_assumptions(Some(&measured), UNSTATED);
         let want = "Bounds are for 3 members, as node `a` counts them, `sync_interval` 200 ms, the \
                     slowest round trip 400 us:\n";
         assert!(by_node.starts_with(want), "{by_node}");
@@ -430,9 +452,9 @@ mod tests {
     #[test]
     fn suggests_a_running_node_if_the_cluster_size_is_unknown() {
         let cluster = cluster(None);
-        let deployment = Deployment::new(Some(&cluster), None);
+        let deployment = Deployment::new(Some(&cluster), None, UNSTATED);
         let words = render(&deployment, &Limit::new("l", HUNDRED_PER_HOUR), false);
         assert!(words.contains("the file does not say: ask a running node (--addr)"), "{words}");
-        assert_eq!(deployment.describe_assumptions(None), "");
+        assert_eq!(deployment.describe_assumptions(None, UNSTATED), "");
     }
 }

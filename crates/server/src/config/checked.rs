@@ -243,6 +243,7 @@ fn read(
     let mut warnings = listen.warnings();
     warnings.extend(envoy_warning);
     warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_limits(&plan, cluster)));
+    warnings.extend(cluster.iter().flat_map(|cluster| warnings::for_regions(&plan, cluster)));
     warnings.extend(path_warnings.into_iter().chain(string_warnings(root, lines)));
     Some(Config {
         node: node.name.clone(),
@@ -344,8 +345,7 @@ fn read_listen_and_cluster(
     let has_cluster = top.has("cluster");
     let cluster = top.take_section("cluster", &CLUSTER, problems);
     let finish_cluster = cluster.map(|section| read_cluster(section, &node.name, folder, problems));
-    let (mut own, mut host) = (general.clone(), HostOverrides::default());
-    let mut addressed = Vec::new();
+    let (mut own, mut hosts) = (general.clone(), Vec::new());
     for (name, value) in nodes(top, problems) {
         check_node_name(name.get_ref(), Some(&name.span()), problems);
         let Some(table) = value.get_ref().as_table() else {
@@ -369,15 +369,11 @@ fn read_listen_and_cluster(
                 let why = "this has no effect without `[cluster]`; write that too, or drop this";
                 problems.add(cluster.span(), why);
             }
-            let read = HostOverrides::read(cluster, name, problems);
-            addressed.extend(read.has_listen.then_some(*name));
-            if *name == node.name {
-                host = read;
-            }
+            hosts.push((*name, HostOverrides::read(cluster, name, problems)));
         }
         section.finish(problems);
     }
-    let cluster = finish_cluster.and_then(|finish| finish(host, &addressed, problems));
+    let cluster = finish_cluster.and_then(|finish| finish(&hosts, problems));
     (own.resolve(&node.environment, problems), cluster)
 }
 

@@ -6,6 +6,7 @@
 //!
 //! This module resolves no names and opens no files. The member does both when it starts.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -13,7 +14,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use member::tls::TlsFiles;
-use member::{DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL, Settings};
+use member::{
+    DEFAULT_FAILURE_TIMEOUT, DEFAULT_FORGET_AFTER, DEFAULT_SYNC_INTERVAL, FAILURE_TIMEOUT_MAX,
+    Settings,
+};
 use toml::Spanned;
 
 use super::error::{Problems, quoted};
@@ -23,6 +27,7 @@ use super::section::ConfigSection;
 use super::settings::TableSchema;
 use super::share::RegionShare;
 use super::value::{check_name, parse_duration};
+use crate::engine::MemberTimes;
 
 pub(super) const CLUSTER: TableSchema = TableSchema {
     title: "in [cluster]",
@@ -39,6 +44,7 @@ pub(super) const CLUSTER: TableSchema = TableSchema {
         ("share", r#"share = "1 of 3""#),
         ("region", r#"region = "eu-1""#),
         ("forget_after", r#"forget_after = "60s""#),
+        ("failure_timeout", r#"failure_timeout = "500ms""#),
     ],
     refused: &[],
 };
@@ -79,6 +85,9 @@ const SYNC_INTERVAL_RANGE: RangeInclusive<Duration> =
 const FORGET_AFTER_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(7 * SECS_PER_DAY);
 
+const FAILURE_TIMEOUT_RANGE: RangeInclusive<Duration> =
+    DEFAULT_FAILURE_TIMEOUT..=FAILURE_TIMEOUT_MAX;
+
 /// The longest host name that DNS allows.
 const HOST_BYTES_MAX: usize = 253;
 const SECS_PER_DAY: u64 = 86_400;
@@ -91,6 +100,10 @@ pub struct ClusterConfig {
     pub member: Settings,
     /// This cluster's share of every limit. `None` means that it enforces the whole limits.
     pub share: Option<RegionShare>,
+    /// How long a peer may be silent before it is lost.
+    pub failure_timeout: Duration,
+    /// Whether the file puts the members of this cluster in more than one region.
+    pub spans_regions: bool,
 }
 
 impl ClusterConfig {
@@ -105,14 +118,18 @@ impl ClusterConfig {
         to_ns(self.member.sync_interval)
     }
 
-    pub(crate) fn forget_after_ns(&self) -> u64 {
-        to_ns(self.member.forget_after)
+    pub(crate) fn times(&self) -> MemberTimes {
+        MemberTimes {
+            forget_after_ns: to_ns(self.member.forget_after),
+            sync_interval_ns: self.sync_interval_ns(),
+            failure_timeout_ns: to_ns(self.failure_timeout),
+        }
     }
 
     /// The settings that take effect only at a restart, by their names in the file.
     pub(crate) fn restart_settings(&self) -> Vec<(&'static str, &dyn Debug)> {
         // The pattern is exhaustive, so that a new field must be listed here or as reloadable.
-        let Self { member, share: _ } = self;
+        let Self { member, failure_timeout, share: _, spans_regions: _ } = self;
         vec![
             ("cluster.name", &member.cluster),
             ("cluster.region", &member.region),
@@ -122,12 +139,13 @@ impl ClusterConfig {
             ("cluster.expect", &member.expect),
             ("cluster.ready", &member.ready_early),
             ("cluster.forget_after", &member.forget_after),
+            ("cluster.failure_timeout", failure_timeout),
         ]
     }
 
     /// The settings that a reload applies, by their names in the file.
     pub(crate) fn reloadable_settings(&self) -> Vec<(&'static str, &dyn Debug)> {
-        let Self { member, share } = self;
+        let Self { member, share, .. } = self;
         vec![
             ("cluster.peers", &member.peers),
             ("cluster.share", share),
@@ -141,15 +159,14 @@ impl ClusterConfig {
 
 /// Reads `[cluster]` for `node`, resolving relative paths against `folder`.
 ///
-/// The caller reads the `[node.NAME]` tables afterwards, and passes this node's overrides to the
-/// returned function, with the names of the nodes that have their own peer address. That function
-/// yields `None` only after a problem has been reported.
+/// The caller reads the `[node.NAME]` tables afterwards, and passes their overrides to the
+/// returned function, by name. That function yields `None` only after a problem has been reported.
 pub(super) fn read_cluster(
     mut section: ConfigSection<'_, '_>,
     node: &str,
     folder: &Path,
     problems: &mut Problems,
-) -> impl FnOnce(HostOverrides, &[&str], &mut Problems) -> Option<ClusterConfig> + use<> {
+) -> impl FnOnce(&[(&str, HostOverrides)], &mut Problems) -> Option<ClusterConfig> + use<> {
     let name = section.take_parsed("name", |text| parse_name(text, "cluster"), problems);
     let region = read_region(&mut section, problems);
     let share = read_share(&mut section, problems);
@@ -164,20 +181,30 @@ pub(super) fn read_cluster(
     let tls = read_tls(&mut section, node, folder, problems);
     let secret = section.take_parsed("secret", |text| parse_path(text, node, folder), problems);
     let forget_after = read_duration(&mut section, "forget_after", FORGET_AFTER_RANGE, problems);
+    let failure_timeout =
+        read_duration(&mut section, "failure_timeout", FAILURE_TIMEOUT_RANGE, problems);
     report_missing(&section, problems);
     let (node, span, has_listen) = (node.to_owned(), section.span().clone(), section.has("listen"));
     section.finish(problems);
 
-    move |host, addressed, problems| {
+    move |hosts, problems| {
+        let own = hosts.iter().find(|(name, _)| *name == node);
+        let host = own.map(|(_, host)| host.clone()).unwrap_or_default();
         if !has_listen && !host.has_listen {
             let node = quoted(&node);
-            let choose = suggest_node(addressed).map_or_else(String::new, |it| it + ", or ");
+            let addressed = hosts.iter().filter(|(_, host)| host.has_listen);
+            let addressed: Vec<_> = addressed.map(|(name, _)| *name).collect();
+            let choose = suggest_node(&addressed).map_or_else(String::new, |it| it + ", or ");
             let message = format!(
                 "no peer address is set for the node {node}; {choose}write `listen = \
                  \"0.0.0.0:7401\"` in [cluster], or in its [node.NAME.cluster]"
             );
             problems.add(&span, message);
         }
+        // With a `share`, one file may describe a cluster in each region.
+        let share = host.share.or(share);
+        let regions = hosts.iter().flat_map(|(_, host)| &host.region).chain(&region);
+        let spans_regions = share.is_none() && regions.collect::<BTreeSet<_>>().len() > 1;
         let member = Settings {
             node,
             cluster: name?.into_inner(),
@@ -191,16 +218,17 @@ pub(super) fn read_cluster(
             tls: TlsFiles { secret: secret.map(Spanned::into_inner), ..tls? },
             forget_after: forget_after.unwrap_or(DEFAULT_FORGET_AFTER),
         };
-        Some(ClusterConfig { member, share: host.share.or(share) })
+        let failure_timeout = failure_timeout.unwrap_or(DEFAULT_FAILURE_TIMEOUT);
+        Some(ClusterConfig { member, share, failure_timeout, spans_regions })
     }
 }
 
 /// A `[node.NAME.cluster]` table. `None` means that a setting is absent or was reported as invalid.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct HostOverrides {
     listen: Option<SocketAddr>,
     /// Keeps an invalid `listen` from being reported as missing too.
-    pub(super) has_listen: bool,
+    has_listen: bool,
     advertise: Option<SocketAddr>,
     region: Option<String>,
     share: Option<RegionShare>,
@@ -491,6 +519,34 @@ mod tests {
     }
 
     #[test]
+    fn the_failure_timeout_is_half_a_second_unless_it_is_set() {
+        let timeout_ms = |line| {
+            let config = read_as("edge-1", &file(&[LISTEN, PEERS, TLS, line])).expect("a file");
+            config.cluster.expect("a cluster").failure_timeout.as_millis()
+        };
+        assert_eq!(["", "failure_timeout = \"1500ms\""].map(timeout_ms), [500, 1_500]);
+    }
+
+    #[test]
+    fn a_cluster_across_regions_is_warned_of_small_limits_and_early_forgetting() {
+        let warnings = |rate: &str, line: &str, region: &str| {
+            let regions = format!("region = \"eu\"\n[node.b.cluster]\nregion = \"{region}\"\n");
+            let text = file(&[LISTEN, PEERS, TLS, line, "\n", &regions]).replace("10/s", rate);
+            read_as("edge-1", &text).expect("a file").warnings
+        };
+        let patient = "forget_after = \"1h\"";
+        let [small] = warnings("5/15m", patient, "us").try_into().expect("one");
+        assert!(small.starts_with("the limit `a` has a burst of 5, below 6, twice"), "{small}");
+        let [early] = warnings("6/15m", "", "us").try_into().expect("one");
+        assert!(early.contains("`forget_after` is only 60 s"), "{early}");
+        for (rate, line, region) in
+            [("6/15m", patient, "us"), ("5/15m", "", "eu"), ("5/15m", "share = \"1 of 2\"", "us")]
+        {
+            assert_eq!(warnings(rate, line, region), Vec::<String>::new(), "{line}");
+        }
+    }
+
+    #[test]
     fn a_node_table_applies_only_to_that_node() {
         let text = format!(
             "{}[node.a.cluster]\nlisten = \"127.0.0.1:7411\"\nregion = \"eu\"\n\
@@ -547,6 +603,8 @@ mod tests {
             (with("sync_interval = 200"), "write it like `sync_interval = \"200ms\"`"),
             (with("forget_after = \"999ms\""), "write `1s` to `7d`"),
             (with("forget_after = \"8d\""), "write `1s` to `7d`"),
+            (with("failure_timeout = \"499ms\""), "write `500ms` to `3s`"),
+            (with("failure_timeout = \"4s\""), "write `500ms` to `3s`"),
             (with("expect = 0"), "write 1 to 64"),
             (with("expect = 65"), "write 1 to 64"),
             (with("ready = \"late\""), "write `synced` or `early`"),

@@ -9,9 +9,10 @@ use limiter::{
     WhenIsolated, Window,
 };
 
-use super::accuracy::{self, ClusterMeasurement, Deployment, describe_mode};
+use super::accuracy::{self, ClusterMeasurement, Deployment, StatedCluster, describe_mode};
 use super::checked::Config;
 use super::cluster::ClusterConfig;
+use super::cost::describe_cost;
 use super::error::quoted;
 use super::section::nearest;
 use super::share::RegionShare;
@@ -64,10 +65,11 @@ impl std::error::Error for UnknownLimit {}
 /// # Errors
 /// There is no such limit; the error names the nearest.
 pub fn explain(config: &Config, limit: Option<&str>) -> Result<String, UnknownLimit> {
-    explain_measured(config, limit, None)
+    explain_measured(config, limit, None, StatedCluster::default())
 }
 
-/// Like [`explain`], but computes the bounds from the values that a running node `measured`.
+/// Like [`explain`], but computes bounds and costs from the values that a running node `measured`
+/// or the user `stated`.
 ///
 /// # Errors
 /// As [`explain`].
@@ -75,12 +77,13 @@ pub fn explain_measured(
     config: &Config,
     limit: Option<&str>,
     measured: Option<&ClusterMeasurement>,
+    stated: StatedCluster,
 ) -> Result<String, UnknownLimit> {
-    let deployment = Deployment::new(config.cluster.as_ref(), measured);
+    let deployment = Deployment::new(config.cluster.as_ref(), measured, stated);
     let is_short = limit.is_none();
     let explained = |rule| ExplainedRule::new(config, rule, deployment, is_short);
     let rules: Vec<_> = config.plan.rules().iter().filter_map(explained).collect();
-    let bounds = deployment.describe_assumptions(measured);
+    let bounds = deployment.describe_assumptions(measured, stated);
     let Some(name) = limit else {
         let unmatched = match config.plan.unmatched() {
             Unmatched::Allow => "allowed",
@@ -198,6 +201,28 @@ impl<'c> ExplainedRule<'c> {
         })
     }
 
+    /// Returns the labelled lines about cost and accuracy, and the warnings.
+    fn consequences(&self) -> Vec<(&'static str, String)> {
+        let Self { name, limit, quota, is_short, .. } = *self;
+        let selector = self.exception.map_or(&limit.selector, |it| &it.selector);
+        let mut warned = Vec::from_iter(warnings::for_endpoint(self.paths, name, selector));
+        let mut lines = Vec::new();
+        if let Deployment::Cluster(cluster, profile) = &self.deployment {
+            lines = describe_cost(profile, limit.accuracy, quota, is_short);
+            warned.extend(warnings::for_rule(name, quota, limit.accuracy, profile));
+            warned.extend(warnings::for_rule_across_regions(
+                name,
+                quota,
+                limit.accuracy,
+                cluster,
+                profile.members,
+            ));
+        }
+        lines.extend(accuracy::describe_accuracy(&self.deployment, limit, quota, is_short));
+        lines.extend(warned.into_iter().map(|words| ("warning:", words)));
+        lines
+    }
+
     fn key(&self) -> String {
         let buckets = match self.limit.key.as_str() {
             "*" => "one bucket for all".into(),
@@ -270,19 +295,8 @@ impl fmt::Display for ExplainedRule<'_> {
                 row(what, words)?;
             }
         }
-        for (what, words) in
-            accuracy::describe_accuracy(&self.deployment, self.limit, self.quota, self.is_short)
-        {
+        for (what, words) in self.consequences() {
             row(what, &words)?;
-        }
-        let selector = self.exception.map_or(&self.limit.selector, |it| &it.selector);
-        if let Some(words) = warnings::for_endpoint(self.paths, self.name, selector) {
-            row("warning:", &words)?;
-        }
-        if let Deployment::Cluster(_, profile) = &self.deployment {
-            for words in warnings::for_rule(self.name, self.quota, self.limit.accuracy, profile) {
-                row("warning:", &words)?;
-            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ mod audit;
 mod characters;
 mod checked;
 mod cluster;
+mod cost;
 mod envoy;
 mod error;
 mod explain;
@@ -40,7 +41,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub use accuracy::ClusterMeasurement;
+pub use accuracy::{ClusterMeasurement, StatedCluster};
 pub use checked::{
     Config, DEFAULT_MEMORY_BYTES, ENTRIES_MAX, MEMORY_BYTES_MAX, MEMORY_BYTES_MIN, MemoryConfig,
     RESERVATIONS_MAX, parse,

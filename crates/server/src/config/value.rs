@@ -140,10 +140,10 @@ fn duration_ns(text: &str, notation: Notation) -> Result<u64, String> {
     let subject = if notation == Notation::Duration { "" } else { "has a period that " };
     let refuse = |why: &str, time| format!("{subject}{why}, as in {}", notation.example(time));
     if text.is_empty() {
-        return Err(refuse("is empty; write a number and a unit", "5s"));
+        return Err(refuse("is empty; write a number and a unit", "2s"));
     }
     if text.starts_with('-') {
-        return Err(refuse("is negative; write it without a sign", "5s"));
+        return Err(refuse("is negative; write it without a sign", "2s"));
     }
     if text.contains('.') {
         return Err(refuse("is not in whole numbers; write a smaller unit", "1500ms"));
@@ -155,12 +155,12 @@ fn duration_ns(text: &str, notation: Notation) -> Result<u64, String> {
     while !rest.is_empty() {
         let (digits, after) = split_digits(rest);
         if digits.is_empty() {
-            return Err(refuse("does not begin with a number; write one", "5s"));
+            return Err(refuse("does not begin with a number; write one", "2s"));
         }
         let unit_len = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
         let (unit, next) = after.split_at(unit_len);
         let unit_ns = match unit.trim() {
-            "" => return Err(refuse("has no unit; write one after each number", "5s")),
+            "" => return Err(refuse("has no unit; write one after each number", "2s")),
             unit => time_unit_ns(unit, notation)?,
         };
         if unit_ns >= shortest_unit_ns {
@@ -173,7 +173,7 @@ fn duration_ns(text: &str, notation: Notation) -> Result<u64, String> {
         rest = next;
     }
     match total {
-        0 => Err(refuse("is zero; write a longer one", "5s")),
+        0 => Err(refuse("is zero; write a longer one", "2s")),
         ns => Ok(ns),
     }
 }
@@ -315,7 +315,7 @@ fn time_unit_ns(unit: &str, notation: Notation) -> Result<u64, String> {
         ),
         None => format!(
             "has the unknown unit {unit} instead of one of {TIME_UNIT_LIST}; write it like {}",
-            notation.example("5s")
+            notation.example("2s")
         ),
     })
 }
@@ -368,7 +368,7 @@ mod tests {
     #[test]
     fn rejects_invalid_durations_with_a_hint() {
         let cases = [
-            ("10", "has no unit; write one after each number, as in `5s`"),
+            ("10", "has no unit; write one after each number, as in `2s`"),
             ("1 000s", "has no unit"),
             ("1h30", "has no unit; write one after each number"),
             ("", "is empty"),
@@ -448,7 +448,7 @@ mod tests {
             ("/s", "does not begin with a whole number"),
             ("0/s", "write `deny = true`, or `unlimited = true`"),
             ("5/0s", "is zero"),
-            ("10/60", "has no unit; write one after each number, as in `10/5s`"),
+            ("10/60", "has no unit; write one after each number, as in `10/2s`"),
             ("10/", "not a count and a time"),
             ("10/M", "minutes or months"),
             ("10k/s", "unknown word `k`"),

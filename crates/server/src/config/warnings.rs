@@ -11,7 +11,10 @@ use super::cluster::ClusterConfig;
 use super::error::{proposed, quoted};
 use super::value::{show_rate, show_time};
 use crate::ceiling::ClusterProfile;
+use crate::display;
+use crate::distance::forget_after_warning;
 use crate::listener::envoy::mapping::DescriptorMappings;
+use crate::node::DEFAULT_MAX_WAIT;
 use wire::path::{Paths, normal_pattern};
 
 /// The most warnings of one kind to show. The rest are counted.
@@ -25,9 +28,16 @@ pub(super) fn for_limits(plan: &Plan, cluster: &ClusterConfig) -> Vec<String> {
     let all = plan.rules().iter().flat_map(|rule| {
         // The per-request limit has no entry in `limits`.
         let accuracy = plan.limits().get(rule.at().limit).map(|limit| limit.accuracy);
-        for_rule(rule.name(), rule.quota(), accuracy.unwrap_or(Accuracy::Balanced), &profile)
+        let accuracy = accuracy.unwrap_or(Accuracy::Balanced);
+        let across = for_rule_across_regions(rule.name(), rule.quota(), accuracy, cluster, members);
+        for_rule(rule.name(), rule.quota(), accuracy, &profile).into_iter().chain(across)
     });
     truncate(all.collect())
+}
+
+/// Warns if a cluster across regions forgets a missing region too soon.
+pub(super) fn for_regions(plan: &Plan, cluster: &ClusterConfig) -> Option<String> {
+    forget_after_warning(cluster.member.forget_after, plan).filter(|_| cluster.spans_regions)
 }
 
 /// Warns about the paths in `plan` and `envoy`.
@@ -117,11 +127,33 @@ pub(super) fn for_rule(
     by_burst.into_iter().chain(by_interval).collect()
 }
 
+/// Warns if the rule `name` is so small that many of its checks must wait for another region.
+pub(super) fn for_rule_across_regions(
+    name: &str,
+    quota: &Quota,
+    accuracy: Accuracy,
+    cluster: &ClusterConfig,
+    members: usize,
+) -> Option<String> {
+    let Capacity { word, units, .. } = Capacity::of(quota)?;
+    let twice = 2 * members as u64;
+    (cluster.spans_regions && accuracy == Accuracy::Balanced && units < twice).then(|| {
+        format!(
+            "the limit {} has a {word} of {units}, below {twice}, twice the {members} members: \
+             many of its checks wait for the farthest region, and are denied for `share` if their \
+             caller waits only the fixed {}; let its callers opt in to the longer wait, or raise \
+             `{word}` to {twice} or more",
+            quoted(name),
+            display::wait(Some(DEFAULT_MAX_WAIT)),
+        )
+    })
+}
+
 /// The units that a quota can admit at once.
-struct Capacity {
+pub(super) struct Capacity {
     /// The name of the setting that gives `units`.
-    word: &'static str,
-    units: u64,
+    pub(super) word: &'static str,
+    pub(super) units: u64,
     /// The time to refill completely, as numerator and denominator. `None` means a calendar window,
     /// whose length varies but is many hours, or slots, which return when their calls end.
     full_ns: Option<(u128, u128)>,
@@ -129,7 +161,7 @@ struct Capacity {
 
 impl Capacity {
     /// Returns `None` if the quota has no fixed capacity.
-    fn of(quota: &Quota) -> Option<Self> {
+    pub(super) fn of(quota: &Quota) -> Option<Self> {
         let (word, units, full_ns) = match *quota {
             Quota::Deny | Quota::Unlimited | Quota::Carried => return None,
             Quota::TokenBucket { rate, burst } | Quota::LeakyBucket { rate, burst, .. } => {

@@ -158,7 +158,7 @@ mod tests {
             ("0 per 1s", "write `deny = true`, or `unlimited = true`"),
             ("18446744073709551616 per s", "above 2^64 - 1"),
             ("5 per 0s", "is zero"),
-            ("5 per 60", "has no unit; write one after each number, as in `10 per 5s`"),
+            ("5 per 60", "has no unit; write one after each number, as in `10 per 2s`"),
             ("5 per -1s", "is negative"),
             ("5 per 1.5h", "not in whole numbers"),
             ("5 per 1M", "minutes or months"),

@@ -125,12 +125,14 @@ fn start_engine(
             None => limiter,
         })));
     };
-    let (forget_after_ns, sync_interval_ns) =
-        (cluster.forget_after_ns(), cluster.sync_interval_ns());
+    let (times, mut options) = (cluster.times(), member::StartOptions::default());
+    options.failure_timeout = cluster.failure_timeout;
+    options.witness = witness;
+    options.paused_on = Some(socket);
     let clock = member::Clock { now_ns: clock::node_ns, unix_ns: clock::unix_ns };
-    let member = Member::start_paused(cluster.member, plan, store, clock, witness, socket);
+    let member = Member::start_with_options(cluster.member, plan, store, clock, options);
     let member = member.map_err(ServerError::Member)?;
-    Ok(Engine::Member { member, forget_after_ns, sync_interval_ns })
+    Ok(Engine::Member { member, times })
 }
 
 fn random<const N: usize>() -> Result<[u8; N], ServerError> {

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use super::LOG_TARGET;
 use crate::audit::session;
 use crate::certificate::expiry_warning;
+use crate::distance::{latency_warning, setting_warnings};
 use crate::labels::ListenerAddress;
 use crate::log::Throttle;
 use crate::node::Node;
@@ -109,11 +110,11 @@ async fn warn_when_full(node: Arc<Node>, mut shutdown: Shutdown) {
     }
 }
 
-/// Warns when a peer's round trip is too long for deferred checks: once each time that this begins,
-/// and at most once a minute.
+/// Warns when settings or callers do not suit the distance to the peers: once each time that this
+/// begins, and at most once a minute.
 async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
-    let throttle = Throttle::default();
-    let mut has_warned = false;
+    let (mut of_settings, mut of_callers) = (OnsetLog::default(), OnsetLog::default());
+    let mut denied_before = 0;
     let mut ticks = tokio::time::interval(ROUND_TRIP_CHECK_INTERVAL);
     loop {
         tokio::select! {
@@ -122,15 +123,26 @@ async fn warn_when_far(node: Arc<Node>, mut shutdown: Shutdown) {
         }
         // A standalone node has no peers to watch.
         let Some(status) = node.engine().member_status().await else { return };
-        match status.latency_warning() {
-            None => has_warned = false,
-            Some(_) if has_warned => {}
-            Some(warning) => {
-                has_warned = throttle.pass(node.clock().now_ns()).is_some();
-                if has_warned {
-                    tracing::warn!(target: LOG_TARGET, "{warning}");
-                }
-            }
+        let (now_ns, denied) = (node.clock().now_ns(), status.cluster.shares.share_denied);
+        of_settings.update(now_ns, &setting_warnings(&status, &node.limiter().plan()));
+        let recent = denied.saturating_sub(std::mem::replace(&mut denied_before, denied));
+        of_callers.update(now_ns, latency_warning(status.round_trip, recent).as_slice());
+    }
+}
+
+/// Logs warnings that persist only when there are more of them than before.
+#[derive(Default)]
+struct OnsetLog {
+    throttle: Throttle,
+    logged: usize,
+}
+
+impl OnsetLog {
+    fn update(&mut self, now_ns: u64, warnings: &[String]) {
+        self.logged = self.logged.min(warnings.len());
+        if warnings.len() > self.logged && self.throttle.pass(now_ns).is_some() {
+            self.logged = warnings.len();
+            warnings.iter().for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
         }
     }
 }

@@ -4,8 +4,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cluster::PeerState;
+use limiter::Plan;
 use serde::{Deserialize, Serialize};
 
+use crate::ceiling::wait_needed;
+use crate::distance::setting_warnings;
 use crate::engine::MemberStatus;
 
 /// A node's cluster as the node sees it. Fields may be added.
@@ -31,6 +34,15 @@ pub struct ClusterStatusJson {
     /// How the cluster recovers and what the operator can do. `None` means that no member is
     /// missing.
     pub advice: Option<String>,
+    /// The smoothed round trip to the slowest reachable peer in microseconds, if there is one.
+    pub round_trip_us: Option<u64>,
+    /// The `max_wait` that a deferred check needs at that round trip, in milliseconds. It is 0 in
+    /// the status of an earlier release.
+    #[serde(default)]
+    pub wait_needed_ms: u64,
+    /// The settings that do not suit the distance to the peers, each with a remedy.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The other members, sorted by name. Members that never connected come last.
     pub peers: Vec<PeerStatusJson>,
     /// The counters and gauges.
@@ -121,8 +133,8 @@ pub struct PeerStatusJson {
 }
 
 impl ClusterStatusJson {
-    /// Converts the status of a member to its JSON form.
-    pub fn new(member: &MemberStatus) -> Self {
+    /// Converts the status of a member that enforces `plan` to its JSON form.
+    pub fn new(member: &MemberStatus, plan: &Plan) -> Self {
         let MemberStatus { cluster: status, refusals, forget_after_ns, .. } = member;
         let (counts, shares) = (&status.counts, &status.shares);
         Self {
@@ -135,6 +147,10 @@ impl ClusterStatusJson {
             certificate_ends_s: member.certificate_ends_s,
             unresolved: member.unresolved.iter().cloned().collect(),
             advice: member.kept_out.clone().or_else(|| advice(status, forget_after_ns / 1_000_000)),
+            round_trip_us: member.cluster_profile().round_trip_us,
+            wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
+                .expect("a wait is a second at most"),
+            warnings: setting_warnings(member, plan),
             peers: status.peers.iter().map(PeerStatusJson::new).collect(),
             counts: ClusterCounts {
                 splits: counts.splits,
@@ -221,7 +237,8 @@ mod tests {
 
     fn status_of(cluster: &cluster::Status) -> ClusterStatusJson {
         let cluster = cluster.clone();
-        ClusterStatusJson::new(&MemberStatus { cluster, ..sample() })
+        let plan = Plan::compile(Vec::new(), limiter::Unmatched::Allow).expect("an empty plan");
+        ClusterStatusJson::new(&MemberStatus { cluster, ..sample() }, &plan)
     }
 
     #[test]

@@ -268,7 +268,7 @@ impl NodeStatusJson {
             },
             reservations: limiter.reservation_counts().into(),
             file: FileStatus::of(node, &plan),
-            cluster: member.as_ref().map(ClusterStatusJson::new),
+            cluster: member.as_ref().map(|member| ClusterStatusJson::new(member, &plan)),
             process: node.restarts().status(),
             storage: node.storage().map(Storage::status),
             audit: node.audit().map(AuditStatus::new),
