@@ -24,9 +24,9 @@ mod varint;
 
 pub use frame::{
     Answers, CHECKS_MAX, Checks, DecodedAnswer, DecodedCheck, DecodedDetail, Details, ERROR_BYTES,
-    ErrorCode, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, LIMIT_NAME_BYTES_MAX, PausedReply,
-    REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX, ReplyExtra, ReplyFrame, ReplyWriter,
-    RequestFrame, RequestRecord, RequestRecords, RequestWriter, ReservationCall, ServerFrame,
-    Status, VERSION, WriteError, decode_reply, frame_id, frame_length, reply_bytes_max,
-    write_error,
+    ErrorCode, FRAME_BYTES_MAX, FrameError, HEADER_BYTES, LIMIT_NAME_BYTES_MAX, NOTICE_BYTES,
+    NeededWait, PausedReply, REPLY_RECORD_BYTES_MAX, RESERVATION_BYTES_MAX, ReplyExtra, ReplyFrame,
+    ReplyWriter, RequestFrame, RequestRecord, RequestRecords, RequestWriter, ReservationCall,
+    ServerFrame, Status, VERSION, WriteError, decode_notice, decode_reply, frame_id, frame_length,
+    reply_bytes_max, write_error, write_notice,
 };

@@ -12,6 +12,7 @@ pub(super) enum FrameKind {
     Request = 1,
     Reply = 2,
     Error = 3,
+    Notice = 4,
 }
 
 /// A header with valid magic bytes. The other fields are not validated yet.
@@ -50,6 +51,7 @@ impl FrameHeader {
             1 => Ok(FrameKind::Request),
             2 => Ok(FrameKind::Reply),
             3 => Ok(FrameKind::Error),
+            4 => Ok(FrameKind::Notice),
             other => Err(FrameError::Kind(other)),
         }
     }

@@ -12,6 +12,7 @@ mod reply_writer;
 mod request;
 mod request_writer;
 mod reservation;
+mod wait;
 
 pub use error::{ErrorCode, FrameError, Status, WriteError, write_error};
 pub use header::{frame_id, frame_length};
@@ -22,6 +23,7 @@ pub use reply_writer::{PausedReply, ReplyWriter};
 pub use request::{Checks, DecodedCheck, ReplyExtra, RequestFrame, RequestRecord, RequestRecords};
 pub use request_writer::RequestWriter;
 pub use reservation::ReservationCall;
+pub use wait::{NeededWait, decode_notice, write_notice};
 
 /// The version that this crate reads and writes.
 pub const VERSION: u8 = 1;
@@ -29,6 +31,8 @@ pub const VERSION: u8 = 1;
 pub const HEADER_BYTES: usize = 20;
 /// The size of an error frame.
 pub const ERROR_BYTES: usize = HEADER_BYTES + 4;
+/// The size of a notice.
+pub const NOTICE_BYTES: usize = HEADER_BYTES + 4;
 /// The maximum size of a frame: the largest UDP payload over IPv4, so that any transport carries
 /// it.
 pub const FRAME_BYTES_MAX: usize = 65_507;
@@ -43,6 +47,8 @@ pub const RESERVATION_BYTES_MAX: usize = 16 + 4 + 1 + 8 * limiter::COSTS_MAX;
 
 /// The size of a request record up to its key.
 const REQUEST_RECORD_BYTES: usize = 14;
+/// The size of the trailer that encodes a [`NeededWait`].
+const WAIT_TRAILER_BYTES: usize = 8;
 /// The size of a reply record up to the limit's name.
 const REPLY_RECORD_BYTES: usize = 64;
 /// The size of a detail up to the limit's name.
@@ -81,7 +87,8 @@ const MAX_WAIT_DEFAULT: u32 = u32::MAX;
 /// Encodes `None` in a reply field. In a wait, the same value is [`limiter::Wait::NEVER`].
 const NO_NUMBER: u64 = u64::MAX;
 
-const _: () = assert!(reply_bytes_max_with(CHECKS_MAX, CHECKS_MAX) <= FRAME_BYTES_MAX);
+const _: () =
+    assert!(reply_bytes_max_with(CHECKS_MAX, CHECKS_MAX) + NOTICE_BYTES <= FRAME_BYTES_MAX);
 const _: () = assert!(REPLY_RECORD_BYTES_MAX <= u8::MAX as usize);
 const _: () = assert!(
     REPLY_RECORD_BYTES_MAX

@@ -30,12 +30,12 @@ pub enum ServerFrame<'a> {
 /// Decodes `bytes`, which must be exactly one frame from a node.
 ///
 /// # Errors
-/// Fails if the frame is invalid. Error frames of any version are accepted, because all versions
-/// share their layout.
+/// Fails if the frame is invalid, or is for [`decode_notice`](super::decode_notice). Error frames
+/// of any version are accepted, because all versions share their layout.
 pub fn decode_reply(bytes: &[u8]) -> Result<ServerFrame<'_>, FrameError> {
     let header = FrameHeader::read(bytes)?;
     match header.known_kind()? {
-        FrameKind::Request => Err(FrameError::Kind(header.kind)),
+        FrameKind::Request | FrameKind::Notice => Err(FrameError::Kind(header.kind)),
         FrameKind::Reply => ReplyFrame::read(&header, bytes).map(ServerFrame::Reply),
         FrameKind::Error => {
             let mut body = ByteReader::new(header.body(bytes)?);

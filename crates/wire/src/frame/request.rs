@@ -4,7 +4,7 @@ use limiter::{Op, Request};
 
 use super::header::{FrameHeader, FrameKind};
 use super::{
-    CHECK_DETAILS, EXTRA_HEADERS, FrameError, MAX_WAIT_DEFAULT, OP_RENEW, OP_RESERVE,
+    CHECK_DETAILS, EXTRA_HEADERS, FrameError, MAX_WAIT_DEFAULT, NeededWait, OP_RENEW, OP_RESERVE,
     ReservationCall, Status, reply_bytes_max_with,
 };
 use crate::cursor::ByteReader;
@@ -17,6 +17,7 @@ pub struct RequestFrame<'a> {
     pub id: u64,
     count: u16,
     reserves: u16,
+    needed_wait: Option<NeededWait>,
     bytes_len: usize,
     records: &'a [u8],
 }
@@ -48,7 +49,8 @@ impl<'a> RequestFrame<'a> {
                 reserves += 1;
             }
         }
-        Ok(Self { id: header.id, count: header.count, reserves, bytes_len: bytes.len(), records })
+        let (FrameHeader { id, count, .. }, needed_wait) = (header, NeededWait::read(cursor));
+        Ok(Self { id, count, reserves, needed_wait, bytes_len: bytes.len(), records })
     }
 
     /// Returns the number of checks: 1 to [`CHECKS_MAX`](super::CHECKS_MAX).
@@ -67,10 +69,20 @@ impl<'a> RequestFrame<'a> {
         self.bytes_len
     }
 
-    /// Whether the frame is at least as long as its longest reply without details. On UDP beyond
-    /// loopback, a node answers shorter frames with [`ErrorCode::ReplyTooLong`](super::ErrorCode).
+    /// Returns how the frame asks for the wait that the cluster needs, if it does.
+    pub fn needed_wait(&self) -> Option<NeededWait> {
+        self.needed_wait
+    }
+
+    /// Returns the size of the longest reply that, with any notice, is no longer than this frame.
+    pub fn reply_bytes_covered(&self) -> usize {
+        self.bytes_len - NeededWait::notice_bytes(self.needed_wait)
+    }
+
+    /// Whether the frame covers its longest reply without details. On UDP beyond loopback, a node
+    /// answers shorter frames with [`ErrorCode::ReplyTooLong`](super::ErrorCode).
     pub fn covers_reply(&self) -> bool {
-        self.bytes_len >= reply_bytes_max_with(self.len(), self.reserves())
+        self.reply_bytes_covered() >= reply_bytes_max_with(self.len(), self.reserves())
     }
 
     /// Returns the checks in order. A record that is not a check, peek, debit or refund, or that

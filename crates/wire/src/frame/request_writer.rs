@@ -6,7 +6,8 @@ use super::header::{FrameKind, FrameWriter};
 use super::reservation::{reserve_fields, settlement_fields};
 use super::{
     CHECK_DETAILS, CHECKS_MAX, EXTRA_HEADERS, FRAME_BYTES_MAX, HEADER_BYTES, MAX_WAIT_DEFAULT,
-    OP_RESERVE, REQUEST_RECORD_BYTES, WriteError, reply_bytes_max_with,
+    NeededWait, OP_RESERVE, REQUEST_RECORD_BYTES, WAIT_TRAILER_BYTES, WriteError,
+    reply_bytes_max_with,
 };
 
 /// The padded size of a frame that requests header values. It leaves room for the details and
@@ -20,6 +21,8 @@ pub struct RequestWriter<'b> {
     frame: FrameWriter<'b>,
     wants_headers: bool,
     reserves: usize,
+    needed_wait: Option<NeededWait>,
+    is_padded: bool,
 }
 
 impl<'b> RequestWriter<'b> {
@@ -29,12 +32,20 @@ impl<'b> RequestWriter<'b> {
             frame: FrameWriter::new(out, FrameKind::Request, id),
             wants_headers: false,
             reserves: 0,
+            needed_wait: None,
+            is_padded: false,
         }
     }
 
     /// Sets whether the checks and reserves that follow request the values of the `RateLimit` headers.
     pub fn want_headers(&mut self, wants_headers: bool) {
         self.wants_headers = wants_headers;
+    }
+
+    /// Sets whether the frame asks for the wait that the cluster needs. Call it before the first
+    /// record. A frame whose only record leaves no room for that request goes without it.
+    pub fn want_wait(&mut self, needed_wait: Option<NeededWait>) {
+        self.needed_wait = needed_wait;
     }
 
     /// Returns the number of records written so far.
@@ -114,7 +125,9 @@ impl<'b> RequestWriter<'b> {
         if length > FRAME_BYTES_MAX - HEADER_BYTES {
             return Err(WriteError::TooLong);
         }
-        if self.checks() == CHECKS_MAX || self.frame.len() + length > FRAME_BYTES_MAX {
+        let keeps_room = self.needed_wait.is_some() && self.checks() > 0;
+        let bytes_max = FRAME_BYTES_MAX - if keeps_room { WAIT_TRAILER_BYTES } else { 0 };
+        if self.checks() == CHECKS_MAX || self.frame.len() + length > bytes_max {
             return Err(WriteError::Full);
         }
         let mark = self.frame.out().len();
@@ -131,18 +144,25 @@ impl<'b> RequestWriter<'b> {
     }
 
     /// Pads the frame to the size of its longest reply without details, as nodes require on UDP
-    /// beyond loopback, and makes room for requested header values. Call it right before
-    /// [`RequestWriter::finish`].
-    pub fn pad_for_reply(mut self) -> Self {
-        self.frame.pad(reply_bytes_max_with(self.checks(), self.reserves));
-        if self.wants_headers {
-            self.frame.pad(HEADERS_PADDED_BYTES);
-        }
-        self
+    /// beyond loopback, and makes room for a notice and for requested header values.
+    pub fn pad_for_reply(self) -> Self {
+        Self { is_padded: true, ..self }
     }
 
     /// Completes the frame. A frame without checks is removed from the buffer.
-    pub fn finish(self) {
+    pub fn finish(mut self) {
+        if let Some(wait) = self.needed_wait
+            && self.frame.len() + WAIT_TRAILER_BYTES <= FRAME_BYTES_MAX
+        {
+            self.frame.out().extend_from_slice(&wait.to_bytes());
+        }
+        if self.is_padded {
+            let reply_bytes = reply_bytes_max_with(self.checks(), self.reserves);
+            self.frame.pad(reply_bytes + NeededWait::notice_bytes(self.needed_wait));
+            if self.wants_headers {
+                self.frame.pad(HEADERS_PADDED_BYTES);
+            }
+        }
         self.frame.finish();
     }
 }

@@ -6,6 +6,7 @@ mod meanings;
 mod properties;
 mod reservations;
 mod vectors;
+mod wait;
 
 use limiter::{Decision, Freshness, Reason, Verdict, Wait};
 use wire::{ReplyFrame, RequestFrame, RequestWriter, ServerFrame};
@@ -79,6 +80,7 @@ fn framed(count: u16, records: &[u8]) -> Vec<u8> {
 
 /// Decodes `bytes` and drains every iterator.
 fn exhaust(bytes: &[u8]) {
+    let _ = wire::decode_notice(bytes);
     if let Ok(frame) = RequestFrame::decode(bytes) {
         assert_eq!(frame.checks().count(), frame.len());
         frame.records().for_each(|record| drop(record.decode_reservation_call()));
