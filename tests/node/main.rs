@@ -23,6 +23,7 @@ mod counting;
 mod datagrams;
 mod demo;
 mod dialing;
+mod distance;
 mod envoy;
 mod envoy_connections;
 mod envoy_kuadrant;

@@ -5,10 +5,81 @@ use std::time::Duration;
 use limiter::{
     Answer, BucketId, Decision, Limiter, ReserveAnswer, ReserveTicket, Reserved, Ticket,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::sync::{AckWaiter, MemberShared};
+
+/// The way of deferred checks to the sync thread.
+#[derive(Debug)]
+pub(crate) struct Deferrals {
+    waiters: mpsc::Sender<AckWaiter>,
+    has_ended: watch::Sender<bool>,
+}
+
+impl Deferrals {
+    pub(crate) fn new(waiters: mpsc::Sender<AckWaiter>) -> Self {
+        Self { waiters, has_ended: watch::Sender::new(false) }
+    }
+
+    /// Ends all current and future waits.
+    pub(crate) fn end(&self) {
+        self.has_ended.send_replace(true);
+    }
+
+    /// Waits at most `max_wait` for the decision on `ticket`.
+    pub(crate) fn settle<'m, T: Deferrable>(
+        &'m self,
+        shared: &'m MemberShared,
+        ticket: T,
+        max_wait: Duration,
+    ) -> impl Future<Output = T::Decided<'m>> + Send + use<'m, T> {
+        let now_ns = shared.clock.now_ns;
+        let wait_ns = u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX);
+        let deadline_ns = now_ns().saturating_add(wait_ns);
+        // Create the guard outside the future, so that dropping an unpolled future cancels too.
+        let guard = TicketGuard { limiter: &shared.limiter, now_ns, ticket: Some(ticket) };
+        self.wait(shared, guard, deadline_ns)
+    }
+
+    async fn wait<'m, T: Deferrable>(
+        &self,
+        shared: &'m MemberShared,
+        mut guard: TicketGuard<'m, T>,
+        deadline_ns: u64,
+    ) -> T::Decided<'m> {
+        let now_ns = guard.now_ns;
+        let mut has_ended = self.has_ended.subscribe();
+        let mut is_last = false;
+        loop {
+            // Read this before the retry, so that an acknowledgement in between is not missed.
+            let seen = shared.progress();
+            let left_ns = deadline_ns.saturating_sub(now_ns());
+            is_last |= left_ns == 0;
+            let decision = guard.retry(is_last);
+            shared.wake_if_wanted();
+            if let Some(decision) = decision {
+                return decision;
+            }
+            let ticket = guard.ticket.as_ref().expect("an undecided check has a ticket");
+            let (waker, woken) = oneshot::channel();
+            let waiter = AckWaiter { bucket: ticket.bucket(), seen, waker };
+            let is_queued = self.waiters.try_send(waiter).is_ok();
+            if !is_queued {
+                shared.count_refused_waiter();
+            }
+            // The next retry is final if a queue is full, the sync thread is gone or time is up.
+            is_last = !is_queued
+                || tokio::select! {
+                    biased;
+                    _ = has_ended.wait_for(|has_ended| *has_ended) => true,
+                    woken = timeout(Duration::from_nanos(left_ns), woken) => {
+                        !matches!(woken, Ok(Ok(())))
+                    }
+                };
+        }
+    }
+}
 
 /// The ticket of a deferred check or reservation.
 pub(crate) trait Deferrable: Send + Sized {
@@ -87,51 +158,5 @@ impl<T: Deferrable> Drop for TicketGuard<'_, T> {
         if let Some(ticket) = self.ticket.take() {
             ticket.abandon(self.limiter, (self.now_ns)());
         }
-    }
-}
-
-/// Waits at most `max_wait` for the decision on `ticket`.
-pub(crate) fn settle<'m, T: Deferrable>(
-    shared: &'m MemberShared,
-    waiters: &'m mpsc::Sender<AckWaiter>,
-    ticket: T,
-    max_wait: Duration,
-) -> impl Future<Output = T::Decided<'m>> + Send + use<'m, T> {
-    let now_ns = shared.clock.now_ns;
-    let wait_ns = u64::try_from(max_wait.as_nanos()).unwrap_or(u64::MAX);
-    let deadline_ns = now_ns().saturating_add(wait_ns);
-    // Create the guard outside the future, so that dropping an unpolled future cancels too.
-    let guard = TicketGuard { limiter: &shared.limiter, now_ns, ticket: Some(ticket) };
-    wait(shared, waiters, guard, deadline_ns)
-}
-
-async fn wait<'m, T: Deferrable>(
-    shared: &'m MemberShared,
-    waiters: &mpsc::Sender<AckWaiter>,
-    mut guard: TicketGuard<'m, T>,
-    deadline_ns: u64,
-) -> T::Decided<'m> {
-    let now_ns = guard.now_ns;
-    let mut is_last = false;
-    loop {
-        // Read this before the retry, so that an acknowledgement in between is not missed.
-        let seen = shared.progress();
-        let left_ns = deadline_ns.saturating_sub(now_ns());
-        is_last |= left_ns == 0;
-        let decision = guard.retry(is_last);
-        shared.wake_if_wanted();
-        if let Some(decision) = decision {
-            return decision;
-        }
-        let ticket = guard.ticket.as_ref().expect("an undecided check has a ticket");
-        let (waker, woken) = oneshot::channel();
-        let is_queued =
-            waiters.try_send(AckWaiter { bucket: ticket.bucket(), seen, waker }).is_ok();
-        if !is_queued {
-            shared.count_refused_waiter();
-        }
-        let remaining = Duration::from_nanos(left_ns);
-        // The next retry is final if a queue is full, the sync thread is gone or time is up.
-        is_last = !is_queued || !matches!(timeout(remaining, woken).await, Ok(Ok(())));
     }
 }

@@ -11,6 +11,7 @@ use limiter::{Answer, Decision, Request};
 use crate::engine::DeferredDecision;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{Node, Submission, Undecided};
+use crate::submit::wait_of;
 
 /// A [`Submission`] that borrows its decision. Moving a decision through the callbacks would take
 /// longer than encoding it.
@@ -57,7 +58,8 @@ impl Node {
             return;
         }
         let mut outcomes = [0; CheckOutcome::ALL.len()];
-        let may_defer = |index| max_wait(index) != Some(Duration::ZERO);
+        let wait = |index| wait_of(max_wait(index));
+        let may_defer = |index| self.engine().may_defer(wait(index));
         self.engine().check_batch(now_ns, requests, may_defer, |index, checked| {
             let request = &requests[index];
             let submitted = match checked {
@@ -65,12 +67,12 @@ impl Node {
                     let outcome = CheckOutcome::new(request, decision);
                     outcomes[outcome as usize] += 1;
                     if outcome == CheckOutcome::Denied {
-                        self.log_denial(listener, decision, request.key);
+                        self.handle_denial(listener, decision, request.key, wait(index));
                     }
                     Ok(SubmissionRef::Decided(decision))
                 }
                 Ok(Answer::Held(ticket)) => {
-                    let future = self.defer(now_ns, ticket, request.key, listener, max_wait(index));
+                    let future = self.defer(now_ns, ticket, request.key, listener, wait(index));
                     Ok(SubmissionRef::Deferred(future))
                 }
                 Err(error) => {

@@ -26,6 +26,7 @@ struct CounterShard {
     frames: [AtomicU64; ListenerKind::ALL.len()],
     checks: [[AtomicU64; CheckOutcome::ALL.len()]; ListenerKind::ALL.len()],
     faults: [[AtomicU64; ListenerFault::ALL.len()]; ListenerKind::ALL.len()],
+    short_waits: [AtomicU64; ListenerKind::ALL.len()],
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +70,11 @@ impl ListenerCounters {
         self.shard().faults[listener as usize][fault as usize].fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a denial for `share` of a check whose wait was too short for the cluster.
+    pub fn count_short_wait(&self, listener: ListenerKind) {
+        self.shard().short_waits[listener as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Adds the duration of a sampled frame.
     pub fn record_duration(&self, listener: ListenerKind, ns: u64) {
         self.listeners[listener as usize].durations.record(ns);
@@ -95,6 +101,11 @@ impl ListenerCounters {
     /// Faults of one kind at `listener` since the start.
     pub fn faults(&self, listener: ListenerKind, fault: ListenerFault) -> u64 {
         self.sum(|shard| &shard.faults[listener as usize][fault as usize])
+    }
+
+    /// The denials of [`Self::count_short_wait`] at `listener` since the start.
+    pub fn short_waits(&self, listener: ListenerKind) -> u64 {
+        self.sum(|shard| &shard.short_waits[listener as usize])
     }
 
     /// Connections that are open at `listener`.

@@ -276,6 +276,35 @@ impl Engine {
         }
     }
 
+    /// See [`Member::wait_needed`]. A standalone node needs no wait.
+    #[inline]
+    pub fn wait_needed(&self) -> Duration {
+        match self {
+            Self::Standalone(_) => Duration::ZERO,
+            Self::Member { member, .. } => member.wait_needed(),
+            #[cfg(test)]
+            Self::Scripted(scripted) => scripted.wait_needed(),
+        }
+    }
+
+    /// Whether a check that allows `max_wait` should be deferred. See [`Member::may_defer`].
+    #[inline]
+    pub fn may_defer(&self, max_wait: Duration) -> bool {
+        match self {
+            Self::Standalone(_) => false,
+            Self::Member { member, .. } => member.may_defer(max_wait),
+            #[cfg(test)]
+            Self::Scripted(scripted) => scripted.may_defer(max_wait),
+        }
+    }
+
+    /// See [`Member::end_waits`]. Does nothing on a standalone node.
+    pub fn end_waits(&self) {
+        if let Some(member) = self.member() {
+            member.end_waits();
+        }
+    }
+
     /// Decides `request` at `now_ns`, or defers it if `may_defer` is set and the peers must
     /// acknowledge first.
     ///

@@ -5,10 +5,10 @@
 
 mod reservation;
 mod slot;
+mod wait;
 
 use std::ops::ControlFlow;
 use std::pin::Pin;
-use std::time::Duration;
 
 use arrayvec::ArrayVec;
 use futures_util::future::join_all;
@@ -19,13 +19,15 @@ use wire::{
 };
 
 use self::slot::{AnswerSlot, RecordAnswer, SavedRequest};
+use self::wait::{announce_wait, max_wait, records_of, to_us};
 use crate::batch::SubmissionRef;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{FrameOrigin, Node};
 
-/// Maximum number of deferred frames per connection. At this bound the listener stops reading. A
-/// client that reads no replies thus costs the node at most this many, of 64 KiB each.
-pub const DEFERRED_FRAMES_MAX: usize = 64;
+/// The maximum number of deferred frames per connection or UDP socket. The node decides further
+/// frames at once, because their clients would time out if it stopped reading. With one check per
+/// frame, this is a quarter of all checks that the node may defer.
+pub const DEFERRED_FRAMES_MAX: usize = 256;
 /// A connection flushes once this many bytes of replies are pending, before it decides more
 /// frames. This size plus one reply bounds the memory for a client that does not read.
 pub const WRITE_BYTES: usize = 64 * 1024;
@@ -44,8 +46,8 @@ pub struct AnsweredFrames<'n> {
 
 impl Node {
     /// Decides a frame received at `now_ns`, and appends the reply or an error frame to `out`. Some
-    /// invalid frames get neither. If a check is deferred, this leaves `out` unchanged and returns
-    /// the reply as a future.
+    /// invalid frames get neither. If a check is deferred, this returns the reply as a future, and
+    /// appends a notice if the frame asks for one.
     ///
     /// # Errors
     /// The frame is invalid and no check was decided. `out` already has the error frame, if any. A
@@ -90,6 +92,7 @@ impl Node {
             now_ns,
             origin,
             frames,
+            wait_needed_us: to_us(self.wait_needed()),
             reply: None,
             wants_headers: false,
             answered: AnsweredFrames::default(),
@@ -221,6 +224,8 @@ struct FrameResponder<'n, 'f> {
     now_ns: u64,
     origin: FrameOrigin,
     frames: &'f [RequestFrame<'f>],
+    /// [`Node::wait_needed`], read once so that a notice states the wait that its checks got.
+    wait_needed_us: u32,
     /// The reply that takes the next answer. `None` means that the responder has stopped.
     reply: Option<OpenReply<'n, 'f>>,
     /// The check that is being submitted asks for [`ReplyExtra::Headers`].
@@ -246,14 +251,15 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
     fn answer_all<const N: usize>(&mut self) {
         let mut requests = ArrayVec::<_, N>::new();
         let mut max_waits_us = [None; N];
-        for record in self.frames.iter().flat_map(RequestFrame::records) {
+        let needed_us = self.wait_needed_us;
+        for (record, max_wait_us) in self.frames.iter().flat_map(|it| records_of(it, needed_us)) {
             let index = requests.len();
             requests.push(Request::check(b"", b""));
-            max_waits_us[index] = record.max_wait_us();
+            max_waits_us[index] = max_wait_us;
             let refusal = match record.decode_into(&mut requests[index]) {
                 Err(_) if record.is_reservation_call() => {
                     self.submit(&requests[..index], &max_waits_us);
-                    self.answer_reservation_call(record);
+                    self.answer_reservation_call(record, max_wait_us);
                     requests.clear();
                     None
                 }
@@ -354,7 +360,8 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
     /// Opens the reply to the next frame, if there is one.
     fn begin_reply(&mut self, out: &'f mut Vec<u8>) {
         let Some(frame) = self.frames.get(self.answered.count) else { return };
-        let bytes_max = if self.origin.is_forgeable { frame.bytes_len() } else { FRAME_BYTES_MAX };
+        let bytes_max =
+            if self.origin.is_forgeable { frame.reply_bytes_covered() } else { FRAME_BYTES_MAX };
         let writer = ReplyWriter::bounded(out, frame.id, frame.len(), bytes_max)
             .with_reserves(frame.reserves());
         self.reply = Some(OpenReply { writer, checks_left: frame.len(), unwritten: Vec::new() });
@@ -374,6 +381,7 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
             let started_ns = is_sampled.then_some(self.now_ns);
             let reply = node.answer_deferred(paused, unwritten, started_ns, listener);
             self.answered.deferred.push(Box::pin(reply));
+            announce_wait(&self.frames[self.answered.count], self.wait_needed_us, out);
             out
         };
         self.answered.count += 1;
@@ -381,13 +389,6 @@ impl<'n, 'f> FrameResponder<'n, 'f> {
             self.begin_reply(out);
         }
     }
-}
-
-/// How long a record may be deferred. `None` means the node's default.
-#[inline]
-fn max_wait(max_wait_us: Option<u32>, may_defer: bool) -> Option<Duration> {
-    let max_wait_us = if may_defer { max_wait_us } else { Some(0) };
-    max_wait_us.map(|us| Duration::from_micros(us.into()))
 }
 
 #[cfg(test)]

@@ -381,7 +381,8 @@ mod tests {
         pub(crate) fn counted(&self, listener: ListenerKind) -> impl std::fmt::Debug + PartialEq {
             let checks = CheckOutcome::ALL.map(|it| self.counters.checks(listener, it));
             let faults = ListenerFault::ALL.map(|it| self.counters.faults(listener, it));
-            (self.counters.frames(listener), checks, faults, self.limiter().counts())
+            let short_waits = self.counters.short_waits(listener);
+            (self.counters.frames(listener), checks, faults, short_waits, self.limiter().counts())
         }
 
         /// A node with one limit, `per-key`.

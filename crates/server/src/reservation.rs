@@ -50,20 +50,21 @@ impl Node {
         max_wait: Option<Duration>,
     ) -> Result<ReserveSubmission<'_>, Undecided> {
         self.ensure_started(listener)?;
-        let may_defer = max_wait != Some(Duration::ZERO);
+        let wait = wait_of(max_wait);
+        let may_defer = self.engine().may_defer(wait);
         let answer = self.engine().check_reserve(now_ns, requests, options, may_defer);
         let key = requests.first().map_or(&[][..], |first| first.key);
         match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
             ReserveAnswer::Decided(reserved) => {
-                self.handle_reserved(listener, &reserved, key);
+                self.handle_reserved(listener, &reserved, key, wait);
                 Ok(ReserveSubmission::Decided(reserved))
             }
             ReserveAnswer::Deferred(ticket) => {
                 let guard = DeferredGuard::new(self, listener, ticket.bucket(), key);
-                let deciding = self.engine().await_reserve(ticket, wait_of(max_wait));
+                let deciding = self.engine().await_reserve(ticket, wait);
                 Ok(ReserveSubmission::Deferred(Box::pin(async move {
                     let reserved = deciding.await;
-                    self.handle_reserved(listener, &reserved, &guard.finish());
+                    self.handle_reserved(listener, &reserved, &guard.finish(), wait);
                     reserved
                 })))
             }
@@ -103,9 +104,15 @@ impl Node {
         }
     }
 
-    fn handle_reserved(&self, listener: ListenerKind, reserved: &Reserved<'_>, key: &[u8]) {
+    fn handle_reserved(
+        &self,
+        listener: ListenerKind,
+        reserved: &Reserved<'_>,
+        key: &[u8],
+        wait: Duration,
+    ) {
         let decision = &reserved.decision;
-        self.count(listener, CheckOutcome::from_check(decision), decision, key);
+        self.count(listener, CheckOutcome::from_check(decision), decision, key, wait);
         if reserved.reservation.is_some() {
             self.expiries().handle_change(self.limiter());
         }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use cluster::PeerState;
 use limiter::{
-    Answer, Decision, Freshness, Limit, Limiter, Members, Plan, Quota, Rate, Request, ShareConfig,
-    ShareCounts, StoreConfig, Ticket, Unmatched, View, ViewMember, WhenFull, member_id,
+    Answer, Decision, Freshness, Limit, Limiter, Members, Plan, Quota, Rate, Request, RoundTrip,
+    ShareConfig, ShareCounts, StoreConfig, Ticket, Unmatched, View, ViewMember, WhenFull,
+    member_id,
 };
 use tokio::sync::Notify;
 use wire::RequestWriter;
@@ -19,6 +20,12 @@ use crate::refusals::{PeerRefusals, TransportRefusals};
 
 /// The fixed time at which these tests run.
 pub(crate) const NOW_NS: u64 = 1_000_000_000_000;
+
+/// The time of a runtime whose clock is paused.
+#[expect(clippy::disallowed_methods, reason = "the virtual time of a test")]
+pub(crate) fn virtual_now() -> tokio::time::Instant {
+    tokio::time::Instant::now()
+}
 
 /// One of two members that reach each other.
 #[derive(Debug)]
@@ -69,6 +76,21 @@ impl Scripted {
 
     pub(crate) fn set_ready(&self, is_ready: bool) {
         self.is_ready.store(is_ready, Ordering::Relaxed);
+    }
+
+    /// Moves the peer `ms` milliseconds away. This delays no acknowledgement.
+    pub(crate) fn set_round_trip_ms(&self, ms: u64) {
+        let ns = ms * 1_000_000;
+        self.limiter.sync_state().set_round_trip(RoundTrip { least_ns: ns, smoothed_ns: ns });
+    }
+
+    pub(crate) fn wait_needed(&self) -> Duration {
+        Duration::from_nanos(self.limiter.sync_state().round_trip().wait_needed_ns())
+    }
+
+    pub(crate) fn may_defer(&self, max_wait: Duration) -> bool {
+        let wait_ns = u64::try_from(max_wait.as_nanos()).expect("a second at most");
+        self.limiter.sync_state().round_trip().fits(wait_ns)
     }
 
     /// Makes the peer acknowledge all usage in flight.

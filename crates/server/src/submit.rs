@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use limiter::{Answer, BucketId, Decision, Request, Ticket};
+use limiter::{Answer, BucketId, Decision, Reason, Request, Ticket};
 
 use crate::engine::DeferredDecision;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
 use crate::node::{Node, Undecided};
 use crate::waiting::BucketWaiterGuard;
 
-/// The `max_wait` of a request that sets none: a few round trips within a data centre, and below
-/// any client's timeout.
-pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(5);
+/// The `max_wait` of a request that sets none and does not ask for [`Node::wait_needed`]. Such a
+/// client may time out after 10 ms.
+pub const DEFAULT_MAX_WAIT: Duration = Duration::from_millis(8);
 /// The upper bound of `max_wait`: half the time that connections get to finish during shutdown.
 pub const MAX_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -24,10 +24,16 @@ pub enum Submission<'n> {
 }
 
 impl Node {
+    /// The `max_wait` that the cluster needs at its current round trip, up to [`MAX_WAIT_MAX`].
+    #[inline]
+    pub fn wait_needed(&self) -> Duration {
+        self.engine().wait_needed().min(MAX_WAIT_MAX)
+    }
+
     /// Submits a request received at `now_ns`, and counts its outcome.
     ///
     /// The node may defer a check for `max_wait`, which defaults to [`DEFAULT_MAX_WAIT`] and is
-    /// capped at [`MAX_WAIT_MAX`].
+    /// capped at [`MAX_WAIT_MAX`]. It decides at once if its peers are farther away than that.
     ///
     /// # Errors
     /// The request cannot be decided; nothing was changed.
@@ -39,14 +45,16 @@ impl Node {
         max_wait: Option<Duration>,
     ) -> Result<Submission<'_>, Undecided> {
         self.ensure_started(listener)?;
-        let answer = self.engine().check(now_ns, request, max_wait != Some(Duration::ZERO));
+        let wait = wait_of(max_wait);
+        let answer = self.engine().check(now_ns, request, self.engine().may_defer(wait));
         match answer.inspect_err(|_| self.count_undecided(listener, ListenerFault::BadCheck))? {
             Answer::Decided(decision) => {
-                self.count(listener, CheckOutcome::new(request, &decision), &decision, request.key);
+                let outcome = CheckOutcome::new(request, &decision);
+                self.count(listener, outcome, &decision, request.key, wait);
                 Ok(Submission::Decided(decision))
             }
             Answer::Held(ticket) => {
-                let deferred = self.defer(now_ns, ticket, request.key, listener, max_wait);
+                let deferred = self.defer(now_ns, ticket, request.key, listener, wait);
                 Ok(Submission::Deferred(deferred))
             }
         }
@@ -59,14 +67,15 @@ impl Node {
         ticket: Ticket,
         key: &[u8],
         listener: ListenerKind,
-        max_wait: Option<Duration>,
+        wait: Duration,
     ) -> DeferredDecision<'_> {
         // Create the guard outside the future, which may be dropped before its first poll.
         let guard = DeferredGuard::new(self, listener, ticket.bucket(), key);
-        let settling = self.engine().settle(now_ns, ticket, wait_of(max_wait));
+        let settling = self.engine().settle(now_ns, ticket, wait);
         Box::pin(async move {
             let decision = settling.await;
-            self.count(listener, CheckOutcome::from_check(&decision), &decision, &guard.finish());
+            let outcome = CheckOutcome::from_check(&decision);
+            self.count(listener, outcome, &decision, &guard.finish(), wait);
             decision
         })
     }
@@ -90,7 +99,8 @@ impl Node {
         let decisions = self.engine().check_together(now_ns, requests);
         let decisions = decisions.inspect_err(|_| refuse(ListenerFault::BadCheck))?;
         for (request, decision) in requests.iter().zip(&decisions) {
-            self.count(listener, CheckOutcome::new(request, decision), decision, request.key);
+            let outcome = CheckOutcome::new(request, decision);
+            self.count(listener, outcome, decision, request.key, Duration::ZERO);
         }
         Ok(decisions)
     }
@@ -119,17 +129,39 @@ impl Node {
         Err(Undecided::Starting)
     }
 
+    /// Counts a decided check that allowed `wait`.
     pub(crate) fn count(
         &self,
         listener: ListenerKind,
         outcome: CheckOutcome,
         decision: &Decision<'_>,
         key: &[u8],
+        wait: Duration,
     ) {
         self.counters().count_check(listener, outcome);
         if outcome == CheckOutcome::Denied {
-            self.log_denial(listener, decision, key);
+            self.handle_denial(listener, decision, key, wait);
         }
+    }
+
+    /// Logs a denial, and counts it if a longer wait than `wait` might have avoided it.
+    pub(crate) fn handle_denial(
+        &self,
+        listener: ListenerKind,
+        decision: &Decision<'_>,
+        key: &[u8],
+        wait: Duration,
+    ) {
+        self.log_denial(listener, decision, key);
+        if decision.verdict.reason == Reason::Share && self.is_short(wait) {
+            self.counters().count_short_wait(listener);
+        }
+    }
+
+    /// The needed wait follows a moving average, so it changes while a check waits. Half of it
+    /// still covers most checks, and keeps a caller that got the needed wait from being counted.
+    fn is_short(&self, wait: Duration) -> bool {
+        wait < self.wait_needed() / 2
     }
 
     /// Counts a check that was not decided.

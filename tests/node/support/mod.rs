@@ -4,6 +4,7 @@ pub(crate) mod algorithm;
 pub(crate) mod answer;
 pub(crate) mod client;
 pub(crate) mod config;
+pub(crate) mod distant;
 pub(crate) mod fleet;
 pub(crate) mod grpc;
 pub(crate) mod http;

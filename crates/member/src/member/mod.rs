@@ -1,6 +1,7 @@
 //! The public handle of a member.
 
 mod reservations;
+mod wait;
 
 use std::fmt;
 use std::net::UdpSocket;
@@ -13,14 +14,14 @@ use std::time::Duration;
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Plan, Request, RequestError,
-    RoundTrip, StoreConfig, Ticket, Witness,
+    StoreConfig, Ticket, Witness,
 };
 use tokio::sync::{mpsc, oneshot};
 
 use crate::settings::{Clock, Settings, StartError, StartOptions};
-use crate::settle;
+use crate::settle::Deferrals;
 use crate::status::Status;
-use crate::sync::{self, AckWaiter, MemberShared, OwnedGrant, RenewError, SyncCommand};
+use crate::sync::{self, MemberShared, OwnedGrant, RenewError, SyncCommand};
 use crate::tls::Credentials;
 
 /// A running cluster member. Cloning it is cheap.
@@ -36,7 +37,7 @@ pub struct Member(Arc<MemberInner>);
 struct MemberInner {
     shared: Arc<MemberShared>,
     commands: mpsc::Sender<SyncCommand>,
-    waiters: mpsc::Sender<AckWaiter>,
+    deferrals: Deferrals,
     /// `None` unless the member was started paused.
     resume: Option<blocking::SyncSender<Restored>>,
     _thread: JoinOnDrop,
@@ -173,7 +174,7 @@ impl Member {
         Ok(Self(Arc::new(MemberInner {
             shared,
             commands,
-            waiters,
+            deferrals: Deferrals::new(waiters),
             resume,
             _thread: JoinOnDrop(Some(thread)),
         })))
@@ -229,7 +230,8 @@ impl Member {
     }
 
     /// Decides a request, waiting for the peers' acknowledgement if necessary. A check that still
-    /// cannot pass after `max_wait` is denied.
+    /// cannot pass after `max_wait` is denied. [`Member::wait_needed`] suits most callers. A check
+    /// is decided at once unless [`Member::may_defer`] holds.
     ///
     /// Requires a tokio runtime with timers. Dropping the future cancels the check and spends
     /// nothing.
@@ -243,8 +245,7 @@ impl Member {
     ) -> Result<Decision<'_>, CheckError> {
         self.started()?;
         let now_ns = (self.0.shared.clock.now_ns)();
-        let may_hold = !max_wait.is_zero();
-        match self.check(now_ns, request, may_hold).map_err(CheckError::Request)? {
+        match self.check(now_ns, request, self.may_defer(max_wait)).map_err(CheckError::Request)? {
             Answer::Decided(decision) => Ok(decision),
             Answer::Held(ticket) => Ok(self.settle(ticket, max_wait).await),
         }
@@ -304,21 +305,7 @@ impl Member {
         ticket: Ticket,
         max_wait: Duration,
     ) -> impl Future<Output = Decision<'_>> + Send {
-        settle::settle(&self.0.shared, &self.0.waiters, ticket, max_wait)
-    }
-
-    /// Returns the measured round trip to the slowest reachable peer. This is cheap enough to call
-    /// for every check.
-    #[must_use]
-    pub fn round_trip(&self) -> RoundTrip {
-        self.limiter().sync_state().round_trip()
-    }
-
-    /// Returns the `max_wait` that this cluster needs at its current distance and load. A check
-    /// that gets it is not denied merely because the peers are far away.
-    #[must_use]
-    pub fn wait_needed(&self) -> Duration {
-        Duration::from_nanos(self.round_trip().wait_needed_ns())
+        self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
     }
 
     /// Returns whether the node is ready for checks.

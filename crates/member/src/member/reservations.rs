@@ -8,7 +8,6 @@ use limiter::{
 };
 
 use super::{CheckError, Member};
-use crate::settle;
 
 /// # Reservations
 impl Member {
@@ -25,7 +24,7 @@ impl Member {
     ) -> Result<Reserved<'_>, CheckError> {
         self.started()?;
         let (now_ns, requests) = ((self.0.shared.clock.now_ns)(), std::slice::from_ref(request));
-        let answer = self.check_reserve(now_ns, requests, options, !max_wait.is_zero());
+        let answer = self.check_reserve(now_ns, requests, options, self.may_defer(max_wait));
         match answer.map_err(CheckError::Request)? {
             ReserveAnswer::Decided(reserved) => Ok(reserved),
             ReserveAnswer::Deferred(ticket) => Ok(self.await_reserve(ticket, max_wait).await),
@@ -54,7 +53,7 @@ impl Member {
         ticket: ReserveTicket,
         max_wait: Duration,
     ) -> impl Future<Output = Reserved<'_>> + Send {
-        settle::settle(&self.0.shared, &self.0.waiters, ticket, max_wait)
+        self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
     }
 
     /// Commits, releases or renews a reservation that any member has granted. It never waits, and

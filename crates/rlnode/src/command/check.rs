@@ -15,7 +15,7 @@ use server::display;
 use super::Console;
 use super::check_json::{CheckJson, request_json, to_line};
 use super::costs::CostArgs;
-use super::delivery::{Deliverable, DeliveryArgs, Undelivered, from_node};
+use super::delivery::{Deliverable, DeliveryArgs, Undelivered, from_node, max_wait_ms};
 use super::http_client::{Operator, RequestFailure};
 use super::reserve::{OutgoingReserve, ReserveArgs, ReserveJson};
 use crate::exit::Exit;
@@ -152,6 +152,7 @@ impl Deliverable for OutgoingCheck<'_> {
     fn send_http(&self, node: &Operator, timeout: Duration) -> Result<Answer, RequestFailure> {
         let mut body = request_json(&self.request);
         body["op"] = json!(self.op);
+        body["max_wait_ms"] = json!(max_wait_ms(timeout));
         node.post("/v1/check", &body, timeout).map(CheckJson::into_answer)
     }
 

@@ -5,8 +5,9 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use clap::Args;
-use client::{Address, Answer, OnSilence, Options, Silence, Source, blocking};
+use client::{Address, Answer, DEFAULT_TIMEOUT, OnSilence, Options, Silence, Source, blocking};
 use server::environment;
+use server::node::MAX_WAIT_MAX;
 
 use super::address::{ADDRESS_HELP, NodeAddress};
 use super::http_client::{HttpTarget, NO_NODE, Operator, RequestFailure};
@@ -56,6 +57,11 @@ pub(super) fn from_node(answer: Answer) -> Result<Answer, Undelivered> {
     }
 }
 
+/// How long the node may defer an HTTP request, so that its answer arrives within `timeout`.
+pub(super) fn max_wait_ms(timeout: Duration) -> u128 {
+    (timeout / 2).min(MAX_WAIT_MAX).as_millis()
+}
+
 impl DeliveryArgs {
     /// Sends `request` and returns the node's answer.
     ///
@@ -87,8 +93,11 @@ impl DeliveryArgs {
     }
 
     fn client(&self, address: &Address) -> Result<blocking::Client, String> {
+        let timeout = Duration::from_millis(self.timeout);
         let options = Options {
-            timeout: Duration::from_millis(self.timeout),
+            timeout,
+            // The default time-out alone would let the node extend it.
+            max_wait: (timeout == DEFAULT_TIMEOUT).then_some(timeout / 2),
             on_silence: OnSilence::Closed,
             ..Options::default()
         };

@@ -14,7 +14,7 @@ use server::display;
 
 use super::check_json::{CheckJson, ms, request_json};
 use super::costs::{self, CostArgs, UnitAmount, parse_amount};
-use super::delivery::{Deliverable, Undelivered, from_node};
+use super::delivery::{Deliverable, Undelivered, from_node, max_wait_ms};
 use super::http_client::{Operator, RequestFailure};
 
 #[derive(Debug, Args)]
@@ -75,6 +75,7 @@ impl Deliverable for OutgoingReserve<'_> {
         let mut body = request_json(&self.request);
         body["min_costs"] = costs::to_json(&self.options.min_costs);
         body["ttl_ms"] = json!(ms(self.options.ttl));
+        body["max_wait_ms"] = json!(max_wait_ms(timeout));
         let ReserveJson { decision, reservation } = node.post("/v1/reserve", &body, timeout)?;
         Ok((decision.into_answer(), reservation))
     }

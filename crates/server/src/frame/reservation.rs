@@ -5,8 +5,9 @@ use std::slice;
 use limiter::{Reason, Request, ReserveOptions};
 use wire::{ReplyExtra, RequestRecord, ReservationCall};
 
+use super::FrameResponder;
 use super::slot::{AnswerSlot, RecordAnswer, SavedRequest};
-use super::{FrameResponder, max_wait};
+use super::wait::max_wait;
 use crate::labels::ListenerFault;
 use crate::node::FrameOrigin;
 use crate::reservation::ReserveSubmission;
@@ -15,13 +16,17 @@ impl<'n> FrameResponder<'n, '_> {
     /// Answers the next record, unless the responder has stopped before it.
     #[cold]
     #[inline(never)]
-    pub(super) fn answer_reservation_call(&mut self, record: RequestRecord<'_>) {
+    pub(super) fn answer_reservation_call(
+        &mut self,
+        record: RequestRecord<'_>,
+        max_wait_us: Option<u32>,
+    ) {
         if self.reply.is_none() {
             return;
         }
         match record.decode_reservation_call() {
             Ok(ReservationCall::Reserve { request, options, extra }) => {
-                let slot = self.reserve(&request, &options, record.max_wait_us());
+                let slot = self.reserve(&request, &options, max_wait_us);
                 self.push_slot(slot, (extra == ReplyExtra::Headers).then_some(&request));
             }
             Ok(ReservationCall::Settle { id, settlement }) => {

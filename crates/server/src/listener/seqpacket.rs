@@ -87,7 +87,6 @@ impl SeqpacketConnection<'_> {
     /// Waits for the socket or for a deferred reply, then sends replies or answers a burst of
     /// messages. This method is cancel safe: replies stay in `unsent` until they are sent.
     async fn progress(&mut self) -> io::Result<()> {
-        let wants_more = self.unsent.is_empty() && self.deferred.len() < DEFERRED_FRAMES_MAX;
         tokio::select! {
             biased;
             Some(reply) = self.deferred.next(), if !self.deferred.is_empty() => {
@@ -98,11 +97,11 @@ impl SeqpacketConnection<'_> {
                 ready?;
                 return self.send_unsent();
             }
-            ready = self.socket.readable(), if wants_more => ready?,
+            ready = self.socket.readable(), if self.unsent.is_empty() => ready?,
         }
         for _ in 0..BURST {
             match self.answer_message() {
-                Ok(()) if self.unsent.is_empty() && self.deferred.len() < DEFERRED_FRAMES_MAX => {}
+                Ok(()) if self.unsent.is_empty() => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                     if !has_disconnected(self.socket).await {
@@ -126,10 +125,11 @@ impl SeqpacketConnection<'_> {
         let _ = self.finish_deferred().await;
     }
 
-    /// Waits for all deferred replies, then sends every unsent reply.
+    /// Sends every unsent reply, and each deferred one as soon as it is ready.
     async fn finish_deferred(&mut self) -> io::Result<()> {
         while let Some(reply) = self.deferred.next().await {
             self.unsent.push_back(reply);
+            self.send_unsent()?;
         }
         while !self.unsent.is_empty() {
             self.socket.writable().await?;
@@ -170,8 +170,10 @@ impl SeqpacketConnection<'_> {
             answer.clear();
             let frame = &message[..length];
             let now_ns = self.node.clock().now_ns();
+            let origin =
+                FrameOrigin { may_defer: self.deferred.len() < DEFERRED_FRAMES_MAX, ..ORIGIN };
             // The node has already counted any error and written its error frame to `answer`.
-            if let Ok(Some(deferred)) = self.node.answer_frame(now_ns, frame, answer, ORIGIN) {
+            if let Ok(Some(deferred)) = self.node.answer_frame(now_ns, frame, answer, origin) {
                 self.deferred.push(deferred);
             }
             if answer.is_empty() {

@@ -132,7 +132,6 @@ impl<'n> StreamConnection<'n> {
 
     /// Waits for input or for a deferred reply.
     async fn progress(&mut self) -> Result<(), StreamCloseReason> {
-        let wants_more = self.deferred.len() < DEFERRED_FRAMES_MAX;
         self.reserve_input();
         loop {
             tokio::select! {
@@ -141,7 +140,7 @@ impl<'n> StreamConnection<'n> {
                     self.output.extend_from_slice(&reply);
                     return Ok(());
                 }
-                read = self.stream.read_buf(&mut self.input), if wants_more => match read? {
+                read = self.stream.read_buf(&mut self.input) => match read? {
                     0 => return self.end().await,
                     _ => return Ok(()),
                 },
@@ -165,21 +164,17 @@ impl<'n> StreamConnection<'n> {
 
     /// Answers every complete frame, including those with deferred checks.
     async fn finish_frames(&mut self) -> Result<(), StreamCloseReason> {
-        loop {
-            self.answer().await?;
-            if self.deferred.is_empty() {
-                return Ok(());
-            }
-            self.finish_deferred().await?;
-        }
+        self.answer().await?;
+        self.finish_deferred().await
     }
 
-    /// Waits for all deferred replies and writes them.
+    /// Writes each deferred reply as soon as it is ready.
     async fn finish_deferred(&mut self) -> Result<(), StreamCloseReason> {
         while let Some(reply) = self.deferred.next().await {
             self.output.extend_from_slice(&reply);
+            self.write().await?;
         }
-        self.write().await
+        Ok(())
     }
 
     /// Reserves space for one read, and releases the memory that a long frame needed.
@@ -221,9 +216,6 @@ impl<'n> StreamConnection<'n> {
             if self.output.len() >= WRITE_BYTES {
                 break InputOutcome::OutputFull;
             }
-            if self.deferred.len() >= DEFERRED_FRAMES_MAX {
-                break InputOutcome::WantsMore;
-            }
             let rest = &self.input[taken..];
             let length = match wire::frame_length(rest) {
                 Ok(Some(length)) if length <= rest.len() => length,
@@ -235,9 +227,11 @@ impl<'n> StreamConnection<'n> {
                 }
             };
             let now_ns = self.node.clock().now_ns();
-            let mut frames = ArrayVec::<_, DEFERRED_FRAMES_MAX>::new();
-            // Each of the frames may be deferred.
-            frames.extend(batch_of_frames(rest).take(DEFERRED_FRAMES_MAX - self.deferred.len()));
+            // Each of the frames may be deferred, unless there is no room for any.
+            let room = DEFERRED_FRAMES_MAX - self.deferred.len();
+            let origin = FrameOrigin { may_defer: room > 0, ..ORIGIN };
+            let mut frames = ArrayVec::<_, BATCH_MAX>::new();
+            frames.extend(batch_of_frames(rest).take(if room > 0 { room } else { BATCH_MAX }));
             if frames.is_empty() {
                 // The next frame is complete but invalid, and gets its error.
                 let refused =
@@ -245,7 +239,7 @@ impl<'n> StreamConnection<'n> {
                 self.is_closing = refused.is_err_and(|error| error.closes_stream());
                 taken += length;
             } else {
-                let answered = self.node.answer_frames(now_ns, &frames, &mut self.output, ORIGIN);
+                let answered = self.node.answer_frames(now_ns, &frames, &mut self.output, origin);
                 self.deferred.extend(answered.deferred);
                 taken += frames[..answered.count].iter().map(|it| it.bytes_len()).sum::<usize>();
             }
@@ -301,7 +295,7 @@ fn batch_of_frames(mut input: &[u8]) -> impl Iterator<Item = RequestFrame<'_>> {
 
 /// Why the connection stopped answering frames from its input.
 enum InputOutcome {
-    /// Every complete frame is answered, or the maximum number of frames is deferred.
+    /// Every complete frame is answered or deferred.
     WantsMore,
     /// The replies must be written first.
     OutputFull,
@@ -316,7 +310,7 @@ mod tests {
     use wire::{ErrorCode, RequestWriter, ServerFrame, decode_reply};
 
     use super::*;
-    use crate::scripted::{Scripted, deferrable_frame};
+    use crate::scripted::{Scripted, deferrable_frame, virtual_now};
     use crate::shutdown::Stop;
 
     const FRAMES: u64 = 1_000;
@@ -536,34 +530,23 @@ mod tests {
         assert_eq!(node.limiter().counts().rules[0].units, 6);
     }
 
-    #[tokio::test]
-    async fn a_connection_has_a_bounded_number_of_frames_that_wait() {
-        let (node, peer) = Scripted::node(10);
+    #[tokio::test(start_paused = true)]
+    async fn frames_beyond_the_bound_of_deferred_frames_are_decided_at_once() {
+        let (node, _peer) = Scripted::node(1_000);
         let mut served = serve_node(Arc::clone(&node));
-        let waiting = DEFERRED_FRAMES_MAX + 6;
-        let all: Vec<u8> = std::iter::once(six_checks(1))
-            .chain((0..waiting).map(|_| seventh()))
-            .flatten()
-            .collect();
+        let share = [deferrable_frame(1, "bob", 250), deferrable_frame(2, "bob", 250)].concat();
+        let all = [share, deferred_check().repeat(DEFERRED_FRAMES_MAX + 6), frame(9)].concat();
+        let started = virtual_now();
         served.client.write_all(&all).await.expect("buffer space");
-        served.client.write_all(&frame(9)).await.expect("buffer space");
-        // However much the node has read, it passes no more frames than the bound to the limiter.
-        for _ in 0..1_000 {
-            tokio::task::yield_now().await;
+        for id in [1, 2, 5, 5, 5, 5, 5, 5, 9] {
+            assert_eq!(id_of(&read_frame(&mut served.client).await), id);
         }
-        let taken = usize::try_from(node.counters().frames(ListenerKind::Stream)).expect("few");
-        assert_eq!(taken, DEFERRED_FRAMES_MAX);
-        peer.acknowledge();
-        let mut ids = Vec::new();
-        while ids.len() < waiting + 2 {
-            ids.push(id_of(&read_frame(&mut served.client).await));
-            peer.acknowledge();
-        }
-        assert!(ids.contains(&9), "{ids:?}");
+        assert_eq!(virtual_now(), started);
+        assert_eq!(node.counters().faults(ListenerKind::Stream, ListenerFault::DeferralLimit), 6);
     }
 
-    /// A check that is deferred behind [`six_checks`].
-    fn seventh() -> Vec<u8> {
+    /// A check that is deferred once the share of its key is spent.
+    fn deferred_check() -> Vec<u8> {
         let mut frame = Vec::new();
         let mut writer = RequestWriter::new(&mut frame, 5);
         writer.check(&Request::check(b"GET /", b"bob"), Some(1_000_000)).expect("buffer space");

@@ -1,4 +1,4 @@
-//! Frames over UDP: one datagram in, at most one datagram out.
+//! Frames over UDP: one datagram in, at most a notice and a reply out.
 //!
 //! `answer_burst` receives each datagram and passes it to [`Node::answer_frame`] in `../frame.rs`.
 //! That function decodes the frame, decides its checks and encodes the reply.
@@ -14,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::net::UdpSocket;
 
+use crate::frame::DEFERRED_FRAMES_MAX;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{FrameOrigin, Node};
 use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
@@ -22,10 +23,6 @@ use crate::shutdown::{FINAL_READ, Shutdown, ShutdownPhase};
 const BURST: usize = 64;
 /// One byte more than the longest frame, so that an oversized datagram is detected.
 const DATAGRAM_BYTES_MAX: usize = wire::FRAME_BYTES_MAX + 1;
-/// The maximum number of frames per socket that wait for a deferred check. The checks of further
-/// frames are decided at once, because UDP has no backpressure to bound the node's memory. With one
-/// check per frame, this is a quarter of all checks that the node may defer.
-const DEFERRED_DATAGRAMS_MAX: usize = 256;
 /// The pause after a receive error, so that a persistent error does not monopolise the thread.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(1);
 
@@ -58,7 +55,7 @@ struct UdpService<'n> {
     socket: &'n UdpSocket,
     node: &'n Node,
     origin: FrameOrigin,
-    /// Replies that wait for a deferred check, at most [`DEFERRED_DATAGRAMS_MAX`].
+    /// Replies that wait for a deferred check, at most [`DEFERRED_FRAMES_MAX`].
     deferred: FuturesUnordered<DeferredDatagram<'n>>,
 }
 
@@ -106,13 +103,14 @@ impl UdpService<'_> {
             answer.clear();
             let frame = &datagram[..length];
             let now_ns = self.node.clock().now_ns();
-            let may_defer = self.deferred.len() < DEFERRED_DATAGRAMS_MAX;
+            let may_defer = self.deferred.len() < DEFERRED_FRAMES_MAX;
             let origin = FrameOrigin { may_defer, ..self.origin };
             // The node counts any error and writes its error frame to `answer`.
             let deferred = self.node.answer_frame(now_ns, frame, answer, origin);
             if let Ok(Some(deferred)) = deferred {
                 self.deferred.push(Box::pin(async move { (deferred.await, sender) }));
-            } else if !answer.is_empty() {
+            }
+            if !answer.is_empty() {
                 self.send(answer, sender);
             }
         }
@@ -242,7 +240,7 @@ mod tests {
         let (node, peer) = Scripted::node(10);
         let (client, node, _stop, _task) = serve_node(node).await;
         client.send(&six_checks(1)).await.expect("buffer space");
-        for id in 0..DEFERRED_DATAGRAMS_MAX as u64 - 1 {
+        for id in 0..DEFERRED_FRAMES_MAX as u64 - 1 {
             client.send(&seventh(1_000 + id)).await.expect("buffer space");
             tokio::task::yield_now().await;
         }
@@ -254,7 +252,7 @@ mod tests {
         let counters = node.counters();
         assert_eq!(counters.faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 10);
         assert_eq!(counters.checks(ListenerKind::Udp, CheckOutcome::Denied), 10);
-        let all = 6 + DEFERRED_DATAGRAMS_MAX as u64 - 1 + 10;
+        let all = 6 + DEFERRED_FRAMES_MAX as u64 - 1 + 10;
         let decided = || {
             let [allowed, denied] = [CheckOutcome::Allowed, CheckOutcome::Denied]
                 .map(|it| counters.checks(ListenerKind::Udp, it));

@@ -248,6 +248,13 @@ fn encode_listeners(encoder: &mut DescriptorEncoder<'_>, node: &Node) -> Encoded
     )?;
     counter_family(
         encoder,
+        "rlnode_short_wait_denials",
+        "Denials for share of checks whose wait was too short for the cluster, by listener",
+        ListenerKind::ALL
+            .map(|listener| ([("door", listener.as_str())], counters.short_waits(listener))),
+    )?;
+    counter_family(
+        encoder,
         "rlnode_errors",
         "Errors by listener and kind",
         pairs(ListenerKind::ALL, ListenerFault::ALL).map(|(listener, fault)| {

@@ -14,6 +14,7 @@ use super::{LOG_TARGET, RunningServer, Signals, release};
 use crate::bind::ListenError;
 use crate::clock;
 use crate::handover::{RestartReply, Successor, supervisor};
+use crate::node::DEFAULT_MAX_WAIT;
 use crate::parked::{ParkedConnection, Parking};
 
 /// How long the switch waits for requests in progress. Later ones still get their answer from this
@@ -77,6 +78,11 @@ impl RunningServer {
         parked: &mut UnboundedReceiver<ParkedConnection>,
     ) -> io::Result<()> {
         self.bound.give_up();
+        // A connection moves on after its deferred checks, and is not read meanwhile. Waiting for
+        // distant peers would make its other checks time out.
+        if !self.node.engine().may_defer(DEFAULT_MAX_WAIT) {
+            self.node.engine().end_waits();
+        }
         let mut outcome =
             if self.is_service { supervisor::announce_main(successor.id()) } else { Ok(()) };
         let sent = async {

@@ -157,7 +157,7 @@ async fn answer(
     };
     // Defer for at most half of the client's timeout, so that the response arrives in time.
     let max_wait =
-        timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| DEFAULT_MAX_WAIT.min(it / 2));
+        timeout_of(call.headers()).map_or(DEFAULT_MAX_WAIT, |it| node.wait_needed().min(it / 2));
     let answered = async {
         let (head, body) = call.into_parts();
         let (message, _permit) = match permits.read(body).await {

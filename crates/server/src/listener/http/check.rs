@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
@@ -41,6 +42,11 @@ pub struct ParsedCheck {
 }
 
 impl ParsedCheck {
+    /// How long the check may be deferred, on a route whose default is `default_wait`.
+    pub(super) fn max_wait_or(&self, default_wait: Duration) -> Duration {
+        self.max_wait_ms.map_or(default_wait, Duration::from_millis)
+    }
+
     /// A check that costs one request.
     pub(super) fn new(
         endpoint: Option<String>,

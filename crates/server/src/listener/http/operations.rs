@@ -1,6 +1,7 @@
 //! `/v1/keys/...`: operator commands over HTTP.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::{Request as HttpRequest, State};
@@ -312,7 +313,7 @@ async fn peek_or_refund(State(node): State<Arc<Node>>, op: Op, request: HttpRequ
     };
     check.op = op;
     check.details = true;
-    let submitted = routes::submit(&node, node.clock().now_ns(), &check);
+    let submitted = routes::submit(&node, node.clock().now_ns(), &check, Duration::ZERO);
     match routes::await_decision(&node, submitted).await {
         (at_ns, Ok(decision)) => {
             Json(DecisionJson::new(&decision, true, node.clock(), at_ns)).into_response()

@@ -3,7 +3,6 @@
 //! No route needs the admin token, because a reservation's id authorises its settlement.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -47,7 +46,7 @@ async fn reserve(State(node): State<Arc<Node>>, request: Request) -> Response {
 
 async fn answer_reserve(node: &Node, now_ns: u64, reserve: &ParsedReserve) -> Response {
     let (check, options) = (&reserve.check, reserve.to_options());
-    let max_wait = check.max_wait_ms.map(Duration::from_millis);
+    let max_wait = Some(check.max_wait_or(node.wait_needed()));
     let submitted =
         node.reserve(now_ns, &[check.to_request()], &options, ListenerKind::Http, max_wait);
     let (Reserved { decision, reservation }, at_ns) = match submitted {

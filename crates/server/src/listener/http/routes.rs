@@ -29,7 +29,7 @@ use super::{operations, reservations};
 use crate::engine::ForgetMemberError;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::metrics;
-use crate::node::{Node, NodeReadiness, Submission, Undecided};
+use crate::node::{DEFAULT_MAX_WAIT, Node, NodeReadiness, Submission, Undecided};
 use crate::reload::{ReloadError, Reloaded};
 
 /// Operators filter the log by this name, so it does not follow the module path.
@@ -131,7 +131,7 @@ async fn check(State(node): State<Arc<Node>>, request: Request) -> Response {
 }
 
 async fn answer_one(node: &Node, now_ns: u64, check: &ParsedCheck) -> Response {
-    match await_decision(node, submit(node, now_ns, check)).await {
+    match await_decision(node, submit(node, now_ns, check, node.wait_needed())).await {
         (at_ns, Ok(decision)) => {
             Json(DecisionJson::new(&decision, check.details, node.clock(), at_ns)).into_response()
         }
@@ -183,7 +183,9 @@ async fn auth(
 
 async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Response {
     let check = forwarded.check.with_paths(node.paths());
-    let (at_ns, decision) = match await_decision(node, submit(node, now_ns, &check)).await {
+    // A gateway may time out after a few milliseconds, unless it sends `max_wait_ms`.
+    let submitted = submit(node, now_ns, &check, DEFAULT_MAX_WAIT);
+    let (at_ns, decision) = match await_decision(node, submitted).await {
         (at_ns, Ok(decision)) => (at_ns, decision),
         (_, Err(undecided)) => {
             if let Undecided::Request(error) = undecided {
@@ -210,14 +212,21 @@ async fn answer_forwarded(node: &Node, now_ns: u64, forwarded: Forwarded) -> Res
 
 pub(super) type SubmittedAt<'n> = (u64, Result<Submission<'n>, Undecided>);
 
-pub(super) fn submit<'n>(node: &'n Node, now_ns: u64, check: &ParsedCheck) -> SubmittedAt<'n> {
-    let max_wait = check.max_wait_ms.map(Duration::from_millis);
+/// Submits `check`, which may wait for `default_wait` unless it sets its own `max_wait_ms`.
+pub(super) fn submit<'n>(
+    node: &'n Node,
+    now_ns: u64,
+    check: &ParsedCheck,
+    default_wait: Duration,
+) -> SubmittedAt<'n> {
+    let max_wait = Some(check.max_wait_or(default_wait));
     (now_ns, node.submit(now_ns, &check.to_request(), ListenerKind::Http, max_wait))
 }
 
 fn submit_all<'n>(node: &'n Node, now_ns: u64, checks: &[ParsedCheck]) -> Vec<SubmittedAt<'n>> {
     let requests: Vec<_> = checks.iter().map(ParsedCheck::to_request).collect();
-    let max_wait = |index: usize| checks[index].max_wait_ms.map(Duration::from_millis);
+    let needed = node.wait_needed();
+    let max_wait = |index: usize| Some(checks[index].max_wait_or(needed));
     let mut all = Vec::with_capacity(checks.len());
     node.submit_batch(now_ns, &requests, ListenerKind::Http, max_wait, |_, submitted| {
         all.push((now_ns, submitted.map(Submission::from)));

@@ -3,6 +3,7 @@
 //! This file handles connections: one read may bring many commands, and their replies go out in
 //! order in one write. `command/` implements the commands, and `pipeline.rs` submits the checks.
 
+mod backlog;
 mod command;
 mod cross_protocol;
 mod pipeline;
@@ -15,8 +16,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use wire::resp::{Parsed, RespError, RespWriter, parse};
 
@@ -40,7 +41,7 @@ const READ_BYTES: usize = 16 * 1024;
 /// The connection flushes once this many bytes of replies are ready, before it runs more commands.
 const WRITE_BYTES: usize = 64 * 1024;
 /// The maximum number of pending replies per connection. Further commands wait for them.
-const PENDING_REPLIES_MAX: usize = 64;
+const PENDING_REPLIES_MAX: usize = 256;
 
 /// Serves connections until the shutdown closes them and all received commands are answered.
 pub(super) async fn serve<L>(socket: L, node: Arc<Node>, shutdown: Shutdown)
@@ -98,6 +99,8 @@ struct RedisConnection<'n, S> {
     pending: FuturesOrdered<command::PendingRespReply<'n>>,
     /// One buffer per element of `pending`, with the finished replies that must follow it.
     after_pending: VecDeque<Vec<u8>>,
+    /// No command may run before the pending replies are complete.
+    has_barrier: bool,
     /// The connection writes its remaining replies and closes.
     is_closing: bool,
     /// Throttles the warnings about other protocols.
@@ -116,6 +119,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
             output: Vec::new(),
             pending: FuturesOrdered::new(),
             after_pending: VecDeque::new(),
+            has_barrier: false,
             is_closing: false,
             warnings,
         }
@@ -164,22 +168,36 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         while self.released > 0 && !self.is_closing {
             self.output.clear();
             self.execute();
-            self.take_replies().await;
+            while let Some(reply) = self.pending.next().await {
+                self.take_reply(&reply);
+            }
         }
     }
 
+    /// Runs the commands in the input, then waits for more or for a pending reply. A command that
+    /// arrives behind a deferred check thus starts its own wait at once.
     async fn step(&mut self) -> Result<(), RedisCloseReason> {
-        self.answer().await?;
+        self.run_commands().await?;
         if self.input.is_empty() {
             self.input.shrink_to(2 * READ_BYTES);
         }
         self.input.reserve(READ_BYTES);
         loop {
             tokio::select! {
+                biased;
+                Some(reply) = self.pending.next(), if !self.pending.is_empty() => {
+                    self.take_reply(&reply);
+                    return Ok(());
+                }
                 read = self.io.read_buf(&mut self.input) => match read? {
-                    0 => return Err(RedisCloseReason::Client),
+                    // A half-closed client still gets its replies.
+                    0 => return self.write().await.and(Err(RedisCloseReason::Client)),
                     _ => return Ok(()),
                 },
+                // This runs only if the socket is drained too.
+                () = std::future::ready(()), if self.session.backlog.has_begun() => {
+                    self.session.backlog.end();
+                }
                 () = self.timeouts.next_poll() => {
                     if self.timeouts.is_expired(self.node.clock().now_ns()) {
                         return Err(RedisCloseReason::Timeout);
@@ -191,18 +209,28 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
 
     /// Answers every complete command in the input.
     async fn answer(&mut self) -> Result<(), RedisCloseReason> {
-        // The shutdown may have cancelled this method between a command and its reply.
-        self.write().await?;
+        self.run_commands().await?;
+        self.write().await
+    }
+
+    /// Runs every complete command in the input, and writes the replies that are ready.
+    async fn run_commands(&mut self) -> Result<(), RedisCloseReason> {
         loop {
-            let is_done = self.execute();
-            self.write().await?;
+            // The shutdown may have cancelled this method before it had written.
+            if self.must_write() || self.is_closing {
+                self.write().await?;
+            }
             if self.is_closing {
                 return Err(RedisCloseReason::Client);
             }
-            if is_done {
+            if self.execute() && !self.is_closing {
                 break;
             }
+            if !self.pending.is_empty() {
+                self.session.backlog.begin(self.node.clock().now_ns());
+            }
         }
+        self.write_ready().await?;
         // The frame timeout starts after the write, so a slow reader does not count as a slow
         // sender.
         self.timeouts.record_progress(self.node.clock().now_ns(), !self.input.is_empty());
@@ -254,7 +282,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
                 Execution::Deferred(reply) => self.push_pending(reply),
                 Execution::Barrier(reply) => {
                     self.push_pending(reply);
-                    break false;
+                    self.has_barrier = true;
                 }
                 Execution::Release(commands) => {
                     self.released = commands.len();
@@ -282,7 +310,7 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
     /// Whether the replies must be awaited and written before another command runs.
     fn must_write(&self) -> bool {
         let bytes = self.output.len() + self.after_pending.iter().map(Vec::len).sum::<usize>();
-        bytes >= WRITE_BYTES || self.pending.len() >= PENDING_REPLIES_MAX
+        self.has_barrier || bytes >= WRITE_BYTES || self.pending.len() >= PENDING_REPLIES_MAX
     }
 
     /// Closes the connection after a parse error, because the next command cannot be found.
@@ -326,19 +354,28 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         }
     }
 
-    /// Awaits all pending replies and moves them to the output, in order.
-    async fn take_replies(&mut self) {
-        while let Some(reply) = self.pending.next().await {
-            self.output.extend_from_slice(&reply);
-            let after_pending =
-                self.after_pending.pop_front().expect("each pending reply has a buffer");
-            self.output.extend_from_slice(&after_pending);
+    /// Moves the first pending reply to the output, with the finished replies that follow it.
+    fn take_reply(&mut self, reply: &[u8]) {
+        self.output.extend_from_slice(reply);
+        let following = self.after_pending.pop_front().expect("each pending reply has a buffer");
+        self.output.extend_from_slice(&following);
+        self.has_barrier &= !self.pending.is_empty();
+    }
+
+    /// Writes all replies, and each pending one as soon as it is its turn.
+    async fn write(&mut self) -> Result<(), RedisCloseReason> {
+        loop {
+            self.write_ready().await?;
+            let Some(reply) = self.pending.next().await else { return Ok(()) };
+            self.take_reply(&reply);
         }
     }
 
-    /// Awaits all pending replies, then writes the output.
-    async fn write(&mut self) -> Result<(), RedisCloseReason> {
-        self.take_replies().await;
+    /// Writes the replies up to the first that is still pending.
+    async fn write_ready(&mut self) -> Result<(), RedisCloseReason> {
+        while let Some(Some(reply)) = self.pending.next().now_or_never() {
+            self.take_reply(&reply);
+        }
         if self.output.is_empty() {
             return Ok(());
         }

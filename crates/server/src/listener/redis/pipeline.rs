@@ -47,7 +47,8 @@ impl<'n, S: AsyncRead + AsyncWrite + Unpin> RedisConnection<'n, S> {
         }
 
         let (now_ns, mut taken) = (self.node.clock().now_ns(), 0);
-        let max_wait = |index: usize| checks[index].0.max_wait;
+        let (node, backlog) = (self.node, self.session.backlog);
+        let max_wait = |index: usize| checks[index].0.max_wait.to_max_wait(node, backlog, now_ns);
         self.node.submit_batch(
             now_ns,
             &requests,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 use wire::resp::RespVersion;
 
+use super::backlog::CommandBacklog;
 use super::transaction::Transaction;
 
 /// Longest name that a client may give itself, in bytes.
@@ -22,6 +23,7 @@ pub(super) struct RedisSession {
     /// The initial value of `is_operator`, which `RESET` restores.
     was_operator: bool,
     pub(super) transaction: Transaction,
+    pub(super) backlog: CommandBacklog,
 }
 
 /// The part of a session that survives a restart.
@@ -42,6 +44,7 @@ impl RedisSession {
             is_operator,
             was_operator: is_operator,
             transaction: Transaction::Closed,
+            backlog: CommandBacklog::default(),
         }
     }
 

@@ -5,7 +5,7 @@ use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::scripted::Scripted;
+use crate::scripted::{Scripted, virtual_now};
 use crate::shutdown::Stop;
 
 struct Served {
@@ -73,6 +73,20 @@ async fn a_deferred_check_keeps_its_place_in_a_transaction() {
     expected.extend(["+PONG", "+x"]);
     assert_eq!(outline(&replies), expected);
     assert_eq!(replies.matches("allowed\r\n:1").count(), 6, "{replies}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_that_arrive_behind_a_deferred_check_do_not_add_up_their_waits() {
+    let (node, peer) = Scripted::node(10);
+    peer.set_round_trip_ms(150);
+    let (mut served, started) = (Served::of(&node), virtual_now());
+    for sent in 1..=9 {
+        served.send("RL.CHECK bob / MAXWAIT auto\r\n").await;
+        served.wait_for_checks(sent).await;
+    }
+    served.client.shutdown().await.expect("a socket");
+    assert_eq!(served.rest().await.matches("share").count(), 4);
+    assert_eq!(virtual_now() - started, node.wait_needed());
 }
 
 #[tokio::test]

@@ -5,12 +5,12 @@ use std::time::Duration;
 use limiter::{ATTRIBUTES_MAX, COSTS_MAX, Costs, DEFAULT_UNIT, Decision, Op, Request};
 use wire::resp::RespWriter;
 
-use super::{RedisCheck, RedisErrorText, is_word, syntax_error, unsigned};
+use super::{RedisCheck, RedisErrorText, RedisWait, is_word, syntax_error, unsigned};
 use crate::node::Node;
 
 /// The arguments of all four commands.
 pub(super) const USAGE: &str = "<key> <endpoint> [COST <n>] [UNIT <name> <n>]... [ATTR <name> \
-                                <value>]... [MAXWAIT <ms>]";
+                                <value>]... [MAXWAIT <ms>|AUTO]";
 
 /// The number of fields in the reply.
 pub(super) const DECISION_FIELDS: usize = 11;
@@ -56,7 +56,7 @@ fn parse<'i>(
     let (&[key, endpoint], mut options) =
         arguments.split_first_chunk().expect("the table requires two arguments");
     (request.op, request.key, request.endpoint) = (op, key, endpoint);
-    let mut max_wait = None;
+    let mut max_wait = RedisWait::Default;
     while !options.is_empty() {
         options = parse_option(options, request, &mut max_wait)?;
     }
@@ -67,7 +67,7 @@ fn parse<'i>(
 pub(super) fn parse_option<'o, 'i>(
     options: &'o [&'i [u8]],
     request: &mut Request<'i>,
-    max_wait: &mut Option<Duration>,
+    max_wait: &mut RedisWait,
 ) -> Result<&'o [&'i [u8]], RedisErrorText> {
     if let Some(rest) = parse_cost(options, &mut request.costs)? {
         return Ok(rest);
@@ -80,7 +80,11 @@ pub(super) fn parse_option<'o, 'i>(
             Ok(rest)
         }
         [option, wait, rest @ ..] if is_word(option, "MAXWAIT") => {
-            *max_wait = Some(milliseconds("MAXWAIT", wait)?);
+            *max_wait = if is_word(wait, "AUTO") {
+                RedisWait::Needed
+            } else {
+                RedisWait::Given(milliseconds("MAXWAIT", wait)?)
+            };
             Ok(rest)
         }
         _ => Err(syntax_error(options[0])),

@@ -17,6 +17,7 @@ use std::time::Duration;
 use limiter::{Decision, Request};
 use wire::resp::{Arguments, RespVersion, RespWriter};
 
+use super::backlog::CommandBacklog;
 use super::session::RedisSession;
 use crate::labels::{ListenerFault, ListenerKind};
 use crate::node::{Node, Undecided};
@@ -54,9 +55,36 @@ pub(super) type CheckParser =
 /// The parts of a check command that are not in its request.
 #[derive(Clone, Copy)]
 pub(super) struct RedisCheck {
-    pub(super) max_wait: Option<Duration>,
+    pub(super) max_wait: RedisWait,
     /// Encodes a decision that the node made at the given time.
     pub(super) write: fn(&mut RespWriter<'_>, &Node, u64, &Decision<'_>),
+}
+
+/// The option `MAXWAIT`.
+#[derive(Clone, Copy)]
+pub(super) enum RedisWait {
+    /// The command has none.
+    Default,
+    /// A number of milliseconds.
+    Given(Duration),
+    /// `AUTO`: the wait that the cluster needs.
+    Needed,
+}
+
+impl RedisWait {
+    /// Returns the `max_wait` of a command that runs at `now_ns`.
+    pub(super) fn to_max_wait(
+        self,
+        node: &Node,
+        backlog: CommandBacklog,
+        now_ns: u64,
+    ) -> Option<Duration> {
+        match self {
+            Self::Default => None,
+            Self::Given(wait) => Some(wait),
+            Self::Needed => Some(node.wait_needed().min(backlog.wait_left(now_ns))),
+        }
+    }
 }
 
 /// The context of one command.

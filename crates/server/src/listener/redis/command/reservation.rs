@@ -3,8 +3,6 @@
 //!
 //! The replies have the same field names as the HTTP responses.
 
-use std::time::Duration;
-
 use limiter::{Costs, Request, ReservationId, ReserveOptions, Reserved, Settled, Settlement};
 use wire::resp::RespWriter;
 
@@ -12,8 +10,8 @@ use super::check::{
     DECISION_FIELDS, milliseconds, parse_cost, parse_option, write_decision_fields,
 };
 use super::{
-    AfterReply, CommandContext, Execution, RedisErrorText, is_word, syntax_error, undecided_text,
-    unsigned,
+    AfterReply, CommandContext, Execution, RedisErrorText, RedisWait, is_word, syntax_error,
+    undecided_text, unsigned,
 };
 use crate::labels::ListenerKind;
 use crate::node::Node;
@@ -22,7 +20,7 @@ use crate::reservation::ReserveSubmission;
 /// The arguments of `RL.RESERVE`.
 pub(super) const RESERVE_USAGE: &str = "<key> <endpoint> [COST <n> [MIN <n>]] [UNIT <name> <n> \
                                         [MIN <n>]]... [ATTR <name> <value>]... [TTL <ms>] \
-                                        [MAXWAIT <ms>]";
+                                        [MAXWAIT <ms>|AUTO]";
 /// The arguments of `RL.COMMIT`.
 pub(super) const COMMIT_USAGE: &str = "<id> [COST <n>] [UNIT <name> <n>]...";
 /// The arguments of `RL.RELEASE`.
@@ -40,6 +38,7 @@ pub(super) fn reserve<'n>(call: &mut CommandContext<'_, 'n>) -> Execution<'n> {
     let requests = std::slice::from_ref(&request);
     let units = request.costs.iter().map(|(unit, _)| *unit);
     measured(node, |now_ns| {
+        let max_wait = max_wait.to_max_wait(node, call.session.backlog, now_ns);
         match node.reserve(now_ns, requests, &options, ListenerKind::Redis, max_wait) {
             Ok(ReserveSubmission::Decided(reserved)) => {
                 write_reserved(&mut call.reply(), node, now_ns, &reserved, units);
@@ -116,7 +115,7 @@ fn parse_id(argument: &[u8]) -> Result<ReservationId, RedisErrorText> {
 struct RedisReserve<'i> {
     request: Request<'i>,
     options: ReserveOptions<'i>,
-    max_wait: Option<Duration>,
+    max_wait: RedisWait,
 }
 
 impl<'i> RedisReserve<'i> {
@@ -124,7 +123,7 @@ impl<'i> RedisReserve<'i> {
         let (&[key, endpoint], mut rest) =
             arguments.split_first_chunk().expect("the table requires two arguments");
         let mut request = Request::check(endpoint, key);
-        let (mut options, mut max_wait) = (ReserveOptions::default(), None);
+        let (mut options, mut max_wait) = (ReserveOptions::default(), RedisWait::Default);
         while !rest.is_empty() {
             rest = match (parse_cost(rest, &mut request.costs)?, rest) {
                 (Some([option, minimum, after @ ..]), _) if is_word(option, "MIN") => {

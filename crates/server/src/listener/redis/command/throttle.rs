@@ -6,7 +6,7 @@
 use limiter::{DEFAULT_UNIT, Decision, Rate, Request, Terms, Verdict, Wait};
 use wire::resp::RespWriter;
 
-use super::{RedisCheck, RedisErrorText, unsigned};
+use super::{RedisCheck, RedisErrorText, RedisWait, unsigned};
 use crate::node::Node;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -49,7 +49,7 @@ pub(super) fn cl_throttle<'i>(
     let (max_burst, rate) = read(arguments, request)?;
     // In redis-cell, `max_burst` does not include the first request.
     request.terms = Some(Terms { rate, burst: max_burst.saturating_add(1) });
-    Ok(RedisCheck { max_wait: None, write: write_cl_throttle })
+    Ok(RedisCheck { max_wait: RedisWait::Default, write: write_cl_throttle })
 }
 
 fn write_cl_throttle(reply: &mut RespWriter<'_>, _: &Node, _: u64, decision: &Decision<'_>) {
@@ -74,7 +74,7 @@ pub(super) fn throttle<'i>(
         return Err("ERR max_burst is '0' and must be a whole number of at least 1".into());
     }
     request.terms = Some(Terms { rate, burst });
-    Ok(RedisCheck { max_wait: None, write: write_throttle })
+    Ok(RedisCheck { max_wait: RedisWait::Default, write: write_throttle })
 }
 
 fn write_throttle(reply: &mut RespWriter<'_>, _: &Node, _: u64, decision: &Decision<'_>) {
