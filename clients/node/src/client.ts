@@ -38,8 +38,10 @@ export interface ClientOptions {
    */
   address?: string | readonly string[] | undefined;
   /**
-   * How long to wait for the answer to a frame: 1 to 60,000, and 20 by default. A shorter time-out
-   * leaves more answers to the policy. A longer one delays callers while the node is silent.
+   * How long to wait for the answer to a frame: 1 to 60,000. A shorter time-out leaves more answers
+   * to the policy. A longer one delays callers while the node is silent.
+   *
+   * The default is 20, which a node extends while it waits for its peers. A given time-out is fixed.
    */
   timeoutMs?: number | undefined;
   /** The policy that answers when no node does. The default is `"allow"`. */
@@ -61,7 +63,8 @@ export class Client {
   #framesInFlight = 0;
 
   /** @throws {TypeError | RangeError} if an option is invalid. */
-  constructor({ address, timeoutMs = 20, onSilence = "allow" }: ClientOptions = {}) {
+  constructor(options: ClientOptions = {}) {
+    const { address, timeoutMs = 20, onSilence = "allow" } = options;
     if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX)) {
       throw new RangeError(`timeoutMs \`${timeoutMs}\` is invalid; give 1 to ${TIMEOUT_MS_MAX}`);
     }
@@ -71,10 +74,12 @@ export class Client {
       );
     }
     const addresses = parseAddresses(address ?? defaultAddress());
-    this.#connections = addresses.map((address) => new Connection(address, nowMs));
+    const halfUs = Math.floor(timeoutMs * 500);
+    const wait = options.timeoutMs === undefined ? "announced" : halfUs;
+    this.#connections = addresses.map((address) => new Connection(address, nowMs, wait));
     this.#failover = new Failover(this.#connections, nowMs, Math.random);
     this.#timeoutMs = timeoutMs;
-    this.#maxWaitUs = timeoutMs < 2 * NODE_MAX_WAIT_MS ? Math.floor(timeoutMs * 500) : null;
+    this.#maxWaitUs = timeoutMs < 2 * OLD_NODE_WAIT_MS ? halfUs : null;
     this.#onSilence = onSilence;
   }
 
@@ -279,8 +284,8 @@ function defaultAddress(): string {
 }
 
 const TIMEOUT_MS_MAX = 60_000;
-/** How long a node defers a check by default. */
-const NODE_MAX_WAIT_MS = 5;
+/** The wait of a node that ignores the request for the needed wait. */
+const OLD_NODE_WAIT_MS = 5;
 /** It bounds the memory of waiting calls while a node is slow. */
 const FRAMES_IN_FLIGHT_MAX = 1024;
 /** The longest backoff, after which the client tries the node again. */

@@ -7,6 +7,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { type Address, needsPadding } from "./address.js";
 import type { Channel, Outcome } from "./failover.js";
 import {
+  decodeNotice,
   decodeReply,
   ERROR_NEEDS_PADDING,
   ERROR_OVERLOADED,
@@ -14,7 +15,7 @@ import {
   type Reply,
   STATUS_STARTING,
 } from "./reply.js";
-import { type EncodedCheck, encodeFrame } from "./request.js";
+import { type EncodedCheck, encodeFrame, type NeededWait } from "./request.js";
 import { openTransport, type Transport } from "./transport.js";
 
 interface PendingFrame {
@@ -22,6 +23,7 @@ interface PendingFrame {
   isPadded: boolean;
   deadlineMs: number;
   isOverdue: boolean;
+  isExtended: boolean;
   /** It also keeps the process alive while the frame is in flight. */
   timer: NodeJS.Timeout;
   resolve: (outcome: Outcome) => void;
@@ -30,6 +32,7 @@ interface PendingFrame {
 export class Connection implements Channel {
   readonly #address: Address;
   readonly #nowMs: () => number;
+  readonly #wait: NeededWait;
   readonly #pending = new Map<bigint, PendingFrame>();
   #transport: Transport | undefined;
   #isOpen = false;
@@ -40,9 +43,10 @@ export class Connection implements Channel {
   /** When the first frame after the latest reply was sent. */
   #silentSinceMs: number | undefined;
 
-  constructor(address: Address, nowMs: () => number) {
+  constructor(address: Address, nowMs: () => number, wait: NeededWait) {
     this.#address = address;
     this.#nowMs = nowMs;
+    this.#wait = wait;
     this.#isPadded = needsPadding(address);
   }
 
@@ -58,7 +62,8 @@ export class Connection implements Channel {
       const id = this.#nextId++;
       const timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(timeoutMs));
       const deadlineMs = this.#nowMs() + timeoutMs;
-      const frame = { checks, isPadded: false, deadlineMs, isOverdue: false, timer, resolve };
+      const flags = { isPadded: false, isOverdue: false, isExtended: false };
+      const frame = { checks, deadlineMs, timer, resolve, ...flags };
       this.#pending.set(id, frame);
       if (this.#isOpen) this.#transmit(id, frame);
     });
@@ -99,6 +104,11 @@ export class Connection implements Channel {
     this.#silentSinceMs = undefined;
     const frame = this.#pending.get(id);
     if (frame === undefined) return;
+    const waitMs = decodeNotice(bytes);
+    if (waitMs !== null) {
+      this.#extend(id, frame, waitMs);
+      return;
+    }
     const reply = decodeReply(bytes);
     if (reply?.kind === "error" && reply.code === ERROR_NEEDS_PADDING && !frame.isPadded) {
       this.#isPadded = true;
@@ -106,6 +116,16 @@ export class Connection implements Channel {
     } else {
       this.#settle(id, outcomeOf(reply, frame.checks.length));
     }
+  }
+
+  /** Gives a deferred frame the wait that its node has announced, once. */
+  #extend(id: bigint, frame: PendingFrame, waitMs: number): void {
+    if (frame.isExtended) return;
+    frame.isExtended = true;
+    frame.isOverdue = false;
+    clearTimeout(frame.timer);
+    const leftMs = Math.max(frame.deadlineMs - this.#nowMs(), 0) + waitMs;
+    frame.timer = setTimeout(() => void this.#handleTimeout(id, frame), Math.ceil(leftMs));
   }
 
   /**
@@ -133,7 +153,7 @@ export class Connection implements Channel {
 
   #transmit(id: bigint, frame: PendingFrame): void {
     frame.isPadded = this.#isPadded;
-    this.#transport?.send(encodeFrame(id, frame.checks, frame.isPadded));
+    this.#transport?.send(encodeFrame(id, frame.checks, frame.isPadded, this.#wait));
   }
 
   #settle(id: bigint, outcome: Outcome): void {

@@ -10,7 +10,7 @@ export type Outcome = Reply | Silence;
 
 /** Sends frames to one address. */
 export interface Channel {
-  /** Resolves within the time-out, unless the event loop is blocked. Never rejects. */
+  /** Never rejects. Only a notice or a blocked event loop extends the time-out. */
   send(checks: readonly EncodedCheck[], timeoutMs: number): Promise<Outcome>;
 }
 

@@ -1,6 +1,6 @@
 // Decodes reply and error frames (docs/protocol.md). This module does no I/O.
 
-import { FRAME_BYTES_MAX, HEADER_BYTES, MAGIC, VERSION } from "./request.js";
+import { FRAME_BYTES_MAX, HEADER_BYTES, MAGIC, NOTICE_BYTES, VERSION } from "./request.js";
 import {
   type Answer,
   CheckError,
@@ -43,6 +43,14 @@ export function frameLength(bytes: Buffer): number | null {
 /** The id of a frame, or `null` if it has no header. */
 export function frameId(frame: Buffer): bigint | null {
   return frameLength(frame) === null ? null : frame.readBigUInt64LE(8);
+}
+
+/** If `frame` is a notice, returns the milliseconds that it adds to its request's time-out. */
+export function decodeNotice(frame: Buffer): number | null {
+  if (frame.length < NOTICE_BYTES || frame.readUInt8(3) !== KIND_NOTICE) return null;
+  if (frameLength(frame) !== frame.length) return null;
+  if (frame.readUInt8(2) !== VERSION || frame.readUInt16LE(16) !== 0) return null;
+  return Math.min(frame.readUInt32LE(HEADER_BYTES) / 1000, NOTICE_MS_MAX);
 }
 
 /** Decodes one whole frame. Returns `null` if it is malformed. */
@@ -202,6 +210,9 @@ function readWaitMs(frame: Buffer, at: number): number | null {
 
 const KIND_REPLY = 2;
 const KIND_ERROR = 3;
+const KIND_NOTICE = 4;
+/** No node defers a frame for longer. */
+const NOTICE_MS_MAX = 1000;
 const ERROR_VERSION = 2;
 const ERROR_BYTES = 24;
 const ANSWER_BYTES = 64;

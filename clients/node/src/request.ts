@@ -13,6 +13,7 @@ import {
 export const MAGIC = 0x4c52;
 export const VERSION = 1;
 export const HEADER_BYTES = 20;
+export const NOTICE_BYTES = 24;
 export const FRAME_BYTES_MAX = 65_507;
 
 /** A valid check in its wire form, with the parts that a local limit needs. */
@@ -25,6 +26,12 @@ export interface EncodedCheck {
   /** The space that the answer needs in a reply. */
   answerBytes: number;
 }
+
+/**
+ * How a frame asks for the wait that the cluster needs: up to a number of microseconds, or without
+ * a bound but with a notice that extends the time-out.
+ */
+export type NeededWait = number | "announced";
 
 /** What to do with a reservation. */
 export interface Settlement {
@@ -165,7 +172,8 @@ export function* pack(checks: readonly EncodedCheck[]): Generator<EncodedCheck[]
   let group: EncodedCheck[] = [];
   let bytes = 0;
   for (const check of checks) {
-    if (group.length === CHECKS_MAX || bytes + check.record.length > RECORD_BYTES_MAX) {
+    const isFull = bytes + check.record.length + TRAILER_BYTES > RECORD_BYTES_MAX;
+    if (group.length === CHECKS_MAX || (isFull && group.length > 0)) {
       yield group;
       group = [];
       bytes = 0;
@@ -176,15 +184,22 @@ export function* pack(checks: readonly EncodedCheck[]): Generator<EncodedCheck[]
   if (group.length > 0) yield group;
 }
 
-/** Encodes the frame for one group of {@link pack}. A padded frame is as long as its reply. */
+/**
+ * Encodes the frame for one group of {@link pack}. A padded frame is as long as its reply and its
+ * notice. A frame that has no room to ask for `wait` goes without it.
+ */
 export function encodeFrame(
   id: bigint,
   checks: readonly EncodedCheck[],
   isPadded: boolean,
+  wait?: NeededWait,
 ): Buffer {
   const recordsBytes = checks.reduce((sum, check) => sum + check.record.length, 0);
-  const answersBytes = isPadded ? checks.reduce((sum, check) => sum + check.answerBytes, 0) : 0;
-  const length = Math.min(HEADER_BYTES + Math.max(recordsBytes, answersBytes), FRAME_BYTES_MAX);
+  const hasTrailer = wait !== undefined && recordsBytes + TRAILER_BYTES <= RECORD_BYTES_MAX;
+  const noticeBytes = wait === "announced" ? NOTICE_BYTES : 0;
+  const answersBytes = isPadded ? checks.reduce((sum, it) => sum + it.answerBytes, noticeBytes) : 0;
+  const bodyBytes = Math.max(recordsBytes + (hasTrailer ? TRAILER_BYTES : 0), answersBytes);
+  const length = Math.min(HEADER_BYTES + bodyBytes, FRAME_BYTES_MAX);
 
   const frame = Buffer.allocUnsafe(length);
   let at = frame.writeUInt16LE(MAGIC);
@@ -195,6 +210,10 @@ export function encodeFrame(
   at = frame.writeUInt16LE(0, at);
   at = frame.writeUInt16LE(checks.length, at);
   for (const { record } of checks) at = writeBytes(frame, record, at);
+  if (hasTrailer) {
+    at = frame.writeUInt32LE(TRAILER_MAGIC, at);
+    at = frame.writeUInt32LE(wait === "announced" ? 0xffff_ffff : wait, at);
+  }
   return frame.fill(0, at);
 }
 
@@ -258,6 +277,9 @@ const OPERATIONS: readonly Operation[] = ["check", "peek", "debit", "refund"];
 const RESERVE = 5;
 const SETTLEMENTS = { commit: 6, release: 7, renew: 8 };
 const HEADERS_TAIL = "H";
+/** The letters `WAIT`. */
+const TRAILER_MAGIC = 0x5449_4157;
+const TRAILER_BYTES = 8;
 const KIND_REQUEST = 1;
 const FIXED_BYTES = 14;
 const RECORD_BYTES_MAX = FRAME_BYTES_MAX - HEADER_BYTES;

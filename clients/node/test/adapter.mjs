@@ -7,7 +7,7 @@ import { CheckError, Client, LocalLimit } from "rlnode";
 /**
  * @typedef {object} Settings
  * @property {string[]} addresses
- * @property {number} timeout_ms
+ * @property {number} [timeout_ms]
  * @property {"allow" | "deny" | { count: number, period_ms: number }} on_silence
  *
  * @typedef {object} Call

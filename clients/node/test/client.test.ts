@@ -38,6 +38,17 @@ const summary = (result: Answer | CheckError) =>
   result instanceof CheckError ? result.code : (result.silence ?? result.limitName);
 
 for (const transport of ["udp", "unix"] as const) {
+  test(`${transport}: a notice extends the default time-out`, async (t) => {
+    const { node, client } = await setUp(t, transport, { timeoutMs: undefined });
+    node.handleFrame = (frame) => frame.send(frame.notice(200_000));
+    // A busy machine may delay a notice beyond the default time-out.
+    await until(async () => {
+      const startMs = performance.now();
+      const answer = await client.check("a");
+      return answer.silence === "timed_out" && performance.now() - startMs >= 200;
+    });
+  });
+
   test(`${transport}: sends each operation`, async (t) => {
     const { node, client } = await setUp(t, transport);
     for (const op of ["check", "peek", "debit", "refund"] as const) {
@@ -185,7 +196,7 @@ test("pads after the node asks for it, and resends only once", async (t) => {
   await assert.rejects(client.check("a"), { code: "rejected" });
   assert.deepEqual(
     node.frames.map(({ length }) => length),
-    [35, 213, 213],
+    [43, 213, 213],
   );
 });
 

@@ -29,6 +29,8 @@ export interface SeenFrame {
   reply(answers: FakeAnswer[]): Buffer;
   /** Encodes an error frame for this frame. */
   error(code: number): Buffer;
+  /** Encodes the notice that this frame is deferred. */
+  notice(waitUs: number): Buffer;
   send(bytes: Buffer): void;
 }
 
@@ -147,6 +149,11 @@ export class FakeNode {
       length: bytes.length,
       checks,
       reply: (answers) => withHeader(2, answers.length, answers.map(encodeAnswer)),
+      notice: (waitUs) => {
+        const wait = Buffer.alloc(4);
+        wait.writeUInt32LE(waitUs);
+        return withHeader(4, 0, [wait]);
+      },
       error: (code) => withHeader(3, 0, [Buffer.from([code, 0, 2, 3])]),
       send,
     };

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._address import parse_addresses
 from ._channel import Channel, resolve
-from ._codec import MalformedError, decode_id, encode_check, encode_settlement
-from ._core import DEFAULT_TIMEOUT_S, Core, Exchange, Route, Steps
+from ._codec import MalformedError, decode_id, decode_notice, encode_check, encode_settlement
+from ._core import Core, Exchange, Route, Steps
 from ._local import OnSilence
 from ._model import Answer, BusyError, Check, CheckOptions, Cost, Error, Settled, Silence
 from ._reservation import AsyncReservation
@@ -46,7 +46,7 @@ class AsyncClient:
         self,
         addresses: str | Sequence[str] | None = None,
         *,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        timeout_s: float | None = None,
         on_silence: OnSilence = "allow",
     ) -> None:
         self._core = Core(parse_addresses(addresses), timeout_s, on_silence)
@@ -243,6 +243,8 @@ class _Link:
         self._fd = channel.socket.fileno()
         self._waiting: dict[int, asyncio.Future[bytes | Silence]] = {}
         self._timers: dict[int, asyncio.TimerHandle] = {}
+        # The seconds that notices have added to the time-outs.
+        self._extensions: dict[int, float] = {}
         # The frames that wait for room in the socket, and the rest of a frame that is partly sent.
         self._unsent: dict[int, bytes] = {}
         self._rest = b""
@@ -306,7 +308,7 @@ class _Link:
         try:
             for _ in range(2 * FRAMES_IN_FLIGHT_MAX):
                 for frame in self._channel.receive():
-                    self._finish(decode_id(frame), frame)
+                    self._handle_frame(frame)
                 if not self._waiting:
                     return
         except BlockingIOError:
@@ -316,23 +318,33 @@ class _Link:
         except MalformedError:
             self._close("garbled")
 
+    def _handle_frame(self, frame: bytes) -> None:
+        frame_id = decode_id(frame)
+        if (wait_s := decode_notice(frame)) is None:
+            self._finish(frame_id, frame)
+        elif frame_id in self._waiting:
+            self._extensions[frame_id] = wait_s
+
     def _expire(self, frame_id: int, deadline: float) -> None:
-        # A loop that caches its clock, such as uvloop, can fire early after it was blocked.
-        if (left_s := deadline - time.monotonic()) > 0:
+        now = time.monotonic()
+        # A blocked loop can run this timer before it sees a reply or a notice that came in time.
+        self._read()
+        if frame_id not in self._waiting:
+            return
+        # A loop that caches its clock, such as uvloop, can also fire early after it was blocked.
+        if (left_s := deadline + self._extensions.get(frame_id, 0) - now) > 0:
             self._timers[frame_id] = self._loop.call_later(left_s, self._expire, frame_id, deadline)
             return
-        # A blocked loop can run this timer before it sees a reply that came in time.
-        self._read()
-        if frame_id in self._waiting:
-            self._finish(frame_id, "timed_out")
-            # The next call reconnects, and so finds a node whose name or socket has moved.
-            self.retire()
+        self._finish(frame_id, "timed_out")
+        # The next call reconnects, and so finds a node whose name or socket has moved.
+        self.retire()
 
     def _finish(self, frame_id: int, outcome: bytes | Silence) -> None:
         """Ends a call, unless it has ended already."""
         if (reply := self._waiting.pop(frame_id, None)) is None:
             return
         self._timers.pop(frame_id).cancel()
+        self._extensions.pop(frame_id, None)
         self._unsent.pop(frame_id, None)
         if not reply.done() and not self._loop.is_closed():
             reply.set_result(outcome)

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._address import parse_addresses
 from ._channel import Channel, resolve
-from ._codec import MalformedError, decode_id, encode_settlement
-from ._core import DEFAULT_TIMEOUT_S, Core, Exchange, Route, Steps
+from ._codec import MalformedError, decode_id, decode_notice, encode_settlement
+from ._core import Core, Exchange, Route, Steps
 from ._local import OnSilence
 from ._model import Answer, Check, CheckOptions, Cost, Error, Settled, Silence
 from ._reservation import Reservation
@@ -37,7 +37,8 @@ class Client:
     Args:
         addresses: One address, or up to 16 in order of preference. The default is `RLNODE_ADDR`,
             or else `127.0.0.1:7400`.
-        timeout_s: The wait for each frame: above 0 and at most 60 seconds.
+        timeout_s: The wait for each frame: above 0 and at most 60 seconds. The default is 20 ms,
+            which a node extends while it waits for its peers. A given time-out is fixed.
         on_silence: The answer if no node gives one: "allow", "deny" or a `LocalLimit`.
 
     Raises:
@@ -48,7 +49,7 @@ class Client:
         self,
         addresses: str | Sequence[str] | None = None,
         *,
-        timeout_s: float = DEFAULT_TIMEOUT_S,
+        timeout_s: float | None = None,
         on_silence: OnSilence = "allow",
     ) -> None:
         self._new_core = partial(Core, parse_addresses(addresses), timeout_s, on_silence)
@@ -239,12 +240,17 @@ def _receive(channel: Channel, frame_id: int, deadline: float) -> bytes | Silenc
     """Waits for a reply. It reads once after the deadline, in case this thread was stalled."""
     poller = select.poll()
     poller.register(channel.socket, select.POLLIN)
+    extension_s = 0.0
     while True:
-        left_s = max(deadline - time.monotonic(), 0)
+        left_s = max(deadline + extension_s - time.monotonic(), 0)
         if poller.poll(left_s * 1000):
             with suppress(BlockingIOError):
                 for frame in channel.receive():
-                    if decode_id(frame) == frame_id:
+                    if decode_id(frame) != frame_id:
+                        continue
+                    if (wait_s := decode_notice(frame)) is None:
                         return frame
+                    if not extension_s:
+                        extension_s = left_s = wait_s
         if not left_s:
             return "timed_out"

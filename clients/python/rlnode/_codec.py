@@ -36,13 +36,18 @@ ANSWER_BYTES_MAX = 193
 """The longest reply record without details and header values."""
 GRANT_BYTES_MAX = 53
 """What an allowed reserve adds to its answer."""
+TRAILER = struct.Struct("<4sI")
+"""What follows the records of a frame that asks for the wait that the cluster needs."""
+NOTICE_BYTES = 24
 
 ERROR_TOO_SHORT = 6
 ERROR_OVERLOADED = 7
 STATUS_STARTING = 8
 
 _MAGIC, _VERSION = b"RL", 1
-_REQUEST, _REPLY, _ERROR = 1, 2, 3
+_REQUEST, _REPLY, _ERROR, _NOTICE = 1, 2, 3, 4
+_NO_BOUND = 0xFFFF_FFFF
+_NOTICE_US_MAX = 1_000_000
 _RESERVE = 5
 _HAS_GRANT, _IS_SETTLED = 4, 8
 _ALL_ONES = 2**64 - 1
@@ -207,9 +212,19 @@ def _too_large(size: int) -> InvalidCheckError:
     return UnfitRequestError(f"the check needs {size} bytes, but only {RECORDS_BYTES_MAX} fit")
 
 
-def encode_request(frame_id: int, records: Sequence[bytes], size_min: int = 0) -> bytes:
-    """Joins records that fit in one frame, and pads the frame to `size_min` bytes."""
-    body = b"".join(records).ljust(size_min - HEADER.size, b"\0")
+def encode_trailer(bound_us: int | None) -> bytes:
+    """Asks for the wait that the cluster needs. Without a bound, the node announces that wait."""
+    return TRAILER.pack(b"WAIT", _NO_BOUND if bound_us is None else bound_us)
+
+
+def encode_request(
+    frame_id: int, records: Sequence[bytes], size_min: int = 0, trailer: bytes = b""
+) -> bytes:
+    """Joins records that fit in one frame, adds `trailer` if it fits, and pads to `size_min`."""
+    body = b"".join(records)
+    if len(body) + len(trailer) <= RECORDS_BYTES_MAX:
+        body += trailer
+    body = body.ljust(size_min - HEADER.size, b"\0")
     size = HEADER.size + len(body)
     return HEADER.pack(_MAGIC, _VERSION, _REQUEST, size, frame_id, 0, len(records)) + body
 
@@ -245,6 +260,17 @@ def split_stream(data: bytes) -> tuple[list[bytes], bytes]:
 def decode_id(frame: bytes) -> int:
     """The id in the header of `frame`, even if the rest is malformed."""
     return int.from_bytes(frame[8:16], "little")
+
+
+def decode_notice(frame: bytes) -> float | None:
+    """If `frame` is a notice, returns the seconds that it adds to its request's time-out."""
+    if len(frame) < NOTICE_BYTES or frame[3] != _NOTICE:
+        return None
+    magic, version, _, size, _, flags, _ = HEADER.unpack_from(frame)
+    if (magic, version, size, flags) != (_MAGIC, _VERSION, len(frame), 0):
+        return None
+    wait_us = int.from_bytes(frame[HEADER.size : NOTICE_BYTES], "little")
+    return min(wait_us, _NOTICE_US_MAX) / 1e6
 
 
 def decode_reply(frame: bytes, decode: Decoder[_R]) -> list[_R | int] | Rejection:

@@ -29,10 +29,11 @@ from ._model import (
     Silence,
 )
 
-# A node defers a check for 5 ms at most. The rest covers scheduling delays on a busy host.
+# A node answers or announces a wait at once. This covers scheduling delays on a busy host.
 DEFAULT_TIMEOUT_S = 0.02
 _TIMEOUT_S_MAX = 60
-_NODE_WAIT_NS = 5_000_000
+# The wait of a node that ignores the trailer.
+_OLD_NODE_WAIT_NS = 5_000_000
 _BACKOFF_NS_MIN, _BACKOFF_NS_MAX = 10_000_000, NS_PER_S
 # The least pause before each repeat of a settlement. Each outlasts the backoff that the attempts
 # before it can have caused.
@@ -99,7 +100,10 @@ class Route:
 
 @dataclass(slots=True)
 class Exchange:
-    """An order to send `frame` once, and to wait `wait_s` seconds for the reply with its id."""
+    """An order to send `frame` once, and to wait `wait_s` seconds for the reply with its id.
+
+    A notice with that id extends the wait once.
+    """
 
     route: Route
     frame_id: int
@@ -130,11 +134,14 @@ class Core:
     def __init__(
         self,
         addresses: Sequence[Address],
-        timeout_s: float,
+        timeout_s: float | None,
         on_silence: OnSilence,
         clock_ns: Callable[[], int] = time.monotonic_ns,
         seed: int | None = None,
     ) -> None:
+        is_fixed = timeout_s is not None
+        if timeout_s is None:
+            timeout_s = DEFAULT_TIMEOUT_S
         if not 0 < timeout_s <= _TIMEOUT_S_MAX:
             raise ValueError(
                 f"the time-out `{timeout_s}` is out of range;"
@@ -144,7 +151,9 @@ class Core:
         self.routes = [Route(address, rng) for address in addresses]
         self._timeout_ns = round(timeout_s * NS_PER_S)
         half_ns = self._timeout_ns // 2
-        self._max_wait_us = half_ns // 1000 if half_ns < _NODE_WAIT_NS else codec.DEFAULT_WAIT
+        self._max_wait_us = half_ns // 1000 if half_ns < _OLD_NODE_WAIT_NS else codec.DEFAULT_WAIT
+        self._trailer = codec.encode_trailer(half_ns // 1000 if is_fixed else None)
+        self._notice_bytes = 0 if is_fixed else codec.NOTICE_BYTES
         self._fallback = Fallback(on_silence)
         self._clock_ns = clock_ns
         # A random start keeps a reused UDP port from matching the replies to another client.
@@ -205,9 +214,9 @@ class Core:
     def _pack(self, valid: Iterable[tuple[Check, bytes]]) -> Iterator[_Frame[Answer]]:
         frame, size = _Frame([], [], self._timeout_ns, codec.decode_answer), 0
         for check, record in valid:
-            if (
+            if frame.checks and (
                 len(frame.checks) == codec.CHECKS_MAX
-                or size + len(record) > codec.RECORDS_BYTES_MAX
+                or size + len(record) + codec.TRAILER.size > codec.RECORDS_BYTES_MAX
             ):
                 yield frame
                 frame, size = _Frame([], [], self._timeout_ns, codec.decode_answer), 0
@@ -264,8 +273,9 @@ class Core:
     def _send(self, route: Route, frame: _Frame[_T]) -> Steps[_Outcome[_T]]:
         """Exchanges the frame with one node, and records the node's health."""
         is_padded, epoch, frame_id = route.is_padded, route.epoch, next(self._ids)
-        size_min = codec.padded_size(frame.checks, frame.extra_bytes) if is_padded else 0
-        request = codec.encode_request(frame_id, frame.records, size_min)
+        extra_bytes = frame.extra_bytes + self._notice_bytes
+        size_min = codec.padded_size(frame.checks, extra_bytes) if is_padded else 0
+        request = codec.encode_request(frame_id, frame.records, size_min, self._trailer)
         started_ns = self._clock_ns()
         reply = yield Exchange(route, frame_id, request, frame.left_ns / NS_PER_S)
         now_ns = self._clock_ns()

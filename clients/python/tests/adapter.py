@@ -107,7 +107,9 @@ def main(style: str, text: str) -> None:
     policy = settings["on_silence"]
     if isinstance(policy, dict):
         policy = LocalLimit(policy["count"], policy["period_ms"] / 1000)
-    options: Json = {"timeout_s": settings["timeout_ms"] / 1000, "on_silence": policy}
+    options: Json = {"on_silence": policy}
+    if "timeout_ms" in settings:
+        options["timeout_s"] = settings["timeout_ms"] / 1000
     if style == "blocking":
         serve_blocking(Client(settings["addresses"], **options))
     elif style == "asyncio":

@@ -39,6 +39,7 @@ class Request:
     id: int
     size: int
     records: list[Record]
+    trailer: bytes = b""
 
     @classmethod
     def parse(cls, frame: bytes) -> "Request":
@@ -49,11 +50,14 @@ class Request:
             length = int.from_bytes(rest[:2], "little")
             records.append(parse_record(rest[:length]))
             rest = rest[length:]
-        return cls(frame_id, size, records)
+        return cls(frame_id, size, records, rest[:8])
 
     def reply(self, *answers: bytes) -> bytes:
         body = b"".join(answers)
         return HEADER.pack(b"RL", 1, 2, HEADER.size + len(body), self.id, 0, len(answers)) + body
+
+    def notice(self, wait_us: int) -> bytes:
+        return HEADER.pack(b"RL", 1, 4, 24, self.id, 0, 0) + struct.pack("<I", wait_us)
 
     def error(self, code: int) -> bytes:
         return HEADER.pack(b"RL", 1, 3, 24, self.id, 0, 0) + struct.pack("<HBB", code, 1, 1)

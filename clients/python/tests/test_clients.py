@@ -5,6 +5,7 @@ import os
 import select
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -28,7 +29,7 @@ Connect = Callable[..., Any]
 def connect(request: pytest.FixtureRequest, node: FakeNode) -> Iterator[Connect]:
     with ExitStack() as stack:
 
-        def connect(addresses: Any = None, timeout_s: float = PATIENCE_S) -> Any:
+        def connect(addresses: Any = None, timeout_s: float | None = PATIENCE_S) -> Any:
             if request.param == "blocking":
                 return stack.enter_context(Client(addresses, timeout_s=timeout_s))
             loop = asyncio.new_event_loop()
@@ -298,3 +299,22 @@ def test_one_client_serves_successive_loops(node: FakeNode) -> None:
     client = AsyncClient(timeout_s=PATIENCE_S)
     assert [asyncio.run(client.check("a")).remaining for _ in range(2)] == [1, 0]
     asyncio.run(client.aclose())
+
+
+@every_transport
+def test_a_notice_extends_the_default_time_out(node: FakeNode, connect: Connect) -> None:
+    node.respond = lambda request: [request.notice(200_000)]
+
+    def is_extended() -> bool:
+        client, started = connect(timeout_s=None), time.monotonic()
+        assert client.check("a").silence == "timed_out"
+        return time.monotonic() - started >= 0.2
+
+    # A busy machine may delay a notice beyond the default time-out.
+    assert any(is_extended() for _ in range(20))
+    assert node.requests[0].trailer == b"WAIT\xff\xff\xff\xff"
+
+
+def test_a_given_time_out_bounds_the_wait(node: FakeNode, connect: Connect) -> None:
+    assert connect(timeout_s=20).check("a").allowed
+    assert node.requests[0].trailer == b"WAIT" + (10_000_000).to_bytes(4, "little")

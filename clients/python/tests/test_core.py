@@ -161,7 +161,7 @@ def test_rejected_frame_is_an_error_and_not_a_silence() -> None:
 def test_pads_once_the_node_demands_it() -> None:
     world = World(lambda request: request.error(6) if request.size < 213 else healthy(request))
     assert [world.check().silence for _ in range(2)] == [None, None]
-    assert [request.size for request in world.requests] == [35, 213, 213]
+    assert [request.size for request in world.requests] == [43, 213, 213]
     with pytest.raises(RejectedError, match="error 6"):
         World(lambda request: request.error(6)).check()
 

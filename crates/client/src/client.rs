@@ -153,7 +153,8 @@ impl Client {
     /// Retries `request` until it is allowed, waiting `retry_after` plus jitter after each denial.
     ///
     /// Returns the last denial if the wait would outlast `within`, if no wait helps, or if a silent
-    /// node may have spent the cost. The last check may overrun `within` by the time-out.
+    /// node may have spent the cost. The last check may overrun `within` by the time-out,
+    /// and by the time for which the node defers it.
     ///
     /// # Errors
     /// See [`Error`]; nothing was spent.

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::answer::Silence;
 use crate::clock;
-use crate::packing::FrameOutcome;
+use crate::packing::{FrameOutcome, read_notice};
 use crate::pending::PendingFrames;
 use crate::reconnect::Reconnect;
 use crate::transport::AsyncConnection;
@@ -135,8 +135,14 @@ impl ClientDriver {
         for _ in 0..CONSECUTIVE_IO_MAX {
             let Some(inbound) = connection.receive()? else { return Ok(()) };
             while let Some(frame) = inbound.next_frame().map_err(to_io)? {
-                let outcome = FrameOutcome::read(frame);
-                if self.pending.lock().handle_reply(wire::frame_id(frame), outcome) {
+                let id = wire::frame_id(frame);
+                let is_answer = if let Some(wait) = read_notice(frame) {
+                    self.pending.lock().handle_notice(id, wait)
+                } else {
+                    let outcome = FrameOutcome::read(frame);
+                    self.pending.lock().handle_reply(id, outcome)
+                };
+                if is_answer {
                     self.reconnect.handle_answer();
                 }
             }

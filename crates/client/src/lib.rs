@@ -3,8 +3,8 @@
 //!
 //! [`Client`] runs on tokio, is cheap to clone, and multiplexes many checks on one socket.
 //! [`blocking::Client`] serves one thread and needs no runtime. Both use the local frame over UDP,
-//! unix stream or unix seqpacket sockets. Both return within the time-out, even if the node is
-//! silent. The crate evaluates no limits itself, except those of [`OnSilence::Local`].
+//! unix stream or unix seqpacket sockets. Both return within the time-out if the node is silent.
+//! The crate evaluates no limits itself, except those of [`OnSilence::Local`].
 
 pub mod address;
 mod addresses;

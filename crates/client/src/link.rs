@@ -96,20 +96,16 @@ impl AsyncLink {
                 return FrameOutcome::Failed(Error::Closed);
             }
         }
-        let started_ns = clock::now_ns();
-        let mut outcome = tokio::time::timeout(timeout, &mut guard.outcome).await;
-        // A late timer means that this process stalled. The reply may then be waiting in the socket.
-        if outcome.is_err() {
-            let late = Duration::from_nanos(clock::now_ns() - started_ns).saturating_sub(timeout);
-            if late > TIMER_PRECISION {
-                outcome = tokio::time::timeout(late.min(timeout), &mut guard.outcome).await;
-            }
+        if let Some(outcome) = guard.outcome_within(timeout).await {
+            return outcome;
         }
-        match outcome {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => FrameOutcome::Silent(Silence::Lost(io::ErrorKind::BrokenPipe)),
-            Err(_) => FrameOutcome::Silent(Silence::TimedOut),
-        }
+        // The reply may have arrived just now, and has then removed the extension.
+        let extension = self.pending.lock().extension(guard.id);
+        let outcome = match extension {
+            Some(extension) => guard.outcome_within(extension).await,
+            None => guard.outcome.try_recv().ok(),
+        };
+        outcome.unwrap_or(FrameOutcome::Silent(Silence::TimedOut))
     }
 }
 
@@ -125,6 +121,21 @@ impl<'c> PendingGuard<'c> {
     fn admit(pending: &'c Mutex<PendingFrames>) -> Option<Self> {
         let (id, outcome) = pending.lock().admit()?;
         Some(Self { pending, id, outcome })
+    }
+
+    /// Returns `None` if the frame has no outcome after `timeout`.
+    async fn outcome_within(&mut self, timeout: Duration) -> Option<FrameOutcome> {
+        let started_ns = clock::now_ns();
+        let mut outcome = tokio::time::timeout(timeout, &mut self.outcome).await;
+        // A late timer means that this process stalled. The reply may then be waiting in the socket.
+        if outcome.is_err() {
+            let late = Duration::from_nanos(clock::now_ns() - started_ns).saturating_sub(timeout);
+            if late > TIMER_PRECISION {
+                outcome = tokio::time::timeout(late.min(timeout), &mut self.outcome).await;
+            }
+        }
+        let lost = FrameOutcome::Silent(Silence::Lost(io::ErrorKind::BrokenPipe));
+        outcome.ok().map(|received| received.unwrap_or(lost))
     }
 }
 

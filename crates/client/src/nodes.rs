@@ -33,7 +33,7 @@ impl AsyncNodes {
         addresses: &Addresses,
         options: &Options,
     ) -> Result<(Arc<Self>, SettlementBacklog, JoinHandle<()>), OptionsError> {
-        let style = FrameStyle::new(options.max_wait_us()?);
+        let style = options.to_frame_style()?;
         let &Options { timeout, reconnect, .. } = options;
         let (backlog, worker) = SettlementBacklog::new();
         let link = |it: &Address| AsyncLink::new(it.clone(), reconnect, backlog.handle().clone());

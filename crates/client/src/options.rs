@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use limiter::{Limit, Limiter, Plan, PlanError, Quota, StoreConfig, Unmatched};
 use rustix::rand::{GetRandomFlags, getrandom};
+use wire::NeededWait;
 
 use crate::Backoff;
+use crate::packing::FrameStyle;
 
 /// The default time-out of a frame.
 ///
-/// A node defers a check for at most [`NODE_MAX_WAIT`] and needs about 50 us more. The rest of the
+/// A node needs about 50 us to answer, or to announce that it defers the frame. The rest of the
 /// 20 ms covers scheduling delays on a busy host. The total is still short compared with the
 /// request that waits for the answer.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_millis(20);
 /// The longest time-out. A fallback serves a caller better than a longer wait.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// How long a node may defer a check by default.
+/// How long a node of release 0.2 defers a check by default. Later nodes follow the round trip.
 pub const NODE_MAX_WAIT: Duration = Duration::from_millis(5);
 
 /// The default reconnect backoff. It finds a restarted node quickly, and slows to delays of up to a
@@ -34,10 +36,12 @@ pub struct Options {
     ///
     /// A shorter time-out causes more fallback answers. A longer one delays callers while the node
     /// is silent. A batch stops at the first frame that times out.
+    ///
+    /// If this and `max_wait` have their defaults, a node that defers a frame extends its time-out
+    /// by the wait that the cluster needs, at most a second. Otherwise the time-out is fixed.
     pub timeout: Duration,
     /// How long the node may defer a check while it waits for its peers. Zero disables deferring.
-    /// `None`, the default, means the node's [`NODE_MAX_WAIT`], or half the time-out if that is
-    /// less.
+    /// `None`, the default, means the wait that the cluster needs, up to half of a fixed time-out.
     pub max_wait: Option<Duration>,
     /// How to answer when the node does not. The default is [`OnSilence::Open`].
     pub on_silence: OnSilence,
@@ -62,24 +66,28 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Returns the `max_wait` field for each check. `None` means the node's default.
+    /// Returns how the client's frames state their wait.
     ///
     /// # Errors
     /// Fails if the options are out of range or inconsistent.
-    pub(crate) fn max_wait_us(&self) -> Result<Option<u32>, OptionsError> {
-        if self.timeout.is_zero() || self.timeout > TIMEOUT_MAX {
-            return Err(OptionsError::Timeout(self.timeout));
+    pub(crate) fn to_frame_style(&self) -> Result<FrameStyle, OptionsError> {
+        let &Self { timeout, max_wait, .. } = self;
+        if timeout.is_zero() || timeout > TIMEOUT_MAX {
+            return Err(OptionsError::Timeout(timeout));
         }
-        let max_wait = match self.max_wait {
-            Some(max_wait) if max_wait >= self.timeout => {
-                return Err(OptionsError::MaxWait { max_wait, timeout: self.timeout });
-            }
-            Some(max_wait) => max_wait,
-            None if self.timeout / 2 >= NODE_MAX_WAIT => return Ok(None),
-            None => self.timeout / 2,
-        };
         // 32 bits of microseconds cover 71 times `TIMEOUT_MAX`.
-        Ok(Some(u32::try_from(max_wait.as_micros()).expect("the wait is below `TIMEOUT_MAX`")))
+        let to_us = |wait: Duration| u32::try_from(wait.as_micros()).expect("a bounded wait");
+        let (max_wait_us, needed_wait) = match max_wait {
+            Some(max_wait) if max_wait >= timeout => {
+                return Err(OptionsError::MaxWait { max_wait, timeout });
+            }
+            Some(max_wait) => (Some(to_us(max_wait)), None),
+            None if timeout == DEFAULT_TIMEOUT => (None, Some(NeededWait::Announced)),
+            // An older node ignores `NeededWait`, and its default would be too long.
+            None if timeout / 2 < NODE_MAX_WAIT => (Some(to_us(timeout / 2)), None),
+            None => (None, Some(NeededWait::AtMost(to_us(timeout / 2)))),
+        };
+        Ok(FrameStyle { needed_wait, ..FrameStyle::new(max_wait_us) })
     }
 }
 
@@ -156,15 +164,21 @@ mod tests {
 
     fn max_wait_us(timeout: Duration, max_wait: Option<Duration>) -> Result<Option<u32>, String> {
         let options = Options { timeout, max_wait, ..Options::default() };
-        options.max_wait_us().map_err(|error| error.to_string())
+        options.to_frame_style().map(|style| style.max_wait_us).map_err(|error| error.to_string())
     }
 
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn default_options_leave_the_wait_to_the_node() {
-        assert_eq!(Options::default().max_wait_us(), Ok(None));
-        assert!(DEFAULT_TIMEOUT > NODE_MAX_WAIT);
+    fn only_default_options_let_the_node_extend_the_time_out() {
+        let needed_wait = |timeout, max_wait| {
+            let style = Options { timeout, max_wait, ..Options::default() }.to_frame_style();
+            style.expect("valid options").needed_wait
+        };
+        assert_eq!(max_wait_us(DEFAULT_TIMEOUT, None), Ok(None));
+        assert_eq!(needed_wait(DEFAULT_TIMEOUT, None), Some(NeededWait::Announced));
+        assert_eq!(needed_wait(MS * 50, None), Some(NeededWait::AtMost(25_000)));
+        assert_eq!(needed_wait(DEFAULT_TIMEOUT, Some(MS * 10)), None);
     }
 
     #[test]
@@ -187,8 +201,8 @@ mod tests {
     fn time_out_of_zero_or_above_the_bound_is_refused() {
         for timeout in [Duration::ZERO, TIMEOUT_MAX + Duration::from_nanos(1)] {
             assert_eq!(
-                Options { timeout, ..Options::default() }.max_wait_us(),
-                Err(OptionsError::Timeout(timeout))
+                Options { timeout, ..Options::default() }.to_frame_style().err(),
+                Some(OptionsError::Timeout(timeout))
             );
         }
         assert_eq!(max_wait_us(TIMEOUT_MAX, None), Ok(None));

@@ -2,10 +2,14 @@
 
 use std::borrow::Cow;
 use std::slice;
+use std::time::Duration;
 
 use limiter::{Op, Request, Reservation, ReservationId, ReserveOptions, Settled, Settlement};
 use wire::ratelimit::RateLimitFields;
-use wire::{DecodedAnswer, ErrorCode, FrameError, RequestWriter, ServerFrame, Status, WriteError};
+use wire::{
+    DecodedAnswer, ErrorCode, FrameError, NeededWait, RequestWriter, ServerFrame, Status,
+    WriteError,
+};
 
 use crate::answer::{Answer, Silence};
 use crate::error::Error;
@@ -15,6 +19,8 @@ use crate::fallback::Fallback;
 pub(crate) struct FrameStyle {
     /// How long the node may defer each check. `None` means the node's default.
     pub(crate) max_wait_us: Option<u32>,
+    /// How to ask for the wait that the cluster needs.
+    pub(crate) needed_wait: Option<NeededWait>,
     /// Whether to pad the frame to the size of its longest reply.
     pub(crate) is_padded: bool,
     /// Whether to request the values of the `RateLimit` headers.
@@ -23,7 +29,7 @@ pub(crate) struct FrameStyle {
 
 impl FrameStyle {
     pub(crate) fn new(max_wait_us: Option<u32>) -> Self {
-        Self { max_wait_us, is_padded: false, wants_headers: false }
+        Self { max_wait_us, needed_wait: None, is_padded: false, wants_headers: false }
     }
 }
 
@@ -55,6 +61,7 @@ impl PackedRequests {
     ) -> Self {
         let mut frame = RequestWriter::new(out, id);
         frame.want_headers(style.wants_headers);
+        frame.want_wait(style.needed_wait);
         let taken = match content {
             CallContent::Checks(requests) => {
                 take(requests, |request| frame.check(request, style.max_wait_us))
@@ -147,6 +154,13 @@ pub(crate) fn request_as<'r, 'a>(op: Op, request: &'r Request<'a>) -> Cow<'r, Re
     if request.op == op { Cow::Borrowed(request) } else { Cow::Owned(request.clone().with_op(op)) }
 }
 
+/// If `frame` is a notice, returns the time that it adds to the time-out of the deferred frame.
+pub(crate) fn read_notice(frame: &[u8]) -> Option<Duration> {
+    /// No node defers a frame for longer.
+    const EXTENSION_MAX: Duration = Duration::from_secs(1);
+    wire::decode_notice(frame).map(|us| Duration::from_micros(us.into()).min(EXTENSION_MAX))
+}
+
 /// The result of sending one frame.
 #[derive(Debug)]
 pub(crate) enum FrameOutcome {
@@ -231,8 +245,12 @@ mod tests {
     use std::time::Duration;
     use wire::RequestFrame;
 
-    const STYLE: FrameStyle =
-        FrameStyle { max_wait_us: Some(2_500), is_padded: false, wants_headers: false };
+    const STYLE: FrameStyle = FrameStyle {
+        max_wait_us: Some(2_500),
+        needed_wait: None,
+        is_padded: false,
+        wants_headers: false,
+    };
 
     fn taken(requests: &[Request<'_>]) -> Vec<Result<(), Error>> {
         PackedRequests::write(&mut Vec::new(), 1, Checks(requests), STYLE).taken

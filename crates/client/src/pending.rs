@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use wire::FrameError;
@@ -85,6 +86,8 @@ struct PendingFrame {
     outcome: oneshot::Sender<FrameOutcome>,
     /// Whether a connection accepted the frame, so that the node may have received it.
     is_sent: bool,
+    /// The time that a notice has added to its time-out.
+    extension: Option<Duration>,
 }
 
 impl PendingFrames {
@@ -106,7 +109,7 @@ impl PendingFrames {
         }
         let id = self.ids.issue();
         let (outcome, receiver) = oneshot::channel();
-        self.waiting.insert(id, PendingFrame { outcome, is_sent: false });
+        self.waiting.insert(id, PendingFrame { outcome, is_sent: false, extension: None });
         Some((id, receiver))
     }
 
@@ -133,6 +136,17 @@ impl PendingFrames {
             }
             None => false,
         }
+    }
+
+    /// Records that the node defers the frame `id` for at most `wait`. Returns whether its caller
+    /// still waits.
+    pub(crate) fn handle_notice(&mut self, id: u64, wait: Duration) -> bool {
+        self.waiting.get_mut(&id).map(|waiting| waiting.extension = Some(wait)).is_some()
+    }
+
+    /// Returns the time that a notice has added to the time-out of the frame `id`.
+    pub(crate) fn extension(&self, id: u64) -> Option<Duration> {
+        self.waiting.get(&id)?.extension
     }
 
     /// Passes a reply to the caller that waits for `id`. Returns whether it is a valid reply to a

@@ -16,6 +16,9 @@ const SWEEP_INTERVAL_NS: u64 = 20_000_000;
 const SWEEP_BUCKETS: usize = 8 * 1024;
 /// The size limit of both `RateLimit` headers. Proxies commonly allow 4 KiB for all headers.
 const HEADER_BYTES_MAX: usize = 2 * 1024;
+/// The longest wait of a member's deferred check, as on a node.
+#[cfg(feature = "member")]
+const MAX_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// What decides the checks of a layer.
 #[derive(Debug)]
@@ -57,7 +60,8 @@ impl LimitBackend {
             }
             #[cfg(feature = "member")]
             Self::Member(member, timer) => {
-                let decision = member.acquire(request, client::NODE_MAX_WAIT).await?;
+                let decision =
+                    member.acquire(request, member.wait_needed().min(MAX_WAIT_MAX)).await?;
                 let now_ns = (member.clock().now_ns)();
                 if timer.is_due(now_ns) {
                     sweep(member.limiter(), now_ns);

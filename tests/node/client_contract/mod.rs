@@ -5,7 +5,7 @@
 //!
 //! | message | JSON |
 //! |---|---|
-//! | settings | `addresses`, `timeout_ms`, `on_silence`: `"allow"`, `"deny"` or `{count, period_ms}` |
+//! | settings | `addresses`, optionally `timeout_ms`, and `on_silence`: `"allow"`, `"deny"` or `{count, period_ms}` |
 //! | call | `checks`, and `concurrent`: single calls at once instead of one batch |
 //! | check | `key`, and optionally `endpoint`, `op`, `attributes`, `costs`, `details` |
 //! | result | `error`, or `allowed`, `silence`, `limit_name`, `limit`, `remaining`, `retry_after_ms`, `reason`, `details` |
@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::support::distant::{DistantCluster, large_check};
 use crate::support::fleet::{await_left, left, on_loopback};
 use crate::support::time::PATIENCE;
 use crate::support::{Config, Listener, Node, wait_until};
@@ -71,6 +72,26 @@ impl Contract<'_> {
             self.the_policy_answers_until_a_killed_node_is_back(node, transport);
             self.a_list_fails_over_and_back(transport);
         }
+        self.distant_peers_cause_no_denial();
+    }
+
+    /// Each key gets a new client, so its very first check is deferred.
+    fn distant_peers_cause_no_denial(&self) {
+        let cluster = DistantCluster::start(150);
+        for (round, &transport) in self.transports.iter().enumerate() {
+            cluster.assert_admits_honest_clients(&format!("default-{round}"), |node, checks| {
+                let settings =
+                    json!({"addresses": [address(node, transport)], "on_silence": "deny"});
+                let results =
+                    (self.open)(&settings).call(&json!({"checks": checks, "concurrent": true}));
+                // A busy machine may miss the default time-out.
+                let is_answered = results.iter().all(|it| it["silence"].is_null());
+                is_answered.then(|| results.iter().filter(|it| it["allowed"] == true).count())
+            });
+        }
+        let addresses = [address(&cluster.nodes[0], self.transports[0])];
+        let client = &mut *self.client(&addresses, LONG_MS, json!("deny"));
+        assert_has(&one(client, large_check("fixed")), json!({"allowed": true}));
     }
 
     fn client(&self, addresses: &[String], timeout_ms: u64, on_silence: Value) -> Box<dyn Adapter> {

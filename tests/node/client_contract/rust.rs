@@ -72,7 +72,8 @@ fn parse(settings: &Value) -> (Addresses, Options) {
         }
     };
     let list = settings["addresses"].as_array().expect("a list").iter().filter_map(Value::as_str);
-    let timeout = Duration::from_millis(number(&settings["timeout_ms"]));
+    let timeout =
+        settings["timeout_ms"].as_u64().map_or(client::DEFAULT_TIMEOUT, Duration::from_millis);
     let addresses = list.collect::<Vec<_>>().join(",").parse().expect("valid addresses");
     (addresses, Options { timeout, on_silence, ..Options::default() })
 }

@@ -11,7 +11,7 @@ use wire::{CHECKS_MAX, RequestWriter};
 use crate::answer::Silence;
 use crate::clock;
 use crate::inbound::Inbound;
-use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests};
+use crate::packing::{CallContent, FrameOutcome, FrameStyle, PackedRequests, read_notice};
 use crate::pending::{AbandonedFrames, FrameIds};
 use crate::reconnect::Reconnect;
 use crate::transport::{SocketMode, open_udp, open_unix};
@@ -112,16 +112,17 @@ impl BlockingLink {
     fn round_trip(&mut self, id: u64, timeout: Duration) -> Result<FrameOutcome, Silence> {
         let deadline_ns = clock::now_ns().saturating_add(clock::to_ns(timeout));
         self.send(timeout)?;
-        let mut wait = timeout;
+        let (mut wait, mut extension) = (timeout, Duration::ZERO);
         loop {
-            if let Some(outcome) = self.read_reply(id)? {
+            if let Some(outcome) = self.read_reply(id, &mut extension)? {
                 return Ok(outcome);
             }
             self.receive(wait)?;
-            if let Some(outcome) = self.read_reply(id)? {
+            if let Some(outcome) = self.read_reply(id, &mut extension)? {
                 return Ok(outcome);
             }
-            let left_ns = deadline_ns.saturating_sub(clock::now_ns());
+            let extended_ns = deadline_ns.saturating_add(clock::to_ns(extension));
+            let left_ns = extended_ns.saturating_sub(clock::now_ns());
             if left_ns == 0 {
                 return Err(Silence::TimedOut);
             }
@@ -182,8 +183,13 @@ impl BlockingLink {
         }
     }
 
-    /// Looks for the reply to `id` among the received frames. Drops late and unknown replies.
-    fn read_reply(&mut self, id: u64) -> Result<Option<FrameOutcome>, Silence> {
+    /// Looks for the reply to `id` among the received frames. Drops late and unknown replies. A
+    /// notice for `id` sets the `extension` of its time-out.
+    fn read_reply(
+        &mut self,
+        id: u64,
+        extension: &mut Duration,
+    ) -> Result<Option<FrameOutcome>, Silence> {
         let connection = self.connection.as_mut().expect("`send` opened the connection");
         loop {
             let frame = match connection.inbound.next_frame() {
@@ -195,6 +201,12 @@ impl BlockingLink {
                 }
             };
             let is_ours = wire::frame_id(frame) == id;
+            if let Some(wait) = read_notice(frame) {
+                if is_ours {
+                    *extension = wait;
+                }
+                continue;
+            }
             match FrameOutcome::read(frame) {
                 Ok(outcome) if is_ours => {
                     self.reconnect.handle_answer();

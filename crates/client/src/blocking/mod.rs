@@ -53,7 +53,7 @@ impl Client {
     /// # Errors
     /// Fails if the options are out of range or inconsistent.
     pub fn with_failover(addresses: Addresses, options: Options) -> Result<Self, OptionsError> {
-        let style = FrameStyle::new(options.max_wait_us()?);
+        let style = options.to_frame_style()?;
         let link = |address: &Address| BlockingLink::new(address.clone(), style, options.reconnect);
         Ok(Self {
             links: addresses.as_slice().iter().map(link).collect(),

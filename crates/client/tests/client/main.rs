@@ -4,6 +4,7 @@
 mod asynchronous;
 mod blocking;
 mod fake_node;
+mod notices;
 mod pacing;
 mod reservations;
 mod silence;

@@ -23,8 +23,6 @@ use super::{ENDPOINT, KEY, LIMIT, MEMBERS_MAX};
 const STEP: Duration = Duration::from_millis(5);
 /// How often the thread publishes the node's status.
 const STATUS_EVERY_NS: u64 = 50_000_000;
-/// The longest wait of a deferred check. It equals the default `max_wait`.
-pub(super) const MAX_WAIT: Duration = Duration::from_millis(5);
 /// The most queued bursts per node. Further ones are dropped.
 const BURSTS_MAX: usize = 2;
 
@@ -230,7 +228,7 @@ impl NodeWorker {
             Ok(Answer::Held(ticket)) => {
                 let (member, shared) = (self.member.clone(), Arc::clone(&self.shared));
                 deferred.spawn(async move {
-                    let decision = member.settle(ticket, MAX_WAIT).await;
+                    let decision = member.settle(ticket, member.wait_needed()).await;
                     shared.record_decision(index, kind, decision.verdict.reason, true);
                 });
             }

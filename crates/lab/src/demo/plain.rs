@@ -5,7 +5,6 @@ use std::io::{self, Write};
 use super::dashboard::Dashboard;
 use super::event_log::{DemoEvent, DemoEventLog};
 use super::format::{letter, letters, percent, seconds, tenths};
-use super::node::MAX_WAIT;
 use super::tally::DemoFigures;
 use super::view::NodeView;
 use crate::number::grouped;
@@ -140,11 +139,7 @@ pub(super) fn summary(figures: &DemoFigures, event_log: &DemoEventLog, now_ns: u
             grouped(denied),
             grouped(totals.denied_share),
         ),
-        format!(
-            "{} were deferred for the peers' acknowledgement, {} ms at most",
-            grouped(totals.deferred),
-            MAX_WAIT.as_millis()
-        ),
+        format!("{} were deferred for the peers' acknowledgement", grouped(totals.deferred)),
     ];
     lines.extend(event_log.events().map(DemoEvent::whole_line));
     lines.join("\n")
@@ -235,7 +230,7 @@ mod tests {
                     that\n\
                     worst of all windows: none was above burst + rate x its length\n\
                     1 were denied, 1 of them because a node had used up its share\n\
-                    1 were deferred for the peers' acknowledgement, 5 ms at most\n  0.7 s  nothing";
+                    1 were deferred for the peers' acknowledgement\n  0.7 s  nothing";
         assert_eq!(text, want);
     }
 
