@@ -7,7 +7,8 @@ local rlnode = {}
 
 local HEADER_BYTES = 20
 local RECORD_BYTES = 64
-local REQUEST, REPLY = 1, 2
+local NOTICE_BYTES = 24
+local REQUEST, REPLY, NOTICE = 1, 2, 4
 -- In an eight-byte field, this value means "no value" or "never".
 local NONE = ("\255"):rep(8)
 
@@ -21,6 +22,12 @@ rlnode.TOO_LONG = "the check does not fit into a frame of 65507 bytes"
 rlnode.EMPTY_KEY = "-"
 
 local FRAME_BYTES_MAX = 65507
+-- In a wait, this value leaves the choice to the node.
+local UNSET = ("\255"):rep(4)
+-- No node defers a check for longer.
+local WAIT_MS_MAX = 1000
+-- The wait of a node that ignores the request for the needed wait.
+local OLD_NODE_WAIT_MS = 5
 
 local REASONS = { [0] = "ok", "limit", "share", "isolated", "deny", "banned", "unmatched", "full" }
 
@@ -115,6 +122,8 @@ end
 -- check.cost        the cost in requests, from 0 to 2^53 (default: 1)
 -- check.attributes  a table of at most 16 strings by name
 -- check.headers     whether the node should send the values of RateLimit and RateLimit-Policy (default: false)
+-- check.wait        asks for the wait that the cluster needs: a bound in milliseconds, or "announced" if the caller
+--                   handles rlnode.notice (default: the node's short wait)
 --
 -- The error is rlnode.TOO_LONG if the frame would exceed 65,507 bytes.
 function rlnode.question(check)
@@ -148,9 +157,19 @@ function rlnode.question(check)
         -- An empty unit name means `requests`.
         cost = "\0" .. packed(check.cost, 8)
     end
+    local max_wait, trailer = UNSET, ""
+    if check.wait == "announced" then
+        trailer = "WAIT" .. UNSET
+    elseif check.wait ~= nil then
+        if type(check.wait) ~= "number" or not (check.wait >= 0) then
+            return nil, 'the wait must be "announced" or a number of milliseconds'
+        end
+        local bound = packed(floor(math.min(check.wait, WAIT_MS_MAX) * 1e3), 4)
+        trailer = "WAIT" .. bound
+        max_wait = check.wait < OLD_NODE_WAIT_MS and bound or UNSET
+    end
     local fields = char(1, 0)
-        -- This max_wait selects the node's default.
-        .. "\255\255\255\255"
+        .. max_wait
         .. char(count, cost == "" and 0 or 1)
         .. packed(#check.key, 2)
         .. packed(#endpoint, 2)
@@ -163,6 +182,9 @@ function rlnode.question(check)
     local length = HEADER_BYTES + #record
     if length > FRAME_BYTES_MAX then
         return nil, rlnode.TOO_LONG
+    end
+    if length + #trailer <= FRAME_BYTES_MAX then
+        record, length = record .. trailer, length + #trailer
     end
     return "RL" .. char(1, REQUEST) .. packed(length, 4) .. packed(check.id, 8) .. "\0\0\1\0" .. record
 end
@@ -177,6 +199,15 @@ function rlnode.frame(header)
         return nil
     end
     return length, unpacked(header, 9, 8)
+end
+
+-- If the frame is a notice, returns the seconds that it adds to the timeout of its check. The reply follows later.
+function rlnode.notice(bytes)
+    local length = rlnode.frame(bytes)
+    if length ~= #bytes or length < NOTICE_BYTES or byte(bytes, 3) ~= 1 or byte(bytes, 4) ~= NOTICE then
+        return nil
+    end
+    return math.min(unpacked(bytes, HEADER_BYTES + 1, 4) / 1e6, WAIT_MS_MAX / 1e3)
 end
 
 -- Splits a header value, which follows its length, from the rest of `bytes`. Returns nil if there is no valid one.

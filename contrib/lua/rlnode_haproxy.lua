@@ -2,6 +2,7 @@
 -- See docs/recipes/haproxy.md.
 --
 -- Usage: `http-request lua.rlnode ADDRESS TIMEOUT_MS`, with an address such as `unix@/run/rlnode/rlnode.sock`.
+-- The timeout `auto` is 20 ms, which the node extends while it waits for its peers.
 --
 -- Reads   txn.rlnode.key       the caller's identity; callers without one share a key
 --         txn.rlnode.endpoint  the endpoint (default: method and path)
@@ -34,6 +35,17 @@ local function now_s()
     return now.sec + now.usec / 1e6
 end
 
+-- Returns the next frame, or nil. The connection carries one check, so a frame with another id is invalid.
+local function receive(socket, check_id)
+    local header = socket:receive(rlnode.HEADER_BYTES)
+    local length, id = rlnode.frame(header or "")
+    if not length or id ~= check_id or length == rlnode.HEADER_BYTES then
+        return nil
+    end
+    local rest = socket:receive(length - rlnode.HEADER_BYTES)
+    return rest and header .. rest
+end
+
 -- Returns the decision or nil. The second result is true if the check is too long for a frame.
 local function ask(address, timeout_s, check)
     if now_s() < away_until_s then
@@ -48,23 +60,18 @@ local function ask(address, timeout_s, check)
     end
     local socket = core.tcp()
     socket:settimeout(timeout_s)
-    local answer
-    local is_silent = true
-    if socket:connect(address) == 1 and socket:send(question) then
-        local header = socket:receive(rlnode.HEADER_BYTES)
-        local length, id = rlnode.frame(header or "")
-        -- The connection carries one check, so a reply with another id is invalid.
-        if length and id == check.id and length > rlnode.HEADER_BYTES then
-            local rest = socket:receive(length - rlnode.HEADER_BYTES)
-            answer = rest and rlnode.answer(header .. rest)
-            is_silent = not rest
-        end
+    local frame = socket:connect(address) == 1 and socket:send(question) and receive(socket, check.id)
+    local wait_s = frame and rlnode.notice(frame)
+    if wait_s then
+        socket:settimeout(wait_s + timeout_s)
+        frame = receive(socket, check.id)
     end
     socket:close()
-    if is_silent then
+    if not frame then
         away_until_s = now_s() + AWAY_S
+        return nil
     end
-    return answer
+    return (rlnode.answer(frame))
 end
 
 core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms)
@@ -84,7 +91,9 @@ core.register_action("rlnode", { "http-req" }, function(txn, address, timeout_ms
         txn:set_var("txn.rlnode.verdict", "denied")
         return
     end
-    local answer, is_too_long = ask(address, (tonumber(timeout_ms) or 20) / 1e3, {
+    local fixed_ms = tonumber(timeout_ms)
+    local answer, is_too_long = ask(address, (fixed_ms or 20) / 1e3, {
+        wait = fixed_ms and fixed_ms / 2 or "announced",
         key = key and key ~= "" and key or rlnode.EMPTY_KEY,
         endpoint = endpoint,
         cost = cost and tonumber(cost),

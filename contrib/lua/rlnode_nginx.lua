@@ -20,7 +20,7 @@ end
 --
 -- address     the address of the node's UDP listener (default: "127.0.0.1")
 -- port        its port (default: 7400)
--- timeout_ms  how long to wait for a reply (default: 20)
+-- timeout_ms  how long to wait for a reply (default: 20, which the node extends while it waits for its peers)
 -- paths       "normal" (default) normalises paths; "as-sent" drops only the query
 -- silent      the failure mode: "open" (default), "closed" (503) or "local"
 -- away_s      how long to skip a node that did not respond (default: 0.2)
@@ -41,6 +41,7 @@ local function new(options)
     }, limiter)
     checked(self.dict, "dict", "the name of a lua_shared_dict")
     checked(self.timeout_ms >= 1, "timeout_ms", "1 at least")
+    self.wait = options.timeout_ms and options.timeout_ms / 2 or "announced"
     checked(self.away_s > 0, "away_s", "above 0")
     checked(self.paths == "normal" or self.paths == "as-sent", "paths", '"normal" or "as-sent"')
     checked(
@@ -57,7 +58,7 @@ end
 -- Returns the decision. On failure, returns nil, an error message, and whether the node failed to respond.
 function limiter:ask(check)
     last_id = (last_id + 1) % 2 ^ 48
-    check.id, check.headers = last_id, true
+    check.id, check.headers, check.wait = last_id, true, self.wait
     local question, fault = rlnode.question(check)
     if not question then
         return nil, fault, false
@@ -70,9 +71,10 @@ function limiter:ask(check)
     local answer
     local is_silent = true
     local ends = ngx.now() + self.timeout_ms / 1e3
+    local extension_s = 0
     while is_sent do
         ngx.update_time()
-        local left_ms = math.ceil((ends - ngx.now()) * 1e3)
+        local left_ms = math.ceil((ends + extension_s - ngx.now()) * 1e3)
         if left_ms < 1 then
             error_text = "timeout"
             break
@@ -85,7 +87,10 @@ function limiter:ask(check)
         end
         local _, id = rlnode.frame(bytes)
         -- Ignore late replies to earlier checks.
-        if id == check.id then
+        local wait_s = id == check.id and rlnode.notice(bytes)
+        if wait_s then
+            extension_s = wait_s
+        elseif id == check.id then
             answer, error_text = rlnode.answer(bytes)
             is_silent = false
             break
@@ -129,8 +134,8 @@ function limiter:fall_back(key)
     end
 end
 
--- Checks the current request and ends it on a denial. `check` has the fields of rlnode.question, except `id`
--- and `headers`. The endpoint defaults to the method and path, and the key to rlnode.EMPTY_KEY.
+-- Checks the current request and ends it on a denial. `check` has the fields of rlnode.question, except `id`,
+-- `headers` and `wait`. The endpoint defaults to the method and path, and the key to rlnode.EMPTY_KEY.
 function limiter:access(check)
     if check.endpoint == nil then
         local path = ngx.var.request_uri:gsub("%?.*$", "")

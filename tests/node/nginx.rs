@@ -70,7 +70,7 @@ fn nginx_conf(mode: FailureMode, node_address: &str) -> String {
         }
     };
     let (shipped, own) = TIMEOUT;
-    assert_eq!(subrequest.matches(shipped).count(), 3);
+    assert_eq!(subrequest.matches(shipped).count(), 2);
     let subrequest = subrequest.replace(shipped, own);
     format!(
         "daemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\n\

@@ -132,7 +132,7 @@ mod tests {
                 "`{line}` in:\n{text}"
             );
         }
-        assert!(text.contains("timeout: 0.02s") && !text.contains("remote_address: {}"), "{text}");
+        assert!(text.contains(" timeout: 1s") && !text.contains("remote_address: {}"), "{text}");
         assert!(text.contains("inline_string: \"ok\\n\""), "{text}");
     }
 

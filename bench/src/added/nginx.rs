@@ -113,7 +113,7 @@ mod tests {
             "    server unix:/tmp/y.http max_fails=0;",
             "    auth_request /_rlnode;",
             "    proxy_set_header X-RateLimit-Key $http_x_api_key;",
-            "    proxy_read_timeout 20ms;",
+            "    proxy_read_timeout 600ms;",
             "location = /plain { }",
             "root /tmp/x;",
             "listen 127.0.0.1:80;",

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use super::proxy::{
-    Proxy, assert_limits, assert_outage, block, config, fixture, installed, replaced,
+    Proxy, assert_burst_passes, assert_limits, assert_outage, block, config, distant_cluster,
+    fixture, installed, replaced,
 };
 use super::{Application, free_port};
 use crate::support::{Config, Node};
@@ -119,4 +120,15 @@ fn caddy_adds_no_headers_to_an_unlimited_request() {
     let (_, response) = caddy(&program, port, &conf).flood(1);
     assert_eq!((response.status, response.header("RateLimit")), (200, None));
     assert_eq!(response.header("X-RateLimit-Limit"), None);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn caddy_waits_for_distant_peers() {
+    let Some(program) = installed("caddy") else { return };
+    let (cluster, application, port) = (distant_cluster(), Application::start(), free_port());
+    let node = &cluster.nodes[0];
+    let proxy =
+        caddy(&program, port, &caddyfile("closed", port, &node.http().to_string(), &application));
+    assert_burst_passes(proxy.address, node, "http");
 }

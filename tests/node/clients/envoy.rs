@@ -9,15 +9,14 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use super::proxy::assert_burst_passes;
 use super::{Application, downloaded, flood, free_port};
+use crate::support::distant::DistantCluster;
 use crate::support::log::Log;
 use crate::support::process::Background;
 use crate::support::{Config, Fixture, HttpConnection, Node, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/envoy.md");
-/// The documented timeout and its replacement. A busy test machine may stall the node for over 20
-/// ms.
-const TIMEOUT: (&str, &str) = ("timeout: 0.02s", "timeout: 0.5s");
 
 /// The documented rate limit action for the client's address.
 const ADDRESS: &str = "                  - actions:\n                    - remote_address: {}\n";
@@ -62,7 +61,6 @@ impl Envoy {
             .replace(&socket(10_000), &socket(proxy.port()))
             .replace(&socket(8080), &socket(application.address.port()))
             .replace(&node_at, node)
-            .replace(TIMEOUT.0, TIMEOUT.1)
             .replace("failure_mode_deny: false", &format!("failure_mode_deny: {denies}"));
         let conf = change(conf);
         let folder = tempfile::tempdir().expect("a folder");
@@ -401,4 +399,16 @@ fn a_cost_that_envoy_does_not_send_limits_nothing() {
     assert_eq!(get("1"), (200, 3));
     assert_eq!(get("1"), (429, 3));
     assert!(envoy.log.text().contains("Invalid hits_addend"), "{}", envoy.log.text());
+}
+
+/// This also shows that Envoy sends its timeout as the deadline of the call.
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn envoy_waits_for_distant_peers() {
+    let Some(program) = program() else { return };
+    let limit = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"100/h\"";
+    let cluster = DistantCluster::with(150, "envoy = \"127.0.0.1:0\"", limit);
+    let (node, application) = (&cluster.nodes[0], Application::start());
+    let envoy = Envoy::start(&program, &address_of(node), &application, true);
+    assert_burst_passes(envoy.proxy, node, "envoy");
 }

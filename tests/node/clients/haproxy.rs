@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use super::proxy::{
-    LUA, Proxy, assert_limits, assert_outage, block, config, fixture, installed, replaced,
+    LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
+    distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, free_port};
 use crate::support::{Config, Node};
@@ -12,7 +13,7 @@ use crate::support::{Config, Node};
 const PAGE: &str = include_str!("../../../docs/recipes/haproxy.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
 /// ms.
-const TIMEOUT: (&str, &str) = ("rlnode.sock 20", "rlnode.sock 300");
+const TIMEOUT: (&str, &str) = ("rlnode.sock auto", "rlnode.sock 300");
 
 /// Assembles the recipe. `silent` names the block that handles an unresponsive node, and `more` a
 /// block of extra sections. Either may be empty.
@@ -102,4 +103,15 @@ fn haproxy_omits_headers_without_a_value() {
         assert_eq!((response.header("Retry-After"), empty), (None, 0), "{response:?}");
     }
     assert_eq!(application.take_request_count(), 1);
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn haproxy_waits_for_distant_peers() {
+    let Some(program) = installed("haproxy") else { return };
+    let (cluster, application, port) = (distant_cluster(), Application::start(), free_port());
+    let large = "(txn.rlnode.key) path\n    http-request set-var(txn.rlnode.cost) int(80)";
+    let conf = conf("", "", port, &cluster.nodes[0], &application);
+    let conf = replaced(&conf, &[(".sock 300", ".sock auto"), ("(txn.rlnode.key) src", large)]);
+    assert_large_cost_passes(&haproxy(&program, port, &conf));
 }

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use limiter::Request;
 use wire::RequestWriter;
 
-use super::proxy::{LUA, Proxy, assert_limits, assert_outage, block, config, installed, replaced};
+use super::proxy::{
+    LUA, Proxy, assert_large_cost_passes, assert_limits, assert_outage, block, config,
+    distant_cluster, installed, replaced,
+};
 use super::{Application, free_port};
 use crate::paths::LOGIN;
 use crate::support::process::skip;
@@ -18,7 +21,7 @@ use crate::support::{Config, Fixture};
 const PAGE: &str = include_str!("../../../docs/recipes/nginx-lua.md");
 /// The documented timeout and its replacement. A busy test machine may stall the node for over 20
 /// ms.
-const TIMEOUT: (&str, &str) = ("timeout_ms = 20,", "timeout_ms = 300,");
+const TIMEOUT: (&str, &str) = ("port = 7400,", "port = 7400, timeout_ms = 300,");
 const OPEN: &str = "        silent = \"open\",\n";
 const AS_SENT: &str = "        paths = \"as-sent\",\n";
 const MODULES: &str = "/usr/lib/nginx/modules";
@@ -335,4 +338,15 @@ fn lua_decodes_only_valid_replies() {
             "true",
         ]
     );
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn nginx_with_lua_waits_for_distant_peers() {
+    let Some(program) = program() else { return };
+    let (cluster, application, port) = (distant_cluster(), Application::start(), free_port());
+    let large = ("key = ngx.var.remote_addr", "key = ngx.var.uri, cost = 80");
+    let conf = recipe(OPEN, port, cluster.nodes[0].udp(), &application);
+    let conf = replaced(&conf, &[(" timeout_ms = 300,", ""), large]);
+    assert_large_cost_passes(&nginx(&program, port, &conf));
 }

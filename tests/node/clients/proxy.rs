@@ -10,9 +10,11 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::{Application, flood, free_port};
+use crate::support::distant::DistantCluster;
+use crate::support::fleet::HUNDRED_PER_HOUR;
 use crate::support::log::Log;
 use crate::support::process::{Background, skip};
-use crate::support::time::pause;
+use crate::support::time::{PATIENCE, pause};
 use crate::support::{Config, Fixture, HttpConnection, Node, Response, wait_until};
 
 /// The directory of the Lua modules.
@@ -206,5 +208,37 @@ pub(super) fn assert_outage(
     wait_until("limiting resumes", Duration::from_secs(20), || {
         let (statuses, last) = proxy.flood(10);
         statuses == [0, 10, 0] && last.header("X-RateLimit-Remaining") == Some("0")
+    });
+}
+
+/// Three nodes that are 150 ms apart, with a limit of 100 per key.
+#[track_caller]
+pub(super) fn distant_cluster() -> DistantCluster {
+    DistantCluster::with(150, "", HUNDRED_PER_HOUR)
+}
+
+/// Asserts that `node` defers and admits a burst of 50 requests to the gateway at `address`.
+#[track_caller]
+pub(super) fn assert_burst_passes(address: SocketAddr, node: &Node, listener: &str) {
+    let get = || HttpConnection::tcp(address).expect("it listens").get("/page").status;
+    let statuses = std::thread::scope(|scope| {
+        [(); 50].map(|()| scope.spawn(get)).map(|request| request.join().expect("no panic"))
+    });
+    assert_eq!(statuses, [200; 50]);
+    assert_eq!(node.metrics().checks(listener, "allowed"), 50);
+    assert_ne!(node.cluster()["held_total"], 0);
+}
+
+/// Asserts that a gateway waits for a deferred check. It must take the key from the path, and
+/// charge more than one node's share.
+#[track_caller]
+pub(super) fn assert_large_cost_passes(proxy: &Proxy) {
+    let mut attempt = 0;
+    // A busy machine may miss the default timeout. The request then passes without the headers.
+    wait_until("a decision", PATIENCE, || {
+        attempt += 1;
+        let response = proxy.connection().get(&format!("/{attempt}"));
+        assert_eq!(response.status, 200, "{response:?}");
+        response.header("X-RateLimit-Remaining") == Some("20")
     });
 }

@@ -6,7 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::proxy::{
-    Proxy, assert_outage, assert_search_override, block, config, fixture, installed, replaced,
+    Proxy, assert_burst_passes, assert_outage, assert_search_override, block, config,
+    distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, folder, free_port};
 use crate::support::{Config, HttpConnection, Node, wait_until};
@@ -120,4 +121,12 @@ fn traefik_limits_by_another_header() {
 pub(super) fn program() -> Option<PathBuf> {
     let downloaded = Some(folder().join("traefik/bin/traefik")).filter(|it| it.exists());
     downloaded.or_else(|| installed("traefik"))
+}
+
+#[test]
+#[ignore = "needs real clients: scripts/clients"]
+fn traefik_waits_for_distant_peers() {
+    let (cluster, application) = (distant_cluster(), Application::start());
+    let Some(proxy) = traefik(cluster.nodes[0].http(), &application, &[]) else { return };
+    assert_burst_passes(proxy.address, &cluster.nodes[0], "http");
 }
