@@ -181,6 +181,7 @@ fn read_record(record: &[u8]) -> Value {
 fn assert_answered_over(listener: Listener) {
     assert_answered("frames/frames.toml", listener);
     assert_answered("frames/reservations.toml", listener);
+    assert_answered("frames/wait.toml", listener);
 }
 
 #[track_caller]

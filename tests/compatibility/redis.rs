@@ -136,6 +136,11 @@ fn reservations_and_transactions_are_answered_as_they_were() {
     assert_answered("redis/reservations.toml");
 }
 
+#[test]
+fn the_needed_wait_is_asked_for_as_it_was() {
+    assert_answered("redis/wait.toml");
+}
+
 #[track_caller]
 fn assert_answered(file: &str) {
     let Connections { loss, file, connections } = data(file);
