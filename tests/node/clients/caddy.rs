@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use super::proxy::{
-    Proxy, assert_burst_passes, assert_limits, assert_outage, block, config, distant_cluster,
-    fixture, installed, replaced,
+    LARGE_COST, Proxy, assert_deferred_request_passes, assert_limits, assert_outage, block, config,
+    distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, free_port};
 use crate::support::{Config, Node};
@@ -128,7 +128,7 @@ fn caddy_waits_for_distant_peers() {
     let Some(program) = installed("caddy") else { return };
     let (cluster, application, port) = (distant_cluster(), Application::start(), free_port());
     let node = &cluster.nodes[0];
-    let proxy =
-        caddy(&program, port, &caddyfile("closed", port, &node.http().to_string(), &application));
-    assert_burst_passes(proxy.address, node, "http");
+    let conf = caddyfile("closed", port, &node.http().to_string(), &application);
+    let proxy = caddy(&program, port, &replaced(&conf, &[LARGE_COST]));
+    assert_deferred_request_passes(&proxy, node);
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::proxy::assert_burst_passes;
 use super::{Application, downloaded, flood, free_port};
 use crate::support::distant::DistantCluster;
+use crate::support::http::request_bytes;
 use crate::support::log::Log;
 use crate::support::process::Background;
 use crate::support::{Config, Fixture, HttpConnection, Node, wait_until};
@@ -410,5 +410,9 @@ fn envoy_waits_for_distant_peers() {
     let cluster = DistantCluster::with(150, "envoy = \"127.0.0.1:0\"", limit);
     let (node, application) = (&cluster.nodes[0], Application::start());
     let envoy = Envoy::start(&program, &address_of(node), &application, true);
-    assert_burst_passes(envoy.proxy, node, "envoy");
+    let mut burst = [(); 50].map(|()| HttpConnection::tcp(envoy.proxy).expect("a connection"));
+    let request = request_bytes("GET", "/page", &[], b"");
+    burst.iter_mut().for_each(|connection| connection.send(&request).expect("it is sent"));
+    assert_eq!(burst.map(|mut it| it.receive().expect("a response").status), [200; 50]);
+    assert_eq!(node.metrics().checks("envoy", "allowed"), 50);
 }

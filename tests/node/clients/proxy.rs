@@ -217,15 +217,14 @@ pub(super) fn distant_cluster() -> DistantCluster {
     DistantCluster::with(150, "", HUNDRED_PER_HOUR)
 }
 
-/// Asserts that `node` defers and admits a burst of 50 requests to the gateway at `address`.
+/// Makes an HTTP recipe charge more than one node's share.
+pub(super) const LARGE_COST: (&str, &str) = ("max_wait_ms=500", "max_wait_ms=500&cost=80");
+
+/// Asserts that `node` defers and admits the first request to a gateway with [`LARGE_COST`].
 #[track_caller]
-pub(super) fn assert_burst_passes(address: SocketAddr, node: &Node, listener: &str) {
-    let get = || HttpConnection::tcp(address).expect("it listens").get("/page").status;
-    let statuses = std::thread::scope(|scope| {
-        [(); 50].map(|()| scope.spawn(get)).map(|request| request.join().expect("no panic"))
-    });
-    assert_eq!(statuses, [200; 50]);
-    assert_eq!(node.metrics().checks(listener, "allowed"), 50);
+pub(super) fn assert_deferred_request_passes(proxy: &Proxy, node: &Node) {
+    assert_eq!(proxy.connection().get("/page").status, 200);
+    assert_eq!(node.metrics().checks("http", "allowed"), 1);
     assert_ne!(node.cluster()["held_total"], 0);
 }
 

@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::proxy::{
-    Proxy, assert_burst_passes, assert_outage, assert_search_override, block, config,
-    distant_cluster, fixture, installed, replaced,
+    LARGE_COST, Proxy, assert_deferred_request_passes, assert_outage, assert_search_override,
+    block, config, distant_cluster, fixture, installed, replaced,
 };
 use super::{Application, folder, free_port};
 use crate::support::{Config, HttpConnection, Node, wait_until};
@@ -127,6 +127,6 @@ pub(super) fn program() -> Option<PathBuf> {
 #[ignore = "needs real clients: scripts/clients"]
 fn traefik_waits_for_distant_peers() {
     let (cluster, application) = (distant_cluster(), Application::start());
-    let Some(proxy) = traefik(cluster.nodes[0].http(), &application, &[]) else { return };
-    assert_burst_passes(proxy.address, &cluster.nodes[0], "http");
+    let Some(proxy) = traefik(cluster.nodes[0].http(), &application, &[LARGE_COST]) else { return };
+    assert_deferred_request_passes(&proxy, &cluster.nodes[0]);
 }
