@@ -201,7 +201,7 @@ pub(crate) fn sample() -> MemberStatus {
         forget_after_ns: 60_000_000_000,
         sync_interval_ns: 200_000_000,
         failure_timeout_ns: 500_000_000,
-        round_trip: limiter::RoundTrip { least_ns: 300_000, smoothed_ns: 400_000 },
+        round_trip: RoundTrip { least_ns: 300_000, smoothed_ns: 400_000 },
         deferrals_refused_early: 4,
         certificate_ends_s: 1_800_000_000,
         unresolved: vec![("edge-9:7401".into(), "no such name".into())],
