@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::support::distant::{DistantCluster, large_check};
 use crate::support::resp::{RespClient, Value as RespValue};
 use crate::support::time::PATIENCE;
-use crate::support::{Listener, Node, check, run, wait_until};
+use crate::support::{Listener, Node, Stopwatch, check, run, wait_until};
 
 const TOKENS: &str = "[[limit]]\nname = \"tokens\"\nendpoint = \"tokens\"\nrate = \"10000/h\"";
 
@@ -33,7 +33,6 @@ fn http_checks_and_reserves_get_the_wait_that_the_cluster_needs() {
     }
 }
 
-/// A check that was never deferred was answered at once, however busy the machine is.
 #[test]
 fn callers_that_do_not_opt_in_are_answered_at_once_and_pass_on_a_retry() {
     for round_trip_ms in [40, 150] {
@@ -46,14 +45,29 @@ fn callers_that_do_not_opt_in_are_answered_at_once_and_pass_on_a_retry() {
         }
         let auth = "/v1/auth?endpoint=tokens&key=auth&cost=4000";
         assert_eq!(node.connection().get(auth).status, 429);
-        let mut bounded = large_check("bounded");
-        bounded["max_wait_ms"] = json!(round_trip_ms - 1);
-        assert_eq!(post(node, "/v1/check", &bounded)["reason"], "share");
         let denied = RespClient::connect(node).map("RL.CHECK redis tokens COST 4000");
         assert_eq!(denied["allowed"], RespValue::Integer(0));
-        assert_eq!((short_waits(node, "http"), short_waits(node, "redis")), (2, 1));
+        assert_eq!((short_waits(node, "http"), short_waits(node, "redis")), (1, 1));
         assert_eq!(node.cluster()["held_total"], 0);
         wait_until("a retry passes", PATIENCE, || node.connection().get(auth).status == 200);
+    }
+}
+
+/// A busy machine may delay some answers, but a deferred check would always take its whole wait.
+#[test]
+fn a_wait_below_the_round_trip_is_not_used() {
+    const WAIT_MS: u64 = 140;
+    let cluster = DistantCluster::start(150);
+    let mut attempt = 0;
+    for path in ["/v1/check", "/v1/reserve"] {
+        wait_until("an answer before the end of the wait", PATIENCE, || {
+            attempt += 1;
+            let mut bounded = large_check(&format!("key-{attempt}"));
+            bounded["max_wait_ms"] = json!(WAIT_MS);
+            let stopwatch = Stopwatch::start();
+            assert_eq!(post(&cluster.nodes[0], path, &bounded)["reason"], "share");
+            stopwatch.elapsed_ms() < WAIT_MS
+        });
     }
 }
 

@@ -15,7 +15,7 @@ use crate::support::fleet::HUNDRED_PER_HOUR;
 use crate::support::log::Log;
 use crate::support::process::{Background, skip};
 use crate::support::time::{PATIENCE, pause};
-use crate::support::{Config, Fixture, HttpConnection, Node, Response, wait_until};
+use crate::support::{Config, Fixture, HttpConnection, Node, Response, Stopwatch, wait_until};
 
 /// The directory of the Lua modules.
 pub(super) const LUA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/contrib/lua");
@@ -211,10 +211,12 @@ pub(super) fn assert_outage(
     });
 }
 
-/// Three nodes that are 150 ms apart, with a limit of 100 per key.
+const ROUND_TRIP_MS: u64 = 150;
+
+/// Three nodes that are far apart, with a limit of 100 per key.
 #[track_caller]
 pub(super) fn distant_cluster() -> DistantCluster {
-    DistantCluster::with(150, "", HUNDRED_PER_HOUR)
+    DistantCluster::with(ROUND_TRIP_MS, "", HUNDRED_PER_HOUR)
 }
 
 /// Makes an HTTP recipe charge more than one node's share.
@@ -223,9 +225,10 @@ pub(super) const LARGE_COST: (&str, &str) = ("max_wait_ms=500", "max_wait_ms=500
 /// Asserts that `node` defers and admits the first request to a gateway with [`LARGE_COST`].
 #[track_caller]
 pub(super) fn assert_deferred_request_passes(proxy: &Proxy, node: &Node) {
+    let stopwatch = Stopwatch::start();
     assert_eq!(proxy.connection().get("/page").status, 200);
+    assert!(stopwatch.elapsed_ms() >= ROUND_TRIP_MS, "the check did not need the peers");
     assert_eq!(node.metrics().checks("http", "allowed"), 1);
-    assert_ne!(node.cluster()["held_total"], 0);
 }
 
 /// Asserts that a gateway waits for a deferred check. It must take the key from the path, and
