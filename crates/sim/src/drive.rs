@@ -9,7 +9,7 @@ use wire::peer::{PeerDecoded, PeerFrame, decode_peer};
 
 use crate::clock::MS;
 use crate::network::{ConnectionEnd, SimChannel};
-use crate::process::{DEFERRED_MAX, DeferredRequest, SimProcess, name};
+use crate::process::{DeferredRequest, SimProcess, name};
 use crate::queue::{ProcessId, SimEvent};
 use crate::record::SimOutcome;
 use crate::simulation::Simulation;
@@ -29,7 +29,7 @@ impl Simulation {
         let local_ns = self.scenario.clocks[node].local(self.now_ns);
         let process = self.nodes[node].process.as_ref().expect("checks go to running nodes");
         let max_wait_ns = self.scenario.truth[self.scenario.keys[arrival.key]].max_wait_ns;
-        let may_defer = max_wait_ns > 0 && process.deferred.len() < DEFERRED_MAX;
+        let may_defer = process.may_defer(max_wait_ns);
         let answer = {
             let request = self.key_requests[arrival.key].costing(arrival.cost);
             match process.limiter.check(local_ns, &request, may_defer) {
@@ -202,6 +202,7 @@ impl Simulation {
         if !self.network.is_open(end) {
             return;
         }
+        self.record.message(self.now_ns);
         let sent = self.network.send(self.now_ns, end, channel, frame, &mut out);
         self.schedule(out);
         if sent.is_err() {

@@ -10,6 +10,7 @@ pub mod attack;
 pub mod clock;
 pub mod compare;
 pub mod exact;
+pub mod fleet;
 pub mod gateway;
 pub mod network;
 pub mod outage;

@@ -7,6 +7,7 @@ use limiter::{Accuracy, BucketState};
 use sim::attack::finds::{AttackFinds, SIZES};
 use sim::attack::{Attack, AttackSearch, BurstScale, Effort, Family, mode_of};
 use sim::clock::{MS, SECOND};
+use sim::fleet::FleetTable;
 use sim::gateway::GatewayLoad;
 use sim::search::{self, Class, SearchOptions};
 use sim::workload::Arrival;
@@ -20,6 +21,14 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
   rlnode-sim table [REQUIREMENT...] [N=SIZE...]
       Print the accuracy tables, or only the requirements with these numbers.
       `algorithms` selects the table that runs the same workloads under each algorithm.
+  rlnode-sim fleet [LIMIT...] [N=SIZE...] [OPTION...] [--algorithm NAME]
+      Measure needless denials, overshoot and messages under many keys, with honest bursts.
+      By default it runs 5/15m, 10/s, 100/min and 100/s on 3, 8 and 16 members. Options:
+        zipf, new                   only Zipf over 100,000 keys, or only a stream of new keys
+        checks=K                    per second and member; 10,000 for zipf and 300 for new
+        lan, rtt=MS                 the round trip; a LAN has 0.5 ms and is the default
+        fixed, needed               the callers' wait: 8 ms (default on a LAN), or the needed one
+        seconds=K seed=K            the length of the load, 4 by default, and its seed
   rlnode-sim search SEEDS [FIRST] [N=SIZE...] [CLASS...] [--algorithm NAME] [--skew MS]
       Check the invariants in random scenarios: by default every size and class, with a token
       bucket. --skew sets the largest offset between wall clocks.
@@ -80,6 +89,7 @@ fn run(words: &[String], emit: &mut impl FnMut(&str)) -> Result<u64, String> {
             let sizes = if sizes.is_empty() { table::SIZES.to_vec() } else { sizes };
             table::print(&rest, &sizes, emit).map(|findings| findings as u64)
         }
+        "fleet" => FleetTable::parse(&rest, sizes, options.algorithm)?.print(emit),
         "search" => {
             let numbers: Vec<u64> = rest.iter().filter_map(|word| word.parse().ok()).collect();
             let words = rest.iter().filter(|word| word.parse::<u64>().is_err());

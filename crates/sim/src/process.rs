@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use cluster::{Cluster, LinkId, NodeSettings};
 use limiter::{
-    Bucket, Limiter, Plan, Request, ReserveOptions, ReserveTicket, ShareConfig, StoreConfig,
-    Ticket, WhenFull,
+    Bucket, Counted, Limiter, Plan, Request, ReserveOptions, ReserveTicket, ShareConfig,
+    StoreConfig, Ticket, WhenFull,
 };
 
 use crate::acknowledged::OpenBatches;
@@ -15,7 +15,7 @@ use crate::network::ConnectionEnd;
 use crate::scenario::{Scenario, endpoint};
 
 /// The maximum number of deferred checks per node.
-pub(crate) const DEFERRED_MAX: usize = 1_024;
+const DEFERRED_MAX: usize = 1_024;
 
 /// A member ends expired reservations in steps of this length.
 const EXPIRY_STEP_NS: u64 = 20 * MS;
@@ -83,7 +83,7 @@ impl SimProcess {
             sync_interval_ns: scenario.sync_interval_ns,
             view: Cluster::<usize>::initial_view(&config),
         };
-        let limiter = Arc::new(Limiter::new_member(plan, store(), share));
+        let limiter = Arc::new(Limiter::new_member(plan, store(scenario.keys.len()), share));
         let cluster = Cluster::new(config, Arc::clone(&limiter), incarnation, local_ns);
         Ok(Self {
             limiter,
@@ -111,6 +111,12 @@ impl SimProcess {
         due_ns().unwrap_or(u64::MAX)
     }
 
+    /// Whether the node may defer a request whose caller waits for `max_wait_ns`.
+    pub(crate) fn may_defer(&self, max_wait_ns: u64) -> bool {
+        self.limiter.sync_state().round_trip().fits(max_wait_ns)
+            && self.deferred.len() < DEFERRED_MAX
+    }
+
     /// The open end that its cluster calls `link`.
     pub(crate) fn end(&self, link: LinkId) -> Option<ConnectionEnd> {
         self.ends.get(&link.0).copied()
@@ -135,11 +141,12 @@ fn config(scenario: &Scenario, node: usize) -> NodeSettings {
     }
 }
 
-/// A store of several shards, so that snapshots come in parts.
-fn store() -> StoreConfig {
+/// A store of several shards, so that snapshots come in parts. All `keys` can be hot at once.
+fn store(keys: usize) -> StoreConfig {
+    let entries = (keys as u64 * 32).max(40_000);
     StoreConfig {
-        memory_bytes: 64 << 20,
-        entries_max: Some(40_000),
+        memory_bytes: (entries * 256).max(64 << 20),
+        entries_max: Some(entries),
         when_full: WhenFull::Overflow,
         secret: SECRET,
     }
@@ -161,15 +168,13 @@ impl KeyRequest {
         Request::check(self.endpoint.as_bytes(), self.key.as_bytes()).with_cost(cost)
     }
 
-    /// Finds the bucket of this key, by sending one check to a scratch limiter and reading its
-    /// delta.
-    pub(crate) fn bucket(&self, plan: Plan) -> Option<Bucket> {
-        let limiter = scratch_member(plan);
-        let mut deltas = Vec::new();
-        limiter.check(1, &self.costing(1), false).ok()?;
-        let all = (limiter::StorePart::START, usize::MAX);
-        limiter.replica().collect_due(2, limiter::Members::EMPTY, false, all, &mut deltas);
-        deltas.first().map(|delta| delta.bucket)
+    /// Finds the bucket of this key, by asking a scratch `limiter` to explain a check.
+    pub(crate) fn bucket(&self, limiter: &Limiter) -> Option<Bucket> {
+        let why = limiter.why(1, &self.costing(1)).ok()?;
+        why.limits.iter().find_map(|limit| match limit.applied.as_ref()?.counted {
+            Counted::Bucket(bucket, _) => Some(bucket),
+            _ => None,
+        })
     }
 
     /// Finds the buckets of this key's units and slots, by reserving on a scratch limiter.
@@ -182,9 +187,9 @@ impl KeyRequest {
 }
 
 /// A member of a cluster of two, which has not met its peer.
-fn scratch_member(plan: Plan) -> Limiter {
+pub(crate) fn scratch_member(plan: Plan) -> Limiter {
     let scenario = Scenario::new(2, crate::scenario::LimitSpec::balanced(1, 1, 1), 0);
     let view = Cluster::<usize>::initial_view(&config(&scenario, 0));
     let share = ShareConfig { sync_interval_ns: scenario.sync_interval_ns, view };
-    Limiter::new_member(plan, store(), share)
+    Limiter::new_member(plan, store(1), share)
 }

@@ -92,8 +92,10 @@ pub struct RunRecord {
     pub deciders: Vec<usize>,
     /// How long each deferred check waited, in ns.
     pub waits_ns: Vec<u64>,
-    /// The number of batches, by node and second of the run.
+    /// The number of batches, by node and second of the scenario.
     pub batches: BTreeMap<(usize, u64), u64>,
+    /// The number of frames that all nodes sent, by second of the scenario.
+    pub messages: BTreeMap<u64, u64>,
     /// The results of the scenario's probes.
     pub probes: Vec<Probe>,
     /// When each node became ready, in true ns of the run: node, time.
@@ -130,6 +132,7 @@ impl RunRecord {
             deciders: vec![0; requests],
             waits_ns: Vec::new(),
             batches: BTreeMap::new(),
+            messages: BTreeMap::new(),
             probes: Vec::new(),
             ready_ns: Vec::new(),
             notes: Vec::new(),
@@ -171,8 +174,14 @@ impl RunRecord {
     }
 
     pub(crate) fn batch(&mut self, node: usize, now_ns: u64) {
-        if now_ns >= self.warm_up_ns {
-            *self.batches.entry((node, now_ns / SECOND)).or_default() += 1;
+        if let Some(at_ns) = now_ns.checked_sub(self.warm_up_ns) {
+            *self.batches.entry((node, at_ns / SECOND)).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn message(&mut self, now_ns: u64) {
+        if let Some(at_ns) = now_ns.checked_sub(self.warm_up_ns) {
+            *self.messages.entry(at_ns / SECOND).or_default() += 1;
         }
     }
 

@@ -66,7 +66,7 @@ impl SimAlgorithm {
 }
 
 /// A midnight in 2027, so that a run starts at the edge of any window of a usual length.
-const MIDNIGHT_NS: u64 = 20_833 * 86_400 * SECOND;
+pub(crate) const MIDNIGHT_NS: u64 = 20_833 * 86_400 * SECOND;
 
 /// The settings of one simulated limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use crate::fingerprint::{RunFingerprint, digest};
 use crate::gateway::GatewayJudge;
 use crate::invariants::Inspector;
 use crate::network::{NetworkEvent, SimNetwork, TimedDelivery};
-use crate::process::{KeyRequest, SimProcess, name};
+use crate::process::{KeyRequest, SimProcess, name, scratch_member};
 use crate::queue::{ProcessId, SimEvent, SimEventQueue};
 use crate::record::{Probe, RunRecord, SimOutcome};
 use crate::scenario::{Scenario, ScriptAction};
@@ -69,11 +69,9 @@ impl Simulation {
         let rng = Rng::new(scenario.seed);
         let key_request = |(key, limit): (usize, &usize)| KeyRequest::new(*limit, key);
         let key_requests: Vec<_> = scenario.keys.iter().enumerate().map(key_request).collect();
-        let mut buckets = Vec::new();
-        for key_request in &key_requests {
-            let plan = scenario.plan(0).map_err(|error| format!("{error:?}"))?;
-            buckets.push(key_request.bucket(plan).ok_or("a key has no bucket")?);
-        }
+        let scratch = scratch_member(scenario.plan(0).map_err(|error| format!("{error:?}"))?);
+        let buckets: Option<_> = key_requests.iter().map(|it| it.bucket(&scratch)).collect();
+        let buckets = buckets.ok_or("a key has no bucket")?;
         let mut simulation = Self {
             now_ns: 0,
             queue: SimEventQueue::default(),

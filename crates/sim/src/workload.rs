@@ -171,7 +171,7 @@ pub fn seconds(seconds: f64) -> u64 {
 }
 
 /// Draws a number in `0.0..1.0`.
-fn unit(rng: &mut Rng) -> f64 {
+pub(crate) fn unit(rng: &mut Rng) -> f64 {
     (rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
