@@ -5,7 +5,7 @@
 
 pub(crate) mod forget;
 mod peer;
-mod per_link;
+mod per_member;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use wire::peer::{Cursor, Position, SnapshotHead};
 
 pub use self::forget::ForgetError;
 pub(crate) use self::peer::{PROBATION_NS, Peer, PeerLink};
-pub(crate) use self::per_link::PerLink;
+pub(crate) use self::per_member::PerLink;
+use self::per_member::PerMember;
 use crate::context::NodeContext;
 use crate::greeting::Greeting;
 use crate::{Cause, Channel, LinkId, Note};
@@ -27,7 +28,7 @@ pub(crate) const ME: u8 = 0;
 #[derive(Debug)]
 pub(crate) struct Membership {
     me: String,
-    peers: BTreeMap<u8, Peer>,
+    peers: PerMember<Peer>,
     by_link: BTreeMap<LinkId, u8>,
     /// The reachable peers, all of which are linked.
     reachable: Members,
@@ -61,7 +62,7 @@ impl Membership {
     pub(crate) fn new(me: &str, expect: usize, now_ns: u64) -> Self {
         let mut members = Self {
             me: me.to_owned(),
-            peers: BTreeMap::new(),
+            peers: PerMember::default(),
             by_link: BTreeMap::new(),
             reachable: Members::EMPTY,
             changed_ns: now_ns,
@@ -75,7 +76,7 @@ impl Membership {
 
     /// Returns N, the number of members including this node.
     pub(crate) fn size(&self) -> usize {
-        self.peers.len() + 1
+        self.peers.members().len() + 1
     }
 
     /// Returns N as frames encode it.
@@ -149,7 +150,7 @@ impl Membership {
 
     /// Returns the peer at `index`, unless that is this node or a removed member.
     pub(crate) fn get(&self, index: u8) -> Option<&Peer> {
-        self.peers.get(&index)
+        self.peers.get(index)
     }
 
     pub(crate) fn peer(&self, index: u8) -> &Peer {
@@ -157,11 +158,11 @@ impl Membership {
     }
 
     fn peer_mut(&mut self, index: u8) -> &mut Peer {
-        self.peers.get_mut(&index).expect("the peer is a member")
+        &mut self.peers[index]
     }
 
     pub(crate) fn peers(&self) -> impl Iterator<Item = (u8, &Peer)> {
-        self.peers.iter().map(|(index, peer)| (*index, peer))
+        self.peers.iter()
     }
 
     pub(crate) fn link(&self, index: u8) -> &PeerLink {
@@ -178,7 +179,7 @@ impl Membership {
 
     /// Returns the peers that satisfy `predicate`.
     pub(crate) fn select(&self, predicate: impl Fn(&Peer) -> bool) -> Members {
-        self.peers().filter(|(_, peer)| predicate(peer)).map(|(index, _)| index).collect()
+        self.peers.select(predicate)
     }
 
     pub(crate) fn linked(&self) -> Members {
@@ -196,7 +197,7 @@ impl Membership {
 
     /// Returns the known names, including this node's.
     pub(crate) fn names(&self) -> Vec<String> {
-        let peers = self.peers.values().filter_map(|peer| peer.name.clone());
+        let peers = self.peers().filter_map(|(_, peer)| peer.name.clone());
         std::iter::once(self.me.clone()).chain(peers).collect()
     }
 
@@ -218,7 +219,7 @@ impl Membership {
 
     /// Returns how much has arrived from each known peer.
     pub(crate) fn positions(&self) -> Vec<Position> {
-        self.peers.values().filter_map(Peer::position).collect()
+        self.peers().filter_map(|(_, peer)| peer.position()).collect()
     }
 
     /// Sends `frame` to every linked peer on the ordered stream.
@@ -263,7 +264,10 @@ impl Membership {
         }
         let index = self.first_unseen().or_else(|| self.free_index()).ok_or(MembershipFull)?;
         let former = self.former_position(name).and_then(|at| self.former.remove(at));
-        let peer = self.peers.entry(index).or_insert_with(|| Peer::unseen(now_ns));
+        if self.peers.get(index).is_none() {
+            self.peers.insert(index, Peer::unseen(now_ns));
+        }
+        let peer = &mut self.peers[index];
         peer.name = Some(name.to_owned());
         if let Some((_, cursor)) = former {
             peer.cursor = cursor;
@@ -383,7 +387,7 @@ impl Membership {
     fn remove(&mut self, index: u8) -> Peer {
         self.version += 1;
         self.removals += 1;
-        let peer = self.peers.remove(&index).expect("the peer is a member");
+        let peer = self.peers.take(index).expect("the peer is a member");
         if let Some(name) = &peer.name {
             if self.former.len() >= MEMBERS_MAX {
                 // If that member returns, some of its usage counts twice, which is the safe error.
@@ -417,7 +421,7 @@ impl Membership {
     }
 
     fn free_index(&self) -> Option<u8> {
-        (0..).take(MEMBERS_MAX).find(|index| *index != ME && !self.peers.contains_key(index))
+        (0..).take(MEMBERS_MAX).find(|index| *index != ME && self.peers.get(*index).is_none())
     }
 
     fn former_position(&self, name: &str) -> Option<usize> {

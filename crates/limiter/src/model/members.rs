@@ -59,7 +59,12 @@ impl Members {
 
     /// Iterates over the indices in ascending order.
     pub fn iter(self) -> impl Iterator<Item = u8> {
-        (0..64).filter(move |index| self.contains(*index))
+        let mut left = self;
+        std::iter::from_fn(move || {
+            let first = u8::try_from(left.0.trailing_zeros()).ok().filter(|_| !left.is_empty())?;
+            left = left.without(first);
+            Some(first)
+        })
     }
 }
 
