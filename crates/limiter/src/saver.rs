@@ -1,7 +1,5 @@
 //! Saves the usage of the buckets, and loads it in a later process or on another node.
 
-use std::ops::RangeInclusive;
-
 use crate::bucket::Spent;
 use crate::model::{BucketId, LoadCounts, LoadMode, SaveScope, SavedBucket, SavedUsage, StorePart};
 use crate::state::PinnedPlan;
@@ -104,17 +102,6 @@ impl Saver<'_> {
             }
         }
         counts
-    }
-
-    /// Empties the common usage of the buckets whose hash, rotated by 32 bits, is in `range`, and
-    /// whose slot `select` accepts.
-    pub fn clear(&self, now_ns: u64, range: &RangeInclusive<u64>, select: impl Fn(u16) -> bool) {
-        let shard_of = |key: &u64| self.0.store.shard_of(key.rotate_right(32));
-        for index in shard_of(range.start())..=shard_of(range.end()) {
-            let is_picked =
-                |id: BucketId| range.contains(&id.hash.rotate_left(32)) && select(id.slot);
-            self.0.lock_at(now_ns, index).clear(is_picked);
-        }
     }
 }
 

@@ -145,6 +145,11 @@ impl SnapshotDownload {
         is_next && self.required(cx, members, resyncs).iter().all(|it| includes(head, server, it))
     }
 
+    /// Counts the buckets that an expected chunk lists.
+    pub(crate) fn count(&mut self, entries: &[Standing]) {
+        self.transfer.as_mut().expect("the chunk is expected").buckets += count_buckets(entries);
+    }
+
     /// Loads an expected chunk. `next_seq` is the number of this node's next batch.
     pub(crate) fn load(
         &mut self,
@@ -157,7 +162,6 @@ impl SnapshotDownload {
     ) {
         let transfer = self.transfer.as_mut().expect("the chunk is expected");
         transfer.progress_ns = cx.now_ns;
-        transfer.buckets += count_buckets(entries);
         transfer.notices.extend(notices);
         if let (Some(group), None) = (&self.former_group, &transfer.own_usage) {
             let included = cursors(members, transfer.server, head);

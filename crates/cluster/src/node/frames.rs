@@ -158,20 +158,21 @@ impl ClusterNode {
         let head = &chunk.head;
         let timed = self.preambles.take_entries(peer, head.first)?;
         let notices = self.preambles.take_credits(peer, CreditsOf::Chunk(head.first))?;
+        let has_formed_alone = self.joining.has_formed_alone();
         let Some(download) = self.joining.download() else { return Ok(()) };
         if !download.expects(cx, members, &self.resyncs, peer, head) {
             cx.counts.chunks_ignored += 1;
             return Ok(());
         }
         let mode = self.stored.snapshot_mode(members);
-        if mode == Some(LoadMode::Replace) {
-            // A snapshot leaves out the buckets that are full.
-            let slots = self.limits.slots(peer).shared();
-            cx.limiter
-                .saver()
-                .clear(cx.now_ns, &(head.first..=head.last), |it| slots.contains(&it));
+        let mut entries = self.limits.to_local_entries(cx, peer, chunk.standings().chain(timed));
+        download.count(&entries);
+        // Only a cluster that this node has formed alone can have usage that is news to the server.
+        if mode.map_or(!has_formed_alone, |mode| mode == LoadMode::Replace) {
+            let (range, slots) = (head.first..=head.last, self.limits.slots(peer).shared());
+            let is_shared = |slot| slots.contains(&slot);
+            entries.extend(cx.limiter.replica().omitted(cx.now_ns, &entries, &range, is_shared));
         }
-        let entries = self.limits.to_local_entries(cx, peer, chunk.standings().chain(timed));
         let (entries, next_seq) = (&entries[..], self.replication.sender().next_seq());
         let chunk = (entries, mode.unwrap_or(LoadMode::Replace));
         download.load(cx, members, head, chunk, notices, next_seq);

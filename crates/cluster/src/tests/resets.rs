@@ -4,7 +4,7 @@ use limiter::{Limit, Operation, OperationError, Quota, Rate, Request, Window};
 
 use super::network::{Network, config};
 use crate::config::{MS, SECOND};
-use crate::{PeerState, Readiness};
+use crate::{NodeSettings, PeerState, Readiness};
 
 const HOUR: u64 = 3_600 * SECOND;
 const ALL: [&str; 3] = ["a", "b", "c"];
@@ -50,6 +50,27 @@ fn a_reset_reaches_every_node_at_once() {
         assert_eq!(left(&net), [90; 3], "{quota:?}");
         net.run(60 * SECOND);
         assert_eq!(left(&net), [90; 3], "{quota:?}");
+    }
+}
+
+/// The snapshot leaves out the full bucket, and the returning node kept its old level.
+#[test]
+fn a_forgotten_node_that_returns_does_not_undo_a_reset() {
+    for quota in quotas() {
+        let mut net = Network::new();
+        for name in ALL {
+            let config = NodeSettings { forget_after_ns: 2 * SECOND, ..config(name, 3) };
+            net.start(name, config, vec![Limit::new("l", quota.clone())]);
+        }
+        net.run(1_500 * MS);
+        net.spend_all("b", 60);
+        net.run(10 * SECOND);
+        net.node("c").paused = true;
+        net.run(4 * SECOND);
+        assert_eq!((net.members("a"), net.reset("a", b"alice")), ((2, 2), 60), "{quota:?}");
+        net.node("c").paused = false;
+        net.run(10 * SECOND);
+        assert_eq!((net.members("a"), left(&net)), ((3, 3), [100; 3]), "{quota:?}");
     }
 }
 

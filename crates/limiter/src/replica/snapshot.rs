@@ -1,9 +1,13 @@
 //! Copies the buckets to a node that joins.
 
+use std::ops::RangeInclusive;
+
+use hashbrown::HashSet;
+
 use super::handle::Replica;
 use crate::algorithm::{Algorithm, Count, Counter};
 use crate::bucket::{ReplicatedBucket, Spent, saturated};
-use crate::model::{LoadMode, Standing, StorePart, Sum, When};
+use crate::model::{BucketId, LoadMode, Standing, StorePart, Sum, When};
 
 impl Replica<'_> {
     /// Appends the state of each non-idle bucket, starting at `from`, until `out` has at least
@@ -29,6 +33,28 @@ impl Replica<'_> {
     /// is `None`, the range extends to the end of the store.
     pub fn snapshot_range(&self, from: StorePart, to: Option<StorePart>) -> (u64, u64) {
         self.plan.store.range(from.0, to.map_or(self.plan.store.shards(), |part| part.0))
+    }
+
+    /// Returns an empty entry for each local bucket that the `entries` of a chunk leave out,
+    /// because it is full at their sender. The chunk covers the rotated hashes in `range`, and the
+    /// slots that `is_shared` accepts.
+    pub fn omitted(
+        &self,
+        now_ns: u64,
+        entries: &[Standing],
+        range: &RangeInclusive<u64>,
+        is_shared: impl Fn(u16) -> bool,
+    ) -> Vec<Standing> {
+        let listed: HashSet<BucketId> = entries.iter().map(|entry| entry.bucket).collect();
+        let is_omitted = |id: &BucketId| {
+            range.contains(&id.hash.rotate_left(32)) && is_shared(id.slot) && !listed.contains(id)
+        };
+        let shard_of = |rotated: &u64| self.plan.store.shard_of(rotated.rotate_right(32));
+        let shards = shard_of(range.start())..=shard_of(range.end());
+        let buckets = shards.flat_map(|index| self.plan.lock_at(now_ns, index).buckets());
+        let when = When::Untimed;
+        let empty = |bucket| Standing { bucket, missing: 0, charge: 0, others: 0, shift: 0, when };
+        buckets.filter(is_omitted).map(empty).collect()
     }
 
     /// Loads snapshot entries, replacing the buckets' levels, unreplicated usage and demand. This

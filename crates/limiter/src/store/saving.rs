@@ -3,7 +3,7 @@
 use super::changes::{ChangedBuckets, ShardChanges};
 use super::locked::LockedShard;
 use super::pools::RecordPeek;
-use crate::bucket::{Allowance, Spent, UsageParts};
+use crate::bucket::{Allowance, UsageParts};
 use crate::model::{BucketId, SaveScope, SavedBucket, SavedUsage};
 
 /// Which usage of a member's bucket to save. A standalone node has only common usage.
@@ -60,13 +60,6 @@ impl LockedShard<'_> {
                     self.save(id, record, part).filter(|it| it.usage != SavedUsage::Nothing),
                 );
             }
-        }
-    }
-
-    /// Empties the common usage of the buckets that `select` picks.
-    pub(crate) fn clear(&mut self, select: impl Fn(BucketId) -> bool) {
-        for id in self.buckets().into_iter().filter(|id| select(*id)) {
-            self.with(id, |_, bucket| bucket.record.usage.spent = Spent::Nothing);
         }
     }
 
