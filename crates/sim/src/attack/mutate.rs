@@ -17,12 +17,12 @@ const SECOND: u64 = 1_000 * MS;
 const DRAWN_US_MAX: u64 = 12 * SECOND;
 /// Link delays that are short enough for all peers to stay reachable. In these tables, a repeated
 /// value is drawn more often.
-const DELAYS_US: [u64; 7] = [200, 1_000, 1_000, 1_000, 1_000, 5_000, 20_000];
-const SLOW_US: [u64; 4] = [3_000, 8_000, 20_000, 50_000];
+const DELAYS_US: [u64; 8] = [200, 1_000, 1_000, 1_000, 1_000, 5_000, 20_000, 75_000];
+const SLOW_US: [u64; 5] = [3_000, 8_000, 20_000, 50_000, 75_000];
 const BURSTS_LARGE: [u64; 6] = [100, 200, 300, 1000, 1000, 1000];
 const BURSTS_SMALL: [u64; 9] = [1, 2, 3, 5, 10, 20, 20, 50, 99];
 const WINDOWS_MS: [u64; 9] = [50, 100, 300, 1_000, 1_000, 3_000, 10_000, 60_000, 3_600_000];
-const WAITS_MS: [u64; 5] = [0, 5, 5, 5, 20];
+const WAITS_MS: [u64; 6] = [0, 5, 8, 20, 50, 650];
 
 /// Generates a random attack for `target`.
 pub(super) fn draw(target: &AttackTarget, rng: &mut Rng) -> Attack {
