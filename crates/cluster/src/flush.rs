@@ -1,4 +1,7 @@
-//! Decides when to publish local usage: in each sync round, and in early flushes within a budget.
+//! Decides when to publish local usage: in each sync round, and in early flushes.
+//!
+//! An early flush is *awaited* if a deferred check needs it, here or at a peer. It then goes within
+//! two milliseconds. Any other waits for the budget.
 
 use limiter::{Bucket, Delta, LedgerReader, StorePart};
 
@@ -10,19 +13,17 @@ use crate::reservations;
 
 /// How long an early flush waits for further buckets.
 const COALESCE_NS: u64 = MS / 2;
-/// The minimum time between early flushes.
+/// The minimum time between early flushes that are not awaited.
 const APART_NS: u64 = MS;
-/// The budget is a token bucket with a burst of this many flushes.
+/// The flushes that may follow each other without a gap.
 const BURST: u64 = 4;
 /// The budget regains one flush per *gap*, which is at least this long.
 const GAP_NS: u64 = 10 * MS;
 /// Large clusters have a longer gap, because their traffic grows with the square of their size.
 const GAP_PER_MEMBER_NS: u64 = MS / 2;
-/// Deferred checks with reservations may cause this many spare flushes beyond the budget, because
-/// many keys may reach their last units at once.
-const SPARE_BURST: u64 = 256;
-/// The number of gaps in which one spare flush is regained.
-const SPARE_GAPS: u64 = 4;
+/// The gap of awaited flushes. A deferred check may meet it here and at a peer, and must still fit
+/// into the 8 ms that every caller waits.
+const AWAITED_GAP_NS: u64 = 2 * MS;
 /// A step of a sync round ends after this many deltas, which take about 25 kB.
 const STEP_DELTAS: usize = 1_024;
 
@@ -64,30 +65,25 @@ impl FlushSchedule {
         replication: &mut Replication,
     ) {
         let now_ns = cx.now_ns;
-        let gap_ns = GAP_NS.max(GAP_PER_MEMBER_NS * members.size() as u64);
+        self.pace.budget.gap_ns = GAP_NS.max(GAP_PER_MEMBER_NS * members.size() as u64);
+        // A peer's next flush is one gap away at most, or two after its sync round.
+        cx.limiter.sync_state().set_ack_delay(2 * self.pace.budget.gap_ns);
         // A round goes in steps, so that other work does not wait for all of it.
         if let Some(from) = self.round_from
             && self.step_round(cx, members, replication, (from, STEP_DELTAS))
             && from == StorePart::START
         {
-            self.pace.spend(now_ns, gap_ns);
-            cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(gap_ns, false));
+            self.pace.budget.spend(now_ns);
+            cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(false));
         }
-        let is_awaited = cx.limiter.sync_state().is_early_awaited();
-        if cx.limiter.sync_state().has_early() {
-            self.pace.request_early(now_ns, gap_ns, is_awaited);
-        }
-        if self.pace.take_early(now_ns, gap_ns, is_awaited) {
-            let (has_sent, mut deltas) = (flush_ledger(cx, members, replication), Vec::new());
-            cx.limiter.replica().collect_early(now_ns, members.unlinked(), &mut deltas);
-            if replication.publish(cx, members, deltas) || has_sent {
-                self.pace.spend_early(now_ns, gap_ns);
-                cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(gap_ns, false));
+        let is_awaited = self.plan_early(cx, replication);
+        if self.pace.take_early(now_ns, is_awaited) {
+            if flush_early(cx, members, replication) {
+                self.pace.spend_early(now_ns);
+                cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(false));
             }
             // Some buckets could not go yet, or requested a flush in the meantime.
-            if cx.limiter.sync_state().has_early() {
-                self.pace.request_early(now_ns, gap_ns, cx.limiter.sync_state().is_early_awaited());
-            }
+            self.plan_early(cx, replication);
         }
     }
 
@@ -109,6 +105,19 @@ impl FlushSchedule {
         }
     }
 
+    /// Plans the early flush, if one is needed. Returns whether it is awaited.
+    fn plan_early(&mut self, cx: &NodeContext, replication: &Replication) -> bool {
+        let (sync, is_forced) = (cx.limiter.sync_state(), replication.acks.is_withholding());
+        let is_awaited = replication.acks.is_awaited() || sync.is_early_awaited();
+        if is_forced {
+            // The peer has coalesced its checks already.
+            self.pace.request_early(cx.now_ns, is_awaited);
+        } else if sync.has_early() {
+            self.pace.request_early(cx.now_ns + COALESCE_NS, is_awaited);
+        }
+        is_awaited
+    }
+
     /// Returns whether the step published anything.
     fn step_round(
         &mut self,
@@ -125,6 +134,16 @@ impl FlushSchedule {
         self.last_step_len = deltas.len();
         replication.publish(cx, members, deltas) || has_sent
     }
+}
+
+/// Publishes everything that should not wait for the sync round, and frees the withheld
+/// acknowledgements. Returns whether there was anything.
+fn flush_early(cx: &mut NodeContext, members: &Membership, replication: &mut Replication) -> bool {
+    let has_sent = flush_ledger(cx, members, replication);
+    let mut deltas = collect_urgent(cx, members, &replication.acks.take_urgent());
+    cx.counts.forced += u64::from(!deltas.is_empty());
+    cx.limiter.replica().collect_early(cx.now_ns, members.unlinked(), &mut deltas);
+    replication.publish(cx, members, deltas) || has_sent
 }
 
 /// Sends the ledger's changes together with the usage of their buckets, in the order that
@@ -155,7 +174,7 @@ pub(crate) fn collect_urgent(
     deltas
 }
 
-/// The timing of flushes. `is_awaited` means that a deferred check waits for the early flush.
+/// The timing of flushes.
 #[derive(Debug)]
 struct FlushPace {
     interval_ns: u64,
@@ -163,10 +182,9 @@ struct FlushPace {
     /// When the next early flush is planned, if any.
     early_ns: Option<u64>,
     last_early_ns: Option<u64>,
-    /// When the budget is full again.
-    budget_ns: u64,
-    /// When all spare flushes are regained.
-    spare_ns: u64,
+    budget: FlushBucket,
+    /// Bounds all early flushes together.
+    bound: FlushBucket,
 }
 
 impl FlushPace {
@@ -179,8 +197,8 @@ impl FlushPace {
             next_round_ns,
             early_ns: None,
             last_early_ns: None,
-            budget_ns: 0,
-            spare_ns: 0,
+            budget: FlushBucket { gap_ns: GAP_NS, full_ns: 0 },
+            bound: FlushBucket { gap_ns: AWAITED_GAP_NS, full_ns: 0 },
         }
     }
 
@@ -193,49 +211,56 @@ impl FlushPace {
         true
     }
 
-    /// Plans an early flush, unless an earlier one is planned.
-    fn request_early(&mut self, now_ns: u64, gap_ns: u64, is_awaited: bool) {
-        let at_ns = (now_ns + COALESCE_NS).max(self.early_from_ns(gap_ns, is_awaited));
+    /// Plans an early flush from `wanted_ns` on, unless an earlier one is planned.
+    fn request_early(&mut self, wanted_ns: u64, is_awaited: bool) {
+        let at_ns = wanted_ns.max(self.early_from_ns(is_awaited));
         self.early_ns = Some(self.early_ns.map_or(at_ns, |planned_ns| planned_ns.min(at_ns)));
     }
 
-    /// Returns whether an early flush is due and within the budget.
-    fn take_early(&mut self, now_ns: u64, gap_ns: u64, is_awaited: bool) -> bool {
+    /// Returns whether an early flush is due and allowed.
+    fn take_early(&mut self, now_ns: u64, is_awaited: bool) -> bool {
         if self.early_ns.is_none_or(|at_ns| now_ns < at_ns) {
             return false;
         }
-        let from_ns = self.early_from_ns(gap_ns, is_awaited);
+        let from_ns = self.early_from_ns(is_awaited);
         self.early_ns = (from_ns > now_ns).then_some(from_ns);
         self.early_ns.is_none()
     }
 
-    /// Returns when the budget allows the next flush.
-    fn free_ns(&self, gap_ns: u64) -> u64 {
-        self.budget_ns.saturating_sub((BURST - 1) * gap_ns)
-    }
-
     /// Returns the earliest time of the next early flush.
-    fn early_from_ns(&self, gap_ns: u64, is_awaited: bool) -> u64 {
-        let mut free_ns = self.free_ns(gap_ns);
+    fn early_from_ns(&self, is_awaited: bool) -> u64 {
         if is_awaited {
-            free_ns =
-                free_ns.min(self.spare_ns.saturating_sub((SPARE_BURST - 1) * SPARE_GAPS * gap_ns));
+            return self.bound.free_ns();
         }
-        self.last_early_ns.map_or(0, |last_ns| last_ns + APART_NS).max(free_ns)
+        let apart_ns = self.last_early_ns.map_or(0, |last_ns| last_ns + APART_NS);
+        apart_ns.max(self.budget.free_ns()).max(self.bound.free_ns())
     }
 
-    /// Accounts for an early flush, as a spare one if the budget is exhausted.
-    fn spend_early(&mut self, now_ns: u64, gap_ns: u64) {
+    /// Accounts for an early flush. An awaited one leaves an empty budget without debt.
+    fn spend_early(&mut self, now_ns: u64) {
         self.last_early_ns = Some(now_ns);
-        if self.free_ns(gap_ns) <= now_ns {
-            self.spend(now_ns, gap_ns);
-        } else {
-            self.spare_ns = self.spare_ns.max(now_ns) + SPARE_GAPS * gap_ns;
+        self.bound.spend(now_ns);
+        if self.budget.free_ns() <= now_ns {
+            self.budget.spend(now_ns);
         }
     }
+}
 
-    fn spend(&mut self, now_ns: u64, gap_ns: u64) {
-        self.budget_ns = self.budget_ns.max(now_ns) + gap_ns;
+/// A token bucket of [`BURST`] flushes that regains one per gap.
+#[derive(Debug)]
+struct FlushBucket {
+    gap_ns: u64,
+    full_ns: u64,
+}
+
+impl FlushBucket {
+    /// Returns when the bucket allows the next flush.
+    fn free_ns(&self) -> u64 {
+        self.full_ns.saturating_sub((BURST - 1) * self.gap_ns)
+    }
+
+    fn spend(&mut self, now_ns: u64) {
+        self.full_ns = self.full_ns.max(now_ns) + self.gap_ns;
     }
 }
 
@@ -260,13 +285,13 @@ mod tests {
 
     /// Requests early flushes for two seconds, and returns their times in tenths of a millisecond.
     fn early_flushes(is_awaited: bool) -> Vec<u64> {
-        let (mut pace, gap_ns) = (FlushPace::new(SECOND, 1, 0), 10 * MS);
+        let mut pace = FlushPace::new(SECOND, 1, 0);
         let is_sent = |step: &u64| {
             let now_ns = SECOND + step * MS / 10;
-            pace.request_early(now_ns, gap_ns, is_awaited);
-            let is_due = pace.take_early(now_ns, gap_ns, is_awaited);
+            pace.request_early(now_ns + COALESCE_NS, is_awaited);
+            let is_due = pace.take_early(now_ns, is_awaited);
             if is_due {
-                pace.spend_early(now_ns, gap_ns);
+                pace.spend_early(now_ns);
             }
             is_due
         };
@@ -281,9 +306,9 @@ mod tests {
     }
 
     #[test]
-    fn deferred_checks_get_spare_flushes_and_then_a_quarter_more_than_the_budget() {
+    fn awaited_flushes_never_wait_for_the_budget_and_are_bounded() {
         let sent = early_flushes(true);
-        assert!(sent[..256].windows(2).all(|pair| pair[1] - pair[0] == 10));
-        assert_eq!(sent.iter().filter(|step| **step >= 10_000).count(), 125);
+        assert!(sent.windows(2).all(|pair| pair[1] - pair[0] <= 20));
+        assert_eq!(sent.iter().filter(|step| **step >= 10_000).count(), 500);
     }
 }

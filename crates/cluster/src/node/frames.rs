@@ -8,7 +8,6 @@ use wire::peer::{
 
 use super::ClusterNode;
 use crate::context::NodeContext;
-use crate::flush::collect_urgent;
 use crate::handshake::{Handshakes, OwnState};
 use crate::membership::forget;
 use crate::output::LinkRefusal;
@@ -122,14 +121,12 @@ impl ClusterNode {
         }
         self.joining.drop_covered(members, &mut batch);
         let levels = self.comparison.extract_levels(cx.now_ns, &mut batch);
+        // Every deferred check makes a reservation, or objects to one.
+        let is_awaited = batch.deltas.iter().any(|delta| delta.reserved.is_some());
         let urgent = replication.apply_batch(cx, members, batch);
+        replication.acks.withhold(peer, &urgent, is_awaited);
         self.lose_slow_peers();
-
-        // The acknowledgement follows the urgent usage on the same stream.
         let Self { cx, members, replication, .. } = self;
-        if replication.publish(cx, members, collect_urgent(cx, members, &urgent)) {
-            cx.counts.forced += 1;
-        }
         self.comparison.handle_levels(cx, members, replication, levels);
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! Linked peers exchange numbered batches and acknowledge them. When a peer is lost, the usage that
 //! it may lack enters its backlog, which it receives when it returns. `flush` decides when to send.
 
+mod acks;
 mod credit;
 mod missed;
 mod prepaid;
@@ -13,6 +14,7 @@ mod sent;
 use limiter::{Bucket, Delta, Loss, Members, Sender, Sum};
 use wire::peer::{BatchFrame, Cursor, Position, write_ack};
 
+use self::acks::PendingAcks;
 use self::credit::{Credits, late_marks, resolve_marks};
 use self::missed::{LossEvidence, MissedUsage, mark_replicated, unknown_units};
 pub(crate) use self::received::BatchId;
@@ -30,8 +32,7 @@ pub(crate) struct Replication {
     sender: BatchSender,
     received: ReceivedLog,
     credits: Credits,
-    /// The peers that wait for an acknowledgement from this node.
-    acks_due: Members,
+    pub(crate) acks: PendingAcks,
     /// The members for which this node may have a backlog.
     backlogged: Members,
     /// Whether the last snapshot may have counted some usage twice, so that levels are too low.
@@ -124,7 +125,7 @@ impl Replication {
         frame: BatchFrame<'_>,
         notices: Vec<CreditNotice>,
     ) -> Option<IncomingBatch> {
-        self.acks_due = self.acks_due.with(peer);
+        self.acks.add(peer);
         cx.counts.batches_received += 1;
         cx.counts.sections_skipped += u64::from(frame.skipped);
         if !members.advance_cursor(peer, frame.seq) {
@@ -187,12 +188,9 @@ impl Replication {
         urgent
     }
 
-    /// Sends one acknowledgement to each peer whose batches have arrived since the last call.
+    /// Sends one acknowledgement to each peer whose batches have arrived, unless it is withheld.
     pub(crate) fn send_acks(&mut self, cx: &mut NodeContext, members: &Membership) {
-        if self.acks_due.is_empty() {
-            return;
-        }
-        for peer in std::mem::take(&mut self.acks_due).iter() {
+        for peer in self.acks.take_free().iter() {
             let next = members.peer(peer).cursor.next;
             cx.outbox.send(members.link(peer).id, |out| write_ack(out, next));
         }
@@ -395,7 +393,7 @@ impl Replication {
 
     fn remove_links(&mut self, peers: Members) {
         self.sender.remove_links(peers);
-        self.acks_due = self.acks_due.minus(peers);
+        self.acks.remove(peers);
     }
 
     /// Updates the logs after a change of the group.

@@ -7,7 +7,7 @@ use crate::{DEFAULT_FAILURE_TIMEOUT_NS, NodeSettings, Note, Readiness};
 /// A name begins with its region.
 const SIX: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
 const BURST: u64 = 100_000;
-const SNAPSHOT_REQUEST: u8 = 0x85;
+const SNAPSHOT_REQUEST: u8 = 0x88;
 const LONG_TIMEOUT_NS: u64 = 1_500 * MS;
 
 fn start(net: &mut Network, name: &'static str, expect: usize, failure_timeout_ns: u64) {

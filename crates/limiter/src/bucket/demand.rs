@@ -130,6 +130,11 @@ impl DemandFraction {
         Self { part: all + 4 * (n * own + ONE), of: 5 * n * all }
     }
 
+    /// The least share of one of `n` nodes: `phi/n`.
+    pub(crate) fn guaranteed(n: usize) -> Self {
+        Self { part: 1, of: 5 * n as u64 }
+    }
+
     /// The share of `ticks`, which are not negative, rounded down.
     pub(crate) fn of(self, ticks: i128) -> i128 {
         divide(ticks * i128::from(self.part), self.of)

@@ -20,13 +20,16 @@ impl LowerPeer {
         is_lower: bool,
         now_ns: u64,
     ) -> Option<Self> {
-        // Forget a silent peer, so that another can be tracked.
-        let known = known.filter(|it| now_ns.saturating_sub(it.seen_ns) < LASTS_NS);
         match known {
             Some(lower) if lower.peer != peer => Some(lower),
             Some(lower) => is_lower.then_some(Self { seen_ns: now_ns, ..lower }),
             None => is_lower.then_some(Self { peer, since_ns: now_ns, seen_ns: now_ns }),
         }
+    }
+
+    /// Whether to forget the peer, so that another can be tracked.
+    pub(super) fn is_silent(self, now_ns: u64) -> bool {
+        now_ns.saturating_sub(self.seen_ns) >= LASTS_NS
     }
 
     pub(super) fn lasts(self, peer: u8, now_ns: u64) -> bool {

@@ -6,7 +6,7 @@
 
 use smallvec::SmallVec;
 
-use super::demand::{Fading, IDLE, ONE, step_at};
+use super::demand::{Fading, IDLE, ONE, STEPS_PER_SECOND, step_at};
 use super::drift::LowerPeer;
 use super::parameters::Parameters;
 use super::reservation::ShareReservations;
@@ -17,6 +17,9 @@ use crate::model::When;
 const CLAIM_PERCENT: u64 = 3;
 /// It also does so once smaller claims add up to this fraction of all demand.
 pub(super) const CLAIMS_PART: u64 = 16;
+/// A bucket remembers a denial for this many steps: two seconds, like the units kept for a client.
+const DENIAL_STEPS: u8 = 128;
+const _: () = assert!(DENIAL_STEPS as u64 == 2 * STEPS_PER_SECOND);
 /// The most distinct times of unpublished usage: twice as many as can still count.
 const TIMES_MAX: usize = 2_048;
 
@@ -27,7 +30,7 @@ pub(crate) struct HotState {
     pub(crate) unpublished: i64,
     /// Local usage in deltas that some reachable peer has not acknowledged.
     pub(crate) in_flight: i64,
-    /// The units requested since the last delta, admitted or not.
+    /// The units that this bucket has admitted or denied since the last delta.
     pub(crate) attempted: u64,
     pub(crate) demand_in_flight: u32,
     /// Local demand that every reachable peer has acknowledged.
@@ -39,11 +42,54 @@ pub(crate) struct HotState {
     faded_at: u32,
     /// Published deltas that some reachable peer has not acknowledged.
     pub(crate) open_deltas: u16,
-    /// The next sync round visits the bucket.
-    pub(super) is_dirty: bool,
-    /// The next early flush visits the bucket.
-    pub(super) is_early: bool,
+    /// The steps for which the last denial, here or at a peer, is still recent.
+    denial_steps: u8,
+    pub(super) queues: FlushQueues,
     rare: Option<Box<RareState>>,
+}
+
+/// The flushes that will visit a bucket. Two flags would make every hot state a word longer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FlushQueues {
+    Neither,
+    Round,
+    Early,
+    Both,
+}
+
+impl FlushQueues {
+    /// Sets whether the next sync round visits the bucket, and returns whether it would have.
+    #[inline]
+    pub(super) fn replace_round(&mut self, is_round: bool) -> bool {
+        let was_round = self.has_round();
+        *self = Self::of(is_round, self.has_early());
+        was_round
+    }
+
+    /// Like [`Self::replace_round`], for the next early flush.
+    #[inline]
+    pub(super) fn replace_early(&mut self, is_early: bool) -> bool {
+        let was_early = self.has_early();
+        *self = Self::of(self.has_round(), is_early);
+        was_early
+    }
+
+    fn of(is_round: bool, is_early: bool) -> Self {
+        match (is_round, is_early) {
+            (false, false) => Self::Neither,
+            (true, false) => Self::Round,
+            (false, true) => Self::Early,
+            (true, true) => Self::Both,
+        }
+    }
+
+    fn has_round(self) -> bool {
+        matches!(self, Self::Round | Self::Both)
+    }
+
+    fn has_early(self) -> bool {
+        matches!(self, Self::Early | Self::Both)
+    }
 }
 
 /// State that most hot token buckets never need.
@@ -71,8 +117,8 @@ impl HotState {
             recent_claims: 0,
             faded_at: step_at(now_ns),
             open_deltas: 0,
-            is_dirty: false,
-            is_early: false,
+            denial_steps: 0,
+            queues: FlushQueues::Neither,
             rare: None,
         }
     }
@@ -80,8 +126,9 @@ impl HotState {
     /// Fades demand and expires reservations up to `now_ns`. Call this before reading either.
     #[inline]
     pub(crate) fn fade(&mut self, now_ns: u64) {
-        if let Some(reservations) = self.reservations_mut() {
-            reservations.expire(now_ns);
+        if let Some(rare) = &mut self.rare {
+            rare.reservations.iter_mut().for_each(|it| it.expire(now_ns));
+            rare.lower_peer.take_if(|it| it.is_silent(now_ns));
         }
         let step = step_at(now_ns);
         let passed = step.wrapping_sub(self.faded_at);
@@ -90,10 +137,21 @@ impl HotState {
             return;
         }
         self.faded_at = step;
+        self.denial_steps =
+            self.denial_steps.saturating_sub(u8::try_from(passed).unwrap_or(u8::MAX));
         let fading = Fading::of(passed);
         self.demand_in_flight = fading.apply(self.demand_in_flight);
         self.own_demand = fading.apply(self.own_demand);
         self.peer_demand = fading.apply(self.peer_demand);
+    }
+
+    /// Records that this node or a peer has denied a check.
+    pub(super) fn record_denial(&mut self) {
+        self.denial_steps = DENIAL_STEPS;
+    }
+
+    pub(super) fn has_recent_denial(&self) -> bool {
+        self.denial_steps > 0
     }
 
     /// Records local usage, or a refund if `units` is negative.
@@ -287,12 +345,20 @@ impl HotState {
         self.unpublished == 0
             && self.in_flight == 0
             && self.reservations().is_none_or(ShareReservations::is_empty)
+            && self.rare.as_ref().is_none_or(|rare| rare.lower_peer.is_none())
             && self.attempted == 0
             && self.demand_in_flight == 0
             && self.open_deltas == 0
-            && !self.is_dirty
-            && !self.is_early
+            && self.queues == FlushQueues::Neither
             && self.own_demand.saturating_add(self.peer_demand) < IDLE
+    }
+
+    /// Whether cooling would forget nothing at all.
+    #[inline]
+    pub(super) fn is_blank(&self) -> bool {
+        (self.own_demand, self.peer_demand, self.denial_steps) == (0, 0, 0)
+            && self.rare.is_none()
+            && self.is_idle()
     }
 
     #[inline]

@@ -165,6 +165,12 @@ impl Parameters {
         matches!(&self.algorithm, Algorithm::Count(Counter::Window(window)) if !window.is_sliding())
     }
 
+    /// Whether units return at about the average rate. Those of a fixed window return all at once,
+    /// and slots return when their calls end.
+    pub(super) fn refills_steadily(&self) -> bool {
+        !self.is_fixed() && !self.counter().is_some_and(Counter::has_slots)
+    }
+
     /// A bucket that refills within this many sync intervals justifies early flushes at any level.
     /// Windows and logs get a higher bound, because their unused shares expire. A level keeps them
     /// for later.

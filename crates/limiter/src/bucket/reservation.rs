@@ -1,8 +1,8 @@
-//! ShareReservations: units that nodes set aside for checks that their shares do not cover.
+//! Share reservations: units that nodes set aside for checks that their shares do not cover.
 //!
-//! A reservation changes no level, but every node that knows of it leaves its units alone. Each
-//! peer publishes its own usage and reservations before it acknowledges one. The units thus belong
-//! to one node once all peers have acknowledged. One delta then carries both the usage and the end
+//! A reservation changes no level, but every node that knows of it leaves its units alone. Before
+//! a peer acknowledges one, it publishes its own reservations, and any usage that the rest of the
+//! level does not cover. The units thus belong to one node once all peers have acknowledged. One delta then carries both the usage and the end
 //! of the reservation.
 
 use crate::model::{Delta, Members, When};
@@ -13,8 +13,8 @@ pub(super) const LATE_NS: u64 = 50_000_000;
 /// The lifetime of a local reservation. It allows for a client that rounds its wait up to a second.
 const LIFETIME_NS: u64 = 2_000_000_000;
 /// The lifetime of a peer's reservation. By then the peer has published its usage or is
-/// unreachable.
-const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 1_000_000_000;
+/// unreachable, even with the longest failure timeout of three seconds.
+const PEER_LIFETIME_NS: u64 = LIFETIME_NS + 3_500_000_000;
 
 /// The local and remote reservations of one bucket.
 #[derive(Clone, Debug, Default)]
@@ -44,8 +44,8 @@ pub(super) struct ShareReservation {
     /// When the reservation ends if a peer objects. `None` means that a deferred check waits for
     /// it.
     yields_ns: Option<u64>,
-    /// A peer has objected.
-    is_contested: bool,
+    /// A peer has objected, or a check of another cost waits for the reservation to end.
+    pub(super) is_contested: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -167,6 +167,13 @@ impl ShareReservations {
         }
     }
 
+    /// Records that another check waits for the local reservation to end.
+    pub(super) fn contest(&mut self) {
+        if let Some(own) = &mut self.own {
+            own.is_contested = true;
+        }
+    }
+
     /// Spends `units`, and ends the reservation of one check.
     pub(super) fn spend(&mut self, units: u64) {
         match self.spent.last_mut() {
@@ -257,8 +264,8 @@ impl ShareReservations {
             // there.
             let has_waited = before.until_ns.saturating_sub(now_ns) <= PEER_LIFETIME_NS - LATE_NS;
             self.has_seen_unspent = delta.spent <= 0 && has_waited;
-        } else if let Some(own) = &mut self.own {
-            own.is_contested = true;
+        } else {
+            self.contest();
             self.expire(now_ns);
         }
     }

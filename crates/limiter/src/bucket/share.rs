@@ -11,6 +11,12 @@ use crate::model::{Accuracy, View, Wait};
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
 const FLUSH_PART: i128 = 4;
+/// In an overloaded level, the ranks leave one in this many units alone. Single units stay in flight
+/// until the next sync round there, and this cushion absorbs those that their peers spend again.
+const CUSHION_PART: u64 = 4;
+/// A level is low below the refill of this many sync intervals. Under steady overload, the shares
+/// keep it at a little more than one.
+const LOW_INTERVALS: u64 = 2;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
 /// stored. Amounts are in ticks.
@@ -32,7 +38,9 @@ pub(crate) struct Share {
     allowance: i128,
     /// This node's reservation.
     reservation: Option<ShareReservation>,
-    own_demand: u32,
+    /// The acknowledged demand of this node, and that of its peers.
+    demand: (u32, u32),
+    has_recent_denial: bool,
     reach: usize,
     size: usize,
     sync_interval_ns: u64,
@@ -56,29 +64,75 @@ impl Share {
         };
         let available = group.quota(parameters, level, hash) - deduction.ticks;
         let unseen = hot.map_or(0, |hot| parameters.signed_ticks(hot.unseen()));
-        let demand = hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand));
         let reservations = hot.and_then(HotState::reservations);
         let reserved =
             reservations.map_or(0, |it| parameters.ticks(it.units().min(parameters.debit_max())));
-        // The nodes divide the level that all of them can see.
-        let seen = available + unseen;
-        let allowance = match group.reach {
-            1 => seen,
-            _ => allowance(parameters, seen.min(capacity) - reserved, demand, group, hash),
-        };
-        Self {
+        let mut share = Self {
             level,
             deduction,
             available,
             reserved,
             capacity,
             unseen,
-            allowance,
+            allowance: available + unseen,
             reservation: reservations.and_then(ShareReservations::own),
-            own_demand: demand.0,
+            demand: hot.map_or((0, 0), |hot| (hot.own_demand, hot.peer_demand)),
+            has_recent_denial: hot.is_some_and(HotState::has_recent_denial),
             reach: group.reach,
             size: group.size,
             sync_interval_ns,
+        };
+        if group.reach > 1 {
+            share.allowance = share.divide(parameters, &group.view, hash);
+        }
+        share
+    }
+
+    /// This node's part of the free ticks, by its own demand and that of its peers.
+    #[inline(always)]
+    fn divide(&self, parameters: &Parameters, view: &View, hash: u64) -> i128 {
+        let free = self.divided();
+        if free <= 0 {
+            return free;
+        }
+        let earned = self.earned(parameters);
+        // Only a share of a few units is topped up.
+        if earned >= parameters.ticks(TRUST_FAST) {
+            return earned;
+        }
+        // With fewer units than nodes, those that rank first for the bucket get one each.
+        let gets_a_unit = || {
+            let has_cushion = parameters.level().is_some() && self.is_drained(parameters);
+            let units = whole_units(parameters, free);
+            let ranks = units - if has_cushion { units / CUSHION_PART } else { 0 };
+            ranks >= self.reach as u64 || view.rank(hash) < ranks
+        };
+        let (slack, trust) = match parameters.accuracy {
+            Accuracy::Fast => (SLACK, TRUST_FAST),
+            Accuracy::Balanced if gets_a_unit() => (SLACK, TRUST),
+            Accuracy::Balanced => (0, 0),
+        };
+        let trusted = if self.demand.1 < IDLE { parameters.ticks(trust).min(free / 2) } else { 0 };
+        earned.max(parameters.ticks(slack).min(free)).max(trusted)
+    }
+
+    /// The ticks that the nodes divide: the level that all of them can see, without reservations.
+    #[inline(always)]
+    fn divided(&self) -> i128 {
+        (self.available + self.unseen).min(self.capacity) - self.reserved
+    }
+
+    /// The part of them that this node's demand earns.
+    #[inline(always)]
+    fn earned(&self, parameters: &Parameters) -> i128 {
+        let (own, peers) = self.demand;
+        let earned = || DemandFraction::new(self.reach, own, peers).of(self.divided().max(0));
+        match parameters.accuracy {
+            Accuracy::Fast => earned(),
+            // In a small bucket, the single units are nearly all that there is.
+            Accuracy::Balanced if is_small(parameters, self.reach) => 0,
+            // A crash loses the usage in flight, and a partition hides it.
+            Accuracy::Balanced => earned().min(parameters.full() / 2),
         }
     }
 
@@ -118,11 +172,20 @@ impl Share {
 
     /// Whether a check of `units` can get a reservation, or wait for the existing one. A larger
     /// cost replaces a reservation that no deferred check waits for.
-    pub(super) fn may_reserve(&self, parameters: &Parameters, units: u64) -> bool {
+    ///
+    /// Every deferred check reserves. Any other does so only if an acknowledgement of its demand
+    /// may not earn the units for its client's retry.
+    pub(super) fn may_reserve(
+        &self,
+        parameters: &Parameters,
+        units: u64,
+        is_deferred: bool,
+    ) -> bool {
         let cost = parameters.ticks(units);
         match self.reservation {
             None => {
-                let is_needed = units > 1 || (units == 1 && self.is_scarce(parameters));
+                let is_needed =
+                    units > 1 || (units == 1 && (is_deferred || self.is_scarce(parameters)));
                 self.reach > 1 && is_needed && self.has_free(cost)
             }
             Some(own) if own.cost == units => true,
@@ -138,18 +201,51 @@ impl Share {
     /// after objecting to those of peers. An objection must reach every member.
     pub(crate) fn is_obtainable(&self, parameters: &Parameters, units: u64) -> bool {
         let may_object = self.reach == self.size && !self.has_free(parameters.ticks(units));
-        parameters.may_wait() && (may_object || self.may_reserve(parameters, units))
+        parameters.may_wait() && (may_object || self.may_reserve(parameters, units, true))
     }
 
-    /// Whether an acknowledgement may admit a check of `units` that exceeds the share.
-    pub(crate) fn is_worth_waiting(&self, parameters: &Parameters, units: u64) -> bool {
-        let can_claim_more = self.own_demand < parameters.scale.fair(self.reach) / 2;
-        let may_grow = self.reach > 1
-            && self.is_worth_flushing(parameters)
-            && (can_claim_more || (self.unseen > 0 && self.is_high(parameters)));
-        // The reservation that blocks the check may end.
-        let is_blocked = !self.has_free(parameters.ticks(units));
-        parameters.may_wait() && (may_grow || is_blocked || self.may_reserve(parameters, units))
+    /// Whether the key asks for more than its limit: a check was denied, and the level is still
+    /// low. Coordination would gain nothing then, because the shares hand out all of the refill.
+    pub(super) fn is_overloaded(&self, parameters: &Parameters) -> bool {
+        self.is_drained(parameters)
+            && self.reservation.is_none()
+            // A window or log cannot save its last units until the ranks reach them.
+            && (parameters.level().is_some() || !self.is_scarce(parameters))
+    }
+
+    /// Whether a check was denied recently, and few units have returned since.
+    fn is_drained(&self, parameters: &Parameters) -> bool {
+        self.has_recent_denial
+            && (parameters.ticks(1)..self.low_mark(parameters)).contains(&self.divided())
+    }
+
+    /// The free ticks from which a bucket is no longer overloaded.
+    fn low_mark(&self, parameters: &Parameters) -> i128 {
+        if self.reach == 1 || !parameters.refills_steadily() {
+            return 0;
+        }
+        let refill = parameters.flow(LOW_INTERVALS * self.sync_interval_ns);
+        (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2)
+    }
+
+    /// Whether `units` of new usage are so few that every node may have them in flight, whatever
+    /// its peers claim. Claiming them would earn nothing that this node needs.
+    pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
+        let guaranteed = || DemandFraction::guaranteed(self.reach).of(self.divided().max(0));
+        self.has_only_ranks(parameters) || parameters.ticks(units) <= guaranteed()
+    }
+
+    /// Whether the usage in flight would still pass, after the peers' news. Single units beyond
+    /// the earned share count only while no peer can have earned those too.
+    pub(super) fn covers_unseen(&self, parameters: &Parameters) -> bool {
+        let has_ranks =
+            self.has_only_ranks(parameters) || (parameters.may_wait() && self.demand.1 < IDLE);
+        self.unseen <= if has_ranks { self.allowance } else { self.earned(parameters) }
+    }
+
+    /// Whether demand earns no share in this bucket.
+    fn has_only_ranks(&self, parameters: &Parameters) -> bool {
+        parameters.may_wait() && is_small(parameters, self.reach)
     }
 
     /// Whether `unpublished` units use so much of the allowance that they should not wait for the
@@ -159,10 +255,12 @@ impl Share {
         unpublished > 0 && parameters.signed_ticks(unpublished) * FLUSH_PART >= self.allowance
     }
 
-    /// Whether the level is high enough, or the bucket refills fast enough, to justify a message.
+    /// Whether a message is justified. It is not if denials show that the last units find takers
+    /// anyway, unless the bucket would overflow before the next sync round.
     pub(super) fn is_worth_flushing(&self, parameters: &Parameters) -> bool {
         let interval = parameters.flow(self.sync_interval_ns);
-        self.is_high(parameters)
+        !self.has_recent_denial
+            || self.is_high(parameters)
             || parameters.full() < parameters.fast_refill_intervals() * interval
     }
 
@@ -214,7 +312,24 @@ impl Share {
         if self.is_scarce(parameters) || !parameters.may_wait() {
             return Wait::ZERO;
         }
-        refill_time(parameters, parameters.ticks(self.reach as u64) - self.available)
+        let each = self.unit_each(parameters).min(self.low_mark(parameters));
+        refill_time(parameters, each.max(parameters.ticks(self.reach as u64)) - self.available)
+    }
+
+    /// The time until an overloaded level has a unit for every node, or is no longer low. This
+    /// node's usage in flight must first be `acknowledged`.
+    pub(super) fn until_own_unit(&self, parameters: &Parameters, acknowledged: Wait) -> Wait {
+        let until = |ticks| {
+            refill_time(parameters, self.to_repay(ticks - (self.available - self.reserved)))
+        };
+        let in_flight = if self.unseen > 0 { acknowledged } else { Wait::ZERO };
+        until(self.unit_each(parameters)).max(in_flight).min(until(self.low_mark(parameters)))
+    }
+
+    /// The level from which every node may have a unit in flight, even under overload.
+    fn unit_each(&self, parameters: &Parameters) -> i128 {
+        let nodes = if parameters.may_wait() { self.reach as u64 } else { 1 };
+        parameters.ticks(nodes + (nodes - 1) / (CUSHION_PART - 1))
     }
 
     /// The time until a level is idle.
@@ -263,44 +378,6 @@ impl Share {
         let (reach, size) = (self.reach as i128, self.size as i128);
         ((ticks * size - i128::from(self.deduction.remainder)).max(0) + reach - 1) / reach
     }
-}
-
-/// This node's part of the `free` ticks, by its own demand and that of its peers.
-#[inline(always)]
-fn allowance(
-    parameters: &Parameters,
-    free: i128,
-    (own, peers): (u32, u32),
-    group: &GroupView,
-    hash: u64,
-) -> i128 {
-    if free <= 0 {
-        return free;
-    }
-    let earned = DemandFraction::new(group.reach, own, peers).of(free);
-    let earned = match parameters.accuracy {
-        Accuracy::Fast => earned,
-        // In a small bucket, the single units are nearly all that there is.
-        Accuracy::Balanced if is_small(parameters, group.reach) => 0,
-        // A crash loses the usage in flight, and a partition hides it.
-        Accuracy::Balanced => earned.min(parameters.full() / 2),
-    };
-    // Only a share of a few units is topped up.
-    if earned >= parameters.ticks(TRUST_FAST) {
-        return earned;
-    }
-    // With fewer units than nodes, those that rank first for the bucket get one each.
-    let gets_a_unit = || {
-        free >= parameters.ticks(group.reach as u64)
-            || i128::from(group.view.rank(hash)) < parameters.units(free)
-    };
-    let (slack, trust) = match parameters.accuracy {
-        Accuracy::Fast => (SLACK, TRUST_FAST),
-        Accuracy::Balanced if gets_a_unit() => (SLACK, TRUST),
-        Accuracy::Balanced => (0, 0),
-    };
-    let trusted = if peers < IDLE { parameters.ticks(trust).min(free / 2) } else { 0 };
-    earned.max(parameters.ticks(slack).min(free)).max(trusted)
 }
 
 /// Whether the bucket has fewer than two units for each of `nodes`.

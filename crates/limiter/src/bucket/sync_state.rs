@@ -31,6 +31,8 @@ pub struct SyncState {
     exchange_ns: AtomicU64,
     /// The earliest time of the next early flush.
     early_from_ns: AtomicU64,
+    /// How long a peer may withhold an acknowledgement that no check awaits.
+    ack_delay_ns: AtomicU64,
     /// The two parts of the [`RoundTrip`].
     least_ns: AtomicU64,
     smoothed_ns: AtomicU64,
@@ -73,6 +75,7 @@ impl SyncState {
             keeps_units: AtomicBool::new(true),
             exchange_ns: AtomicU64::new(0),
             early_from_ns: AtomicU64::new(0),
+            ack_delay_ns: AtomicU64::new(0),
             least_ns: AtomicU64::new(0),
             smoothed_ns: AtomicU64::new(0),
             alive_until_ns: AtomicU64::new(u64::MAX),
@@ -140,12 +143,14 @@ impl SyncState {
     }
 
     /// The time until all peers have acknowledged the local usage: the wait for the next sync
-    /// round, at most one interval, plus a round trip.
+    /// round, at most one interval, plus a peer's delay and a round trip.
     pub(crate) fn until_acknowledged(&self, now_ns: u64) -> Wait {
-        self.plus_round_trip(self.until_sync_round(now_ns))
+        let delay_ns = self.ack_delay_ns.load(Ordering::Relaxed);
+        self.plus_round_trip(self.until_sync_round(now_ns) + delay_ns)
     }
 
-    /// Like [`Self::until_acknowledged`], for a bucket that is queued for an early flush.
+    /// Like [`Self::until_acknowledged`], for a reservation. It goes in an early flush, and peers
+    /// do not delay its acknowledgement.
     pub(crate) fn until_acknowledged_early(&self, now_ns: u64) -> Wait {
         let early_ns = self.early_from_ns.load(Ordering::Relaxed).saturating_sub(now_ns);
         self.plus_round_trip(self.until_sync_round(now_ns).min(early_ns))
@@ -172,6 +177,12 @@ impl SyncState {
     pub fn set_round_trip(&self, round_trip: RoundTrip) {
         self.least_ns.store(round_trip.least_ns, Ordering::Relaxed);
         self.smoothed_ns.store(round_trip.smoothed_ns, Ordering::Relaxed);
+    }
+
+    /// Sets how long a peer may withhold an acknowledgement that no check awaits. It extends
+    /// `retry_after` too.
+    pub fn set_ack_delay(&self, ns: u64) {
+        self.ack_delay_ns.store(ns, Ordering::Relaxed);
     }
 
     /// Returns the time set by [`Self::set_exchange`].

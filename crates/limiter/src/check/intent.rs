@@ -13,7 +13,7 @@ pub(super) struct Intent {
     pub(super) is_peek: bool,
     pub(super) details: bool,
     pub(super) may_defer: bool,
-    /// The check was deferred before, so its demand is already recorded.
+    /// The check was deferred before, and has been counted.
     pub(super) is_retry: bool,
     /// The debit belongs to a call that has passed, so it counts even if an operator denies the key.
     pub(super) is_settlement: bool,

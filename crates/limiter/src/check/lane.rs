@@ -166,14 +166,15 @@ impl<'p> RuleLane<'p> {
         };
     }
 
-    /// Records the demand of a check in a replicated bucket, unless the cost can never fit.
+    /// Records the demand of a decided check in a replicated bucket, unless the cost can never fit.
+    /// If the check `is_refused`, only the buckets that deny it count it.
     #[inline(always)]
-    pub(super) fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>) {
+    pub(super) fn record_demand(&mut self, request: &mut LockedRequest<'_, 'p>, is_refused: bool) {
         let Counting::Replicated(share) = &self.counting else { return };
-        let (cost, is_short) = (self.matched.cost, self.is_short());
+        let (cost, is_denied) = (self.matched.cost, self.denial.is_some());
         let mut bucket = request.shards[self.shard].replicated(&mut self.bucket);
-        if (1..=bucket.parameters.capacity()).contains(&cost) {
-            bucket.record_demand(share, if request.intent.is_retry { 0 } else { cost }, is_short);
+        if (is_denied || !is_refused) && (1..=bucket.parameters.capacity()).contains(&cost) {
+            bucket.record_demand(share, cost, is_denied);
         }
     }
 
@@ -301,12 +302,7 @@ impl<'p> RuleLane<'p> {
 
     /// Whether an acknowledgement may lift this rule's denial.
     pub(super) fn is_worth_waiting(&self) -> bool {
-        let (Counting::Replicated(share), Some(parameters)) =
-            (&self.counting, self.bucket.parameters())
-        else {
-            return false;
-        };
-        self.is_short() && share.is_worth_waiting(parameters, self.matched.cost)
+        self.is_short() && self.bucket.parameters().is_some_and(Parameters::may_wait)
     }
 
     /// Applies an operator's `deny` or `unlimited` for this key. Returns whether there is one.
@@ -362,7 +358,8 @@ impl<'p> RuleLane<'p> {
         let (Counting::Replicated(share), cost) = (&self.counting, self.matched.cost) else {
             return true;
         };
-        if intent.is_peek || cost == 0 {
+        // A reset returns units whatever its cost is.
+        if intent.is_peek || (cost == 0 && intent.op != Op::Reset) {
             return true;
         }
         if !shard.heat(&mut self.bucket) {

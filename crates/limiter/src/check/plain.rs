@@ -40,7 +40,7 @@ pub(super) fn decide_one<'l>(
             )
             .or_else(cold_none)?
     } else {
-        shard.with_hot_level(id, parameters, |bucket| check_replicated(bucket, cost))??
+        shard.with_replicated_level(id, parameters, |bucket| check_replicated(bucket, cost))??
     };
     drop(shard);
     match denial {
@@ -70,7 +70,8 @@ fn check_replicated(
     if matches!(denial, Some((Reason::Share, _))) || bucket.peers.group.view.isolated {
         return None;
     }
-    bucket.record_demand(&share, cost, false);
+    bucket.heat()?;
+    bucket.record_demand(&share, cost, denial.is_some());
     if denial.is_none() {
         bucket.commit(&mut share, Op::Check, cost);
     }

@@ -25,8 +25,7 @@ pub(super) fn handle_refusal<'p>(
         }
         return None;
     }
-    // A check with a reservation already counts as `Reserved`.
-    if !intent.is_retry && !lanes.iter().any(|lane| lane.matched.is_reserved) {
+    if !intent.is_retry {
         sync.count(SyncEvent::Deferred);
     }
     let waits_for = lanes.iter().find(|lane| lane.refuses()).expect("a rule refuses").bucket.id;
@@ -37,8 +36,7 @@ pub(super) fn handle_refusal<'p>(
     Some(Ticket(Box::new(TicketState { intent, matches: matches.collect(), waits_for })))
 }
 
-/// Whether rules refuse the check, and an acknowledgement may satisfy all of them. It cannot
-/// under overload, for example, where this node already claims all the demand that it may.
+/// Whether rules refuse the check, and an acknowledgement may satisfy all of them.
 pub(super) fn is_worth_waiting(lanes: &[RuleLane<'_>]) -> bool {
     let mut refusing = lanes.iter().filter(|lane| lane.refuses()).peekable();
     refusing.peek().is_some() && refusing.all(RuleLane::is_worth_waiting)

@@ -297,9 +297,6 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
             if intent.can_be_denied() {
                 lane.test(request);
             }
-            if intent.op == Op::Check {
-                lane.record_demand(request);
-            }
             is_refused |= lane.refuses();
         }
         // Only a check is all or nothing. A peek changes nothing, and the other operations apply.
@@ -316,6 +313,9 @@ impl<'l: 'p, 'p> Stages<'l, 'p> {
         for lane in lanes {
             // A leaky bucket with a queue paces admitted calls. That is not a deferral.
             let delay = lane.queue_delay(request);
+            if intent.op == Op::Check {
+                lane.record_demand(request, is_refused);
+            }
             // A shadow limit can deny a request that passes. It then spends nothing.
             if !is_refused && lane.denial.is_none() {
                 lane.commit(request);

@@ -137,7 +137,7 @@ impl Replica<'_> {
         Delta { spent: delta.spent.clamp(-most, most), ..delta }
     }
 
-    /// See [`LockedShard::with_hot_level`], which serves nearly all deltas.
+    /// See [`LockedShard::with_replicated_level`], which serves nearly all deltas.
     #[inline(always)]
     fn in_place<R>(
         &self,
@@ -145,6 +145,6 @@ impl Replica<'_> {
         id: BucketId,
         act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
     ) -> Option<R> {
-        shard.with_hot_level(id, self.plan.parameters(id.slot)?, act)
+        shard.with_replicated_level(id, self.plan.parameters(id.slot)?, act)
     }
 }

@@ -141,44 +141,39 @@ impl<'s> LockedShard<'s> {
         Some(result)
     }
 
-    /// Runs `act` without opening the bucket, if its record is nothing but a hot level and no member
-    /// is missing. `act` must not add unreplicated usage.
+    /// Runs `act` without opening the bucket, if its record is nothing but a level, hot or not, and
+    /// no member is missing. `act` must not add unreplicated usage.
     #[inline(always)]
-    pub(crate) fn with_hot_level<R>(
+    pub(crate) fn with_replicated_level<R>(
         &mut self,
         id: BucketId,
         parameters: &Parameters,
         act: impl FnOnce(&mut ReplicatedBucket<'_>) -> R,
     ) -> Option<R> {
-        let Shard { table, peers, used, .. } = &mut *self.shard;
-        let peers = peers
-            .as_mut()
-            .filter(|peers| peers.group.is_whole() && parameters.level().is_some())?;
-        let row = table.hot_level(id)?;
-        let heap =
-            |hot: &Option<HotState>| Footprint::heap(hot.as_ref().map_or(0, HotState::heap_bytes));
-        let before = heap(&row.hot);
-        let booked = &(Footprint::LEVEL + Footprint::HOT + before);
-        let mut usage = BucketUsage {
-            spent: Spent::Level(row.full_at),
-            hot: row.hot.take(),
-            unreplicated: None,
-        };
-        usage.advance(parameters, &peers.group, self.now);
-        let headroom = Headroom { space: &self.plan.space, used, booked };
-        let result = act(&mut ReplicatedBucket {
+        let (Shard { table, peers, used, .. }, now) = (&mut *self.shard, self.now);
+        // The full stages make room if the shard has too many hot buckets.
+        let peers = peers.as_mut().filter(|peers| {
+            peers.group.is_whole() && used.hot < peers.rows_max && parameters.level().is_some()
+        })?;
+        let space = &self.plan.space;
+        let result = table.with_level(
             id,
-            parameters,
-            usage: &mut usage,
-            peers,
-            headroom,
-            now: self.now,
-        });
-        let BucketUsage { spent: Spent::Level(full_at), hot, unreplicated: None } = usage else {
-            unreachable!("in a whole cluster, a hot level keeps its shape")
-        };
-        used.heap_bytes = used.heap_bytes - before.heap_bytes + heap(&hot).heap_bytes;
-        (row.full_at, row.hot) = (full_at, hot);
+            #[inline(always)]
+            |full_at, hot| {
+                let spent = Spent::Level(*full_at);
+                let usage = &mut BucketUsage { spent, hot: hot.take(), unreplicated: None };
+                let booked = &usage.footprint();
+                usage.advance(parameters, &peers.group, now);
+                let headroom = Headroom { space, used, booked };
+                let result =
+                    act(&mut ReplicatedBucket { id, parameters, usage, peers, headroom, now });
+                *used = *used - *booked + usage.footprint();
+                *full_at =
+                    usage.spent.full_at().expect("in a whole cluster, a level stays a level");
+                *hot = usage.hot.take();
+                result
+            },
+        )?;
         self.shard.mark_level(id, parameters);
         Some(result)
     }

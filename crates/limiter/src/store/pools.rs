@@ -35,7 +35,7 @@ pub(super) struct RecordPools {
 /// A token bucket that a member has used recently.
 #[derive(Debug)]
 pub(super) struct HotLevel {
-    hash: u64,
+    pub(super) hash: u64,
     pub(super) full_at: u64,
     /// `None` only while the bucket is in use.
     pub(super) hot: Option<HotState>,

@@ -157,15 +157,42 @@ impl BucketTable {
         Some(result)
     }
 
-    /// A bucket's record in place, if it is nothing but a hot level.
+    /// Changes a bucket with one lookup, if its record is nothing but a level, hot or not. `change`
+    /// gets the level and the hot state. It may heat or cool the bucket.
     #[inline(always)]
-    pub(super) fn hot_level(&mut self, id: BucketId) -> Option<&mut HotLevel> {
-        match self.entries.find(id.hash, |entry| entry.id() == id)?.place() {
-            RecordPlace::Pooled(RecordShape::HotLevel, row) => {
-                Some(self.pools.as_mut()?.hot_levels.row_mut(row))
+    pub(super) fn with_level<R>(
+        &mut self,
+        id: BucketId,
+        change: impl FnOnce(&mut u64, &mut Option<HotState>) -> R,
+    ) -> Option<R> {
+        let entry = self.entries.find_mut(id.hash, |entry| entry.id() == id)?;
+        let (mut full_at, row, mut hot) = match entry.place() {
+            RecordPlace::Inline(full_at) => (full_at, None, None),
+            RecordPlace::Pooled(RecordShape::HotLevel, row) if id.slot != LINK => {
+                let level = self.pools.as_mut()?.hot_levels.row_mut(row);
+                (level.full_at, Some(row), level.hot.take())
             }
-            _ => None,
+            _ => return None,
+        };
+        let result = change(&mut full_at, &mut hot);
+        if row.is_none() && hot.is_none() {
+            entry.word = full_at;
+            return Some(result);
         }
+        let pool = &mut self.pools.get_or_insert_default().hot_levels;
+        let level = HotLevel { hash: id.hash, full_at, hot };
+        match row {
+            Some(row) if level.hot.is_some() => *pool.row_mut(row) = level,
+            Some(row) => {
+                pool.remove(row);
+                *entry = TableEntry::new(id, RecordPlace::Inline(full_at));
+            }
+            None => {
+                let place = RecordPlace::Pooled(RecordShape::HotLevel, pool.insert(level));
+                *entry = TableEntry::new(id, place);
+            }
+        }
+        Some(result)
     }
 
     fn remove(&mut self, hash: u64) {

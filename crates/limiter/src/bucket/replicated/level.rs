@@ -363,7 +363,7 @@ impl ReplicatedBucket<'_> {
     /// Makes the next sync round visit this hot bucket.
     #[inline]
     pub(crate) fn mark_dirty(&mut self) {
-        if self.usage.hot.as_mut().is_some_and(|hot| !std::mem::replace(&mut hot.is_dirty, true)) {
+        if self.usage.hot.as_mut().is_some_and(|hot| !hot.queues.replace_round(true)) {
             self.peers.push_dirty(self.id);
         }
     }
@@ -374,7 +374,7 @@ impl ReplicatedBucket<'_> {
         let Some(hot) = &mut self.usage.hot else { return };
         if hot.open_deltas > 0 && !hot.needs_publishing() {
             hot.postpone_flush();
-        } else if !std::mem::replace(&mut hot.is_early, true) {
+        } else if !hot.queues.replace_early(true) {
             self.peers.sync.queue_early(self.id);
         }
     }

@@ -11,31 +11,41 @@ use crate::model::{Op, Reason, Wait, When};
 
 impl ReplicatedBucket<'_> {
     /// Returns why this node may not spend `cost` units, if it may not. The reason is `Limit` if
-    /// the whole group lacks them, and `Share` if only this node's share does.
+    /// the whole group lacks them or the bucket is overloaded. It is `Share` if the node can get
+    /// them from its peers.
     #[inline(always)]
     pub(crate) fn test(&self, share: &Share, cost: u64) -> Option<BucketDenial> {
-        if cost > self.parameters.capacity() {
+        let (parameters, ticks) = (self.parameters, self.parameters.ticks(cost));
+        if cost > parameters.capacity() {
             return Some((Reason::Limit, Wait::NEVER));
         }
-        let ticks = self.parameters.ticks(cost);
         if !share.group_has(ticks) {
-            return Some((Reason::Limit, self.until_covered(share, cost)));
+            // This denial overloads the bucket, so the first unit may go to another node.
+            let own_unit = if cost == 1 { self.until_own_unit(share) } else { Wait::ZERO };
+            return Some((Reason::Limit, self.until_covered(share, cost).max(own_unit)));
         }
-        if share.node_may_spend(ticks) || share.fits_reservation(self.parameters, cost) {
+        if share.node_may_spend(ticks) || share.fits_reservation(parameters, cost) {
             return None;
         }
         let acknowledged = self.peers.sync.until_acknowledged(self.now.ns);
-        Some((Reason::Share, acknowledged.max(share.until_unit_each(self.parameters))))
+        Some(match (cost == 1 && share.is_overloaded(parameters), parameters.level()) {
+            (true, Some(_)) => (Reason::Limit, self.until_own_unit(share)),
+            (true, None) => (Reason::Limit, acknowledged),
+            (false, _) => (Reason::Share, acknowledged.max(share.until_unit_each(parameters))),
+        })
     }
 
-    /// Records a check, admitted or not, so that the share can grow. `demand` is its cost, or 0 if
-    /// it was recorded before. `is_short` means that the share did not cover it.
+    /// Records the demand of a check that this bucket admits or denies, so that the share can
+    /// grow. Peers see a denial as demand beyond the usage.
     #[inline(always)]
-    pub(crate) fn record_demand(&mut self, share: &Share, demand: u64, is_short: bool) {
+    pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, is_denied: bool) {
         if let Some(hot) = &mut self.usage.hot {
-            hot.attempted = hot.attempted.saturating_add(demand);
+            hot.attempted = hot.attempted.saturating_add(cost);
+            if is_denied {
+                hot.record_denial();
+            }
         }
-        self.schedule(share, is_short);
+        self.schedule(share, is_denied && share.group_has(self.parameters.ticks(cost)));
     }
 
     /// Applies `op` to the level, and queues the change for the peers.
@@ -148,6 +158,10 @@ impl ReplicatedBucket<'_> {
         if is_tight && share.is_worth_flushing(self.parameters) {
             self.flush_early();
         }
+    }
+
+    fn until_own_unit(&self, share: &Share) -> Wait {
+        share.until_own_unit(self.parameters, self.peers.sync.until_acknowledged(self.now.ns))
     }
 
     /// Charges `units` as unpublished local usage, and returns them.

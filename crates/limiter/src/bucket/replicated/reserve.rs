@@ -24,7 +24,8 @@ impl ReplicatedBucket<'_> {
     /// releases any reservation of the check, and returns `None`.
     pub(crate) fn reserve(&mut self, share: &Share, check: &mut RefusedCheck<'_>) -> Option<Wait> {
         let has_free = share.has_free(self.parameters.ticks(check.cost));
-        let may_reserve = check.may_pass && share.may_reserve(self.parameters, check.cost);
+        let may_reserve =
+            check.may_pass && share.may_reserve(self.parameters, check.cost, check.is_deferred);
         if may_reserve && (check.is_deferred || self.keeps_units_for(check)) {
             *check.is_reserved |= self.reserve_one(check.cost, has_free && !*check.is_reserved);
             Some(self.await_grant(check.is_deferred))
@@ -32,7 +33,12 @@ impl ReplicatedBucket<'_> {
             self.release(check.cost);
             None
         } else {
-            (!has_free).then(|| self.ask_peers_to_release())
+            if check.is_deferred
+                && let Some(reservations) = self.reservations()
+            {
+                reservations.contest();
+            }
+            (!has_free).then(|| self.ask_peers_to_release(check.is_deferred))
         }
     }
 
@@ -47,8 +53,13 @@ impl ReplicatedBucket<'_> {
     /// An admitted check of `cost` spends the reservation, or no longer needs it.
     pub(super) fn use_reservation(&mut self, share: &Share, cost: u64) {
         if share.fits_reservation(self.parameters, cost) {
-            self.reservations().expect("the share has a reservation").spend(cost);
+            let reservations = self.reservations().expect("the share has a reservation");
+            let is_contested = reservations.own().is_some_and(|own| own.is_contested);
+            reservations.spend(cost);
             self.flush_early();
+            if is_contested {
+                self.peers.sync.await_early();
+            }
         } else {
             self.release(cost);
         }
@@ -118,9 +129,12 @@ impl ReplicatedBucket<'_> {
 
     /// Asks peers to release their reservations, and returns the time that this takes. A peer gets
     /// the objection, gives its client some time, and announces the release in its next sync round.
-    fn ask_peers_to_release(&mut self) -> Wait {
+    fn ask_peers_to_release(&mut self, is_deferred: bool) -> Wait {
         if self.reservations().is_some_and(ShareReservations::object) {
             self.flush_early();
+            if is_deferred {
+                self.peers.sync.await_early();
+            }
         }
         let sync = &self.peers.sync;
         Wait::from_ns(

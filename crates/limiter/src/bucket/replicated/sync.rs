@@ -3,6 +3,7 @@
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::Counter;
+use crate::bucket::parameters::SLACK;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::unreplicated::UNSENT;
 use crate::model::{Delta, Members, Sender, When};
@@ -46,16 +47,13 @@ impl ReplicatedBucket<'_> {
             .take_while(|(when, _)| !self.still_counts(*when))
             .count();
 
+        let mut demand = self.claim();
         let hot = self.usage.hot.as_mut().expect("only a hot bucket is dequeued");
-        let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
-        let demand = scale
-            .demand(hot.attempted)
-            .min(scale.fair(self.peers.group.reach).saturating_sub(claimed));
         let total = hot.unpublished;
         let older = hot.publish_older(expired);
         if hot.unpublished == 0 && demand == 0 && !hot.needs_publishing() && older.is_empty() {
             hot.attempted = 0;
-            return;
+            return self.cool();
         }
         let when = hot.unpublished_times().last().map_or(current, |(when, _)| *when);
         let (spent, open_deltas) = (hot.publish(demand), hot.open_deltas);
@@ -67,11 +65,14 @@ impl ReplicatedBucket<'_> {
 
         let (first, level) = (out.len(), level.filter(|_| when == current));
         let last =
-            Delta { bucket: self.id, spent, demand, shift: scale.shift, reserved, level, when };
+            Delta { bucket: self.id, spent, demand: 0, shift: scale.shift, reserved, level, when };
         for (when, spent) in older {
-            out.push(Delta { spent, demand: 0, reserved: None, level: None, when, ..last });
+            // Each delta claims its own usage first, so that only a denial looks like one.
+            let own = scale.demand(spent.max(0).unsigned_abs()).min(demand);
+            demand -= own;
+            out.push(Delta { spent, demand: own, reserved: None, level: None, when, ..last });
         }
-        out.push(last);
+        out.push(Delta { demand, ..last });
         if !unlinked.is_empty() {
             for delta in out[first..].iter().filter(|delta| delta.spent != 0) {
                 self.add_backlog((unlinked, UNSENT), delta.when, delta.spent);
@@ -79,13 +80,31 @@ impl ReplicatedBucket<'_> {
         }
     }
 
+    /// The demand that the next delta reports. A key that is far from its limit claims nothing, so
+    /// that its bucket stays cold on the peers.
+    #[inline]
+    fn claim(&self) -> u32 {
+        let (scale, Some(hot)) = (self.parameters.scale, &self.usage.hot) else { return 0 };
+        let is_plenty = || {
+            hot.attempted <= SLACK
+                || self.share_in_group().is_plenty(self.parameters, hot.attempted)
+        };
+        if !hot.has_recent_denial() && is_plenty() {
+            return 0;
+        }
+        let claimed = hot.own_demand.saturating_add(hot.demand_in_flight);
+        scale.demand(hot.attempted).min(scale.fair(self.peers.group.reach).saturating_sub(claimed))
+    }
+
     /// Takes the bucket off the queue of `flush`, and returns whether it may publish now. It
     /// normally has one open delta at a time.
     #[inline]
     fn dequeue(&mut self, flush: Flush) -> bool {
         let Some(hot) = &mut self.usage.hot else { return false };
-        hot.is_dirty &= !matches!(flush, Flush::Round { .. });
-        let was_early = std::mem::take(&mut hot.is_early);
+        if matches!(flush, Flush::Round { .. }) {
+            hot.queues.replace_round(false);
+        }
+        let was_early = hot.queues.replace_early(false);
         // Another flush may have served the request for an early one.
         let is_wanted = flush != Flush::Early || was_early;
         let is_urgent = flush == Flush::Forced || hot.needs_publishing();
@@ -109,6 +128,13 @@ impl ReplicatedBucket<'_> {
         if hot.open_deltas == 0 && hot.take_postponed_flush() {
             self.flush_early();
         }
+        self.cool();
+    }
+
+    /// Drops the hot state of a bucket without demand, as soon as all peers have its usage.
+    #[inline]
+    fn cool(&mut self) {
+        self.usage.hot.take_if(|hot| hot.is_blank());
     }
 
     /// Applies a peer's `delta`. Returns whether this node must publish before it acknowledges.
@@ -130,20 +156,27 @@ impl ReplicatedBucket<'_> {
             self.peers.sync.count(SyncEvent::RowsFull);
         }
         let Some(hot) = &mut self.usage.hot else { return false };
+        if claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs()) {
+            hot.record_denial();
+        }
         let peers = u32::try_from(reach - 1).expect("there are at most 64 members").max(1);
         let shrinks_share =
             hot.receive_demand(claim, parameters.scale.fair(reach).saturating_mul(peers));
         let unpublished = hot.unpublished;
         let has_reservations = delta.reserved.is_some() || hot.reservations().is_some();
-        if (has_reservations && self.receive_reservation(sender.index, delta)) || shrinks_share {
+        if has_reservations && self.receive_reservation(sender.index, delta) {
             return true;
         }
+        if unpublished <= 0 {
+            return false;
+        }
+        let share = self.share_in_group();
         // Under overload the level is low, and more deltas would drain what quiet nodes need of it.
         let hides_much = || {
-            unpublished >= parameters.unpublished_max(reach)
-                && self.share_in_group().is_worth_flushing(parameters)
+            unpublished >= parameters.unpublished_max(reach) && share.is_worth_flushing(parameters)
         };
-        unpublished > 0 && (delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
+        !share.covers_unseen(parameters)
+            && (shrinks_share || delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
     }
 
     /// Lowers the level slightly towards `theirs`, if that has been lower for long. The peer may
@@ -159,8 +192,10 @@ impl ReplicatedBucket<'_> {
         if difference.abs() > band {
             self.peers.push_differing(self.id);
         }
-        let hot = self.usage.hot.as_mut();
-        if hot.is_some_and(|hot| hot.receive_level(peer, difference > band, self.now.ns)) {
+        // Only a hot bucket can remember how long the difference lasts.
+        let (is_lower, now_ns) = (difference > band, self.now.ns);
+        let hot = if is_lower { self.heat() } else { self.usage.hot.as_mut() };
+        if hot.is_some_and(|hot| hot.receive_level(peer, is_lower, now_ns)) {
             let correction =
                 ((difference - band) / DRIFT_STEP_DIVISOR).min(full / DRIFT_MAX_DIVISOR);
             if correction > 0 {

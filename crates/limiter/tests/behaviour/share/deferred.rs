@@ -255,11 +255,11 @@ fn kept_units_reach_an_objecting_peer_within_its_retry_after() {
     assert!(!group.nodes[0].decide(START, &alice().with_cost(100)).unwrap().verdict.allowed);
     group.sync_round(START);
     let verdict = group.nodes[1].decide(START, &alice()).unwrap().verdict;
-    assert_eq!((verdict.reason, verdict.retry_after.to_ns()), (Reason::Share, 250 * MS));
+    assert_eq!((verdict.reason, verdict.retry_after.to_ns()), (Reason::Share, 256 * MS));
     group.sync_round(START + 49 * MS);
     assert_eq!(group.passes(1, START + 49 * MS, "alice", 1), 0, "the first client has its time");
-    group.sync_round(START + 249 * MS);
-    assert_eq!(group.passes(1, START + 250 * MS, "alice", 1), 1);
+    group.sync_round(START + 255 * MS);
+    assert_eq!(group.passes(1, START + 256 * MS, "alice", 1), 1);
 }
 
 #[test]
@@ -311,8 +311,8 @@ fn a_reservation_expires_if_its_end_is_never_published() {
     assert!(!group.nodes[0].decide(START, &all).unwrap().verdict.allowed);
     group.sync_round(START);
     assert!(!group.nodes[0].decide(START + 2 * SECOND, &all).unwrap().verdict.allowed);
-    assert_eq!(group.passes(1, START + 3 * SECOND - 1, "alice", 1), 0);
-    assert_eq!(group.passes(1, START + 3 * SECOND, "alice", 1), 1);
+    assert_eq!(group.passes(1, START + 5_500 * MS - 1, "alice", 1), 0);
+    assert_eq!(group.passes(1, START + 5_500 * MS, "alice", 1), 1);
 }
 
 #[test]

@@ -142,7 +142,7 @@ fn a_node_with_an_expired_lease_keeps_to_its_partition_quota() {
 fn idle_buckets_lose_their_hot_state() {
     let group = Group::sharing(2, bucket(100, 100, HOUR));
     for key in 0..50 {
-        group.passes(0, START, &format!("key-{key}"), 1);
+        group.passes(0, START, &format!("key-{key}"), 20);
     }
     group.sync_round(START);
     assert!(group.nodes[1].share_counts().motions > 0);
