@@ -41,10 +41,7 @@ pub(crate) fn check<'l>(
             }
         }
         if state.sync.is_some() {
-            matches
-                .iter()
-                .filter_map(|it| it.hash)
-                .for_each(|hash| state.store.prefetch_record(hash));
+            state.store.prefetch_records(matches.iter().filter_map(|it| it.hash));
         }
         for (range, faults) in &prepared {
             let (request, matches) = (&requests[index], &matches[range.clone()]);

@@ -108,15 +108,21 @@ impl Store {
         prefetch::prefetch_value(&self.shards[index]);
     }
 
-    /// Starts loading what a check on a member touches beyond the entry, unless the shard is busy.
+    /// Starts loading what checks of `hashes` touch on a member beyond their entries. It skips busy
+    /// shards. Each pass follows one level of pointers, so that the misses of all checks overlap.
     #[inline]
-    pub(crate) fn prefetch_record(&self, hash: u64) {
-        if let Some(shard) = self.shards[self.shard_of(hash)].try_lock() {
-            if let Some(peers) = &shard.peers {
-                prefetch::prefetch_value(&**peers);
-                prefetch::prefetch(peers.dirty_end());
-            }
+    pub(crate) fn prefetch_records(&self, hashes: impl Iterator<Item = u64> + Clone) {
+        let shards = || {
+            hashes.clone().filter_map(|it| Some((it, self.shards[self.shard_of(it)].try_lock()?)))
+        };
+        for (_, shard) in shards() {
+            shard.peers.iter().for_each(|peers| prefetch::prefetch_value(&**peers));
+            shard.table.prefetch_pools();
+        }
+        for (hash, shard) in shards() {
+            shard.peers.iter().for_each(|peers| prefetch::prefetch(peers.dirty_end()));
             shard.table.prefetch_record(hash);
+            shard.table.prefetch_free_row();
         }
     }
 

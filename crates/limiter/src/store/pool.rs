@@ -82,6 +82,11 @@ impl<T> RowPool<T> {
         prefetch_value(&self.rows[index as usize]);
     }
 
+    #[inline]
+    pub(super) fn prefetch_free(&self) {
+        self.rows.get(self.free as usize).into_iter().for_each(prefetch_value);
+    }
+
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.rows.iter_mut().filter_map(|row| match row {
             PoolRow::Used(value) => Some(value),

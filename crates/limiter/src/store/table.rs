@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 
 use super::pool::RowIndex;
 use super::pools::{HotLevel, RecordPeek, RecordPools, RecordShape};
-use super::prefetch::prefetch;
+use super::prefetch::{prefetch, prefetch_value};
 use crate::bucket::{BucketRecord, BucketUsage, HotState, Spent};
 use crate::model::{BucketId, Slot};
 
@@ -316,6 +316,18 @@ impl BucketTable {
         {
             pools.prefetch(shape, row);
         }
+    }
+
+    /// Starts loading the head of the pool of hot levels.
+    #[inline]
+    pub(super) fn prefetch_pools(&self) {
+        self.pools.iter().for_each(|pools| prefetch_value(&pools.hot_levels));
+    }
+
+    /// Starts loading the row that the next level takes when it becomes hot.
+    #[inline]
+    pub(super) fn prefetch_free_row(&self) {
+        self.pools.iter().for_each(|pools| pools.hot_levels.prefetch_free());
     }
 
     pub(super) fn address(&self) -> TableAddress {

@@ -5,13 +5,14 @@ use super::level::ReplicatedBucket;
 use crate::algorithm::Counter;
 use crate::bucket::parameters::SLACK;
 use crate::bucket::sync_state::SyncEvent;
+use crate::bucket::ticks::divide;
 use crate::bucket::unreplicated::UNSENT;
 use crate::model::{Delta, Members, Sender, When};
 
 /// A bucket publishes nothing more while this many of its deltas are unacknowledged.
 const OPEN_DELTAS_MAX: u16 = 32_768;
 /// Levels count as equal within this fraction of the capacity, plus two units.
-const DRIFT_BAND_DIVISOR: i128 = 100;
+const DRIFT_BAND_DIVISOR: u64 = 100;
 /// A correction removes this fraction of the difference beyond the band.
 const DRIFT_STEP_DIVISOR: i128 = 20;
 /// One correction is at most this fraction of the capacity.
@@ -188,7 +189,7 @@ impl ReplicatedBucket<'_> {
         let Some(unacknowledged) = unacknowledged else { return };
         let difference = self.level() + self.parameters.signed_ticks(unacknowledged) - theirs;
         let full = self.parameters.full();
-        let band = self.parameters.ticks(2) + full / DRIFT_BAND_DIVISOR;
+        let band = self.parameters.ticks(2) + divide(full, DRIFT_BAND_DIVISOR);
         if difference.abs() > band {
             self.peers.push_differing(self.id);
         }
