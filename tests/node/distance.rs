@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::distant::{DistantCluster, large_check};
+use crate::support::grpc::{Descriptor, GrpcClient, call};
 use crate::support::resp::{RespClient, Value as RespValue};
 use crate::support::time::PATIENCE;
 use crate::support::{Listener, Node, Stopwatch, check, run, wait_until};
@@ -89,4 +90,15 @@ fn gateways_redis_clients_and_commands_opt_in() {
             assert_eq!(ended.code, Some(0), "{ended:?}");
         }
     }
+}
+
+#[test]
+fn an_envoy_call_with_several_descriptors_waits_for_all_of_them() {
+    let limit = "[[limit]]\nname = \"per-address\"\nkey = \"{ip}\"\nrate = \"100/h\"";
+    let cluster = DistantCluster::with(150, "envoy = \"127.0.0.1:0\"", limit);
+    let descriptor = |(ip, hits)| Descriptor::of(&[("remote_address", ip)]).with_hits(hits);
+    let both = call("edge", &[("192.0.2.7", 60), ("192.0.2.8", 70)].map(descriptor));
+    let reply = GrpcClient::connect(&cluster.nodes[0]).check_within(&both, "10S").expect("a reply");
+    let left: Vec<_> = reply.statuses.iter().map(|status| status.remaining).collect();
+    assert_eq!((reply.is_over, left), (false, vec![40, 30]));
 }

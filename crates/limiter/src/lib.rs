@@ -46,7 +46,7 @@ pub use bucket::{SyncState, bound};
 pub use check::batch::BATCH_MAX;
 pub use check::service_limits::ServiceLimit;
 pub use check::why::{Applied, Counted, LimitWhy, Why};
-pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket};
+pub use check::{Answer, ReserveAnswer, ReserveTicket, Ticket, TogetherAnswer, TogetherTicket};
 pub use counters::{Counts, RuleCounts};
 pub use jiff::civil::Weekday;
 pub use keeper::{LedgerHandle, SlotRestoration};

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use limiter::{
     Answer, BucketId, Decision, Limiter, ReserveAnswer, ReserveTicket, Reserved, Ticket,
+    TogetherAnswer, TogetherTicket,
 };
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
@@ -134,6 +135,30 @@ impl Deferrable for ReserveTicket {
 
     fn abandon(self, limiter: &Limiter, now_ns: u64) {
         limiter.abandon_reserve(now_ns, self);
+    }
+}
+
+impl Deferrable for TogetherTicket {
+    type Decided<'m> = Vec<Decision<'m>>;
+
+    fn bucket(&self) -> BucketId {
+        self.bucket()
+    }
+
+    fn retry(
+        self,
+        limiter: &Limiter,
+        now_ns: u64,
+        is_last: bool,
+    ) -> Result<Vec<Decision<'_>>, Self> {
+        match limiter.retry_together(now_ns, self, is_last) {
+            TogetherAnswer::Decided(decisions) => Ok(decisions),
+            TogetherAnswer::Deferred(again) => Err(again),
+        }
+    }
+
+    fn abandon(self, limiter: &Limiter, now_ns: u64) {
+        limiter.abandon_together(now_ns, self);
     }
 }
 

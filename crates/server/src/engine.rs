@@ -9,7 +9,7 @@ use std::time::Duration;
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Request, RequestError,
     ReservationId, ReserveAnswer, ReserveOptions, ReserveTicket, Reserved, RoundTrip, Settled,
-    Settlement, Ticket,
+    Settlement, Ticket, TogetherAnswer, TogetherTicket,
 };
 use member::tls::Credentials;
 use member::{ForgetFailure, Member, RenewError, Restored};
@@ -341,7 +341,7 @@ impl Engine {
         }
     }
 
-    /// Decides several checks atomically at `now_ns`: it admits all or none, and never defers.
+    /// Like [`Engine::check`], for several checks of which all pass or none.
     ///
     /// # Errors
     /// A request exceeds a bound; nothing is changed.
@@ -349,13 +349,21 @@ impl Engine {
         &self,
         now_ns: u64,
         requests: &[Request<'_>],
-    ) -> Result<Vec<Decision<'_>>, RequestError> {
-        match self {
-            Self::Standalone(limiter) => limiter.decide_together(now_ns, requests),
-            Self::Member { member, .. } => member.check_together(now_ns, requests),
-            #[cfg(test)]
-            Self::Scripted(scripted) => scripted.limiter().decide_together(now_ns, requests),
+        may_defer: bool,
+    ) -> Result<TogetherAnswer<'_>, RequestError> {
+        match self.member() {
+            Some(member) => member.begin_together(now_ns, requests, may_defer),
+            None => self.limiter().check_together(now_ns, requests, false),
         }
+    }
+
+    /// Waits up to `max_wait` for the decisions of checks that were deferred together.
+    pub(crate) fn await_together(
+        &self,
+        ticket: TogetherTicket,
+        max_wait: Duration,
+    ) -> impl Future<Output = Vec<Decision<'_>>> + Send {
+        self.member().expect("only a member defers checks").await_together(ticket, max_wait)
     }
 
     /// Like [`Engine::check`], for a reservation.

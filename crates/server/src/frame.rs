@@ -620,7 +620,7 @@ mod tests {
         let pending = node.answer_frame(NOW_NS, &frame_of(&checks, false), &mut out, CROWDED);
         assert!(pending.expect("a valid frame").is_none());
         let denied = outcomes(&out).iter().filter(|it| matches!(it, Ok((false, _)))).count();
-        assert_eq!(denied, 3, "two checks, and the peek");
+        assert_eq!(denied, 2, "the peek answers like a check that has waited");
         assert_eq!(node.counters().checks(ListenerKind::Udp, CheckOutcome::Denied), 2);
         assert_eq!(node.counters().faults(ListenerKind::Udp, ListenerFault::DeferralLimit), 2);
         // A check with a `max_wait` of 0 would not have waited, so it counts as no fault.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use limiter::{Answer, BucketId, Decision, Reason, Request, Ticket};
+use limiter::{Answer, BucketId, Decision, Reason, Request, Ticket, TogetherAnswer};
 
 use crate::engine::DeferredDecision;
 use crate::labels::{CheckOutcome, ListenerFault, ListenerKind};
@@ -80,27 +80,37 @@ impl Node {
         })
     }
 
-    /// Decides several checks atomically: it spends all of their costs or none. It counts each
-    /// check and defers none.
+    /// Decides several checks atomically: it spends all of their costs or none. It may defer them
+    /// for `max_wait` like [`Node::submit`], and counts each check.
     ///
     /// # Errors
     /// A check cannot be decided; nothing was changed.
-    pub fn submit_atomic(
+    pub async fn submit_atomic(
         &self,
         now_ns: u64,
         requests: &[Request<'_>],
         listener: ListenerKind,
+        max_wait: Duration,
     ) -> Result<Vec<Decision<'_>>, Undecided> {
         let refuse = |fault| requests.iter().for_each(|_| self.count_undecided(listener, fault));
         if !self.engine().is_ready() {
             refuse(ListenerFault::Starting);
             return Err(Undecided::Starting);
         }
-        let decisions = self.engine().check_together(now_ns, requests);
-        let decisions = decisions.inspect_err(|_| refuse(ListenerFault::BadCheck))?;
+        let wait = wait_of(Some(max_wait));
+        let answer = self.engine().check_together(now_ns, requests, self.engine().may_defer(wait));
+        let decisions = match answer.inspect_err(|_| refuse(ListenerFault::BadCheck))? {
+            TogetherAnswer::Decided(decisions) => decisions,
+            TogetherAnswer::Deferred(ticket) => {
+                let guard = DeferredGuard::new(self, listener, ticket.bucket(), &[]);
+                let decisions = self.engine().await_together(ticket, wait).await;
+                guard.finish();
+                decisions
+            }
+        };
         for (request, decision) in requests.iter().zip(&decisions) {
             let outcome = CheckOutcome::new(request, decision);
-            self.count(listener, outcome, decision, request.key, Duration::ZERO);
+            self.count(listener, outcome, decision, request.key, wait);
         }
         Ok(decisions)
     }

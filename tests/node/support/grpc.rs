@@ -210,6 +210,14 @@ impl GrpcClient {
         self.check_at(SHOULD_RATE_LIMIT, call)
     }
 
+    /// Like [`Self::check`], with a deadline in gRPC's notation.
+    pub(crate) fn check_within(&mut self, call: &Call, deadline: &str) -> Result<Reply, Failure> {
+        let mut request = request(SHOULD_RATE_LIMIT);
+        request.headers_mut().insert("grpc-timeout", deadline.parse().expect("a header value"));
+        let answer = unary(self.requests.clone(), request, call.bytes());
+        self.runtime.block_on(async { with_timeout(answer).await }).map(reply_of)
+    }
+
     /// Sends `call` to the method at `path`.
     pub(crate) fn check_at(&mut self, path: &'static str, call: &Call) -> Result<Reply, Failure> {
         self.send(path, call.bytes()).map(reply_of)
@@ -227,7 +235,7 @@ impl GrpcClient {
 
     fn send(&mut self, path: &'static str, body: Bytes) -> Result<Vec<u8>, Failure> {
         let requests = self.requests.clone();
-        self.runtime.block_on(async { with_timeout(unary(requests, path, body)).await })
+        self.runtime.block_on(async { with_timeout(unary(requests, request(path), body)).await })
     }
 
     /// Sends `count` concurrent copies of `call`.
@@ -239,7 +247,7 @@ impl GrpcClient {
         let body = call.bytes();
         let pending = (0..count).map(|_| {
             let (requests, body) = (self.requests.clone(), body.clone());
-            self.runtime.spawn(with_timeout(unary(requests, SHOULD_RATE_LIMIT, body)))
+            self.runtime.spawn(with_timeout(unary(requests, request(SHOULD_RATE_LIMIT), body)))
         });
         let pending: Vec<_> = pending.collect();
         let collect = async {
@@ -427,12 +435,11 @@ async fn with_timeout<T>(pending: impl Future<Output = Result<T, Failure>>) -> R
 /// Performs a unary call, and returns the response message with its 5-byte prefix.
 async fn unary(
     requests: SendRequest<Bytes>,
-    path: &'static str,
+    request: Request<()>,
     body: Bytes,
 ) -> Result<Vec<u8>, Failure> {
     let mut requests = requests.ready().await.map_err(Failure::unsent)?;
-    let (answer, mut sending) =
-        requests.send_request(request(path), false).map_err(Failure::unsent)?;
+    let (answer, mut sending) = requests.send_request(request, false).map_err(Failure::unsent)?;
     sending.send_data(body, true).map_err(Failure::from_stream_error)?;
     let answer = answer.await.map_err(Failure::from_stream_error)?;
     status_of(answer.headers())?;

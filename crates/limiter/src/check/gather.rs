@@ -17,6 +17,7 @@ pub(super) struct GatheredRules<'p> {
 }
 
 /// What decides one of the requests.
+#[derive(Debug)]
 pub(super) enum DecidedBy {
     Listing(Listing),
     /// Indices into the matches of all requests.

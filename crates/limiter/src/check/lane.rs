@@ -231,7 +231,8 @@ impl<'p> RuleLane<'p> {
         Some(match &self.counting {
             Counting::Local => request.shards[self.shard].local(&mut self.bucket).read(),
             Counting::Replicated(share) => {
-                request.shards[self.shard].replicated(&mut self.bucket).read(share)
+                let bucket = request.shards[self.shard].replicated(&mut self.bucket);
+                bucket.read_after(share, self.matched.cost, self.denial)
             }
             Counting::Overflow { weight } => {
                 let reading = self.overflow(request).read();

@@ -22,3 +22,4 @@ pub(crate) mod why;
 
 pub use reserve::{ReserveAnswer, ReserveTicket};
 pub use ticket::{Answer, Ticket};
+pub use together::{TogetherAnswer, TogetherTicket};

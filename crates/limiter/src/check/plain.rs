@@ -75,7 +75,7 @@ fn check_replicated(
     if denial.is_none() {
         bucket.commit(&mut share, Op::Check, cost);
     }
-    Some((denial, bucket.read(&share)))
+    Some((denial, bucket.read_after(&share, cost, denial)))
 }
 
 /// Admits a check on a standalone node, if each of several buckets has room.

@@ -2,50 +2,113 @@
 
 use smallvec::SmallVec;
 
+use super::deferred::{self, rematch};
 use super::gather::{DecidedBy, GatheredRules};
 use super::intent::Intent;
 use super::stages::{RuleLanes, Stages};
+use super::ticket::Ticket;
 use super::verdicts::Verdicts;
 use crate::counters::LimiterEvent;
-use crate::model::{Decision, Request, RequestError, Unmatched, Verdict};
+use crate::model::{BucketId, Decision, Request, RequestError, Terms, Unmatched, Verdict};
 use crate::plan::Listing;
 use crate::state::LimiterState;
 use crate::store::{LockedShards, StalePlan};
 
-pub(crate) fn decide<'l>(
+/// The result of several checks that may be deferred as one.
+#[derive(Debug)]
+pub enum TogetherAnswer<'p> {
+    /// The decision of each check.
+    Decided(Vec<Decision<'p>>),
+    /// They are deferred. Retry them when the ticket's bucket is acknowledged, and at the deadline.
+    Deferred(TogetherTicket),
+}
+
+/// The state needed to retry checks that were deferred as one.
+#[derive(Debug)]
+#[must_use = "a ticket may stand for a share reservation: retry it or abandon it"]
+pub struct TogetherTicket {
+    ticket: Ticket,
+    /// For each match of the ticket.
+    terms: Vec<Option<Terms>>,
+    checks: Vec<DecidedBy>,
+}
+
+impl TogetherTicket {
+    /// Returns the bucket whose acknowledgement may let the checks pass.
+    pub fn bucket(&self) -> BucketId {
+        self.ticket.bucket()
+    }
+}
+
+pub(crate) fn check<'l>(
     state: &'l LimiterState,
     now_ns: u64,
     requests: &[Request<'_>],
-) -> Result<Vec<Decision<'l>>, RequestError> {
+    may_defer: bool,
+) -> Result<TogetherAnswer<'l>, RequestError> {
     requests.iter().try_for_each(Request::validate)?;
     loop {
         let plan = state.plan();
         let (stages, mut rules) = (Stages { state, plan: &plan, now_ns }, GatheredRules::default());
         let checks = requests.iter().map(|it| rules.add(stages, it, u64::saturating_add));
         let checks = checks.collect::<Result<Vec<_>, _>>()?;
-        if let Ok(decisions) = attempt(stages, &rules, &checks) {
-            return Ok(decisions);
+        let is_peek = rules.matches.iter().all(|it| it.cost == 0);
+        let intent = Intent { is_peek, may_defer, ..Intent::CHECK };
+        if let Ok(answer) = attempt(stages, intent, &rules, checks) {
+            return Ok(answer);
         }
     }
 }
 
+/// Like [`deferred::retry`].
+pub(crate) fn retry(
+    state: &LimiterState,
+    now_ns: u64,
+    TogetherTicket { ticket, terms, mut checks }: TogetherTicket,
+    may_defer: bool,
+) -> TogetherAnswer<'_> {
+    let (plan, mut rules) = (state.pin(), GatheredRules::default());
+    // A reload may have removed some rules, which moves the others.
+    let places = ticket.0.matches.iter().zip(terms).map(|(matched, terms)| {
+        rules.push(rematch(&plan, matched)?, terms);
+        Some(rules.matches.len() - 1)
+    });
+    let places: Vec<_> = places.collect();
+    for check in &mut checks {
+        if let DecidedBy::Rules(own) = check {
+            *own = own.iter().filter_map(|at| places[*at]).collect();
+        }
+    }
+    let intent = Intent { may_defer, is_retry: true, ..ticket.0.intent };
+    attempt(Stages { state, plan: &plan, now_ns }, intent, &rules, checks)
+        .expect("the plan is pinned")
+}
+
+pub(crate) fn abandon(state: &LimiterState, now_ns: u64, ticket: TogetherTicket) {
+    deferred::abandon(state, now_ns, ticket.ticket);
+}
+
 fn attempt<'l: 'p, 'p>(
     stages: Stages<'l, 'p>,
+    mut intent: Intent,
     rules: &GatheredRules<'p>,
-    checks: &[DecidedBy],
-) -> Result<Vec<Decision<'l>>, StalePlan> {
+    checks: Vec<DecidedBy>,
+) -> Result<TogetherAnswer<'l>, StalePlan> {
     let unmatched = checks.iter().filter(|check| rules.is_unmatched(check)).count();
     let is_refused = (unmatched > 0 && stages.plan.unmatched() == Unmatched::Deny)
         || checks.iter().any(|check| matches!(check, DecidedBy::Listing(Listing::Banned(_))));
+    intent.may_defer &= !is_refused;
 
-    let intent = Intent { is_peek: rules.matches.iter().all(|it| it.cost == 0), ..Intent::CHECK };
     let (mut lanes, mut shards) = (RuleLanes::new(), LockedShards::new());
     rules.lock(stages, &mut lanes, &mut shards)?;
     let mut all = SmallVec::<[Verdict<'l>; 4]>::new();
     let report = &mut |verdict| all.push(verdict);
     let ticket = stages.test_and_commit(&intent, &mut lanes, &mut shards, is_refused, report);
     stages.unlock(intent.op, &lanes, shards);
-    debug_assert!(ticket.is_none(), "the checks may not be deferred");
+    if let Some(ticket) = ticket {
+        let terms = rules.terms.to_vec();
+        return Ok(TogetherAnswer::Deferred(TogetherTicket { ticket, terms, checks }));
+    }
     stages.state.counters.add(LimiterEvent::Unmatched, unmatched as u64);
 
     let decisions = checks.iter().map(|check| match check {
@@ -56,5 +119,5 @@ fn attempt<'l: 'p, 'p>(
             stages.answer(&intent, verdicts)
         }
     });
-    Ok(decisions.collect())
+    Ok(TogetherAnswer::Decided(decisions.collect()))
 }

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use crate::bucket::SyncState;
 use crate::check::service_limits::{self, ServiceLimit};
 use crate::check::why::{self, Why};
-use crate::check::{Answer, Ticket, batch, deferred, stages, together};
+use crate::check::{
+    Answer, Ticket, TogetherAnswer, TogetherTicket, batch, deferred, stages, together,
+};
 use crate::counters::{Counts, LimiterEvent};
 use crate::keeper;
 use crate::model::{
@@ -162,7 +164,39 @@ impl Limiter {
         now_ns: u64,
         requests: &[Request<'_>],
     ) -> Result<Vec<Decision<'_>>, RequestError> {
-        together::decide(&self.state, now_ns, requests)
+        Ok(match self.check_together(now_ns, requests, false)? {
+            TogetherAnswer::Decided(decisions) => decisions,
+            TogetherAnswer::Deferred(_) => unreachable!("the checks may not be deferred"),
+        })
+    }
+
+    /// Like [`Limiter::decide_together`], but a member defers the checks if `may_defer` is set and
+    /// its peers must acknowledge first.
+    ///
+    /// # Errors
+    /// Reports the first request that violates a bound. Nothing has changed.
+    pub fn check_together(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        may_defer: bool,
+    ) -> Result<TogetherAnswer<'_>, RequestError> {
+        together::check(&self.state, now_ns, requests, may_defer)
+    }
+
+    /// Like [`Limiter::retry`], for checks that were deferred together.
+    pub fn retry_together(
+        &self,
+        now_ns: u64,
+        ticket: TogetherTicket,
+        is_last: bool,
+    ) -> TogetherAnswer<'_> {
+        together::retry(&self.state, now_ns, ticket, !is_last)
+    }
+
+    /// Like [`Limiter::abandon`], for checks that were deferred together.
+    pub fn abandon_together(&self, now_ns: u64, ticket: TogetherTicket) {
+        together::abandon(&self.state, now_ns, ticket);
     }
 
     /// Retries a deferred check after its bucket was acknowledged. At the deadline, set `is_last`

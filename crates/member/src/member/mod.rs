@@ -14,7 +14,7 @@ use std::time::Duration;
 use cluster::{ForgetError, Readiness, Restored};
 use limiter::{
     Answer, Decision, Limiter, Operated, Operation, OperationError, Plan, Request, RequestError,
-    StoreConfig, Ticket, Witness,
+    StoreConfig, Ticket, TogetherAnswer, TogetherTicket, Witness,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -294,6 +294,31 @@ impl Member {
         let decisions = self.limiter().decide_together(now_ns, requests);
         self.0.shared.wake_if_wanted();
         decisions
+    }
+
+    /// Like [`Member::check_together`], but defers the checks if `may_defer` is set and the peers
+    /// must acknowledge first.
+    ///
+    /// # Errors
+    /// Fails without changing anything if a request violates a bound.
+    pub fn begin_together(
+        &self,
+        now_ns: u64,
+        requests: &[Request<'_>],
+        may_defer: bool,
+    ) -> Result<TogetherAnswer<'_>, RequestError> {
+        let answer = self.limiter().check_together(now_ns, requests, may_defer);
+        self.0.shared.wake_if_wanted();
+        answer
+    }
+
+    /// Like [`Member::settle`], for checks that were deferred together.
+    pub fn await_together(
+        &self,
+        ticket: TogetherTicket,
+        max_wait: Duration,
+    ) -> impl Future<Output = Vec<Decision<'_>>> + Send {
+        self.0.deferrals.settle(&self.0.shared, ticket, max_wait)
     }
 
     /// Waits at most `max_wait` for the decision on a deferred check.

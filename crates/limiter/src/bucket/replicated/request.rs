@@ -79,7 +79,7 @@ impl ReplicatedBucket<'_> {
 
     /// Reads what the group has left, which is more than this node's share.
     #[inline(always)]
-    pub(crate) fn read(&self, share: &Share) -> BucketReading {
+    fn read(&self, share: &Share) -> BucketReading {
         let (parameters, now) = (self.parameters, self.now);
         let (reset_after, window) = match &parameters.algorithm {
             Algorithm::Level(level) => (share.until_idle(parameters), level.window()),
@@ -93,6 +93,19 @@ impl ReplicatedBucket<'_> {
             reset_after,
             window,
         }
+    }
+
+    /// Like [`Self::read`], after the `denial` of `cost` units, if any. An overloaded bucket has
+    /// nothing left for the client that it denies.
+    #[inline(always)]
+    pub(crate) fn read_after(
+        &self,
+        share: &Share,
+        cost: u64,
+        denial: Option<BucketDenial>,
+    ) -> BucketReading {
+        let (reading, is_limit) = (self.read(share), matches!(denial, Some((Reason::Limit, _))));
+        if is_limit && cost == 1 { BucketReading { remaining: 0, ..reading } } else { reading }
     }
 
     /// Returns up to `units` for an operator, and flushes early. Returns how many, or `None` if the

@@ -50,12 +50,11 @@ async fn decide_all<'n>(
             let peeks: Vec<_> = checks.iter().map(|it| it.clone().with_op(Op::Peek)).collect();
             submit_each(node, now_ns, &peeks)?
         }
-        // Only a single check can be deferred.
         [check] => match node.submit(now_ns, check, ListenerKind::Envoy, Some(max_wait))? {
             Submission::Decided(decision) => vec![decision],
             Submission::Deferred(deferred) => vec![deferred.await],
         },
-        checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy)?,
+        checks => node.submit_atomic(now_ns, checks, ListenerKind::Envoy, max_wait).await?,
     };
     let applied = submit_each(node, now_ns, &requests_of(&[Op::Debit, Op::Refund]))?;
     let [mut peeked, mut checked, mut applied] = [peeked, checked, applied].map(Vec::into_iter);
