@@ -154,7 +154,7 @@ fn explain_states_the_cost_at_a_given_size_and_distance() {
         "Bounds are for 12 members, as --members says, `sync_interval` 200 ms, a round trip of 150 ms",
         "\n  at once       a member admits about 50 units of an idle key",
         "\n  beyond that   a check waits about one round trip (150 ms), and at most 650 ms\n",
-        "\n  per node      at most 300 units of one key per round trip\n",
+        "\n  per node      at most 300 units of one key per round trip without waiting\n",
     ] {
         assert!(output.contains(words), "no {words:?} in\n{output}");
     }

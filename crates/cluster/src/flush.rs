@@ -65,9 +65,8 @@ impl FlushSchedule {
         replication: &mut Replication,
     ) {
         let now_ns = cx.now_ns;
-        self.pace.budget.gap_ns = GAP_NS.max(GAP_PER_MEMBER_NS * members.size() as u64);
-        // A peer's next flush is one gap away at most, or two after its sync round.
-        cx.limiter.sync_state().set_ack_delay(2 * self.pace.budget.gap_ns);
+        self.pace.budget.gap_ns = budget_gap_ns(members.size());
+        cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
         // A round goes in steps, so that other work does not wait for all of it.
         if let Some(from) = self.round_from
             && self.step_round(cx, members, replication, (from, STEP_DELTAS))
@@ -134,6 +133,16 @@ impl FlushSchedule {
         self.last_step_len = deltas.len();
         replication.publish(cx, members, deltas) || has_sent
     }
+}
+
+/// Returns the longest time for which one of `members` withholds an acknowledgement, in
+/// nanoseconds. Its next flush is one gap of the budget away, or two after a sync round.
+pub fn ack_delay_max_ns(members: usize) -> u64 {
+    2 * budget_gap_ns(members)
+}
+
+fn budget_gap_ns(members: usize) -> u64 {
+    GAP_NS.max(GAP_PER_MEMBER_NS * members as u64)
 }
 
 /// Publishes everything that should not wait for the sync round, and frees the withheld

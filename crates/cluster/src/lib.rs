@@ -65,6 +65,7 @@ pub use clock::SKEW_MAX_MS;
 pub use cluster::Cluster;
 pub use config::{Identity, LinkId, NodeSettings};
 pub use deferred::DEFERRED_CHECKS_MAX;
+pub use flush::ack_delay_max_ns;
 pub use greeting::is_name_byte;
 pub use join::Mismatch;
 pub use membership::ForgetError;

@@ -203,7 +203,7 @@ pub struct Counts {
     pub forgotten: u64,
     /// Batches sent; one that goes to several peers counts once.
     pub batches_sent: u64,
-    /// Batches sent ahead of an acknowledgement because a peer claimed a share.
+    /// Early flushes with usage that had to precede an acknowledgement.
     pub forced: u64,
     /// Deltas in batches sent.
     pub deltas_sent: u64,

@@ -9,9 +9,6 @@ use limiter::{Accuracy, Quota, RoundTrip};
 
 use crate::node::MAX_WAIT_MAX;
 
-/// The minimum assumed acknowledgement time, in microseconds. It is far above data centre latency,
-/// so that a brief load spike does not void the ceiling.
-const ACKNOWLEDGED_WITHIN_US_MIN: u64 = 20_000;
 /// The ceiling assumes that every member acknowledges within this many smoothed round trips.
 const ROUND_TRIPS: u64 = 4;
 
@@ -27,11 +24,13 @@ pub struct ClusterProfile {
 }
 
 impl ClusterProfile {
-    /// The assumed time for every member to acknowledge a batch: 20 ms or four times the slowest
-    /// round trip, whichever is longer.
+    /// The assumed time for every member to acknowledge a batch: four of the slowest round trips,
+    /// and at least one plus the time for which a member may withhold its acknowledgement.
     pub fn acknowledged_within_ms(&self) -> u64 {
-        let by_round_trip = self.round_trip_us.unwrap_or(0).saturating_mul(ROUND_TRIPS);
-        by_round_trip.max(ACKNOWLEDGED_WITHIN_US_MIN).div_ceil(1_000)
+        let round_trip_us = self.round_trip_us.unwrap_or(0);
+        let withheld_us = cluster::ack_delay_max_ns(self.members) / 1_000;
+        let least_us = round_trip_us.saturating_add(withheld_us);
+        round_trip_us.saturating_mul(ROUND_TRIPS).max(least_us).div_ceil(1_000)
     }
 
     /// The round trip, which is taken to be steady. An unknown one counts as zero.
@@ -87,12 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_is_given_twenty_milliseconds_or_four_round_trips() {
+    fn an_acknowledgement_is_given_its_delay_or_four_round_trips() {
         for (round_trip_us, ms) in
-            [(None, 20), (Some(400), 20), (Some(5_000), 20), (Some(5_001), 21), (Some(90_000), 360)]
+            [(None, 20), (Some(400), 21), (Some(5_000), 25), (Some(7_000), 28), (Some(90_000), 360)]
         {
             assert_eq!(of(3, round_trip_us).acknowledged_within_ms(), ms, "{round_trip_us:?}");
         }
+        assert_eq!(of(64, Some(400)).acknowledged_within_ms(), 65);
         assert!(of(3, Some(u64::MAX)).acknowledged_within_ms() > 1 << 50);
     }
 

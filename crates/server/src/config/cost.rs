@@ -75,7 +75,8 @@ fn describe_round_trip(profile: &ClusterProfile) -> String {
 /// A node has at most half of a `balanced` limit in flight.
 fn describe_throughput(profile: &ClusterProfile, quota: &Quota, units: u64) -> String {
     let half = (units / 2).max(1);
-    let words = format!("at most {} of one key per round trip", count(half, "unit"));
+    let words =
+        format!("at most {} of one key per round trip without waiting", count(half, "unit"));
     let (Quota::TokenBucket { rate, .. } | Quota::LeakyBucket { rate, .. }) = *quota else {
         return words;
     };
@@ -119,7 +120,7 @@ mod tests {
              peers\n              on the others, a first check asks every peer: one message to each\n\
              beyond that   a check waits about one round trip (150 ms), and at most 650 ms\n              \
              callers that do not opt in get {} ms, and are denied for `share`\n\
-             per node      at most 2 units of one key per round trip\n\
+             per node      at most 2 units of one key per round trip without waiting\n\
              to wait less  raise `burst`, or write `accuracy = \"fast\"`, which never waits\n",
             DEFAULT_MAX_WAIT.as_millis()
         );
@@ -129,8 +130,8 @@ mod tests {
     #[test]
     fn a_burst_too_small_for_the_rate_is_named() {
         let words = |burst| render(6, Some(150_000), Accuracy::Balanced, &bucket(burst, 1_000));
-        let want = "at most 50 units of one key per round trip: 333/s, less than the rate, which \
-                    needs a burst of 300\n";
+        let want = "at most 50 units of one key per round trip without waiting: 333/s, less than \
+                    the rate, which needs a burst of 300\n";
         assert!(words(100).contains(want), "{}", words(100));
         assert!(!words(300).contains("less than the rate"), "{}", words(300));
     }
