@@ -157,8 +157,9 @@ impl Drop for StopOnDrop<'_> {
 fn six_nodes_that_join_at_once_are_ready_with_all_usage() {
     const KEYS: usize = 20_000;
     let names = ["s", "a", "b", "c", "d", "e", "f"];
-    // No unit refills during the test, however slow the machine is.
-    let fleet = Fleet::new(&names, &HUNDRED_PER_HOUR.replace("100/h", "100/30d"));
+    // However slow the machine is, no unit refills, and a seed that is busy does not count as lost.
+    let lines = "name = \"test\"\nfailure_timeout = \"5s\"";
+    let fleet = Fleet::with(&names, lines, &HUNDRED_PER_HOUR.replace("100/h", "100/30d"));
     // The seed waits three seconds for its peers, and then starts with its partition quota.
     let seed = fleet.spawn("s").await_ready();
     let keys: Vec<_> = (0..KEYS).map(|number| format!("key-{number}")).collect();
