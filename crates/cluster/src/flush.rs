@@ -68,12 +68,8 @@ impl FlushSchedule {
         self.pace.budget.gap_ns = budget_gap_ns(members.size());
         cx.limiter.sync_state().set_ack_delay(ack_delay_max_ns(members.size()));
         // A round goes in steps, so that other work does not wait for all of it.
-        if let Some(from) = self.round_from
-            && self.step_round(cx, members, replication, (from, STEP_DELTAS))
-            && from == StorePart::START
-        {
-            self.pace.budget.spend(now_ns);
-            cx.limiter.sync_state().set_early_from(self.pace.early_from_ns(false));
+        if let Some(from) = self.round_from {
+            self.step_round(cx, members, replication, (from, STEP_DELTAS));
         }
         let is_awaited = self.plan_early(cx, replication);
         if self.pace.take_early(now_ns, is_awaited) {
@@ -117,26 +113,25 @@ impl FlushSchedule {
         is_awaited
     }
 
-    /// Returns whether the step published anything.
     fn step_round(
         &mut self,
         cx: &mut NodeContext,
         members: &Membership,
         replication: &mut Replication,
         step: (StorePart, usize),
-    ) -> bool {
-        let has_sent = flush_ledger(cx, members, replication);
+    ) {
+        flush_ledger(cx, members, replication);
         let (unlinked, is_stable) = (members.unlinked(), replication.is_stable(cx, members));
         let mut deltas = Vec::with_capacity(self.last_step_len + self.last_step_len / 4);
         self.round_from =
             cx.limiter.replica().collect_due(cx.now_ns, unlinked, is_stable, step, &mut deltas);
         self.last_step_len = deltas.len();
-        replication.publish(cx, members, deltas) || has_sent
+        replication.publish(cx, members, deltas);
     }
 }
 
 /// Returns the longest time for which one of `members` withholds an acknowledgement, in
-/// nanoseconds. Its next flush is one gap of the budget away, or two after a sync round.
+/// nanoseconds. Its next flush is one gap of the budget away. A second gap allows for a late timer.
 pub fn ack_delay_max_ns(members: usize) -> u64 {
     2 * budget_gap_ns(members)
 }

@@ -1,6 +1,9 @@
 //! Batches, acknowledgements, deferred checks, and nodes with different configurations.
 
+use limiter::{Accuracy, Limit, Quota, Rate};
+
 use super::network::{Network, bucket, config, hourly};
+use crate::NodeSettings;
 use crate::config::{MS, SECOND};
 
 #[test]
@@ -100,4 +103,29 @@ fn early_flushes_and_forced_ones_keep_within_their_budget() {
     assert!((5..=230).contains(&sent), "{sent} in a second");
     let forced = net.counts("a").forced;
     assert!(forced < sent, "{forced} of {sent}");
+}
+
+/// Sync rounds at the pace of the budget must leave it to the forced flushes.
+#[test]
+fn the_shortest_sync_interval_withholds_no_acknowledgement_for_long() {
+    let (mut net, names) = (Network::new(), ["a", "b", "c"]);
+    let rate = Rate { count: 1_000, period_ns: SECOND };
+    let limit = Limit::new("l", Quota::TokenBucket { rate, burst: 100 });
+    for name in names {
+        let config = NodeSettings { sync_interval_ns: 10 * MS, ..config(name, 3) };
+        net.start(name, config, vec![Limit { accuracy: Accuracy::Fast, ..limit.clone() }]);
+    }
+    net.run(1_500 * MS);
+    for step in 0..2_000_u32 {
+        for name in names {
+            net.spend(name, 3);
+            // Every sync round has a new key to publish.
+            net.spend_key(name, &step.to_le_bytes(), 1);
+        }
+        net.run(MS);
+        let lag_ms = net.peer("a", "b").lag_ms;
+        assert!(lag_ms <= 20, "{lag_ms} ms");
+    }
+    assert!(net.counts("b").forced > 0);
+    assert_eq!(net.members("a"), (3, 3));
 }
