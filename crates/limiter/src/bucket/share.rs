@@ -219,6 +219,12 @@ impl Share {
             && (parameters.ticks(1)..self.low_mark(parameters)).contains(&self.divided())
     }
 
+    /// Whether the level is so high that a denial is no sign of overload.
+    pub(super) fn has_recovered(&self, parameters: &Parameters) -> bool {
+        let mark = self.low_mark(parameters);
+        mark > 0 && self.divided() >= mark
+    }
+
     /// The free ticks from which a bucket is no longer overloaded.
     fn low_mark(&self, parameters: &Parameters) -> i128 {
         if self.reach == 1 || !parameters.refills_steadily() {

@@ -41,7 +41,7 @@ impl ReplicatedBucket<'_> {
     pub(crate) fn record_demand(&mut self, share: &Share, cost: u64, is_denied: bool) {
         if let Some(hot) = &mut self.usage.hot {
             hot.attempted = hot.attempted.saturating_add(cost);
-            if is_denied {
+            if is_denied && !share.has_recovered(self.parameters) {
                 hot.record_denial();
             }
         }
@@ -69,6 +69,10 @@ impl ReplicatedBucket<'_> {
             (Op::Refund, Some(counter)) => -self.refund_count(counter, cost),
             (Op::Reset, Some(counter)) => -self.refund_count(counter, u64::MAX),
         };
+        if let Some(hot) = self.usage.hot.as_mut().filter(|_| units < 0) {
+            // Demand beyond the usage would look like a denial.
+            hot.attempted = hot.attempted.saturating_sub(units.unsigned_abs());
+        }
         if units != 0 {
             self.schedule(share, false);
             share.spend(parameters.signed_ticks(units));

@@ -156,8 +156,10 @@ impl ReplicatedBucket<'_> {
         if (claim > 0 || delta.reserved.is_some_and(|units| units > 0)) && self.heat().is_none() {
             self.peers.sync.count(SyncEvent::RowsFull);
         }
+        let is_denial = claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs())
+            && !self.share_in_group().has_recovered(parameters);
         let Some(hot) = &mut self.usage.hot else { return false };
-        if claim > parameters.scale.demand(delta.spent.max(0).unsigned_abs()) {
+        if is_denial {
             hot.record_denial();
         }
         let peers = u32::try_from(reach - 1).expect("there are at most 64 members").max(1);

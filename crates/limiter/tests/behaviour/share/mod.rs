@@ -4,6 +4,7 @@ mod deferred;
 mod partitions;
 mod quotas;
 mod replication;
+mod scarcity;
 
 use limiter::{
     Answer, Bucket, Decision, Delta, Limit, Limiter, Members, Plan, Quota, Request, Sender,

@@ -1,0 +1,198 @@
+//! Nodes coordinate only where units are scarce.
+
+use limiter::{Delta, Limit, Op, Quota, Reason, Request, TogetherAnswer};
+
+use super::{Group, decided, deferred, sender};
+use crate::support::{HOUR, MS, SECOND, START, bucket};
+
+fn alice<'a>() -> Request<'a> {
+    Request::check(b"", b"alice")
+}
+
+/// Whether node `to` must publish before it acknowledges the `deltas` of node `from`.
+fn forces_a_flush(group: &Group, (from, to): (usize, usize), deltas: &[Delta]) -> bool {
+    let mut publish = Vec::new();
+    group.nodes[to].replica().receive(START, deltas, sender(from), &mut publish);
+    !publish.is_empty()
+}
+
+/// Spends the whole burst at node 0, whose checks may wait.
+fn drain(group: &Group, burst: u64) {
+    let ticket = deferred(group.nodes[0].check(START, &alice().with_cost(burst), true).unwrap());
+    group.sync_round(START);
+    assert!(decided(group.nodes[0].retry(START, ticket, false)).verdict.allowed);
+    group.sync_round(START);
+}
+
+#[test]
+fn a_key_far_from_its_limit_claims_nothing_forces_no_flush_and_cools_at_once() {
+    let log = Quota::SlidingLog { limit: 100, period_ns: HOUR };
+    for quota in [bucket(100, 100, HOUR), log] {
+        let group = Group::sharing(3, quota);
+        assert_eq!([0, 1].map(|at| group.passes(at, START, "alice", 5)), [5, 5]);
+        let deltas = group.due(0, START);
+        assert!(deltas.iter().all(|delta| delta.demand == 0), "{deltas:?}");
+        assert!(!forces_a_flush(&group, (0, 1), &deltas));
+        assert!(!forces_a_flush(&group, (0, 2), &deltas));
+        assert_eq!(group.nodes[2].share_counts().motions, 0);
+        group.nodes[0].replica().acknowledged(START, &deltas);
+        assert_eq!(group.nodes[0].share_counts().motions, 0);
+        assert_eq!(group.left(START, "alice"), [95, 90, 95]);
+    }
+}
+
+#[test]
+fn a_claim_forces_a_flush_only_if_the_new_share_is_too_small() {
+    for (in_flight, is_forced) in [(5, false), (30, true)] {
+        let group = Group::sharing(3, bucket(100, 100, HOUR));
+        assert_eq!(group.passes(1, START, "alice", in_flight), in_flight);
+        assert_eq!(group.passes(0, START, "alice", 20), 20);
+        let deltas = group.due(0, START);
+        assert!(deltas[0].demand > 0);
+        assert_eq!(forces_a_flush(&group, (0, 1), &deltas), is_forced);
+    }
+}
+
+#[test]
+fn the_last_units_of_an_honest_key_reach_every_node() {
+    for at in 0..5 {
+        let group = Group::sharing(5, bucket(100, 100, SECOND));
+        drain(&group, 99);
+        assert!(admits_all(&group, at, START, 1), "node {at}");
+    }
+}
+
+#[test]
+fn overload_is_reported_as_limit_and_defers_nothing() {
+    let group = Group::sharing(5, bucket(100, 100, SECOND));
+    group.nodes[0].decide(START, &alice().with_op(Op::Debit).with_cost(100)).unwrap();
+    group.sync_round(START);
+    assert_eq!(group.passes(0, START, "alice", 1), 0);
+    group.sync_round(START);
+    // Two units have refilled. The peers know of the denial only from the demand of node 0.
+    let now_ns = START + 20 * MS;
+    let verdict =
+        |at: usize| decided(group.nodes[at].check(now_ns, &alice(), true).unwrap()).verdict;
+    let denied: Vec<_> = (0..5).map(verdict).filter(|it| !it.allowed).collect();
+    assert_eq!(denied.len(), 3);
+    assert!(denied.iter().all(|it| (it.reason, it.remaining) == (Reason::Limit, Some(0))));
+    assert!(group.nodes.iter().all(|node| node.share_counts().share_denied == 0));
+}
+
+/// Whether `at` admits `calls` checks of one unit, which may wait.
+fn admits_all(group: &Group, at: usize, now_ns: u64, calls: usize) -> bool {
+    (0..calls).all(|_| {
+        let mut answer = group.nodes[at].check(now_ns, &alice(), true).unwrap();
+        if let limiter::Answer::Held(ticket) = answer {
+            group.sync_round(now_ns);
+            answer = group.nodes[at].retry(now_ns, ticket, false);
+        }
+        decided(answer).verdict.allowed
+    })
+}
+
+#[test]
+fn a_denial_at_a_high_level_does_not_overload_a_bucket() {
+    for at in 0..3 {
+        let group = Group::sharing(3, bucket(100, 100, SECOND));
+        assert_eq!(group.passes(0, START, "alice", 34), 33);
+        group.sync_round(START);
+        assert!(admits_all(&group, at, START + 500 * MS, 100), "node {at}");
+    }
+}
+
+#[test]
+fn a_refund_does_not_look_like_a_denial() {
+    let group = Group::sharing(3, bucket(100, 100, SECOND));
+    for (op, cost) in [(Op::Debit, 65), (Op::Check, 7)] {
+        group.sync_round(START);
+        let request = alice().with_op(op).with_cost(cost);
+        assert!(group.nodes[0].decide(START, &request).unwrap().verdict.allowed);
+    }
+    group.nodes[0].decide(START, &alice().with_op(Op::Refund).with_cost(2)).unwrap();
+    group.sync_round(START);
+    assert!(admits_all(&group, 1, START, 30));
+}
+
+#[test]
+fn a_client_that_obeys_a_denial_for_limit_passes_at_every_node() {
+    for (at, rate) in (0..5).flat_map(|at| [(at, 10), (at, 100)]) {
+        let group = Group::sharing(5, bucket(rate, rate, SECOND));
+        drain(&group, rate);
+        let wait_ns = group.nodes[at].decide(START, &alice()).unwrap().verdict.retry_after.to_ns();
+        assert!(wait_ns <= 2 * super::INTERVAL);
+        assert!(admits_all(&group, at, START + wait_ns, 1), "{rate}/s at node {at}");
+    }
+}
+
+#[test]
+fn a_denial_by_another_limit_does_not_overload_a_bucket() {
+    let limits = [Limit::new("fast", bucket(100, 100, SECOND)), Limit::new("shut", Quota::Deny)];
+    let group = Group::of_all(3, &limits);
+    assert_eq!(group.passes(0, START, "alice", 50), 0);
+    assert_eq!(group.due(0, START), []);
+}
+
+#[test]
+fn every_deferred_check_is_counted_once() {
+    let group = Group::sharing(3, bucket(100, 100, HOUR));
+    let node = &group.nodes[0];
+    let large = deferred(node.check(START, &alice().with_cost(60), true).unwrap());
+    let other = deferred(node.check(START, &alice().with_cost(35), true).unwrap());
+    for ticket in [large, other] {
+        node.abandon(START, deferred(node.retry(START, ticket, false)));
+    }
+    assert_eq!(node.share_counts().held, 2);
+}
+
+#[test]
+fn checks_that_are_decided_together_wait_for_their_units() {
+    let group = Group::sharing(3, bucket(100, 100, HOUR));
+    let (node, bob) = (&group.nodes[0], Request::check(b"", b"bob"));
+    let requests = [alice().with_cost(60), bob.with_cost(70)];
+    let TogetherAnswer::Deferred(ticket) = node.check_together(START, &requests, true).unwrap()
+    else {
+        panic!("the costs exceed the shares")
+    };
+    assert_eq!(group.left(START, "alice"), [100; 3]);
+    group.sync_round(START);
+    let TogetherAnswer::Decided(decisions) = node.retry_together(START, ticket, false) else {
+        panic!("every peer has acknowledged")
+    };
+    let left: Vec<_> =
+        decisions.iter().map(|it| (it.verdict.allowed, it.verdict.remaining)).collect();
+    assert_eq!(left, [(true, Some(40)), (true, Some(30))]);
+}
+
+#[test]
+fn a_reload_removes_a_limit_from_checks_that_wait_together() {
+    let limit = |name: &str, burst| Limit {
+        selector: limiter::Selector { endpoint: Some(name.into()), ..Default::default() },
+        ..Limit::new(name, bucket(burst, 1, HOUR))
+    };
+    let group = Group::of_all(3, &[limit("gone", 100), limit("kept", 200)]);
+    let node = &group.nodes[0];
+    let requests = [&b"gone"[..], b"kept"].map(|it| Request::check(it, b"alice").with_cost(60));
+    let TogetherAnswer::Deferred(ticket) = node.check_together(START, &requests, true).unwrap()
+    else {
+        panic!("the first cost exceeds the share")
+    };
+    let plan = limiter::Plan::compile(vec![limit("kept", 200)], limiter::Unmatched::Allow);
+    node.replace(START, plan.unwrap()).unwrap();
+    let TogetherAnswer::Decided(decisions) = node.retry_together(START, ticket, false) else {
+        panic!("the share covers the second cost")
+    };
+    let left: Vec<_> = decisions.iter().map(|it| it.verdict.remaining).collect();
+    assert_eq!(left, [None, Some(140)]);
+}
+
+/// A reset without a cost left its bucket cold, and a cold bucket publishes nothing.
+#[test]
+fn a_reset_of_a_cold_bucket_reaches_the_peers() {
+    let group = Group::sharing(2, bucket(100, 100, HOUR));
+    assert_eq!(group.passes(0, START, "alice", 3), 3);
+    group.sync_round(START);
+    group.nodes[1].decide(START, &alice().with_op(Op::Reset).with_cost(0)).unwrap();
+    group.sync_round(START);
+    assert_eq!(group.left(START, "alice"), [100, 100]);
+}
