@@ -9,7 +9,6 @@ LAN = "--members 3,8"
 # Two CPUs carry 16 members only under a lighter load.
 LARGE_LAN = "--members 16 --rate 100"
 DISTANT = "--members 3,9 --round-trip 40ms,150ms"
-# A run must outlast the flushes that an idle node has saved up.
 NEW_KEYS = "rlbench fleet new-keys --limit 5/15m,10/s"
 BURSTS = "rlbench fleet bursts --seconds 3"
 LATENCY = (

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from functools import partial
 from itertools import product
 
 from .page import NOT_MEASURED, Json, Reader, Section, shell, table
@@ -16,6 +17,12 @@ FIND = re.compile(
 TABLES = [
     "rlnode-sim table " + " ".join(map(str, range(1, 19))) + " N=2 N=3 N=5 N=10",
     "rlnode-sim table algorithms N=3 N=10",
+]
+FLEETS = [
+    "rlnode-sim fleet 100/s zipf N=3 N=8 N=32 N=64 seconds=2",
+    "rlnode-sim fleet zipf checks=1000 N=8 N=64 seconds=2",
+    "rlnode-sim fleet new N=8 N=64 seconds=2",
+    "rlnode-sim fleet checks=1000 N=9 rtt=10 rtt=150",
 ]
 
 
@@ -56,20 +63,32 @@ def pass_through(output: str) -> str:
     return "\n\n".join(["\n".join(rows), *findings])
 
 
-def tables(reader: Reader) -> Iterator[str]:
-    for command in TABLES:
+def tables(commands: list[str], reader: Reader) -> Iterator[str]:
+    for command in commands:
         yield shell(command)
         yield reader.text(command, pass_through)
 
 
 SECTIONS = [
     Section(
+        "Fleets in the simulator",
+        """Every member gets the stated checks per second, and honest bursts come on
+        top. *Needless* denials are in % of the checks of keys that never exceed their
+        limit, and `share` is in % of all denials. Overshoot is the worst of any key, in
+        units. Batches are per member, and messages per member and peer.
+        [simulation.md](simulation.md#fleets) has the method.""",
+        FLEETS,
+        partial(tables, FLEETS),
+        parallel=True,
+        programs=["rlnode-sim"],
+    ),
+    Section(
         "Attacks",
         f"""The simulator searches for the worst overshoot without failures
         (*undisturbed*) and with up to four (*disturbed*), and
         [finds.txt](../{FINDS}) stores the results. A cell shows *% of the burst, for
         bursts of 100 or more; units, for smaller bursts*. A finite search gives only
-        lower bounds, and the search for N = 50 was very short.""",
+        lower bounds, and the searches for 32 and 50 nodes were very short.""",
         [],
         attacks,
         programs=[],
@@ -84,7 +103,7 @@ SECTIONS = [
         were not run. A load of 1.5x is 1.5 times r. Each row of the first table names
         a scenario and its goal; its number selects it in `rlnode-sim table`.""",
         TABLES,
-        tables,
+        partial(tables, TABLES),
         parallel=True,
         programs=["rlnode-sim"],
     ),

@@ -50,38 +50,38 @@ pub struct Searched {
 }
 
 /// The worst known overshoots, in ascending order of cluster size.
-pub const WORST: [Worst; 6] = [
+pub const WORST: [Worst; 7] = [
     Worst {
         members: 2,
         undisturbed: Find {
-            permille: 112,
+            permille: 73,
             class: "undisturbed",
-            seed: 100,
+            seed: 16,
             units: 5,
             units_class: "undisturbed",
-            units_seed: 13,
+            units_seed: 17,
         },
         disturbed: Find {
-            permille: 513,
+            permille: 514,
             class: "disturbed",
             seed: 16,
-            units: 68,
+            units: 54,
             units_class: "disturbed",
             units_seed: 17,
         },
         fast_undisturbed: Find {
-            permille: 121,
+            permille: 144,
             class: "undisturbed",
-            seed: 14,
-            units: 1,
+            seed: 18,
+            units: 9,
             units_class: "undisturbed",
-            units_seed: 7,
+            units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 775,
+            permille: 738,
             class: "disturbed",
-            seed: 2,
-            units: 38,
+            seed: 18,
+            units: 50,
             units_class: "disturbed",
             units_seed: 19,
         },
@@ -89,7 +89,7 @@ pub const WORST: [Worst; 6] = [
     Worst {
         members: 3,
         undisturbed: Find {
-            permille: 126,
+            permille: 94,
             class: "undisturbed",
             seed: 16,
             units: 10,
@@ -97,15 +97,15 @@ pub const WORST: [Worst; 6] = [
             units_seed: 17,
         },
         disturbed: Find {
-            permille: 495,
+            permille: 515,
             class: "disturbed",
-            seed: 0,
-            units: 41,
+            seed: 16,
+            units: 49,
             units_class: "disturbed",
-            units_seed: 1,
+            units_seed: 17,
         },
         fast_undisturbed: Find {
-            permille: 86,
+            permille: 98,
             class: "undisturbed",
             seed: 18,
             units: 8,
@@ -113,10 +113,10 @@ pub const WORST: [Worst; 6] = [
             units_seed: 7,
         },
         fast_disturbed: Find {
-            permille: 699,
+            permille: 719,
             class: "disturbed",
-            seed: 2,
-            units: 27,
+            seed: 18,
+            units: 34,
             units_class: "disturbed",
             units_seed: 19,
         },
@@ -124,33 +124,33 @@ pub const WORST: [Worst; 6] = [
     Worst {
         members: 5,
         undisturbed: Find {
-            permille: 129,
+            permille: 97,
             class: "undisturbed",
             seed: 16,
-            units: 8,
+            units: 6,
             units_class: "undisturbed",
-            units_seed: 17,
+            units_seed: 5,
         },
         disturbed: Find {
-            permille: 489,
+            permille: 503,
             class: "disturbed",
-            seed: 0,
-            units: 4,
+            seed: 16,
+            units: 23,
             units_class: "disturbed",
-            units_seed: 121,
+            units_seed: 17,
         },
         fast_undisturbed: Find {
-            permille: 74,
+            permille: 40,
             class: "undisturbed",
-            seed: 18,
+            seed: 2,
             units: 24,
             units_class: "undisturbed",
             units_seed: 23,
         },
         fast_disturbed: Find {
-            permille: 640,
+            permille: 710,
             class: "disturbed",
-            seed: 2,
+            seed: 18,
             units: 24,
             units_class: "disturbed",
             units_seed: 7,
@@ -159,15 +159,15 @@ pub const WORST: [Worst; 6] = [
     Worst {
         members: 7,
         undisturbed: Find {
-            permille: 99,
+            permille: 72,
             class: "undisturbed",
             seed: 16,
-            units: 4,
+            units: 5,
             units_class: "undisturbed",
-            units_seed: 17,
+            units_seed: 13,
         },
         disturbed: Find {
-            permille: 660,
+            permille: 850,
             class: "disturbed",
             seed: 16,
             units: 4,
@@ -175,17 +175,17 @@ pub const WORST: [Worst; 6] = [
             units_seed: 13,
         },
         fast_undisturbed: Find {
-            permille: 98,
+            permille: 67,
             class: "undisturbed",
-            seed: 6,
+            seed: 10,
             units: 40,
             units_class: "undisturbed",
             units_seed: 27,
         },
         fast_disturbed: Find {
-            permille: 628,
+            permille: 682,
             class: "disturbed",
-            seed: 2,
+            seed: 18,
             units: 40,
             units_class: "disturbed",
             units_seed: 15,
@@ -194,18 +194,18 @@ pub const WORST: [Worst; 6] = [
     Worst {
         members: 10,
         undisturbed: Find {
-            permille: 87,
+            permille: 53,
             class: "undisturbed",
             seed: 16,
-            units: 7,
+            units: 6,
             units_class: "undisturbed",
-            units_seed: 9,
+            units_seed: 17,
         },
         disturbed: Find {
-            permille: 493,
+            permille: 512,
             class: "disturbed",
-            seed: 0,
-            units: 8,
+            seed: 16,
+            units: 62,
             units_class: "disturbed",
             units_seed: 17,
         },
@@ -218,12 +218,47 @@ pub const WORST: [Worst; 6] = [
             units_seed: 19,
         },
         fast_disturbed: Find {
-            permille: 607,
+            permille: 730,
             class: "disturbed",
-            seed: 2,
+            seed: 18,
             units: 64,
             units_class: "disturbed",
             units_seed: 19,
+        },
+    },
+    Worst {
+        members: 32,
+        undisturbed: Find {
+            permille: 23,
+            class: "undisturbed",
+            seed: 0,
+            units: 0,
+            units_class: "undisturbed",
+            units_seed: 1,
+        },
+        disturbed: Find {
+            permille: 500,
+            class: "disturbed",
+            seed: 0,
+            units: 0,
+            units_class: "disturbed",
+            units_seed: 17,
+        },
+        fast_undisturbed: Find {
+            permille: 1549,
+            class: "undisturbed",
+            seed: 18,
+            units: 240,
+            units_class: "undisturbed",
+            units_seed: 19,
+        },
+        fast_disturbed: Find {
+            permille: 592,
+            class: "disturbed",
+            seed: 18,
+            units: 239,
+            units_class: "disturbed",
+            units_seed: 11,
         },
     },
     Worst {
@@ -237,7 +272,7 @@ pub const WORST: [Worst; 6] = [
             units_seed: 1,
         },
         disturbed: Find {
-            permille: 445,
+            permille: 500,
             class: "disturbed",
             seed: 0,
             units: 0,
@@ -264,7 +299,7 @@ pub const WORST: [Worst; 6] = [
 ];
 
 /// The provenance of [`WORST`].
-pub const SEARCHED: Searched = Searched { date: "2026-12-25", commit: "98eae47", runs: 52_343 };
+pub const SEARCHED: Searched = Searched { date: "2026-12-26", commit: "c6e173c", runs: 59_663 };
 
 /// Returns the entry with the greatest `figure`, among the sizes up to `members` rounded up to the
 /// next searched size. Above the largest size, all entries count.
@@ -286,7 +321,7 @@ mod tests {
         let members = |worst: &Worst| u32::try_from(worst.members).unwrap();
         let sizes = [0, 1, 2, 4, 8, 10, 11, 50, 51, 128];
         let largest = sizes.map(|size| worst_found(size, members).members);
-        assert_eq!(largest, [2, 2, 2, 5, 10, 10, 50, 50, 50, 50]);
+        assert_eq!(largest, [2, 2, 2, 5, 10, 10, 32, 50, 50, 50]);
         assert!(
             sizes.map(|size| worst_found(size, |worst| 100 - members(worst)).members) == [2; 10]
         );

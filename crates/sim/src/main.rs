@@ -52,7 +52,7 @@ const USAGE: &str = "rlnode-sim runs whole clusters on virtual clocks and a virt
   rlnode-sim replay 'N=...' [--algorithm NAME]
       Replay an attack from its text.
 
-Default sizes:   2, 3, 5, 7, 10, 50 (tables omit 7)
+Default sizes:   2, 3, 5, 7, 10, 32, 50 (tables omit 7 and 32)
 Search classes:  fault-free, delays, large-costs, faults, clients
 Attack classes:  undisturbed, disturbed
 Algorithms:      token-bucket, leaky-bucket, leaky-queue, fixed-window, sliding-window, sliding-log

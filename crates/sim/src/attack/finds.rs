@@ -14,7 +14,7 @@ use crate::search::{self, Class};
 use crate::simulation::Simulation;
 
 /// The cluster sizes that the search covers.
-pub const SIZES: [usize; 6] = [2, 3, 5, 7, 10, 50];
+pub const SIZES: [usize; 7] = [2, 3, 5, 7, 10, 32, 50];
 
 const TEXT: &str = include_str!("finds.txt");
 

@@ -58,6 +58,11 @@ fn the_finds_for_ten_nodes_reproduce() {
 }
 
 #[test]
+fn the_finds_for_thirty_two_nodes_reproduce() {
+    run_again(32);
+}
+
+#[test]
 fn the_finds_for_fifty_nodes_reproduce() {
     run_again(50);
 }

@@ -3,6 +3,7 @@
 
 mod algorithms;
 mod attacks;
+mod fleets;
 mod found;
 mod gateways;
 mod last_units;

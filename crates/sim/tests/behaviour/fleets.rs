@@ -1,0 +1,84 @@
+//! A healthy fleet with many keys denies no honest client, and its messages stay bounded.
+
+use sim::clock::{MS, SECOND};
+use sim::fleet::{CallerWait, FleetFigures, FleetKeys, FleetRun, LAN_NS};
+use sim::{LimitSpec, SimAlgorithm};
+
+fn limits() -> [LimitSpec; 4] {
+    [(5, 900), (10, 1), (100, 60), (100, 1)]
+        .map(|(count, period_s)| LimitSpec::balanced(count, count, period_s * SECOND))
+}
+
+fn on_a_lan(nodes: usize, limit: LimitSpec, keys: FleetKeys, per_s: u64) -> FleetRun {
+    let (round_trip_ns, wait) = (LAN_NS, CallerWait::Fixed);
+    FleetRun { nodes, limit, round_trip_ns, wait, keys, per_s, for_s: 2, seed: 1 }
+}
+
+/// Asserts the bounds on both errors, and on the batches.
+fn assert_holds(run: &FleetRun, needless_percent_max: f64) -> FleetFigures {
+    let figures = run.measure().unwrap();
+    let overshoot_max = if run.limit.burst >= 100 { run.limit.burst / 20 } else { 2 };
+    let holds = figures.violations.is_empty()
+        && figures.needless_percent <= needless_percent_max
+        && figures.bursts_denied_percent <= needless_percent_max
+        && figures.overshoot_units <= overshoot_max
+        && figures.utilisation_percent >= 98.0
+        && figures.batches_per_s <= 510.0;
+    assert!(holds, "{run:?}\n{figures:#?}");
+    figures
+}
+
+#[test]
+fn zipf_load_denies_no_honest_key() {
+    for limit in limits() {
+        for nodes in [3, 8] {
+            let figures = assert_holds(&on_a_lan(nodes, limit, FleetKeys::Zipf, 2_000), 0.1);
+            assert!(figures.share_percent <= 1.0, "overload must read `limit`: {figures:#?}");
+        }
+    }
+}
+
+/// Checks that waited for the flush budget were denied when their wait ended.
+#[test]
+fn every_new_key_of_a_small_limit_passes() {
+    for (nodes, per_s) in [(8, 300), (16, 100), (64, 5)] {
+        let figures = assert_holds(&on_a_lan(nodes, limits()[0], FleetKeys::New, per_s), 0.0);
+        assert!(figures.deferred_percent > 30.0, "{figures:#?}");
+    }
+}
+
+#[test]
+fn distant_members_deny_no_honest_key_whose_callers_wait() {
+    for (limit, round_trip_ms) in limits().into_iter().flat_map(|it| [(it, 10), (it, 150)]) {
+        let run = on_a_lan(9, limit, FleetKeys::Zipf, 500);
+        let (round_trip_ns, wait) = (round_trip_ms * MS, CallerWait::Needed);
+        assert_holds(&FleetRun { round_trip_ns, wait, ..run }, 0.5);
+    }
+}
+
+#[test]
+fn a_wait_below_the_round_trip_denies_honest_bursts_at_once() {
+    let run = on_a_lan(3, limits()[2], FleetKeys::New, 100);
+    let figures = FleetRun { round_trip_ns: 40 * MS, ..run }.measure().unwrap();
+    assert!(
+        figures.bursts_denied_percent > 20.0 && figures.deferred_percent == 0.0,
+        "{figures:#?}"
+    );
+}
+
+#[test]
+fn no_algorithm_denies_an_honest_key() {
+    for algorithm in SimAlgorithm::ALL {
+        for limit in [limits()[0], limits()[2]] {
+            assert_holds(&on_a_lan(8, limit.by(algorithm), FleetKeys::Zipf, 500), 0.1);
+        }
+    }
+}
+
+/// Forced flushes caused more forced flushes, outside the budget.
+#[test]
+fn batches_hardly_grow_with_the_cluster() {
+    let run = |nodes| assert_holds(&on_a_lan(nodes, limits()[3], FleetKeys::Zipf, 1_000), 0.1);
+    let [few, many] = [3, 32].map(|nodes| run(nodes).batches_per_s);
+    assert!(many <= 3.0 * few, "{many} and {few} batches per second");
+}
