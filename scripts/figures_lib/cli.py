@@ -124,7 +124,8 @@ def main() -> int:
     existing = ExistingPage.read(options.output)
     parts = ["# Measured figures", paragraph(INTRODUCTION), machines(store, existing)]
     for section in SECTIONS:
-        has_results = any(map(store.load, section.commands))
+        # A section without commands comes from the source tree.
+        has_results = not section.commands or any(map(store.load, section.commands))
         kept = None if has_results else existing.section(section.title)
         if kept:
             log(f"{section.title}: kept, because it has no stored results")
