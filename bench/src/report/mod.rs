@@ -4,12 +4,14 @@ mod goal;
 mod statistics;
 mod table;
 mod text;
+mod units;
 
 use serde::Serialize;
 
 pub(crate) use goal::{GoalResult, write_goals};
-pub(crate) use statistics::{median, ms, percent};
+pub(crate) use statistics::median;
 pub(crate) use table::{ReportTable, decimals};
+pub(crate) use units::{ms, percent};
 
 use crate::cli::LoadOptions;
 use crate::driver::{LoadTally, TimeHistogram};

@@ -1,6 +1,4 @@
-//! The arithmetic of figures: medians, percentages and milliseconds.
-
-use crate::clock::NS_PER_MS;
+//! The median, which summarises repeated runs.
 
 /// Returns the median, or `None` if there are no numbers. An even count gives the mean of the
 /// middle two. NaN sorts last.
@@ -13,16 +11,6 @@ pub(crate) fn median(numbers: impl Iterator<Item = f64>) -> Option<f64> {
     }
     let lower = sorted[sorted.len() / 2 - 1];
     Some(f64::midpoint(lower, upper))
-}
-
-/// `part` in percent of `whole`, or 100 if `whole` is 0.
-pub(crate) fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 100.0 } else { part as f64 * 100.0 / whole as f64 }
-}
-
-/// Converts nanoseconds to milliseconds.
-pub(crate) fn ms(ns: u64) -> f64 {
-    ns as f64 / NS_PER_MS as f64
 }
 
 #[cfg(test)]
