@@ -158,7 +158,7 @@ fn six_nodes_that_join_at_once_are_ready_with_all_usage() {
     const KEYS: usize = 20_000;
     let names = ["s", "a", "b", "c", "d", "e", "f"];
     // However slow the machine is, no unit refills, and a seed that is busy does not count as lost.
-    let lines = "name = \"test\"\nfailure_timeout = \"5s\"";
+    let lines = "name = \"test\"\nfailure_timeout = \"3s\"";
     let fleet = Fleet::with(&names, lines, &HUNDRED_PER_HOUR.replace("100/h", "100/30d"));
     // The seed waits three seconds for its peers, and then starts with its partition quota.
     let seed = fleet.spawn("s").await_ready();
