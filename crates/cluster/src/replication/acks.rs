@@ -1,7 +1,7 @@
 //! The acknowledgements that this node has yet to send.
 //!
-//! Some must follow local usage on the same stream. They are withheld until the next flush, so that
-//! one batch serves all the peers that wait.
+//! Some must follow local usage on the same stream. They are withheld until the next early flush,
+//! so that one batch serves all the peers that wait.
 
 use limiter::{Bucket, Members};
 
@@ -11,7 +11,7 @@ pub(crate) struct PendingAcks {
     due: Members,
     /// Those of them that must get the usage of `urgent` first.
     withheld: Members,
-    /// Every flush empties this list, so it holds the deltas of one gap at most.
+    /// Every early flush empties this list, so it holds the buckets of one gap at most.
     urgent: Vec<Bucket>,
     /// A check may be waiting for a withheld acknowledgement.
     is_awaited: bool,

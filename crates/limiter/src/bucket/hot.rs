@@ -145,7 +145,7 @@ impl HotState {
         self.peer_demand = fading.apply(self.peer_demand);
     }
 
-    /// Records that this node or a peer has denied a check.
+    /// Records that this node or a peer has denied a check at a low level.
     pub(super) fn record_denial(&mut self) {
         self.denial_steps = DENIAL_STEPS;
     }

@@ -2,8 +2,8 @@
 //!
 //! A reservation changes no level, but every node that knows of it leaves its units alone. Before
 //! a peer acknowledges one, it publishes its own reservations, and any usage that the rest of the
-//! level does not cover. The units thus belong to one node once all peers have acknowledged. One delta then carries both the usage and the end
-//! of the reservation.
+//! level does not cover. The units thus belong to one node once all peers have acknowledged. One
+//! delta then carries both the usage and the end of the reservation.
 
 use crate::model::{Delta, Members, When};
 

@@ -20,7 +20,7 @@ impl ReplicatedBucket<'_> {
             return Some((Reason::Limit, Wait::NEVER));
         }
         if !share.group_has(ticks) {
-            // This denial overloads the bucket, so the first unit may go to another node.
+            // This denial may overload the bucket. The first unit can then go to another node.
             let own_unit = if cost == 1 { self.until_own_unit(share) } else { Wait::ZERO };
             return Some((Reason::Limit, self.until_covered(share, cost).max(own_unit)));
         }
