@@ -55,7 +55,7 @@ impl MissedUsage {
                 }
             }
         }
-        for batch in received.iter_mut().filter(|batch| batch.at_ns >= evidence.doubtful_since_ns) {
+        for batch in received.iter_mut().filter(|batch| evidence.may_lack(batch.id, batch.at_ns)) {
             let was_common = !std::mem::replace(&mut batch.is_unreplicated, true);
             let is_doubtful = batch.at_ns < evidence.silent_since_ns;
             let list = if is_doubtful { &mut missed.doubtful } else { &mut missed.fold };
@@ -71,6 +71,12 @@ impl MissedUsage {
 }
 
 impl LossEvidence<'_> {
+    /// Whether the lost peers may lack the batch `id`, which arrived here at `at_ns`. They have their
+    /// own batches. If one of them lacks another's, the sender's group pays for that usage.
+    fn may_lack(&self, id: BatchId, at_ns: u64) -> bool {
+        at_ns >= self.doubtful_since_ns && self.lost.iter().all(|(peer, _)| *peer != id.index)
+    }
+
     /// Returns the peers whose backlog gets the batch `seq`, unless every lost peer has it.
     ///
     /// They include the peers that acknowledged the batch, because such a peer may restart and load
@@ -174,8 +180,8 @@ mod tests {
         let (mut log, mut received) = (SentLog::default(), ReceivedLog::default());
         log.push(0, vec![delta(1, 10)], 0, false);
         log.push(1, vec![delta(1, 20), delta(2, 0)], 0, true);
-        received.push(100, id(1, 0), &[delta(3, 5)], false);
-        received.push(200, id(1, 1), &[delta(3, 6)], false);
+        received.push(100, id(4, 0), &[delta(3, 5)], false);
+        received.push(200, id(4, 1), &[delta(3, 6)], false);
         let first = MissedUsage::collect(
             &mut log,
             &mut received,
@@ -201,6 +207,17 @@ mod tests {
             |_, _| false,
         );
         assert_eq!(units(&third.fold), [(1, 20)]);
+    }
+
+    #[test]
+    fn the_batches_of_a_lost_peer_stay_in_the_common_level() {
+        let (mut log, mut received) = (SentLog::default(), ReceivedLog::default());
+        received.push(100, id(1, 0), &[delta(1, 200)], false);
+        received.push(100, id(2, 0), &[delta(1, 3)], false);
+        let lost = evidence(&[(1, 0)], &[], 100);
+        let missed = MissedUsage::collect(&mut log, &mut received, &lost, |_, _| false);
+        assert_eq!(units(&missed.fold), [(1, 3)]);
+        assert_eq!(missed.all.len(), 1);
     }
 
     #[test]
