@@ -48,47 +48,21 @@ pub(crate) struct HotState {
     rare: Option<Box<RareState>>,
 }
 
-/// The flushes that will visit a bucket. Two flags would make every hot state a word longer.
+/// The flushes that will visit a bucket. Two `bool`s would make every hot state a word longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FlushQueues {
-    Neither,
-    Round,
-    Early,
-    Both,
-}
+pub(super) struct FlushQueues(u8);
 
 impl FlushQueues {
-    /// Sets whether the next sync round visits the bucket, and returns whether it would have.
+    const NONE: Self = Self(0);
+    pub(super) const ROUND: Self = Self(1);
+    pub(super) const EARLY: Self = Self(2);
+
+    /// Sets whether the bucket is in `queue`, and returns whether it was.
     #[inline]
-    pub(super) fn replace_round(&mut self, is_round: bool) -> bool {
-        let was_round = self.has_round();
-        *self = Self::of(is_round, self.has_early());
-        was_round
-    }
-
-    /// Like [`Self::replace_round`], for the next early flush.
-    #[inline]
-    pub(super) fn replace_early(&mut self, is_early: bool) -> bool {
-        let was_early = self.has_early();
-        *self = Self::of(self.has_round(), is_early);
-        was_early
-    }
-
-    fn of(is_round: bool, is_early: bool) -> Self {
-        match (is_round, is_early) {
-            (false, false) => Self::Neither,
-            (true, false) => Self::Round,
-            (false, true) => Self::Early,
-            (true, true) => Self::Both,
-        }
-    }
-
-    fn has_round(self) -> bool {
-        matches!(self, Self::Round | Self::Both)
-    }
-
-    fn has_early(self) -> bool {
-        matches!(self, Self::Early | Self::Both)
+    pub(super) fn replace(&mut self, queue: Self, is_queued: bool) -> bool {
+        let was_queued = self.0 & queue.0 != 0;
+        self.0 = if is_queued { self.0 | queue.0 } else { self.0 & !queue.0 };
+        was_queued
     }
 }
 
@@ -118,7 +92,7 @@ impl HotState {
             faded_at: step_at(now_ns),
             open_deltas: 0,
             denial_steps: 0,
-            queues: FlushQueues::Neither,
+            queues: FlushQueues::NONE,
             rare: None,
         }
     }
@@ -349,7 +323,7 @@ impl HotState {
             && self.attempted == 0
             && self.demand_in_flight == 0
             && self.open_deltas == 0
-            && self.queues == FlushQueues::Neither
+            && self.queues == FlushQueues::NONE
             && self.own_demand.saturating_add(self.peer_demand) < IDLE
     }
 

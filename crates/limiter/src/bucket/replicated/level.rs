@@ -3,7 +3,7 @@
 use crate::algorithm::{Algorithm, Count, Counter, Now, TokenBucket};
 use crate::bucket::footprint::{Footprint, Headroom};
 use crate::bucket::group::GroupView;
-use crate::bucket::hot::HotState;
+use crate::bucket::hot::{FlushQueues, HotState};
 use crate::bucket::parameters::Parameters;
 use crate::bucket::peers::ShardPeers;
 use crate::bucket::record::BucketUsage;
@@ -363,7 +363,8 @@ impl ReplicatedBucket<'_> {
     /// Makes the next sync round visit this hot bucket.
     #[inline]
     pub(crate) fn mark_dirty(&mut self) {
-        if self.usage.hot.as_mut().is_some_and(|hot| !hot.queues.replace_round(true)) {
+        if self.usage.hot.as_mut().is_some_and(|hot| !hot.queues.replace(FlushQueues::ROUND, true))
+        {
             self.peers.push_dirty(self.id);
         }
     }
@@ -374,7 +375,7 @@ impl ReplicatedBucket<'_> {
         let Some(hot) = &mut self.usage.hot else { return };
         if hot.open_deltas > 0 && !hot.needs_publishing() {
             hot.postpone_flush();
-        } else if !hot.queues.replace_early(true) {
+        } else if !hot.queues.replace(FlushQueues::EARLY, true) {
             self.peers.sync.queue_early(self.id);
         }
     }

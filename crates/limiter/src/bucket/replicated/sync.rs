@@ -3,6 +3,7 @@
 
 use super::level::ReplicatedBucket;
 use crate::algorithm::Counter;
+use crate::bucket::hot::FlushQueues;
 use crate::bucket::parameters::SLACK;
 use crate::bucket::sync_state::SyncEvent;
 use crate::bucket::ticks::divide;
@@ -103,9 +104,9 @@ impl ReplicatedBucket<'_> {
     fn dequeue(&mut self, flush: Flush) -> bool {
         let Some(hot) = &mut self.usage.hot else { return false };
         if matches!(flush, Flush::Round { .. }) {
-            hot.queues.replace_round(false);
+            hot.queues.replace(FlushQueues::ROUND, false);
         }
-        let was_early = hot.queues.replace_early(false);
+        let was_early = hot.queues.replace(FlushQueues::EARLY, false);
         // Another flush may have served the request for an early one.
         let is_wanted = flush != Flush::Early || was_early;
         let is_urgent = flush == Flush::Forced || hot.needs_publishing();

@@ -1,5 +1,8 @@
 //! How much of a bucket this node may spend before its peers know about it.
 
+mod overload;
+mod waits;
+
 use super::demand::{DemandFraction, IDLE};
 use super::group::GroupView;
 use super::hot::HotState;
@@ -7,16 +10,13 @@ use super::parameters::{Parameters, SLACK, TRUST, TRUST_FAST};
 use super::reservation::{ShareReservation, ShareReservations};
 use super::ticks::saturated;
 use super::unreplicated::Deduction;
-use crate::model::{Accuracy, View, Wait};
+use crate::model::{Accuracy, View};
 
 /// A bucket requests an early flush once this fraction of its allowance is unpublished.
 const FLUSH_PART: i128 = 4;
 /// In an overloaded level, the ranks leave one in this many units alone. Single units stay in flight
 /// until the next sync round there, and this cushion absorbs those that their peers spend again.
 const CUSHION_PART: u64 = 4;
-/// A level is low below the refill of this many sync intervals. Under steady overload, the shares
-/// keep it at a little more than one.
-const LOW_INTERVALS: u64 = 2;
 
 /// This node's share of one bucket at one moment. It is computed for each request and never
 /// stored. Amounts are in ticks.
@@ -204,36 +204,6 @@ impl Share {
         parameters.may_wait() && (may_object || self.may_reserve(parameters, units, true))
     }
 
-    /// Whether the key asks for more than its limit: a check was denied, and the level is still
-    /// low. Coordination would gain nothing then, because the shares hand out all of the refill.
-    pub(super) fn is_overloaded(&self, parameters: &Parameters) -> bool {
-        self.is_drained(parameters)
-            && self.reservation.is_none()
-            // A window or log cannot save its last units until the ranks reach them.
-            && (parameters.level().is_some() || !self.is_scarce(parameters))
-    }
-
-    /// Whether a check was denied recently, and few units have returned since.
-    fn is_drained(&self, parameters: &Parameters) -> bool {
-        self.has_recent_denial
-            && (parameters.ticks(1)..self.low_mark(parameters)).contains(&self.divided())
-    }
-
-    /// Whether the level is so high that a denial is no sign of overload.
-    pub(super) fn has_recovered(&self, parameters: &Parameters) -> bool {
-        let mark = self.low_mark(parameters);
-        mark > 0 && self.divided() >= mark
-    }
-
-    /// The free ticks from which a bucket is no longer overloaded.
-    fn low_mark(&self, parameters: &Parameters) -> i128 {
-        if self.reach == 1 || !parameters.refills_steadily() {
-            return 0;
-        }
-        let refill = parameters.flow(LOW_INTERVALS * self.sync_interval_ns);
-        (refill * self.reach as i128 / self.size as i128).min(self.capacity / 2)
-    }
-
     /// Whether `units` of new usage are so few that every node may have them in flight, whatever
     /// its peers claim. Claiming them would earn nothing that this node needs.
     pub(super) fn is_plenty(&self, parameters: &Parameters, units: u64) -> bool {
@@ -259,23 +229,6 @@ impl Share {
     #[inline]
     pub(super) fn is_running_out(&self, parameters: &Parameters, unpublished: i64) -> bool {
         unpublished > 0 && parameters.signed_ticks(unpublished) * FLUSH_PART >= self.allowance
-    }
-
-    /// Whether a message is justified. It is not if denials show that the last units find takers
-    /// anyway, unless the bucket would overflow before the next sync round.
-    pub(super) fn is_worth_flushing(&self, parameters: &Parameters) -> bool {
-        let interval = parameters.flow(self.sync_interval_ns);
-        !self.has_recent_denial
-            || self.is_high(parameters)
-            || parameters.full() < parameters.fast_refill_intervals() * interval
-    }
-
-    /// Whether the level exceeds the group's refill of one and a half sync intervals. A fixed
-    /// window has no refill, so any rest counts as high.
-    fn is_high(&self, parameters: &Parameters) -> bool {
-        let seen = (self.available + self.unseen).min(self.capacity);
-        let interval = parameters.flow(self.sync_interval_ns);
-        2 * self.size as i128 * seen > 3 * self.reach as i128 * interval || parameters.is_fixed()
     }
 
     /// Whether even one unit needs a reservation, because an acknowledgement may not earn it.
@@ -312,78 +265,6 @@ impl Share {
     pub(super) fn remaining(&self, parameters: &Parameters) -> u64 {
         whole_units(parameters, self.available)
     }
-
-    /// The time until every node may have one unit in flight, unless the last units are reserved.
-    pub(super) fn until_unit_each(&self, parameters: &Parameters) -> Wait {
-        if self.is_scarce(parameters) || !parameters.may_wait() {
-            return Wait::ZERO;
-        }
-        let each = self.unit_each(parameters).min(self.low_mark(parameters));
-        refill_time(parameters, each.max(parameters.ticks(self.reach as u64)) - self.available)
-    }
-
-    /// The time until an overloaded level has a unit for every node, or is no longer low. This
-    /// node's usage in flight must first be `acknowledged`.
-    pub(super) fn until_own_unit(&self, parameters: &Parameters, acknowledged: Wait) -> Wait {
-        let until = |ticks| {
-            refill_time(parameters, self.to_repay(ticks - (self.available - self.reserved)))
-        };
-        let in_flight = if self.unseen > 0 { acknowledged } else { Wait::ZERO };
-        until(self.unit_each(parameters)).max(in_flight).min(until(self.low_mark(parameters)))
-    }
-
-    /// The level from which every node may have a unit in flight, even under overload.
-    fn unit_each(&self, parameters: &Parameters) -> i128 {
-        let nodes = if parameters.may_wait() { self.reach as u64 } else { 1 };
-        parameters.ticks(nodes + (nodes - 1) / (CUSHION_PART - 1))
-    }
-
-    /// The time until a level is idle.
-    #[inline]
-    pub(super) fn until_idle(&self, parameters: &Parameters) -> Wait {
-        refill_time(
-            parameters,
-            (parameters.full() - self.level).max(0) + self.to_repay(self.deduction.ticks),
-        )
-    }
-
-    /// The time until a level covers `units`, if no node spends. It is [`Wait::NEVER`] if that
-    /// needs the missing members.
-    pub(super) fn until_covered(
-        &self,
-        parameters: &Parameters,
-        units: u64,
-        view: &View,
-        hash: u64,
-    ) -> Wait {
-        let (wanted, full) = (parameters.ticks(units), parameters.full());
-        if self.reach == self.size {
-            return refill_time(parameters, wanted - self.available);
-        }
-        if wanted > self.capacity {
-            return Wait::NEVER;
-        }
-        // The partition quota must cover the cost and the unreplicated usage.
-        let (needed, unit) = ((wanted + self.deduction.ticks).max(0), parameters.ticks(1));
-        let units =
-            u64::try_from(parameters.units(needed + unit - 1)).expect("both are below 2^63");
-        let ticks = match view.units_for_quota(units, hash).cast_signed().checked_mul(unit) {
-            Some(level) if level <= full => level - self.level,
-            // A full level is not enough. From then on, its refill repays the usage.
-            _ => full - self.level + self.to_repay(needed - self.capacity),
-        };
-        refill_time(parameters, ticks)
-    }
-
-    /// The refill that repays `ticks` of unreplicated usage. The group gets n/N of it.
-    #[inline]
-    fn to_repay(&self, ticks: i128) -> i128 {
-        if ticks <= 0 {
-            return 0;
-        }
-        let (reach, size) = (self.reach as i128, self.size as i128);
-        ((ticks * size - i128::from(self.deduction.remainder)).max(0) + reach - 1) / reach
-    }
 }
 
 /// Whether the bucket has fewer than two units for each of `nodes`.
@@ -395,10 +276,4 @@ fn is_small(parameters: &Parameters, nodes: usize) -> bool {
 fn whole_units(parameters: &Parameters, ticks: i128) -> u64 {
     let ticks = u64::try_from(ticks.max(0).min(parameters.full()));
     ticks.expect("a bucket has fewer than 2^62 ticks") / parameters.per_unit()
-}
-
-#[inline]
-fn refill_time(parameters: &Parameters, ticks: i128) -> Wait {
-    let wait = |ticks| parameters.level().map_or(Wait::ZERO, |level| level.wait(ticks));
-    u64::try_from(ticks.max(0)).map_or(Wait::NEVER, wait)
 }
