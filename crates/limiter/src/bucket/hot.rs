@@ -57,10 +57,14 @@ impl FlushQueues {
     pub(super) const ROUND: Self = Self(1);
     pub(super) const EARLY: Self = Self(2);
 
+    fn contains(self, queue: Self) -> bool {
+        self.0 & queue.0 != 0
+    }
+
     /// Sets whether the bucket is in `queue`, and returns whether it was.
     #[inline]
     pub(super) fn replace(&mut self, queue: Self, is_queued: bool) -> bool {
-        let was_queued = self.0 & queue.0 != 0;
+        let was_queued = self.contains(queue);
         self.0 = if is_queued { self.0 | queue.0 } else { self.0 & !queue.0 };
         was_queued
     }
@@ -237,6 +241,12 @@ impl HotState {
         let lower = &mut self.rare.get_or_insert_default().lower_peer;
         *lower = LowerPeer::after(*lower, peer, is_lower, now_ns);
         lower.is_some_and(|lower| lower.lasts(peer, now_ns))
+    }
+
+    /// Whether the bucket has requested an early flush that has not happened yet.
+    pub(super) fn wants_early_flush(&self) -> bool {
+        self.queues.contains(FlushQueues::EARLY)
+            || self.rare.as_ref().is_some_and(|rare| rare.is_flush_postponed)
     }
 
     pub(super) fn postpone_flush(&mut self) {

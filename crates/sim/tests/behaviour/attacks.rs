@@ -165,6 +165,29 @@ fn a_crash_during_a_partition_stays_bounded() {
     assert!(damage.violations.is_empty(), "{damage:?}");
 }
 
+/// The last frame of a node before a partition carries most of the bucket. Its peers must not take
+/// that for usage which the node lacks, or its level is too high after the resync.
+#[test]
+fn a_large_batch_just_before_a_partition_leaves_the_levels_right() {
+    let damage = damage(
+        "N=3 seed=457447 mode=balanced burst=300 window=1000 wait=20 delay=200 jitter=0 loss=0 \
+         ask=196556:1:0:600:1:1483000:0 ask=197191:5:0:300:1:0:2000 ask=236350:7:0:100:1:2000:400 \
+         ask=300671:7:0:600:1:1883000:0 ask=322412:1:0:1:57:300:-400 cut=236435:967366:6:0",
+    );
+    assert!(damage.violations.is_empty(), "{damage:?}");
+}
+
+/// Two nodes drain a full bucket within ten milliseconds, which exhausts the budget of early
+/// flushes. The bucket then looks overloaded, but neither node may hide its usage from the other.
+#[test]
+fn a_burst_beyond_the_flush_budget_stays_bounded() {
+    let damage = damage(
+        "N=2 seed=846701 mode=fast burst=300 window=1000 wait=0 delay=200 jitter=0 loss=0 \
+         ask=623189:2:0:3:234:250000:60 ask=623953:1:0:3:1:3:-2000 ask=624743:3:0:391:1:9925:0",
+    );
+    assert!(damage.permille <= 50, "{damage:?}");
+}
+
 /// Two nodes restart during overlapping partitions, one of them one-way, so that nodes must rejoin.
 /// No node may request polls in a busy loop, and the cluster must settle.
 #[test]

@@ -166,7 +166,7 @@ impl ReplicatedBucket<'_> {
         let peers = u32::try_from(reach - 1).expect("there are at most 64 members").max(1);
         let shrinks_share =
             hot.receive_demand(claim, parameters.scale.fair(reach).saturating_mul(peers));
-        let unpublished = hot.unpublished;
+        let (unpublished, wants_flush) = (hot.unpublished, hot.wants_early_flush());
         let has_reservations = delta.reserved.is_some() || hot.reservations().is_some();
         if has_reservations && self.receive_reservation(sender.index, delta) {
             return true;
@@ -176,8 +176,10 @@ impl ReplicatedBucket<'_> {
         }
         let share = self.share_in_group();
         // Under overload the level is low, and more deltas would drain what quiet nodes need of it.
+        // A flush that only waits for the budget adds none.
         let hides_much = || {
-            unpublished >= parameters.unpublished_max(reach) && share.is_worth_flushing(parameters)
+            unpublished >= parameters.unpublished_max(reach)
+                && (wants_flush || share.is_worth_flushing(parameters))
         };
         !share.covers_unseen(parameters)
             && (shrinks_share || delta.reserved.is_some() || (delta.spent > 0 && hides_much()))
