@@ -29,8 +29,8 @@ pub fn setting_warnings(member: &MemberStatus, plan: &Plan) -> Vec<String> {
     // Some operators label the zones of one region, which are close to each other.
     let spans_regions = member.cluster.peers.iter().any(|peer| is_elsewhere(&peer.region))
         && exceeds_fixed_wait(member.round_trip);
-    let forget_after = Duration::from_nanos(member.forget_after_ns);
-    let by_timeout = failure_timeout_warning(member.round_trip, member.failure_timeout_ns);
+    let forget_after = Duration::from_nanos(member.times.forget_after_ns);
+    let by_timeout = failure_timeout_warning(member.round_trip, member.times.failure_timeout_ns);
     let by_forgetting = forget_after_warning(forget_after, plan).filter(|_| spans_regions);
     by_timeout.into_iter().chain(by_forgetting).collect()
 }
@@ -138,8 +138,8 @@ mod tests {
     #[test]
     fn a_short_forget_after_matters_only_between_distant_regions() {
         let warnings = |region: &str, ms, forget_after_s: u64, when_isolated| {
-            let forget_after_ns = forget_after_s * 1_000 * MS;
-            let mut member = MemberStatus { round_trip: apart(ms), forget_after_ns, ..sample() };
+            let mut member = MemberStatus { round_trip: apart(ms), ..sample() };
+            member.times.forget_after_ns = forget_after_s * 1_000 * MS;
             member.cluster.region = "eu".into();
             member.cluster.peers.iter_mut().for_each(|peer| peer.region = region.into());
             setting_warnings(&member, &plan(when_isolated)).len()

@@ -31,12 +31,8 @@ pub struct MemberStatus {
     pub cluster: cluster::Status,
     /// Connections that were refused.
     pub refusals: PeerRefusals,
-    /// How long a member may be missing before it is forgotten, in nanoseconds.
-    pub forget_after_ns: u64,
-    /// The time between two sync rounds, in nanoseconds.
-    pub sync_interval_ns: u64,
-    /// How long a peer may be silent before it is lost, in nanoseconds.
-    pub failure_timeout_ns: u64,
+    /// The times that it was started with.
+    pub times: MemberTimes,
     /// The round trip to the slowest reachable peer.
     pub round_trip: RoundTrip,
     /// Checks that could not be deferred because the channel to the replication thread was full.
@@ -61,9 +57,7 @@ impl MemberStatus {
         Self {
             cluster: status.cluster.clone(),
             refusals: PeerRefusals::new(&status.cluster.counts, early),
-            forget_after_ns: times.forget_after_ns,
-            sync_interval_ns: times.sync_interval_ns,
-            failure_timeout_ns: times.failure_timeout_ns,
+            times,
             round_trip,
             deferrals_refused_early: status.holds_refused,
             certificate_ends_s: status.certificate_expiry.unix_s,
@@ -76,7 +70,7 @@ impl MemberStatus {
     pub fn cluster_profile(&self) -> ClusterProfile {
         ClusterProfile {
             members: self.cluster.members,
-            sync_interval_ns: self.sync_interval_ns,
+            sync_interval_ns: self.times.sync_interval_ns,
             round_trip_us: (self.cluster.reached > 1)
                 .then_some(self.round_trip.smoothed_ns / 1_000),
         }

@@ -14,7 +14,7 @@ use limiter::{
 use tokio::sync::Notify;
 use wire::RequestWriter;
 
-use crate::engine::{Engine, MemberStatus};
+use crate::engine::{Engine, MemberStatus, MemberTimes};
 use crate::node::{Node, NodeReadiness};
 use crate::refusals::{PeerRefusals, TransportRefusals};
 
@@ -198,9 +198,11 @@ pub(crate) fn sample() -> MemberStatus {
     MemberStatus {
         cluster,
         refusals,
-        forget_after_ns: 60_000_000_000,
-        sync_interval_ns: 200_000_000,
-        failure_timeout_ns: 500_000_000,
+        times: MemberTimes {
+            forget_after_ns: 60_000_000_000,
+            sync_interval_ns: 200_000_000,
+            failure_timeout_ns: 500_000_000,
+        },
         round_trip: RoundTrip { least_ns: 300_000, smoothed_ns: 400_000 },
         deferrals_refused_early: 4,
         certificate_ends_s: 1_800_000_000,

@@ -135,7 +135,7 @@ pub struct PeerStatusJson {
 impl ClusterStatusJson {
     /// Converts the status of a member that enforces `plan` to its JSON form.
     pub fn new(member: &MemberStatus, plan: &Plan) -> Self {
-        let MemberStatus { cluster: status, refusals, forget_after_ns, .. } = member;
+        let MemberStatus { cluster: status, refusals, times, .. } = member;
         let (counts, shares) = (&status.counts, &status.shares);
         Self {
             name: status.cluster.clone(),
@@ -146,7 +146,10 @@ impl ClusterStatusJson {
             isolated: status.isolated,
             certificate_ends_s: member.certificate_ends_s,
             unresolved: member.unresolved.iter().cloned().collect(),
-            advice: member.kept_out.clone().or_else(|| advice(status, forget_after_ns / 1_000_000)),
+            advice: member
+                .kept_out
+                .clone()
+                .or_else(|| advice(status, times.forget_after_ns / 1_000_000)),
             round_trip_us: member.cluster_profile().round_trip_us,
             wait_needed_ms: u64::try_from(wait_needed(member.round_trip).as_millis())
                 .expect("a wait is a second at most"),
